@@ -273,6 +273,7 @@ impl Engine {
             entry.applied.take_pay(at.us, money, limits);
         }
         if at.leads {
+            out.begun += 1;
             time_stage(Stage::Begin, sequence, at, now, out);
             self.remember_payer(begin);
             if std::mem::take(&mut self.orders[sequence].live.overdue) {

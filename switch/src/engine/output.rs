@@ -36,6 +36,8 @@ pub struct Outputs {
     pub alarms: Vec<Alarm>,
     /// How long records of some payments took to become durable, microseconds.
     pub stages: Vec<(Stage, u64)>,
+    /// Payments of this leader whose first record became durable.
+    pub begun: u64,
 }
 
 /// What an operator's command has done.

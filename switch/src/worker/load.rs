@@ -39,9 +39,14 @@ impl LoadLimit {
         Self { wait_us, rate: RATE_FIRST, overloaded: false, from_us: 0, begun: 0, fewest: 0 }
     }
 
-    /// A payment's first record has become durable.
-    pub(super) fn begun(&mut self) {
-        self.begun += 1;
+    /// The first records of so many payments have become durable.
+    pub(super) fn begun(&mut self, payments: u64) {
+        self.begun += payments;
+    }
+
+    #[cfg(test)]
+    pub(super) fn counted(&self) -> u64 {
+        self.begun
     }
 
     /// How many payments may wait, while so many do.
@@ -105,7 +110,7 @@ mod tests {
                 refused += offered - admitted;
                 self.waiting += admitted;
                 let done = self.waiting.min(capacity);
-                (0..done).for_each(|_| self.limit.begun());
+                self.limit.begun(done);
                 (self.waiting, taken) = (self.waiting - done, taken + done);
                 self.most = self.most.max(self.waiting);
             }

@@ -133,13 +133,11 @@ impl<D: Disk> Worker<D> {
                 self.shared.metrics.alarm(alarm.kind).add(1);
                 alarm::tell(&alarm, &shard.engine, &self.settings.config);
             }
+            self.load.begun(std::mem::take(&mut out.begun));
             for (stage, took_us) in out.stages.drain(..) {
                 let metrics = &self.shared.metrics;
                 match stage {
-                    Stage::Begin => {
-                        self.load.begun();
-                        metrics.begin_durable.record(took_us);
-                    }
+                    Stage::Begin => metrics.begin_durable.record(took_us),
                     Stage::End => metrics.end_durable.record(took_us),
                 }
             }

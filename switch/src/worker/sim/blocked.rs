@@ -1,4 +1,4 @@
-//! One shard that cannot propose, and its neighbours.
+//! What a worker refuses: a shard that cannot propose, and the limit on load.
 
 use protocol::code::Code;
 
@@ -61,4 +61,15 @@ fn a_shard_that_cannot_propose_holds_up_no_other() {
         shard.replica.last() > last || shard.out.block_records > 0,
         "the other pay is on its way"
     );
+}
+
+/// With a rate that is too low, one slow moment would shrink the room for good.
+#[test]
+fn the_limit_on_load_counts_every_payment() {
+    let mut sites = Sites::new(1, LevelSettings::default());
+    super::level::lead(&mut sites);
+    super::level::with_merchants(&mut sites);
+    let pay = sites.pay(0, 1);
+    sites.push(0, vec![pay]);
+    sites.until(|sites| sites.process(0).worker.load.counted() == 1);
 }
