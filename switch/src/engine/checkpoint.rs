@@ -107,10 +107,18 @@ pub(super) struct Freeze {
     next: u64,
     /// The first payment that did not exist yet.
     end: u64,
-    /// Bytes of payments that changed before their turn; none of those that were settled.
-    kept: HashMap<u64, Vec<u8>>,
+    /// Payments that changed before their turn, as they were.
+    kept: HashMap<u64, Kept>,
     /// Events that were given up, newest first.
     given_up: Vec<UndeliveredEvent>,
+}
+
+/// The bytes of a payment.
+enum Kept {
+    /// An item of the checkpoint.
+    Open(Vec<u8>),
+    /// A row for the store.
+    Settled(Vec<u8>),
 }
 
 impl Freeze {
@@ -217,13 +225,9 @@ fn sum_of(before: &[u8; 32], chunk: &[u8]) -> [u8; 32] {
 impl Engine {
     /// Writes the committed state at once, chunk by chunk, and returns its
     /// hash. See [`Self::begin_checkpoint`] for doing it beside the work.
-    ///
-    /// Unoptimised build, 2 busy cores: 100,000 paid payments are 17.1 MB, 72-88 ms
-    /// to write and 105-166 ms to restore. To be repeated in a release build on
-    /// a quiet machine (`cargo bench -p benches --bench engine -- checkpoint`).
     pub fn checkpoint(&self, out: &mut dyn FnMut(&[u8])) -> [u8; 32] {
         let mut freeze = self.freeze_now(out);
-        self.write_payments(&mut freeze, u64::MAX, None, out);
+        self.write_payments(&mut freeze, u64::MAX, &mut Aside::default(), out);
         self.write_end(freeze, out)
     }
 
@@ -249,7 +253,7 @@ impl Engine {
     pub fn checkpoint_slice(&mut self, payments: u64, out: &mut dyn FnMut(&[u8])) -> Slice {
         let Some(mut freeze) = self.freeze.take() else { return Slice::None };
         let mut aside = Aside::default();
-        self.write_payments(&mut freeze, payments, Some(&mut aside), out);
+        self.write_payments(&mut freeze, payments, &mut aside, out);
         self.stored.put_aside(aside);
         if freeze.is_whole() {
             return Slice::Done { hash: self.write_end(*freeze, out) };
@@ -323,25 +327,29 @@ impl Engine {
         &self,
         freeze: &mut Freeze,
         payments: u64,
-        mut aside: Option<&mut Aside>,
+        aside: &mut Aside,
         out: &mut dyn FnMut(&[u8]),
     ) {
         for _ in 0..payments {
             let Some(sequence) = freeze.turn() else { return };
-            let is_settled = self.level.forgets() && self.is_settled(sequence);
-            let kept = freeze.kept.remove(&sequence);
-            if kept.as_ref().map_or(!is_settled, |kept| !kept.is_empty()) {
-                freeze.chunks.item(Kind::Payments, out, |bytes| match kept {
-                    Some(kept) => bytes.extend_from_slice(&kept),
-                    None => self.encode_item(bytes, sequence),
-                });
-            }
-            match &mut aside {
-                Some(aside) if is_settled => self.add_row(&mut aside.rows, sequence),
-                Some(aside) => aside.outside.push(sequence),
-                None => {}
+            let kept = if freeze.kept.is_empty() { None } else { freeze.kept.remove(&sequence) };
+            match kept {
+                Some(Kept::Settled(row)) => aside.rows.extend(row),
+                None if self.is_for_store(sequence) => self.add_row(&mut aside.rows, sequence),
+                Some(Kept::Open(item)) => {
+                    freeze.chunks.item(Kind::Payments, out, |bytes| bytes.extend(item));
+                    aside.outside.push(sequence);
+                }
+                None => {
+                    freeze.chunks.item(Kind::Payments, out, |b| self.encode_item(b, sequence));
+                    aside.outside.push(sequence);
+                }
             }
         }
+    }
+
+    fn is_for_store(&self, sequence: u64) -> bool {
+        self.level.forgets() && self.is_settled(sequence)
     }
 
     /// A payment as an item of a checkpoint.
@@ -368,19 +376,27 @@ impl Engine {
         }
     }
 
+    fn kept(&self, sequence: u64) -> Kept {
+        let mut bytes = Vec::with_capacity(256);
+        if self.is_for_store(sequence) {
+            self.add_row(&mut bytes, sequence);
+            return Kept::Settled(bytes);
+        }
+        self.encode_item(&mut bytes, sequence);
+        Kept::Open(bytes)
+    }
+
     fn keep_payment(&mut self, record: &Record<'_>) {
         let Some(mut freeze) = self.freeze.take() else { return };
-        if let Some(sequence) = record.sequence()
-            && freeze.awaits(sequence)
-        {
-            freeze.kept.entry(sequence).or_insert_with(|| {
-                if self.level.forgets() && self.is_settled(sequence) {
-                    return Vec::new();
-                }
-                let mut bytes = Vec::with_capacity(256);
-                self.encode_item(&mut bytes, sequence);
-                bytes
-            });
+        // An event that is given up may push the oldest off the list, which settles its payment.
+        let pushed_off = match record {
+            Record::Delivered { taken: false, .. } => self.outbox.oldest_given_up(),
+            _ => None,
+        };
+        for sequence in record.sequence().into_iter().chain(pushed_off) {
+            if freeze.awaits(sequence) {
+                freeze.kept.entry(sequence).or_insert_with(|| self.kept(sequence));
+            }
         }
         self.freeze = Some(freeze);
     }

@@ -41,6 +41,11 @@ impl Outbox {
         })
     }
 
+    /// The payment whose event leaves the list next.
+    pub(in crate::engine) fn oldest_given_up(&self) -> Option<u64> {
+        self.events.get(self.given_up.first).map(|event| event.payment)
+    }
+
     /// Puts an event at the end of the list.
     fn list(&mut self, place: u32, at_ms: u64) {
         self.take_out(place);

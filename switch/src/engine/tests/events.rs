@@ -465,4 +465,11 @@ fn the_list_holds_the_newest_ten_thousand() {
     assert_eq!((list.len(), list[0].as_str()), (10_000, "10001"));
     assert_eq!(list.last().map(String::as_str), Some("2"));
     assert_eq!(world.engine.stats().events_given_up, 10_002);
+
+    // The payment of an event that leaves the list is settled, but not for a checkpoint under way.
+    let hash = world.engine.state_hash();
+    world.engine.begin_checkpoint(&mut |_| {});
+    world.paid("one-more", 500);
+    let end = world.engine.checkpoint_slice(u64::MAX, &mut |_| {});
+    assert_eq!(end, crate::engine::Slice::Done { hash });
 }

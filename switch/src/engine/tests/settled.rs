@@ -90,6 +90,20 @@ fn what_is_open_stays_and_alone_fills_a_shard() {
     assert_eq!(world.order_reply(open).expect("answered").state, OrderState::Paid);
 }
 
+/// A site that takes the checkpoint over counts on its row.
+#[test]
+fn a_payment_that_is_refunded_during_a_checkpoint_is_stored_as_it_was() {
+    let mut world = World::new();
+    paid(&mut world, &["a"]);
+    let settled = world.engine.brought_along(1);
+    world.engine.begin_checkpoint(&mut |_| {});
+    world.refund("a", "r", 40);
+    world.settle();
+    world.engine.checkpoint_slice(u64::MAX, &mut |_| {});
+    let stored = world.engine.checkpoint_rows();
+    assert_eq!(Vec::from_iter(rows(&stored)), [(1, &settled[..])]);
+}
+
 /// A refund is asked for while the outcome of another one is being written, which settles the
 /// payment.
 fn refunded_twice(rule: Option<Mutation>) -> (World, u64) {
