@@ -64,6 +64,9 @@ pub(crate) struct Params {
     /// And at most so many further back.
     #[serde(default = "reach")]
     pub(crate) reach: u64,
+    /// Requests that an earlier run has sent: their payments count as paid.
+    #[serde(default)]
+    pub(crate) known: u64,
     /// Ids of the merchants, most frequent first.
     pub(crate) merchants: Vec<String>,
 }
@@ -479,6 +482,7 @@ pub(crate) mod tests {
             zipf: 0.9,
             lag: 500,
             reach: REACH,
+            known: 0,
             merchants: (1..=100).map(|number| format!("M{number:06}")).collect(),
         }
     }

@@ -50,6 +50,11 @@ pub(crate) struct LoadArgs {
     /// How many requests back repeats, queries and refunds reach.
     #[arg(long, default_value_t = REACH, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) reach: u64,
+    /// Go on behind so many requests of an earlier run of today, which sent only pays and had the
+    /// same --run-id, --seed and --duplicates. With --reach this run asks about its payments.
+    #[arg(long, default_value_t = 0, requires = "run_id", conflicts_with_all = ["acks", "expire"],
+        value_parser = clap::value_parser!(u64).range(..=2_000_000_000))]
+    pub(crate) known: u64,
     /// Share of payments that are one merchant's, in percent, before --zipf
     /// spreads the rest.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
@@ -170,6 +175,7 @@ impl LoadArgs {
             zipf: self.zipf,
             lag,
             reach: self.reach,
+            known: self.known,
             merchants: merchants.iter().map(|merchant| merchant.id.as_str().to_owned()).collect(),
         };
         let plan = Plan::new(params).ok_or_else(|| {

@@ -563,6 +563,7 @@ fn params(seed: u64, now_ms: u64, cast: &Cast<'_>, merchants: Vec<String>) -> Pa
         zipf: 0.5,
         lag: (cast.rate / 2.0).ceil() as u64,
         reach: REACH,
+        known: 0,
         merchants,
     }
 }

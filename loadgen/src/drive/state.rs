@@ -88,6 +88,7 @@ impl State {
     ) -> Self {
         let several = links.iter().any(|link| link.site != links[0].site);
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let known = plan.params().known;
         Self {
             plan,
             encoder,
@@ -101,9 +102,9 @@ impl State {
             base: Instant::now(),
             base_ms: wall.as_millis() as u64,
             slots: Slots::new(options.in_flight_max),
-            known: Vec::new(),
+            known: vec![Known::Paid; known as usize],
             expiry: Expiry::default(),
-            next_n: 0,
+            next_n: known,
             schedule: None,
             phase_ns: 0,
             closed: None,
