@@ -38,6 +38,15 @@ groups:
           summary: "the disk of site {{ $labels.site }} is full: it takes no new payments"
           command: "df -h"
           runbook_url: docs/RUNBOOK.md#disk-full
+      - alert: PayswitchHistoryDamaged
+        expr: "payswitch_history_damaged == 1"
+        for: 0s
+        labels:
+          severity: page
+        annotations:
+          summary: "the history of site {{ $labels.site }} is damaged"
+          command: "journalctl -u payswitch -g history"
+          runbook_url: docs/RUNBOOK.md#history-damaged
       - alert: PayswitchMerchantsLockedOut
         expr: "payswitch_merchants_locked_out > 0"
         for: 0s
@@ -102,14 +111,23 @@ groups:
           command: "payswitch admin status"
           runbook_url: docs/RUNBOOK.md#limit-reached
       - alert: PayswitchApprovalsFell
-        expr: "sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[5m])) / sum by (channel) (rate(payswitch_channel_outcomes_total[5m])) < 0.8 * sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[1h] offset 5m)) / sum by (channel) (rate(payswitch_channel_outcomes_total[1h] offset 5m)) and sum by (channel) (increase(payswitch_channel_outcomes_total[5m])) >= 50"
+        expr: "sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[5m])) / sum by (channel) (rate(payswitch_channel_outcomes_total[5m])) <= 0.5 * (sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[1h] offset 5m)) / sum by (channel) (rate(payswitch_channel_outcomes_total[1h] offset 5m)) > 0) and sum by (channel) (increase(payswitch_channel_outcomes_total[5m])) >= 50"
         for: 60s
         labels:
           severity: page
         annotations:
-          summary: "channel {{ $labels.channel }} approves far fewer payments than in the hour before"
+          summary: "channel {{ $labels.channel }} approves at most half of the share that it did in the hour before"
           command: "payswitch admin status"
           runbook_url: docs/RUNBOOK.md#approvals-fell
+      - alert: PayswitchNoPayments
+        expr: "sum(max by (shard) (payswitch_orders)) == sum(max by (shard) (payswitch_orders offset 5m)) > (sum(max by (shard) (payswitch_orders offset 65m)) > 0)"
+        for: 0s
+        labels:
+          severity: ticket
+        annotations:
+          summary: "no payment has come for five minutes, and there were some in the hour before"
+          command: "payswitch admin status"
+          runbook_url: docs/RUNBOOK.md#no-payments
       - alert: PayswitchIntegrity
         expr: "increase(payswitch_alarms_total{kind=\"integrity\"}[10m]) > 0"
         for: 0s
@@ -218,3 +236,12 @@ groups:
           summary: "site {{ $labels.site }} cannot write checkpoints"
           command: "df -h"
           runbook_url: docs/RUNBOOK.md#checkpoint-fails
+      - alert: PayswitchHistoryIncomplete
+        expr: "payswitch_history_incomplete_shards > 0"
+        for: 0s
+        labels:
+          severity: ticket
+        annotations:
+          summary: "site {{ $labels.site }} copies its history from the other sites"
+          command: "journalctl -u payswitch -g history"
+          runbook_url: docs/RUNBOOK.md#history-incomplete

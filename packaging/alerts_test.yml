@@ -38,8 +38,8 @@ tests:
   - name: A channel declines half of the payments that it approved before. A quiet one may.
     interval: 1m
     input_series:
-      - { series: 'payswitch_channel_outcomes_total{site="1", channel="bank", outcome="approved"}', values: 0+95x90 8550+50x10 }
-      - { series: 'payswitch_channel_outcomes_total{site="1", channel="bank", outcome="declined"}', values: 0+5x90 450+50x10 }
+      - { series: 'payswitch_channel_outcomes_total{site="1", channel="bank", outcome="approved"}', values: 0+95x90 8550+45x10 }
+      - { series: 'payswitch_channel_outcomes_total{site="1", channel="bank", outcome="declined"}', values: 0+5x90 450+55x10 }
       - { series: 'payswitch_channel_outcomes_total{site="1", channel="quiet", outcome="approved"}', values: 0+4x90 360x10 }
       - { series: 'payswitch_channel_outcomes_total{site="1", channel="quiet", outcome="declined"}', values: 0x90 0+4x10 }
     promql_expr_test:

@@ -6,17 +6,14 @@
 use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 use crate::filter::Filter;
-use crate::store::{EPOCH_BYTES, Store};
-use crate::{History, HistoryError, Row, files};
+use crate::store::{EPOCH_BYTES, Scrub, Store};
+use crate::{Extent, History, HistoryError, Row, covered, files};
 
 /// The store's directory in the one that was given, and its name until it is whole.
 const NAMES: [&str; 2] = ["store", "store.new"];
-/// Rows and bytes that are read at a time: nobody is called while the store is held.
-const ROWS: usize = 4096;
-const ROWS_BYTES: usize = 1 << 20;
 /// To be free before a store is opened anew: without space to open it, nothing could be read.
 const SPACE: usize = 16 << 20;
 
@@ -32,7 +29,7 @@ pub struct DiskHistory {
     filter: Filter,
     /// `None` while it could not be opened again.
     store: RwLock<Option<Store>>,
-    counts: RwLock<HashMap<u16, u64>>,
+    extents: Mutex<HashMap<u16, Extent>>,
     /// Held by the one that puts. `false`: the last put failed.
     sound: Mutex<bool>,
 }
@@ -52,14 +49,35 @@ impl DiskHistory {
             create(&new, &name, epoch_bytes)?;
         }
         let store = open(&name, epoch_bytes)?;
+        let mut extents = store.extents();
+        for (shard, block) in covered::read(&name)? {
+            extents.entry(shard).or_default().covered = block;
+        }
         Ok(DiskHistory {
             dir: dir.to_owned(),
             epoch_bytes,
             filter: store.filter()?,
-            counts: RwLock::new(store.counts()),
+            extents: Mutex::new(extents),
             store: RwLock::new(Some(store)),
             sound: Mutex::new(true),
         })
+    }
+
+    /// Reads on through all tables, whose checksums find damage. Returns the bytes that it has
+    /// read; `None` at the end.
+    ///
+    /// # Errors
+    /// [`HistoryError`].
+    pub fn scrub(&self, scrub: &mut Scrub) -> Result<Option<usize>, HistoryError> {
+        self.ask(|store| store.scrub(scrub))
+    }
+
+    fn extents(&self) -> MutexGuard<'_, HashMap<u16, Extent>> {
+        self.extents.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change(&self, shard: u16, change: impl FnOnce(&mut Extent)) {
+        change(self.extents().entry(shard).or_default());
     }
 
     /// Calls `ask` with the store, which stays open meanwhile.
@@ -98,23 +116,41 @@ fn create(new: &Path, name: &Path, epoch_bytes: u64) -> Result<(), HistoryError>
     }
     fs::create_dir_all(new)?;
     drop(Store::open(new, epoch_bytes)?);
+    covered::write(new, std::iter::empty())?;
     fs::rename(new, name)?;
     name.parent().map_or(Ok(()), |dir| Ok(fs::File::open(dir)?.sync_all()?))
 }
 
 impl History for DiskHistory {
-    fn put(&self, shard: u16, rows: &mut dyn Iterator<Item = Row>) -> Result<(), HistoryError> {
+    fn put(
+        &self,
+        shard: u16,
+        block: u64,
+        rows: &mut dyn Iterator<Item = Row>,
+    ) -> Result<(), HistoryError> {
         let mut sound = self.sound.lock().unwrap_or_else(PoisonError::into_inner);
         if !*sound || self.ask(Store::merges).is_err() {
             self.open_again()?;
         }
         *sound = false;
+        // Before anybody can read the rows.
+        self.change(shard, |extent| extent.newest = extent.newest.max(block));
         let count = self.ask(|store| {
-            store.put(shard, rows, &self.filter)?;
+            store.put(shard, block, rows, &self.filter)?;
             Ok(store.count(shard))
         })?;
-        self.counts.write().unwrap_or_else(PoisonError::into_inner).insert(shard, count);
+        self.change(shard, |extent| extent.payments = count);
         *sound = true;
+        Ok(())
+    }
+
+    fn cover(&self, shard: u16, block: u64) -> Result<(), HistoryError> {
+        let _writes = self.sound.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.extents().clone();
+        all.entry(shard).or_default().covered = block;
+        let all = all.into_iter().map(|(shard, extent)| (shard, extent.covered));
+        covered::write(&self.dir.join(NAMES[0]), all)?;
+        self.change(shard, |extent| extent.covered = block);
         Ok(())
     }
 
@@ -130,42 +166,25 @@ impl History for DiskHistory {
         self.filter.contains(digest)
     }
 
-    fn count(&self, shard: u16) -> u64 {
-        let counts = self.counts.read().unwrap_or_else(PoisonError::into_inner);
-        counts.get(&shard).copied().unwrap_or(0)
+    fn extent(&self, shard: u16) -> Extent {
+        self.extents().get(&shard).copied().unwrap_or_default()
     }
 
     fn rows(
         &self,
         shard: u16,
+        since: u64,
         from: u64,
         take: &mut dyn FnMut(u64, &[u8]) -> bool,
     ) -> Result<(), HistoryError> {
-        let mut next = Some(from);
-        while let Some(from) = next {
-            let rows = self.ask(|store| some(store.rows(shard, from)))?;
-            if !rows.iter().all(|(sequence, state)| take(*sequence, state)) {
-                break;
+        self.ask(|store| {
+            for row in store.rows(shard, since, from) {
+                let (sequence, state) = row?;
+                if !take(sequence, &state) {
+                    break;
+                }
             }
-            next = rows.last().and_then(|(sequence, _)| sequence.checked_add(1));
-        }
-        Ok(())
+            Ok(())
+        })
     }
-}
-
-/// The first rows, and at least one if there is any.
-fn some(
-    rows: impl Iterator<Item = Result<(u64, Vec<u8>), HistoryError>>,
-) -> Result<Vec<(u64, Vec<u8>)>, HistoryError> {
-    let mut bytes = 0;
-    let mut taken = Vec::new();
-    for row in rows {
-        let row = row?;
-        bytes += row.1.len();
-        taken.push(row);
-        if taken.len() == ROWS || bytes >= ROWS_BYTES {
-            break;
-        }
-    }
-    Ok(taken)
 }

@@ -25,23 +25,27 @@ pub(crate) struct End {
     pub(crate) last: u64,
     /// Payments that have their first row here, in all epochs.
     pub(crate) payments: u64,
+    /// No row of this epoch or an earlier one is newer.
+    pub(crate) block: u64,
     /// Of all shards in this epoch.
     bytes: u64,
 }
 
 impl End {
-    fn encode(self) -> [u8; 24] {
-        let mut bytes = [0; 24];
-        let numbers = [self.last, self.payments, self.bytes];
+    fn encode(self) -> [u8; 32] {
+        let mut bytes = [0; 32];
+        let numbers = [self.last, self.payments, self.block, self.bytes];
         let places = bytes.as_chunks_mut::<8>().0.iter_mut();
         places.zip(numbers).for_each(|(place, number)| *place = number.to_le_bytes());
         bytes
     }
 
     fn decode(bytes: &[u8]) -> Result<End, Damage> {
-        let (&[last, payments, size], []) = bytes.as_chunks::<8>() else { return Err(Damage::Row) };
-        let [last, payments, bytes] = [last, payments, size].map(u64::from_le_bytes);
-        Ok(End { last, payments, bytes })
+        let (&[last, payments, block, size], []) = bytes.as_chunks::<8>() else {
+            return Err(Damage::Row);
+        };
+        let [last, payments, block, bytes] = [last, payments, block, size].map(u64::from_le_bytes);
+        Ok(End { last, payments, block, bytes })
     }
 }
 
@@ -124,6 +128,11 @@ impl Epochs {
         of_shard[first..].iter().map(|(epoch, _)| *epoch).collect()
     }
 
+    /// The last epoch in which a shard has nothing newer than this block.
+    pub(crate) fn until(&self, shard: u16, block: u64) -> Option<(u32, End)> {
+        self.ends().shards.get(&shard)?.iter().rfind(|(_, end)| end.block <= block).copied()
+    }
+
     pub(crate) fn get(&self, epoch: u32, row: &[u8]) -> fjall::Result<Option<Slice>> {
         self.keyspace.get(key(epoch, row))
     }
@@ -156,7 +165,7 @@ impl Epochs {
     }
 
     /// Starts to write a shard's rows. One writer at a time.
-    pub(crate) fn writer(&self, shard: u16) -> Writer<'_> {
+    pub(crate) fn writer(&self, shard: u16, block: u64) -> Writer<'_> {
         let (newest, bytes) = self.ends().newest;
         let full = bytes >= self.bytes_max;
         let end = self.end(shard).unwrap_or_default();
@@ -165,7 +174,7 @@ impl Epochs {
             shard,
             sink: sink(&self.keyspace),
             epoch: newest + u32::from(full),
-            end: End { bytes: if full { 0 } else { bytes }, ..end },
+            end: End { bytes: if full { 0 } else { bytes }, block: end.block.max(block), ..end },
             ended: Vec::new(),
             rows: false,
             key: Vec::new(),

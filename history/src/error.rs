@@ -22,7 +22,7 @@ pub enum HistoryError {
     #[error("the history is open already: stop the process that uses it")]
     Locked,
     /// Never taken for a payment that is not there.
-    #[error("the history is damaged: {0}; take a copy from another site")]
+    #[error("the history is damaged: {0}")]
     Damaged(Damage),
     /// The disk refused, for another reason than space.
     #[error("the history's disk failed: {0}")]
@@ -32,20 +32,31 @@ pub enum HistoryError {
     Stopped,
 }
 
+impl HistoryError {
+    /// Whether something that was stored is lost, so that trying again is of no use.
+    pub fn is_damage(&self) -> bool {
+        const EIO: i32 = 5;
+        match self {
+            Self::Disk(error) => error.raw_os_error() == Some(EIO),
+            other => matches!(other, Self::Damaged(_)),
+        }
+    }
+}
+
 /// What is damaged.
 #[derive(Debug, thiserror::Error)]
 pub enum Damage {
     /// A file that has to be there is not.
     #[error("{} is missing", .0.display())]
     Missing(PathBuf),
-    /// A list of tables does not match its checksum.
+    /// A file does not match its checksum.
     #[error("{} does not match its checksum", .0.display())]
     Checksum(PathBuf),
     /// A table does not check out.
     #[error("{0}")]
     Table(#[source] fjall::Error),
     /// A row checks out and is not what was written.
-    #[error("a row has a wrong form")]
+    #[error("a row is missing or has a wrong form")]
     Row,
 }
 

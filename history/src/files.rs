@@ -26,7 +26,7 @@ pub(crate) fn check(store: &Path) -> Result<(), HistoryError> {
     KEYSPACES.into_iter().try_for_each(|number| check_list(&keyspaces.join(number.to_string())))
 }
 
-fn read(file: &Path) -> Result<Vec<u8>, HistoryError> {
+pub(crate) fn read(file: &Path) -> Result<Vec<u8>, HistoryError> {
     match fs::read(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             Err(Damage::Missing(file.to_owned()).into())

@@ -1,38 +1,37 @@
 //! Which digests were perhaps stored: bits in memory, so that a new payment asks no disk.
 //!
 //! The filter grows by parts, each for four times as many digests as the one before, up to a
-//! size at which further growth would come in too large steps. A digest chooses a region of
-//! 4 KiB by its first half, so that sorted digests are inserted region after region, and bits
-//! in it by its second half. The bits are saved: how they are chosen never changes.
+//! size at which further growth would come in too large steps. A digest chooses a cache line by
+//! its first half, so that sorted digests are inserted line after line, and one bit in each word
+//! of it by its second half. The bits are saved: how they are chosen never changes.
 //!
-//! Tested below.
+//! Tested by `tests/parts.rs`.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Digests of the first part: 2.25 MiB.
-const FIRST: u64 = 1 << 20;
+/// Digests of the first part: 4.5 MiB.
+const FIRST: u64 = 1 << 21;
 /// Digests of the largest parts: 288 MiB each.
 const LARGEST: u64 = 1 << 27;
 /// Enough for 34 thousand million digests; beyond that the last part says "perhaps" more often.
 const PARTS: usize = 260;
-/// Bits of a digest. With ten of them set, one new digest in 5,000 is taken for a stored one.
+/// Bits of a digest. A full part takes one new digest in 2,000 for a stored one.
 const BITS: u64 = 18;
-const SET: usize = 10;
-const REGION_WORDS: usize = 512;
-const REGION_BITS: u64 = REGION_WORDS as u64 * 64;
-/// Regions that are saved as one row.
-const CHUNK_REGIONS: usize = 64;
-const CHUNK_WORDS: usize = CHUNK_REGIONS * REGION_WORDS;
+const LINE_BYTES: usize = size_of::<Line>();
+/// Lines that are saved as one row.
+const CHUNK_LINES: usize = 4096;
 
-const _: () = assert!((FIRST * BITS).is_multiple_of(REGION_BITS * CHUNK_REGIONS as u64));
+#[derive(Default)]
+#[repr(align(64))]
+struct Line([AtomicU64; 8]);
 
 pub(crate) struct Filter {
     parts: Box<[OnceLock<Part>]>,
 }
 
 struct Part {
-    words: Box<[AtomicU64]>,
+    lines: Box<[Line]>,
     /// Inserted so far.
     digests: AtomicU64,
 }
@@ -44,33 +43,27 @@ fn capacity(part: usize) -> u64 {
 
 impl Part {
     fn new(part: usize) -> Part {
-        let words = capacity(part) * BITS / 64;
-        Part { words: (0..words).map(|_| AtomicU64::new(0)).collect(), digests: 0.into() }
+        let lines = capacity(part) * BITS / 8 / LINE_BYTES as u64;
+        Part { lines: (0..lines).map(|_| Line::default()).collect(), digests: 0.into() }
     }
 
     /// Words and masks of a digest's bits.
     fn bits(&self, digest: &[u8; 16]) -> impl Iterator<Item = (&AtomicU64, u64)> {
         let digest = u128::from_be_bytes(*digest);
-        let regions = (self.words.len() / REGION_WORDS) as u128;
-        let region = (((digest >> 64) * regions) >> 64) as usize;
-        let words = &self.words[region * REGION_WORDS..][..REGION_WORDS];
-        let mut state = digest as u64;
-        (0..SET).map(move |_| {
-            state = state.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
-            let bit = state >> (64 - REGION_BITS.ilog2());
-            (&words[bit as usize / 64], 1 << (bit % 64))
-        })
+        let line = &self.lines[(((digest >> 64) * self.lines.len() as u128) >> 64) as usize];
+        line.0.iter().zip((digest as u64).to_le_bytes().map(|byte| 1 << (byte % 64)))
     }
 
     // No order between these and other memory is needed: who asks for a payment that was
     // stored learned from the writer, later, that it left memory.
     fn contains(&self, digest: &[u8; 16]) -> bool {
-        self.bits(digest).all(|(word, bit)| word.load(Relaxed) & bit != 0)
+        // Without a branch on each word, so that the cache misses of several parts overlap.
+        self.bits(digest).fold(0, |missing, (word, bit)| missing | bit & !word.load(Relaxed)) == 0
     }
 
     fn insert(&self, digest: &[u8; 16]) {
-        self.bits(digest).for_each(|(word, bit)| _ = word.fetch_or(bit, Relaxed));
-        self.digests.fetch_add(1, Relaxed);
+        self.bits(digest).for_each(|(word, bit)| word.store(word.load(Relaxed) | bit, Relaxed));
+        self.digests.store(self.digests.load(Relaxed) + 1, Relaxed);
     }
 }
 
@@ -88,8 +81,8 @@ impl Filter {
         self.parts().any(|part| part.contains(digest))
     }
 
-    /// Makes room for that many digests in one part. Sorted digests fill it region by region:
-    /// a part that ended among them would have full regions and empty ones.
+    /// Makes room for that many digests in one part. Sorted digests fill it line by line:
+    /// a part that ended among them would have full lines and empty ones.
     pub(crate) fn reserve(&self, digests: u64) {
         let fits = |part: &usize| {
             let (there, room) = (self.digests(*part), capacity(*part));
@@ -125,15 +118,19 @@ impl Filter {
 
     /// Size of the newest part.
     pub(crate) fn newest_bytes(&self) -> u64 {
-        self.parts().last().map_or(0, |part| part.words.len() as u64 * 8)
+        self.parts().last().map_or(0, |part| size_of_val(&*part.lines) as u64)
     }
 
     /// A part's bits, in chunks.
     pub(crate) fn chunks(&self, part: usize) -> impl Iterator<Item = Vec<u8>> {
-        let words = |chunk: &[AtomicU64]| {
-            chunk.iter().flat_map(|word| word.load(Relaxed).to_le_bytes()).collect()
+        let words = |chunk: &[Line]| {
+            chunk
+                .iter()
+                .flat_map(|line| &line.0)
+                .flat_map(|word| word.load(Relaxed).to_le_bytes())
+                .collect()
         };
-        self.part(part).words.chunks(CHUNK_WORDS).map(words)
+        self.part(part).lines.chunks(CHUNK_LINES).map(words)
     }
 
     /// Takes a part's saved chunks over, in their order. `false`: they are not what was saved.
@@ -145,13 +142,15 @@ impl Filter {
     ) -> Result<bool, E> {
         let part = self.part(part);
         part.digests.store(digests, Relaxed);
-        for (number, words) in part.words.chunks(CHUNK_WORDS).enumerate() {
-            let Some(bytes) = chunk(number)?.filter(|bytes| bytes.len() == words.len() * 8) else {
+        for (number, lines) in part.lines.chunks(CHUNK_LINES).enumerate() {
+            let Some(bytes) = chunk(number)?.filter(|bytes| bytes.len() == size_of_val(lines))
+            else {
                 return Ok(false);
             };
             let (saved, _) = bytes.as_chunks::<8>();
             let bits = saved.iter().map(|word| u64::from_le_bytes(*word));
-            words.iter().zip(bits).for_each(|(word, bits)| word.store(bits, Relaxed));
+            let words = lines.iter().flat_map(|line| &line.0);
+            words.zip(bits).for_each(|(word, bits)| word.store(bits, Relaxed));
         }
         Ok(true)
     }

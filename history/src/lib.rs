@@ -10,6 +10,7 @@
 //! each module says.
 #![forbid(unsafe_code)]
 
+mod covered;
 mod disk;
 mod epochs;
 mod error;
@@ -24,6 +25,7 @@ mod tests;
 pub use disk::DiskHistory;
 pub use error::{Damage, HistoryError};
 pub use memory::MemoryHistory;
+pub use store::Scrub;
 
 /// Longest state of a payment in bytes.
 pub const STATE_BYTES_MAX: usize = u16::MAX as usize;
@@ -33,11 +35,22 @@ pub const STATE_BYTES_MAX: usize = u16::MAX as usize;
 pub struct Row {
     /// Its place in its shard.
     pub sequence: u64,
-    /// Of its merchant and number, as good as random: the filter relies on that. `None`: the
-    /// payment has a row already, and was stored under its digest.
-    pub digest: Option<[u8; 16]>,
+    /// Of its merchant and number, as good as random: the filter relies on that.
+    pub digest: [u8; 16],
     /// The payment, packed: 1 to [`STATE_BYTES_MAX`] bytes, not looked at.
     pub state: Vec<u8>,
+}
+
+/// What a store has of a shard. Blocks are those of the shard's log; here they are only numbers
+/// that grow.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Extent {
+    /// Payments that have a row.
+    pub payments: u64,
+    /// What [`History::cover`] said last.
+    pub covered: u64,
+    /// No row is newer than this block.
+    pub newest: u64,
 }
 
 /// A store of settled payments.
@@ -45,12 +58,24 @@ pub struct Row {
 /// One thread writes. Any number of others read meanwhile, and find either the old or the
 /// new row of a payment.
 pub trait History: Send + Sync {
-    /// Writes rows of one shard, in ascending order of their sequences. A row takes the
-    /// place of an earlier one. When this returns `Ok`, all of them are durable and are found.
+    /// Writes rows of one shard, in ascending order of their sequences, none of them newer than
+    /// `block`. A row takes the place of an earlier one. When this returns `Ok`,
+    /// all of them are durable and are found.
     ///
     /// # Errors
     /// [`HistoryError`]. Some rows may be there then, as after a crash: put all of them again.
-    fn put(&self, shard: u16, rows: &mut dyn Iterator<Item = Row>) -> Result<(), HistoryError>;
+    fn put(
+        &self,
+        shard: u16,
+        block: u64,
+        rows: &mut dyn Iterator<Item = Row>,
+    ) -> Result<(), HistoryError>;
+
+    /// Notes durably that the store has all payments that were settled at this block.
+    ///
+    /// # Errors
+    /// [`HistoryError`].
+    fn cover(&self, shard: u16, block: u64) -> Result<(), HistoryError>;
 
     /// The newest state of a payment; `None` when the payment has no row.
     ///
@@ -69,17 +94,19 @@ pub trait History: Send + Sync {
     /// the payment path calls it for every new payment.
     fn perhaps(&self, digest: &[u8; 16]) -> bool;
 
-    /// Payments of the shard that have a row.
-    fn count(&self, shard: u16) -> u64;
+    /// What the store has of a shard. Asks no disk.
+    fn extent(&self, shard: u16) -> Extent;
 
     /// The shard's rows from a sequence on, in ascending order, until `take` says `false`.
-    /// Rows that are written meanwhile may be missing.
+    /// Rows that are no newer than the block `since` may be left out, and so may those that are
+    /// written meanwhile. `take` must not use the store.
     ///
     /// # Errors
     /// [`HistoryError`]; what `take` was given until then is right.
     fn rows(
         &self,
         shard: u16,
+        since: u64,
         from: u64,
         take: &mut dyn FnMut(u64, &[u8]) -> bool,
     ) -> Result<(), HistoryError>;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-use crate::{History, HistoryError, Row, check};
+use crate::{Extent, History, HistoryError, Row, check};
 
 /// A store that ends with the process. Clones share it, so that a simulated site finds its
 /// payments again after a restart.
@@ -12,43 +12,48 @@ pub struct MemoryHistory(Arc<RwLock<Maps>>);
 
 #[derive(Debug, Default)]
 struct Maps {
-    states: BTreeMap<(u16, u64), Vec<u8>>,
+    /// With the block that each was put at.
+    states: BTreeMap<(u16, u64), (u64, Vec<u8>)>,
     places: HashMap<[u8; 16], (u16, u64)>,
-    counts: HashMap<u16, u64>,
+    extents: HashMap<u16, Extent>,
 }
 
 impl MemoryHistory {
     fn maps(&self) -> RwLockReadGuard<'_, Maps> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
-
-    /// The first row of a shard from a sequence on. A copy, so that nobody is called with the
-    /// lock held.
-    fn next(&self, shard: u16, from: u64) -> Option<(u64, Vec<u8>)> {
-        let maps = self.maps();
-        let ((_, sequence), state) = maps.states.range((shard, from)..=(shard, u64::MAX)).next()?;
-        Some((*sequence, state.clone()))
-    }
 }
 
 impl History for MemoryHistory {
-    fn put(&self, shard: u16, rows: &mut dyn Iterator<Item = Row>) -> Result<(), HistoryError> {
+    fn put(
+        &self,
+        shard: u16,
+        block: u64,
+        rows: &mut dyn Iterator<Item = Row>,
+    ) -> Result<(), HistoryError> {
         let mut last = None;
         for row in rows {
             check(shard, last, &row)?;
             last = Some(row.sequence);
             let mut maps = self.0.write().unwrap_or_else(PoisonError::into_inner);
             let place = (shard, row.sequence);
-            maps.places.extend(row.digest.map(|digest| (digest, place)));
-            if maps.states.insert(place, row.state).is_none() {
-                *maps.counts.entry(shard).or_default() += 1;
-            }
+            maps.places.insert(row.digest, place);
+            let is_new = maps.states.insert(place, (block, row.state)).is_none();
+            let extent = maps.extents.entry(shard).or_default();
+            extent.payments += u64::from(is_new);
+            extent.newest = extent.newest.max(block);
         }
         Ok(())
     }
 
+    fn cover(&self, shard: u16, block: u64) -> Result<(), HistoryError> {
+        let mut maps = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        maps.extents.entry(shard).or_default().covered = block;
+        Ok(())
+    }
+
     fn state(&self, shard: u16, sequence: u64) -> Result<Option<Vec<u8>>, HistoryError> {
-        Ok(self.maps().states.get(&(shard, sequence)).cloned())
+        Ok(self.maps().states.get(&(shard, sequence)).map(|(_, state)| state.clone()))
     }
 
     fn find(&self, digest: &[u8; 16]) -> Result<Option<(u16, u64)>, HistoryError> {
@@ -61,22 +66,24 @@ impl History for MemoryHistory {
         digest[15].is_multiple_of(16) || self.maps().places.contains_key(digest)
     }
 
-    fn count(&self, shard: u16) -> u64 {
-        self.maps().counts.get(&shard).copied().unwrap_or(0)
+    fn extent(&self, shard: u16) -> Extent {
+        self.maps().extents.get(&shard).copied().unwrap_or_default()
     }
 
+    /// Leaves out all that it may.
     fn rows(
         &self,
         shard: u16,
+        since: u64,
         from: u64,
         take: &mut dyn FnMut(u64, &[u8]) -> bool,
     ) -> Result<(), HistoryError> {
-        let mut at = Some(from);
-        while let Some((sequence, state)) = at.and_then(|from| self.next(shard, from)) {
-            if !take(sequence, &state) {
+        let maps = self.maps();
+        for ((_, sequence), (block, state)) in maps.states.range((shard, from)..=(shard, u64::MAX))
+        {
+            if *block > since && !take(*sequence, state) {
                 break;
             }
-            at = sequence.checked_add(1);
         }
         Ok(())
     }

@@ -17,6 +17,7 @@
 
 use std::collections::HashMap;
 use std::iter::Peekable;
+use std::ops::{Bound, RangeInclusive};
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
@@ -30,7 +31,7 @@ use crate::epochs::{Epochs, Writer, row_key, sink};
 use crate::error::{Damage, HistoryError};
 use crate::filter::Filter;
 use crate::page::{self, PAGE};
-use crate::{Row, check};
+use crate::{Extent, Row, check};
 
 const CACHE_BYTES: u64 = 64 << 20;
 /// Tables of a keyspace that wait to be merged: with this many they are. Each merge writes all of
@@ -51,6 +52,16 @@ const KEY_BYTES: u64 = 21;
 
 /// Key in `saved` of the note that says what the saved filter holds.
 const NOTE: [u8; 1] = [0];
+
+/// Bytes that a scrub reads at once.
+const SCRUB_BYTES: usize = 256 << 10;
+
+/// How far a scrub has come.
+#[derive(Debug, Default)]
+pub struct Scrub {
+    keyspace: usize,
+    behind: Option<Slice>,
+}
 
 pub(crate) struct Store {
     pages: Epochs,
@@ -117,10 +128,29 @@ impl Store {
         Ok(self.db.persist(PersistMode::Buffer)?)
     }
 
+    fn keyspaces(&self) -> [&Keyspace; 4] {
+        [&self.pages.keyspace, &self.late.keyspace, &self.keys.keyspace, &self.saved]
+    }
+
+    pub(crate) fn scrub(&self, scrub: &mut Scrub) -> Result<Option<usize>, HistoryError> {
+        let Some(&keyspace) = self.keyspaces().get(scrub.keyspace) else { return Ok(None) };
+        let from = scrub.behind.clone().map_or(Bound::Unbounded, Bound::Excluded);
+        let mut bytes = 0;
+        for row in keyspace.range::<Slice, _>((from, Bound::Unbounded)) {
+            let (key, value) = row.into_inner()?;
+            bytes += key.len() + value.len();
+            if bytes >= SCRUB_BYTES {
+                scrub.behind = Some(key);
+                return Ok(Some(bytes));
+            }
+        }
+        *scrub = Scrub { keyspace: scrub.keyspace + 1, behind: None };
+        Ok(Some(bytes))
+    }
+
     /// Waits until merging has caught up.
     fn wait(&self) -> Result<(), HistoryError> {
-        let tables = [&self.pages.keyspace, &self.late.keyspace, &self.keys.keyspace, &self.saved];
-        while tables.iter().any(|keyspace| keyspace.l0_table_count() > WAITING_MAX) {
+        while self.keyspaces().iter().any(|keyspace| keyspace.l0_table_count() > WAITING_MAX) {
             self.merges()?;
             thread::sleep(Duration::from_millis(5));
         }
@@ -132,10 +162,14 @@ impl Store {
         payments(&self.pages) + payments(&self.late)
     }
 
-    /// Of each shard.
-    pub(crate) fn counts(&self) -> HashMap<u16, u64> {
-        let shards = self.pages.shards().into_iter();
-        shards.map(|shard| (shard, self.count(shard))).collect()
+    /// Of each shard, as far as the tables tell.
+    pub(crate) fn extents(&self) -> HashMap<u16, Extent> {
+        let extent = |shard| {
+            let block = |epochs: &Epochs| epochs.end(shard).map_or(0, |end| end.block);
+            let newest = block(&self.pages).max(block(&self.late));
+            (shard, Extent { payments: self.count(shard), covered: 0, newest })
+        };
+        self.pages.shards().into_iter().map(extent).collect()
     }
 
     pub(crate) fn state(&self, shard: u16, sequence: u64) -> Result<Option<Vec<u8>>, HistoryError> {
@@ -156,19 +190,20 @@ impl Store {
     pub(crate) fn put(
         &self,
         shard: u16,
+        block: u64,
         rows: &mut dyn Iterator<Item = Row>,
         filter: &Filter,
     ) -> Result<(), HistoryError> {
         self.wait()?;
         let border = self.pages.end(shard).map(|end| end.last);
-        let mut pages = Pages::new(self, shard, border);
-        let mut late = self.late.writer(shard);
+        let mut pages = Pages::new(self.pages.writer(shard, block), shard, border);
+        let mut late = self.late.writer(shard, block);
         let mut keys = Vec::new();
         let mut last = None;
         for row in rows {
             check(shard, last, &row)?;
             last = Some(row.sequence);
-            keys.extend(row.digest.map(|digest| (digest, row.sequence)));
+            keys.push((row.digest, row.sequence));
             if border.is_none_or(|border| border < row.sequence) {
                 pages.push(row.sequence, &row.state)?;
                 continue;
@@ -185,8 +220,7 @@ impl Store {
 
     /// A late row is the payment's first one.
     fn is_new(&self, shard: u16, row: &Row, filter: &Filter) -> Result<bool, HistoryError> {
-        let Some(digest) = &row.digest else { return Ok(false) };
-        Ok(!filter.contains(digest) || self.state(shard, row.sequence)?.is_none())
+        Ok(!filter.contains(&row.digest) || self.state(shard, row.sequence)?.is_none())
     }
 
     fn put_keys(
@@ -195,7 +229,7 @@ impl Store {
         mut keys: Vec<([u8; 16], u64)>,
         filter: &Filter,
     ) -> Result<(), HistoryError> {
-        keys.sort_unstable();
+        keys.sort_unstable_by_key(|(digest, sequence)| (u128::from_be_bytes(*digest), *sequence));
         keys.dedup_by(|next, kept| {
             let same = next.0 == kept.0;
             kept.1 = if same { next.1 } else { kept.1 };
@@ -203,7 +237,7 @@ impl Store {
         });
         filter.reserve(keys.len() as u64);
         keys.iter().for_each(|(digest, _)| filter.insert(digest));
-        let mut writer = self.keys.writer(shard);
+        let mut writer = self.keys.writer(shard, 0);
         let mut found = Vec::new();
         for (digest, sequence) in keys {
             encode_found(shard, sequence, &mut found);
@@ -260,26 +294,47 @@ impl Store {
         Ok(filter)
     }
 
-    /// A shard's rows from a sequence on, in ascending order.
-    pub(crate) fn rows(&self, shard: u16, from: u64) -> Rows {
-        // Newest first: of rows with the same sequence the first source's counts.
-        let (first, last) = (place(shard, from), place(shard, u64::MAX));
-        let late = self.late.of_shard(shard, from).into_iter().rev();
-        let late = late.map(|epoch| {
-            let rows = self.late.range(epoch, &first, &last);
-            let rows = rows.map(|row| {
+    /// A shard's rows from a sequence on, in ascending order, without those of epochs that have
+    /// nothing newer than `since`.
+    pub(crate) fn rows(&self, shard: u16, since: u64, from: u64) -> impl Iterator<Item = Found> {
+        let old_pages_end = self.pages.until(shard, since).map(|(_, end)| end.last);
+        let new_epoch = self.late.until(shard, since).map_or(0, |(epoch, _)| epoch + 1);
+        let changed = old_pages_end.filter(|end| from <= *end);
+        let changed = changed.map(|end| Rows(self.late_rows(shard, new_epoch, from..=end)));
+        let first = old_pages_end.map_or(Some(from), |end| Some(end.checked_add(1)?.max(from)));
+        // A row of a new page may have given way to one of an old epoch.
+        let new = first.into_iter().flat_map(move |first| {
+            let mut sources = self.late_rows(shard, 0, first..=u64::MAX);
+            sources.push(self.paged_rows(shard, first).peekable());
+            Rows(sources)
+        });
+        changed.into_iter().flatten().chain(new)
+    }
+
+    /// Those of each epoch from `oldest` on, the newest epoch first.
+    fn late_rows(
+        &self,
+        shard: u16,
+        oldest: u32,
+        of: RangeInclusive<u64>,
+    ) -> Vec<Peekable<Source<'_>>> {
+        let (first, last) = (place(shard, *of.start()), place(shard, *of.end()));
+        let source = |epoch| {
+            let rows = self.late.range(epoch, &first, &last).map(|row| {
                 let (key, state) = row?;
                 Ok((number(&key)?, state.to_vec()))
             });
             (Box::new(rows) as Source).peekable()
-        });
-        let late: Vec<_> = late.collect();
-        let first = place(shard, from / PAGE);
+        };
+        let epochs = self.late.of_shard(shard, *of.start()).into_iter().rev();
+        epochs.filter(|epoch| *epoch >= oldest).map(source).collect()
+    }
+
+    fn paged_rows(&self, shard: u16, from: u64) -> Source<'_> {
+        let (first, last) = (place(shard, from / PAGE), place(shard, u64::MAX));
         let epochs = self.pages.of_shard(shard, from).into_iter();
-        let ranges: Vec<_> = epochs.map(|epoch| self.pages.range(epoch, &first, &last)).collect();
-        let pages = ranges.into_iter().flatten().flat_map(move |page| page_rows(page, from));
-        let pages = (Box::new(pages) as Source).peekable();
-        Rows { sources: late.into_iter().chain([pages]).collect() }
+        let pages = epochs.flat_map(move |epoch| self.pages.range(epoch, &first, &last));
+        Box::new(pages.flat_map(move |page| page_rows(page, from)))
     }
 }
 
@@ -294,8 +349,7 @@ struct Pages<'a> {
 }
 
 impl<'a> Pages<'a> {
-    fn new(store: &'a Store, shard: u16, border: Option<u64>) -> Pages<'a> {
-        let writer = store.pages.writer(shard);
+    fn new(writer: Writer<'a>, shard: u16, border: Option<u64>) -> Pages<'a> {
         Pages { writer, shard, border, number: 0, page: Vec::new() }
     }
 
@@ -360,24 +414,24 @@ fn chunk_key(part: usize, chunk: usize) -> [u8; 9] {
     key
 }
 
-type Source = Box<dyn Iterator<Item = Result<(u64, Vec<u8>), HistoryError>>>;
+/// A sequence and its state.
+type Found = Result<(u64, Vec<u8>), HistoryError>;
+type Source<'a> = Box<dyn Iterator<Item = Found> + 'a>;
 
 /// Merges rows of several sources, each in ascending order. Of those with the same sequence the
 /// first source's counts.
-pub(crate) struct Rows {
-    sources: Vec<Peekable<Source>>,
-}
+struct Rows<'a>(Vec<Peekable<Source<'a>>>);
 
-impl Iterator for Rows {
-    type Item = Result<(u64, Vec<u8>), HistoryError>;
+impl Iterator for Rows<'_> {
+    type Item = Found;
 
     fn next(&mut self) -> Option<Self::Item> {
         // An error comes before all rows.
         let sequence =
             |row: &Self::Item| row.as_ref().map_or(None, |(sequence, _)| Some(*sequence));
-        let next = self.sources.iter_mut().filter_map(Peekable::peek).map(sequence).min()?;
+        let next = self.0.iter_mut().filter_map(Peekable::peek).map(sequence).min()?;
         let same = |row: &Self::Item| sequence(row) == next;
-        let mut rows = self.sources.iter_mut().filter_map(|source| source.next_if(same));
+        let mut rows = self.0.iter_mut().filter_map(|source| source.next_if(same));
         let newest = rows.next();
         rows.for_each(drop);
         newest
@@ -385,10 +439,7 @@ impl Iterator for Rows {
 }
 
 /// The rows of a page from a sequence on.
-fn page_rows(
-    page: fjall::Result<(Slice, Slice)>,
-    from: u64,
-) -> Vec<Result<(u64, Vec<u8>), HistoryError>> {
+fn page_rows(page: fjall::Result<(Slice, Slice)>, from: u64) -> Vec<Found> {
     let rows = || {
         let (key, page) = page?;
         let first = number(&key)? * PAGE;

@@ -36,6 +36,6 @@ fn state(shard: u16, sequence: u64, version: u64) -> Vec<u8> {
 }
 
 fn row(shard: u16, sequence: u64, version: u64) -> Row {
-    let digest = Some(digest(shard, sequence));
+    let digest = digest(shard, sequence);
     Row { sequence, digest, state: state(shard, sequence, version) }
 }

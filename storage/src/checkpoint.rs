@@ -102,6 +102,13 @@ fn parse_name(name: &str) -> Option<(u16, u64)> {
     (file_name(parsed.0, parsed.1) == name).then_some(parsed)
 }
 
+impl Checkpoints {
+    /// Checkpoints of the same log in another directory.
+    pub fn in_dir(&self, dir: PathBuf) -> Checkpoints {
+        Checkpoints::new(DirFiles::new(dir), self.identity)
+    }
+}
+
 impl<F: Files> Checkpoints<F> {
     pub(crate) fn new(files: F, identity: Identity) -> Checkpoints<F> {
         Checkpoints { files, identity }

@@ -7,6 +7,7 @@
 
 mod admin;
 mod check;
+mod history;
 mod init;
 mod log;
 mod recover;
@@ -61,6 +62,9 @@ enum Command {
     /// Check or print a log.
     #[command(subcommand)]
     Log(log::LogCommand),
+    /// Back up the settled payments of a site that is alone.
+    #[command(subcommand)]
+    History(history::HistoryCommand),
     /// Write manual pages and shell completions below DIR/usr/share.
     Pages {
         /// The directory.
@@ -151,6 +155,7 @@ impl Cli {
                 recover::run(out, &mut std::io::stdin().lock(), &config()?)
             }
             Command::Log(command) => log::run(out, command),
+            Command::History(command) => history::run(out, &config()?, command),
             Command::Pages { dir } => pages::write(Self::command(), &dir)
                 .map_err(|error| Failure::new(Exit::Environment, error)),
         }

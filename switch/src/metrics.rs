@@ -379,6 +379,12 @@ pub struct Metrics {
     pub history_reads: Counter,
     /// Those that failed.
     pub history_failures: Counter,
+    /// Times that all of the history was read and found sound.
+    pub history_scrubs: Counter,
+    /// 1 once damage was found in it.
+    pub history_damaged: Gauge,
+    /// Shards of which it lacks payments.
+    pub history_incomplete: Gauge,
     /// States that reached another site.
     pub snapshots_sent: Counter,
     /// States of other sites that this one goes on from.
@@ -491,6 +497,9 @@ impl Metrics {
             checkpoint_failures: Counter::default(),
             history_reads: Counter::default(),
             history_failures: Counter::default(),
+            history_scrubs: Counter::default(),
+            history_damaged: Gauge::default(),
+            history_incomplete: Gauge::default(),
             snapshots_sent: Counter::default(),
             snapshots_installed: Counter::default(),
             snapshot_failures: Counter::default(),

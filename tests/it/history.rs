@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use protocol::code::{Code, OrderState, RefundState};
@@ -24,24 +25,37 @@ fn with_old_payment() -> (Deployment, Merchant, Vec<u8>) {
     let deployment = Deployment::init(20);
     deployment.small_segments();
     deployment.edit("[log]", "[log]\ncheckpoint_mib = 1");
-    deployment.edit("[engine]", "[engine]\nrecent_mib = 0");
+    deployment.edit("[engine]", "[history]\nrecent_mib = 0\n[engine]");
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);
     let old = signed_pay(&m, &pay(&m, "old", 100), 1);
     assert_eq!(ask(&deployment, &old).state, OrderState::Paid);
-    let mut next = 2_u64;
-    wait_until("payments leave memory", || {
-        let numbers = next..next + 300;
-        next = numbers.end;
-        let one = |number| signed_pay(&m, &pay(&m, &format!("h-{number}"), 10), number);
-        let paid = ask_all(&deployment, numbers.map(one));
-        assert!(paid.iter().all(|reply| reply.state == OrderState::Paid));
-        sum(&deployment, "orders_in_memory") < 300
-    });
+    pay_until_forgotten(&deployment, &m, "h");
     assert!(switch.stop().success());
     deployment.without_channel();
     (deployment, m, old)
+}
+
+/// Pays until all earlier payments are in the history.
+fn pay_until_forgotten(deployment: &Deployment, m: &Merchant, prefix: &str) {
+    let (mut next, before) = (2_u64, deployment.metric("checkpoints_total"));
+    wait_until("payments leave memory", || {
+        let numbers = next..next + 300;
+        next = numbers.end;
+        let one = |number| signed_pay(m, &pay(m, &format!("{prefix}-{number}"), 10), number);
+        let paid = ask_all(deployment, numbers.map(one));
+        assert!(paid.iter().all(|reply| reply.state == OrderState::Paid));
+        next > 3_000 && deployment.metric("checkpoints_total") > before + 2
+    });
+}
+
+fn refund(deployment: &Deployment, m: &Merchant) {
+    run(async {
+        let mut gateway = Gateway::open(deployment).await;
+        let reply = gateway.refund(&signed_refund(m, by_no("old"), "back", 40, 8)).await;
+        assert_eq!((reply.state, reply.refunded), (RefundState::Success, 40));
+    });
 }
 
 fn query(deployment: &Deployment, m: &Merchant) -> protocol::message::OrderReply {
@@ -65,11 +79,7 @@ fn a_payment_of_long_ago_is_told_explained_and_given_back() {
     let switch = deployment.serve();
     let explained = done(&deployment.admin(&["explain", &m.id.to_string(), "old"]));
     assert!(explained.contains("PAID"), "{explained}");
-    run(async {
-        let mut gateway = Gateway::open(&deployment).await;
-        let reply = gateway.refund(&signed_refund(&m, by_no("old"), "back", 40, 8)).await;
-        assert_eq!((reply.state, reply.refunded), (RefundState::Success, 40));
-    });
+    refund(&deployment, &m);
     switch.kill();
     let _switch = deployment.serve();
     assert_eq!(query(&deployment, &m).refunded, 40);
@@ -83,7 +93,7 @@ fn refused(deployment: &Deployment, why: &str) {
     assert!(printed.contains(why), "{printed}");
 }
 
-fn tables(dir: &Path) -> Vec<PathBuf> {
+pub fn tables(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let (dirs, files): (Vec<_>, Vec<_>) = entries.partition(|path| path.is_dir());
     let is_table = |path: &PathBuf| path.parent().is_some_and(|dir| dir.ends_with("tables"));
@@ -107,4 +117,64 @@ fn a_store_that_is_gone_or_damaged_is_told() {
         fs::write(&table, bytes).unwrap();
     }
     refused(&deployment, "the history is damaged");
+}
+
+/// Flips a bit in the first page of the largest table, where a start does not look.
+pub fn damage_page(store: &Path) {
+    let mut pages = tables(&store.join("store/keyspaces/1"));
+    pages.sort_by_key(|table| fs::metadata(table).unwrap().len());
+    let table = pages.pop().expect("a table");
+    let mut bytes = fs::read(&table).unwrap();
+    bytes[90] ^= 1;
+    fs::write(table, bytes).unwrap();
+}
+
+fn copy_dir(from: &Path, to: &Path) {
+    drop(fs::remove_dir_all(to));
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
+
+#[test]
+fn a_site_alone_finds_damage_and_gets_its_history_back_from_a_copy_and_the_log() {
+    let (deployment, m, old) = with_old_payment();
+    let (store, copy) = (deployment.file("data/site-1/history"), deployment.file("copy"));
+    let make_copy =
+        || done(&deployment.configured(1, "history", &["copy", copy.to_str().unwrap()]));
+    let _channel = deployment.channel(&[]);
+    let switch = deployment.serve();
+    wait_until("the scrub is through", || deployment.metric("history_scrubs_total") == 1);
+    make_copy();
+    refund(&deployment, &m);
+    pay_until_forgotten(&deployment, &m, "later");
+    switch.kill();
+
+    damage_page(&store);
+    let switch = deployment.serve();
+    wait_until("the damage is found", || deployment.metric("history_damaged") == 1);
+    switch.kill();
+
+    copy_dir(&copy.join("history"), &store);
+    refused(&deployment, "is an older copy");
+    make_copy();
+    copy_dir(&copy.join("history"), &store);
+    let _switch = deployment.serve();
+    assert_eq!(query(&deployment, &m).refunded, 40);
+    assert!(ask(&deployment, &old).replayed);
+}
+
+#[test]
+fn the_load_generator_asks_about_the_payments_of_an_earlier_run() {
+    let deployment = Deployment::init(20);
+    let _running = (deployment.channel(&[]), deployment.serve());
+    let gateway = deployment.file("gateway.toml");
+    let run = |more: &str| {
+        let options = format!("--rate 200 --duration 1 --warmup 0 --run-id 7 {more}");
+        let mut args = vec!["run", "--config", gateway.to_str().unwrap()];
+        args.extend(options.split_whitespace());
+        tests::text(&deployment.loadgen(&args))
+    };
+    run("");
+    let told = run("--known 200 --mix pay=1,refund=1");
+    assert!(told.contains("refund") && !told.contains("ORDER_NOT_FOUND"), "{told}");
+    wait_until("its own payments are new ones", || sum(&deployment, "orders") > 250);
 }

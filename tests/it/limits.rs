@@ -37,6 +37,9 @@ fn a_shard_that_fills_up_is_said_before_it_takes_no_more_payments() {
     let deployment = Deployment::init(1);
     deployment.edit("shards = 12", "shards = 1");
     deployment.edit("[engine]", "[engine]\norders_max_per_shard = 1000");
+    // Without checkpoints no payment leaves memory.
+    deployment.edit("keep_mib = 1024", "checkpoint_mib = 0");
+    deployment.edit("archive_mib", "# archive_mib");
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);
@@ -65,6 +68,25 @@ fn a_shard_that_fills_up_is_said_before_it_takes_no_more_payments() {
     let reply = ask(&deployment, &signed_pay(&m, &pay(&m, "beyond-0", 100), 1));
     assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid));
     assert_eq!(alarms(&deployment), 0);
+}
+
+/// Long before the log calls for a checkpoint, and although `history.recent_mib` has room.
+#[test]
+fn settled_payments_do_not_fill_a_shard() {
+    let deployment = Deployment::init(1);
+    deployment.edit("shards = 12", "shards = 1");
+    deployment.edit("[engine]", "[engine]\norders_max_per_shard = 1000");
+    let _running = (deployment.channel(&[]), deployment.serve());
+    let m = merchant(&deployment, 0);
+    let of_shard = |name| deployment.labelled_metric(name, "shard=\"0\"");
+    run(async {
+        let mut gateway = Gateway::open(&deployment).await;
+        for round in 1..=10 {
+            assert_eq!(pays(&mut gateway, &m, &format!("r{round}"), 200).await, [Code::Ok; 200]);
+            wait_until("they are counted", || of_shard("orders") == 200 * round);
+            wait_until("there is room", || of_shard("orders_in_memory") <= 600);
+        }
+    });
 }
 
 #[test]

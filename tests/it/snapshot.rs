@@ -10,6 +10,7 @@ use tests::gateway::Merchant;
 use tests::{done, text, wait_until};
 
 use crate::cluster::{connect, one_of_each_shard, paid, queried, wait_spread};
+use crate::history::{damage_page, tables};
 use crate::run;
 
 const SHARDS: usize = 12;
@@ -27,7 +28,7 @@ fn sites(sites: u8, voters: u8) -> Cluster {
         deployment.small_segments_of(site);
         deployment.edit_site(site, "[log]", "[log]\ncheckpoint_mib = 1");
         deployment.edit_site(site, "keep_mib = 1024", "keep_mib = 1");
-        deployment.edit_site(site, "[engine]", "[engine]\nrecent_mib = 0");
+        deployment.edit_site(site, "[engine]", "[history]\nrecent_mib = 0\n[engine]");
     }
     cluster
 }
@@ -184,4 +185,40 @@ fn a_new_site_joins_when_the_logs_have_lost_their_beginning() {
         }
         check_each(&client, &merchants, "before", &before).await;
     });
+}
+
+#[test]
+fn a_site_with_a_damaged_history_leads_only_once_it_has_copied_that_of_the_others() {
+    let mut cluster = sites(3, 3);
+    let _channel = cluster.deployment.channel(&[]);
+    cluster.start();
+    let merchants = one_of_each_shard(&cluster);
+    let old = run(async { pay_each(&connect(&cluster).await, &merchants, "old").await });
+    load_until_released(&cluster, &[1, 2, 3]);
+    let store = cluster.deployment.file("data/site-3/history");
+    let metric = |cluster: &Cluster, name| cluster.deployment.site_metric(3, name);
+
+    cluster.kill(3);
+    damage_page(&store);
+    cluster.bring_up(3);
+    wait_until("the damage is found", || metric(&cluster, "history_damaged") == 1);
+    wait_until("the others lead", || matches!(cluster.leads(3)[..], [0, _, _, 0]));
+
+    // Now it does not open at all. The copy is interrupted, and has one source left.
+    cluster.kill(3);
+    tables(&store).iter().for_each(|table| std::fs::write(table, "no table").unwrap());
+    cluster.start_site(3);
+    wait_until("one shard is copied", || cluster.process(3).printed().contains("whole again"));
+    assert!(cluster.process(3).printed().contains("history.damaged-"));
+    cluster.kill(3);
+    cluster.kill(2);
+    cluster.bring_up(3);
+    wait_until("all are copied", || metric(&cluster, "history_incomplete_shards") == 0);
+    cluster.bring_up(2);
+    cluster.admin(3, &["drain", "1"]);
+    cluster.admin(3, &["drain", "2"]);
+    wait_until("site 3 leads all", || cluster.leads(3) == [0, 0, 0, SHARDS]);
+    run(async { check_each(&connect(&cluster).await, &merchants, "old", &old).await });
+    assert!(metric(&cluster, "history_reads_total") > 0);
+    assert_eq!(metric(&cluster, "history_damaged"), 0);
 }

@@ -173,7 +173,7 @@ impl Deployment {
         self.configured(site, "check", &[])
     }
 
-    fn configured(&self, site: u8, command: &str, args: &[&str]) -> Output {
+    pub fn configured(&self, site: u8, command: &str, args: &[&str]) -> Output {
         let config = self.site_file(site);
         let own = [command, "--config", config.to_str().expect("a UTF-8 path")];
         self.payswitch(&[&own, args].concat())

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::{SMALL, digest, dir, mix, row, state};
-use crate::{Damage, DiskHistory, History, HistoryError};
+use crate::{Damage, DiskHistory, History, HistoryError, Scrub};
 
 const PAYMENTS: u64 = 1500;
 
@@ -14,7 +14,7 @@ fn store(dir: &Path) {
     for first in (0..PAYMENTS).step_by(100) {
         let late = (first.saturating_sub(150)..first).step_by(7);
         let rows = late.chain(first..first + 100);
-        history.put(3, &mut rows.map(|sequence| row(3, sequence, first))).unwrap();
+        history.put(3, 1, &mut rows.map(|sequence| row(3, sequence, first))).unwrap();
     }
 }
 
@@ -43,9 +43,9 @@ fn ask(dir: &Path) -> Result<(), HistoryError> {
             Err(error) => result = Err(error),
         }
     }
-    assert_eq!(history.count(3), PAYMENTS);
+    assert_eq!(history.extent(3).payments, PAYMENTS);
     let mut next = 0;
-    let rows = history.rows(3, 0, &mut |sequence, found| {
+    let rows = history.rows(3, 0, 0, &mut |sequence, found| {
         assert_eq!((sequence, found), (next, &state(3, sequence, newest(sequence))[..]));
         next += 1;
         true
@@ -136,6 +136,25 @@ fn short_files_are_found() {
     });
     println!("{harmless} harmless, {found} found");
     assert!(found > harmless);
+}
+
+#[test]
+fn a_scrub_finds_what_nobody_asks_for() {
+    let dir = dir();
+    let history = DiskHistory::open(dir.path()).unwrap();
+    history.put(0, 1, &mut (0..50_000).map(|sequence| row(0, sequence, 0))).unwrap();
+    drop(history);
+    let scrubbed = || -> Result<usize, HistoryError> {
+        let (history, mut scrub) = (DiskHistory::open(dir.path()).unwrap(), Scrub::default());
+        std::iter::from_fn(|| history.scrub(&mut scrub).transpose()).sum()
+    };
+    assert!(scrubbed().unwrap() > 50_000 * 80);
+    let table = files(&dir.path().join("store/keyspaces/1/tables")).remove(0);
+    let mut bytes = fs::read(&table).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(table, bytes).unwrap();
+    assert!(scrubbed().unwrap_err().is_damage());
 }
 
 #[test]

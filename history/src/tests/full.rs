@@ -1,8 +1,9 @@
 //! A disk that is full: puts say so, what was stored is found, and when there is space again
-//! puts go on. Runs where `HISTORY_TEST_SMALL_DISK` names a directory on a disk of some 300 MB.
+//! puts go on. The test runs itself again where it can mount a small disk that nobody else sees.
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use super::{digest, row, state};
 use crate::{DiskHistory, History, HistoryError};
@@ -11,7 +12,7 @@ const ROWS: u64 = 10_000;
 
 fn put(history: &DiskHistory, number: u64) -> Result<(), HistoryError> {
     let rows = number * ROWS..(number + 1) * ROWS;
-    history.put(0, &mut rows.map(|sequence| row(0, sequence, 0)))
+    history.put(0, 1, &mut rows.map(|sequence| row(0, sequence, 0)))
 }
 
 fn check(history: &DiskHistory, puts: u64) {
@@ -21,9 +22,25 @@ fn check(history: &DiskHistory, puts: u64) {
     }
 }
 
+fn on_small_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let mounted = || {
+        let mut command = Command::new("unshare");
+        let script = r#"mount -t tmpfs -o size=240m none "$HISTORY_TEST_SMALL_DISK" && exec "$@""#;
+        command.args(["--map-root-user", "--mount", "sh", "-c", script, "sh"]);
+        command.env("HISTORY_TEST_SMALL_DISK", dir.path());
+        command
+    };
+    if !mounted().arg("true").status().is_ok_and(|status| status.success()) {
+        return eprintln!("SKIPPED: `unshare` cannot mount a small disk here");
+    }
+    let this = std::env::current_exe().unwrap();
+    assert!(mounted().arg(this).arg("a_full_disk_heals").status().unwrap().success());
+}
+
 #[test]
 fn a_full_disk_heals() {
-    let Some(dir) = std::env::var_os("HISTORY_TEST_SMALL_DISK") else { return };
+    let Some(dir) = std::env::var_os("HISTORY_TEST_SMALL_DISK") else { return on_small_disk() };
     let (dir, other) = (Path::new(&dir).join("history"), Path::new(&dir).join("other"));
     fs::write(&other, vec![0; 200 << 20]).unwrap();
     let history = DiskHistory::open(&dir).unwrap();
@@ -36,7 +53,7 @@ fn a_full_disk_heals() {
     fs::remove_file(other).unwrap();
     (full..full + 5).for_each(|number| put(&history, number).unwrap());
     check(&history, full + 5);
-    assert_eq!(history.count(0), (full + 5) * ROWS);
+    assert_eq!(history.extent(0).payments, (full + 5) * ROWS);
     drop(history);
     check(&DiskHistory::open(&dir).unwrap(), full + 5);
 }

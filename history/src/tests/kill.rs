@@ -24,7 +24,7 @@ fn child() {
     let done = (0..).find(|put| history.state(0, rows(*put).end - 1).unwrap().is_none()).unwrap();
     // The last put may be there in part only. It is put again, as the interface asks for.
     for put in done.saturating_sub(1).. {
-        history.put(0, &mut rows(put).map(|sequence| row(0, sequence, put))).unwrap();
+        history.put(0, 1, &mut rows(put).map(|sequence| row(0, sequence, put))).unwrap();
         println!("durable {put}");
     }
 }
@@ -66,11 +66,11 @@ fn check(history: &DiskHistory, last: u64) {
     // Each payment counts once, however often it was put.
     let mut there = 0;
     history
-        .rows(0, 0, &mut |_, _| {
+        .rows(0, 0, 0, &mut |_, _| {
             there += 1;
             true
         })
         .unwrap();
-    assert_eq!(history.count(0), there);
+    assert_eq!(history.extent(0).payments, there);
     assert!(there >= end);
 }

@@ -27,14 +27,11 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(prop_oneof![4 => put, 1 => Just(Step::Open)], 1..16)
 }
 
-/// Rows of a put; whether a payment that is there comes with its digest differs from one to the
-/// next.
-fn rows(model: &Model, step: u64, shard: u16, sequences: &BTreeSet<u64>, bytes: usize) -> Vec<Row> {
+fn rows(step: u64, shard: u16, sequences: &BTreeSet<u64>, bytes: usize) -> Vec<Row> {
     let row = |&sequence: &u64| {
-        let known = model.contains_key(&(shard, sequence)) && (sequence + step).is_multiple_of(2);
         let mut state = state(shard, sequence, step);
         state.resize(bytes, 1);
-        Row { sequence, digest: (!known).then(|| digest(shard, sequence)), state }
+        Row { sequence, digest: digest(shard, sequence), state }
     };
     sequences.iter().map(row).collect()
 }
@@ -52,7 +49,7 @@ fn check(history: &dyn History, model: &Model) {
             assert_eq!(history.find(&digest(shard, sequence)).unwrap(), None);
         }
         let of_shard = model.range((shard, 0)..=(shard, u64::MAX));
-        assert_eq!(history.count(shard), of_shard.count() as u64);
+        assert_eq!(history.extent(shard).payments, of_shard.count() as u64);
         for from in [0, 63, 200, u64::MAX] {
             let expected: Vec<_> =
                 model.range((shard, from)..=(shard, u64::MAX)).take(300).collect();
@@ -61,7 +58,7 @@ fn check(history: &dyn History, model: &Model) {
                 found.push(((shard, sequence), state.to_vec()));
                 found.len() < 300
             };
-            history.rows(shard, from, &mut take).unwrap();
+            history.rows(shard, 0, from, &mut take).unwrap();
             let found: Vec<_> = found.iter().map(|(place, state)| (place, state)).collect();
             assert_eq!(found, expected);
         }
@@ -70,11 +67,15 @@ fn check(history: &dyn History, model: &Model) {
 
 fn run(steps: &[Step], mut history: Box<dyn History>, open: &dyn Fn() -> Box<dyn History>) {
     let mut model = Model::new();
-    for (number, step) in steps.iter().enumerate() {
+    let (mut blocks, mut covered) = (BTreeMap::new(), BTreeMap::new());
+    for (block, step) in (1..).zip(steps) {
         match step {
             Step::Put { shard, sequences, bytes } => {
-                let rows = rows(&model, number as u64, *shard, sequences, *bytes);
-                history.put(*shard, &mut rows.iter().cloned()).unwrap();
+                let rows = rows(block, *shard, sequences, *bytes);
+                history.put(*shard, block, &mut rows.iter().cloned()).unwrap();
+                history.cover(*shard, block).unwrap();
+                covered.insert(*shard, block);
+                blocks.extend(rows.iter().map(|row| ((*shard, row.sequence), block)));
                 model.extend(rows.into_iter().map(|row| ((*shard, row.sequence), row.state)));
             }
             Step::Open => {
@@ -84,6 +85,40 @@ fn run(steps: &[Step], mut history: Box<dyn History>, open: &dyn Fn() -> Box<dyn
         }
     }
     check(&*history, &model);
+    for (shard, last) in covered {
+        assert_eq!(history.extent(shard).covered, last);
+        for since in 1..=last {
+            let found = changed(&*history, shard, since);
+            assert!(found.iter().all(|(sequence, state)| model[&(shard, *sequence)] == *state));
+            for ((_, sequence), block) in blocks.range((shard, 0)..=(shard, u64::MAX)) {
+                assert!(
+                    *block <= since || found.contains_key(sequence),
+                    "{sequence} since {since}"
+                );
+                assert!(*block <= history.extent(shard).newest);
+            }
+        }
+    }
+}
+
+fn changed(history: &dyn History, shard: u16, since: u64) -> BTreeMap<u64, Vec<u8>> {
+    let mut found = BTreeMap::new();
+    let mut take = |sequence, state: &[u8]| found.insert(sequence, state.to_vec()).is_none();
+    history.rows(shard, since, 0, &mut take).unwrap();
+    found
+}
+
+/// A site that was away for a moment is not sent years of payments.
+#[test]
+fn old_epochs_are_left_out() {
+    let dir = dir();
+    let history = DiskHistory::open_with(dir.path(), SMALL).unwrap();
+    for block in 1..=20 {
+        let sequences = [block].into_iter().chain(block * 128..(block + 1) * 128);
+        history.put(1, block, &mut sequences.map(|sequence| super::row(1, sequence, 0))).unwrap();
+    }
+    let found = changed(&history, 1, 19);
+    assert!(found.contains_key(&20) && (129..200).contains(&found.len()), "{}", found.len());
 }
 
 proptest! {
@@ -110,7 +145,7 @@ fn readers_see_old_or_new_rows() {
     let history = DiskHistory::open_with(dir.path(), SMALL).unwrap();
     let put = |version| {
         let rows = (0..300).map(|sequence| super::row(1, sequence, version));
-        history.put(1, &mut rows.chain([super::row(1, 300 + version, version)])).unwrap();
+        history.put(1, 1, &mut rows.chain([super::row(1, 300 + version, version)])).unwrap();
     };
     put(0);
     let done = std::sync::atomic::AtomicBool::new(false);
@@ -140,7 +175,7 @@ fn small_puts_are_merged() {
     let history = DiskHistory::open(dir.path()).unwrap();
     for put in 0..2000 {
         let rows = (put * 3..put * 3 + 3).map(|sequence| super::row(put as u16 % 2, sequence, 0));
-        history.put(put as u16 % 2, &mut rows.into_iter()).unwrap();
+        history.put(put as u16 % 2, 1, &mut rows.into_iter()).unwrap();
     }
     let keyspaces = std::fs::read_dir(dir.path().join("store/keyspaces")).unwrap();
     let tables = |keyspace: std::io::Result<std::fs::DirEntry>| {

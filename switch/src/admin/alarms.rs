@@ -120,6 +120,9 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
     }
     for (alarm, is_raised) in [
         (Alarm::ReloadRefused, past.now.reloads_refused > past.ten_minutes_ago.reloads_refused),
+        (Alarm::HistoryDamaged, metrics.history_damaged.value() > 0),
+        (Alarm::HistoryIncomplete, metrics.history_incomplete.value() > 0),
+        (Alarm::NoPayments, payments_stopped(past)),
         (Alarm::ClockOff, metrics.clock_offset_s.value() > CLOCK_OFF_S),
         (
             Alarm::CheckpointFails,
@@ -133,19 +136,47 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
     all
 }
 
-/// Whether a channel approves less than four fifths of what it approved in the hour before.
+fn payments_stopped(past: &Past<'_>) -> bool {
+    let payments = past.now.payments;
+    payments == past.five_minutes_ago.payments && (1..payments).contains(&past.hour_before.payments)
+}
+
+/// Whether a channel approves at most half of what it approved in the hour before.
 fn approvals_fell(channel: usize, past: &Past<'_>) -> bool {
     let (approved, ended) = past.now.approved(channel, past.five_minutes_ago);
     let (approved_before, ended_before) = past.five_minutes_ago.approved(channel, past.hour_before);
     ended >= ATTEMPTS_MIN
-        && ended_before > 0
-        && 5 * approved * ended_before < 4 * approved_before * ended
+        && approved_before > 0
+        && 2 * approved * ended_before <= approved_before * ended
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::api::ChannelStatus;
     use super::*;
+
+    #[test]
+    fn payments_are_missed_only_where_there_were_some() {
+        let stopped = |counts: [u64; 3]| {
+            let none = || Metrics::sized(1, 1, []).read();
+            let [hour_before, ago, now] = &counts.map(|payments| {
+                let mut reading = none();
+                reading.payments = payments;
+                reading
+            });
+            payments_stopped(&Past {
+                now,
+                minute_ago: ago,
+                five_minutes_ago: ago,
+                ten_minutes_ago: ago,
+                hour_before,
+            })
+        };
+        assert_eq!(
+            [[5, 9, 9], [5, 9, 10], [9, 9, 9], [0, 9, 9]].map(stopped),
+            [true, false, false, false]
+        );
+    }
 
     #[test]
     fn counters_raise_alarms_for_a_while() {
@@ -169,8 +200,10 @@ mod tests {
         assert_eq!(names(), []);
         metrics.ended(1, [40, 0, 9]);
         assert_eq!(names(), [], "too few to judge by");
-        metrics.ended(1, [0, 7, 0]);
-        assert_eq!(names(), [Alarm::ApprovalsFell], "40 of 56, after 900 of 1000");
+        metrics.ended(1, [0, 39, 0]);
+        assert_eq!(names(), [], "more than half");
+        metrics.ended(1, [0, 1, 0]);
+        assert_eq!(names(), [Alarm::ApprovalsFell], "40 of 89, after 900 of 1000");
         metrics.alarm(AlarmKind::Integrity).add(1);
         assert_eq!(names(), [Alarm::ApprovalsFell, Alarm::Integrity]);
         metrics.channel(1).unwrap().sent.add(20);

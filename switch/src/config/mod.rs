@@ -33,6 +33,8 @@ use std::path::{Path, PathBuf};
 
 /// Most streams of a gateway's connection.
 pub const STREAMS_MAX: u32 = 1 << 10;
+/// The directory of settled payments in `data_dir`.
+pub const HISTORY: &str = "history";
 /// What a settled payment takes in memory, about.
 const PAYMENT_BYTES: u64 = 320;
 
@@ -64,6 +66,8 @@ pub struct Config {
     pub worker: WorkerConfig,
     /// The engine's settings that are not per channel.
     pub engine: EngineSection,
+    /// Settled payments.
+    pub history: HistorySection,
     /// Channels, by number.
     pub channels: Vec<ChannelSection>,
     /// Routing rules in order.
@@ -206,6 +210,7 @@ impl Config {
         let replication = document.optional("replication", ReplicationConfig::default);
         let worker = document.optional("worker", WorkerConfig::default);
         let engine = document.optional("engine", EngineSection::default);
+        let history = document.optional("history", HistorySection::default);
         let channels = document.list("channels");
         let routes = document.list("routes");
         let default_route = document.required("default_route");
@@ -230,6 +235,7 @@ impl Config {
             replication: replication?,
             worker: worker?,
             engine: engine?,
+            history: history?,
             channels: channels?,
             routes: routes?,
             default_route: default_route?,
@@ -288,7 +294,7 @@ impl Config {
 
     /// Settled payments that stay in each shard's memory.
     pub fn recent_payments(&self) -> u64 {
-        (u64::from(self.engine.recent_mib) << 20) / PAYMENT_BYTES / u64::from(self.shards)
+        (u64::from(self.history.recent_mib) << 20) / PAYMENT_BYTES / u64::from(self.shards)
     }
 
     /// The HTTP front that the site runs, if it does.

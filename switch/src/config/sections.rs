@@ -271,9 +271,6 @@ pub struct EngineSection {
     pub sync_wait_ms: u64,
     /// Most payments that one shard has in memory.
     pub orders_max_per_shard: u64,
-    /// Memory for settled payments that stay all the same, because most questions and refunds
-    /// come soon, MiB.
-    pub recent_mib: u32,
     /// Most requests waiting for one payment.
     pub waiters_per_order_max: u8,
     /// Most refunds of one payment.
@@ -298,7 +295,6 @@ impl Default for EngineSection {
         Self {
             sync_wait_ms: 2_000,
             orders_max_per_shard: 2_000_000,
-            recent_mib: 1_024,
             waiters_per_order_max: 8,
             refunds_per_order_max: 50,
             refund_window_h: 8_760,
@@ -532,5 +528,21 @@ mod defaults {
         in_doubt_alarm_ms: u64 = 60_000;
         manual_after_ms: u64 = 7_200_000;
         resolver_per_second: u32 = 500;
+    }
+}
+
+/// `[history]`: settled payments.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct HistorySection {
+    /// Memory for settled payments, because most questions and refunds come soon, MiB.
+    pub recent_mib: u32,
+    /// How fast the history is read in search of damage, MiB a second; 0: never.
+    pub scrub_mib_s: u32,
+}
+
+impl Default for HistorySection {
+    fn default() -> Self {
+        Self { recent_mib: 1_024, scrub_mib_s: 4 }
     }
 }

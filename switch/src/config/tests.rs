@@ -118,6 +118,7 @@ fn documented_defaults_are_the_defaults() {
             };
             let (from, to) = match section {
                 "channels" => ("fence_on_cancel", format!("{key} = {value}\nfence_on_cancel")),
+                "history" => ("[log]", format!("[history]\n{key} = {value}\n[log]")),
                 section => (&*format!("[{section}]"), format!("[{section}]\n{key} = {value}")),
             };
             assert!(good.contains(from), "{from}");

@@ -80,7 +80,7 @@ impl Index {
         table.used += 1;
     }
 
-    /// Takes a key out again; only proposals that were never committed leave.
+    /// Takes a key out again.
     pub(super) fn remove(&mut self, digest: &[u8; 16], sequence: u64) {
         let (table, hash) = (&mut self.tables[usize::from(digest[0])], hash_of(digest));
         let mask = table.entries.len() - 1;

@@ -91,7 +91,7 @@ impl Level {
 
     /// Settled payments leave memory: checkpoints hold the others, and a refund's record
     /// brings the payment along.
-    pub(super) fn forgets(self) -> bool {
+    pub(crate) fn forgets(self) -> bool {
         self.0 >= 4
     }
 

@@ -509,6 +509,11 @@ impl Orders {
     /// Raises the floor by one payment, which leaves memory unless it `stays`.
     pub(super) fn raise_floor(&mut self, stays: bool) {
         let sequence = self.floor;
+        // Nothing has touched these for long.
+        self.warm(sequence + 8);
+        if let Some(soon) = self.slots.get(sequence + 4) {
+            self.index.warm(&soon.digest);
+        }
         if let Some(slot) = self.slots.get_mut(sequence).filter(|_| sequence > 0) {
             let order = std::mem::replace(slot, Order::nothing());
             if stays {

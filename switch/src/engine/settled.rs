@@ -26,6 +26,9 @@ use std::collections::{BTreeSet, VecDeque};
 /// Tests forget sooner, because their runs are short.
 const STAYS_US: u64 = if cfg!(test) { 200_000 } else { 10_000_000 };
 
+/// New payments after which a checkpoint is due however small they are in the log.
+const UNSTORED_MAX: u64 = 1 << 18;
+
 /// What this replica's store has. Nothing of it is replicated.
 pub(super) struct Stored {
     /// Payments before this one are in the store as they stand, but for those that are `missing`.
@@ -202,12 +205,26 @@ impl Engine {
         self.orders.held()
     }
 
+    /// Whether so many payments wait for a checkpoint that memory calls for one.
+    pub fn has_many_unstored(&self) -> bool {
+        let many = UNSTORED_MAX.min(self.config.orders_max / 4);
+        self.level.forgets() && self.orders.committed - self.stored.before > many
+    }
+
+    /// Whether the shard is half full of payments that were open at the last checkpoint and may
+    /// have settled since.
+    pub fn is_crowded(&self) -> bool {
+        self.stored.missing.len() as u64 > self.config.orders_max / 2
+    }
+
     /// Lets payments leave memory, `count` at most, while there are more than `keep`; whether
     /// there were so many to look at.
     pub fn release(&mut self, keep: u64, count: u32, now: Now) -> bool {
         if !self.deferred.is_empty() || !self.postponed.is_empty() {
             return false;
         }
+        // Settled payments must not fill the shard.
+        let keep = keep.min(self.config.orders_max / 2);
         for _ in 0..count {
             let over = |since_us: u64| since_us.saturating_add(STAYS_US) <= now.mono_us;
             if let Some((_, sequence)) = self.stored.leaving.pop_front_if(|(at, _)| over(*at)) {
@@ -257,7 +274,7 @@ impl Engine {
 
     /// What a refund's record brings along: nothing while the payment is sure to be open when
     /// it is applied.
-    pub(super) fn brought_along(&self, sequence: u64) -> Vec<u8> {
+    pub(crate) fn brought_along(&self, sequence: u64) -> Vec<u8> {
         let mut state = Vec::new();
         if self.level.forgets() && !self.orders.busy.has(sequence) {
             self.pack(&mut state, sequence);

@@ -88,6 +88,10 @@ alarms! {
         "payswitch_disk_full == 1"
         "the disk of site {site} is full: it takes no new payments"
         "df -h"
+    HistoryDamaged Page 0
+        "payswitch_history_damaged == 1"
+        "the history of site {site} is damaged"
+        "journalctl -u payswitch -g history"
     MerchantsLockedOut Page 0
         "payswitch_merchants_locked_out > 0"
         "site {site} cannot read the keys of some merchants"
@@ -117,8 +121,12 @@ alarms! {
         "a limit is used up: new payments are refused"
         "payswitch admin status"
     ApprovalsFell Page 60
-        "sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[5m])) / sum by (channel) (rate(payswitch_channel_outcomes_total[5m])) < 0.8 * sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[1h] offset 5m)) / sum by (channel) (rate(payswitch_channel_outcomes_total[1h] offset 5m)) and sum by (channel) (increase(payswitch_channel_outcomes_total[5m])) >= 50"
-        "channel {channel} approves far fewer payments than in the hour before"
+        "sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[5m])) / sum by (channel) (rate(payswitch_channel_outcomes_total[5m])) <= 0.5 * (sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[1h] offset 5m)) / sum by (channel) (rate(payswitch_channel_outcomes_total[1h] offset 5m)) > 0) and sum by (channel) (increase(payswitch_channel_outcomes_total[5m])) >= 50"
+        "channel {channel} approves at most half of the share that it did in the hour before"
+        "payswitch admin status"
+    NoPayments Ticket 0
+        "sum(max by (shard) (payswitch_orders)) == sum(max by (shard) (payswitch_orders offset 5m)) > (sum(max by (shard) (payswitch_orders offset 65m)) > 0)"
+        "no payment has come for five minutes, and there were some in the hour before"
         "payswitch admin status"
     Integrity Ticket 0
         "increase(payswitch_alarms_total{kind=\"integrity\"}[10m]) > 0"
@@ -168,6 +176,10 @@ alarms! {
         "increase(payswitch_checkpoint_failures_total[10m]) > 0"
         "site {site} cannot write checkpoints"
         "df -h"
+    HistoryIncomplete Ticket 0
+        "payswitch_history_incomplete_shards > 0"
+        "site {site} copies its history from the other sites"
+        "journalctl -u payswitch -g history"
 }
 
 impl Alarm {

@@ -15,6 +15,8 @@ pub struct Reading {
     alarms: [u64; 7],
     /// Checkpoints given up.
     pub checkpoint_failures: u64,
+    /// Payments of all sites; 0 until the log is read.
+    pub payments: u64,
     /// Certificates and keys read again.
     pub reloads: u64,
     /// Those that were not usable.
@@ -44,6 +46,7 @@ impl Metrics {
             refusals: Code::ALL.iter().map(refused).collect(),
             alarms: self.alarms.values(),
             checkpoint_failures: self.checkpoint_failures.value(),
+            payments: self.shards.iter().map(|shard| shard.orders.value()).sum(),
             reloads: self.tls_reloads.value(),
             reloads_refused: self.tls_reloads_refused.value(),
             times: self.total.counts(),

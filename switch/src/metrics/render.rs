@@ -206,6 +206,11 @@ impl Metrics {
         page.counter("history_reads_total", help, &self.history_reads);
         let help = "Those that failed.";
         page.counter("history_failures_total", help, &self.history_failures);
+        let help = "Times that all of the history was read and found sound.";
+        page.counter("history_scrubs_total", help, &self.history_scrubs);
+        page.gauge("history_damaged", "1 once damage was found in it.", &self.history_damaged);
+        let help = "Shards whose settled payments are still to be copied from other sites.";
+        page.gauge("history_incomplete_shards", help, &self.history_incomplete);
         let help = "States that reached a site whose log ended too early.";
         page.counter("snapshots_sent_total", help, &self.snapshots_sent);
         let help = "States of other sites that this one went on from.";

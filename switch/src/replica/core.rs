@@ -151,6 +151,8 @@ pub struct Replica {
     /// A leader counts on blocks up to here that this log does not hold.
     forgotten: Option<u64>,
     pub(super) stall: Stall,
+    /// The site lacks part of the state.
+    pub(super) incomplete: bool,
     #[cfg(test)]
     pub(crate) early: bool,
 }
@@ -216,6 +218,7 @@ impl Replica {
             spare: Vec::new(),
             anew,
             forgotten: None,
+            incomplete: false,
             #[cfg(test)]
             early: false,
         };

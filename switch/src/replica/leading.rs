@@ -22,6 +22,13 @@ impl Replica {
         self.placement.set_unfit(unfit.then_some(self.config.site));
     }
 
+    /// A site that starts without a part of its state is a witness until it has all of it.
+    pub fn set_incomplete(&mut self, incomplete: bool) {
+        debug_assert!(!incomplete || !self.leads(), "it is known from the start");
+        self.incomplete = incomplete;
+        self.placement.set_witnesses(self.witnesses());
+    }
+
     /// Starts a leadership transfer, if the site may lead.
     pub fn transfer(&mut self, site: u64) -> bool {
         let possible = self.is_leader()

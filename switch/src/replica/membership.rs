@@ -161,7 +161,12 @@ impl Replica {
     }
 
     pub(super) fn is_witness(&self) -> bool {
-        self.config.witnesses.contains(&self.config.site)
+        has(self.witnesses(), self.config.site)
+    }
+
+    /// Those of the configuration, and this site while it is incomplete.
+    pub(super) fn witnesses(&self) -> u64 {
+        mask(&self.config.witnesses) | if self.incomplete { mask(&[self.config.site]) } else { 0 }
     }
 
     pub(super) fn may_lead(&self, site: u64) -> bool {
@@ -169,7 +174,7 @@ impl Replica {
     }
 
     pub(super) fn candidates(&self) -> u64 {
-        self.members.voters & !mask(&self.config.witnesses)
+        self.members.voters & !self.witnesses()
     }
 
     pub(super) fn apply_change(&mut self, entry: &Entry) {

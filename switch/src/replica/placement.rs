@@ -62,6 +62,10 @@ impl Placement {
         self.away = away;
     }
 
+    pub(super) fn set_witnesses(&mut self, witnesses: u64) {
+        self.witnesses = witnesses;
+    }
+
     pub(super) fn set_unfit(&mut self, unfit: Option<u64>) {
         self.unfit = unfit;
     }

@@ -677,7 +677,7 @@ impl Control for NodeControl {
         let (sender, receiver) = oneshot::channel();
         tokio::spawn(async move {
             let Ok(subject) = answer.await else {
-                let why = "the payment cannot be read from the history: see the site's messages";
+                let why = "the payment cannot be read from this site's history: ask another site";
                 drop(sender.send(Err(ControlError::Refused(why.into()))));
                 return;
             };

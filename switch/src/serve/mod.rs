@@ -21,19 +21,18 @@ mod notices;
 mod reload;
 mod signals;
 mod sites;
+mod store;
 mod supervisor;
 #[cfg(test)]
 pub(crate) mod testing;
 
 use std::net::UdpSocket;
-use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use history::{DiskHistory, History, HistoryError};
 use storage::{Notify, Recovery};
 use tracing::{info, warn};
 
@@ -73,9 +72,6 @@ const CHANNELS_TRIED_MAX: Duration = Duration::from_millis(500);
 
 /// How long a stopping node tries to hand its shards to other sites.
 const HAND_OVER_MAX: Duration = Duration::from_secs(3);
-
-/// The store of settled payments in `data_dir`.
-const HISTORY: &str = "history";
 
 /// How long the log of a stopping node may take to be sealed: a disk that takes nothing more
 /// must not keep the process.
@@ -288,19 +284,17 @@ fn spawn_worker(
     shared: Arc<Shared>,
     events: mpsc::Sender<Event>,
 ) -> Result<thread::JoinHandle<()>, ServeError> {
-    let (log_config, history) = (config.worker_log(), config.data_dir.join(HISTORY));
-    let settings = WorkerSettings::of(config);
+    let config = config.clone();
     thread::Builder::new()
         .name("worker-0".into())
         .spawn(move || {
-            let worker =
-                match recover(log_config, &history, met, notify, &shared, settings, &events) {
-                    Ok(worker) => worker,
-                    Err(error) => {
-                        drop(events.send(Event::NotRecovered(error)));
-                        return;
-                    }
-                };
+            let worker = match recover(&config, met, notify, &shared, &events) {
+                Ok(worker) => worker,
+                Err(error) => {
+                    drop(events.send(Event::NotRecovered(error)));
+                    return;
+                }
+            };
             let ended = worker.run();
             drop(events.send(Event::WorkerEnded(ended)));
         })
@@ -308,14 +302,13 @@ fn spawn_worker(
 }
 
 fn recover(
-    log_config: storage::LogConfig,
-    history: &Path,
+    config: &Config,
     met: u64,
     notify: Notify,
     shared: &Arc<Shared>,
-    settings: WorkerSettings,
     events: &mpsc::Sender<Event>,
 ) -> Result<Worker, ServeError> {
+    let (log_config, settings) = (config.worker_log(), WorkerSettings::of(config));
     let closed = match storage::Closed::lock(&log_config, notify) {
         Ok(closed) => closed,
         Err(error) => return Err(log_error(&error)),
@@ -335,24 +328,11 @@ fn recover(
     let opened = closed.open_judged(&mut recovering);
     let (log, recovery) = opened.map_err(|error| log_error(&error))?;
     // Only now: a start that the log refuses writes nothing.
-    let history: Arc<dyn History> = match DiskHistory::open(history) {
-        Ok(history) => Arc::new(history),
-        Err(error) => return Err(history_error(history, &error)),
-    };
-    let whole = recovering.check_history(&*history);
-    whole.map_err(|error| ServeError::Damaged(error.to_string()))?;
+    let history = store::open(config, &recovering, &shared.metrics)?;
     shared.log_is_empty.store(recovery.frames == 0, Ordering::Release);
     drop(events.send(Event::Recovered(Box::new(recovery))));
     Worker::new(recovering, log, &history, Arc::clone(shared), settings)
         .map_err(|error| ServeError::Environment(format!("no thread: {error}")))
-}
-
-fn history_error(dir: &Path, error: &HistoryError) -> ServeError {
-    let text = format!("the history in {}: {error}", dir.display());
-    match error {
-        HistoryError::Damaged(_) => ServeError::Damaged(text),
-        _ => ServeError::Environment(text),
-    }
 }
 
 fn log_error(error: &storage::LogError) -> ServeError {

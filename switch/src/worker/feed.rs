@@ -52,8 +52,7 @@ impl<D: Disk> Worker<D> {
             }
             let full = full && !self.is_known(*shard, item);
             if let Some(waiter) = needs_room(item).filter(|_| full) {
-                let refusal = Reply::refusal(waiter, Code::StorageFull, STORAGE_RETRY_MS);
-                self.out.replies.push(refusal);
+                self.out.replies.push(no_room(waiter));
                 continue;
             }
             match item {
@@ -92,7 +91,10 @@ impl<D: Disk> Worker<D> {
         for (shard, item) in items.iter().take(WARM_ITEMS) {
             let Some(shard) = self.shards.get(usize::from(*shard)) else { continue };
             match item {
-                Item::Pay(pay, _) => shard.engine.warm_key(&pay.digest),
+                Item::Pay(pay, _) => {
+                    shard.engine.warm_key(&pay.digest);
+                    std::hint::black_box(shard.parking.may_have_left(&pay.digest));
+                }
                 Item::Evidence(operation, _) => shard.engine.warm_order(operation.sequence),
                 _ => {}
             }
@@ -102,6 +104,10 @@ impl<D: Disk> Worker<D> {
     fn retry_after_ms(&self) -> u32 {
         (self.settings.queue_delay_max_us / 1000).max(1) as u32
     }
+}
+
+pub(super) fn no_room(waiter: Waiter) -> Reply {
+    Reply::refusal(waiter, Code::StorageFull, STORAGE_RETRY_MS)
 }
 
 /// Who sent a request that a full disk has no room for. Evidence, events and operators'

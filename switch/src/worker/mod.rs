@@ -23,6 +23,7 @@
 //! | `catchup` | old blocks, read back for sites that were away |
 //! | `checkpoint` | the shards' states, written down beside the work |
 //! | `rows` | settled payments on their way into the site's store |
+//! | `backup` | a second history, made from the log by another process |
 //! | `snapshot` | those states, sent to sites that are too far behind for blocks |
 //! | `jobs` | work that waits for the disk, and who does it |
 //! | `release` | the oldest log, given up when checkpoints hold it |
@@ -34,6 +35,7 @@
 
 mod alarm;
 mod archive;
+mod backup;
 mod catchup;
 mod checkpoint;
 mod feed;
@@ -74,6 +76,7 @@ use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::{Exchange, Listen, OutBatch};
 use crate::replica::{self, ReplayError, ReplicaConfig, Timing, message};
 use archive::Archiver;
+pub use backup::{CopyError, copy_history};
 use catchup::CatchUp;
 use checkpoint::Checkpointer;
 pub use fixed::Unfit;
@@ -214,20 +217,6 @@ pub enum WorkerError {
         last: u64,
         /// Block that the leader counts on.
         known: u64,
-    },
-    /// The store of settled payments is not the one that the log needs.
-    #[error(
-        "the history has {stored} of {left} settled payments of shard {shard}: it was removed, \
-         or is an older copy. With other sites, replace this one (docs/OPERATIONS.md, Replace a \
-         site); a site alone needs a copy of data_dir as a whole"
-    )]
-    Stored {
-        /// Shard.
-        shard: u16,
-        /// Payments that it has.
-        stored: u64,
-        /// Payments that only it should have.
-        left: u64,
     },
     /// A committed block does not fit the state.
     #[error("a committed block cannot be applied: {0}")]
@@ -440,7 +429,7 @@ impl<D: Disk> Worker<D> {
         if !self.rising {
             self.share_channel_names(now);
             if let Some(looks) = &mut self.looks {
-                looks.run(&mut self.shards, &self.shared.metrics, now);
+                looks.run(&mut self.shards, &self.shared, now);
             }
             taken += self.drain_inbox(now);
         }
@@ -452,12 +441,14 @@ impl<D: Disk> Worker<D> {
         if let Some(checkpoints) = &mut self.checkpoints {
             checkpoints.run(shards, log, now);
         }
+        let mut more_leave = false;
         for shard in &mut self.shards {
-            shard.engine.release(self.settings.recent_payments, RELEASED_PER_TURN, now);
+            more_leave |=
+                shard.engine.release(self.settings.recent_payments, RELEASED_PER_TURN, now);
         }
         self.release_log(now)?;
         self.refresh_report(now);
-        Ok(taken > 0 || written)
+        Ok(taken > 0 || written || more_leave)
     }
 
     /// Tells the replicas what became durable.
@@ -540,12 +531,13 @@ impl<D: Disk> Worker<D> {
         self.set_away();
         // They share a disk: what one has found holds for all.
         let stalled = self.shards.iter().any(|shard| shard.replica.is_stalled());
+        let damaged = self.shared.metrics.history_damaged.value() > 0;
         let level = self.shards.iter().map(|shard| shard.engine.level()).max();
         let readers = level.map_or(u64::MAX, |level| self.levels.readers(level, now));
         for shard in &mut self.shards {
             shard.replica.set_stalled(stalled);
             shard.replica.set_readers(readers);
-            shard.replica.set_unfit(!shard.engine.fits());
+            shard.replica.set_unfit(damaged || !shard.engine.fits());
             shard.replica.tick();
         }
     }

@@ -8,26 +8,29 @@
 //!
 //! Tested in `sim/history` and, where every site forgets early, under every seed of the simulation.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use history::{History, HistoryError};
+use history::{Damage, History, HistoryError};
 use protocol::channel::order_digest;
 use protocol::code::Code;
+use protocol::id::MchId;
 use protocol::message::OrderRef;
 use tracing::{error, info};
 
-use super::feed;
 use super::jobs::{JobQueue, NotTaken, Runner};
 use super::shard::Shard;
+use super::{Shared, feed};
 use crate::engine::input::{AdminCommand, Origin};
 use crate::engine::output::Reply;
 use crate::engine::{NotDone, Now, Wanted, digest_of};
-use crate::metrics::Metrics;
 use crate::queues::exchange::{Exchange, Item};
 
 /// Requests of a shard that may wait; more are refused.
 const PARKED_MAX: usize = 256;
+/// Those of one merchant, who may be asking for all payments of last year.
+const OF_MERCHANT_MAX: usize = 64;
 /// Wait advised then, milliseconds: most looks take less than one.
 const RETRY_MS: u32 = 20;
 /// Looks that may wait for the thread.
@@ -44,6 +47,7 @@ pub(super) struct Parking {
     parked: BTreeMap<Wanted, Vec<Parked>>,
     /// Those of gateways.
     requests: usize,
+    of_merchant: HashMap<MchId, usize>,
     /// Not handed to the thread yet.
     fresh: VecDeque<Wanted>,
 }
@@ -51,7 +55,13 @@ pub(super) struct Parking {
 impl Parking {
     pub(super) fn new(history: &Arc<dyn History>) -> Self {
         let (parked, fresh) = (BTreeMap::new(), VecDeque::new());
-        Self { history: Arc::clone(history), parked, requests: 0, fresh }
+        Self {
+            history: Arc::clone(history),
+            parked,
+            requests: 0,
+            of_merchant: HashMap::new(),
+            fresh,
+        }
     }
 
     /// Whether a payment with this digest is perhaps in the store.
@@ -61,14 +71,34 @@ impl Parking {
 
     fn take(&mut self, wanted: &Wanted) -> Vec<Parked> {
         let parked = self.parked.remove(wanted).unwrap_or_default();
-        self.requests -= parked.iter().filter(|(item, _)| item.waiter().is_some()).count();
+        for origin in parked.iter().filter_map(|(item, _)| origin(item)) {
+            self.requests -= 1;
+            if let Some(count @ 2..) = self.of_merchant.remove(&origin.mch_id) {
+                self.of_merchant.insert(origin.mch_id, count - 1);
+            }
+        }
         parked
+    }
+
+    /// Takes a place for a merchant's request, if there is one.
+    fn admits(&mut self, mch_id: &MchId) -> bool {
+        let own = self.of_merchant.get(mch_id).copied().unwrap_or(0);
+        let has_room = self.requests < PARKED_MAX && own < OF_MERCHANT_MAX;
+        if has_room {
+            self.requests += 1;
+            self.of_merchant.insert(*mch_id, own + 1);
+        }
+        has_room
     }
 }
 
 impl Shard {
     /// Gives an item to the engine once the payment that it is about is in memory.
     pub(super) fn ask(&mut self, item: &Item, arena: &[u8], now: Now) {
+        if self.gap.is_some() && matches!(item, Item::InspectPayment(..)) {
+            // Dropped, it says that the history cannot tell.
+            return;
+        }
         match self.wants(item) {
             Some(wanted) => self.park(wanted, item, arena),
             None => feed::handle(self, item, arena, now),
@@ -110,11 +140,10 @@ impl Shard {
     }
 
     fn park(&mut self, wanted: Wanted, item: &Item, arena: &[u8]) {
-        if let Some(waiter) = item.waiter() {
-            if self.parking.requests >= PARKED_MAX {
-                return self.out.replies.push(Reply::refusal(waiter, Code::Overloaded, RETRY_MS));
-            }
-            self.parking.requests += 1;
+        if let Some(Origin { waiter, mch_id, .. }) = origin(item)
+            && !self.parking.admits(mch_id)
+        {
+            return self.out.replies.push(Reply::refusal(*waiter, Code::Overloaded, RETRY_MS));
         }
         let Parking { parked, fresh, .. } = &mut self.parking;
         let waiting = parked.entry(wanted).or_insert_with(|| {
@@ -126,7 +155,7 @@ impl Shard {
 
     /// Goes on with what waited for this payment, or for no payment to be there; `false` when
     /// its row cannot be read.
-    fn go_on(&mut self, wanted: Wanted, row: Row, now: Now) -> bool {
+    fn go_on(&mut self, wanted: Wanted, row: Row, disk_full: bool, now: Now) -> bool {
         let leads = self.replica.leads();
         let (sequence, state) = row.unwrap_or_default();
         if leads && !self.engine.recall(sequence, &state, now) {
@@ -140,6 +169,10 @@ impl Shard {
                     }
                 }
                 (_, Some(waiter)) if !leads => self.refuse(waiter),
+                // It came so far because it might have been sent again.
+                (Item::Pay(pay, _), Some(waiter)) if disk_full && !self.engine.knows(pay) => {
+                    self.out.replies.push(feed::no_room(waiter));
+                }
                 _ => feed::handle(self, &item, &content, now),
             }
         }
@@ -168,6 +201,17 @@ impl Shard {
             self.parking.parked.insert(wanted, kept);
         }
         waits
+    }
+}
+
+/// Whose request an item is.
+fn origin(item: &Item) -> Option<&Origin> {
+    match item {
+        Item::Pay(pay, _) => Some(&pay.origin),
+        Item::Query(of) | Item::Close(of) | Item::Reverse(of) => Some(&of.origin),
+        Item::Refund(of) => Some(&of.origin),
+        Item::QueryRefund(of) => Some(&of.origin),
+        _ => None,
     }
 }
 
@@ -272,7 +316,8 @@ impl Looks {
     }
 
     /// Takes what was found, and has the thread look for what is wanted since.
-    pub(super) fn run(&mut self, shards: &mut [Shard], metrics: &Metrics, now: Now) {
+    pub(super) fn run(&mut self, shards: &mut [Shard], shared: &Shared, now: Now) {
+        let (metrics, full) = (&shared.metrics, shared.storage_full.load(Ordering::Relaxed));
         while let Some((look, row)) = self.jobs.take() {
             let Some(shard) = shards.get_mut(look.at) else { continue };
             metrics.history_reads.add(1);
@@ -280,11 +325,13 @@ impl Looks {
                 shard.parking.fresh.push_back(look.wanted);
                 continue;
             }
-            let missing = "the history lacks a payment, or has it in a wrong form".to_owned();
-            let gone_on = row.map_err(|error| error.to_string()).and_then(|row| {
-                if shard.go_on(look.wanted, row, now) { Ok(()) } else { Err(missing) }
+            let gone_on = row.and_then(|row| {
+                shard.go_on(look.wanted, row, full, now).then_some(()).ok_or(Damage::Row.into())
             });
-            if gone_on.is_err() {
+            if let Err(error) = &gone_on {
+                if error.is_damage() {
+                    metrics.history_damaged.set(1);
+                }
                 metrics.history_failures.add(1);
                 if shard.fail(look.wanted) {
                     self.again.push((look.at, look.wanted));
@@ -310,7 +357,7 @@ impl Looks {
     }
 
     /// Says that looks fail, or do not any more.
-    fn say(&mut self, gone_on: Result<(), String>) {
+    fn say(&mut self, gone_on: Result<(), HistoryError>) {
         let failed = std::mem::replace(&mut self.fails, gone_on.is_err());
         match gone_on {
             Err(why) if !failed => {

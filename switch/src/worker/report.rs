@@ -63,6 +63,8 @@ pub struct ShardReport {
     pub checkpoint: Last,
     /// Sites that need blocks which the log no longer holds, while leading.
     pub beyond_log: u64,
+    /// The history lacks some of its payments.
+    pub incomplete: bool,
 }
 
 impl<D: Disk> Worker<D> {
@@ -101,7 +103,10 @@ impl<D: Disk> Worker<D> {
             engine: shard.engine.stats(),
             checkpoint: checkpoints.as_ref().map_or_else(Last::default, |all| all.last(at)),
             beyond_log: shard.look_beyond(),
+            incomplete: shard.gap.is_some(),
         }));
+        let incomplete = report.shards.iter().filter(|shard| shard.incomplete);
+        self.shared.metrics.history_incomplete.set(incomplete.count() as u64);
         let misfits = misfits(&report);
         let used = used(&report, &self.settings.engines, &self.shared.metrics);
         drop(report);

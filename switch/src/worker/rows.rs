@@ -1,54 +1,130 @@
-//! Settled payments on their way into the site's store, of its own checkpoints and of other
-//! sites' states.
+//! Settled payments on their way into the site's history, and from there to other sites.
+//!
+//! A chunk of rows is `rows`, a block that none of them is newer than (u64), and the rows as
+//! [`rows`] reads them.
 
 use std::sync::Arc;
 
-use history::{History, HistoryError, Row};
+use bytes::Bytes;
+use history::{Damage, Extent, History, HistoryError, Row};
 
-use crate::engine::{digest_of, rows};
+use crate::engine::{CHUNK_BYTES_MAX, digest_of, put_row, rows};
 
 /// Bytes that are written at once: few large writes cost the store least.
 const WRITE_BYTES: usize = 32 << 20;
+/// What a chunk begins with; those of checkpoints begin otherwise.
+const MAGIC: &[u8; 4] = b"rows";
+const HEAD: usize = MAGIC.len() + 8;
+/// Tests have few payments, and need several chunks of them.
+const CHUNK_BYTES: usize = if cfg!(test) { 512 } else { CHUNK_BYTES_MAX };
 
-/// Rows of one shard that are not written yet, in the order of their sequences.
+/// What a site's history lacks of a shard: the payments that settled behind the block `since`,
+/// up to the block `through`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Gap {
+    pub(super) since: u64,
+    pub(super) through: u64,
+}
+
+impl Gap {
+    /// That beside the checkpoint at block `through`, if `left` payments are not in memory.
+    pub(super) fn of(extent: Extent, through: u64, left: u64) -> Option<Self> {
+        if extent.covered < through {
+            return Some(Self { since: extent.covered, through });
+        }
+        (extent.payments < left).then_some(Self { since: 0, through })
+    }
+}
+
+/// Whether a chunk has settled payments, not a part of a checkpoint.
+pub(super) fn is_rows(chunk: &[u8]) -> bool {
+    chunk.starts_with(MAGIC)
+}
+
+/// A chunk of the rows from a sequence on that are newer than `since`, empty if there are none;
+/// and where the next one begins.
+pub(super) fn read_chunk(
+    history: &dyn History,
+    shard: u16,
+    since: u64,
+    from: u64,
+) -> Result<(Bytes, Option<u64>), HistoryError> {
+    let (mut chunk, mut next) = ([&MAGIC[..], &[0; 8]].concat(), None);
+    history.rows(shard, since, from, &mut |sequence, state| {
+        let end = chunk.len();
+        put_row(&mut chunk, sequence, state);
+        if chunk.len() > CHUNK_BYTES && end > HEAD {
+            chunk.truncate(end);
+            next = Some(sequence);
+        }
+        next.is_none()
+    })?;
+    chunk[MAGIC.len()..HEAD].copy_from_slice(&history.extent(shard).newest.to_le_bytes());
+    Ok((if chunk.len() > HEAD { chunk.into() } else { Bytes::new() }, next))
+}
+
+/// The rows that bring a shard's history up to a block, in the order of their sequences.
 pub(super) struct Rows {
     history: Arc<dyn History>,
+    shard: u16,
+    through: u64,
+    /// Rows of another site may be ahead: what changed them stands in the log.
+    newest: u64,
+    /// Not written yet.
     parts: Vec<Vec<u8>>,
     bytes: usize,
 }
 
 impl Rows {
-    pub(super) fn new(history: &Arc<dyn History>) -> Self {
-        Self { history: Arc::clone(history), parts: Vec::new(), bytes: 0 }
-    }
-
-    /// Forgets those that are not written.
-    pub(super) fn clear(&mut self) {
-        self.parts.clear();
-        self.bytes = 0;
+    pub(super) fn new(history: &Arc<dyn History>, shard: u16, through: u64) -> Self {
+        let history = Arc::clone(history);
+        Self { history, shard, through, newest: through, parts: Vec::new(), bytes: 0 }
     }
 
     /// Takes rows as [`rows`] reads them, and writes them once there are many.
-    pub(super) fn add(&mut self, shard: u16, part: Vec<u8>) -> Result<(), HistoryError> {
+    pub(super) fn add(&mut self, part: Vec<u8>) -> Result<(), HistoryError> {
         self.bytes += part.len();
         self.parts.push(part);
-        if self.bytes < WRITE_BYTES { Ok(()) } else { self.write(shard) }
+        if self.bytes < WRITE_BYTES { Ok(()) } else { self.write() }
     }
 
-    /// Makes all of them durable.
-    pub(super) fn write(&mut self, shard: u16) -> Result<(), HistoryError> {
-        if self.parts.is_empty() {
+    /// Takes a chunk of [`read_chunk`]. What the history has already would take its space twice.
+    pub(super) fn add_chunk(&mut self, chunk: &[u8]) -> Result<(), HistoryError> {
+        if chunk.is_empty() {
             return Ok(());
         }
-        let row = |(sequence, state): (u64, &[u8])| Row {
-            sequence,
-            digest: digest_of(state),
-            state: state.to_vec(),
+        let body = chunk.strip_prefix(MAGIC).and_then(<[u8]>::split_first_chunk);
+        let (newest, body) = body.ok_or(Damage::Row)?;
+        self.newest = self.newest.max(u64::from_le_bytes(*newest));
+        let mut part = Vec::new();
+        for (sequence, state) in rows(body) {
+            if self.history.state(self.shard, sequence)?.as_deref() != Some(state) {
+                put_row(&mut part, sequence, state);
+            }
+        }
+        self.add(part)
+    }
+
+    /// Makes the rows so far durable.
+    pub(super) fn write(&mut self) -> Result<(), HistoryError> {
+        if std::mem::take(&mut self.bytes) == 0 {
+            return Ok(());
+        }
+        // A later state came and was not used. These rows may take the place of its newer ones.
+        if self.history.extent(self.shard).covered > self.through {
+            self.history.cover(self.shard, self.through)?;
+        }
+        let row = |(sequence, state): (u64, &[u8])| {
+            Some(Row { sequence, digest: digest_of(state)?, state: state.to_vec() })
         };
-        let written =
-            self.history.put(shard, &mut self.parts.iter().flat_map(|p| rows(p)).map(row));
-        // After a failure whoever sent them sends them again.
-        self.clear();
-        written
+        let parts = std::mem::take(&mut self.parts);
+        let mut all = parts.iter().flat_map(|part| rows(part)).filter_map(row);
+        self.history.put(self.shard, self.newest, &mut all)
+    }
+
+    /// That was all.
+    pub(super) fn finish(mut self) -> Result<(), HistoryError> {
+        self.write()?;
+        self.history.cover(self.shard, self.through)
     }
 }

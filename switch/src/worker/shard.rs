@@ -11,6 +11,7 @@ use tracing::{error, warn};
 use super::WorkerError;
 use super::parking::Parking;
 use super::rise::Rise;
+use super::rows::Gap;
 use crate::engine::input::{AdminInput, Waiter};
 use crate::engine::mutation::Mutation;
 use crate::engine::output::{Outputs, Reply};
@@ -43,6 +44,9 @@ pub(super) struct Shard {
     reads: Reads,
     /// What waits for payments that have left memory.
     pub(super) parking: Parking,
+    /// What the site's history lacks. Meanwhile it does not lead: it could take a used number
+    /// for a new one.
+    pub(super) gap: Option<Gap>,
     /// How far it is on its way to a higher format level.
     pub(super) rise: Rise,
     /// Commands that wait for the log to begin.
@@ -82,12 +86,18 @@ impl Shard {
             beyond_log: 0,
             reads: Reads::default(),
             parking: Parking::new(history),
+            gap: None,
             rise: Rise::NONE,
             early: Vec::new(),
             no_lease: None,
             #[cfg(test)]
             tap: Vec::new(),
         }
+    }
+
+    pub(super) fn set_gap(&mut self, gap: Option<Gap>) {
+        self.gap = gap;
+        self.replica.set_incomplete(gap.is_some());
     }
 
     /// Its state is to be written down next.

@@ -72,6 +72,8 @@ impl NodeControl {
             "this site is no member: see admin member add"
         } else if !self.all_led() {
             "not every shard is led yet"
+        } else if report.shards.iter().any(|shard| shard.incomplete && shard.leader == self.site) {
+            "the history is incomplete, and no other site leads in place of this one"
         } else if let Some(site) = self.leader_away() {
             return Some(format!("site {site}, which leads a shard, is out of reach"));
         } else if let Some(reason) = self.hindrances.lock().ok()?.values().next() {

@@ -38,7 +38,8 @@ const PAYMENTS_PER_SLICE: u64 = 256;
 const SLICE_EVERY_US: u64 = 1_000;
 /// Chunks (of at most 256 KiB) on their way to the writing thread.
 const ORDERS_MAX: usize = 16;
-/// After a failure the next checkpoint waits for this long, microseconds.
+/// After a failure, or when it left its shard crowded, the next checkpoint waits for this long,
+/// microseconds.
 const RETRY_US: u64 = 10_000_000;
 /// A state is written when the log has grown by this part of its last
 /// checkpoint, so that large states do not cost more writing than the log.
@@ -46,7 +47,7 @@ const SIZE_PART: u64 = 2;
 
 /// One thing for the writing thread.
 pub(super) enum Job<D: Disk> {
-    Begin(u16, Base),
+    Begin(u16, Base, Level),
     Chunk(Vec<u8>),
     /// Settled payments, for the site's store.
     Rows(Vec<u8>),
@@ -341,17 +342,21 @@ impl<D: Disk> Checkpointer<D> {
             let since = begun.get(*at).map_or(0, |begun| appended.saturating_sub(*begun));
             let has_grown = every.is_some_and(|every| shard.grown > every.max(bytes / SIZE_PART));
             let is_old = every.is_some() && since > whole.max(bytes / SIZE_PART);
-            let is_due = has_grown || shard.grown > 0 && is_old;
+            let rested_us = last.get(*at).map_or(0, |last| last.at_us + last.took_us + RETRY_US);
+            let is_crowded = shard.engine.is_crowded() && now.mono_us > rested_us;
+            let frees_memory = every.is_some() && (is_crowded || shard.engine.has_many_unstored());
+            let is_due = has_grown || shard.grown > 0 && (is_old || frees_memory);
             let is_wanted = shard.grown > 0 && shard.replica.wants_checkpoint();
             let is_only = shard.grown > 0 && last.get(*at).is_some_and(|last| last.is_only);
-            (is_due || is_wanted || is_only) && !held.contains(at)
+            // With a gap it would say that the history is whole.
+            (is_due || is_wanted || is_only) && !held.contains(at) && shard.gap.is_none()
         };
         let due = shards.iter_mut().enumerate().filter(due);
         let due = due.max_by_key(|(_, shard)| (shard.replica.wants_checkpoint(), shard.grown));
         let Some((at, shard)) = due else { return };
         let Some(base) = shard.replica.base() else { return };
         let number = shard.replica.shard();
-        let mut waiting = VecDeque::from([Job::Begin(number, base)]);
+        let mut waiting = VecDeque::from([Job::Begin(number, base, shard.engine.level())]);
         let index = shard.engine.begin_checkpoint(&mut |chunk| {
             waiting.push_back(Job::Chunk(chunk.to_vec()));
         });
@@ -441,16 +446,23 @@ impl<D: Disk> Active<D> {
 pub(super) struct Writing<D: Disk> {
     checkpoints: Checkpoints<D::Files>,
     current: Option<(u16, u64, CheckpointWriter<D::Files>)>,
-    rows: Rows,
+    history: Arc<dyn History>,
+    /// `None` at a level that keeps all payments in checkpoints.
+    rows: Option<Rows>,
 }
 
 impl<D: Disk> Writing<D> {
     fn new(log: &Log<D>, history: &Arc<dyn History>) -> Self {
-        Self { checkpoints: log.checkpoints(), current: None, rows: Rows::new(history) }
+        Self {
+            checkpoints: log.checkpoints(),
+            current: None,
+            history: Arc::clone(history),
+            rows: None,
+        }
     }
 
-    fn begin(&mut self, shard: u16, base: &Base) -> Result<(), CheckpointError> {
-        self.rows.clear();
+    fn begin(&mut self, shard: u16, base: &Base, level: Level) -> Result<(), CheckpointError> {
+        self.rows = level.forgets().then(|| Rows::new(&self.history, shard, base.index));
         if let Some((_, _, writer)) = self.current.take() {
             writer.abandon();
         }
@@ -463,10 +475,10 @@ impl<D: Disk> Writing<D> {
     /// that fails.
     fn go_on(
         &mut self,
-        add: impl FnOnce(&mut CheckpointWriter<D::Files>, &mut Rows, u16) -> Result<(), NotWritten>,
+        add: impl FnOnce(&mut CheckpointWriter<D::Files>, &mut Option<Rows>) -> Result<(), NotWritten>,
     ) -> Option<Outcome> {
         let (shard, index, mut writer) = self.current.take()?;
-        if let Err(error) = add(&mut writer, &mut self.rows, shard) {
+        if let Err(error) = add(&mut writer, &mut self.rows) {
             // Gives back the space, of which there may be none.
             writer.abandon();
             return Some((shard, index, Err(error)));
@@ -483,15 +495,19 @@ impl<D: Disk> Runner for Writing<D> {
     /// What follows a failure is passed over until the next begins.
     fn run(&mut self, order: Job<D>) -> Option<Done<D>> {
         let (shard, index, result) = match order {
-            Job::Begin(shard, base) => {
-                let error = self.begin(shard, &base).err()?;
+            Job::Begin(shard, base, level) => {
+                let error = self.begin(shard, &base, level).err()?;
                 (shard, base.index, Err(error.into()))
             }
-            Job::Chunk(chunk) => self.go_on(|writer, _, _| Ok(writer.chunk(&chunk)?))?,
-            Job::Rows(bytes) => self.go_on(|_, rows, shard| Ok(rows.add(shard, bytes)?))?,
+            Job::Chunk(chunk) => self.go_on(|writer, _| Ok(writer.chunk(&chunk)?))?,
+            Job::Rows(bytes) => {
+                self.go_on(|_, rows| Ok(rows.as_mut().map_or(Ok(()), |rows| rows.add(bytes))?))?
+            }
             Job::Commit => {
                 // A checkpoint without its rows would have lost payments.
-                if let Some(failed) = self.go_on(|_, rows, shard| Ok(rows.write(shard)?)) {
+                if let Some(failed) =
+                    self.go_on(|_, rows| Ok(rows.take().map_or(Ok(()), Rows::finish)?))
+                {
                     return Some(ended(failed));
                 }
                 let (shard, index, writer) = self.current.take()?;

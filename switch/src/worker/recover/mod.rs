@@ -14,6 +14,7 @@ use super::apply;
 use super::checkpoint::Last;
 use super::fixed::{self, Surplus};
 use super::restore::{Restored, restore_all};
+use super::rows::Gap;
 use super::shard::Shard;
 use super::{WorkerError, WorkerSettings};
 use crate::engine::output::Outputs;
@@ -34,6 +35,8 @@ struct RecoveringShard {
     replica: replica::Recovering,
     out: Outputs,
     checkpoint: Last,
+    /// The checkpoint leaves payments to the history.
+    has_settled: bool,
     /// Bytes of log applied behind the checkpoint.
     grown: u64,
 }
@@ -118,20 +121,9 @@ impl Recovering {
         Ok(())
     }
 
-    /// Whether the site's store has all payments that are not in memory, as far as their
-    /// number tells.
-    ///
-    /// # Errors
-    /// [`WorkerError::Stored`].
-    pub fn check_history(&self, history: &dyn History) -> Result<(), WorkerError> {
-        for engine in self.engines() {
-            let (shard, left) = (engine.shard(), engine.left());
-            let stored = history.count(shard);
-            if stored < left {
-                return Err(WorkerError::Stored { shard, stored, left });
-            }
-        }
-        Ok(())
+    /// Whether the site's history has all that the checkpoints leave to it.
+    pub fn has_whole(&self, history: &dyn History) -> bool {
+        self.shards.iter().all(|shard| shard.gap(history).is_none())
     }
 
     /// The engines as far as the log was read.
@@ -157,9 +149,11 @@ impl Recovering {
     /// Everything was read.
     pub(super) fn finish(self, history: &Arc<dyn History>) -> (Vec<Shard>, Vec<Last>) {
         let finished = self.shards.into_iter().map(|recovering| {
-            let RecoveringShard { engine, replica, out, checkpoint, grown } = recovering;
+            let gap = recovering.gap(&**history);
+            let RecoveringShard { engine, replica, out, checkpoint, grown, .. } = recovering;
             let mut shard = Shard::new(engine, replica.start(), out, history);
             shard.grown = grown;
+            shard.set_gap(gap);
             (shard, checkpoint)
         });
         finished.unzip()
@@ -185,6 +179,7 @@ impl RecoveringShard {
             engine: Engine::new(config.clone()),
             out: Outputs::default(),
             checkpoint: Last::default(),
+            has_settled: false,
             grown: 0,
         }
     }
@@ -198,9 +193,15 @@ impl RecoveringShard {
             replica: replica::Recovering::from_base(settings.replica(engine.shard()), base),
             out,
             checkpoint: Last::found(base, bytes),
+            has_settled: engine.left() > 0,
             engine,
             grown: 0,
         }
+    }
+
+    fn gap(&self, history: &dyn History) -> Option<Gap> {
+        let extent = history.extent(self.engine.shard());
+        Gap::of(extent, self.checkpoint.index, self.engine.left()).filter(|_| self.has_settled)
     }
 
     fn apply_committed(&mut self) -> Result<(), WorkerError> {

@@ -122,6 +122,7 @@ impl Checker {
                 assert_eq!(leader, site, "two leaders of shard {at} in term {}", place.1);
             }
             assert!(!replica.leads() || setup.witness != Some(site), "a witness leads shard {at}");
+            assert!(!replica.leads() || shard.gap.is_none(), "site {site} leads without history");
             let applied = shard.engine.applied();
             for (index, term, bytes) in shard.tap.drain(..) {
                 self.applied_block(site, at, index, term, bytes, setup);

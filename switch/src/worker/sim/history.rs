@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use history::{History, HistoryError, MemoryHistory, Row};
+use history::{Extent, History, HistoryError, MemoryHistory, Row};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
 use protocol::id::ShortText;
@@ -30,9 +30,14 @@ impl Faulty {
 }
 
 impl History for Faulty {
-    fn put(&self, shard: u16, rows: &mut dyn Iterator<Item = Row>) -> Result<(), HistoryError> {
+    fn put(
+        &self,
+        shard: u16,
+        block: u64,
+        rows: &mut dyn Iterator<Item = Row>,
+    ) -> Result<(), HistoryError> {
         self.check()?;
-        self.rows.put(shard, rows)
+        self.rows.put(shard, block, rows)
     }
 
     fn state(&self, shard: u16, sequence: u64) -> Result<Option<Vec<u8>>, HistoryError> {
@@ -49,18 +54,24 @@ impl History for Faulty {
         self.rows.perhaps(digest)
     }
 
-    fn count(&self, shard: u16) -> u64 {
-        self.rows.count(shard)
+    fn cover(&self, shard: u16, block: u64) -> Result<(), HistoryError> {
+        self.check()?;
+        self.rows.cover(shard, block)
+    }
+
+    fn extent(&self, shard: u16) -> Extent {
+        self.rows.extent(shard)
     }
 
     fn rows(
         &self,
         shard: u16,
+        since: u64,
         from: u64,
         take: &mut dyn FnMut(u64, &[u8]) -> bool,
     ) -> Result<(), HistoryError> {
         self.check()?;
-        self.rows.rows(shard, from, take)
+        self.rows.rows(shard, since, from, take)
     }
 }
 
@@ -177,5 +188,5 @@ fn requests_that_the_store_cannot_keep_up_with_are_refused() {
     }
     let answers = scene.answers();
     let of = |code| answers.iter().filter(|answer| answer.1 == code).count();
-    assert_eq!((of(Code::Ok), of(Code::Overloaded)), (256, 44));
+    assert_eq!((of(Code::Ok), of(Code::Overloaded)), (64, 236));
 }

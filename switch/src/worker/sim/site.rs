@@ -92,6 +92,8 @@ pub(super) struct Site {
     pub(super) process: Option<Process>,
     installed: u64,
     recalled: u64,
+    /// Shards that it started without the whole history of.
+    pub(super) gaps: usize,
 }
 
 impl Site {
@@ -109,6 +111,7 @@ impl Site {
             process: None,
             installed: 0,
             recalled: 0,
+            gaps: 0,
         }
     }
 
@@ -153,11 +156,11 @@ impl Site {
         let shared = Arc::new(shared(self.number, setup));
         shared.log_is_empty.store(recovery.frames == 0, Ordering::Relaxed);
         let history = Arc::clone(&self.history);
-        let checked = recovering.check(&recovery.shards);
-        if let Err(error) = checked.and_then(|()| recovering.check_history(&*history)) {
+        if let Err(error) = recovering.check(&recovery.shards) {
             panic!("site {} refuses its log: {error}", self.number);
         }
         let (mut shards, last) = recovering.finish(&history);
+        self.gaps += shards.iter().filter(|shard| shard.gap.is_some()).count();
         let early = setup.rule() == Some(Mutation::LeadsTooEarly);
         shards.iter_mut().for_each(|shard| shard.replica.early = early);
         let metrics = &shared.metrics;

@@ -40,7 +40,7 @@ fn hold(name: &str, shape: Shape, count: u64) {
     let seeds = one.map_or(from..from + count, |seed| seed..seed + 1);
     let (started, mut ran) = (Instant::now(), 0);
     let (mut crashes, mut terms, mut answers, mut virtual_us) = (0, 0, 0, 0);
-    let (mut installed, mut raised, mut recalled) = (0, 0, 0);
+    let (mut installed, mut raised, mut recalled, mut gaps) = (0, 0, 0, 0);
     for seed in seeds {
         match outcome(seed, shape) {
             Ok(summary) => {
@@ -51,6 +51,7 @@ fn hold(name: &str, shape: Shape, count: u64) {
                 installed += summary.installed;
                 raised += summary.raised;
                 recalled += summary.recalled;
+                gaps += summary.gaps;
             }
             Err(violated) => panic!(
                 "seed {seed} of {sites} sites violates {violated}\n\
@@ -65,12 +66,13 @@ fn hold(name: &str, shape: Shape, count: u64) {
     println!(
         "{ran} seeds of {sites} sites in {:.1} s: {} s simulated, {crashes} crashes, \
          {terms} terms, {answers} answers, {installed} states sent, {raised} levels raised, \
-         {recalled} looks for payments",
+         {recalled} looks for payments, {gaps} histories copied",
         started.elapsed().as_secs_f64(),
         virtual_us / 1_000_000,
     );
     assert!(installed > 0 || ran < 200, "no site ever needed a state");
     assert!(recalled > 0 || ran < 200, "no payment ever left memory");
+    assert!(gaps > 0 || ran < 200, "no site ever lost its history");
     assert!(raised > 0 || ran < 200, "no level ever rose under way");
 }
 

@@ -1,7 +1,7 @@
 //! What the thread does for states on their way: reads checkpoints that are sent,
 //! writes and builds those that come. Never more than one each way and site.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,22 +9,10 @@ use history::{History, HistoryError};
 use storage::disk::Files;
 use storage::{CheckpointReader, CheckpointWriter, Checkpoints};
 
-use crate::engine::{CHUNK_BYTES_MAX, Engine, EngineConfig, Restore, put_row};
+use crate::engine::{Engine, EngineConfig, Restore};
 use crate::replica::Base;
 use crate::worker::jobs::Runner;
-use crate::worker::rows::Rows;
-
-/// What a chunk with settled payments begins with; those of checkpoints begin otherwise.
-const ROWS: &[u8; 4] = b"rows";
-/// Chunks of rows that are read at once.
-const READ_AHEAD: usize = 16;
-/// The longest row.
-const ROW_BYTES_MAX: usize = 10 + history::STATE_BYTES_MAX;
-
-/// Whether a chunk has settled payments, not a part of the state.
-pub(super) fn is_rows(chunk: &[u8]) -> bool {
-    chunk.starts_with(ROWS)
-}
+use crate::worker::rows::{Rows, is_rows, read_chunk};
 
 /// Whose transfer: the other site, and its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,8 +25,8 @@ pub(in crate::worker) struct Which {
 pub(in crate::worker) enum Job {
     /// A checkpoint is going to be sent, in place of what was sent there before.
     Open { to: Which, shard: u16, index: u64 },
-    /// Its next chunk, please.
-    Read { to: Which },
+    /// Its next chunk, please. Rows that are no newer than `since` are not needed.
+    Read { to: Which, since: u64 },
     /// No more of it.
     Close { to: Which },
     /// A state comes, in place of what came from there before.
@@ -49,6 +37,10 @@ pub(in crate::worker) enum Job {
     Finish { from: Which },
     /// It is not wanted any more.
     Drop { from: Which },
+    /// Rows for the gap in another site's history.
+    ReadRows { to: Which, shard: u16, since: u64, from: u64 },
+    /// A chunk for a gap in this one.
+    WriteRows { id: u64, rows: Rows, chunk: Bytes, is_last: bool },
     /// Gives an old state's memory back, which takes its time.
     Forget { engine: Box<Engine> },
 }
@@ -67,6 +59,10 @@ pub(in crate::worker) enum Done {
     NotTaken { from: Which, why: String },
     /// It is dropped, and nothing of it is written any more.
     Dropped { from: Which },
+    /// Rows for a gap, and where the next ones begin.
+    RowsRead { to: Which, shard: u16, from: u64, read: Result<(Bytes, Option<u64>), HistoryError> },
+    /// What takes the next chunk for a gap; `None` behind the last.
+    RowsWritten { id: u64, rows: Result<Option<Rows>, HistoryError> },
 }
 
 struct Sent<F: Files> {
@@ -75,7 +71,6 @@ struct Sent<F: Files> {
     reader: CheckpointReader<F>,
     /// Behind the checkpoint come the settled payments, from this one on; `None`: no more.
     next: Option<u64>,
-    rows: VecDeque<Bytes>,
 }
 
 struct Coming<F: Files> {
@@ -122,17 +117,18 @@ impl<F: Files> Handling<F> {
     fn open(&mut self, to: Which, shard: u16, index: u64) -> Result<(), String> {
         self.sent.remove(&to.site);
         let reader = self.checkpoints.open(shard, index).map_err(|error| error.to_string())?;
-        let (id, next, rows) = (to.id, Some(0), VecDeque::new());
-        self.sent.insert(to.site, Sent { id, shard, reader, next, rows });
+        self.sent.insert(to.site, Sent { id: to.id, shard, reader, next: Some(0) });
         Ok(())
     }
 
-    fn read(&mut self, to: Which) -> Option<Result<Bytes, String>> {
+    fn read(&mut self, to: Which, since: u64) -> Option<Result<Bytes, String>> {
         let sent = self.sent.get_mut(&to.site).filter(|sent| sent.id == to.id)?;
         let mut chunk = Vec::new();
         Some(match sent.reader.chunk(&mut chunk) {
             Ok(true) => Ok(chunk.into()),
-            Ok(false) => sent.chunk_of_rows(&*self.history).map_err(|error| error.to_string()),
+            Ok(false) => {
+                sent.chunk_of_rows(&*self.history, since).map_err(|error| error.to_string())
+            }
             Err(error) => Err(error.to_string()),
         })
     }
@@ -150,7 +146,7 @@ impl<F: Files> Handling<F> {
         // This site may be writing its own checkpoint of the same block.
         let created = self.checkpoints.create_beside(base.checkpoint(shard), &base.note());
         let writer = created.map_err(|error| error.to_string())?;
-        let (restore, rows) = (Restore::new(engine), Rows::new(&self.history));
+        let (restore, rows) = (Restore::new(engine), Rows::new(&self.history, shard, base.index));
         let coming = Coming { id: from.id, base, writer, restore, rows };
         self.coming.insert(from.site, coming);
         Ok(())
@@ -196,33 +192,18 @@ impl<F: Files> Handling<F> {
 impl<F: Files> Sent<F> {
     /// The next settled payments, which this site's store has for the checkpoint, or for a later
     /// one: what changed them since stands in the log. An empty chunk: that was all.
-    fn chunk_of_rows(&mut self, history: &dyn History) -> Result<Bytes, HistoryError> {
-        if let (true, Some(from)) = (self.rows.is_empty(), self.next.take()) {
-            let mut chunk = ROWS.to_vec();
-            history.rows(self.shard, from, &mut |sequence, state| {
-                if chunk.len() + ROW_BYTES_MAX > CHUNK_BYTES_MAX {
-                    self.rows.push_back(std::mem::replace(&mut chunk, ROWS.to_vec()).into());
-                }
-                if self.rows.len() >= READ_AHEAD {
-                    self.next = Some(sequence);
-                    return false;
-                }
-                put_row(&mut chunk, sequence, state);
-                true
-            })?;
-            if chunk.len() > ROWS.len() {
-                self.rows.push_back(chunk.into());
-            }
-        }
-        Ok(self.rows.pop_front().unwrap_or_default())
+    fn chunk_of_rows(&mut self, history: &dyn History, since: u64) -> Result<Bytes, HistoryError> {
+        let Some(from) = self.next else { return Ok(Bytes::new()) };
+        let (chunk, next) = read_chunk(history, self.shard, since, from)?;
+        self.next = next;
+        Ok(chunk)
     }
 }
 
 impl<F: Files> Coming<F> {
     fn take(&mut self, chunk: &[u8]) -> Result<(), String> {
-        if let Some(rows) = chunk.strip_prefix(ROWS) {
-            let shard = self.restore.shard();
-            return self.rows.add(shard, rows.to_vec()).map_err(|error| error.to_string());
+        if is_rows(chunk) {
+            return self.rows.add_chunk(chunk).map_err(|error| error.to_string());
         }
         self.restore.chunk(chunk).map_err(|error| error.to_string())?;
         self.writer.chunk(chunk).map_err(|error| error.to_string())
@@ -240,10 +221,13 @@ fn whole(
     if engine.applied() != base.index {
         return Err(format!("its state is of block {}", engine.applied()));
     }
-    rows.write(engine.shard()).map_err(|error| error.to_string())?;
-    let (left, stored) = (engine.left(), history.count(engine.shard()));
+    rows.write().map_err(|error| error.to_string())?;
+    let (left, stored) = (engine.left(), history.extent(engine.shard()).payments);
     if stored < left {
         return Err(format!("{stored} of its {left} settled payments came"));
+    }
+    if engine.level().forgets() {
+        rows.finish().map_err(|error| error.to_string())?;
     }
     Ok(engine)
 }
@@ -258,7 +242,7 @@ impl<F: Files> Runner for Handling<F> {
                 let why = self.open(to, shard, index).err()?;
                 Some(Done::NotRead { to, why })
             }
-            Job::Read { to } => Some(match self.read(to)? {
+            Job::Read { to, since } => Some(match self.read(to, since)? {
                 Ok(chunk) => Done::Chunk { to, chunk },
                 Err(why) => Done::NotRead { to, why },
             }),
@@ -284,6 +268,17 @@ impl<F: Files> Runner for Handling<F> {
                 Ok((engine, bytes)) => Done::Received { from, engine, bytes },
                 Err(why) => Done::NotTaken { from, why },
             }),
+            Job::ReadRows { to, shard, since, from } => {
+                let read = read_chunk(&*self.history, shard, since, from);
+                Some(Done::RowsRead { to, shard, from, read })
+            }
+            Job::WriteRows { id, mut rows, chunk, is_last } => {
+                let rows = rows.add_chunk(&chunk).and_then(|()| match is_last {
+                    true => rows.finish().map(|()| None),
+                    false => Ok(Some(rows)),
+                });
+                Some(Done::RowsWritten { id, rows })
+            }
             Job::Forget { engine } => {
                 drop(engine);
                 None

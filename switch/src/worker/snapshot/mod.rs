@@ -11,11 +11,13 @@
 //! |---|---|
 //! | `packet` | what travels, as bytes |
 //! | `sender`, `receiver` | both ends |
+//! | `repair` | settled payments alone, for a site that has lost them |
 //! | `handling` | what the thread does: files and engines |
 
 mod handling;
 mod packet;
 mod receiver;
+mod repair;
 mod sender;
 #[cfg(test)]
 mod tests;
@@ -24,10 +26,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use history::History;
+use history::{History, HistoryError};
 use storage::disk::{DirFiles, Disk, Files};
 use storage::{Log, Space};
-use tracing::info;
+use tracing::{error, info};
 
 use super::WorkerError;
 use super::checkpoint::Checkpointer;
@@ -41,6 +43,7 @@ use handling::{Done, Handling, Job, Which};
 pub(super) use packet::{Able, is_snapshot};
 use packet::{Body, SnapshotPacket, Unreadable};
 use receiver::{Arrived, Receiver};
+use repair::{Repair, can_fill};
 use sender::Sender;
 
 /// Orders that may wait for the thread: 256 KiB each at most.
@@ -79,6 +82,13 @@ impl<F: Files> Clerk<F> {
         }
     }
 
+    fn history_failed(&self, shard: u16, error: &HistoryError) {
+        error!(shard, "shard {shard}: settled payments cannot be copied: {error}");
+        if error.is_damage() {
+            self.metrics.history_damaged.set(1);
+        }
+    }
+
     /// Sends a packet. What is lost is sent again.
     fn post(&self, site: u8, packet: &SnapshotPacket) {
         if let Some(route) = self.cluster_view.route(site) {
@@ -92,6 +102,7 @@ pub(super) struct Snapshots<F: Files = DirFiles> {
     clerk: Clerk<F>,
     sender: Sender,
     receiver: Receiver,
+    repair: Repair,
     /// What has come and was not looked at yet.
     packets: VecDeque<(u8, SnapshotPacket)>,
 }
@@ -111,7 +122,7 @@ impl Snapshots {
     ) -> std::io::Result<Self> {
         let handling = Handling::new(log.checkpoints(), engines.to_vec(), history);
         let jobs = JobQueue::thread("states", handling, ORDERS_MAX, exchange)?;
-        Ok(Self::over(jobs, cluster_view, metrics))
+        Ok(Self::over(jobs, cluster_view, metrics, history))
     }
 }
 
@@ -120,6 +131,7 @@ impl<F: Files> Snapshots<F> {
         jobs: JobQueue<Handling<F>>,
         cluster_view: &Arc<ClusterView>,
         metrics: &Arc<Metrics>,
+        history: &Arc<dyn History>,
     ) -> Self {
         let sites = cluster_view.sites();
         let (cluster_view, metrics, owed) =
@@ -128,6 +140,7 @@ impl<F: Files> Snapshots<F> {
             clerk: Clerk { jobs, owed, cluster_view, metrics, first_id: 0 },
             sender: Sender::new(sites),
             receiver: Receiver::new(sites),
+            repair: Repair::new(history),
             packets: VecDeque::new(),
         }
     }
@@ -145,7 +158,7 @@ impl<F: Files> Snapshots<F> {
     ) -> Self {
         let mut handling = Handling::new(log.checkpoints(), engines.to_vec(), history);
         handling.hasty = hasty;
-        Self::over(JobQueue::here(handling, ORDERS_MAX), cluster_view, metrics)
+        Self::over(JobQueue::here(handling, ORDERS_MAX), cluster_view, metrics, history)
     }
 
     /// What the harness works off.
@@ -189,14 +202,16 @@ impl<F: Files> Snapshots<F> {
             self.clerk.first_id = now.wall_us;
         }
         self.clerk.pay();
-        let writes = |at| checkpoints.writes(at);
-        self.unpack(shards, space, writes, now.mono_us);
+        self.unpack(shards, space, checkpoints, now.mono_us);
         while let Some(done) = self.clerk.jobs.take() {
             if let Some(arrived) = self.take_done(done, shards, now.mono_us) {
                 self.install(arrived, shards, checkpoints, now)?;
             }
         }
         self.receiver.run(shards, space, &mut self.clerk, now.mono_us);
+        // A state that comes fills the gap itself.
+        let waits = |at| space != Space::Ok || self.receiver.held().any(|held| held == at);
+        self.repair.run(shards, waits, &self.clerk, now.mono_us);
         let last = |at| checkpoints.last(at);
         self.sender.run(shards, last, &mut self.clerk, now.mono_us);
         // A state that comes brings newer settled payments than this site would write itself.
@@ -204,27 +219,37 @@ impl<F: Files> Snapshots<F> {
         Ok(())
     }
 
-    fn unpack(
+    fn unpack<D: Disk>(
         &mut self,
         shards: &mut [Shard],
         space: Space,
-        writes: impl Fn(usize) -> bool,
+        checkpoints: &Checkpointer<D>,
         now_us: u64,
     ) {
         let clerk = &mut self.clerk;
         for (site, SnapshotPacket { shard, id, body }) in self.packets.drain(..) {
-            let which = Which { site, id };
+            let (which, at) = (Which { site, id }, usize::from(shard));
             match body {
                 // Announced again, when the shard's own state is written.
-                Body::Begin { .. } if writes(usize::from(shard)) => {}
+                Body::Begin { .. } if checkpoints.writes(at) => {}
                 Body::Begin { term, base, bytes } => {
-                    let (what, has_space) = ((term, base, bytes), space == Space::Ok);
-                    self.receiver.begin(which, shard, what, shards, has_space, clerk, now_us);
+                    let index = checkpoints.last(at).index;
+                    let since = shards.get(at).map_or(0, |it| self.repair.whole_until(it, index));
+                    let (what, here) = ((term, base, bytes), (space == Space::Ok, since));
+                    self.receiver.begin(which, shard, what, shards, here, clerk, now_us);
                 }
                 Body::Chunk { number, bytes } => {
                     self.receiver.chunk(which, shard, (number, bytes), clerk, now_us);
                 }
-                Body::Taken { chunks } => self.sender.taken(which, chunks, now_us),
+                Body::Taken { chunks, since } => self.sender.taken(which, chunks, since, now_us),
+                Body::Want { gap, from } => {
+                    if shards.get_mut(at).is_some_and(|shard| can_fill(gap, shard, checkpoints)) {
+                        clerk.order(Job::ReadRows { to: which, shard, since: gap.since, from });
+                    }
+                }
+                Body::Rows { from, next, chunk } => {
+                    self.repair.came(which, (from, next), chunk, clerk)
+                }
                 Body::Refused => self.sender.refused(which, shards, clerk, now_us),
                 // Taken out before.
                 Body::Able(_) => {}
@@ -240,6 +265,12 @@ impl<F: Files> Snapshots<F> {
             Done::Taken { from } => self.receiver.taken(from, clerk),
             Done::NotTaken { from, why } => self.receiver.give_up(from, &why, clerk),
             Done::Dropped { from } => self.receiver.ended(from),
+            Done::RowsRead { to, shard, from, read: Ok((chunk, next)) } => {
+                let body = Body::Rows { from, next, chunk };
+                clerk.post(to.site, &SnapshotPacket { shard, id: to.id, body });
+            }
+            Done::RowsRead { shard, read: Err(error), .. } => clerk.history_failed(shard, &error),
+            Done::RowsWritten { id, rows } => self.repair.written(id, rows, clerk, now_us),
             Done::Received { from, engine, bytes } => {
                 return self.receiver.received(from, (engine, bytes), clerk);
             }
@@ -258,6 +289,7 @@ impl<F: Files> Snapshots<F> {
         let Some(shard) = shards.get_mut(at) else { return Ok(()) };
         if let Some(old) = shard.install(from, term, &base, *engine, now)? {
             self.clerk.must(Job::Forget { engine: Box::new(old) });
+            shard.set_gap(None);
             checkpoints.installed(at, base, bytes);
             self.clerk.metrics.snapshots_installed.add(1);
             let number = shard.replica.shard();

@@ -4,7 +4,7 @@
 //! | at | field | type |
 //! |---|---|---|
 //! | 0 | bytes behind this field | u32 |
-//! | 4 | kind: 128 begin, 129 chunk, 130 taken, 131 refused, 132 able | u8 |
+//! | 4 | kind: 128 begin, 129 chunk, 130 taken, 131 refused, 132 able, 133 want, 134 rows | u8 |
 //! | 5 | zero | u8 |
 //! | 6 | shard | u16 |
 //! | 8 | the transfer's number, chosen by the sender | u64 |
@@ -14,7 +14,10 @@
 //! Begin: term of the leader u64, index u64 and term u64 of the state's last block,
 //! chain value 32 bytes, note of the checkpoint (members) 44 bytes, bytes of
 //! the checkpoint u64. Chunk: its number u32 from 0, then its bytes; one without
-//! bytes is the last. Taken: number of chunks that were carried out u32.
+//! bytes is the last. Taken: number of chunks that were carried out u32, and unless it is 0 the
+//! block up to which the receiver's history is whole u64. Want: the two blocks of a gap in the
+//! history and the first sequence, u64 each. Rows: that sequence and the next one to ask for (0:
+//! none), u64 each, then a chunk of rows.
 //! Able (shard and number 0): the highest format level that the site can read u16, what its
 //! clock says u64 (Unix milliseconds; absent: not told); readers skip what stands behind it.
 //! Replica messages have kinds below 128, so that a packet shows what it is.
@@ -25,6 +28,7 @@ use storage::{CHECKPOINT_NOTE_BYTES, Checkpoint, CheckpointNote};
 
 use crate::engine::CHUNK_BYTES_MAX;
 use crate::replica::Base;
+use crate::worker::rows::Gap;
 
 const KIND_AT: usize = 4;
 const BEGIN: u8 = 128;
@@ -32,6 +36,8 @@ const CHUNK: u8 = 129;
 const TAKEN: u8 = 130;
 const REFUSED: u8 = 131;
 const ABLE: u8 = 132;
+const WANT: u8 = 133;
+const ROWS: u8 = 134;
 const HEAD: usize = 20;
 const CRC_AT: usize = 16;
 const BEGIN_LEN: usize = 8 + 8 + 8 + 32 + CHECKPOINT_NOTE_BYTES + 8;
@@ -51,8 +57,12 @@ pub(super) enum Body {
     Begin { term: u64, base: Base, bytes: u64 },
     /// A part of it; empty: that was all.
     Chunk { number: u32, bytes: Bytes },
-    /// So many chunks were taken.
-    Taken { chunks: u32 },
+    /// So many chunks were taken. Payments that were settled at block `since` need not come.
+    Taken { chunks: u32, since: u64 },
+    /// The sender's history lacks this, from a sequence on.
+    Want { gap: Gap, from: u64 },
+    /// A part of it.
+    Rows { from: u64, next: Option<u64>, chunk: Bytes },
     /// Not this one, or not any more.
     Refused,
     /// What the sender can do.
@@ -96,6 +106,8 @@ impl SnapshotPacket {
             Body::Begin { .. } => BEGIN,
             Body::Chunk { .. } => CHUNK,
             Body::Taken { .. } => TAKEN,
+            Body::Want { .. } => WANT,
+            Body::Rows { .. } => ROWS,
             Body::Refused => REFUSED,
             Body::Able(_) => ABLE,
         };
@@ -114,7 +126,17 @@ impl SnapshotPacket {
                 out.extend_from_slice(&number.to_le_bytes());
                 out.extend_from_slice(bytes);
             }
-            Body::Taken { chunks } => out.extend_from_slice(&chunks.to_le_bytes()),
+            Body::Taken { chunks, since } => {
+                out.extend_from_slice(&chunks.to_le_bytes());
+                if *since > 0 {
+                    put_words(&mut out, &[*since]);
+                }
+            }
+            Body::Want { gap, from } => put_words(&mut out, &[gap.since, gap.through, *from]),
+            Body::Rows { from, next, chunk } => {
+                put_words(&mut out, &[*from, next.unwrap_or(0)]);
+                out.extend_from_slice(chunk);
+            }
             Body::Refused => {}
             Body::Able(Able { level, wall_ms }) => {
                 out.extend_from_slice(&level.to_le_bytes());
@@ -149,7 +171,21 @@ impl SnapshotPacket {
                 Body::Chunk { number: u32::from_le_bytes(*number), bytes }
             }
             TAKEN => {
-                Body::Taken { chunks: u32::from_le_bytes(body.try_into().map_err(|_| Unreadable)?) }
+                let (chunks, rest) = body.split_first_chunk().ok_or(Unreadable)?;
+                let [since] = if rest.is_empty() { [0] } else { words(rest)? };
+                Body::Taken { chunks: u32::from_le_bytes(*chunks), since }
+            }
+            WANT => {
+                let [since, through, from] = words(body)?;
+                Body::Want { gap: Gap { since, through }, from }
+            }
+            ROWS if body.len() <= 16 + CHUNK_BYTES_MAX => {
+                let [from, next] = words(body)?;
+                Body::Rows {
+                    from,
+                    next: (next > 0).then_some(next),
+                    chunk: packet.slice(HEAD + 16..),
+                }
             }
             REFUSED if body.is_empty() => Body::Refused,
             ABLE => {
@@ -162,6 +198,11 @@ impl SnapshotPacket {
         let shard = u16::from_le_bytes([s0, s1]);
         Ok(Self { shard, id: u64::from_le_bytes(id), body })
     }
+}
+
+/// The first words of a body.
+fn words<const N: usize>(body: &[u8]) -> Result<[u64; N], Unreadable> {
+    Ok(body.as_chunks().0.first_chunk().ok_or(Unreadable)?.map(u64::from_le_bytes))
 }
 
 fn sum(packet: &[u8]) -> u32 {
@@ -191,7 +232,11 @@ mod tests {
             Body::Begin { term: 7, base, bytes: 1 << 33 },
             Body::Chunk { number: 2, bytes: Bytes::from_static(b"part of a state") },
             Body::Chunk { number: 3, bytes: Bytes::new() },
-            Body::Taken { chunks: 4 },
+            Body::Taken { chunks: 4, since: 0 },
+            Body::Taken { chunks: 0, since: 80 },
+            Body::Want { gap: Gap { since: 3, through: 90 }, from: 17 },
+            Body::Rows { from: 17, next: Some(19), chunk: Bytes::from_static(b"rows") },
+            Body::Rows { from: 19, next: None, chunk: Bytes::new() },
             Body::Refused,
             Body::Able(Able { level: 2, wall_ms: 1_764_000_000_000 }),
         ];
@@ -221,7 +266,7 @@ mod tests {
         #[test]
         fn whatever_is_altered_is_noticed_and_noise_never_panics(
             noise in prop::collection::vec(any::<u8>(), 0..200),
-            nth in 0usize..5,
+            nth in 0usize..10,
             at in any::<prop::sample::Index>(),
             xor in 1u8..,
         ) {

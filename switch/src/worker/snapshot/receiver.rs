@@ -11,10 +11,11 @@ use storage::disk::Files;
 use tracing::{info, warn};
 
 use super::Clerk;
-use super::handling::{Job, Which, is_rows};
+use super::handling::{Job, Which};
 use super::packet::{Body, SnapshotPacket};
 use crate::engine::Engine;
 use crate::replica::Base;
+use crate::worker::rows::is_rows;
 use crate::worker::shard::Shard;
 
 /// Longest state that is taken, bytes.
@@ -109,7 +110,7 @@ impl Receiver {
         }
     }
 
-    /// A state is announced.
+    /// A state is announced. The history is whole up to the block `since`.
     #[expect(clippy::too_many_arguments, reason = "an announcement, and who judges it")]
     pub(super) fn begin<F: Files>(
         &mut self,
@@ -117,11 +118,12 @@ impl Receiver {
         shard: u16,
         (term, base, bytes): (u64, Base, u64),
         shards: &mut [Shard],
-        has_space: bool,
+        (has_space, since): (bool, u64),
         clerk: &mut Clerk<F>,
         now_us: u64,
     ) {
-        let answer = |chunks| SnapshotPacket { shard, id: from.id, body: Body::Taken { chunks } };
+        let answer =
+            |chunks| SnapshotPacket { shard, id: from.id, body: Body::Taken { chunks, since } };
         if let Some(coming) = self.active(from) {
             // Sent again: its answer was lost.
             coming.heard_us = now_us;
@@ -177,7 +179,8 @@ impl Receiver {
         clerk: &mut Clerk<F>,
         now_us: u64,
     ) {
-        let taken = |chunks| SnapshotPacket { shard, id: from.id, body: Body::Taken { chunks } };
+        let taken =
+            |chunks| SnapshotPacket { shard, id: from.id, body: Body::Taken { chunks, since: 0 } };
         let whole = self.lane(from.site).and_then(|lane| lane.whole);
         let Some(coming) = self.active(from) else {
             return match whole.filter(|(id, _)| *id == from.id) {
@@ -213,7 +216,10 @@ impl Receiver {
         let Some(coming) = self.active(from) else { return };
         coming.taken += 1;
         let (shard, chunks) = (coming.shard, coming.taken);
-        clerk.post(from.site, &SnapshotPacket { shard, id: from.id, body: Body::Taken { chunks } });
+        clerk.post(
+            from.site,
+            &SnapshotPacket { shard, id: from.id, body: Body::Taken { chunks, since: 0 } },
+        );
     }
 
     /// All of it is durable.

@@ -41,6 +41,8 @@ struct Outgoing {
     kept: VecDeque<(u32, Bytes)>,
     /// The other side has answered.
     heard: bool,
+    /// Its history is whole up to this block.
+    since: u64,
     /// Slices asked of the reader, and got from it.
     asked: u32,
     read: u32,
@@ -140,8 +142,9 @@ impl Sender {
         let (id, index, number) = (self.last_id, sending.base.index, shard.replica.shard());
         let to = Which { site, id };
         let is_newest = found.index == index;
-        if !is_newest || !clerk.order(Job::Open { to, shard: number, index }) {
-            // It was replaced while it waited, or the thread is busy.
+        if !is_newest || shard.gap.is_some() || !clerk.order(Job::Open { to, shard: number, index })
+        {
+            // It was replaced while it waited, its settled payments are missing, or the thread is busy.
             return shard.replica.not_sent(&sending);
         }
         info!(shard = number, "shard {number}: the state at block {index} goes to site {site}");
@@ -153,6 +156,7 @@ impl Sender {
             bytes: found.bytes,
             kept: VecDeque::new(),
             heard: false,
+            since: 0,
             asked: 0,
             read: 0,
             taken: 0,
@@ -226,9 +230,11 @@ impl Sender {
     }
 
     /// The other side has taken so many chunks.
-    pub(super) fn taken(&mut self, to: Which, chunks: u32, now_us: u64) {
+    pub(super) fn taken(&mut self, to: Which, chunks: u32, since: u64, now_us: u64) {
         let Some(out) = self.active(to) else { return };
-        out.heard = true;
+        if !out.heard {
+            (out.heard, out.since) = (true, since);
+        }
         // With all of it there only the library's own answer counts as a sign: should
         // that be lost, the state is offered once more.
         if !out.is_taken() {
@@ -292,7 +298,7 @@ impl Outgoing {
         while self.heard
             && !self.whole
             && self.asked - self.taken < WINDOW
-            && clerk.order(Job::Read { to })
+            && clerk.order(Job::Read { to, since: self.since })
         {
             self.asked += 1;
         }

@@ -154,7 +154,7 @@ fn restarted(disk: &SimDisk, engine: &EngineConfig) -> Result<u64, String> {
 }
 
 fn taken(chunks: u32) -> Vec<Body> {
-    vec![Body::Taken { chunks }]
+    vec![Body::Taken { chunks, since: 0 }]
 }
 
 #[test]

@@ -174,6 +174,8 @@ pub(super) struct Summary {
     pub(super) installed: u64,
     /// Looks for payments that had left memory, perhaps.
     pub(super) recalled: u64,
+    /// Histories of shards that had to be copied.
+    pub(super) gaps: usize,
     /// Shards whose format level rose under way.
     pub(super) raised: u64,
     /// Moments in which requests to channels waited for a lease.
@@ -273,6 +275,12 @@ impl Cluster {
                 let shadow = self.checker.shadow(shard.replica.shard());
                 let same = shard.engine.state_hash() == shadow.state_hash();
                 assert!(same, "site {} ends with another state", at + 1);
+                let has_left = |sequence: &u64| shard.engine.wants_payment(*sequence).is_some();
+                for sequence in (1..=shadow.stats().orders).filter(has_left) {
+                    let stored = site.history.state(place as u16, sequence).expect("sound");
+                    let same = stored == Some(shadow.brought_along(sequence));
+                    assert!(same, "state of shard {place}: row {sequence} at site {}", at + 1);
+                }
             }
             if self.setup.archives && self.setup.flaw.is_none() {
                 assert!(site.has_whole_log(), "site {} lost a part of its log", at + 1);
@@ -288,6 +296,7 @@ impl Cluster {
             answers: self.clients.answers,
             installed: self.sites.iter().map(Site::installed).sum(),
             recalled: self.sites.iter().map(Site::recalled).sum(),
+            gaps: self.sites.iter().map(|site| site.gaps).sum(),
             held_back: self.held_back,
             raised: self.checker.raised,
         }
@@ -364,6 +373,9 @@ impl Cluster {
                         site.number,
                         shard.replica.last()
                     ));
+                }
+                if let Some(gap) = shard.gap {
+                    return Err(format!("{gap:?} in shard {number} of site {}", site.number));
                 }
                 if shard.replica.leads() {
                     leaders += 1;

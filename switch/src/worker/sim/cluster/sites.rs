@@ -29,6 +29,11 @@ impl Cluster {
         if site.process.is_some() {
             return;
         }
+        // Always the same site: nothing brings back what a majority has lost.
+        let may_lose = number == 1 && self.setup.flaw.is_none() && self.faults;
+        if may_lose && self.random.fork().percent(30) {
+            site.history = crate::serve::testing::history();
+        }
         if !site.boot(&self.clock, &self.setup, skew_us) {
             let down_us = self.random.between(20 * MS, SECOND);
             return self.crash(number, Tear::Sectors, down_us, false);

@@ -1,0 +1,46 @@
+//! `payswitch history`: the settled payments of a site that is alone.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+
+use super::{Exit, Failure};
+use crate::config::Config;
+use crate::worker::{CopyError, copy_history};
+
+#[derive(Subcommand, Debug)]
+pub(super) enum HistoryCommand {
+    /// Make a copy of the history from the log, or bring one up to date. The site may serve
+    /// meanwhile, and its own history may be damaged or gone.
+    Copy {
+        /// Where the copy lies, best on another disk.
+        dir: PathBuf,
+    },
+}
+
+pub(super) fn run(
+    out: &mut impl Write,
+    config: &Path,
+    HistoryCommand::Copy { dir }: HistoryCommand,
+) -> Result<(), Failure> {
+    let config = Config::load(config)?;
+    if config.first_voters().len() > 1 {
+        let why = "several sites copy a history from each other: this is for a site that is alone";
+        return Err(Failure::new(Exit::Usage, why));
+    }
+    if dir.canonicalize().is_ok_and(|dir| Some(dir) == config.data_dir.canonicalize().ok()) {
+        return Err(Failure::new(Exit::Usage, "that is data_dir: name another directory"));
+    }
+    let payments = copy_history(&config, &dir).map_err(|error| {
+        let exit = match &error {
+            CopyError::Checkpoint(_) | CopyError::Directory(_) => Exit::Environment,
+            CopyError::History(error) if !error.is_damage() => Exit::Environment,
+            _ => Exit::Usage,
+        };
+        Failure::new(exit, format_args!("no copy in {}: {error}", dir.display()))
+    })?;
+    let dir = dir.display();
+    writeln!(out, "{dir} has {payments} settled payments; newer ones are in the site's log")
+        .map_err(|error| Failure::new(Exit::Environment, error))
+}

@@ -1,0 +1,176 @@
+//! A second history for a site that is alone, made from its log.
+//!
+//! The copy has checkpoints of its own. From those it applies the site's log up to the site's
+//! newest checkpoints, and must come to the same states. It never opens the site's history: so it
+//! is made while the site serves, takes no damage over, and can still be brought up to date when
+//! that history is lost. Tested by `tests/it/history.rs`.
+
+use std::fs;
+use std::io;
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::sync::Arc;
+
+use history::{DiskHistory, History, HistoryError};
+use storage::{CheckpointError, Checkpoints, Frame, FrameKind, VerifyError, WholeLog};
+
+use super::WorkerSettings;
+use super::restore::{Restored, restore_all};
+use super::rows::{Gap, Rows};
+use crate::config::{Config, HISTORY};
+use crate::engine::{ApplyError, Engine, Now, Outputs, Slice};
+
+/// The file that names the segment with which the next copy begins.
+const NEXT_SEGMENT: &str = "next-segment";
+/// Payments that are packed at once.
+const SLICE: u64 = 4096;
+
+/// Why a copy was not made.
+#[derive(Debug, thiserror::Error)]
+pub enum CopyError {
+    /// Blocks between the copy and the log are gone.
+    #[error(
+        "the log of shard {0} does not reach back to the copy: stop the site and begin with a \
+         copy of its whole data_dir. Then copy more often, or raise log.archive_mib"
+    )]
+    TooOld(u16),
+    /// The directory holds something else.
+    #[error("shard {0} of the copy does not fit this site's log: name an empty directory")]
+    Foreign(u16),
+    /// A block does not fit.
+    #[error(transparent)]
+    Apply(#[from] ApplyError),
+    /// The log cannot be read.
+    #[error(transparent)]
+    Log(#[from] VerifyError),
+    /// The copy's history cannot be used.
+    #[error(transparent)]
+    History(#[from] HistoryError),
+    /// Its checkpoints cannot be written.
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
+    /// Its directory cannot be written.
+    #[error(transparent)]
+    Directory(#[from] io::Error),
+}
+
+/// Brings the copy in `dir` up to date. Returns how many settled payments it has.
+///
+/// # Errors
+/// [`CopyError`]; the copy can be continued.
+pub fn copy_history(config: &Config, dir: &Path) -> Result<u64, CopyError> {
+    let log_dir = config.worker_log().dir;
+    let mut log = WholeLog::open(&log_dir)?;
+    // All blocks behind the checkpoints that are read next lie in this segment or later ones.
+    let next_segment = log.first_segment()?;
+    let theirs = storage::checkpoints(&log_dir)?;
+    let own_dir = dir.join(log_dir.file_name().unwrap_or_default());
+    fs::create_dir_all(&own_dir)?;
+    let mut own = theirs.in_dir(own_dir);
+    // Restoring would set the checkpoints of another cluster aside as damaged.
+    for (shard, index) in own.list_all().map_err(CheckpointError::from)? {
+        own.open(shard, index).map_err(|_| CopyError::Foreign(shard))?;
+    }
+    let history: Arc<dyn History> = Arc::new(DiskHistory::open(&dir.join(HISTORY))?);
+    let mut shards = shards(config, (&own, &theirs), &history)?;
+    let first = fs::read_to_string(dir.join(NEXT_SEGMENT)).ok().and_then(|text| text.parse().ok());
+    let mut applied = Ok(());
+    log.read(first.unwrap_or(1)..=u64::MAX, &mut |at| {
+        if let Some(Some(shard)) = shards.get_mut(usize::from(at.frame.shard)) {
+            applied = shard.apply(&at.frame);
+        }
+        let goes_on = applied.is_ok() && shards.iter().flatten().any(Copied::is_behind);
+        if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    applied?;
+    shards.into_iter().flatten().try_for_each(|shard| shard.finish(&own))?;
+    fs::write(dir.join(NEXT_SEGMENT), next_segment.to_string())?;
+    Ok((0..config.shards).map(|shard| history.extent(shard).payments).sum())
+}
+
+/// The shards as the copy has them; `None` where the site has no checkpoint.
+fn shards(
+    config: &Config,
+    (own, theirs): (&Checkpoints, &Checkpoints),
+    history: &Arc<dyn History>,
+) -> Result<Vec<Option<Copied>>, CopyError> {
+    let WorkerSettings { engines, voters, .. } = WorkerSettings::of(config);
+    let starts = restore_all(own, &engines, &voters)?;
+    let goals = restore_all(theirs, &engines, &voters)?;
+    let mut shards = Vec::new();
+    for ((config, start), goal) in engines.into_iter().zip(starts).zip(goals) {
+        let extent = history.extent(config.shard);
+        let engine = start.map_or_else(|| Engine::new(config), |start| start.engine);
+        if engine.left() > 0 && Gap::of(extent, engine.applied(), engine.left()).is_some() {
+            return Err(CopyError::Foreign(engine.shard()));
+        }
+        shards.push(goal.map(|goal| Copied { engine, goal, history: Arc::clone(history) }));
+    }
+    Ok(shards)
+}
+
+/// A shard of the copy.
+struct Copied {
+    engine: Engine,
+    /// The site's newest checkpoint.
+    goal: Restored,
+    history: Arc<dyn History>,
+}
+
+impl Copied {
+    fn is_behind(&self) -> bool {
+        self.engine.applied() < self.goal.base.index
+    }
+
+    fn apply(&mut self, frame: &Frame<'_>) -> Result<(), CopyError> {
+        let Frame { kind, shard, index, term, payload, .. } = *frame;
+        if kind != FrameKind::Block || index <= self.engine.applied() || !self.is_behind() {
+            return Ok(());
+        }
+        if index > self.engine.applied() + 1 {
+            return Err(CopyError::TooOld(shard));
+        }
+        self.engine.apply(index, term, payload, Now::default(), &mut Outputs::default())?;
+        if self.engine.has_many_unstored() {
+            self.store()?;
+        }
+        Ok(())
+    }
+
+    /// Moves the settled payments from memory to the history.
+    fn store(&mut self) -> Result<Rows, HistoryError> {
+        let engine = &mut self.engine;
+        let index = engine.begin_checkpoint(&mut |_| {});
+        let mut rows = Rows::new(&self.history, engine.shard(), index);
+        while engine.checkpoint_slice(SLICE, &mut |_| {}) != Slice::None {
+            rows.add(engine.checkpoint_rows())?;
+        }
+        rows.write()?;
+        engine.checkpoint_is_durable(Now::default());
+        engine.release(0, u32::MAX, Now { mono_us: u64::MAX, ..Now::default() });
+        Ok(rows)
+    }
+
+    fn finish(mut self, own: &Checkpoints) -> Result<(), CopyError> {
+        let (shard, base) = (self.engine.shard(), self.goal.base);
+        if self.is_behind() {
+            return Err(CopyError::TooOld(shard));
+        }
+        if self.engine.state_hash() != self.goal.engine.state_hash() {
+            return Err(CopyError::Foreign(shard));
+        }
+        if self.engine.level().forgets() {
+            self.store()?.finish()?;
+        }
+        let mut writer = own.create(base.checkpoint(shard), &base.note())?;
+        let mut written = Ok(());
+        self.engine.checkpoint(&mut |chunk| {
+            if written.is_ok() {
+                written = writer.chunk(chunk);
+            }
+        });
+        written?;
+        writer.commit()?;
+        Ok(())
+    }
+}

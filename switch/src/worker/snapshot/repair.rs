@@ -1,0 +1,194 @@
+//! A history that is gone, or older than the checkpoints, is copied from the other sites.
+//!
+//! The site asks for one chunk of a shard after the other. Any site answers whose history is whole
+//! up to the gap's end, and remembers nothing of it. So a site that is silent, or cannot read a
+//! part, is passed over in the middle of a shard. Rows that are ahead of this site do no harm: it
+//! leads only once it has applied the records that changed them.
+//!
+//! Tested under the seeds of the simulation, and by `tests/it/snapshot.rs`.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use history::{History, HistoryError};
+use storage::disk::{Disk, Files};
+use tracing::{info, warn};
+
+use super::Clerk;
+use super::handling::{Job, Which};
+use super::packet::{Body, SnapshotPacket};
+use crate::worker::checkpoint::Checkpointer;
+use crate::worker::rows::{Gap, Rows};
+use crate::worker::shard::Shard;
+
+/// Shards that are copied at once, so that round trips overlap.
+const AT_ONCE: usize = 4;
+/// Without an answer the next site is asked after this long, microseconds.
+const SILENT_US: u64 = 300_000;
+/// A copy that failed begins anew after this long, microseconds.
+const RETRY_US: u64 = 10_000_000;
+
+/// The copy of one shard.
+struct Transfer {
+    id: u64,
+    shard: u16,
+    gap: Gap,
+    /// The site that was asked last.
+    site: u8,
+    /// The sequence to ask for.
+    from: u64,
+    stage: Stage,
+    /// When the stage has taken too long.
+    due_us: u64,
+}
+
+enum Stage {
+    Asking(Rows),
+    Writing,
+    /// All rows have come. A payment that was open again at the other site comes with the log.
+    Counting,
+    Failed,
+}
+
+/// See the module.
+pub(super) struct Repair {
+    history: Arc<dyn History>,
+    transfers: Vec<Transfer>,
+    last_id: u64,
+}
+
+impl Repair {
+    pub(super) fn new(history: &Arc<dyn History>) -> Self {
+        Self { history: Arc::clone(history), transfers: Vec::new(), last_id: 0 }
+    }
+
+    /// The block up to which the history has a shard's payments, beside its newest checkpoint.
+    pub(super) fn whole_until(&self, shard: &Shard, checkpoint: u64) -> u64 {
+        let covered = self.history.extent(shard.replica.shard()).covered.min(checkpoint);
+        shard.gap.map_or(covered, |gap| gap.since.min(covered))
+    }
+
+    /// Moves the copies on, but for those of shards that `waits`.
+    pub(super) fn run<F: Files>(
+        &mut self,
+        shards: &mut [Shard],
+        waits: impl Fn(usize) -> bool,
+        clerk: &Clerk<F>,
+        now_us: u64,
+    ) {
+        self.transfers.retain_mut(|transfer| {
+            let at = usize::from(transfer.shard);
+            let wanted = shards[at].gap.is_some() && !waits(at);
+            wanted && transfer.go_on(&mut shards[at], &*self.history, clerk, now_us)
+        });
+        for (shard, gap) in shards.iter().filter_map(|it| Some((it.replica.shard(), it.gap?))) {
+            let runs = self.transfers.iter().any(|transfer| transfer.shard == shard);
+            if !runs && !waits(shard.into()) && self.transfers.len() < AT_ONCE {
+                self.last_id = (self.last_id + 1).max(clerk.first_id);
+                let (id, site) =
+                    (self.last_id, (shard % u16::from(clerk.cluster_view.sites())) as u8);
+                let stage = Stage::Asking(Rows::new(&self.history, shard, gap.through));
+                self.transfers.push(Transfer { id, shard, gap, site, from: 0, stage, due_us: 0 });
+            }
+        }
+    }
+
+    /// A site has answered with the rows from one sequence up to the next.
+    pub(super) fn came<F: Files>(
+        &mut self,
+        Which { site, id }: Which,
+        (from, next): (u64, Option<u64>),
+        chunk: Bytes,
+        clerk: &mut Clerk<F>,
+    ) {
+        let asks = |it: &&mut Transfer| {
+            (it.id, it.from) == (id, from) && matches!(it.stage, Stage::Asking(_))
+        };
+        if let Some(transfer) = self.transfers.iter_mut().find(asks)
+            && let Stage::Asking(rows) = std::mem::replace(&mut transfer.stage, Stage::Writing)
+        {
+            (transfer.site, transfer.from) = (site, next.unwrap_or(from));
+            clerk.must(Job::WriteRows { id, rows, chunk, is_last: next.is_none() });
+        }
+    }
+
+    /// The thread has taken a chunk.
+    pub(super) fn written<F: Files>(
+        &mut self,
+        id: u64,
+        rows: Result<Option<Rows>, HistoryError>,
+        clerk: &Clerk<F>,
+        now_us: u64,
+    ) {
+        let Some(transfer) = self.transfers.iter_mut().find(|it| it.id == id) else { return };
+        transfer.due_us = now_us + RETRY_US;
+        transfer.stage = match rows {
+            Ok(Some(rows)) => {
+                transfer.ask(clerk, now_us);
+                Stage::Asking(rows)
+            }
+            Ok(None) => Stage::Counting,
+            Err(error) => {
+                clerk.history_failed(transfer.shard, &error);
+                Stage::Failed
+            }
+        };
+    }
+}
+
+impl Transfer {
+    /// `false` when it is over.
+    fn go_on<F: Files>(
+        &mut self,
+        shard: &mut Shard,
+        history: &dyn History,
+        clerk: &Clerk<F>,
+        now_us: u64,
+    ) -> bool {
+        let number = self.shard;
+        match self.stage {
+            Stage::Counting if history.extent(number).payments >= shard.engine.left() => {
+                info!(shard = number, "shard {number}: the history is whole again");
+                shard.set_gap(None);
+                shard.call_for_checkpoint();
+                false
+            }
+            Stage::Writing => true,
+            _ if now_us < self.due_us => true,
+            Stage::Asking(_) => {
+                let view = &clerk.cluster_view;
+                let up =
+                    view.others().filter(|site| view.route(*site).is_some_and(|to| to.is_up()));
+                self.site = up.min_by_key(|site| (*site <= self.site, *site)).unwrap_or(self.site);
+                self.ask(clerk, now_us);
+                true
+            }
+            Stage::Counting => {
+                warn!(shard = number, "shard {number}: the history lacks payments: all are copied");
+                shard.set_gap(Some(Gap { since: 0, ..self.gap }));
+                false
+            }
+            Stage::Failed => false,
+        }
+    }
+
+    fn ask<F: Files>(&mut self, clerk: &Clerk<F>, now_us: u64) {
+        let body = Body::Want { gap: self.gap, from: self.from };
+        clerk.post(self.site, &SnapshotPacket { shard: self.shard, id: self.id, body });
+        self.due_us = now_us + SILENT_US;
+    }
+}
+
+/// Whether this site has what another one lacks. If it has that in memory, it writes it down.
+pub(super) fn can_fill<D: Disk>(
+    gap: Gap,
+    shard: &mut Shard,
+    checkpoints: &Checkpointer<D>,
+) -> bool {
+    let at = usize::from(shard.replica.shard());
+    let is_stored = checkpoints.last(at).index >= gap.through;
+    if !is_stored && shard.engine.applied() >= gap.through && !checkpoints.writes(at) {
+        shard.call_for_checkpoint();
+    }
+    is_stored && shard.gap.is_none()
+}
