@@ -2,6 +2,7 @@
 # Packs what `cargo build --release` has built, without a network:
 #   packaging/deb.sh [PROGRAMS [OUTPUT]]      default: target/release target/deb
 set -euo pipefail
+umask 022
 cd "$(dirname "$0")/.."
 programs=$(realpath "${1:-target/release}") output=${2:-target/deb}
 work=$(mktemp -d)
