@@ -1,0 +1,247 @@
+"""What causes each alert.
+
+Up to its `yield` a scenario makes a sound deployment, and behind it the trouble.
+"""
+
+import base64
+import errno
+import secrets
+import shutil
+from collections.abc import Callable, Iterator
+
+from deployment import MERCHANT, PAYMENT, UNUSED, Deployment
+from processes import address, pause
+
+Steps = Iterator[None]
+Scenario = Callable[[Deployment], Steps]
+SCENARIOS: dict[Scenario, list[str]] = {}
+SOON_MANUAL = "reverse_after_ms = 0\nin_doubt_alarm_ms = 200\nmanual_after_ms = 400"
+
+
+def causes(*alerts: str) -> Callable[[Scenario], Scenario]:
+    def register(scenario: Scenario) -> Scenario:
+        SCENARIOS[scenario] = [f"Payswitch{alert}" for alert in alerts]
+        return scenario
+
+    return register
+
+
+@causes("ShardWithoutLeader")
+def two_sites_die(it: Deployment) -> Steps:
+    it.up(sites=3)
+    yield
+    it.kill("site-2", "site-3")
+
+
+@causes("SiteAway", "SiteSilent")
+def one_site_dies(it: Deployment) -> Steps:
+    it.up(sites=3)
+    yield
+    it.kill("site-3")
+
+
+@causes("PeerTooFar")
+def link_slows_down(it: Deployment) -> Steps:
+    it.init(sites=3)
+    it.start_relay()
+    it.start_all()
+    yield
+    it.relay_faults("set 1>2 delay=250ms")
+
+
+@causes("DiskFull")
+def disk_fills(it: Deployment) -> Steps:
+    it.preload_faults()
+    it.up()
+    it.load(100)
+    yield
+    it.machine_faults(capacity=1)
+
+
+@causes("CheckpointFails")
+def history_cannot_be_written(it: Deployment) -> Steps:
+    it.preload_faults("history")
+    it.up(log="checkpoint_mib = 1")
+    yield
+    it.machine_faults(errno=errno.EIO)
+    it.load(1000)
+
+
+@causes("ClockOff")
+def clock_jumps(it: Deployment) -> Steps:
+    it.preload_faults()
+    it.up()
+    yield
+    it.machine_faults(ahead_s=60)
+
+
+@causes("MerchantsLockedOut")
+def key_is_replaced(it: Deployment) -> Steps:
+    it.up()
+    yield
+    (it.folder / "kek.key").write_text(secrets.token_hex(32))
+    it.restart()
+
+
+@causes("CertificateEnds")
+def certificate_has_13_days(it: Deployment) -> Steps:
+    it.up()
+    yield
+    own, x509 = "certs/site-1", "openssl x509 -copy_extensions copy"
+    authority = "-CA certs/ca.pem -CAkey certs/ca.key"
+    it.run(*f"{x509} -x509toreq -in {own}.pem -key {own}.key -out request".split())
+    it.run(*f"{x509} -req -in request {authority} -days 13 -out {own}.pem".split())
+    it.reload("site-1")
+
+
+@causes("ReloadRefused")
+def certificate_is_of_another_key(it: Deployment) -> Steps:
+    it.up()
+    yield
+    shutil.copy(it.folder / "certs/gw-1.pem", it.folder / "certs/site-1.pem")
+    it.reload("site-1")
+
+
+@causes("ChannelMisfit")
+def channel_number_is_reused(it: Deployment) -> Steps:
+    it.up()
+    it.pay()
+    yield
+    it.edit("site-1.toml", '^name = "native-1"', 'name = "another"')
+    it.restart()
+
+
+@causes("ChannelDown", "NotReady")
+def channel_dies(it: Deployment) -> Steps:
+    it.up()
+    yield
+    it.kill("channel")
+
+
+@causes("NotSent")
+def wechat_dies(it: Deployment) -> Steps:
+    it.up_with_wechat()
+    it.pay()
+    yield
+    it.kill("wechat")
+    for number in range(200):
+        it.pay(f"lost-{number}")
+        pause(0.05)
+
+
+@causes("AccountMissing")
+def account_loses_its_keys(it: Deployment) -> Steps:
+    it.up_with_wechat()
+    it.pay()
+    yield
+    it.edit("channels/wechat.toml", r"(?s)^\[\[accounts\]\].*?(?=^\[\[accounts)", "")
+    it.reload("site-1")
+    for number in range(10):
+        it.pay(f"keyless-{number}")
+        pause(0.3)
+
+
+@causes("ApprovalsFell")
+def channel_declines_half(it: Deployment) -> Steps:
+    it.up()
+    it.load(50)
+    yield
+    it.channel_faults("--decline=50%")
+
+
+@causes("Integrity")
+def channel_names_another_amount(it: Deployment) -> Steps:
+    it.up()
+    yield
+    it.channel_faults("--wrong-amount=100%")
+    it.pay()
+
+
+@causes("InDoubtTooLong", "Manual")
+def channel_does_not_answer(it: Deployment) -> Steps:
+    it.up(channels=SOON_MANUAL)
+    yield
+    it.channel_faults("--drop-reply=100%")
+    it.pay()
+
+
+@causes("OrphanSuccess")
+def charge_appears_after_the_decision(it: Deployment) -> Steps:
+    it.up(channels=SOON_MANUAL)
+    yield
+    it.channel_faults("--late=100%:8000")
+    it.pay()
+    it.wait_for("orders_manual", 1)
+    for name in ("admin", "admin-2"):
+        operator = [f"--cert=certs/{name}.pem", f"--key=certs/{name}.key"]
+        it.admin(*operator, "decide", MERCHANT, PAYMENT, "--not-moved", "--note=drill")
+
+
+@causes("Conflict")
+def late_answer_contradicts_a_query(it: Deployment) -> Steps:
+    it.up()
+    yield
+    it.channel_faults("--late=100%:8000", "--wrong-amount=100%")
+    it.pay()
+    it.channel_faults()
+
+
+@causes("LimitReached")
+def channel_has_too_many_requests(it: Deployment) -> Steps:
+    it.up(channels="in_flight_max = 4")
+    yield
+    it.channel_faults("--latency=800ms")
+    it.load(100)
+
+
+@causes("Overloaded")
+def too_many_payments_wait(it: Deployment) -> Steps:
+    it.up(worker="outstanding_max = 16")
+    yield
+    it.channel_faults("--latency=500ms")
+    it.load(100)
+
+
+@causes("EventsGivenUp")
+def webhook_is_away(it: Deployment) -> Steps:
+    it.init(engine="event_retry_ms = 100\nevent_tries_max = 2")
+    webhook = f"""[[webhooks]]
+        name = "shop"
+        url = "http://{address(it.port(UNUSED))}/"
+        secret = "whsec_{base64.b64encode(secrets.token_bytes(32)).decode()}"
+        merchants = ["*"]"""
+    it.edit("site-1.toml", r"\Z", webhook)
+    (it.folder / "site-1.toml").chmod(0o600)
+    it.start_all()
+    yield
+    it.pay(notify="yes")
+
+
+def up_with_history(it: Deployment, sites: int) -> None:
+    it.up(sites, log="checkpoint_mib = 1")
+    it.load(1000)
+    it.wait_for("checkpoints_total", 24, site=sites)
+    it.stop("load")
+
+
+@causes("HistoryIncomplete")
+def history_is_deleted(it: Deployment) -> Steps:
+    up_with_history(it, sites=3)
+    yield
+    for site in it.sites:
+        it.stop(f"site-{site}")
+    shutil.rmtree(it.folder / "data/site-3/history")
+    it.serve(3)
+
+
+@causes("HistoryDamaged")
+def history_rots(it: Deployment) -> Steps:
+    up_with_history(it, sites=1)
+    yield
+    it.stop("site-1")
+    tables = it.folder / "data/site-1/history/store/keyspaces/1/tables"
+    table = max(tables.iterdir(), key=lambda path: path.stat().st_size)
+    content = bytearray(table.read_bytes())
+    content[60:68] = (byte ^ 0xFF for byte in content[60:68])
+    table.write_bytes(content)
+    it.serve()
