@@ -149,6 +149,14 @@ def channel_declines_half(it: Deployment) -> Steps:
     it.channel_faults("--decline=50%")
 
 
+@causes("PaymentsStopped")
+def gateways_fall_silent(it: Deployment) -> Steps:
+    it.up()
+    it.load(300)
+    yield
+    it.stop("load")
+
+
 @causes("Integrity")
 def channel_names_another_amount(it: Deployment) -> Steps:
     it.up()
