@@ -40,6 +40,17 @@ def one_site_dies(it: Deployment) -> Steps:
     it.kill("site-3")
 
 
+@causes("SiteAway")
+def one_site_dies_beside_a_spare(it: Deployment) -> Steps:
+    it.init(sites=4)
+    it.sites = range(1, 4)
+    for site in it.sites:
+        it.edit(f"site-{site}.toml", "^id = 4", "id = 4\nvoter = false")
+    it.start_all()
+    yield
+    it.kill("site-3")
+
+
 @causes("PeerTooFar")
 def link_slows_down(it: Deployment) -> Steps:
     it.init(sites=3)
