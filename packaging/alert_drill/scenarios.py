@@ -86,6 +86,15 @@ def clock_jumps(it: Deployment) -> Steps:
     it.machine_faults(ahead_s=60)
 
 
+@causes("ClockOff")
+def site_starts_with_a_wrong_clock(it: Deployment) -> Steps:
+    it.up(sites=3)
+    yield
+    it.preload_faults()
+    it.machine_faults(ahead_s=60)
+    it.restart()
+
+
 @causes("MerchantsLockedOut")
 def key_is_replaced(it: Deployment) -> Steps:
     it.up()
