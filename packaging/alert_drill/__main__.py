@@ -62,7 +62,10 @@ class Drill:
         ports = [deployment.port(ADMIN, site) for site in deployment.sites]
         prometheus.start(self.prometheus, self.rules, ports)
         pause(QUIET_S)
-        wait_until("the alert is silent", lambda: all(map(prometheus.is_silent, alerts)))
+        wait_until(
+            "the alert is silent",
+            lambda: all(map(prometheus.is_silent, alerts)) or prometheus.fired() & alerts,
+        )
         if early := prometheus.fired() & alerts:
             raise Failure(f"fired without a cause: {', '.join(early)}")
         return prometheus
