@@ -9,6 +9,7 @@ tests:
       - { series: 'up{job="payswitch", instance="c"}', values: 1x60 0x60 }
       - { series: 'payswitch_peer_up{site="1", peer="3"}', values: 1x60 0x60 }
       - { series: 'payswitch_peer_up{site="2", peer="3"}', values: 1x60 0x60 }
+      - { series: 'payswitch_peer_member{site="2", peer="3"}', values: 1x120 }
       - { series: 'payswitch_peer_up{site="2", peer="1"}', values: 1x120 }
       - { series: 'payswitch_shard_leader{site="1", shard="4"}', values: 0x61 1x59 }
       - { series: 'payswitch_shard_leader{site="3", shard="4"}', values: 1x60 stale }
@@ -28,6 +29,7 @@ tests:
       - { series: 'payswitch_shard_leader{site="2", shard="4"}', values: 0x60 }
       - { series: 'payswitch_shard_leader{site="2", shard="5"}', values: 1x60 }
       - { series: 'payswitch_peer_up{site="1", peer="3"}', values: 0x60 }
+      - { series: 'payswitch_peer_member{site="1", peer="3"}', values: 1x60 }
       - { series: 'payswitch_peer_up{site="2", peer="3"}', values: 1x60 }
     promql_expr_test:
       - expr: count by (alertname, shard) (ALERTS{alertstate="firing"})

@@ -34,8 +34,8 @@ class Drill:
         if INTERRUPTED.is_set():
             return False
         if not set(SCENARIOS[scenario]) & set(alert_names(self.rules)):
-            say("skipped", scenario, "no such rule")
-            return True
+            say("FAILED", scenario, "no such rule")
+            return False
         with (
             TemporaryDirectory(prefix="alert-drill-") as folder,
             closing(Deployment(Path(folder).resolve(), self.programs)) as deployment,

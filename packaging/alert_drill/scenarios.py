@@ -169,7 +169,7 @@ def channel_declines_half(it: Deployment) -> Steps:
     it.channel_faults("--decline=50%")
 
 
-@causes("PaymentsStopped")
+@causes("NoPayments")
 def gateways_fall_silent(it: Deployment) -> Steps:
     it.up()
     it.load(300)

@@ -312,6 +312,8 @@ pub struct PeerMetrics {
     pub round_trip_us: Gauge,
     /// 1 while that is too long for the configured time-outs.
     pub far: Gauge,
+    /// 1 while it holds a shard.
+    pub member: Gauge,
     /// Distance of its clock from this site's, seconds.
     pub clock_offset_s: Gauge,
     /// Packets sent.
@@ -416,6 +418,8 @@ pub struct Metrics {
     /// Distance of the host's clock from the one that the site carries, which follows it
     /// slowly, seconds.
     pub clock_offset_s: Gauge,
+    /// Limits that are used up.
+    pub limits_reached: Gauge,
     /// Packets of other sites that were not to be understood.
     pub packets_refused: Counter,
     /// Messages that were lost. Only grows.
@@ -517,6 +521,7 @@ impl Metrics {
             tls_reloads_refused: Counter::default(),
             certificates: Mutex::default(),
             clock_offset_s: Gauge::default(),
+            limits_reached: Gauge::default(),
             handshakes: Gauge::default(),
             inbox_batches: Gauge::default(),
             in_flight: Gauge::default(),

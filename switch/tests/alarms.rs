@@ -25,7 +25,7 @@ fn rules() -> String {
             "      - alert: Payswitch{}\n        expr: {:?}\n        for: {}s\n        \
              labels:\n          severity: {severity}\n        annotations:\n          \
              summary: {summary:?}\n          command: {:?}\n          \
-             runbook_url: docs/RUNBOOK.md#{anchor}\n",
+             runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#{anchor}\n",
             row.name, row.condition, row.for_s, row.command
         )
         .unwrap();

@@ -61,6 +61,8 @@ fn a_shard_that_fills_up_is_said_before_it_takes_no_more_payments() {
         // A few more looks.
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!((alarms(&deployment), lines(&switch, "limit=orders")), (1, 2));
+        assert_eq!(deployment.metric("limits_reached"), 1);
+        wait_until("the log has the alert", || switch.printed().contains("alert=\"LimitReached"));
     });
     assert!(switch.stop().success());
     deployment.edit("orders_max_per_shard = 1000", "orders_max_per_shard = 3000");

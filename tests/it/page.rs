@@ -21,18 +21,20 @@ fn the_page_shows_who_died_who_took_over_and_where_to_look_when_its_own_site_is_
     wait_until("all is well", || page.text("h1").starts_with("Payments flow. "));
 
     let gateway = cluster.deployment.file("gateway.toml");
-    let run = ["run", "--config", gateway.to_str().unwrap(), "--rate", "100", "--duration", "2"];
-    // A busy machine spoils the run's figures, which nobody reads.
-    drop(cluster.deployment.loadgen(&run));
+    let run = ["run", "--config", gateway.to_str().unwrap(), "--rate", "100", "--duration", "600"];
+    let _load = cluster.deployment.start_loadgen("load.out", &run);
     wait_until("approvals are told", || page.text("[aria-label=Channels]").contains("% of "));
     let channel = &cluster.deployment.config()["channels"][0]["name"];
     let approved = format!("channel={channel},outcome=\"approved\"");
-    assert!(cluster.deployment.labelled_metric("channel_outcomes_total", &approved) > 0);
+    let counted = || cluster.deployment.labelled_metric("channel_outcomes_total", &approved);
+    wait_until("the first site has approvals", || counted() > 0);
 
     let takeovers = |page: &mut Browser| page.text(".events").matches("leads shard").count();
     let before = takeovers(&mut page);
+    let killed = std::time::Instant::now();
     cluster.kill(3);
     wait_until("the dead site is named", || page.text("h1").contains("Site 3 is away (since "));
+    println!("the page names the dead site after {:?}", killed.elapsed());
     wait_until("the takeover is told", || takeovers(&mut page) > before);
     page.resize(390);
     let is_narrow = page.value("document.documentElement.scrollWidth <= innerWidth");

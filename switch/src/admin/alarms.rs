@@ -100,7 +100,8 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
         AlarmKind::OrphanSuccess,
         AlarmKind::Conflict,
     ] {
-        if past.now.alarms(kind) > past.ten_minutes_ago.alarms(kind) {
+        let lasts = kind == AlarmKind::LimitReached && metrics.limits_reached.value() > 0;
+        if lasts || past.now.alarms(kind) > past.ten_minutes_ago.alarms(kind) {
             raise(kind.into(), &[], &"");
         }
     }
@@ -123,7 +124,7 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
         (Alarm::HistoryDamaged, metrics.history_damaged.value() > 0),
         (Alarm::HistoryIncomplete, metrics.history_incomplete.value() > 0),
         (Alarm::NoPayments, payments_stopped(past)),
-        (Alarm::ClockOff, metrics.clock_offset_s.value() > CLOCK_OFF_S),
+        (Alarm::ClockOff, clock_is_off(status, metrics)),
         (
             Alarm::CheckpointFails,
             past.now.checkpoint_failures > past.ten_minutes_ago.checkpoint_failures,
@@ -134,6 +135,13 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
         }
     }
     all
+}
+
+/// Whether the host's clock has jumped, or differs from that of every other site.
+fn clock_is_off(status: &Status, metrics: &Metrics) -> bool {
+    let peers = status.sites.iter().filter_map(|other| metrics.peer(other.site.try_into().ok()?));
+    let offsets = peers.filter(|peer| peer.up.value() == 1).map(|peer| peer.clock_offset_s.value());
+    metrics.clock_offset_s.value().max(offsets.min().unwrap_or(0)) > CLOCK_OFF_S
 }
 
 fn payments_stopped(past: &Past<'_>) -> bool {
@@ -206,7 +214,7 @@ mod tests {
         assert_eq!(names(), [Alarm::ApprovalsFell], "40 of 89, after 900 of 1000");
         metrics.alarm(AlarmKind::Integrity).add(1);
         assert_eq!(names(), [Alarm::ApprovalsFell, Alarm::Integrity]);
-        metrics.channel(1).unwrap().sent.add(20);
+        metrics.channel(1).unwrap().answered.add(20);
         metrics.channel(1).unwrap().not_sent.add(20);
         assert_eq!(names().len(), 2, "half of them were sent");
         metrics.channel(1).unwrap().not_sent.add(1);

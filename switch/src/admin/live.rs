@@ -36,8 +36,8 @@ pub(super) struct Live {
 struct Seen {
     /// With the second, the newest last.
     readings: VecDeque<(u64, Reading)>,
-    /// Since when, Unix milliseconds.
-    raised: BTreeMap<(Alarm, String), u64>,
+    /// Since when each alarm is raised, and whether the log has it.
+    raised: BTreeMap<(Alarm, String), (u64, bool)>,
     /// The newest last.
     events: VecDeque<Event>,
     leaders: Vec<u16>,
@@ -119,8 +119,13 @@ impl Live {
         let mut alarms = BTreeMap::new();
         for Raised { alarm, sentence, detail } in raised {
             let key = (alarm, sentence);
-            let since_ms = known.remove(&key).unwrap_or_else(now_ms);
-            seen.raised.insert(key.clone(), since_ms);
+            let (since_ms, was_said) = known.remove(&key).unwrap_or_else(|| (now_ms(), false));
+            let row = alarm.row();
+            let fires = was_said || now_ms() >= since_ms + u64::from(row.for_s) * 1_000;
+            if fires && !was_said {
+                tracing::warn!(alert = row.name, first = row.command, "{}", key.1);
+            }
+            seen.raised.insert(key.clone(), (since_ms, fires));
             alarms.insert(key, (since_ms, detail));
         }
         status.alarms = Some(alarms.into_iter().map(RaisedAlarm::from).collect());

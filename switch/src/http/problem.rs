@@ -210,7 +210,9 @@ fn advice(code: Code) -> Option<&'static str> {
             "the operator has named no account of the merchant at the payment service, or no \
              route takes this method, currency and amount",
         ),
-        Code::CapacityReached => Some("it passes when open payments end, or the operator raises it"),
+        Code::CapacityReached => {
+            Some("it passes when open payments end, or the operator raises it")
+        }
         _ => None,
     }
 }

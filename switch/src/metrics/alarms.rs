@@ -77,7 +77,7 @@ alarms! {
         "no site leads shard {shard}"
         "payswitch admin status"
     SiteAway Page 10
-        "max by (peer) (payswitch_peer_up) == 0"
+        "max by (peer) (payswitch_peer_up) == 0 and max by (peer) (payswitch_peer_member) == 1"
         "site {peer} is away"
         "systemctl status payswitch"
     SiteSilent Page 60
@@ -109,7 +109,7 @@ alarms! {
         "site {site} has no keys for an account that channel {channel} shall charge"
         "journalctl -u payswitch -g 'has no account'"
     NotSent Page 60
-        "increase(payswitch_channel_not_sent_total[1m]) > 10 and increase(payswitch_channel_not_sent_total[1m]) > increase(payswitch_channel_sent_total[1m])"
+        "increase(payswitch_channel_not_sent_total[1m]) > 10 and increase(payswitch_channel_not_sent_total[1m]) > increase(payswitch_channel_answered_total[1m])"
         "most payments do not get from site {site} to channel {channel}, and fail"
         "payswitch admin status"
     NotReady Page 30
@@ -117,25 +117,25 @@ alarms! {
         "site {site} takes no new payments"
         "payswitch admin status"
     LimitReached Page 0
-        "increase(payswitch_alarms_total{kind=\"limit_reached\"}[10m]) > 0"
+        "sum without (kind) (increase(payswitch_alarms_total{kind=\"limit_reached\"}[10m])) > 0 or payswitch_limits_reached > 0"
         "a limit is used up: new payments are refused"
         "payswitch admin status"
     ApprovalsFell Page 60
         "sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[5m])) / sum by (channel) (rate(payswitch_channel_outcomes_total[5m])) <= 0.5 * (sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[1h] offset 5m)) / sum by (channel) (rate(payswitch_channel_outcomes_total[1h] offset 5m)) > 0) and sum by (channel) (increase(payswitch_channel_outcomes_total[5m])) >= 50"
         "channel {channel} approves at most half of the share that it did in the hour before"
         "payswitch admin status"
+    Overloaded Page 120
+        "sum by (site) (rate(payswitch_refusals_total{code=\"OVERLOADED\"}[1m])) > 0"
+        "site {site} refuses payments because it is overloaded"
+        "payswitch admin status"
     NoPayments Ticket 0
-        "sum(max by (shard) (payswitch_orders)) == sum(max by (shard) (payswitch_orders offset 5m)) > (sum(max by (shard) (payswitch_orders offset 65m)) > 0)"
+        "sum(increase(payswitch_channel_outcomes_total[5m])) == 0 and sum(increase(payswitch_channel_outcomes_total[1h] offset 5m)) > 0"
         "no payment has come for five minutes, and there were some in the hour before"
         "payswitch admin status"
     Integrity Ticket 0
         "increase(payswitch_alarms_total{kind=\"integrity\"}[10m]) > 0"
         "a channel named another amount, currency or number than was asked"
         "payswitch admin in-doubt"
-    Overloaded Ticket 120
-        "sum by (site) (rate(payswitch_refusals_total{code=\"OVERLOADED\"}[1m])) > 0"
-        "site {site} refuses payments because it is overloaded"
-        "payswitch admin status"
     Manual Ticket 0
         "sum(max by (shard) (payswitch_orders_manual)) > 0"
         "payments or refunds wait for a decision"
@@ -165,7 +165,7 @@ alarms! {
         "site {site} refused new certificates and keeps the old ones"
         "payswitch check"
     ClockOff Ticket 60
-        "payswitch_clock_offset_seconds > 2"
+        "payswitch_clock_offset_seconds > 2 or min without (peer) (payswitch_peer_clock_offset_seconds and payswitch_peer_up == 1) > 2"
         "the clock of site {site} is off"
         "timedatectl"
     PeerTooFar Ticket 60

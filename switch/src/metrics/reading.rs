@@ -23,7 +23,7 @@ pub struct Reading {
     pub reloads_refused: u64,
     /// Times until the answer to a pay: see [`super::Histogram::counts`].
     pub times: Vec<u64>,
-    /// Requests to each channel: sent, and proven not sent.
+    /// Requests to each channel: answered, and proven not sent.
     sends: Vec<(u64, u64)>,
     /// Requests to each channel whose account has no keys.
     accounts_missing: Vec<u64>,
@@ -40,7 +40,7 @@ impl Metrics {
             Code::Ok => 0,
             code => self.refusals.of(*code).value(),
         };
-        let sends = |channel: &ChannelMetrics| (channel.sent.value(), channel.not_sent.value());
+        let sends = |channel: &ChannelMetrics| (channel.answered.value(), channel.not_sent.value());
         Reading {
             answers: payments.iter().map(|op| self.replies.of(*op).value()).sum(),
             refusals: Code::ALL.iter().map(refused).collect(),
@@ -81,8 +81,8 @@ impl Reading {
     /// not sent.
     pub fn fails_to_send(&self, channel: usize, before: &Self) -> bool {
         let of = |reading: &Self| reading.sends.get(channel).copied().unwrap_or_default();
-        let ((sent, not_sent), then) = (of(self), of(before));
-        not_sent - then.1 > (sent - then.0).max(10)
+        let ((answered, not_sent), then) = (of(self), of(before));
+        not_sent - then.1 > (answered - then.0).max(10)
     }
 
     /// Whether a channel (by its place, from 0) was asked since an earlier reading to charge an

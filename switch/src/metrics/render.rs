@@ -186,6 +186,7 @@ impl Metrics {
         page.family("tls_reloads_total", help, "result", results.into_iter());
         let help = "Distance of the host's clock from the site's time, which follows it slowly.";
         page.gauge("clock_offset_seconds", help, &self.clock_offset_s);
+        page.gauge("limits_reached", "Limits that are used up.", &self.limits_reached);
         page.gauge("in_flight", "Unanswered requests of gateways.", &self.in_flight);
         let help = "Requests that wait for the worker or its log.";
         page.gauge("waiting", help, &self.waiting);
@@ -321,9 +322,10 @@ impl Metrics {
     /// Nothing in a deployment of one site.
     fn peer_links(&self, page: &mut Page<'_>) {
         type Field = fn(&PeerMetrics) -> u64;
-        let fields: [(&str, &str, &str, Field); 15] = [
+        let fields: [(&str, &str, &str, Field); 16] = [
             ("peer_up", "gauge", "1 while our link stands.", |p| p.up.value()),
             ("peer_inbound_up", "gauge", "1 while its link stands.", |p| p.inbound.value()),
+            ("peer_member", "gauge", "1 unless it is spare or removed.", |p| p.member.value()),
             ("peer_watched", "gauge", "1 while its process is watched.", |p| p.watched.value()),
             ("peer_too_far", "gauge", "1 while its round trip is too long.", |p| p.far.value()),
             (

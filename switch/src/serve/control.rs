@@ -296,6 +296,8 @@ impl NodeControl {
         for site in self.cluster_view().others() {
             let ahead_ms = self.cluster_view().route(site).and_then(|route| route.clock_ahead_ms());
             if let Some(peer) = metrics.peer(site) {
+                let holds = report.shards.iter().any(|shard| shard.members.contains(site.into()));
+                peer.member.set(holds.into());
                 peer.clock_offset_s.set(ahead_ms.unwrap_or(0).unsigned_abs() / 1_000);
             }
         }

@@ -20,8 +20,7 @@ use crate::worker::Recovering;
 /// From the end of one scrub to the next.
 const SCRUB_PAUSE: Duration = Duration::from_secs(24 * 3600);
 /// What a site that is alone needs.
-const RESTORE: &str =
-    "`payswitch history copy DIR` makes one from the log: see docs/HISTORY.md";
+const RESTORE: &str = "`payswitch history copy DIR` makes one from the log: see docs/HISTORY.md";
 
 /// Opens the history, and starts its scrub. With other sites it need not be whole.
 pub(super) fn open(

@@ -130,6 +130,8 @@ impl<D: Disk> Worker<D> {
 
     /// Says which limits are near or reached, when that changes.
     fn say_limits(&mut self, all: Vec<(Limit, u64, u64)>) {
+        let reached = all.iter().filter(|(_, used, max)| used >= max).count();
+        self.shared.metrics.limits_reached.set(reached as u64);
         for (limit, used, max) in all {
             let Some(news) = self.limits.look(limit, used, max) else { continue };
             let (limit, shard, channel) = limit.labels();
