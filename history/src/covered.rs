@@ -1,4 +1,5 @@
-//! The file that says up to which block a store has each shard's payments. It tells an older
+//! The file that says whose a store is, and up to which block it has each shard's payments.
+//! It tells an older
 //! copy of a store from the one that a log needs, which the number of rows cannot: a refund
 //! changes a row and adds none. Tested by `tests/model.rs` and `tests/damage.rs`.
 
@@ -14,11 +15,15 @@ use crate::files;
 const NAME: &str = "covered";
 
 /// Shards and their blocks.
-pub(crate) fn read(store: &Path) -> Result<Vec<(u16, u64)>, HistoryError> {
+pub(crate) fn read(store: &Path, cluster: u64) -> Result<Vec<(u16, u64)>, HistoryError> {
     let file = store.join(NAME);
     let bytes = files::read(&file)?;
     let sound = bytes.split_last_chunk().filter(|(body, sum)| xxh3_64(body).to_le_bytes() == **sum);
-    let (body, _) = sound.ok_or(Damage::Checksum(file))?;
+    let parts = sound.and_then(|(body, _)| body.split_first_chunk());
+    let (owner, body) = parts.ok_or(Damage::Checksum(file))?;
+    if *owner != cluster.to_le_bytes() {
+        return Err(HistoryError::Foreign(u64::from_le_bytes(*owner)));
+    }
     let entry = |&[low, high, ref block @ ..]: &[u8; 10]| {
         (u16::from_le_bytes([low, high]), u64::from_le_bytes(*block))
     };
@@ -26,8 +31,12 @@ pub(crate) fn read(store: &Path) -> Result<Vec<(u16, u64)>, HistoryError> {
 }
 
 /// Replaces the file, durably and at once.
-pub(crate) fn write(store: &Path, all: impl Iterator<Item = (u16, u64)>) -> io::Result<()> {
-    let mut bytes = Vec::new();
+pub(crate) fn write(
+    store: &Path,
+    cluster: u64,
+    all: impl Iterator<Item = (u16, u64)>,
+) -> io::Result<()> {
+    let mut bytes = cluster.to_le_bytes().to_vec();
     for (shard, block) in all {
         bytes.extend(shard.to_le_bytes());
         bytes.extend(block.to_le_bytes());

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 use crate::filter::Filter;
@@ -24,7 +25,9 @@ const SPACE: usize = 16 << 20;
 /// on after a full disk. Closing waits for the merge that is under way.
 pub struct DiskHistory {
     dir: PathBuf,
+    cluster: u64,
     epoch_bytes: u64,
+    damaged: AtomicBool,
     /// Beside the store, because the payment path waits for nobody.
     filter: Filter,
     /// `None` while it could not be opened again.
@@ -35,27 +38,33 @@ pub struct DiskHistory {
 }
 
 impl DiskHistory {
-    /// Opens the store in a directory, and creates both if they are not there.
+    /// Opens a cluster's store in a directory, and creates both if they are not there.
     ///
     /// # Errors
     /// [`HistoryError`].
-    pub fn open(dir: &Path) -> Result<DiskHistory, HistoryError> {
-        DiskHistory::open_with(dir, EPOCH_BYTES)
+    pub fn open(dir: &Path, cluster: u64) -> Result<DiskHistory, HistoryError> {
+        DiskHistory::open_with(dir, cluster, EPOCH_BYTES)
     }
 
-    pub(crate) fn open_with(dir: &Path, epoch_bytes: u64) -> Result<DiskHistory, HistoryError> {
+    pub(crate) fn open_with(
+        dir: &Path,
+        cluster: u64,
+        epoch_bytes: u64,
+    ) -> Result<DiskHistory, HistoryError> {
         let [name, new] = NAMES.map(|name| dir.join(name));
         if !name.try_exists()? {
-            create(&new, &name, epoch_bytes)?;
+            create(&new, &name, cluster, epoch_bytes)?;
         }
         let store = open(&name, epoch_bytes)?;
         let mut extents = store.extents();
-        for (shard, block) in covered::read(&name)? {
+        for (shard, block) in covered::read(&name, cluster)? {
             extents.entry(shard).or_default().covered = block;
         }
         Ok(DiskHistory {
             dir: dir.to_owned(),
+            cluster,
             epoch_bytes,
+            damaged: AtomicBool::new(false),
             filter: store.filter()?,
             extents: Mutex::new(extents),
             store: RwLock::new(Some(store)),
@@ -86,7 +95,11 @@ impl DiskHistory {
         ask: impl FnOnce(&Store) -> Result<T, HistoryError>,
     ) -> Result<T, HistoryError> {
         let store: RwLockReadGuard<_> = self.store.read().unwrap_or_else(PoisonError::into_inner);
-        ask(store.as_ref().ok_or(HistoryError::Stopped)?)
+        ask(store.as_ref().ok_or(HistoryError::Stopped)?).inspect_err(|error| self.note(error))
+    }
+
+    fn note(&self, error: &HistoryError) {
+        self.damaged.fetch_or(error.is_damage(), Ordering::Relaxed);
     }
 
     /// Opening removes what a failed put left, and merges tables again.
@@ -110,13 +123,13 @@ fn open(dir: &Path, epoch_bytes: u64) -> Result<Store, HistoryError> {
 }
 
 /// Creates an empty store. It has its name when it is whole, so what is missing later was lost.
-fn create(new: &Path, name: &Path, epoch_bytes: u64) -> Result<(), HistoryError> {
+fn create(new: &Path, name: &Path, cluster: u64, epoch_bytes: u64) -> Result<(), HistoryError> {
     if new.try_exists()? {
         fs::remove_dir_all(new)?;
     }
     fs::create_dir_all(new)?;
     drop(Store::open(new, epoch_bytes)?);
-    covered::write(new, std::iter::empty())?;
+    covered::write(new, cluster, std::iter::empty())?;
     fs::rename(new, name)?;
     name.parent().map_or(Ok(()), |dir| Ok(fs::File::open(dir)?.sync_all()?))
 }
@@ -130,7 +143,7 @@ impl History for DiskHistory {
     ) -> Result<(), HistoryError> {
         let mut sound = self.sound.lock().unwrap_or_else(PoisonError::into_inner);
         if !*sound || self.ask(Store::merges).is_err() {
-            self.open_again()?;
+            self.open_again().inspect_err(|error| self.note(error))?;
         }
         *sound = false;
         // Before anybody can read the rows.
@@ -149,7 +162,7 @@ impl History for DiskHistory {
         let mut all = self.extents().clone();
         all.entry(shard).or_default().covered = block;
         let all = all.into_iter().map(|(shard, extent)| (shard, extent.covered));
-        covered::write(&self.dir.join(NAMES[0]), all)?;
+        covered::write(&self.dir.join(NAMES[0]), self.cluster, all)?;
         self.change(shard, |extent| extent.covered = block);
         Ok(())
     }
@@ -164,6 +177,14 @@ impl History for DiskHistory {
 
     fn perhaps(&self, digest: &[u8; 16]) -> bool {
         self.filter.contains(digest)
+    }
+
+    fn warm(&self, digest: &[u8; 16]) {
+        self.filter.warm(digest);
+    }
+
+    fn is_damaged(&self) -> bool {
+        self.damaged.load(Ordering::Relaxed)
     }
 
     fn extent(&self, shard: u16) -> Extent {

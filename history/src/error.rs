@@ -21,6 +21,9 @@ pub enum HistoryError {
     /// Two processes, or one twice, opened the same directory.
     #[error("the history is open already: stop the process that uses it")]
     Locked,
+    /// It would take the numbers of this cluster for new ones.
+    #[error("the history is that of cluster {0:016x}")]
+    Foreign(u64),
     /// Never taken for a payment that is not there.
     #[error("the history is damaged: {0}")]
     Damaged(Damage),

@@ -10,6 +10,8 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use crate::hints;
+
 /// Digests of the first part: 4.5 MiB.
 const FIRST: u64 = 1 << 21;
 /// Digests of the largest parts: 288 MiB each.
@@ -43,21 +45,27 @@ fn capacity(part: usize) -> u64 {
 
 impl Part {
     fn new(part: usize) -> Part {
-        let lines = capacity(part) * BITS / 8 / LINE_BYTES as u64;
-        Part { lines: (0..lines).map(|_| Line::default()).collect(), digests: 0.into() }
+        let count = (capacity(part) * BITS / 8) as usize / LINE_BYTES;
+        let mut lines = Vec::with_capacity(count);
+        hints::huge_pages(lines.spare_capacity_mut());
+        lines.resize_with(count, Line::default);
+        Part { lines: lines.into(), digests: 0.into() }
+    }
+
+    fn line(&self, digest: &[u8; 16]) -> &Line {
+        let share = u128::from_be_bytes(*digest) >> 64;
+        &self.lines[((share * self.lines.len() as u128) >> 64) as usize]
     }
 
     /// Words and masks of a digest's bits.
     fn bits(&self, digest: &[u8; 16]) -> impl Iterator<Item = (&AtomicU64, u64)> {
-        let digest = u128::from_be_bytes(*digest);
-        let line = &self.lines[(((digest >> 64) * self.lines.len() as u128) >> 64) as usize];
-        line.0.iter().zip((digest as u64).to_le_bytes().map(|byte| 1 << (byte % 64)))
+        self.line(digest).0.iter().zip(digest[8..].iter().map(|byte| 1 << (byte % 64)))
     }
 
     // No order between these and other memory is needed: who asks for a payment that was
     // stored learned from the writer, later, that it left memory.
     fn contains(&self, digest: &[u8; 16]) -> bool {
-        // Without a branch on each word, so that the cache misses of several parts overlap.
+        // A branch on each word could not be predicted.
         self.bits(digest).fold(0, |missing, (word, bit)| missing | bit & !word.load(Relaxed)) == 0
     }
 
@@ -81,9 +89,16 @@ impl Filter {
         self.parts().any(|part| part.contains(digest))
     }
 
+    pub(crate) fn warm(&self, digest: &[u8; 16]) {
+        self.parts().for_each(|part| hints::prefetch(part.line(digest)));
+    }
+
     /// Makes room for that many digests in one part. Sorted digests fill it line by line:
     /// a part that ended among them would have full lines and empty ones.
     pub(crate) fn reserve(&self, digests: u64) {
+        if digests == 0 {
+            return;
+        }
         let fits = |part: &usize| {
             let (there, room) = (self.digests(*part), capacity(*part));
             there + digests <= room || there == 0 && room == LARGEST

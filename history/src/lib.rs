@@ -8,7 +8,6 @@
 //!
 //! Tested by `tests/model.rs`, which runs both implementations against a plain map, and where
 //! each module says.
-#![forbid(unsafe_code)]
 
 mod covered;
 mod disk;
@@ -16,6 +15,7 @@ mod epochs;
 mod error;
 mod files;
 mod filter;
+mod hints;
 mod memory;
 mod page;
 mod store;
@@ -93,6 +93,14 @@ pub trait History: Send + Sync {
     /// `false`: nothing was ever stored under this digest. Asks no disk and waits for nobody:
     /// the payment path calls it for every new payment.
     fn perhaps(&self, digest: &[u8; 16]) -> bool;
+
+    /// Asks for the memory that [`Self::perhaps`] will read, without waiting for it.
+    fn warm(&self, _digest: &[u8; 16]) {}
+
+    /// Whether anybody has met damage in it.
+    fn is_damaged(&self) -> bool {
+        false
+    }
 
     /// What the store has of a shard. Asks no disk.
     fn extent(&self, shard: u16) -> Extent;

@@ -8,6 +8,7 @@ mod parts;
 
 use crate::Row;
 
+const CLUSTER: u64 = 7;
 /// Epochs that end after some puts of a few rows.
 const SMALL: u64 = 2048;
 

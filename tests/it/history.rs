@@ -107,6 +107,11 @@ fn a_store_that_is_gone_or_damaged_is_told() {
     let (store, aside) = (deployment.file("data/site-1/history"), deployment.file("aside"));
     fs::rename(&store, &aside).unwrap();
     refused(&deployment, "settled payments");
+    let forced = tests::text(&deployment.configured(1, "recover", &["--force-quorum"]));
+    assert!(forced.contains("its history lacks settled payments"), "{forced}");
+    let data = deployment.file("data/site-1");
+    let copied = deployment.configured(1, "history", &["copy", data.to_str().unwrap()]);
+    assert!(tests::text(&copied).contains("it holds a log"));
     fs::remove_dir_all(&store).unwrap();
     fs::rename(&aside, &store).unwrap();
 

@@ -3,14 +3,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{SMALL, digest, dir, mix, row, state};
+use super::{CLUSTER, SMALL, digest, dir, mix, row, state};
 use crate::{Damage, DiskHistory, History, HistoryError, Scrub};
 
 const PAYMENTS: u64 = 1500;
 
 /// A store with tables of all kinds, closed.
 fn store(dir: &Path) {
-    let history = DiskHistory::open_with(dir, SMALL).unwrap();
+    let history = DiskHistory::open_with(dir, CLUSTER, SMALL).unwrap();
     for first in (0..PAYMENTS).step_by(100) {
         let late = (first.saturating_sub(150)..first).step_by(7);
         let rows = late.chain(first..first + 100);
@@ -29,7 +29,7 @@ fn newest(sequence: u64) -> u64 {
 
 /// Asks for everything. Errors are fine, wrong answers are not.
 fn ask(dir: &Path) -> Result<(), HistoryError> {
-    let history = DiskHistory::open_with(dir, SMALL)?;
+    let history = DiskHistory::open_with(dir, CLUSTER, SMALL)?;
     let mut result = Ok(());
     for sequence in 0..PAYMENTS {
         let digest = digest(3, sequence);
@@ -141,11 +141,12 @@ fn short_files_are_found() {
 #[test]
 fn a_scrub_finds_what_nobody_asks_for() {
     let dir = dir();
-    let history = DiskHistory::open(dir.path()).unwrap();
+    let history = DiskHistory::open(dir.path(), CLUSTER).unwrap();
     history.put(0, 1, &mut (0..50_000).map(|sequence| row(0, sequence, 0))).unwrap();
     drop(history);
     let scrubbed = || -> Result<usize, HistoryError> {
-        let (history, mut scrub) = (DiskHistory::open(dir.path()).unwrap(), Scrub::default());
+        let (history, mut scrub) =
+            (DiskHistory::open(dir.path(), CLUSTER).unwrap(), Scrub::default());
         std::iter::from_fn(|| history.scrub(&mut scrub).transpose()).sum()
     };
     assert!(scrubbed().unwrap() > 50_000 * 80);
@@ -170,6 +171,13 @@ fn a_missing_list_is_named() {
 #[test]
 fn two_cannot_be_open() {
     let dir = dir();
-    let _one = DiskHistory::open(dir.path()).unwrap();
-    assert!(matches!(DiskHistory::open(dir.path()), Err(HistoryError::Locked)));
+    let _one = DiskHistory::open(dir.path(), CLUSTER).unwrap();
+    assert!(matches!(DiskHistory::open(dir.path(), CLUSTER), Err(HistoryError::Locked)));
+}
+
+#[test]
+fn that_of_another_cluster_is_refused() {
+    let dir = dir();
+    store(dir.path());
+    assert!(matches!(DiskHistory::open(dir.path(), 8), Err(HistoryError::Foreign(CLUSTER))));
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use super::{digest, row, state};
+use super::{CLUSTER, digest, row, state};
 use crate::{DiskHistory, History, HistoryError};
 
 const ROWS: u64 = 10_000;
@@ -43,7 +43,7 @@ fn a_full_disk_heals() {
     let Some(dir) = std::env::var_os("HISTORY_TEST_SMALL_DISK") else { return on_small_disk() };
     let (dir, other) = (Path::new(&dir).join("history"), Path::new(&dir).join("other"));
     fs::write(&other, vec![0; 200 << 20]).unwrap();
-    let history = DiskHistory::open(&dir).unwrap();
+    let history = DiskHistory::open(&dir, CLUSTER).unwrap();
     let full = (0..).find(|number| put(&history, *number).is_err()).unwrap();
     for _ in 0..3 {
         let refused = put(&history, full);
@@ -55,5 +55,5 @@ fn a_full_disk_heals() {
     check(&history, full + 5);
     assert_eq!(history.extent(0).payments, (full + 5) * ROWS);
     drop(history);
-    check(&DiskHistory::open(&dir).unwrap(), full + 5);
+    check(&DiskHistory::open(&dir, CLUSTER).unwrap(), full + 5);
 }

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::{SMALL, digest, dir, row, state};
+use super::{CLUSTER, SMALL, digest, dir, row, state};
 use crate::{DiskHistory, History};
 
 const DIR: &str = "HISTORY_TEST_DIR";
@@ -20,7 +20,7 @@ fn rows(put: u64) -> std::ops::Range<u64> {
 #[test]
 fn child() {
     let Some(dir) = std::env::var_os(DIR) else { return };
-    let history = DiskHistory::open_with(Path::new(&dir), SMALL).unwrap();
+    let history = DiskHistory::open_with(Path::new(&dir), CLUSTER, SMALL).unwrap();
     let done = (0..).find(|put| history.state(0, rows(*put).end - 1).unwrap().is_none()).unwrap();
     // The last put may be there in part only. It is put again, as the interface asks for.
     for put in done.saturating_sub(1).. {
@@ -47,7 +47,7 @@ fn killed_in_the_middle_of_puts() {
         child.kill().unwrap();
         let last = puts.last().unwrap_or(some);
         child.wait().unwrap();
-        check(&DiskHistory::open_with(dir.path(), SMALL).unwrap(), last);
+        check(&DiskHistory::open_with(dir.path(), CLUSTER, SMALL).unwrap(), last);
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use super::{SMALL, digest, dir, state};
+use super::{CLUSTER, SMALL, digest, dir, state};
 use crate::{DiskHistory, History, MemoryHistory, Row, STATE_BYTES_MAX};
 
 #[derive(Debug, Clone)]
@@ -112,7 +112,7 @@ fn changed(history: &dyn History, shard: u16, since: u64) -> BTreeMap<u64, Vec<u
 #[test]
 fn old_epochs_are_left_out() {
     let dir = dir();
-    let history = DiskHistory::open_with(dir.path(), SMALL).unwrap();
+    let history = DiskHistory::open_with(dir.path(), CLUSTER, SMALL).unwrap();
     for block in 1..=20 {
         let sequences = [block].into_iter().chain(block * 128..(block + 1) * 128);
         history.put(1, block, &mut sequences.map(|sequence| super::row(1, sequence, 0))).unwrap();
@@ -133,7 +133,7 @@ proptest! {
     #[test]
     fn disk_is_a_map(steps in steps()) {
         let dir = dir();
-        let open = || Box::new(DiskHistory::open_with(dir.path(), SMALL).unwrap()) as Box<dyn History>;
+        let open = || Box::new(DiskHistory::open_with(dir.path(), CLUSTER, SMALL).unwrap()) as Box<dyn History>;
         run(&steps, open(), &open);
     }
 }
@@ -142,7 +142,7 @@ proptest! {
 #[test]
 fn readers_see_old_or_new_rows() {
     let dir = dir();
-    let history = DiskHistory::open_with(dir.path(), SMALL).unwrap();
+    let history = DiskHistory::open_with(dir.path(), CLUSTER, SMALL).unwrap();
     let put = |version| {
         let rows = (0..300).map(|sequence| super::row(1, sequence, version));
         history.put(1, 1, &mut rows.chain([super::row(1, 300 + version, version)])).unwrap();
@@ -172,7 +172,7 @@ fn readers_see_old_or_new_rows() {
 #[test]
 fn small_puts_are_merged() {
     let dir = dir();
-    let history = DiskHistory::open(dir.path()).unwrap();
+    let history = DiskHistory::open(dir.path(), CLUSTER).unwrap();
     for put in 0..2000 {
         let rows = (put * 3..put * 3 + 3).map(|sequence| super::row(put as u16 % 2, sequence, 0));
         history.put(put as u16 % 2, 1, &mut rows.into_iter()).unwrap();

@@ -25,13 +25,6 @@ pub(super) fn run(
     HistoryCommand::Copy { dir }: HistoryCommand,
 ) -> Result<(), Failure> {
     let config = Config::load(config)?;
-    if config.first_voters().len() > 1 {
-        let why = "several sites copy a history from each other: this is for a site that is alone";
-        return Err(Failure::new(Exit::Usage, why));
-    }
-    if dir.canonicalize().is_ok_and(|dir| Some(dir) == config.data_dir.canonicalize().ok()) {
-        return Err(Failure::new(Exit::Usage, "that is data_dir: name another directory"));
-    }
     let payments = copy_history(&config, &dir).map_err(|error| {
         let exit = match &error {
             CopyError::Checkpoint(_) | CopyError::Directory(_) => Exit::Environment,

@@ -3,10 +3,12 @@
 //! demands a typed confirmation, and writes into the log that this site alone
 //! decides. Never on a running site: the log is locked by its process.
 
+mod survivor;
+
 use super::finish;
 use super::print;
 use super::{Exit, Failure};
-use crate::config::Config;
+use crate::config::{Config, HISTORY};
 use crate::replica::{
     Append, Base, HardState, Recovering, ReplicaConfig, Timing, preference, sites,
 };
@@ -50,7 +52,8 @@ pub(super) fn run(
         return Err(Failure::new(Exit::Usage, text));
     }
     // It writes into the log: what a start refuses must be refused here, too.
-    if let Err(NotRead::Unfit(reason)) = serve::read_log(&config) {
+    let replayed = serve::replay(&config);
+    if let Err(NotRead::Unfit(reason)) = replayed {
         return Err(Failure::new(Exit::Usage, reason));
     }
     let unavailable = |error: std::io::Error| Failure::new(Exit::Environment, error);
@@ -59,8 +62,15 @@ pub(super) fn run(
     let mut read = ReadBack(begin(out, &config, closed.checkpoints())?);
     let (mut log, _) = closed.open_judged(&mut read)?;
     let ReadBack(shards) = read;
+    // Opening the log has cut off what a crash left of its last write.
+    let replayed = replayed.or_else(|_| serve::replay(&config));
+    let replayed = replayed.map_err(|error| Failure::new(Exit::Usage, error))?;
+    let history = survivor::whole_history(&config, &replayed)?;
     tell(out, &config, &shards)?;
     confirm(out, input, &config)?;
+    let begun: Vec<u64> = replayed.engines().map(|engine| engine.stats().orders).collect();
+    let cut = survivor::cut(history, &config.data_dir.join(HISTORY), config.cluster, &begun);
+    cut.map_err(|error| Failure::new(Exit::Environment, error))?;
     let at_us = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
     let mut forced = 0;
     for (number, shard) in (0..).zip(shards) {

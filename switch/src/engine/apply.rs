@@ -122,13 +122,15 @@ impl Engine {
         let (mut far, mut near) = (Sequences::new(block), Sequences::new(block));
         far.by_ref().take(WARM_FAR).for_each(|sequence| self.orders.warm(sequence));
         near.by_ref().take(WARM_NEAR).for_each(drop);
-        for stamped in Records::new(block)? {
-            let Stamped { at_us, record } = stamped?;
+        let mut records = Records::new(block)?;
+        // By reference: a record is too large to be moved for nothing.
+        while let Some(stamped) = &records.next() {
+            let Stamped { at_us, record } = stamped.as_ref().map_err(|error| *error)?;
             // The cache misses of the records to come overlap with the work on
             // this one: first their order, then who waits for it.
             far.next().into_iter().for_each(|sequence| self.orders.warm(sequence));
             near.next().into_iter().for_each(|sequence| self.warm_waiter(sequence));
-            self.apply_record(&record, At { us: at_us, leads }, now, out)?;
+            self.apply_record(record, At { us: *at_us, leads }, now, out)?;
         }
         self.applied = index;
         if leads {

@@ -13,6 +13,7 @@
 
 use super::merchant::Limits;
 use protocol::money::Currency;
+use smallvec::SmallVec;
 
 const DAY_MS: u64 = 86_400_000;
 const HOUR_MS: u64 = 3_600_000;
@@ -84,7 +85,7 @@ impl Daily {
             let day = day.saturating_mul(DAY_MS);
             let of_all = Sum { stamped: day, day, currency: None, sum };
             let sums = if sum == 0 { Vec::new() } else { vec![of_all] };
-            *self = Self::ByCurrency(Sums(sums));
+            *self = Self::ByCurrency(Sums(sums.into()));
         }
     }
 }
@@ -131,7 +132,7 @@ impl Sum {
 
 /// The sums of a merchant, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sums(pub(super) Vec<Sum>);
+pub(super) struct Sums(pub(super) SmallVec<[Sum; SUMS_MAX]>);
 
 impl Sums {
     fn on(&self, day: u64, currency: Currency) -> i64 {

@@ -1,7 +1,7 @@
 //! The key index: order digest to payment sequence.
 //!
-//! Open addressing in 256 sub-tables by the first digest byte, so that growing
-//! one of them moves 1/256 of the keys and never stalls the shard. They fill
+//! Open addressing in 32 sub-tables by the first digest byte, so that growing
+//! one of them moves 1/32 of the keys and never stalls the shard. They fill
 //! alike, and would all grow within the same second: each has its own share at
 //! which it does. It holds 64 bits of the digest; the caller compares the whole
 //! key on a hit. Tested beside the code against a standard map.
@@ -27,7 +27,8 @@ pub(super) struct Index {
     tables: Vec<Table>,
 }
 
-const TABLES: usize = 256;
+/// Few enough that the heads of all shards stay in the cache.
+const TABLES: usize = 32;
 const FIRST_LEN: usize = 64;
 /// How full the first table gets before it grows; the last gets twice as full. Between
 /// them in even steps of the logarithm, so that growing is spread over the whole way from
@@ -48,7 +49,7 @@ impl Index {
     /// waiting for it.
     #[inline]
     pub(super) fn warm(&self, digest: &[u8; 16]) {
-        let table = &self.tables[usize::from(digest[0])];
+        let table = &self.tables[usize::from(digest[0]) % TABLES];
         let mask = table.entries.len() - 1;
         prefetch(&table.entries[hash_of(digest) as usize & mask]);
     }
@@ -56,7 +57,7 @@ impl Index {
     /// The first sequence under this digest for which `is_it` holds.
     #[inline]
     pub(super) fn find(&self, digest: &[u8; 16], is_it: impl Fn(u64) -> bool) -> Option<u64> {
-        let (table, hash) = (&self.tables[usize::from(digest[0])], hash_of(digest));
+        let (table, hash) = (&self.tables[usize::from(digest[0]) % TABLES], hash_of(digest));
         let mask = table.entries.len() - 1;
         let mut at = hash as usize & mask;
         loop {
@@ -72,7 +73,7 @@ impl Index {
     }
 
     pub(super) fn insert(&mut self, digest: &[u8; 16], sequence: u64) {
-        let table = &mut self.tables[usize::from(digest[0])];
+        let table = &mut self.tables[usize::from(digest[0]) % TABLES];
         if table.used == table.used_max {
             table.grow();
         }
@@ -82,7 +83,7 @@ impl Index {
 
     /// Takes a key out again.
     pub(super) fn remove(&mut self, digest: &[u8; 16], sequence: u64) {
-        let (table, hash) = (&mut self.tables[usize::from(digest[0])], hash_of(digest));
+        let (table, hash) = (&mut self.tables[usize::from(digest[0]) % TABLES], hash_of(digest));
         let mask = table.entries.len() - 1;
         let mut at = hash as usize & mask;
         while table.entries[at].place != sequence + 1 {

@@ -312,6 +312,14 @@ impl Engine {
         self.orders.index.warm(digest);
     }
 
+    /// As [`Self::warm_key`], for a merchant's limits.
+    #[inline]
+    pub fn warm_merchant(&self, mch_id: &protocol::id::MchId) {
+        if let Some(place) = self.merchants.find(mch_id) {
+            prefetch::prefetch(self.merchants.at(place));
+        }
+    }
+
     /// As [`Self::warm_key`], for what concerns a known payment.
     #[inline]
     pub fn warm_order(&self, sequence: u64) {

@@ -509,17 +509,18 @@ impl Orders {
     /// Raises the floor by one payment, which leaves memory unless it `stays`.
     pub(super) fn raise_floor(&mut self, stays: bool) {
         let sequence = self.floor;
-        // Nothing has touched these for long.
-        self.warm(sequence + 8);
-        if let Some(soon) = self.slots.get(sequence + 4) {
-            self.index.warm(&soon.digest);
+        // Nothing has touched these for long. Many at once, so that their misses overlap.
+        const AHEAD: u64 = 16;
+        if sequence.is_multiple_of(AHEAD) {
+            let soon = (sequence..sequence + AHEAD).filter_map(|soon| self.slots.get(soon));
+            soon.for_each(|order| self.index.warm(&order.digest));
+            (sequence + AHEAD..sequence + 2 * AHEAD).for_each(|later| self.warm(later));
         }
         if let Some(slot) = self.slots.get_mut(sequence).filter(|_| sequence > 0) {
-            let order = std::mem::replace(slot, Order::nothing());
             if stays {
-                self.older.insert(sequence, Box::new(order));
+                self.older.insert(sequence, Box::new(std::mem::replace(slot, Order::nothing())));
             } else {
-                self.forget(sequence, &order);
+                self.forget(sequence);
             }
         }
         self.floor += 1;
@@ -535,19 +536,21 @@ impl Orders {
 
     /// An older payment leaves memory.
     pub(super) fn drop_older(&mut self, sequence: u64) {
-        if let Some(order) = self.older.remove(&sequence) {
-            self.forget(sequence, &order);
+        if self.older.contains_key(&sequence) {
+            self.forget(sequence);
+            self.older.remove(&sequence);
         }
     }
 
     /// Frees what a payment that leaves memory has elsewhere.
-    fn forget(&mut self, sequence: u64, order: &Order) {
-        self.index.remove(&order.digest, sequence);
-        let mut at = order.earlier;
+    fn forget(&mut self, sequence: u64) {
+        let Order { digest, earlier, refunds, .. } = self[sequence];
+        self.index.remove(&digest, sequence);
+        let mut at = earlier;
         while let Some(earlier) = self.earlier.remove(at) {
             at = earlier.next;
         }
-        let mut at = order.refunds;
+        let mut at = refunds;
         while let Some(refund) = self.refunds.remove(at) {
             at = refund.next;
         }
@@ -591,7 +594,7 @@ impl Orders {
     pub(super) fn get(&self, sequence: u64) -> Option<&Order> {
         match sequence >= self.floor {
             true => self.slots.get(sequence),
-            false => self.older.get(&sequence).map(|order| &**order),
+            false => self.older(sequence),
         }
     }
 
@@ -599,8 +602,19 @@ impl Orders {
     pub(super) fn get_mut(&mut self, sequence: u64) -> Option<&mut Order> {
         match sequence >= self.floor {
             true => self.slots.get_mut(sequence),
-            false => self.older.get_mut(&sequence).map(|order| &mut **order),
+            false => self.older_mut(sequence),
         }
+    }
+
+    // Apart, so that the look at a recent payment is small enough to be inlined.
+    #[cold]
+    fn older(&self, sequence: u64) -> Option<&Order> {
+        self.older.get(&sequence).map(|order| &**order)
+    }
+
+    #[cold]
+    fn older_mut(&mut self, sequence: u64) -> Option<&mut Order> {
+        self.older.get_mut(&sequence).map(|order| &mut **order)
     }
 
     /// The order, if its B record is applied.
@@ -687,7 +701,7 @@ impl std::ops::Index<u64> for Orders {
     fn index(&self, sequence: u64) -> &Order {
         match sequence >= self.floor {
             true => &self.slots[sequence],
-            false => &self.older[&sequence],
+            false => self.older(sequence).expect("the payment is in memory"),
         }
     }
 }

@@ -51,6 +51,7 @@ impl<T> Chunked<T> {
             self.chunks.push(chunk);
         }
         self.chunks[chunk].push(value);
+        self.chunks[chunk].spare_capacity_mut().first().into_iter().for_each(prefetch);
         self.len += 1;
         index
     }

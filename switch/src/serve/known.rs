@@ -34,12 +34,24 @@ pub enum NotRead {
     Unreadable(String),
 }
 
+/// What [`replay`] finds.
+///
+/// # Errors
+/// [`NotRead`].
+pub fn read_log(config: &Config) -> Result<FromLog, NotRead> {
+    let recovering = replay(config)?;
+    Ok(FromLog {
+        channels: merge(recovering.engines().map(Engine::channel_uses)),
+        merchants: recovering.engines().flat_map(Engine::merchants).cloned().collect(),
+    })
+}
+
 /// Reads the log of a site that does not run as a start would, which takes as much memory,
 /// and judges the configuration by it. Writes nothing.
 ///
 /// # Errors
 /// [`NotRead`].
-pub fn read_log(config: &Config) -> Result<FromLog, NotRead> {
+pub fn replay(config: &Config) -> Result<Recovering, NotRead> {
     let unreadable = |error: &dyn std::fmt::Display| NotRead::Unreadable(error.to_string());
     let refused = |error| match error {
         WorkerError::Unfit(unfit) => NotRead::Unfit(unfit.to_string()),
@@ -63,10 +75,7 @@ pub fn read_log(config: &Config) -> Result<FromLog, NotRead> {
     });
     let report = read.map_err(|error| unreadable(&error))?;
     failed.map_or_else(|| recovering.check(&report.shards), Err).map_err(refused)?;
-    Ok(FromLog {
-        channels: merge(recovering.engines().map(Engine::channel_uses)),
-        merchants: recovering.engines().flat_map(Engine::merchants).cloned().collect(),
-    })
+    Ok(recovering)
 }
 
 /// Adds what the running configuration has and the log does not.

@@ -61,7 +61,7 @@ use crate::udp::{any_address, bind_udp, say_granted};
 pub use crate::worker::Unfit;
 use crate::worker::{Recovering, Report, Shared, Worker, WorkerError, WorkerSettings};
 use control::{Hindrance, NodeControl};
-pub use known::{FromLog, NotRead, has_log, read_log};
+pub use known::{FromLog, NotRead, has_log, read_log, replay};
 pub use log_time::stamp_from;
 use net::Net;
 use reload::Reload;

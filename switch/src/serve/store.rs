@@ -28,15 +28,16 @@ pub(super) fn open(
     recovering: &Recovering,
     metrics: &Arc<Metrics>,
 ) -> Result<Arc<dyn History>, ServeError> {
-    let (dir, alone) = (config.data_dir.join(HISTORY), config.sites.len() == 1);
-    let opened = match DiskHistory::open(&dir) {
-        Err(error) if error.is_damage() && !alone => begin_anew(&dir, &error),
+    let (dir, alone) = (config.data_dir.join(HISTORY), recovering.is_alone());
+    let opened = match DiskHistory::open(&dir, config.cluster) {
+        Err(error) if error.is_damage() && !alone => begin_anew(&dir, config.cluster, &error),
         opened => opened,
     };
     let dir = dir.display();
-    let history = Arc::new(opened.map_err(|error| match error.is_damage() {
-        true => ServeError::Damaged(format!("{dir}: {error}. {RESTORE}")),
-        false => ServeError::Environment(format!("{dir}: {error}")),
+    let history = Arc::new(opened.map_err(|error| match error {
+        HistoryError::Foreign(_) => ServeError::Damaged(format!("{dir}: {error}: move it away")),
+        _ if error.is_damage() => ServeError::Damaged(format!("{dir}: {error}. {RESTORE}")),
+        _ => ServeError::Environment(format!("{dir}: {error}")),
     })?);
     if !recovering.has_whole(&*history) {
         let lacks = format!("{dir} lacks settled payments");
@@ -56,11 +57,11 @@ pub(super) fn open(
 }
 
 /// The damaged one stays: nobody knows yet that the other sites' are sound.
-fn begin_anew(dir: &Path, error: &HistoryError) -> Result<DiskHistory, HistoryError> {
+fn begin_anew(dir: &Path, cluster: u64, error: &HistoryError) -> Result<DiskHistory, HistoryError> {
     let aside = dir.with_extension(format!("damaged-{}", clock::now().wall_us / 1_000_000));
     fs::rename(dir, &aside)?;
     error!("{error}. It is moved to {}: delete that once this site leads again", aside.display());
-    DiskHistory::open(dir)
+    DiskHistory::open(dir, cluster)
 }
 
 /// Reads all of the history again and again, until it is closed or found damaged.
@@ -77,7 +78,7 @@ fn scrub(history: &Weak<DiskHistory>, mib_s: u32, metrics: &Metrics) {
             }
             Err(error) if error.is_damage() => {
                 error!("{error}: see docs/RUNBOOK.md, History damaged");
-                return metrics.history_damaged.set(1);
+                return;
             }
             Err(_) => Duration::from_secs(60),
         });

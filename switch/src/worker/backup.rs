@@ -12,7 +12,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use history::{DiskHistory, History, HistoryError};
-use storage::{CheckpointError, Checkpoints, Frame, FrameKind, VerifyError, WholeLog};
+use storage::{
+    CHAIN_START, CheckpointError, Checkpoints, Frame, FrameKind, VerifyError, WholeLog, chain_next,
+};
 
 use super::WorkerSettings;
 use super::restore::{Restored, restore_all};
@@ -30,13 +32,24 @@ const SLICE: u64 = 4096;
 pub enum CopyError {
     /// Blocks between the copy and the log are gone.
     #[error(
-        "the log of shard {0} does not reach back to the copy: stop the site and begin with a \
-         copy of its whole data_dir. Then copy more often, or raise log.archive_mib"
+        "the log of shard {0} does not reach back to the copy: begin a new one from the stopped \
+         site (docs/HISTORY.md). Then copy more often, or raise log.archive_mib"
     )]
     TooOld(u16),
     /// The directory holds something else.
-    #[error("shard {0} of the copy does not fit this site's log: name an empty directory")]
+    #[error(
+        "shard {0} of the copy does not fit this site's log: begin a new one (docs/HISTORY.md)"
+    )]
     Foreign(u16),
+    /// The copy would change a site's data, or a backup of it.
+    #[error("it holds a log: name another directory")]
+    HoldsLog,
+    /// Their logs have blocks that never counted.
+    #[error("several sites copy a history from each other: this is for a site that is alone")]
+    NotAlone,
+    /// The site has checkpoints of a shard, and none can be used.
+    #[error("the site's checkpoints of shard {0} cannot be read")]
+    Unreadable(u16),
     /// A block does not fit.
     #[error(transparent)]
     Apply(#[from] ApplyError),
@@ -64,15 +77,16 @@ pub fn copy_history(config: &Config, dir: &Path) -> Result<u64, CopyError> {
     // All blocks behind the checkpoints that are read next lie in this segment or later ones.
     let next_segment = log.first_segment()?;
     let theirs = storage::checkpoints(&log_dir)?;
-    let own_dir = dir.join(log_dir.file_name().unwrap_or_default());
-    fs::create_dir_all(&own_dir)?;
-    let mut own = theirs.in_dir(own_dir);
-    // Restoring would set the checkpoints of another cluster aside as damaged.
-    for (shard, index) in own.list_all().map_err(CheckpointError::from)? {
-        own.open(shard, index).map_err(|_| CopyError::Foreign(shard))?;
+    if dir.join(log_dir.file_name().unwrap_or_default()).exists() {
+        return Err(CopyError::HoldsLog);
     }
-    let history: Arc<dyn History> = Arc::new(DiskHistory::open(&dir.join(HISTORY))?);
-    let mut shards = shards(config, (&own, &theirs), &history)?;
+    let goals = goals(config, theirs.clone())?;
+    let own_dir = dir.join("checkpoints");
+    fs::create_dir_all(&own_dir)?;
+    let own = theirs.in_dir(own_dir);
+    let history: Arc<dyn History> =
+        Arc::new(DiskHistory::open(&dir.join(HISTORY), config.cluster)?);
+    let mut shards = shards(config, &own, goals, &history)?;
     let first = fs::read_to_string(dir.join(NEXT_SEGMENT)).ok().and_then(|text| text.parse().ok());
     let mut applied = Ok(());
     log.read(first.unwrap_or(1)..=u64::MAX, &mut |at| {
@@ -88,23 +102,40 @@ pub fn copy_history(config: &Config, dir: &Path) -> Result<u64, CopyError> {
     Ok((0..config.shards).map(|shard| history.extent(shard).payments).sum())
 }
 
+/// The site's newest checkpoints.
+fn goals(config: &Config, mut site: Checkpoints) -> Result<Vec<Option<Restored>>, CopyError> {
+    let WorkerSettings { engines, voters, site: number, .. } = WorkerSettings::of(config);
+    let listed = site.list_all().map_err(CheckpointError::from)?;
+    let goals = restore_all(&site, &engines, &voters)?;
+    for (shard, goal) in (0..).zip(&goals) {
+        if goal.is_none() && listed.iter().any(|(of, _)| *of == shard) {
+            return Err(CopyError::Unreadable(shard));
+        }
+        if !goal.as_ref().map_or(voters == [number], |goal| goal.base.members.is_alone(number)) {
+            return Err(CopyError::NotAlone);
+        }
+    }
+    Ok(goals)
+}
+
 /// The shards as the copy has them; `None` where the site has no checkpoint.
 fn shards(
     config: &Config,
-    (own, theirs): (&Checkpoints, &Checkpoints),
+    own: &Checkpoints,
+    goals: Vec<Option<Restored>>,
     history: &Arc<dyn History>,
 ) -> Result<Vec<Option<Copied>>, CopyError> {
     let WorkerSettings { engines, voters, .. } = WorkerSettings::of(config);
     let starts = restore_all(own, &engines, &voters)?;
-    let goals = restore_all(theirs, &engines, &voters)?;
     let mut shards = Vec::new();
     for ((config, start), goal) in engines.into_iter().zip(starts).zip(goals) {
         let extent = history.extent(config.shard);
+        let chain = start.as_ref().map_or(CHAIN_START, |start| start.base.chain);
         let engine = start.map_or_else(|| Engine::new(config), |start| start.engine);
         if engine.left() > 0 && Gap::of(extent, engine.applied(), engine.left()).is_some() {
             return Err(CopyError::Foreign(engine.shard()));
         }
-        shards.push(goal.map(|goal| Copied { engine, goal, history: Arc::clone(history) }));
+        shards.push(goal.map(|goal| Copied { engine, chain, goal, history: Arc::clone(history) }));
     }
     Ok(shards)
 }
@@ -112,6 +143,8 @@ fn shards(
 /// A shard of the copy.
 struct Copied {
     engine: Engine,
+    /// Of the blocks that it has applied.
+    chain: [u8; 32],
     /// The site's newest checkpoint.
     goal: Restored,
     history: Arc<dyn History>,
@@ -129,6 +162,10 @@ impl Copied {
         }
         if index > self.engine.applied() + 1 {
             return Err(CopyError::TooOld(shard));
+        }
+        self.chain = chain_next(&self.chain, payload);
+        if self.chain != frame.chain {
+            return Err(CopyError::Foreign(shard));
         }
         self.engine.apply(index, term, payload, Now::default(), &mut Outputs::default())?;
         if self.engine.has_many_unstored() {
@@ -156,7 +193,7 @@ impl Copied {
         if self.is_behind() {
             return Err(CopyError::TooOld(shard));
         }
-        if self.engine.state_hash() != self.goal.engine.state_hash() {
+        if self.chain != base.chain || self.engine.state_hash() != self.goal.engine.state_hash() {
             return Err(CopyError::Foreign(shard));
         }
         if self.engine.level().forgets() {

@@ -11,6 +11,7 @@ use super::shard::Shard;
 use crate::engine::input::{PayInput, Waiter};
 use crate::engine::mutation::Mutation;
 use crate::engine::output::Reply;
+use crate::engine::prefetch::prefetch;
 use crate::engine::{Input, NotDone, Now};
 use crate::queues::exchange::{Batch, Item};
 
@@ -88,15 +89,22 @@ impl<D: Disk> Worker<D> {
 
     /// Touches what the next items will need, so that their cache misses overlap.
     fn warm(&self, items: &[(u16, Item)]) {
-        for (shard, item) in items.iter().take(WARM_ITEMS) {
-            let Some(shard) = self.shards.get(usize::from(*shard)) else { continue };
+        // Another core has written them.
+        items.iter().skip(WARM_ITEMS).take(WARM_ITEMS).for_each(prefetch);
+        let items = items.iter().take(WARM_ITEMS);
+        let items = items.filter_map(|(at, item)| Some((self.shards.get(usize::from(*at))?, item)));
+        // Two short loops: the processor overlaps the misses of a few hundred instructions only.
+        for (shard, item) in items.clone() {
             match item {
-                Item::Pay(pay, _) => {
-                    shard.engine.warm_key(&pay.digest);
-                    std::hint::black_box(shard.parking.may_have_left(&pay.digest));
-                }
+                Item::Pay(pay, _) => shard.engine.warm_key(&pay.digest),
                 Item::Evidence(operation, _) => shard.engine.warm_order(operation.sequence),
                 _ => {}
+            }
+        }
+        for (shard, item) in items {
+            if let Item::Pay(pay, _) = item {
+                shard.parking.history.warm(&pay.digest);
+                shard.engine.warm_merchant(&pay.origin.mch_id);
             }
         }
     }

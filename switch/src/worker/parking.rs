@@ -43,7 +43,7 @@ type Parked = (Item, Vec<u8>);
 
 /// What a shard's requests wait for.
 pub(super) struct Parking {
-    history: Arc<dyn History>,
+    pub(super) history: Arc<dyn History>,
     parked: BTreeMap<Wanted, Vec<Parked>>,
     /// Those of gateways.
     requests: usize,

@@ -105,6 +105,9 @@ impl<D: Disk> Worker<D> {
             beyond_log: shard.look_beyond(),
             incomplete: shard.gap.is_some(),
         }));
+        if self.shards.first().is_some_and(|shard| shard.parking.history.is_damaged()) {
+            self.shared.metrics.history_damaged.set(1);
+        }
         let incomplete = report.shards.iter().filter(|shard| shard.incomplete);
         self.shared.metrics.history_incomplete.set(incomplete.count() as u64);
         let misfits = misfits(&report);

@@ -60,8 +60,10 @@ impl<'a> Records<'a> {
         if !is_kind(kind) {
             return Err(DecodeError::UnknownKind { offset, kind });
         }
-        let record =
-            read_body(kind, flags, Body(body)).ok_or(DecodeError::InvalidBody { offset, kind })?;
+        let Some(record) = read_body(kind, flags, Body(body)) else {
+            return Err(DecodeError::InvalidBody { offset, kind });
+        };
+        self.failed = false;
         let delta = u64::from(u32::from_le_bytes([d0, d1, d2, d3]));
         Ok(Stamped { at_us: self.stamp.saturating_add(delta), record })
     }
@@ -98,9 +100,9 @@ impl<'a> Iterator for Records<'a> {
         if self.failed || self.at >= self.block.len() {
             return None;
         }
-        let read = self.read();
-        self.failed = read.is_err();
-        Some(read)
+        // Until it is read, so that the record can be built where the caller wants it.
+        self.failed = true;
+        Some(self.read())
     }
 }
 

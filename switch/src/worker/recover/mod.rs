@@ -126,6 +126,11 @@ impl Recovering {
         self.shards.iter().all(|shard| shard.gap(history).is_none())
     }
 
+    /// Whether the log knows no other voter than this site.
+    pub fn is_alone(&self) -> bool {
+        self.shards.iter().all(|shard| shard.replica.members().is_alone(self.sites.0))
+    }
+
     /// The engines as far as the log was read.
     pub fn engines(&self) -> impl ExactSizeIterator<Item = &Engine> + Clone {
         self.shards.iter().map(|shard| &shard.engine)

@@ -26,10 +26,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use history::{History, HistoryError};
+use history::History;
 use storage::disk::{DirFiles, Disk, Files};
 use storage::{Log, Space};
-use tracing::{error, info};
+use tracing::info;
 
 use super::WorkerError;
 use super::checkpoint::Checkpointer;
@@ -79,13 +79,6 @@ impl<F: Files> Clerk<F> {
             if let Err(NotTaken::Full(order)) = self.jobs.offer(order) {
                 return self.owed.push_front(order);
             }
-        }
-    }
-
-    fn history_failed(&self, shard: u16, error: &HistoryError) {
-        error!(shard, "shard {shard}: settled payments cannot be copied: {error}");
-        if error.is_damage() {
-            self.metrics.history_damaged.set(1);
         }
     }
 
@@ -214,8 +207,11 @@ impl<F: Files> Snapshots<F> {
         self.repair.run(shards, waits, &self.clerk, now.mono_us);
         let last = |at| checkpoints.last(at);
         self.sender.run(shards, last, &mut self.clerk, now.mono_us);
+        // A long transfer must not keep new payments in memory: the next one brings only the rest.
+        let sent = self.sender.held(now.mono_us);
+        let sent = sent.filter(|at| !shards[*at].engine.has_many_unstored());
         // A state that comes brings newer settled payments than this site would write itself.
-        checkpoints.hold(self.sender.held(now.mono_us).chain(self.receiver.held()));
+        checkpoints.hold(sent.chain(self.receiver.held()));
         Ok(())
     }
 
@@ -269,7 +265,7 @@ impl<F: Files> Snapshots<F> {
                 let body = Body::Rows { from, next, chunk };
                 clerk.post(to.site, &SnapshotPacket { shard, id: to.id, body });
             }
-            Done::RowsRead { shard, read: Err(error), .. } => clerk.history_failed(shard, &error),
+            Done::RowsRead { shard, read: Err(error), .. } => repair::failed(shard, &error),
             Done::RowsWritten { id, rows } => self.repair.written(id, rows, clerk, now_us),
             Done::Received { from, engine, bytes } => {
                 return self.receiver.received(from, (engine, bytes), clerk);

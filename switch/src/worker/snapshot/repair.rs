@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use history::{History, HistoryError};
 use storage::disk::{Disk, Files};
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use super::Clerk;
 use super::handling::{Job, Which};
@@ -129,7 +129,7 @@ impl Repair {
             }
             Ok(None) => Stage::Counting,
             Err(error) => {
-                clerk.history_failed(transfer.shard, &error);
+                failed(transfer.shard, &error);
                 Stage::Failed
             }
         };
@@ -191,4 +191,8 @@ pub(super) fn can_fill<D: Disk>(
         shard.call_for_checkpoint();
     }
     is_stored && shard.gap.is_none()
+}
+
+pub(super) fn failed(shard: u16, error: &HistoryError) {
+    error!(shard, "shard {shard}: settled payments cannot be copied: {error}");
 }

@@ -1,0 +1,98 @@
+//! The history of a site that is to go on alone: it must have all that the log leaves to it, and
+//! no payment that the log does not know.
+
+use std::fs;
+use std::path::Path;
+
+use history::{DiskHistory, History, HistoryError, Row};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+
+use crate::cli::{Exit, Failure};
+use crate::config::{Config, HISTORY};
+use crate::engine::digest_of;
+use crate::worker::Recovering;
+
+/// Rows that are written at once.
+const ROWS: usize = 200_000;
+
+/// Opens it. With a gap the site would never lead, for nobody is left to fill that.
+pub(super) fn whole_history(config: &Config, log: &Recovering) -> Result<DiskHistory, Failure> {
+    let why = match DiskHistory::open(&config.data_dir.join(HISTORY), config.cluster) {
+        Ok(history) if log.has_whole(&history) => return Ok(history),
+        Ok(_) => "its history lacks settled payments".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    let next =
+        "Start it beside a survivor that has them until it has copied them, or take that one";
+    Err(Failure::new(Exit::Usage, format_args!("this site cannot go on alone: {why}. {next}")))
+}
+
+/// Takes out what a transfer brought beyond the payments that have `begun` in each shard. New
+/// payments get their sequences, and one that is sent again would be found at the wrong one.
+pub(super) fn cut(
+    old: DiskHistory,
+    dir: &Path,
+    cluster: u64,
+    begun: &[u64],
+) -> Result<(), HistoryError> {
+    let mut is_ahead = false;
+    for (shard, last) in (0..).zip(begun) {
+        is_ahead |= !read(&old, shard, last + 1, u64::MAX)?.is_empty();
+    }
+    if !is_ahead {
+        return Ok(());
+    }
+    let beside = dir.with_extension("new");
+    if beside.try_exists()? {
+        fs::remove_dir_all(&beside)?;
+    }
+    let new = DiskHistory::open(&beside, cluster)?;
+    for (shard, &last) in (0..).zip(begun) {
+        let (extent, mut rows) = (old.extent(shard), read(&old, shard, 0, last)?);
+        while let Some(next) = rows.last().map(|row| row.sequence + 1) {
+            new.put(shard, extent.newest, &mut rows.into_iter())?;
+            rows = read(&old, shard, next, last)?;
+        }
+        new.cover(shard, extent.covered)?;
+    }
+    drop((old, new));
+    renameat_with(CWD, &beside, CWD, dir, RenameFlags::EXCHANGE).map_err(std::io::Error::from)?;
+    fs::File::open(dir.join(".."))?.sync_all()?;
+    Ok(fs::remove_dir_all(beside)?)
+}
+
+/// The first rows between two sequences.
+fn read(
+    history: &DiskHistory,
+    shard: u16,
+    first: u64,
+    last: u64,
+) -> Result<Vec<Row>, HistoryError> {
+    let mut rows = Vec::new();
+    history.rows(shard, 0, first, &mut |sequence, state| {
+        let digest = digest_of(state).filter(|_| sequence <= last);
+        rows.extend(digest.map(|digest| Row { sequence, digest, state: state.to_vec() }));
+        sequence < last && rows.len() < ROWS
+    })?;
+    Ok(rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn payments_that_the_log_does_not_know_are_taken_out() {
+        let data = tempfile::tempdir().unwrap();
+        let dir = data.path().join(HISTORY);
+        let history = DiskHistory::open(&dir, 7).unwrap();
+        let row = |n: u8| Row { sequence: n.into(), digest: [n; 16], state: vec![n; 40] };
+        history.put(0, 9, &mut (1..=5).map(row)).unwrap();
+        history.cover(0, 4).unwrap();
+        cut(history, &dir, 7, &[3, 0]).unwrap();
+        let history = DiskHistory::open(&dir, 7).unwrap();
+        assert_eq!(read(&history, 0, 0, u64::MAX).unwrap(), [1, 2, 3].map(row));
+        assert_eq!([3, 4].map(|n| history.find(&[n; 16]).unwrap()), [Some((0, 3)), None]);
+        assert_eq!(history.extent(0).covered, 4);
+    }
+}
