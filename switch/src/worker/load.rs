@@ -13,6 +13,9 @@
 
 /// Counts are judged over so long, microseconds.
 const SPAN_US: u64 = 100_000;
+/// Payments must wait through so many of them before that is overload: the queue behind a pause of
+/// the disk takes a busy site longer than one.
+const SPANS: u8 = 5;
 /// What the log takes per second until it was seen to be less.
 const RATE_FIRST: u64 = 100_000;
 /// So many may always wait: a turn of the worker takes as many.
@@ -25,8 +28,8 @@ pub(super) struct LoadLimit {
     wait_us: u64,
     /// Payments that the log takes per second.
     rate: u64,
-    /// More come than it takes.
-    overloaded: bool,
+    /// Recent spans in which payments waited all the time. At [`SPANS`] more come than it takes.
+    queued: u8,
     from_us: u64,
     /// Payments that became durable since then.
     begun: u64,
@@ -36,7 +39,7 @@ pub(super) struct LoadLimit {
 
 impl LoadLimit {
     pub(super) fn new(wait_us: u64) -> Self {
-        Self { wait_us, rate: RATE_FIRST, overloaded: false, from_us: 0, begun: 0, fewest: 0 }
+        Self { wait_us, rate: RATE_FIRST, queued: 0, from_us: 0, begun: 0, fewest: 0 }
     }
 
     /// The first records of so many payments have become durable.
@@ -57,7 +60,7 @@ impl LoadLimit {
             self.judge(span_us);
             (self.from_us, self.begun, self.fewest) = (now_us, 0, waiting);
         }
-        if self.overloaded { self.steady() } else { self.steady() * 4 }
+        if self.queued == SPANS { self.steady() } else { self.steady() * 4 }
     }
 
     /// As many as the log takes in a quarter of the callers' wait.
@@ -72,8 +75,11 @@ impl LoadLimit {
         }
         let rate = self.begun.saturating_mul(1_000_000) / span_us;
         // Refusals keep the number near the limit, not at it.
-        self.overloaded = self.fewest > self.steady() / 2;
-        self.rate = match self.overloaded {
+        self.queued = match self.fewest > self.steady() / 2 {
+            true => SPANS.min(self.queued + 1),
+            false => self.queued.saturating_sub(1),
+        };
+        self.rate = match self.queued == SPANS {
             true => self.rate.midpoint(rate),
             // It may be able to take more than came.
             false => self.rate.max(rate),
@@ -138,6 +144,15 @@ mod tests {
         for _ in 0..20 {
             assert_eq!(site.run(50, 80, 0).1, 0, "it stands still");
             assert_eq!(site.run(200, 80, 150).1, 0);
+        }
+    }
+
+    #[test]
+    fn a_busy_site_works_off_the_queue_behind_a_pause() {
+        let mut site = Site::new();
+        for _ in 0..5 {
+            assert_eq!(site.run(90, 100, 0).1, 0);
+            assert_eq!(site.run(1_000, 100, 120).1, 0);
         }
     }
 
