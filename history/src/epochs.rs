@@ -5,7 +5,8 @@
 //! Each put ends with a row behind all others of the epoch, which says what its shard has now.
 //! It becomes durable with the put's rows. And because it is there, any two tables of an epoch
 //! overlap: tables that do not overlap are never merged by the library, and many small puts
-//! would leave as many files behind.
+//! would leave as many files behind. A large put has an epoch of its own for the same reason: its
+//! table is worth a file, and is never written again.
 
 use std::collections::HashMap;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
@@ -164,10 +165,11 @@ impl Epochs {
         self.keyspace.range(key(epoch, &[])..key(epoch, &END)).map(Guard::into_inner)
     }
 
-    /// Starts to write a shard's rows. One writer at a time.
-    pub(crate) fn writer(&self, shard: u16, block: u64) -> Writer<'_> {
+    /// Starts to write a shard's rows. One writer at a time. Rows that are `apart` share their
+    /// epoch with no others.
+    pub(crate) fn writer(&self, shard: u16, block: u64, apart: bool) -> Writer<'_> {
         let (newest, bytes) = self.ends().newest;
-        let full = bytes >= self.bytes_max;
+        let full = bytes >= self.bytes_max || apart && bytes > 0;
         let end = self.end(shard).unwrap_or_default();
         Writer {
             epochs: self,
@@ -176,6 +178,7 @@ impl Epochs {
             epoch: newest + u32::from(full),
             end: End { bytes: if full { 0 } else { bytes }, block: end.block.max(block), ..end },
             ended: Vec::new(),
+            apart,
             rows: false,
             key: Vec::new(),
         }
@@ -222,6 +225,7 @@ pub(crate) struct Writer<'a> {
     pub(crate) end: End,
     /// Epochs that ended with this put.
     ended: Vec<(u32, End)>,
+    apart: bool,
     /// There are some in this epoch.
     rows: bool,
     key: Vec<u8>,
@@ -260,6 +264,9 @@ impl Writer<'_> {
 
     /// When this returns `Ok`, the rows are durable and found.
     pub(crate) fn finish(mut self) -> fjall::Result<()> {
+        if self.apart {
+            self.end.bytes = self.epochs.bytes_max;
+        }
         if self.rows {
             self.end_epoch()?;
         }

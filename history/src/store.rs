@@ -34,6 +34,8 @@ use crate::page::{self, PAGE};
 use crate::{Extent, Row, check};
 
 const CACHE_BYTES: u64 = 64 << 20;
+/// Tables that stay open. Many systems let a process open 1,024 files, and the log needs some.
+const FILES_MAX: usize = 256;
 /// Tables of a keyspace that wait to be merged: with this many they are. Each merge writes all of
 /// its epoch again, so few merges of many tables cost least.
 const MERGED_AT: u8 = 64;
@@ -42,6 +44,8 @@ const WAITING_MAX: usize = 160;
 /// Size at which an epoch ends: 6 million keys. Smaller ones cost less to merge; larger ones are
 /// fewer to search.
 pub(crate) const EPOCH_BYTES: u64 = 128 << 20;
+/// Pages of a put that says that it has so many rows are not merged with others.
+const LARGE_ROWS: usize = if cfg!(test) { 150 } else { 1 << 15 };
 /// Late rows have larger ones, because each look at a state searches them.
 const LATE: u64 = 2;
 /// Epochs of keys that a large filter is behind when it is saved; a start adds their keys.
@@ -80,6 +84,11 @@ fn options() -> KeyspaceCreateOptions {
         .data_block_compression_policy(CompressionPolicy::disabled())
 }
 
+/// Each saved filter is large, and keeps its space until it is merged with the next.
+fn saved_options() -> KeyspaceCreateOptions {
+    options().compaction_strategy(Arc::new(Leveled::default().with_l0_threshold(2)))
+}
+
 fn page_options() -> KeyspaceCreateOptions {
     options().data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
 }
@@ -113,12 +122,13 @@ fn decode_found(bytes: &[u8]) -> Result<(u16, u64), Damage> {
 impl Store {
     pub(crate) fn open(dir: &Path, epoch_bytes: u64) -> Result<Store, HistoryError> {
         // With more threads than one, the first spins while another one merges.
-        let db = Database::builder(dir).worker_threads(1).cache_size(CACHE_BYTES).open()?;
+        let db = Database::builder(dir).worker_threads(1).cache_size(CACHE_BYTES);
+        let db = db.max_cached_files(Some(FILES_MAX)).open()?;
         Ok(Store {
             pages: Epochs::open(&db, "pages", page_options, epoch_bytes)?,
             late: Epochs::open(&db, "late", options, LATE * epoch_bytes)?,
             keys: Epochs::open(&db, "keys", options, epoch_bytes)?,
-            saved: db.keyspace("saved", options)?,
+            saved: db.keyspace("saved", saved_options)?,
             db,
         })
     }
@@ -196,8 +206,9 @@ impl Store {
     ) -> Result<(), HistoryError> {
         self.wait()?;
         let border = self.pages.end(shard).map(|end| end.last);
-        let mut pages = Pages::new(self.pages.writer(shard, block), shard, border);
-        let mut late = self.late.writer(shard, block);
+        let is_large = rows.size_hint().0 >= LARGE_ROWS;
+        let mut pages = Pages::new(self.pages.writer(shard, block, is_large), shard, border);
+        let mut late = self.late.writer(shard, block, false);
         let mut keys = Vec::new();
         let mut last = None;
         for row in rows {
@@ -237,7 +248,7 @@ impl Store {
         });
         filter.reserve(keys.len() as u64);
         keys.iter().for_each(|(digest, _)| filter.insert(digest));
-        let mut writer = self.keys.writer(shard, 0);
+        let mut writer = self.keys.writer(shard, 0, false);
         let mut found = Vec::new();
         for (digest, sequence) in keys {
             encode_found(shard, sequence, &mut found);

@@ -99,7 +99,7 @@ const PACKETS_PER_TURN: usize = 256;
 pub(super) const TAIL_BYTES_MAX: usize = 8 << 20;
 
 /// Payments that leave a shard's memory in one turn.
-const RELEASED_PER_TURN: u32 = 64;
+const RELEASED_PER_TURN: u32 = 256;
 
 /// Settings of a worker.
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 //! Requests about payments that have left memory: they wait until the site's store was looked
 //! into and the payment is back (docs/STATES.md, C17).
 //!
-//! A thread of its own looks. What it found counts only if the store has not changed since: the
+//! Threads of their own look. What they found counts only if the store has not changed since: the
 //! payment may have come back, changed and left again meanwhile. When the store cannot be read,
 //! requests are answered INTERNAL, for nothing was started; what channels said is kept, and the
 //! look is repeated.
@@ -33,8 +33,10 @@ const PARKED_MAX: usize = 256;
 const OF_MERCHANT_MAX: usize = 64;
 /// Wait advised then, milliseconds: most looks take less than one.
 const RETRY_MS: u32 = 20;
-/// Looks that may wait for the thread.
-const LOOKS_MAX: usize = 256;
+/// Threads that look: each waits for the disk most of its time.
+const READERS: usize = 4;
+/// Looks that may wait for one of them.
+const LOOKS_MAX: usize = 64;
 /// After a look that failed the next one waits for this long, microseconds.
 const AGAIN_US: u64 = 1_000_000;
 
@@ -278,7 +280,9 @@ impl Runner for Reading {
 
 /// The looks of a worker's shards.
 pub(super) struct Looks {
-    jobs: JobQueue<Reading>,
+    readers: Vec<JobQueue<Reading>>,
+    /// The reader and the shard whose turn it is.
+    turn: (usize, usize),
     /// Those that failed and are repeated, and when.
     again: Vec<(usize, Wanted)>,
     again_us: u64,
@@ -287,7 +291,7 @@ pub(super) struct Looks {
 }
 
 impl Looks {
-    /// Starts the reading thread. It ends with the worker.
+    /// Starts the reading threads. They end with the worker.
     ///
     /// # Errors
     /// No thread can be had.
@@ -295,30 +299,31 @@ impl Looks {
         history: &Arc<dyn History>,
         exchange: &Arc<Exchange>,
     ) -> std::io::Result<Self> {
-        let reading = Reading(Arc::clone(history));
-        Ok(Self::over(JobQueue::thread("history", reading, LOOKS_MAX, exchange)?))
+        let reader =
+            |_| JobQueue::thread("history", Reading(Arc::clone(history)), LOOKS_MAX, exchange);
+        (0..READERS).map(reader).collect::<Result<_, _>>().map(Self::over)
     }
 
     /// Looks that the harness carries out.
     #[cfg(test)]
     pub(super) fn here(history: &Arc<dyn History>) -> Self {
-        Self::over(JobQueue::here(Reading(Arc::clone(history)), LOOKS_MAX))
+        Self::over(vec![JobQueue::here(Reading(Arc::clone(history)), LOOKS_MAX)])
     }
 
-    fn over(jobs: JobQueue<Reading>) -> Self {
-        Self { jobs, again: Vec::new(), again_us: 0, fails: false }
+    fn over(readers: Vec<JobQueue<Reading>>) -> Self {
+        Self { readers, turn: (0, 0), again: Vec::new(), again_us: 0, fails: false }
     }
 
     /// What the harness works off.
     #[cfg(test)]
     pub(super) fn jobs(&mut self) -> &mut JobQueue<Reading> {
-        &mut self.jobs
+        &mut self.readers[0]
     }
 
     /// Takes what was found, and has the thread look for what is wanted since.
     pub(super) fn run(&mut self, shards: &mut [Shard], shared: &Shared, now: Now) {
         let (metrics, full) = (&shared.metrics, shared.storage_full.load(Ordering::Relaxed));
-        while let Some((look, row)) = self.jobs.take() {
+        while let Some((look, row)) = self.readers.iter_mut().find_map(JobQueue::take) {
             let Some(shard) = shards.get_mut(look.at) else { continue };
             metrics.history_reads.add(1);
             if shard.engine.stored_edition() != look.edition {
@@ -345,14 +350,25 @@ impl Looks {
                 shards[at].parking.fresh.push_back(wanted);
             }
         }
-        for (at, shard) in shards.iter_mut().enumerate() {
-            while let Some(wanted) = shard.parking.fresh.pop_front() {
-                let (number, edition) = (shard.engine.shard(), shard.engine.stored_edition());
-                let look = Look { at, shard: number, wanted, edition };
-                if let Err(NotTaken::Full(look)) = self.jobs.offer(look) {
-                    return shard.parking.fresh.push_front(look.wanted);
+        self.hand_in(shards);
+    }
+
+    /// One look of each shard after the other, so that a slow disk starves none of them.
+    fn hand_in(&mut self, shards: &mut [Shard]) {
+        let ((reader, at), mut idle) = (&mut self.turn, 0);
+        while idle < shards.len() {
+            let Shard { parking, engine, .. } = &mut shards[*at];
+            idle += 1;
+            if let Some(wanted) = parking.fresh.pop_front() {
+                let (shard, edition) = (engine.shard(), engine.stored_edition());
+                *reader = (*reader + 1) % self.readers.len();
+                let offered = self.readers[*reader].offer(Look { at: *at, shard, wanted, edition });
+                if let Err(NotTaken::Full(_)) = offered {
+                    return parking.fresh.push_front(wanted);
                 }
+                idle = 0;
             }
+            *at = (*at + 1) % shards.len();
         }
     }
 
@@ -366,5 +382,23 @@ impl Looks {
             Ok(()) if failed => info!("payments that have left memory can be read again"),
             _ => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::serve::testing::{Cluster, history};
+    use crate::worker::{Recovering, WorkerSettings};
+
+    #[test]
+    fn a_busy_shard_leaves_room_for_the_looks_of_others() {
+        let settings = WorkerSettings::of(&Cluster::new(1).configs[0]);
+        let recovering = Recovering::new(&settings, None::<&storage::Checkpoints>).unwrap();
+        let (mut shards, _) = recovering.finish(&history());
+        shards[0].parking.fresh.extend((0..1_000).map(Wanted::Payment));
+        shards[1].parking.fresh.push_back(Wanted::Payment(1));
+        Looks::here(&history()).hand_in(&mut shards);
+        assert_eq!([0, 1].map(|at| shards[at].parking.fresh.len()), [1_001 - LOOKS_MAX, 0]);
     }
 }

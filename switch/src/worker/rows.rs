@@ -114,12 +114,16 @@ impl Rows {
         if self.history.extent(self.shard).covered > self.through {
             self.history.cover(self.shard, self.through)?;
         }
-        let row = |(sequence, state): (u64, &[u8])| {
-            Some(Row { sequence, digest: digest_of(state)?, state: state.to_vec() })
-        };
         let parts = std::mem::take(&mut self.parts);
-        let mut all = parts.iter().flat_map(|part| rows(part)).filter_map(row);
-        self.history.put(self.shard, self.newest, &mut all)
+        let named = |(sequence, state)| Some((sequence, digest_of(state)?, state));
+        // Collected, so that the store knows how many come.
+        let all: Vec<_> = parts.iter().flat_map(|part| rows(part)).filter_map(named).collect();
+        let row = |&(sequence, digest, state): &(_, _, &[u8])| Row {
+            sequence,
+            digest,
+            state: state.to_vec(),
+        };
+        self.history.put(self.shard, self.newest, &mut all.iter().map(row))
     }
 
     /// That was all.

@@ -31,6 +31,10 @@ use crate::replica::Base;
 
 /// Payments written at once: about 0.1 ms of the worker's time.
 const PAYMENTS_PER_SLICE: u64 = 256;
+/// A busy worker has few turns. A slice then has so many payments for each that began since the
+/// last one, or new payments would fill memory faster than settled ones leave it.
+const CATCH_UP: u64 = 3;
+const PAYMENTS_PER_SLICE_MAX: u64 = 4096;
 /// Time from one slice to the next, microseconds: a tenth of the worker's time, and
 /// some 50 MB/s of the disk's. Written as fast as it goes, a state takes both from the
 /// payments of its time. There is no pause when a state is waited for: by another
@@ -151,6 +155,8 @@ pub(super) struct Checkpointer<D: Disk = FileDisk> {
     held: Vec<usize>,
     not_before_us: u64,
     next_slice_us: u64,
+    /// Payments of all shards at the last slice.
+    payments: u64,
     /// Bytes appended to the log when the active one began.
     begun_at: u64,
 }
@@ -210,6 +216,7 @@ impl<D: Disk> Checkpointer<D> {
             held: Vec::new(),
             not_before_us: 0,
             next_slice_us: 0,
+            payments: 0,
             begun_at: 0,
         }
     }
@@ -294,6 +301,8 @@ impl<D: Disk> Checkpointer<D> {
         let is_due = self.due_us().is_some_and(|due| due <= now.mono_us);
         let Some(active) = &mut self.active else { return };
         if is_due {
+            let payments: u64 = shards.iter().map(|it| it.engine.held() + it.engine.left()).sum();
+            let new = payments.saturating_sub(std::mem::replace(&mut self.payments, payments));
             let Some(shard) = shards.get_mut(active.at) else { return };
             if shard.engine.level() != active.level {
                 // The engine has given it up: the state is written in the form of the new
@@ -303,7 +312,7 @@ impl<D: Disk> Checkpointer<D> {
                 return;
             }
             let started_us = clock::mono_us();
-            active.slice(shard);
+            active.slice(shard, (new * CATCH_UP).clamp(PAYMENTS_PER_SLICE, PAYMENTS_PER_SLICE_MAX));
             let took_us = clock::mono_us().saturating_sub(started_us);
             self.metrics.checkpoint_slice.record(took_us);
             let pause = if self.is_urgent(shards, appended) { 0 } else { SLICE_EVERY_US };
@@ -361,6 +370,8 @@ impl<D: Disk> Checkpointer<D> {
             waiting.push_back(Job::Chunk(chunk.to_vec()));
         });
         debug_assert_eq!(index, base.index, "the engine has applied what the replica handed out");
+        // The first slice is a small one.
+        self.payments = u64::MAX;
         (shard.grown, self.begun_at) = (0, appended);
         if let Some(begun) = self.appended.get_mut(at) {
             *begun = appended;
@@ -426,9 +437,9 @@ impl<D: Disk> Checkpointer<D> {
 }
 
 impl<D: Disk> Active<D> {
-    fn slice(&mut self, shard: &mut Shard) {
+    fn slice(&mut self, shard: &mut Shard, payments: u64) {
         let waiting = &mut self.waiting;
-        let slice = shard.engine.checkpoint_slice(PAYMENTS_PER_SLICE, &mut |chunk| {
+        let slice = shard.engine.checkpoint_slice(payments, &mut |chunk| {
             waiting.push_back(Job::Chunk(chunk.to_vec()));
         });
         let rows = shard.engine.checkpoint_rows();
