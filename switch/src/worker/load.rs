@@ -75,11 +75,14 @@ impl LoadLimit {
         }
         let rate = self.begun.saturating_mul(1_000_000) / span_us;
         // Refusals keep the number near the limit, not at it.
-        self.queued = match self.fewest > self.steady() / 2 {
+        let had_queue = self.fewest > self.steady() / 2;
+        self.queued = match had_queue {
             true => SPANS.min(self.queued + 1),
             false => self.queued.saturating_sub(1),
         };
-        self.rate = match self.queued == SPANS {
+        // A log that is far slower than assumed would gather seconds of work meanwhile.
+        let is_slow = had_queue && rate < self.rate / 4;
+        self.rate = match is_slow || self.queued == SPANS {
             true => self.rate.midpoint(rate),
             // It may be able to take more than came.
             false => self.rate.max(rate),
