@@ -10,16 +10,16 @@ groups:
         annotations:
           summary: "no site leads shard {{ $labels.shard }}"
           command: "payswitch admin status"
-          runbook_url: docs/RUNBOOK.md#shard-without-leader
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#shard-without-leader
       - alert: PayswitchSiteAway
-        expr: "max by (peer) (payswitch_peer_up) == 0"
+        expr: "max by (peer) (payswitch_peer_up) == 0 and max by (peer) (payswitch_peer_member) == 1"
         for: 10s
         labels:
           severity: page
         annotations:
           summary: "site {{ $labels.peer }} is away"
           command: "systemctl status payswitch"
-          runbook_url: docs/RUNBOOK.md#site-away
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#site-away
       - alert: PayswitchSiteSilent
         expr: "up{job=\"payswitch\"} == 0"
         for: 60s
@@ -28,7 +28,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           command: "systemctl status payswitch"
-          runbook_url: docs/RUNBOOK.md#site-silent
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#site-silent
       - alert: PayswitchDiskFull
         expr: "payswitch_disk_full == 1"
         for: 0s
@@ -37,7 +37,7 @@ groups:
         annotations:
           summary: "the disk of site {{ $labels.site }} is full: it takes no new payments"
           command: "df -h"
-          runbook_url: docs/RUNBOOK.md#disk-full
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#disk-full
       - alert: PayswitchHistoryDamaged
         expr: "payswitch_history_damaged == 1"
         for: 0s
@@ -46,7 +46,7 @@ groups:
         annotations:
           summary: "the history of site {{ $labels.site }} is damaged"
           command: "journalctl -u payswitch -g history"
-          runbook_url: docs/RUNBOOK.md#history-damaged
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#history-damaged
       - alert: PayswitchMerchantsLockedOut
         expr: "payswitch_merchants_locked_out > 0"
         for: 0s
@@ -55,7 +55,7 @@ groups:
         annotations:
           summary: "site {{ $labels.site }} cannot read the keys of some merchants"
           command: "payswitch check"
-          runbook_url: docs/RUNBOOK.md#merchants-locked-out
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#merchants-locked-out
       - alert: PayswitchChannelMisfit
         expr: "payswitch_channel_misfit == 1"
         for: 0s
@@ -64,7 +64,7 @@ groups:
         annotations:
           summary: "channel {{ $labels.channel }} is another service in the log than at site {{ $labels.site }}"
           command: "payswitch check"
-          runbook_url: docs/RUNBOOK.md#channel-misfit
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#channel-misfit
       - alert: PayswitchChannelDown
         expr: "payswitch_channel_up == 0"
         for: 30s
@@ -73,7 +73,7 @@ groups:
         annotations:
           summary: "site {{ $labels.site }} does not reach channel {{ $labels.channel }}"
           command: "payswitch check"
-          runbook_url: docs/RUNBOOK.md#channel-down
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#channel-down
       - alert: PayswitchAccountMissing
         expr: "increase(payswitch_channel_account_missing_total[10m]) > 0"
         for: 0s
@@ -82,16 +82,16 @@ groups:
         annotations:
           summary: "site {{ $labels.site }} has no keys for an account that channel {{ $labels.channel }} shall charge"
           command: "journalctl -u payswitch -g 'has no account'"
-          runbook_url: docs/RUNBOOK.md#account-missing
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#account-missing
       - alert: PayswitchNotSent
-        expr: "increase(payswitch_channel_not_sent_total[1m]) > 10 and increase(payswitch_channel_not_sent_total[1m]) > increase(payswitch_channel_sent_total[1m])"
+        expr: "increase(payswitch_channel_not_sent_total[1m]) > 10 and increase(payswitch_channel_not_sent_total[1m]) > increase(payswitch_channel_answered_total[1m])"
         for: 60s
         labels:
           severity: page
         annotations:
           summary: "most payments do not get from site {{ $labels.site }} to channel {{ $labels.channel }}, and fail"
           command: "payswitch admin status"
-          runbook_url: docs/RUNBOOK.md#not-sent
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#not-sent
       - alert: PayswitchNotReady
         expr: "payswitch_ready == 0"
         for: 30s
@@ -100,16 +100,16 @@ groups:
         annotations:
           summary: "site {{ $labels.site }} takes no new payments"
           command: "payswitch admin status"
-          runbook_url: docs/RUNBOOK.md#not-ready
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#not-ready
       - alert: PayswitchLimitReached
-        expr: "increase(payswitch_alarms_total{kind=\"limit_reached\"}[10m]) > 0"
+        expr: "sum without (kind) (increase(payswitch_alarms_total{kind=\"limit_reached\"}[10m])) > 0 or payswitch_limits_reached > 0"
         for: 0s
         labels:
           severity: page
         annotations:
           summary: "a limit is used up: new payments are refused"
           command: "payswitch admin status"
-          runbook_url: docs/RUNBOOK.md#limit-reached
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#limit-reached
       - alert: PayswitchApprovalsFell
         expr: "sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[5m])) / sum by (channel) (rate(payswitch_channel_outcomes_total[5m])) <= 0.5 * (sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[1h] offset 5m)) / sum by (channel) (rate(payswitch_channel_outcomes_total[1h] offset 5m)) > 0) and sum by (channel) (increase(payswitch_channel_outcomes_total[5m])) >= 50"
         for: 60s
@@ -118,16 +118,25 @@ groups:
         annotations:
           summary: "channel {{ $labels.channel }} approves at most half of the share that it did in the hour before"
           command: "payswitch admin status"
-          runbook_url: docs/RUNBOOK.md#approvals-fell
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#approvals-fell
+      - alert: PayswitchOverloaded
+        expr: "sum by (site) (rate(payswitch_refusals_total{code=\"OVERLOADED\"}[1m])) > 0"
+        for: 120s
+        labels:
+          severity: page
+        annotations:
+          summary: "site {{ $labels.site }} refuses payments because it is overloaded"
+          command: "payswitch admin status"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#overloaded
       - alert: PayswitchNoPayments
-        expr: "sum(max by (shard) (payswitch_orders)) == sum(max by (shard) (payswitch_orders offset 5m)) > (sum(max by (shard) (payswitch_orders offset 65m)) > 0)"
+        expr: "sum(increase(payswitch_channel_outcomes_total[5m])) == 0 and sum(increase(payswitch_channel_outcomes_total[1h] offset 5m)) > 0"
         for: 0s
         labels:
           severity: ticket
         annotations:
           summary: "no payment has come for five minutes, and there were some in the hour before"
           command: "payswitch admin status"
-          runbook_url: docs/RUNBOOK.md#no-payments
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#no-payments
       - alert: PayswitchIntegrity
         expr: "increase(payswitch_alarms_total{kind=\"integrity\"}[10m]) > 0"
         for: 0s
@@ -136,16 +145,7 @@ groups:
         annotations:
           summary: "a channel named another amount, currency or number than was asked"
           command: "payswitch admin in-doubt"
-          runbook_url: docs/RUNBOOK.md#integrity
-      - alert: PayswitchOverloaded
-        expr: "sum by (site) (rate(payswitch_refusals_total{code=\"OVERLOADED\"}[1m])) > 0"
-        for: 120s
-        labels:
-          severity: ticket
-        annotations:
-          summary: "site {{ $labels.site }} refuses payments because it is overloaded"
-          command: "payswitch admin status"
-          runbook_url: docs/RUNBOOK.md#overloaded
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#integrity
       - alert: PayswitchManual
         expr: "sum(max by (shard) (payswitch_orders_manual)) > 0"
         for: 0s
@@ -154,7 +154,7 @@ groups:
         annotations:
           summary: "payments or refunds wait for a decision"
           command: "payswitch admin in-doubt"
-          runbook_url: docs/RUNBOOK.md#manual
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#manual
       - alert: PayswitchInDoubtTooLong
         expr: "increase(payswitch_alarms_total{kind=\"in_doubt_too_long\"}[10m]) > 0"
         for: 0s
@@ -163,7 +163,7 @@ groups:
         annotations:
           summary: "a channel leaves payments without an answer; payswitch keeps asking"
           command: "payswitch admin in-doubt"
-          runbook_url: docs/RUNBOOK.md#in-doubt-too-long
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#in-doubt-too-long
       - alert: PayswitchOrphanSuccess
         expr: "increase(payswitch_alarms_total{kind=\"orphan_success\"}[10m]) > 0"
         for: 0s
@@ -172,7 +172,7 @@ groups:
         annotations:
           summary: "a charge appeared after its attempt was given up, and goes back"
           command: "payswitch admin in-doubt"
-          runbook_url: docs/RUNBOOK.md#orphan-success
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#orphan-success
       - alert: PayswitchConflict
         expr: "increase(payswitch_alarms_total{kind=\"conflict\"}[10m]) > 0"
         for: 0s
@@ -181,7 +181,7 @@ groups:
         annotations:
           summary: "a channel contradicted its final word; the outcome stays"
           command: "payswitch admin in-doubt"
-          runbook_url: docs/RUNBOOK.md#conflict
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#conflict
       - alert: PayswitchEventsGivenUp
         expr: "sum(max by (shard) (payswitch_events_given_up)) > 0"
         for: 0s
@@ -190,7 +190,7 @@ groups:
         annotations:
           summary: "outcome events were given up, because their receiver was away"
           command: "payswitch admin events"
-          runbook_url: docs/RUNBOOK.md#events-given-up
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#events-given-up
       - alert: PayswitchCertificateEnds
         expr: "payswitch_certificate_end_timestamp_seconds - time() < 1209600 or payswitch_authority_end_timestamp_seconds - time() < 1209600"
         for: 0s
@@ -199,7 +199,7 @@ groups:
         annotations:
           summary: "a certificate between site {{ $labels.site }} and {{ $labels.shown_to }} ends within two weeks"
           command: "payswitch admin status"
-          runbook_url: docs/RUNBOOK.md#certificate-ends
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#certificate-ends
       - alert: PayswitchReloadRefused
         expr: "increase(payswitch_tls_reloads_total{result=\"refused\"}[10m]) > 0"
         for: 0s
@@ -208,16 +208,16 @@ groups:
         annotations:
           summary: "site {{ $labels.site }} refused new certificates and keeps the old ones"
           command: "payswitch check"
-          runbook_url: docs/RUNBOOK.md#reload-refused
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#reload-refused
       - alert: PayswitchClockOff
-        expr: "payswitch_clock_offset_seconds > 2"
+        expr: "payswitch_clock_offset_seconds > 2 or min without (peer) (payswitch_peer_clock_offset_seconds and payswitch_peer_up == 1) > 2"
         for: 60s
         labels:
           severity: ticket
         annotations:
           summary: "the clock of site {{ $labels.site }} is off"
           command: "timedatectl"
-          runbook_url: docs/RUNBOOK.md#clock-off
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#clock-off
       - alert: PayswitchPeerTooFar
         expr: "payswitch_peer_too_far == 1"
         for: 60s
@@ -226,7 +226,7 @@ groups:
         annotations:
           summary: "the link from site {{ $labels.site }} to site {{ $labels.peer }} is slower than configured"
           command: "payswitch admin status"
-          runbook_url: docs/RUNBOOK.md#peer-too-far
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#peer-too-far
       - alert: PayswitchCheckpointFails
         expr: "increase(payswitch_checkpoint_failures_total[10m]) > 0"
         for: 0s
@@ -235,7 +235,7 @@ groups:
         annotations:
           summary: "site {{ $labels.site }} cannot write checkpoints"
           command: "df -h"
-          runbook_url: docs/RUNBOOK.md#checkpoint-fails
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#checkpoint-fails
       - alert: PayswitchHistoryIncomplete
         expr: "payswitch_history_incomplete_shards > 0"
         for: 0s
@@ -244,4 +244,4 @@ groups:
         annotations:
           summary: "site {{ $labels.site }} copies its history from the other sites"
           command: "journalctl -u payswitch -g history"
-          runbook_url: docs/RUNBOOK.md#history-incomplete
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#history-incomplete
