@@ -107,8 +107,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "a limit is used up: new payments are refused"
-          command: "payswitch admin status"
+          summary: "a limit is used up, or was within ten minutes: that refuses new payments"
+          command: "journalctl -u payswitch -g 'used up'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#limit-reached
       - alert: PayswitchApprovalsFell
         expr: "sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[5m])) / sum by (channel) (rate(payswitch_channel_outcomes_total[5m])) <= 0.5 * (sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[1h] offset 5m)) / sum by (channel) (rate(payswitch_channel_outcomes_total[1h] offset 5m)) > 0) and sum by (channel) (increase(payswitch_channel_outcomes_total[5m])) >= 50"

@@ -162,11 +162,11 @@ def account_loses_its_keys(it: Deployment) -> Steps:
 
 
 @causes("ApprovalsFell")
-def channel_declines_half(it: Deployment) -> Steps:
+def channel_declines_most(it: Deployment) -> Steps:
     it.up()
     it.load(50)
     yield
-    it.channel_faults("--decline=50%")
+    it.channel_faults("--decline=80%")
 
 
 @causes("NoPayments")

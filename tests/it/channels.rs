@@ -89,8 +89,10 @@ fn a_site_with_swapped_channels_charges_nobody_twice_and_payments_go_on() {
             let misfit = cluster.status(2)["channels"][0]["misfit"].to_string();
             misfit.contains("native-1 in the log")
         });
-        // The running site is asked.
-        assert_eq!(text(&cluster.deployment.check(2)), told);
+        // The running site is asked. It may know more open payments than its log did.
+        let asked = text(&cluster.deployment.check(2));
+        assert_eq!(asked.split("Open there").next(), told.split("Open there").next());
+        wait_until("all are counted", || text(&cluster.deployment.check(2)).contains("there: 12"));
         cluster.kill(1);
         wait_until("the site that fits leads all", || cluster.leads(3)[3] == 12);
         std::fs::write(&plan, "").unwrap();

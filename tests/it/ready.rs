@@ -75,7 +75,7 @@ fn a_site_is_ready_exactly_while_it_takes_payments() {
 }
 
 #[test]
-fn a_site_with_a_full_disk_that_leads_nothing_is_ready() {
+fn a_site_with_a_full_disk_lets_others_lead_and_is_ready() {
     let mut cluster = Cluster::init(3, 20);
     for site in cluster.sites() {
         cluster.deployment.small_segments_of(site);
@@ -85,10 +85,9 @@ fn a_site_with_a_full_disk_that_leads_nothing_is_ready() {
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
     wait_spread(&cluster, 2);
-    cluster.admin(2, &["drain", "1"]);
-    wait_until("site 1 leads nothing", || cluster.leads(1)[1] == 0);
     faults.disk_capacity(Some(used_bytes(&cluster.deployment))).unwrap();
     wait_until("the full disk is noticed", || is_full(&cluster.deployment));
+    wait_until("site 1 leads nothing", || cluster.leads(1)[..2] == [0, 0]);
     wait_for(&cluster.deployment, "", "");
     let m = merchant(&cluster.deployment, 0);
     assert_eq!(answers(&cluster.deployment, &m, "early"), (Code::Ok, OrderState::Paid));

@@ -31,7 +31,7 @@ pub(super) fn run(
             CopyError::History(error) if !error.is_damage() => Exit::Environment,
             _ => Exit::Usage,
         };
-        Failure::new(exit, format_args!("no copy in {}: {error}", dir.display()))
+        Failure::new(exit, format_args!("{} is not brought up to date: {error}", dir.display()))
     })?;
     let dir = dir.display();
     writeln!(out, "{dir} has {payments} settled payments; newer ones are in the site's log")

@@ -118,8 +118,8 @@ alarms! {
         "payswitch admin status"
     LimitReached Page 0
         "sum without (kind) (increase(payswitch_alarms_total{kind=\"limit_reached\"}[10m])) > 0 or payswitch_limits_reached > 0"
-        "a limit is used up: new payments are refused"
-        "payswitch admin status"
+        "a limit is used up, or was within ten minutes: that refuses new payments"
+        "journalctl -u payswitch -g 'used up'"
     ApprovalsFell Page 60
         "sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[5m])) / sum by (channel) (rate(payswitch_channel_outcomes_total[5m])) <= 0.5 * (sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[1h] offset 5m)) / sum by (channel) (rate(payswitch_channel_outcomes_total[1h] offset 5m)) > 0) and sum by (channel) (increase(payswitch_channel_outcomes_total[5m])) >= 50"
         "channel {channel} approves at most half of the share that it did in the hour before"

@@ -54,7 +54,7 @@ pub enum CopyError {
     #[error(transparent)]
     Apply(#[from] ApplyError),
     /// The log cannot be read.
-    #[error(transparent)]
+    #[error("{0} (docs/HISTORY.md says what to do about a damaged archive)")]
     Log(#[from] VerifyError),
     /// The copy's history cannot be used.
     #[error(transparent)]

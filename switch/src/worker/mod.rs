@@ -531,13 +531,14 @@ impl<D: Disk> Worker<D> {
         self.set_away();
         // They share a disk: what one has found holds for all.
         let stalled = self.shards.iter().any(|shard| shard.replica.is_stalled());
-        let damaged = self.shared.metrics.history_damaged.value() > 0;
+        let bad_disk = self.shared.metrics.history_damaged.value() > 0
+            || self.shared.storage_full.load(Ordering::Relaxed);
         let level = self.shards.iter().map(|shard| shard.engine.level()).max();
         let readers = level.map_or(u64::MAX, |level| self.levels.readers(level, now));
         for shard in &mut self.shards {
             shard.replica.set_stalled(stalled);
             shard.replica.set_readers(readers);
-            shard.replica.set_unfit(damaged || !shard.engine.fits());
+            shard.replica.set_unfit(bad_disk || !shard.engine.fits());
             shard.replica.tick();
         }
     }
