@@ -84,7 +84,8 @@ fn what_is_too_much_is_refused_with_a_code_and_nothing_admitted_is_lost() {
                 let offered = offered.map(|(connection, ((gateway, m), left))| {
                     offer(gateway, m, connection as u64, left)
                 });
-                let answers = join(offered).await;
+                // First one alone: together they may reach the gateway's limit before their own.
+                let answers = join(offered.take(if round == 0 { 1 } else { usize::MAX })).await;
                 let mut wait_ms = 0;
                 for (connection, answers) in answers.into_iter().enumerate() {
                     for (at, reply) in answers {
