@@ -91,7 +91,13 @@ fn a_site_with_swapped_channels_charges_nobody_twice_and_payments_go_on() {
         });
         // The running site is asked. It may know more open payments than its log did.
         let asked = text(&cluster.deployment.check(2));
-        assert_eq!(asked.split("Open there").next(), told.split("Open there").next());
+        let uncounted = |text: &str| -> Vec<String> {
+            text.lines()
+                .filter_map(|line| line.split("Open there").next())
+                .map(Into::into)
+                .collect()
+        };
+        assert_eq!(uncounted(&asked), uncounted(&told));
         wait_until("all are counted", || text(&cluster.deployment.check(2)).contains("there: 12"));
         cluster.kill(1);
         wait_until("the site that fits leads all", || cluster.leads(3)[3] == 12);
