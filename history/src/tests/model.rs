@@ -177,11 +177,18 @@ fn small_puts_are_merged() {
         let rows = (put * 3..put * 3 + 3).map(|sequence| super::row(put as u16 % 2, sequence, 0));
         history.put(put as u16 % 2, 1, &mut rows.into_iter()).unwrap();
     }
-    let keyspaces = std::fs::read_dir(dir.path().join("store/keyspaces")).unwrap();
-    let tables = |keyspace: std::io::Result<std::fs::DirEntry>| {
-        std::fs::read_dir(keyspace.unwrap().path().join("tables")).unwrap().count()
+    let tables = || -> usize {
+        let keyspaces = std::fs::read_dir(dir.path().join("store/keyspaces")).unwrap();
+        let folders = keyspaces.map(|keyspace| keyspace.unwrap().path().join("tables"));
+        folders.map(|folder| std::fs::read_dir(folder).unwrap().count()).sum()
     };
-    let tables: usize = keyspaces.map(tables).sum();
-    // Two keyspaces have some, and each holds up puts at 160.
-    assert!(tables < 350, "{tables} tables");
+    // Two keyspaces got 2,000 tables each, and each holds up puts at 160.
+    let in_use = 350;
+    // The library deletes merged tables at the end of the next merge, or of the one after it.
+    let files = tables();
+    assert!(files < 3 * in_use, "{files} tables, merged ones included");
+    drop(history);
+    let _history = DiskHistory::open(dir.path(), CLUSTER).unwrap();
+    let files = tables();
+    assert!(files < in_use, "{files} tables");
 }
