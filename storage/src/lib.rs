@@ -24,6 +24,7 @@ mod format;
 mod frame;
 mod log;
 mod notify;
+mod patch;
 mod places;
 mod reader;
 mod release;
@@ -45,6 +46,7 @@ pub use format::{BATCH_HEADER_BYTES, BLOCK_BYTES, FORMAT_VERSION, FRAME_HEADER_B
 pub use frame::{CHAIN_START, Frame, FrameKind, Lsn, chain_next};
 pub use log::{Closed, Log, LogRelease, LogStats, Recovery, Replay};
 pub use notify::Notify;
+pub use patch::FillError;
 pub use places::{NotInLog, Route};
 pub use reader::{BlockReadError, BlockReader};
 pub use release::Release;

@@ -11,13 +11,14 @@ use std::path::{Path, PathBuf};
 
 use zstd::stream::read::Decoder;
 
-use crate::archive::{archive_name, archives, io_error};
+use crate::archive::{KEPT_FROM, archive_name, archives, io_error, kept_from};
 use crate::disk::{
     DirFiles, Directory, DiskError, DiskOp, Files, Piece, SegmentFile, Source, VisitPiece,
 };
 use crate::error::{Damage, DamageCause, ReplayError, VerifyError};
 use crate::format::{BLOCK_BYTES, Identity, Released, SegmentHeader, encode_prepared, is_zero};
 use crate::frame::Frame;
+use crate::patch::{self, patches};
 use crate::release::segment_name;
 use crate::scan::{Begin, Found, Position, ScanError, scan};
 use crate::verify::{FrameAt, beginning, identity, scan_error};
@@ -82,6 +83,13 @@ impl<S: Source, F: Files> WholeLog<S, F> {
     /// # Errors
     /// [`VerifyError::Disk`].
     pub fn segments(&mut self) -> Result<Vec<u64>, VerifyError> {
+        let patched = patches(&mut self.files).map_err(VerifyError::Disk)?;
+        let all: BTreeSet<u64> = self.own_segments()?.into_iter().chain(patched).collect();
+        Ok(all.into_iter().collect())
+    }
+
+    /// Without those whose blocks came from another site.
+    fn own_segments(&mut self) -> Result<Vec<u64>, VerifyError> {
         // In this order: one that becomes an archive meanwhile is seen as one or the other.
         let live = self.source.segments().map_err(VerifyError::Disk)?;
         let archived = archives(&mut self.files).map_err(VerifyError::Disk)?;
@@ -111,6 +119,32 @@ impl<S: Source, F: Files> WholeLog<S, F> {
         Ok(bytes)
     }
 
+    /// Lets the archives from this segment on stay beyond their bound, unless the disk is full.
+    ///
+    /// # Errors
+    /// [`DiskError`].
+    pub fn keep_archives_from(&mut self, segment: u64) -> Result<(), DiskError> {
+        self.put(KEPT_FROM, format!("{segment}\n").as_bytes())
+    }
+
+    /// What [`Self::keep_archives_from`] was told last.
+    ///
+    /// # Errors
+    /// [`DiskError`].
+    pub fn archives_kept_from(&mut self) -> Result<Option<u64>, DiskError> {
+        kept_from(&mut self.files)
+    }
+
+    /// Writes a file beside the log. It has its name when it is whole and durable.
+    pub(crate) fn put(&mut self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        let temporary = format!("{name}.tmp");
+        self.files.create(&temporary)?;
+        self.files.append(bytes)?;
+        self.files.sync()?;
+        self.files.rename(&temporary, name)?;
+        self.files.sync_dir()
+    }
+
     /// Verifies these segments and hands their frames to `each`, in order and once, until
     /// it breaks.
     ///
@@ -125,8 +159,9 @@ impl<S: Source, F: Files> WholeLog<S, F> {
         let (mut next, to) = range.into_inner();
         let mut report = WholeReport::default();
         while let Some(part) = self.plan(next, to)? {
-            if part.first > next {
-                report.gaps.push(next..=to.min(part.first - 1));
+            let gap = next..=to.min(part.first - 1);
+            if !gap.is_empty() && self.read_gap(gap, &mut report, each)?.is_break() {
+                break;
             }
             if part.first > to {
                 break;
@@ -139,9 +174,30 @@ impl<S: Source, F: Files> WholeLog<S, F> {
         Ok(report)
     }
 
+    /// Hands over what other sites have given for these segments, and notes the rest.
+    fn read_gap(
+        &mut self,
+        gap: RangeInclusive<u64>,
+        report: &mut WholeReport,
+        each: &mut dyn FnMut(FrameAt<'_>) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, VerifyError> {
+        let patched = patches(&mut self.files).map_err(VerifyError::Disk)?;
+        let mut next = *gap.start();
+        for segment in patched.into_iter().filter(|segment| gap.contains(segment)) {
+            report.gaps.extend((next < segment).then(|| next..=segment - 1));
+            if patch::read(&mut self.files, segment, each)?.is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+            report.segments += 1;
+            next = segment + 1;
+        }
+        report.gaps.extend(gap.contains(&next).then(|| next..=*gap.end()));
+        Ok(ControlFlow::Continue(()))
+    }
+
     /// What is there from `next` on, at most up to `to`.
     fn plan(&mut self, next: u64, to: u64) -> Result<Option<Part>, VerifyError> {
-        let segments = self.segments()?;
+        let segments = self.own_segments()?;
         let released = beginning(&mut self.source, &self.identity)?;
         let begins = released.as_ref().map_or(1, |released| released.header.segment);
         let end = segments.last().copied().unwrap_or(0).max(begins);
@@ -205,7 +261,7 @@ impl<S: Source, F: Files> WholeLog<S, F> {
     }
 
     fn is_given_up(&mut self, segment: u64) -> Result<bool, VerifyError> {
-        Ok(!self.segments()?.contains(&segment) && segment < self.first_segment()?)
+        Ok(!self.own_segments()?.contains(&segment) && segment < self.first_segment()?)
     }
 
     /// The first block of a segment; `None` when there is no such segment.

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use storage::disk::{Files, SimDisk, Tear};
 use storage::{
-    CHAIN_START, Checkpoint, DamageCause, Frame, FrameKind, Log, LogConfig, LogRelease, Notify,
-    Settings, VerifyError, WholeLog, WholeReport, chain_next,
+    CHAIN_START, Checkpoint, DamageCause, FillError, Frame, FrameKind, Log, LogConfig, LogRelease,
+    Notify, Settings, VerifyError, WholeLog, WholeReport, chain_next,
 };
 
 const SEGMENT: u64 = 32 << 10;
@@ -281,4 +281,64 @@ fn a_reader_follows_a_running_node_into_its_archives() {
     });
     assert_eq!(report.unwrap().gaps, [2..=archives.len() as u64]);
     assert_eq!(seen.last(), Some(&600));
+}
+
+/// A node with 60 blocks, most of them compressed, so many in a batch. Every `detour` blocks it
+/// first writes one that never counts.
+fn with_detours(salt: u8, per_batch: u64, detour: u64) -> (Node, Log<SimDisk>) {
+    let (mut node, mut log) = Node::new(detour);
+    for index in 1..=60 {
+        let (before, mut chain) = (node.chains[index as usize - 1], CHAIN_START);
+        for byte in [!salt, salt].into_iter().skip(usize::from(index % detour != 0)) {
+            let (kind, payload) = (FrameKind::Block, &[byte; 900]);
+            chain = chain_next(&before, payload);
+            log.append(&Frame { kind, shard: 0, term: 1, index, chain, payload }).unwrap();
+        }
+        node.chains.push(chain);
+        if index % per_batch == 0 {
+            log.submit().unwrap();
+            while log.in_flight() {
+                log.poll().unwrap();
+            }
+        }
+    }
+    let mut release = node.release(&mut log, 55).unwrap();
+    release.archive(0, &mut || ()).unwrap();
+    release.run().unwrap();
+    (node, log)
+}
+
+fn whole(node: &Node) -> WholeLog<SimDisk, SimDisk> {
+    WholeLog::over(node.disk.clone(), node.disk.clone()).unwrap()
+}
+
+#[test]
+fn lost_archives_are_filled_from_a_site_with_the_same_blocks_only() {
+    let ((other, _), (foreign, _)) = (with_detours(1, 3, 4), with_detours(2, 3, 4));
+    for gap in [1..=1, 2..=2, 3..=5] {
+        let (mut node, _log) = with_detours(1, 1, 100);
+        gap.clone().for_each(|segment| {
+            Files::remove(&mut node.disk, &format!("{segment:016x}.wal.zst")).unwrap()
+        });
+        let refused = whole(&node).fill(gap.clone(), &mut whole(&foreign));
+        assert!(matches!(refused, Err(FillError::Lacks(0))), "{refused:?}");
+        let (report, left) = node.read();
+        assert_eq!(report.unwrap().gaps, std::slice::from_ref(&gap));
+        assert_eq!(whole(&node).fill(gap.clone(), &mut whole(&other)).unwrap(), 60 - left.len());
+        node.check();
+
+        node.disk.create(&format!("{:016x}.blocks.zst", gap.start())).unwrap();
+        assert!(matches!(node.read().0, Err(VerifyError::Damage(_))), "a patch that is cut");
+    }
+}
+
+#[test]
+fn archives_that_a_copy_needs_stay_beyond_their_bound() {
+    let (mut node, mut log) = with_detours(1, 1, 100);
+    whole(&node).keep_archives_from(4).unwrap();
+    node.write(&mut log, 30);
+    let mut release = node.release(&mut log, 85).unwrap();
+    release.archive(1, &mut || ()).unwrap();
+    release.run().unwrap();
+    assert_eq!(node.read().0.unwrap().gaps, [1..=3]);
 }

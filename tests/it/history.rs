@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use protocol::code::{Code, OrderState, RefundState};
@@ -39,14 +39,18 @@ fn with_old_payment() -> (Deployment, Merchant, Vec<u8>) {
 
 /// Pays until all earlier payments are in the history.
 fn pay_until_forgotten(deployment: &Deployment, m: &Merchant, prefix: &str) {
-    let (mut next, before) = (2_u64, deployment.metric("checkpoints_total"));
-    wait_until("payments leave memory", || {
-        let numbers = next..next + 300;
-        next = numbers.end;
-        let one = |number| signed_pay(m, &pay(m, &format!("{prefix}-{number}"), 10), number);
+    let before = deployment.metric("checkpoints_total");
+    let one = |number| signed_pay(m, &pay(m, &format!("{prefix}-{number}"), 10), number);
+    let pay_all = |numbers: std::ops::Range<u64>| {
         let paid = ask_all(deployment, numbers.map(one));
         assert!(paid.iter().all(|reply| reply.state == OrderState::Paid));
-        next > 3_000 && deployment.metric("checkpoints_total") > before + 2
+    };
+    let mut next = 3_000;
+    pay_all(2..next);
+    wait_until("payments leave memory", || {
+        next += 300;
+        pay_all(next - 300..next);
+        deployment.metric("checkpoints_total") > before + 2
     });
 }
 
@@ -124,14 +128,16 @@ fn a_store_that_is_gone_or_damaged_is_told() {
     refused(&deployment, "the history is damaged");
 }
 
-/// Flips a bit in the first page of the largest table, where a start does not look.
+/// Flips a bit in the first page of the largest tables, where a start does not look. One alone may
+/// be what a killed process has left half made.
 pub fn damage_page(store: &Path) {
     let mut pages = tables(&store.join("store/keyspaces/1"));
     pages.sort_by_key(|table| fs::metadata(table).unwrap().len());
-    let table = pages.pop().expect("a table");
-    let mut bytes = fs::read(&table).unwrap();
-    bytes[90] ^= 1;
-    fs::write(table, bytes).unwrap();
+    for table in pages.iter().rev().take(3) {
+        let mut bytes = fs::read(table).unwrap();
+        bytes.iter_mut().skip(90).take(1).for_each(|byte| *byte ^= 1);
+        fs::write(table, bytes).unwrap();
+    }
 }
 
 fn copy_dir(from: &Path, to: &Path) {
@@ -148,6 +154,13 @@ fn a_site_alone_finds_damage_and_gets_its_history_back_from_a_copy_and_the_log()
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     wait_until("the scrub is through", || deployment.metric("history_scrubs_total") == 1);
+    for after_ms in [5, 10, 20, 40, 80, 160] {
+        let mut command = Command::new(tests::binaries().join("payswitch"));
+        command.args(["history", "copy"]).arg(&copy).arg("--config").arg(deployment.site_file(1));
+        let mut copying = command.stdout(Stdio::null()).spawn().unwrap();
+        std::thread::sleep(Duration::from_millis(after_ms));
+        copying.kill().and_then(|()| copying.wait()).unwrap();
+    }
     make_copy();
     refund(&deployment, &m);
     pay_until_forgotten(&deployment, &m, "later");

@@ -222,3 +222,29 @@ fn a_site_with_a_damaged_history_leads_only_once_it_has_copied_that_of_the_other
     assert!(metric(&cluster, "history_reads_total") > 0);
     assert_eq!(metric(&cluster, "history_damaged"), 0);
 }
+
+#[test]
+fn a_damaged_archive_is_named_and_repaired_from_another_site() {
+    let mut cluster = sites(3, 3);
+    let _channel = cluster.deployment.channel(&[]);
+    cluster.start();
+    load_until_released(&cluster, &[1, 2]);
+    let deployment = &cluster.deployment;
+    let [own, other] = [1, 2].map(|site| deployment.file(&format!("data/site-{site}")));
+    let archive = own.join(format!("worker-0/{:016x}.wal.zst", 1));
+    let [own, other] = [&own, &other].map(|dir| dir.to_str().unwrap());
+    let begun = || {
+        let dump = done(&deployment.payswitch(&["log", "dump", own]));
+        dump.matches("\"kind\":\"begin\"").count()
+    };
+    let before = begun();
+    let mut bytes = std::fs::read(&archive).unwrap();
+    bytes.truncate(bytes.len() / 2);
+    std::fs::write(&archive, bytes).unwrap();
+    let verified = deployment.verify_log(1);
+    assert!(!verified.status.success() && text(&verified).contains("01.wal.zst"), "{verified:?}");
+    std::fs::remove_file(archive).unwrap();
+    let repaired = done(&deployment.payswitch(&["log", "repair", own, "--from", other]));
+    assert!(repaired.contains("blocks are back"), "{repaired}");
+    assert!(begun() >= before);
+}

@@ -1,4 +1,4 @@
-//! `payswitch log`: checking and printing a log without owning it, beside a
+//! `payswitch log`: checking, printing and repairing a log without owning it, beside a
 //! running site or after its end.
 
 mod start;
@@ -16,7 +16,7 @@ use std::fmt::Write as _;
 use std::io::Write;
 use std::ops::{ControlFlow, RangeInclusive};
 use std::path::{Path, PathBuf};
-use storage::{Frame, FrameAt, FrameKind, VerifyError, VerifyReport, WholeLog};
+use storage::{FillError, Frame, FrameAt, FrameKind, VerifyError, VerifyReport, WholeLog};
 
 /// How often a log is read whose checkpoints a running site replaces meanwhile.
 const ROUNDS_MAX: u32 = 5;
@@ -43,6 +43,15 @@ pub(super) enum LogCommand {
         #[arg(long)]
         frames: bool,
     },
+    /// Get the records of lost archives back from another site. Move a damaged archive away
+    /// first. Both sites may serve meanwhile.
+    Repair {
+        /// This site's data directory.
+        dir: PathBuf,
+        /// The other site's, mounted or copied here.
+        #[arg(long, value_name = "DIR")]
+        from: PathBuf,
+    },
 }
 
 impl From<VerifyError> for Failure {
@@ -59,6 +68,9 @@ impl From<VerifyError> for Failure {
 pub(super) fn run(out: &mut impl Write, command: LogCommand) -> Result<(), Failure> {
     match command {
         LogCommand::Verify { dir } => logs(&dir)?.iter().try_for_each(|log| verify(out, log)),
+        LogCommand::Repair { dir, from } => {
+            logs(&dir)?.iter().zip(logs(&from)?).try_for_each(|(log, from)| repair(out, log, &from))
+        }
         LogCommand::Dump { dir, shard, from, frames } => {
             let filter = Filter { shard, from, frames };
             logs(&dir)?.iter().try_for_each(|log| dump(out, log, &filter))
@@ -183,6 +195,25 @@ fn verify_archives(out: &mut impl Write, dir: &Path) -> Result<(), Failure> {
     }
     print(out, format_args!("archived segments {}\n", report.segments))?;
     report.gaps.iter().try_for_each(|gap| print(out, format_args!("{}\n", gone(gap))))
+}
+
+fn repair(out: &mut impl Write, dir: &Path, from: &Path) -> Result<(), Failure> {
+    let (mut log, mut other) = (WholeLog::open(dir)?, WholeLog::open(from)?);
+    let mut left = Vec::new();
+    for gap in log.read(1..=u64::MAX, &mut |_| ControlFlow::Continue(()))?.gaps {
+        let segments = format!("segments {} to {}", gap.start(), gap.end());
+        match log.fill(gap.clone(), &mut other) {
+            Ok(blocks) => print(out, format_args!("{segments}: {blocks} blocks are back\n"))?,
+            Err(FillError::Log(error)) => return Err(error.into()),
+            // The oldest ones are given up on purpose.
+            Err(_) if *gap.start() == 1 => print(out, format_args!("{}\n", gone(&gap)))?,
+            Err(why) => left.push(format!("{segments} stay lost: {why}")),
+        }
+    }
+    match left.is_empty() {
+        true => print(out, format_args!("nothing is missing between the archives\n")),
+        false => Err(Failure::new(Exit::Usage, left.join("\n"))),
+    }
 }
 
 /// Says which segments are gone, and why.

@@ -17,7 +17,7 @@ use storage::{
 };
 
 use super::WorkerSettings;
-use super::restore::{Restored, restore_all};
+use super::restore::{Restored, Whose, restore_all};
 use super::rows::{Gap, Rows};
 use crate::config::{Config, HISTORY};
 use crate::engine::{ApplyError, Engine, Now, Outputs, Slice};
@@ -33,7 +33,7 @@ pub enum CopyError {
     /// Blocks between the copy and the log are gone.
     #[error(
         "the log of shard {0} does not reach back to the copy: begin a new one from the stopped \
-         site (docs/HISTORY.md). Then copy more often, or raise log.archive_mib"
+         site (docs/HISTORY.md). Archives need log.archive_mib, and room on the disk"
     )]
     TooOld(u16),
     /// The directory holds something else.
@@ -99,6 +99,7 @@ pub fn copy_history(config: &Config, dir: &Path) -> Result<u64, CopyError> {
     applied?;
     shards.into_iter().flatten().try_for_each(|shard| shard.finish(&own))?;
     fs::write(dir.join(NEXT_SEGMENT), next_segment.to_string())?;
+    log.keep_archives_from(next_segment).map_err(CheckpointError::from)?;
     Ok((0..config.shards).map(|shard| history.extent(shard).payments).sum())
 }
 
@@ -106,7 +107,7 @@ pub fn copy_history(config: &Config, dir: &Path) -> Result<u64, CopyError> {
 fn goals(config: &Config, mut site: Checkpoints) -> Result<Vec<Option<Restored>>, CopyError> {
     let WorkerSettings { engines, voters, site: number, .. } = WorkerSettings::of(config);
     let listed = site.list_all().map_err(CheckpointError::from)?;
-    let goals = restore_all(&site, &engines, &voters)?;
+    let goals = restore_all(&site, &engines, &voters, Whose::Others)?;
     for (shard, goal) in (0..).zip(&goals) {
         if goal.is_none() && listed.iter().any(|(of, _)| *of == shard) {
             return Err(CopyError::Unreadable(shard));
@@ -126,7 +127,7 @@ fn shards(
     history: &Arc<dyn History>,
 ) -> Result<Vec<Option<Copied>>, CopyError> {
     let WorkerSettings { engines, voters, .. } = WorkerSettings::of(config);
-    let starts = restore_all(own, &engines, &voters)?;
+    let starts = restore_all(own, &engines, &voters, Whose::Own)?;
     let mut shards = Vec::new();
     for ((config, start), goal) in engines.into_iter().zip(starts).zip(goals) {
         let extent = history.extent(config.shard);

@@ -46,6 +46,13 @@ impl Refused {
     }
 }
 
+/// Whose checkpoints are read. Only their owner sets a damaged one aside.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Whose {
+    Own,
+    Others,
+}
+
 /// Restores every shard, `None` where there is no sound checkpoint.
 ///
 /// # Errors
@@ -54,6 +61,7 @@ pub(super) fn restore_all<F: Files + Sync>(
     checkpoints: &Checkpoints<F>,
     engines: &[EngineConfig],
     voters: &[u64],
+    whose: Whose,
 ) -> Result<Vec<Option<Restored>>, ApplyError> {
     let threads = thread::available_parallelism().map_or(1, usize::from).min(engines.len());
     let next = AtomicUsize::new(0);
@@ -64,7 +72,7 @@ pub(super) fn restore_all<F: Files + Sync>(
             let (next, restored) = (&next, &restored);
             scope.spawn(move || {
                 while let Some((at, config)) = take(next, engines) {
-                    let shard = restore(&mut checkpoints, config, voters);
+                    let shard = restore(&mut checkpoints, config, voters, whose);
                     if let Ok(mut restored) = restored.lock() {
                         restored[at] = shard;
                     }
@@ -89,6 +97,7 @@ fn restore<F: Files>(
     checkpoints: &mut Checkpoints<F>,
     config: &EngineConfig,
     voters: &[u64],
+    whose: Whose,
 ) -> Result<Option<Restored>, ApplyError> {
     let shard = config.shard;
     let indexes = match checkpoints.list(shard) {
@@ -112,6 +121,7 @@ fn restore<F: Files>(
                      with the one before, or with the log alone"
                 );
                 if why.is_damage()
+                    && whose == Whose::Own
                     && let Err(error) = checkpoints.set_aside(shard, index)
                 {
                     error!(shard, index, "it cannot be set aside: {error}");

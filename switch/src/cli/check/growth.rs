@@ -1,4 +1,4 @@
-//! How fast a site's log grows, as the segments tell that are there.
+//! How fast a site's log grows, as the segments tell that are there, and what it has given up.
 
 use storage::{VerifyError, WholeLog};
 
@@ -37,6 +37,22 @@ pub(super) fn growth(config: &Config) -> Result<Option<String>, VerifyError> {
         }
     }
     Ok(Some(text))
+}
+
+/// Warns when a site that is alone could not get a damaged history back, or will not for long.
+pub(super) fn without_copy(config: &Config) -> Option<String> {
+    let mut log = WholeLog::open(config.worker_log().dir).ok()?;
+    if config.sites.len() > 1 || log.first_segment().ok()? == 1 {
+        return None;
+    }
+    let why = match log.archives_kept_from().ok()? {
+        None => "the history has no copy",
+        Some(kept) if !log.segments().ok()?.contains(&kept) => {
+            "the log does not reach back to the copy of the history"
+        }
+        Some(_) => return None,
+    };
+    Some(format!("{why}: see `payswitch history copy` in docs/HISTORY.md"))
 }
 
 /// Bytes written between two stamps, for a day.

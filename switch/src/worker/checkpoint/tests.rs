@@ -4,7 +4,7 @@ use super::*;
 use crate::engine::{Engine, EngineConfig};
 use crate::replica::{ReplicaConfig, Timing};
 use crate::serve::testing::{Cluster, eventually, history};
-use crate::worker::restore::restore_all;
+use crate::worker::restore::{Whose, restore_all};
 use storage::{LogConfig, Notify};
 
 /// Time between two turns of a scene.
@@ -73,7 +73,7 @@ fn shards_are_written_one_after_the_other_the_most_grown_first() {
     assert_eq!(scene.checkpointer.active.as_ref().map(|active| active.at), Some(2));
     scene.run_until("both are written", |metrics| metrics.checkpoints.value() == 2);
     assert_eq!(scene.shards.iter().map(|shard| shard.grown).sum::<u64>(), 0);
-    let restored = restore_all(&scene.log.checkpoints(), &scene.engines, &[1]).unwrap();
+    let restored = restore_all(&scene.log.checkpoints(), &scene.engines, &[1], Whose::Own).unwrap();
     let restored: Vec<bool> = restored.iter().map(Option::is_some).collect();
     assert_eq!(restored, [false, true, true]);
 }
@@ -108,7 +108,7 @@ fn a_state_of_which_the_level_rises_is_written_anew() {
     active.level = Level::NEWEST;
     scene.shards[0].engine.abandon_checkpoint();
     scene.run_until("it is written", |metrics| metrics.checkpoints.value() == 1);
-    let restored = restore_all(&scene.log.checkpoints(), &scene.engines, &[1]).unwrap();
+    let restored = restore_all(&scene.log.checkpoints(), &scene.engines, &[1], Whose::Own).unwrap();
     assert!(restored[0].is_some(), "and whole");
 }
 

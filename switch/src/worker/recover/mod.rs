@@ -13,7 +13,7 @@ use storage::{Checkpoints, FRAME_HEADER_BYTES, Frame, FrameKind, Replay, ReplayE
 use super::apply;
 use super::checkpoint::Last;
 use super::fixed::{self, Surplus};
-use super::restore::{Restored, restore_all};
+use super::restore::{Restored, Whose, restore_all};
 use super::rows::Gap;
 use super::shard::Shard;
 use super::{WorkerError, WorkerSettings};
@@ -52,7 +52,7 @@ impl Recovering {
         checkpoints: Option<&Checkpoints<F>>,
     ) -> Result<Self, WorkerError> {
         let (engines, voters) = (&settings.engines, &settings.voters);
-        let restored = checkpoints.map(|found| restore_all(found, engines, voters));
+        let restored = checkpoints.map(|found| restore_all(found, engines, voters, Whose::Own));
         let mut restored = restored.transpose().map_err(apply)?.unwrap_or_default();
         restored.resize_with(engines.len(), || None);
         let shards = engines.iter().zip(restored);

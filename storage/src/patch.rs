@@ -1,0 +1,205 @@
+//! Blocks of another site in the place of lost archives.
+//!
+//! Sites cut their logs into batches and segments in their own ways, so no site can use another's
+//! archive. Their blocks are the same, and the hash chains prove it: what is taken must lead from
+//! this log's blocks before the gap to those behind it. `NNNN.blocks.zst` holds such frames, one
+//! after the other. The first segment of a gap gets them all. Tested by `tests/archive.rs`.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::{ControlFlow, RangeInclusive};
+
+use crate::chain::CHAIN_HISTORY;
+use crate::disk::{DiskError, DiskOp, Files, Source};
+use crate::error::{Damage, DamageCause, VerifyError};
+use crate::format::{FRAME_HEADER_BYTES, decode_frame, encode_frame};
+use crate::frame::{CHAIN_START, Frame, FrameKind, Lsn, chain_next};
+use crate::scan::Position;
+use crate::verify::FrameAt;
+use crate::whole::WholeLog;
+
+const SUFFIX: &str = ".blocks.zst";
+/// Segments of one gap: their blocks are held in memory.
+const GAP_MAX: u64 = 16;
+
+/// Why a gap stays.
+#[derive(Debug, thiserror::Error)]
+pub enum FillError {
+    /// The other log has lost them too, never had them, or is another cluster's.
+    #[error("the other log has no blocks of shard {0} that fit: try a third site")]
+    Lacks(u16),
+    /// The gap is too long.
+    #[error("at most {GAP_MAX} segments in a row are filled")]
+    TooLong,
+    /// A log cannot be read, or this one written.
+    #[error(transparent)]
+    Log(#[from] VerifyError),
+}
+
+pub(crate) fn patch_name(segment: u64) -> String {
+    format!("{segment:016x}{SUFFIX}")
+}
+
+/// The segments that have a patch, oldest first.
+pub(crate) fn patches<F: Files>(files: &mut F) -> Result<Vec<u64>, DiskError> {
+    let number = |name: &String| u64::from_str_radix(name.strip_suffix(SUFFIX)?, 16).ok();
+    let mut all: Vec<u64> = files.list()?.iter().filter_map(number).collect();
+    all.sort_unstable();
+    Ok(all)
+}
+
+/// Hands the frames of a patch to `each`, until it breaks. They were in no batch of this log.
+pub(crate) fn read<F: Files>(
+    files: &mut F,
+    segment: u64,
+    each: &mut dyn FnMut(FrameAt<'_>) -> ControlFlow<()>,
+) -> Result<ControlFlow<()>, VerifyError> {
+    let name = patch_name(segment);
+    let mut packed = vec![0; files.size(&name).map_err(VerifyError::Disk)?.unwrap_or(0) as usize];
+    files.read(&name, 0, &mut packed).map_err(VerifyError::Disk)?;
+    let damaged = || {
+        let (file, cause) = (files.dir().join(&name), DamageCause::Archive);
+        Box::new(Damage { file, offset: 0, batch: 0, record: None, cause, durable: None })
+    };
+    let bytes = zstd::decode_all(&packed[..]).map_err(|_| damaged())?;
+    let mut offset = 0;
+    while offset < bytes.len() {
+        let (frame, length) = decode_frame(&bytes[offset..], true).map_err(|_| damaged())?;
+        let at = Position { segment, offset: offset as u64 };
+        if each(FrameAt { lsn: Lsn(0), batch: 0, at, frame }).is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
+        offset += length;
+    }
+    Ok(ControlFlow::Continue(()))
+}
+
+/// A block of the other site.
+struct Taken {
+    index: u64,
+    chain: [u8; 32],
+    /// Place in that site's log, which is in the order of time.
+    turn: u64,
+    frame: Vec<u8>,
+}
+
+/// A shard around a gap.
+#[derive(Default)]
+struct Edges {
+    /// Indexes and chain values of its last blocks before the gap. Some may never have counted.
+    before: VecDeque<(u64, [u8; 32])>,
+    /// Index, chain value and payload of its first block behind the gap.
+    behind: Option<(u64, [u8; 32], Vec<u8>)>,
+    /// The shard begins anew from a snapshot behind the gap: nothing proves what was in it.
+    begins_anew: bool,
+    taken: Vec<Taken>,
+    is_closed: bool,
+}
+
+impl Edges {
+    fn own(&mut self, frame: &Frame<'_>, is_before: bool) {
+        if is_before {
+            while self.before.pop_back_if(|(index, _)| *index >= frame.index).is_some() {}
+            if self.before.len() as u64 > CHAIN_HISTORY {
+                self.before.pop_front();
+            }
+            self.before.push_back((frame.index, frame.chain));
+        } else if frame.kind == FrameKind::Base {
+            self.begins_anew = true;
+        } else if self.behind.is_none() && !self.begins_anew {
+            self.behind = Some((frame.index, frame.chain, frame.payload.to_vec()));
+            self.look_if_closed();
+        }
+    }
+
+    fn is_open(&self) -> bool {
+        self.behind.is_some() && !self.is_closed
+    }
+
+    fn own_chain(&self, index: u64) -> Option<[u8; 32]> {
+        let at = self.before.binary_search_by_key(&index, |(index, _)| *index);
+        at.ok()
+            .map(|at| self.before[at].1)
+            .or((index == 0 && self.before.is_empty()).then_some(CHAIN_START))
+    }
+
+    /// Whether a block follows those that were taken, or else this log's.
+    fn follows(&self, index: u64, chain: &[u8; 32], payload: &[u8]) -> bool {
+        let last = self.taken.last().map(|last| last.chain);
+        let before = last.or_else(|| self.own_chain(index.wrapping_sub(1)));
+        before.is_some_and(|before| chain_next(&before, payload) == *chain)
+    }
+
+    fn look_if_closed(&mut self) {
+        let Some((index, chain, payload)) = &self.behind else { return };
+        self.is_closed = self.follows(*index, chain, payload);
+    }
+
+    fn other(&mut self, frame: &Frame<'_>, turn: u64) {
+        let Frame { index, chain, payload, .. } = *frame;
+        let Some((end, ..)) = self.behind else { return };
+        while self.taken.pop_if(|taken| taken.index >= index).is_some() {}
+        if index < end
+            && self.own_chain(index) != Some(chain)
+            && self.follows(index, &chain, payload)
+        {
+            let mut bytes = vec![0; FRAME_HEADER_BYTES + payload.len()];
+            encode_frame(frame, &mut bytes);
+            self.taken.push(Taken { index, chain, turn, frame: bytes });
+            if index + 1 == end {
+                self.look_if_closed();
+            }
+        }
+    }
+}
+
+impl<S: Source, F: Files> WholeLog<S, F> {
+    /// Fills one of [`WholeReport::gaps`](crate::WholeReport::gaps) from another site's log.
+    /// Returns how many blocks it took.
+    ///
+    /// # Errors
+    /// [`FillError`]; it can be tried again.
+    pub fn fill(&mut self, gap: RangeInclusive<u64>, other: &mut Self) -> Result<usize, FillError> {
+        if gap.end() - gap.start() >= GAP_MAX {
+            return Err(FillError::TooLong);
+        }
+        let mut shards = BTreeMap::<u16, Edges>::new();
+        self.read(1..=u64::MAX, &mut |FrameAt { at, frame, .. }| {
+            if matches!(frame.kind, FrameKind::Block | FrameKind::Base) {
+                shards.entry(frame.shard).or_default().own(&frame, at.segment < *gap.start());
+            }
+            ControlFlow::Continue(())
+        })?;
+        let taken = other.close(shards)?;
+        let mut frames: Vec<u8> = taken.iter().flat_map(|block| &block.frame).copied().collect();
+        for segment in gap {
+            let packed = zstd::encode_all(&std::mem::take(&mut frames)[..], 1);
+            let packed = packed.map_err(|error| DiskError::io(DiskOp::Write, &error));
+            packed
+                .and_then(|packed| self.put(&patch_name(segment), &packed))
+                .map_err(VerifyError::Disk)?;
+        }
+        Ok(taken.len())
+    }
+
+    /// The blocks of this log that lie between these edges, in its order.
+    fn close(&mut self, mut shards: BTreeMap<u16, Edges>) -> Result<Vec<Taken>, FillError> {
+        let mut turn = 0;
+        self.read(1..=u64::MAX, &mut |FrameAt { frame, .. }| {
+            turn += 1;
+            let edges = shards.get_mut(&frame.shard).filter(|edges| edges.is_open());
+            if let Some(edges) = edges.filter(|_| frame.kind == FrameKind::Block) {
+                edges.other(&frame, turn);
+            }
+            match shards.values().any(Edges::is_open) {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
+        })?;
+        if let Some((shard, _)) = shards.iter().find(|(_, edges)| edges.is_open()) {
+            return Err(FillError::Lacks(*shard));
+        }
+        let mut taken: Vec<_> = shards.into_values().flat_map(|edges| edges.taken).collect();
+        taken.sort_unstable_by_key(|block| block.turn);
+        Ok(taken)
+    }
+}
