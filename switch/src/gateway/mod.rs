@@ -1,7 +1,7 @@
 //! The gateway front: accepts connections, judges certificates, reads streams,
 //! writes answers. Decoding and authorisation of one frame is in `request`.
 //!
-//! Never executes a request: valid ones go to the open batch of their lane,
+//! Never executes a request: valid ones go to the open batch,
 //! invalid ones are answered here.
 
 pub mod clocks;
@@ -10,6 +10,7 @@ mod handshakes;
 mod leader_notices;
 mod request;
 mod stream;
+mod turns;
 
 use std::cell::Cell;
 use std::net::IpAddr;
@@ -34,6 +35,7 @@ use crate::gateway::connections::Connections;
 use crate::gateway::handshakes::{Admission, Handshakes};
 use crate::gateway::leader_notices::LeaderNotices;
 use crate::gateway::stream::{Stream, Streams, stream_slot};
+use crate::gateway::turns::{SHARE_MAX, Turns};
 use crate::merchants::Merchants;
 use crate::merchants::directory::{Peer, mapped};
 use crate::metrics::Metrics;
@@ -48,9 +50,6 @@ use crate::tls::{self, Role};
 pub const GO_AWAY_MAX: Duration = Duration::from_secs(10);
 /// And how long it is given to stop sending.
 const GO_AWAY_MIN: Duration = Duration::from_secs(2);
-/// Bytes of a stream that are read in one turn of the thread: some 16 payments. A payment waits for
-/// several turns, so they must not grow with what gateways have sent ahead.
-const BYTES_PER_TURN: usize = 4 << 10;
 /// Unread answers of one stream before its connection is closed, bytes.
 const UNREAD_MAX: usize = 1 << 20;
 
@@ -206,6 +205,8 @@ pub struct Front {
     pub connections: Rc<Connections>,
     /// What the site takes.
     pub load: Rc<Load>,
+    /// Whose bytes are taken next.
+    pub turns: Turns,
     /// Who may speak for a merchant.
     pub merchants: Rc<Merchants>,
     /// The way of requests to the worker.
@@ -225,6 +226,8 @@ pub struct Front {
 impl Front {
     /// Accepts connections until the endpoint closes.
     pub async fn run(self: Rc<Self>, endpoint: quinn::Endpoint) {
+        let front = Rc::clone(&self);
+        tokio::task::spawn_local(async move { front.turns.run().await });
         let limits = &self.config.gateway;
         let handshakes = Handshakes::new(limits.handshakes_max);
         while let Some(incoming) = endpoint.accept().await {
@@ -360,6 +363,10 @@ impl Front {
             .ok_or((CloseCode::NotAuthorised, "the gateway is not configured"))?;
         let same =
             self.connections.all().iter().filter(|other| other.gateway == gateway.number).count();
+        // Handshakes that were under way at the same time have all found room.
+        if self.connections.all().len() >= self.config.gateway.connections_max as usize {
+            return Err((CloseCode::TooManyConnections, "too many connections"));
+        }
         if same >= self.config.gateway.connections_per_identity_max as usize {
             return Err((CloseCode::TooManyConnections, "too many connections of this gateway"));
         }
@@ -437,13 +444,13 @@ impl Front {
         let mut splitter = Splitter::new();
         while let Ok(Some(count)) = recv.read_chunks(&mut chunks).await {
             stream.read_us.set(clock::mono_us());
-            let mut left = BYTES_PER_TURN;
+            let (mut left, mut unshared) = (0, chunks[..count].iter().map(Bytes::len).sum());
             for chunk in &mut chunks[..count] {
                 let mut chunk = std::mem::take(chunk);
                 while !chunk.is_empty() {
                     if left == 0 {
-                        tokio::task::yield_now().await;
-                        left = BYTES_PER_TURN;
+                        left = self.share(stream, unshared).await;
+                        unshared -= left;
                     }
                     if stream.subscribed.get() {
                         self.have_room(connection, stream).await;
@@ -460,6 +467,17 @@ impl Front {
                 }
             }
         }
+    }
+
+    /// Waits until a stream may go on, and says with how many of these bytes. Requests that have
+    /// waited too long are only refused: they need no turn.
+    async fn share(&self, stream: &Stream, bytes: usize) -> usize {
+        if self.load.is_late(stream.waited_us(clock::mono_us())) {
+            return bytes;
+        }
+        let share = bytes.min(SHARE_MAX);
+        self.turns.take(share).await;
+        share
     }
 
     /// Takes the frames that a piece of a stream completes.

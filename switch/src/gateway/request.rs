@@ -122,7 +122,9 @@ impl Context<'_> {
             return Err(Code::TooManyInFlight.into());
         }
         let own = self.connection.of_gateway.get();
-        if own >= self.connection.of_gateway_max || self.front.load.is_overloaded(self.waited_us) {
+        if own >= self.connection.of_gateway_max
+            || self.front.load.is_overloaded(self.waited_us, self.now.mono_us)
+        {
             return Err(Code::Overloaded.into());
         }
         match self.waiter.kind {

@@ -455,7 +455,7 @@ fn what_has_waited_too_long_behind_others_is_refused_unread() {
         let stream = connections[0].streams.open().unwrap();
         let (read, wait_us) = (clock::now(), site.front.config.worker.queue_delay_max_ms * 1_000);
         stream.read_us.set(read.mono_us);
-        for (waited_us, refused) in [(wait_us / 2, false), (wait_us / 2 + 1, true)] {
+        for (waited_us, refused) in [(wait_us * 3 / 4, false), (wait_us * 3 / 4 + 1, true)] {
             let now = Now { mono_us: read.mono_us + waited_us, ..read };
             assert_eq!(site.take_at(&connections[0], &stream, &query(1), now), refused);
         }
@@ -485,7 +485,8 @@ fn a_stream_has_its_turn_and_then_the_others_have_theirs() {
         site.front.open_stream(&connection, send, recv);
         eventually_async("a batch leaves", || site.exchange.waiting() > 0).await;
         let first = site.exchange.pop().unwrap().items.len();
-        assert!(first <= BYTES_PER_TURN / query(0).len() + 1, "{first} in a turn");
+        let most = turns::BYTES_PER_TURN / query(0).len() + 1;
+        assert!(first <= most && most < QUERIES, "{first} in a turn, of at most {most}");
     });
 }
 

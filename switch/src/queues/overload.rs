@@ -21,7 +21,42 @@ pub struct LoadSettings {
     pub queue_delay_max_ms: u64,
 }
 
+/// Refusals are judged over so long, microseconds.
+const SPAN_US: u64 = 100_000;
+/// So many spans in a row with refusals are overload, not a burst.
+const SPANS: u8 = 3;
+
+/// How long a request may wait for the network thread. In a burst that is all of its time but the
+/// quarter that log and channel need. In overload a queue gains nothing: a tenth keeps them busy.
+#[derive(Default)]
+struct Patience {
+    /// How long callers wait, microseconds.
+    wait_us: u64,
+    span_ends_us: Cell<u64>,
+    has_refused: Cell<bool>,
+    /// Spans in a row with refusals.
+    spans: Cell<u8>,
+}
+
+impl Patience {
+    fn limit_us(&self) -> u64 {
+        if self.spans.get() < SPANS { self.wait_us * 3 / 4 } else { self.wait_us / 10 }
+    }
+
+    fn refuses(&self, waited_us: u64, now_us: u64) -> bool {
+        if let Some(over_us) = now_us.checked_sub(self.span_ends_us.get()) {
+            let goes_on = self.has_refused.take() && over_us < SPAN_US;
+            self.spans.update(|spans| if goes_on { spans.saturating_add(1) } else { 0 });
+            self.span_ends_us.set(now_us + SPAN_US);
+        }
+        let refuses = waited_us > self.limit_us();
+        self.has_refused.update(|has| has || refuses);
+        refuses
+    }
+}
+
 pub struct Load {
+    patience: Patience,
     settings: LoadSettings,
     exchange: Arc<Exchange>,
     cluster_view: Arc<ClusterView>,
@@ -40,7 +75,9 @@ impl Load {
         inbox: Rc<Inbox>,
     ) -> Rc<Self> {
         let (outstanding, draining) = (Cell::new(0), Cell::new(false));
-        Rc::new(Self { settings, exchange, cluster_view, inbox, outstanding, draining })
+        let patience =
+            Patience { wait_us: settings.queue_delay_max_ms * 1_000, ..Patience::default() };
+        Rc::new(Self { patience, settings, exchange, cluster_view, inbox, outstanding, draining })
     }
 
     pub fn taken(&self) {
@@ -52,11 +89,19 @@ impl Load {
         self.outstanding.set(self.outstanding.get().saturating_sub(requests));
     }
 
-    /// Whether a new request of any kind must be refused. `waited_us`: since it was read. Behind
-    /// many others it may have used up half of its time, and the log and the channel need some.
-    pub fn is_overloaded(&self, waited_us: u64) -> bool {
+    /// Whether a new request of any kind must be refused. `waited_us`: since it was read.
+    pub fn is_overloaded(&self, waited_us: u64, now_us: u64) -> bool {
+        self.patience.refuses(waited_us, now_us) || self.is_full()
+    }
+
+    /// Whether there is no room for another unanswered request.
+    pub fn is_full(&self) -> bool {
         self.outstanding.get() >= self.settings.outstanding_max
-            || waited_us > self.settings.queue_delay_max_ms * 1_000 / 2
+    }
+
+    /// Whether requests that were read so long ago are going to be refused.
+    pub fn is_late(&self, waited_us: u64) -> bool {
+        waited_us > self.patience.limit_us()
     }
 
     /// Whether a new request for a shard must be refused. `own` are the unanswered requests of its
@@ -90,5 +135,22 @@ impl Load {
         metrics.in_flight.set(self.outstanding.get() as u64);
         metrics.waiting.set(self.exchange.load());
         metrics.waiting_max.set(self.exchange.room.load(Ordering::Relaxed));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_is_short_only_while_refusals_go_on() {
+        let patience = Patience { wait_us: 100_000, ..Patience::default() };
+        let refused = |waited_ms: u64, during_ms: std::ops::Range<u64>| {
+            during_ms.filter(|at_ms| patience.refuses(waited_ms * 1_000, at_ms * 1_000)).count()
+        };
+        assert_eq!(refused(40, 0..1_000), 0, "it can be answered in time");
+        assert_eq!((refused(80, 1_000..1_150), refused(40, 1_150..2_000)), (150, 0), "a burst");
+        assert_eq!((refused(80, 2_000..2_400), refused(20, 2_400..3_000)), (400, 600), "overload");
+        assert_eq!((refused(5, 3_000..3_200), refused(40, 3_200..4_000)), (0, 0), "it is over");
     }
 }

@@ -77,6 +77,7 @@ impl Net {
             config,
             connections: Connections::new(Rc::clone(&load), Arc::clone(metrics)),
             load,
+            turns: Default::default(),
             merchants,
             requests,
             inbox,

@@ -104,7 +104,7 @@ impl Forwarder {
                 return Err(Code::NotLeader);
             }
             // This site does not know how many requests the gateway has unanswered.
-            let congested = load.is_overloaded(0) || load.is_congested(shard, usize::MAX);
+            let congested = load.is_full() || load.is_congested(shard, usize::MAX);
             let room = site.taken.get() < ASKED_MAX && !congested;
             if room { Ok(()) } else { Err(Code::Overloaded) }
         });

@@ -1,0 +1,80 @@
+//! Shares the network thread's turns among the gateways' streams.
+//!
+//! A payment needs seven turns of the thread on its way through the site. So a turn must not grow
+//! with what gateways have sent ahead, on however many streams. What has to wait does so here, in
+//! the order in which it came, where its age is known and refusing it is cheap.
+
+use tokio::sync::{Notify, Semaphore};
+
+/// Bytes of all streams that are taken in one turn: some 300 payments.
+pub(super) const BYTES_PER_TURN: usize = 64 << 10;
+/// The most that one stream gets before it is the next one's turn.
+pub(super) const SHARE_MAX: usize = 4 << 10;
+
+/// See the module.
+pub struct Turns {
+    bytes: Semaphore,
+    used_up: Notify,
+}
+
+impl Default for Turns {
+    fn default() -> Self {
+        Self { bytes: Semaphore::new(BYTES_PER_TURN), used_up: Notify::new() }
+    }
+}
+
+impl Turns {
+    /// Waits until so many bytes may be taken.
+    pub(super) async fn take(&self, bytes: usize) {
+        if let Ok(share) = self.bytes.try_acquire_many(bytes as u32) {
+            return share.forget();
+        }
+        self.used_up.notify_one();
+        // It must stand in the queue by the time that `run` looks.
+        let queued = tokio::task::unconstrained(self.bytes.acquire_many(bytes as u32));
+        if let Ok(share) = queued.await {
+            share.forget();
+        }
+    }
+
+    /// Begins a new turn whenever one is used up and all other tasks have had theirs.
+    pub(super) async fn run(&self) {
+        loop {
+            self.used_up.notified().await;
+            while self.bytes.available_permits() == 0 {
+                tokio::task::yield_now().await;
+                self.bytes.add_permits(BYTES_PER_TURN);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+    use std::rc::Rc;
+    use tokio::task::{LocalSet, spawn_local, yield_now};
+
+    #[test]
+    fn other_tasks_go_on_however_many_streams_wait() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        LocalSet::new().block_on(&runtime, async {
+            let shared = Rc::new((Turns::default(), Cell::new(0)));
+            for _ in 0..1_000 {
+                let shared = Rc::clone(&shared);
+                spawn_local(async move {
+                    shared.0.take(SHARE_MAX).await;
+                    shared.1.update(|taken| taken + SHARE_MAX);
+                });
+            }
+            let own = Rc::clone(&shared);
+            spawn_local(async move { own.0.run().await });
+            while shared.1.get() < 1_000 * SHARE_MAX {
+                let before = shared.1.get();
+                yield_now().await;
+                assert!(shared.1.get() - before <= 2 * BYTES_PER_TURN);
+            }
+        });
+    }
+}
