@@ -37,11 +37,10 @@ impl HmacKey {
         hash::finish_hash(self.outer, &hash::finish(self.inner, 1, message))
     }
 
-    /// The tags of two messages, for less than twice the time of one. The messages are spent:
-    /// they are padded where they lie.
+    /// The tags of two messages.
+    #[deprecated = "use `sign` twice"]
     pub fn sign_two(keys: [&Self; 2], messages: [&mut Vec<u8>; 2]) -> [[u8; 32]; 2] {
-        let inner = hash::finish_two(keys.map(|key| key.inner), 1, messages);
-        hash::finish_two_hashes(keys.map(|key| key.outer), &inner)
+        [0, 1].map(|at| keys[at].sign(messages[at]))
     }
 
     /// Whether `tag` is the tag of `message`; constant time.
@@ -159,6 +158,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(deprecated)]
     fn two_tags_at_once_are_those_of_each_alone() {
         let keys = [HmacKey::new(b"one"), HmacKey::new(&[7; 131])];
         let mut messages = [b"a message".to_vec(), vec![9; 300]];

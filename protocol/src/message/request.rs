@@ -7,7 +7,6 @@ use sha2::{Digest, Sha256};
 
 use super::{Auth, DecodeError, OrderRef, OrderRequest, Pay, QueryRefund, Refund, Tags, kind};
 use crate::code::{Method, Scene};
-use crate::decimal::{Decimal, Kept};
 use crate::frame;
 use crate::id::{OutTradeNo, ShortText, TransactionId};
 use crate::wire::{
@@ -68,12 +67,9 @@ impl OrderRef {
     }
 }
 
-/// The digits of the times in the form before: the next one's are often the same.
+/// What [`Pay::canonical_after`] takes. It holds nothing.
 #[derive(Clone, Copy, Default)]
-pub struct TimeDigits {
-    expire: Kept,
-    timestamp: Kept,
-}
+pub struct TimeDigits(());
 
 /// Most tags of a payment.
 pub const TAGS_MAX: u8 = 12;
@@ -81,7 +77,7 @@ pub const TAGS_MAX: u8 = 12;
 impl<'a> Tags<'a> {
     /// Reads and checks `count` pairs: names of 1-32 bytes in strictly rising
     /// order, values of at most 128, all printable ASCII without `&` and `=`.
-    fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
+    pub(crate) fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let count = reader.u8("tags")?;
         if count > TAGS_MAX {
             return Err(DecodeError::invalid("tags"));
@@ -195,31 +191,25 @@ impl<'a> Pay<'a> {
         frame::end(out, start);
     }
 
-    /// Appends the canonical form that `auth` signs; `second` signs the same.
-    pub fn canonical(&self, out: &mut Vec<u8>) {
-        self.canonical_after(&mut TimeDigits::default(), out);
+    /// The same as [`Self::canonical`].
+    #[deprecated = "use `canonical`"]
+    pub fn canonical_after(&self, _: &mut TimeDigits, out: &mut Vec<u8>) {
+        self.canonical(out);
     }
 
-    /// [`Self::canonical`] with the times of the form before.
-    #[inline]
-    pub fn canonical_after(&self, times: &mut TimeDigits, out: &mut Vec<u8>) {
-        // Before the form, where each would wait for the length of the one before.
-        let amount = Decimal::new(self.amount.minor().unsigned_abs());
-        let key_id = Decimal::new(self.auth.key_id.into());
-        let nonce = Decimal::new(self.auth.nonce);
-        let time_expire = times.expire.of(self.time_expire_ms);
-        let timestamp = times.timestamp.of(self.auth.timestamp_ms);
+    /// Appends the canonical form that `auth` signs; `second` signs the same.
+    pub fn canonical(&self, out: &mut Vec<u8>) {
         let mut form = Form::new(out);
-        form.number(b"amount=", amount);
+        form.number(b"amount=", self.amount.minor().unsigned_abs());
         if self.client_ip != [0; 16] {
             form.hex(b"&client_ip=", &self.client_ip);
         }
         form.word(b"&currency=", self.currency.bytes());
         form.text(b"&device_id=", self.device_id);
-        form.number(b"&key_id=", key_id);
+        form.number(b"&key_id=", self.auth.key_id.into());
         form.short(b"&mch_id=", self.mch_id.short());
         form.text(b"&method=", self.method.name().as_bytes());
-        form.number(b"&nonce=", nonce);
+        form.number(b"&nonce=", self.auth.nonce);
         form.text(b"&notify=", self.notify);
         form.word(b"&op=", *b"pay");
         form.short(b"&out_trade_no=", self.out_trade_no.short());
@@ -228,8 +218,8 @@ impl<'a> Pay<'a> {
         for (name, value) in self.tags.pairs() {
             form.tag(name, value);
         }
-        form.number(b"&time_expire=", time_expire);
-        form.number(b"&timestamp=", timestamp);
+        form.number(b"&time_expire=", self.time_expire_ms);
+        form.number(b"&timestamp=", self.auth.timestamp_ms);
     }
 
     /// Fingerprint of the immutable content: first 16 bytes of SHA-256 over its
@@ -306,9 +296,9 @@ impl<'a> Form<'a> {
     }
 
     #[inline]
-    fn number<const N: usize>(&mut self, name: &[u8; N], value: Decimal) {
+    fn number<const N: usize>(&mut self, name: &[u8; N], value: u64) {
         self.out.extend_from_slice(name);
-        value.append_to(self.out);
+        self.out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
     }
 
     fn hex<const N: usize>(&mut self, name: &[u8; N], value: &[u8]) {
@@ -327,7 +317,7 @@ impl<'a> Form<'a> {
 
     fn transaction(&mut self, order: &OrderRef) {
         if let OrderRef::TransactionId(id) = order {
-            self.number(b"&transaction_id=", Decimal::new(id.as_u64()));
+            self.number(b"&transaction_id=", id.as_u64());
         }
     }
 }
@@ -369,9 +359,9 @@ impl<'a> OrderRequest<'a> {
     /// Appends the canonical form; `kind` is QUERY, CLOSE or REVERSE.
     pub fn canonical(&self, kind: u8, out: &mut Vec<u8>) {
         let mut form = Form::new(out);
-        form.number(b"key_id=", Decimal::new(self.auth.key_id.into()));
+        form.number(b"key_id=", self.auth.key_id.into());
         form.short(b"&mch_id=", self.mch_id.short());
-        form.number(b"&nonce=", Decimal::new(self.auth.nonce));
+        form.number(b"&nonce=", self.auth.nonce);
         let op: &[u8] = match kind {
             kind::CLOSE => b"close",
             kind::REVERSE => b"reverse",
@@ -382,7 +372,7 @@ impl<'a> OrderRequest<'a> {
         if self.refresh {
             form.word(b"&refresh=", *b"1");
         }
-        form.number(b"&timestamp=", Decimal::new(self.auth.timestamp_ms));
+        form.number(b"&timestamp=", self.auth.timestamp_ms);
         form.transaction(&self.order);
     }
 }
@@ -430,16 +420,16 @@ impl<'a> Refund<'a> {
     /// Appends the canonical form.
     pub fn canonical(&self, out: &mut Vec<u8>) {
         let mut form = Form::new(out);
-        form.number(b"amount=", Decimal::new(self.amount.minor().unsigned_abs()));
+        form.number(b"amount=", self.amount.minor().unsigned_abs());
         form.word(b"&currency=", self.currency.bytes());
-        form.number(b"&key_id=", Decimal::new(self.auth.key_id.into()));
+        form.number(b"&key_id=", self.auth.key_id.into());
         form.short(b"&mch_id=", self.mch_id.short());
-        form.number(b"&nonce=", Decimal::new(self.auth.nonce));
+        form.number(b"&nonce=", self.auth.nonce);
         form.word(b"&op=", *b"refund");
         form.short(b"&out_refund_no=", self.out_refund_no.short());
         form.order(&self.order);
         form.text(b"&reason=", self.reason);
-        form.number(b"&timestamp=", Decimal::new(self.auth.timestamp_ms));
+        form.number(b"&timestamp=", self.auth.timestamp_ms);
         form.transaction(&self.order);
     }
 }
@@ -477,13 +467,13 @@ impl<'a> QueryRefund<'a> {
     /// Appends the canonical form.
     pub fn canonical(&self, out: &mut Vec<u8>) {
         let mut form = Form::new(out);
-        form.number(b"key_id=", Decimal::new(self.auth.key_id.into()));
+        form.number(b"key_id=", self.auth.key_id.into());
         form.short(b"&mch_id=", self.mch_id.short());
-        form.number(b"&nonce=", Decimal::new(self.auth.nonce));
+        form.number(b"&nonce=", self.auth.nonce);
         form.word(b"&op=", *b"query_refund");
         form.short(b"&out_refund_no=", self.out_refund_no.short());
         form.order(&self.order);
-        form.number(b"&timestamp=", Decimal::new(self.auth.timestamp_ms));
+        form.number(b"&timestamp=", self.auth.timestamp_ms);
         form.transaction(&self.order);
     }
 }
