@@ -18,6 +18,7 @@ use crate::config::ConfigError;
 use crate::config::http::HttpConfig;
 use crate::http::{self, HttpError};
 use crate::messages;
+use crate::signals::Signals;
 use clap::{CommandFactory, Parser, Subcommand};
 use std::ffi::OsString;
 use std::fmt;
@@ -187,10 +188,12 @@ fn config_file(named: Option<PathBuf>, variable: Option<OsString>) -> Result<Pat
 
 /// Runs an HTTP front until it is told to stop.
 fn run_http(path: &Path) -> Result<(), Failure> {
+    let signals = Signals::listen().map_err(|error| Failure::new(Exit::Environment, error))?;
     let config = HttpConfig::load(path)?;
     messages::start(config.messages.format)
         .map_err(|error| Failure::new(Exit::Environment, error))?;
-    let served = http::run(config);
+    messages::end_at_panic(Exit::Environment as i32);
+    let served = http::run(config, signals);
     messages::flush();
     Ok(served?)
 }

@@ -24,6 +24,7 @@ mod queues;
 mod replica;
 pub mod secret;
 pub mod serve;
+pub mod signals;
 pub mod tls;
 pub mod udp;
 pub mod worker;

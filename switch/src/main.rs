@@ -8,7 +8,8 @@ use std::process::ExitCode;
 use switch::cli::{self, Exit, Failure};
 use switch::config::{Config, ConfigError, MessageFormat};
 use switch::messages;
-use switch::serve::{self, ServeError, Signals};
+use switch::serve::{self, ServeError};
+use switch::signals::Signals;
 use tracing::error;
 
 #[global_allocator]

@@ -21,9 +21,13 @@ fn awaited(deployment: &Deployment) -> PathBuf {
 }
 
 /// Starts a site that has got as far as its configuration, and what that is written to.
-fn starting(deployment: &Deployment, mut command: Command) -> (Process, File) {
+fn starting(deployment: &Deployment, command: Command) -> (Process, File) {
+    starting_as("serve", deployment, command)
+}
+
+fn starting_as(what: &str, deployment: &Deployment, mut command: Command) -> (Process, File) {
     let path = awaited(deployment);
-    command.args(["serve", "--config"]).arg(&path);
+    command.args([what, "--config"]).arg(&path);
     let output = File::create(deployment.file("switch.out")).unwrap();
     let errors = output.try_clone().unwrap();
     let switch = Process::spawn_to("payswitch serve", command, output.into(), errors.into());
@@ -51,12 +55,13 @@ fn a_hangup_while_a_site_starts_is_answered_when_it_serves() {
 }
 
 #[test]
-fn a_site_that_starts_ends_when_told() {
+fn a_site_or_a_front_that_starts_ends_when_told() {
     let deployment = Deployment::init(20);
-    for signal in ["TERM", "INT"] {
-        let (mut switch, _config) = starting(&deployment, payswitch());
+    for (what, signal) in [("serve", "TERM"), ("serve", "INT"), ("http", "TERM")] {
+        let (mut switch, _config) = starting_as(what, &deployment, payswitch());
+        switch.signal("HUP");
         switch.signal(signal);
-        assert_eq!(switch.wait(WITHIN).code(), Some(0), "{signal}");
+        assert_eq!(switch.wait(WITHIN).code(), Some(0), "{what} {signal}");
     }
 }
 

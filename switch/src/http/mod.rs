@@ -23,6 +23,7 @@ mod way;
 mod webhooks;
 
 use crate::config::http::{GatewaySite, HttpConfig};
+use crate::signals::Signals;
 use crate::tls::{FrontTls, Shown, TlsError};
 use front::Front;
 use protocol::client::{ClientConfig, ConnectError};
@@ -32,7 +33,6 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::runtime::{self, Runtime};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{error, info, warn};
@@ -220,22 +220,20 @@ fn serve(
 ///
 /// # Errors
 /// [`HttpError`].
-pub fn run(config: HttpConfig) -> Result<(), HttpError> {
+pub fn run(config: HttpConfig, mut signals: Signals) -> Result<(), HttpError> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let mut terminate = signal(SignalKind::terminate())?;
-        let mut interrupt = signal(SignalKind::interrupt())?;
-        let mut hangup = signal(SignalKind::hangup())?;
         let tls = FrontTls::read(&config.http, &config.gateway)?;
         for refused in tls.certificates().filter(|certificate| certificate.unfit.is_some()) {
             error!("shut: {refused}; replace it and send SIGHUP");
         }
         let server = HttpServer::start(config, tls, || true)?;
+        signals.serve();
+        let stops = signals.clone();
         loop {
             tokio::select! {
-                _ = terminate.recv() => break,
-                _ = interrupt.recv() => break,
-                _ = hangup.recv() => reload(&server),
+                () = stops.stop() => break,
+                () = signals.hangup() => reload(&server),
             }
         }
         server.drain().await;

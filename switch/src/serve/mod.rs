@@ -19,7 +19,6 @@ mod log_time;
 mod net;
 mod notices;
 mod reload;
-mod signals;
 mod sites;
 mod store;
 mod supervisor;
@@ -56,6 +55,7 @@ use crate::queues::exchange::Exchange;
 use crate::queues::inbox::Inbox;
 use crate::queues::peer_inbox::PeerInbox;
 use crate::secret::Kek;
+use crate::signals::Signals;
 use crate::tls::{self, EndpointKeys, FrontTls, PeerTls, Shown, SiteTls};
 use crate::udp::{any_address, bind_udp, say_granted};
 pub use crate::worker::Unfit;
@@ -65,7 +65,6 @@ pub use known::{FromLog, NotRead, has_log, read_log, replay};
 pub use log_time::stamp_from;
 use net::Net;
 use reload::Reload;
-pub use signals::Signals;
 
 /// How long a starting node is not ready because a channel does not answer.
 const CHANNELS_TRIED_MAX: Duration = Duration::from_millis(500);

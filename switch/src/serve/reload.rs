@@ -14,7 +14,6 @@ use tracing::{error, info};
 
 use super::certificates::Certificates;
 use super::control::NodeControl;
-use super::signals::Signals;
 use crate::channel::Http;
 use crate::cluster::peer::Peers;
 use crate::config::{ChannelSection, Config};
@@ -25,6 +24,7 @@ use crate::link::native::AnyLink;
 use crate::link::service;
 use crate::metrics::Metrics;
 use crate::notices::NoticeServer;
+use crate::signals::Signals;
 use crate::tls::{EndpointKeys, Shown, SiteTls};
 
 /// What has settings to replace.

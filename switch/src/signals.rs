@@ -1,5 +1,5 @@
-//! What SIGHUP, SIGTERM and Ctrl-C mean to a site, from its first moment on: as process 1 of a
-//! container it has only the answers that it gives itself.
+//! What SIGHUP, SIGTERM and Ctrl-C mean to a site or a front, from its first moment on: as process
+//! 1 of a container it has only the answers that it gives itself.
 //!
 //! A thread of its own listens. Until the site serves, SIGTERM ends it at once: nobody waits for
 //! an answer. From then on it ends in order, which the network thread sees to. A SIGHUP that
