@@ -55,8 +55,8 @@ impl Encoder {
         canonical.clear();
         let behind = match op {
             Op::Pay | Op::Duplicate | Op::Conflict | Op::BadSignature => {
-                let token = payer_token(plan.payer(k));
-                let mut pay = pay(plan, k, merchant, (&token, expire_ms), auth);
+                let token = &mut [0; 18];
+                let mut pay = pay(plan, k, merchant, (token, expire_ms), auth);
                 if op == Op::Conflict {
                     pay.amount = plan.conflicting_amount(k);
                 }
@@ -109,21 +109,18 @@ fn pay<'a>(
     plan: &Plan,
     k: u64,
     merchant: &Merchant,
-    (payer_token, time_expire_ms): (&'a [u8], u64),
+    (token, time_expire_ms): (&'a mut [u8; 18], u64),
     auth: Auth<'a>,
 ) -> Pay<'a> {
+    let method = plan.method(k);
     Pay {
         mch_id: merchant.id,
         out_trade_no: plan.out_trade_no(k),
         amount: plan.amount(k),
         currency: plan.currency(),
-        method: match plan.method_bits(k) & 1 {
-            _ if plan.is_scanned(k) => Method::QrCode,
-            0 => Method::Wallet,
-            _ => Method::Card,
-        },
-        scene: Scene::App,
-        payer_token,
+        method,
+        scene: if method == Method::Micropay { Scene::Pos } else { Scene::App },
+        payer_token: payer_token(method, plan.payer(k), token),
         device_id: &[],
         client_ip: [0; 16],
         time_expire_ms,
@@ -135,13 +132,17 @@ fn pay<'a>(
     }
 }
 
-/// `P` and the payer's number, six hex digits.
-fn payer_token(payer: u32) -> [u8; 7] {
-    let mut token = *b"P000000";
-    for (at, slot) in token[1..].iter_mut().enumerate() {
-        *slot = b"0123456789abcdef"[(payer >> (4 * (5 - at)) & 15) as usize];
+/// The payer's number: behind `P` in six hex digits, or in the 18 digits of a code for tills.
+fn payer_token(method: Method, payer: u32, token: &mut [u8; 18]) -> &[u8] {
+    let (head, bits, length) = match method {
+        Method::Micropay => (&b"13"[..], 3, 18),
+        _ => (&b"P"[..], 4, 7),
+    };
+    token[..head.len()].copy_from_slice(head);
+    for (at, slot) in token[head.len()..length].iter_mut().rev().enumerate() {
+        *slot = b"0123456789abcdef"[payer as usize >> (bits * at) & ((1 << bits) - 1)];
     }
-    token
+    &token[..length]
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 
 use crate::rng::{Stream, below};
 use crate::zipf::Zipf;
+use protocol::code::Method;
 use protocol::id::{OutRefundNo, OutTradeNo};
 use protocol::money::{Amount, Currency};
 use serde::{Deserialize, Serialize};
@@ -103,17 +104,20 @@ pub(crate) struct Mix {
     /// Pays whose payer scans a code.
     #[serde(default)]
     pub(crate) qr: u32,
+    /// Pays whose payer's code is scanned at a till.
+    #[serde(default)]
+    pub(crate) code: u32,
 }
 
 impl Mix {
     /// Only these.
     pub(crate) const fn of(pay: u32, query: u32, refund: u32) -> Self {
-        Self { pay, query, refund, close: 0, reverse: 0, qr: 0 }
+        Self { pay, query, refund, close: 0, reverse: 0, qr: 0, code: 0 }
     }
 
     /// Sum of the pays.
     pub(crate) fn pays(self) -> u64 {
-        u64::from(self.pay) + u64::from(self.qr)
+        u64::from(self.pay) + u64::from(self.qr) + u64::from(self.code)
     }
 
     /// Sum of everything but the pays.
@@ -126,7 +130,7 @@ impl Mix {
         (self.pays() + self.others()) as f64
     }
 
-    /// Reads `pay=80,query=15,refund=5`; close, reverse and qr may be added.
+    /// Reads `pay=80,query=15,refund=5`; close, reverse, qr and code may be added.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut mix = Self::of(0, 0, 0);
         let mut seen: Vec<&str> = Vec::new();
@@ -145,8 +149,11 @@ impl Mix {
                 "close" => &mut mix.close,
                 "reverse" => &mut mix.reverse,
                 "qr" => &mut mix.qr,
+                "code" => &mut mix.code,
                 other => {
-                    return Err(format!("{other:?}: pay, qr, query, refund, close or reverse"));
+                    return Err(format!(
+                        "{other:?}: pay, qr, code, query, refund, close or reverse"
+                    ));
                 }
             };
             let weight = weight.trim().parse::<u32>().ok().filter(|weight| *weight <= 1_000_000);
@@ -154,7 +161,7 @@ impl Mix {
         }
         // Everything else needs payments to refer to.
         if mix.pays() == 0 {
-            return Err("pay or qr needs a weight".to_owned());
+            return Err("pay, qr or code needs a weight".to_owned());
         }
         if mix.others() / mix.pays() > 1_000 {
             return Err("at most 1000 other requests per pay".to_owned());
@@ -374,15 +381,16 @@ impl Plan {
         (self.targets.draw(!k) >> 44) as u32
     }
 
-    /// Bits that choose the payment's method.
-    pub(crate) fn method_bits(&self, k: u64) -> u64 {
-        self.payer(k).into()
-    }
-
-    /// Whether the payer of payment `k` scans a code.
-    pub(crate) fn is_scanned(&self, k: u64) -> bool {
+    /// How the payer of payment `k` pays.
+    pub(crate) fn method(&self, k: u64) -> Method {
         let mix = self.params.mix;
-        mix.qr > 0 && self.methods.below(k, mix.pays()) < u64::from(mix.qr)
+        let scanned = u64::from(mix.qr + mix.code);
+        match (scanned > 0).then(|| self.methods.below(k, mix.pays())) {
+            Some(draw) if draw < mix.qr.into() => Method::QrCode,
+            Some(draw) if draw < scanned => Method::Micropay,
+            _ if self.payer(k) & 1 == 0 => Method::Wallet,
+            _ => Method::Card,
+        }
     }
 
     /// Nonce of request `n`: 32 bits, which are signed as half the digits of 64.
@@ -595,10 +603,10 @@ pub(crate) mod tests {
         let mixed = Params { mix: Mix { qr: 30, ..Mix::of(50, 15, 5) }, ..params() };
         let (plan, plain) = (Plan::new(mixed).unwrap(), plan());
         let pays = || (0..100_000).filter(|n| plan.op(*n) == Op::Pay);
-        let scanned = pays().filter(|k| plan.is_scanned(*k)).count();
+        let scanned = pays().filter(|k| plan.method(*k) == Method::QrCode).count();
         assert!((scanned as f64 / pays().count() as f64 - 30.0 / 80.0).abs() < 0.01);
         assert_eq!(counts(&plan), counts(&plain));
-        assert!(!(0..1_000).any(|k| plain.is_scanned(k)));
+        assert!(!(0..1_000).any(|k| plain.method(k) == Method::QrCode));
     }
 
     #[test]

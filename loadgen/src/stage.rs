@@ -429,8 +429,8 @@ impl Stage {
     pub(crate) async fn settle(&self, stop: &Stop) -> Result<usize, Failure> {
         self.delivered.set(false);
         let watch = Watch::new();
-        // Refunds there are asked about after 10 s, then after a minute, then after five.
-        let bound = if self.wechatpay.is_some() { SETTLE_MAX * 20 } else { SETTLE_MAX };
+        // A code payment that never arrived there ends after two minutes.
+        let bound = if self.wechatpay.is_some() { SETTLE_MAX * 10 } else { SETTLE_MAX };
         let left = self.session.settle(bound, stop).await?;
         watch.check("the wait for open payments")?;
         let settled = async { Ok(self.deployment.settled(bound).await) };

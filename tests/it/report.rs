@@ -192,7 +192,8 @@ fn pages_tell_how_good_results_are() {
     let one = |result: Value| json!({"results": [result]});
     let two = |a: Value, b: Value| json!({"results": [a, b], "files": ["a.json", HOSTILE]});
     let run_with = |fields: Value| two(run(), with(run(), fields));
-    let ended = json!({"passed": false, "ended": "site 2 is not level\nafter 60 s", "audited": 0});
+    let ended =
+        json!({"passed": false, "ended": "site 2 has not caught up\nafter 60 s", "audited": 0});
     let (broken, other) = (with(drill(), ended), json!({"drill": "x", "unavailability": null}));
     let refusing = json!({
         "ok": 500, "refused": 500, "latency_us": {"p50": 900, "count": 1_000},
@@ -209,7 +210,7 @@ fn pages_tell_how_good_results_are() {
             one(with(run(), refusing.clone())),
             &["|Latency p99|never|7.7 ms of what was admitted|", "|all, admitted|", "|500 failed|"],
         ),
-        (one(broken), &["|broke off|site 2 is not level|", "|all 1 met|", "|not complete|"]),
+        (one(broken), &["|broke off|site 2 has not caught up|", "|all 1 met|", "|not complete|"]),
         (of_two_drills, &["|Drills passed|1 of 2|", "|Audits clean|1 of 2|", "|Over time|"]),
         // Requests that were left out are no part of the rate that was found.
         (

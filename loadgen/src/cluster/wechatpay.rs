@@ -1,4 +1,4 @@
-//! The simulated WeChat Pay of a deployment: payers who scan a code pay there.
+//! The simulated WeChat Pay of a deployment: QR orders and code payments go there.
 
 use super::{Deployment, Process, SITE_STEP, here, loopback};
 use crate::channel::create_wechatpay;
@@ -8,7 +8,8 @@ use std::process::Command;
 /// Ports from the base on: the service's, and of each site the one that hears its notices.
 pub(super) const SERVICE_PORT: u16 = 92;
 pub(super) const NOTICES_PORT: u16 = 4;
-/// What the sites are told. Payers are asked about soon, in case that no notice comes.
+/// What the sites are told. They ask about payers and refunds soon, and undo a code payment as
+/// soon as the service allows.
 const ENTRY: &str = r#"[[channels]]
 number = 2
 name = "wechat"
@@ -18,6 +19,22 @@ keys = "channels/wechat.toml"
 access = ["https://SERVICE"]
 ca = "channels/wechat-ca.pem"
 payer_plan_ms = [1000, 3000]
+refund_plan_ms = [1000, 3000]
+
+[[channels]]
+number = 3
+name = "wechat-code"
+kind = "wechatpay"
+product = "code"
+keys = "channels/wechat.toml"
+access = ["https://SERVICE"]
+ca = "channels/wechat-ca.pem"
+reverse_after_ms = 15000
+refund_plan_ms = [1000, 3000]
+
+[[routes]]
+methods = ["MICROPAY"]
+channels = [3]
 
 [[routes]]
 methods = ["QR_CODE"]

@@ -39,6 +39,8 @@ pub(super) enum Action {
     TornTail,
     /// kill -9, and a flipped bit in the middle of the log: another site takes its place.
     DamagedMiddle,
+    /// kill -9, and the history is deleted: the site copies it from the others.
+    LostHistory,
     /// Certificates of all sites are replaced.
     Rotate,
     /// A site's certificate runs out.
@@ -214,9 +216,9 @@ pub(super) struct Planned {
 pub(super) enum Course {
     /// One fault, at a moment that is drawn.
     One(Action),
-    /// A fault, and the same at another site as soon as the first is level.
+    /// A fault, and the same at another site as soon as the first has caught up.
     Twice(Action),
-    /// A kill, and a kill of another site at the moment in which the first is level.
+    /// A kill, and a kill of another site at the moment in which the first has caught up.
     Second,
     /// No fault, for so long.
     Steady(Duration),

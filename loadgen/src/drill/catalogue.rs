@@ -41,7 +41,18 @@ const PAYERS_TIME: Duration = Duration::from_secs(8);
 /// What gateways do meanwhile: they give some up.
 const LATE_MIX: Mix = Mix { close: 4, reverse: 2, ..Mix::of(74, 15, 5) };
 /// The simulated WeChat Pay: its payers, what it does wrong, and what becomes of its notices.
-const WECHATPAY: [&str; 13] = [
+const WECHATPAY: [&str; 24] = [
+    "--latency=exp:20ms",
+    "--decline=3%",
+    "--wrong-amount=1%",
+    "--outage=23:24",
+    "--unavailable=26:27",
+    "--rate-limit=700",
+    "--heard-twice=1%",
+    "--slow-refunds=20%:uniform:1s..6s",
+    "--refund-abnormal=10%:5s",
+    "--refund-closed=5%",
+    "--refund-unfunded=10%:5s",
     "--payers=80%:uniform:500ms..6s",
     "--payers-last=10%",
     "--payers-never=10%",
@@ -56,7 +67,7 @@ const WECHATPAY: [&str; 13] = [
     "--notice-forged=5%",
     "--time-lapse=600",
 ];
-const SCANNED_MIX: Mix = Mix { qr: 30, close: 3, ..Mix::of(50, 15, 2) };
+const SCANNED_MIX: Mix = Mix { qr: 30, code: 10, close: 3, reverse: 2, ..Mix::of(35, 15, 5) };
 /// A service that is away for three hours, in thousandths of the time: first it says nothing,
 /// then it refuses.
 const AWAY: [&str; 2] = ["--outage=0:7", "--unavailable=7:3600"];
@@ -82,7 +93,7 @@ const STEADY_MIX: Mix = Mix::of(10, 88, 2);
 /// Payments that are there before a drill that asks for a history.
 const HISTORY: u64 = 1_000_000;
 const QUICK_HISTORY: u64 = 5_000;
-/// Payments that a start can read from the log, all of them, and be level in time: it
+/// Payments that a start can read from the log, all of them, and catch up in time: it
 /// takes some 2 s for a million, and the log also holds what the drill adds.
 const READ_AGAIN_MAX: u64 = 500_000;
 /// A start reads less than this of the log when there are checkpoints, MiB: about as much
@@ -203,31 +214,34 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
  One(Action::Kill), takeover(100.0, 250.0)),
         // The machine is busy with starts meanwhile.
         case(["kill-in-recovery", "kill -9 of a site, and three times again while it starts",
- "takeover; whether it is level in the end"],
+ "takeover; whether it has caught up in the end"],
  One(Action::KillInRecovery), takeover(150.0, 300.0)),
         case(["pause-site", "a site's process stands still (SIGSTOP) and goes on",
  "takeover and return"],
  One(Action::Pause), takeover(150.0, 300.0)),
         case(["drain-site", "an operator drains a site and takes it back",
- "the hand-over"],
+ "the leadership transfer"],
  One(Action::Drain), Targets { max_ms: Some(20.0), ..no_failure() }),
         case(["rolling-restart", "every site is stopped (SIGTERM) and started, one by one",
- "the hand-overs"],
+ "the leadership transfers"],
  Each(Action::Restart), no_failure()),
         case(["upgrade", "every site runs an earlier version (--from) and gets the new one, one by one; one goes back and comes again; then the format level is raised",
- "the hand-overs; the moment in which the level rises"],
+ "the leadership transfers; the moment in which the level rises"],
  Upgrade, no_failure()),
-        case(["double-failure", "a site is killed, is level again, and the next is killed",
- "both takeovers; the time until level"],
+        case(["double-failure", "a site is killed, has caught up, and the next is killed",
+ "both takeovers; the time until it has caught up"],
  Twice(Action::Kill), level(takeover(100.0, 250.0))),
-        Case { before: Before::History(HISTORY), ..case(["second-kill", "with a long history (--history): a site is killed, and another at the moment in which it is level",
- "each takeover by itself; the time from the start until level"],
+        Case { before: Before::History(HISTORY), ..case(["second-kill", "with a long history (--history): a site is killed, and another at the moment in which it has caught up",
+ "each takeover by itself; the time from the start until it has caught up"],
  Second, Targets { each_fault: true, ..level(takeover(100.0, 250.0)) }) },
+        Case { before: Before::History(HISTORY), ..case(["history-transfer", "with a long history (--history): a site is killed, loses its history, and copies it from the others",
+ "takeover; the time from the start until its history is whole, which is at most 300 s"],
+ One(Action::LostHistory), takeover(100.0, 250.0)) },
         Case { mix: STEADY_MIX, ..case(["steady", "nothing is broken, for --minutes (30; in `all` 1)",
  "leader changes, by the sites' metrics and by the clients' notices; latency; memory and files"],
  Steady(STEADY), Targets { leader_changes: Some(0.0), ..no_failure() }) },
         case(["transfer-storm", "an operator hands shards around, ten a second",
- "hand-overs under load"],
+ "leadership transfers under load"],
  One(Action::Transfers), no_failure()),
         case(["partition-site", "a site reaches no other and none reaches it; gateways do",
  "takeover and return"],
@@ -258,7 +272,7 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
  "takeover and return"],
  One(Action::TornTail), takeover(100.0, 250.0)),
         case(["damaged-middle", "kill -9 of a site and a flipped bit in the middle of its log: the start is refused with the place, and another site takes over from it under a fresh number",
- "that it is refused; takeover; the time until the new site is level"],
+ "that it is refused; takeover; the time until the new site has caught up"],
  One(Action::DamagedMiddle), takeover(100.0, 250.0)),
         case(["clock-step", "a site's wall clock jumps ahead by four minutes, and back (C compiler)",
  "that nobody notices"],
@@ -303,9 +317,9 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
                 settings: vec![("[log]".to_owned(), "[log]\nsegment_mib = 8".to_owned())],
                 ..Needs::default()
             },
-            ..case(["wechatpay", "three requests in ten are orders at WeChat Pay, whose payers scan a code early, late or never; the service loses and spoils answers and notices, and three sites that lead are killed",
+            ..case(["wechatpay", "three requests in ten are orders at WeChat Pay, whose payers scan a code early, late or never, and one is a code payment; the service has all its faults, and five times a site that leads is killed",
  "that every order ends, and that who paid has paid or gets his money back"],
- planned(&[kill(4), kill(9), kill(14)], 19), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..none() }) },
+ planned(&[kill(4), kill(9), kill(14), kill(19), kill(24)], 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..none() }) },
         // Every handshake is paid for by the same machine.
         case(["reconnect-storm", "gateways connect and go, as fast as sixteen at a time can",
  "what the others' requests feel of it"],
@@ -344,7 +358,10 @@ fn adapted(mut case: Case, args: &DrillArgs) -> Case {
     if matches!(case.before, Before::History(payments) if payments > READ_AGAIN_MAX) {
         let setting = format!("[log]\ncheckpoint_mib = {CHECKPOINT_MIB}");
         case.needs.settings.push(("[log]".to_owned(), setting));
-        case.about += &format!("; log.checkpoint_mib = {CHECKPOINT_MIB}, to be level in time");
+        case.about += &format!("; log.checkpoint_mib = {CHECKPOINT_MIB}, to catch up in time");
+    } else if case.course == Course::One(Action::LostHistory) {
+        // Payments reach the history with checkpoints.
+        case.needs.settings.push(("[log]".to_owned(), "[log]\ncheckpoint_mib = 1".to_owned()));
     }
     case
 }

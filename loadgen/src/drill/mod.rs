@@ -79,7 +79,8 @@ pub(crate) struct DrillArgs {
     /// How often. In `all`, what can be played only once is.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     repeat: u32,
-    /// Payments that are there before (second-kill). Default: 1000000, few with --quick.
+    /// Payments that are there before (second-kill, history-transfer). Default: 1000000, few with
+    /// --quick.
     #[arg(long, value_name = "PAYMENTS", conflicts_with = "plan", value_parser = clap::value_parser!(u64).range(1..=20_000_000))]
     history: Option<u64>,
     /// Minutes without a fault (steady). Default: 30, a tenth of one with --quick.

@@ -23,7 +23,7 @@ pub(super) const LEAD: Duration = Duration::from_millis(1_500);
 const LEAD_SPREAD_MS: u64 = 1_000;
 /// Load after the last fault, at least: whether all is as before must be seen.
 const TAIL: Duration = Duration::from_millis(1_500);
-/// Longest wait for leaders to stand still, or for a site to be level.
+/// Longest wait for leaders to stand still, or for a site to catch up.
 const RECOVERY_MAX: Duration = Duration::from_secs(20);
 /// Longest wait for a site to lead again. One whose write hung for a moment does not want to for
 /// 5 s, after the next such moment for 10 s, then for 20 s.
@@ -45,7 +45,7 @@ pub(super) struct Fault {
     pub(super) at: Instant,
     /// When it was undone.
     pub(super) healed: Instant,
-    /// When the site was level again, after it was healed.
+    /// When the site had caught up, after it was healed.
     pub(super) level: Option<Duration>,
     /// Whether it led something again.
     pub(super) home: Home,
@@ -68,7 +68,7 @@ impl Fault {
         self.site != 0 && self.leaders.get(usize::from(shard)) == Some(&self.site)
     }
 
-    /// When it was over: its site level again, if it hit one.
+    /// When it was over: its site caught up, if it hit one.
     pub(super) fn over(&self) -> Instant {
         self.healed + self.level.unwrap_or_default()
     }
@@ -182,7 +182,7 @@ impl<'a> Script<'a> {
                 tokio::time::sleep(lead).await;
                 let first = self.victim(0).await?;
                 let mut faults = self.act(action, first, hold).await?;
-                // Right after the first is level: nobody had time to rest.
+                // Right after the first has caught up: nobody had time to rest.
                 let second = self.victim(first).await?;
                 faults.extend(self.act(action, second, hold).await?);
                 faults
@@ -348,7 +348,7 @@ impl<'a> Script<'a> {
         while !self.stage.is_level(site).await {
             if fault.healed.elapsed() > RECOVERY_MAX {
                 let bound = RECOVERY_MAX.as_secs();
-                let text = format_args!("site {site} is not level after {bound} s");
+                let text = format_args!("site {site} has not caught up after {bound} s");
                 return Err(Failure::new(Exit::Missed, text));
             }
             tokio::time::sleep(POLL).await;

@@ -31,7 +31,7 @@ pub(super) struct Changes {
     pub(super) campaigns: u64,
     /// Times that a site came to lead a shard.
     pub(super) elections: u64,
-    /// Hand-overs that were started.
+    /// Leadership transfers that were started.
     pub(super) transfers: u64,
     /// By how much the terms of all shards at all sites rose.
     pub(super) terms: u64,
@@ -76,7 +76,7 @@ impl fmt::Display for Changes {
         let Self { campaigns, elections, transfers, terms, noticed } = self;
         write!(
             f,
-            "{campaigns} campaigns, {elections} elections, {transfers} hand-overs, terms +{terms}, \
+            "{campaigns} campaigns, {elections} elections, {transfers} leadership transfers, terms +{terms}, \
              {noticed} notices of new leaders"
         )
     }

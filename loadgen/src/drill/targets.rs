@@ -64,7 +64,7 @@ impl fmt::Display for Targets {
         parts.extend(self.recovered.map(again));
         parts.extend(self.added_p50_ms.map(|ms| format!("at most {ms} ms added to p50")));
         parts.extend(self.admitted_p99.map(|times| format!("p99 of admitted <= {times}x")));
-        parts.extend(self.level_ms.map(|ms| format!("level again in {ms} ms")));
+        parts.extend(self.level_ms.map(|ms| format!("caught up in {ms} ms")));
         parts.push("every payment ended".to_owned());
         f.write_str(&parts.join(", "))
     }

@@ -509,7 +509,10 @@ impl State {
         }
         // Nobody can pay by a code that he is not shown.
         let waits = answer.state == Business::Order(OrderState::WaitPayer);
-        if waits && !answer.offers && self.plan.is_scanned(self.payment(&slot)) {
+        if waits
+            && !answer.offers
+            && self.plan.method(self.payment(&slot)) == protocol::code::Method::QrCode
+        {
             self.measure.malformed += 1;
         }
         self.record(n, answer, now_ns, flags);

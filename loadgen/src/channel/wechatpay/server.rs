@@ -95,10 +95,12 @@ impl Server {
             tokio::time::sleep_until(due.into()).await;
             let headers = self.service.borrow().sign_notice(&notice, now());
             notice.tries += 1;
+            let sent = Instant::now();
             let taken = match headers {
                 Some(headers) => self.post.post(&notice.url, headers, &notice.body).await,
                 None => false,
             };
+            let taken = taken.then(|| sent.elapsed());
             let Some(wait) = self.service.borrow_mut().heard_back(&notice, taken) else { return };
             due = Instant::now() + wait;
         }

@@ -18,6 +18,7 @@ use super::request::{self, Heard};
 use super::signature::{self, Flaw, Headers};
 use crate::channel::faults::{Fate, Faults, Rate};
 use crate::exit::Failure;
+use crate::latency::Latency;
 use crate::rng::Stream;
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -85,6 +86,8 @@ pub(super) struct Service {
     pub(super) unfunded: HashMap<u64, u64>,
     pub(super) notices: Vec<Notice>,
     pub(super) counters: Counters,
+    /// From sending a notice until the merchant has taken it.
+    taking: Latency,
     pub(super) failure: Option<Failure>,
 }
 
@@ -115,6 +118,7 @@ impl Service {
             unfunded: HashMap::new(),
             notices: Vec::new(),
             counters: Counters::default(),
+            taking: Latency::small(),
             failure: None,
         }
     }
@@ -288,8 +292,13 @@ impl Service {
         Some(signature::headers(key, &notice.body, now.unix_ms / 1_000, notice.forged))
     }
 
-    /// What the merchant said to a notice: when it is sent again, if at all.
-    pub(super) fn heard_back(&mut self, notice: &Notice, taken: bool) -> Option<Duration> {
+    /// The merchant took a notice after so long, or did not. Returns when it is sent again.
+    pub(super) fn heard_back(
+        &mut self,
+        notice: &Notice,
+        took: Option<Duration>,
+    ) -> Option<Duration> {
+        let taken = took.inspect(|took| self.taking.record(took.as_nanos() as u64)).is_some();
         let counters = &mut self.counters;
         if notice.forged.is_some() {
             counters.forged += 1;
@@ -321,5 +330,10 @@ impl Service {
             it.forged,
             it.forged_taken,
         );
+        if it.notices > 0 {
+            let ms = |share| self.taking.quantile(share).unwrap_or(0) as f64 / 1e6;
+            let [p50, p99, max] = [0.5, 0.99, 1.0].map(ms);
+            println!("taking a notice: p50 {p50:.1} ms, p99 {p99:.1} ms, longest {max:.1} ms");
+        }
     }
 }

@@ -46,7 +46,7 @@ pub(in crate::drill) struct Repetition {
     pub(super) victims: Vec<u8>,
     /// When, milliseconds since the load began.
     pub(super) at_ms: Vec<u64>,
-    /// Until they were level again, milliseconds after they were healed.
+    /// Until they had caught up, milliseconds after they were healed.
     pub(super) level_ms: Vec<Option<u64>>,
     /// Sites that were healed and did not lead again what they had led; `None` when that was
     /// not asked of any.
@@ -287,7 +287,7 @@ fn windows(shards: &[Availability], normal_ns: u64) -> Vec<Window> {
 }
 
 /// How long each fault explains what its own shards meet: until the next one, and until
-/// its site is level again when that takes longer; the last one until the end.
+/// its site has caught up when that takes longer; the last one until the end.
 fn covers(faults: &[Fault], at: impl Fn(Instant) -> u64, end_ns: u64) -> Vec<Span> {
     let cover = |(number, fault): (usize, &Fault)| {
         let next = faults.get(number + 1).map(|next| at(next.at.max(fault.over())));

@@ -1,6 +1,7 @@
-//! What is done to the log of a site that was killed: a torn tail, a flipped bit.
+//! What is done to the log of a site that was killed: a torn tail, a flipped bit, a lost history.
 
-use super::super::script::{Fault, Script};
+use super::super::script::{Fault, POLL, Script};
+use crate::cluster::total;
 use crate::exit::{Exit, Failure};
 use std::fs::File;
 use std::io::{Error, ErrorKind};
@@ -8,6 +9,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+/// Longest wait for a site to copy its history.
+const COPY_MAX: Duration = Duration::from_secs(300);
 const BLOCK: u64 = 4096;
 /// Read at once; whole blocks.
 const PIECE: u64 = 1 << 20;
@@ -57,6 +60,37 @@ impl Script<'_> {
         let spare = self.stage.replace(site).await?;
         fault.what = format!("{}; site {spare} takes its place", fault.what);
         self.level_of(spare, &mut fault).await?;
+        Ok(fault)
+    }
+
+    /// The site has caught up when its history is whole again.
+    pub(super) async fn lost_history(&self, site: u8) -> Result<Fault, Failure> {
+        let mut fault = self.begin(site, format!("kill -9 of site {site}, history deleted")).await;
+        self.stage.kill(site).await?;
+        self.damage(site, |log| std::fs::remove_dir_all(log.with_file_name("history"))).await?;
+        let before = self.stage.printed(site).len();
+        fault.healed = Instant::now();
+        self.stage.start(site).await?;
+        self.level(&mut fault).await?;
+        let incomplete = async || {
+            total(
+                &self.stage.deployment.metrics(site).await?,
+                "payswitch_history_incomplete_shards",
+            )
+        };
+        while incomplete().await != Some(0) {
+            if fault.healed.elapsed() > COPY_MAX {
+                let text = format_args!("site {site} lacks history after {} s", COPY_MAX.as_secs());
+                return Err(Failure::new(Exit::Missed, text));
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        if !self.stage.printed(site).get(before..).unwrap_or_default().contains("lacks settled") {
+            let text = format_args!("site {site} had no history to lose: raise --history");
+            return Err(Failure::new(Exit::Invalid, text));
+        }
+        fault.level = Some(fault.healed.elapsed());
+        self.returned(&mut fault).await;
         Ok(fault)
     }
 

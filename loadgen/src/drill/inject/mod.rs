@@ -17,7 +17,7 @@ use std::time::Duration;
 
 impl Script<'_> {
     /// Does something to a site (0: to none in particular), undoes it after `hold` and
-    /// waits until the site is level. It begins when the one before at the same place is
+    /// waits until the site has caught up. It begins when the one before at the same place is
     /// over, and not at all when there is nothing to do it to.
     pub(super) async fn act(
         &self,
@@ -49,6 +49,7 @@ impl Script<'_> {
             Action::ClockStep(seconds) => self.clock_step(site, *seconds, hold).await,
             Action::TornTail => self.torn_tail(site, hold).await,
             Action::DamagedMiddle => self.damaged_middle(site, hold).await,
+            Action::LostHistory => self.lost_history(site).await,
             Action::Rotate => return self.rotate(hold).await,
             Action::Expire => self.expire(site, hold).await,
             Action::Channel(faults) => self.spoil(faults, hold).await,

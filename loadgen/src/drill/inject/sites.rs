@@ -20,7 +20,7 @@ impl Script<'_> {
         Ok(fault)
     }
 
-    /// A kill whose return ends when the site is level. That counts from the start of the
+    /// A kill whose return ends when the site has caught up. That counts from the start of the
     /// new process: reading the log is a part of it.
     pub(in crate::drill) async fn kill_until_level(
         &self,

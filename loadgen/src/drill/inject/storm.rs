@@ -1,4 +1,4 @@
-//! Too much of something: connections, hand-overs, load.
+//! Too much of something: connections, leadership transfers, load.
 
 use super::super::script::{Fault, Script};
 use super::certificates::hello;
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 /// Connections that are being made at the same time.
 const AT_ONCE: usize = 16;
-/// Between two hand-overs.
+/// Between two leadership transfers.
 const TRANSFER_PAUSE: Duration = Duration::from_millis(100);
 
 impl Script<'_> {

@@ -152,7 +152,7 @@ function drillPage(drill) {
         ["Unavailable at most", millis(max), "of the same"]] : []),
       ...(latency ? [["p99 during the fault", time(percentile(latency.during, "p99")),
         `before: ${time(percentile(latency.before, "p99"))}`]] : []),
-      ...(level == null ? [] : [["Site level again", millis(level), "after it was healed, at most"]])],
+      ...(level == null ? [] : [["Site caught up", millis(level), "after it was healed, at most"]])],
     chapters: [
       ["Broken off before its end", ended == null ? null : h("pre", h("code", ended))],
       ["Over time", told && repetitions.length > 1
@@ -177,7 +177,7 @@ function drillPage(drill) {
 function repetitionsTable(all) {
   const more = all.length - REPETITIONS_MAX;
   return table(more > 0 ? `${more} more are not listed.` : "",
-    ["no.", "site", "unavailable p50", "at most", "level again", "failed", "elsewhere", "unsettled", "sent again"],
+    ["no.", "site", "unavailable p50", "at most", "caught up", "failed", "elsewhere", "unsettled", "sent again"],
     all.slice(0, REPETITIONS_MAX).map((one, at) => [number(String(at + 1)), (one.victims ?? []).join(", "),
       ...[rank((one.unavailability_ms ?? []).map(({ ms }) => ms), 0.5), worst(one),
         most(one.level_ms ?? [])].map((ms) => number(millis(ms))),
