@@ -75,7 +75,7 @@ groups:
           command: "payswitch check"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#channel-down
       - alert: PayswitchAccountMissing
-        expr: "increase(payswitch_channel_account_missing_total[10m]) > 0"
+        expr: "payswitch_channel_account_missing == 1"
         for: 0s
         labels:
           severity: page

@@ -69,6 +69,7 @@ fn config() -> EngineConfig {
         in_flight_max: 100_000,
         resolver_per_second: 1_000,
         service: None,
+        details: false,
     };
     EngineConfig {
         shard: 0,

@@ -51,6 +51,7 @@ fn config() -> EngineConfig {
             in_flight_max: 1 << 20,
             resolver_per_second: 500,
             service: None,
+            details: false,
         }],
         routes: Vec::new(),
         default_route: vec![1],

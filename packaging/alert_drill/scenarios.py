@@ -156,9 +156,6 @@ def account_loses_its_keys(it: Deployment) -> Steps:
     yield
     it.edit("channels/wechat.toml", r"(?s)^\[\[accounts\]\].*?(?=^\[\[accounts)", "")
     it.reload("site-1")
-    for number in range(10):
-        it.pay(f"keyless-{number}")
-        pause(0.3)
 
 
 @causes("ApprovalsFell")

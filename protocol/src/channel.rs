@@ -9,12 +9,15 @@
 //! no payment state. Tested by round trips, arbitrary bytes, an injectivity
 //! check of the numbers and the golden vectors.
 
-use crate::code::Code;
+use crate::code::{Code, Method, Scene};
 use crate::frame;
 use crate::hash;
 use crate::id::{ChannelNo, MchId, OutTradeNo, ShortText};
+use crate::message::{Parts, Tags};
 use crate::money::{Amount, Currency};
-use crate::wire::{DecodeError, Reader, amount, currency, fields, put_short, short_text};
+use crate::wire::{
+    DecodeError, Reader, amount, currency, fields, mch_id, put_short, put_text, short_text,
+};
 
 /// Message kinds of the native channel.
 pub mod kind {
@@ -47,6 +50,28 @@ pub struct ChannelRequest {
     pub currency: Currency,
     /// Last moment at which the channel may still charge, Unix milliseconds.
     pub time_expire_ms: u64,
+}
+
+/// Who pays, for what and from where: it follows the charge's last field at a channel with
+/// `details = true`. The fields are those of the gateway's [`Pay`](crate::message::Pay).
+#[derive(Clone, Copy)]
+pub struct Details<'a> {
+    /// How the payer pays.
+    pub method: Method,
+    /// Where.
+    pub scene: Scene,
+    /// The payer's address, IPv4 mapped into IPv6; all zero when unknown.
+    pub client_ip: [u8; 16],
+    /// The merchant.
+    pub mch_id: MchId,
+    /// The merchant's number of the payment.
+    pub out_trade_no: OutTradeNo,
+    /// The payer, as a token of the service. Never log it.
+    pub payer_token: &'a [u8],
+    /// The paying device; may be empty.
+    pub device_id: &'a [u8],
+    /// What else the merchant says.
+    pub tags: Tags<'a>,
 }
 
 crate::code::wire_enum! {
@@ -157,7 +182,10 @@ impl ChannelRequest {
         if !(kind::CHARGE..=kind::QUERY_REFUND).contains(&kind) {
             return Err(DecodeError::new(Code::UnknownKind, "kind"));
         }
-        let reader = &mut Reader::new(body);
+        Self::read(kind, &mut Reader::new(body))
+    }
+
+    fn read(kind: u8, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let amount = amount(reader)?;
         let time_expire_ms = reader.u64("time_expire")?;
         let currency = currency(reader)?;
@@ -194,18 +222,56 @@ impl ChannelRequest {
     }
 }
 
+impl<'a> Details<'a> {
+    /// Reads them off the body of a charge; `None` when it has none that can be read.
+    pub fn of(body: &'a [u8]) -> Option<Self> {
+        let reader = &mut Reader::new(body);
+        ChannelRequest::read(kind::CHARGE, reader).ok()?;
+        Some(Self {
+            method: Method::from_wire(reader.u8("method").ok()?)?,
+            scene: Scene::from_wire(reader.u8("scene").ok()?)?,
+            client_ip: reader.bytes(16, "client_ip").ok()?.try_into().ok()?,
+            mch_id: mch_id(reader).ok()?,
+            out_trade_no: OutTradeNo::parse(reader.text(32, "out_trade_no").ok()?).ok()?,
+            payer_token: reader.text(255, "payer_token").ok()?,
+            device_id: reader.text(255, "device_id").ok()?,
+            tags: Tags::decode(reader).ok()?,
+        })
+    }
+
+    /// Appends them to the body of a charge.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&[self.method.wire(), self.scene.wire()]);
+        out.extend_from_slice(&self.client_ip);
+        let numbers = [self.mch_id.as_bytes(), self.out_trade_no.as_bytes()];
+        for text in numbers.into_iter().chain([self.payer_token, self.device_id]) {
+            put_text(out, text);
+        }
+        out.push(self.tags.count);
+        out.extend_from_slice(self.tags.encoded);
+    }
+}
+
 impl ChannelReply {
     /// Reads a body; `kind` is the frame's.
     ///
     /// # Errors
     /// [`DecodeError`] naming the field at fault.
     pub fn decode(kind: u8, body: &[u8]) -> Result<Self, DecodeError> {
+        Self::decode_with_parts(kind, body).map(|(reply, _)| reply)
+    }
+
+    /// As [`Self::decode`], with what stands behind the last field: an offer, for example.
+    ///
+    /// # Errors
+    /// [`DecodeError`] naming the field at fault.
+    pub fn decode_with_parts(kind: u8, body: &[u8]) -> Result<(Self, Parts<'_>), DecodeError> {
         let request = kind & !kind::REPLY;
         if kind & kind::REPLY == 0 || !(kind::CHARGE..=kind::QUERY_REFUND).contains(&request) {
             return Err(DecodeError::new(Code::UnknownKind, "kind"));
         }
         let reader = &mut Reader::new(body);
-        Ok(Self {
+        let reply = Self {
             kind,
             amount: reader.i64("amount")?,
             detail: reader.u16("detail")?,
@@ -214,7 +280,8 @@ impl ChannelReply {
             currency: currency(reader)?,
             charge_no: channel_no(reader, "charge_no")?,
             channel_ref: short_text(reader, "channel_ref")?,
-        })
+        };
+        Ok((reply, Parts::new(reader.remaining())))
     }
 
     /// Appends the body.

@@ -221,7 +221,7 @@ pub struct ShardMetrics {
     pub campaigns: Gauge,
     /// Times this site came to lead, since its start.
     pub elections: Gauge,
-    /// Hand-overs that this site started, since its start.
+    /// Leadership transfers that this site started, since its start.
     pub transfers: Gauge,
     /// Payments.
     pub orders: Gauge,
@@ -280,8 +280,8 @@ pub struct ChannelMetrics {
     pub lost: Counter,
     /// Operations proven not sent.
     pub not_sent: Counter,
-    /// Those whose account the keys file lacks.
-    pub account_missing: Counter,
+    /// 1: an account that is needed has no keys.
+    pub account_missing: Gauge,
     /// Answers that could not be parsed or matched.
     pub unmatched: Counter,
     /// Attempts that ended in shards led here, by [`OUTCOMES`].
@@ -584,7 +584,7 @@ impl ChannelMetrics {
             timeouts: Counter::default(),
             lost: Counter::default(),
             not_sent: Counter::default(),
-            account_missing: Counter::default(),
+            account_missing: Gauge::default(),
             unmatched: Counter::default(),
             outcomes: Table::default(),
         }

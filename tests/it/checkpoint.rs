@@ -161,6 +161,8 @@ fn a_damaged_checkpoint_is_told_and_the_one_before_is_used() {
         let mut gateway = Gateway::open(&deployment).await;
         for round in 0.. {
             pay_all(&mut gateway, &m, round * 200..round * 200 + 200, &mut answers).await;
+            // Else the log may grow so much meanwhile that the quiet shards get one, too.
+            wait_still(&deployment);
             if deployment.metric("checkpoints_total") >= 2 {
                 break;
             }

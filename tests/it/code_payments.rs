@@ -1,12 +1,18 @@
 //! Code payments at WeChat Pay: the switch and the simulated service, which share no code.
 
+use std::path::Path;
+use std::time::Duration;
+
+use protocol::client::Signer;
 use protocol::code::{Code, Method, OrderState, RefundState, Scene};
 use protocol::message::{Pay, kind};
+use tests::cluster::Cluster;
 use tests::gateway::{
     Gateway, Merchant, by_no, merchant, pay, signed_order, signed_pay, signed_refund,
 };
 use tests::{Deployment, Process, done, text, wait_until};
 
+use crate::cluster::connect;
 use crate::run;
 
 /// A deployment whose second channel is the simulated service, and the service.
@@ -20,18 +26,15 @@ struct World {
 impl World {
     /// `plan` says how the service behaves.
     fn start(plan: &str) -> Self {
-        let deployment = Deployment::init(2);
+        Self::over(Deployment::init(2), plan)
+    }
+
+    fn over(deployment: Deployment, plan: &str) -> Self {
         let (service, base) = deployment.wechatpay(plan);
         let keys = std::fs::read_to_string(deployment.file("channels/wechat.toml")).unwrap();
         let keys: toml::Table = keys.parse().unwrap();
         let mchid = keys["accounts"][0]["mchid"].as_str().unwrap().to_owned();
-        let entry = format!(
-            "[[channels]]\nnumber = 2\nname = \"wechat-code\"\nkind = \"wechatpay\"\n\
-             product = \"code\"\nkeys = \"channels/wechat.toml\"\naccess = [\"{base}\"]\n\
-             ca = \"channels/wechat-ca.pem\"\nreverse_after_ms = 15000\n\n\
-             [[routes]]\nmethods = [\"MICROPAY\"]\nchannels = [2]\n\n"
-        );
-        deployment.edit("[[gateways]]", &format!("{entry}\n[[gateways]]"));
+        deployment.edit("[[gateways]]", &entry(&base));
         Self { deployment, service, mchid }
     }
 
@@ -44,6 +47,24 @@ impl World {
         });
         switch
     }
+}
+
+/// What takes the place of `[[gateways]]` in the file of a site.
+pub fn entry(base: &str) -> String {
+    format!(
+        "[[channels]]\nnumber = 2\nname = \"wechat-code\"\nkind = \"wechatpay\"\n\
+         product = \"code\"\nkeys = \"channels/wechat.toml\"\naccess = [\"{base}\"]\n\
+         ca = \"channels/wechat-ca.pem\"\nreverse_after_ms = 15000\nrefund_plan_ms = [500]\n\n\
+         [[routes]]\nmethods = [\"MICROPAY\"]\nchannels = [2]\n\n[[gateways]]"
+    )
+}
+
+/// Takes the first account out of a keys file, and returns its number.
+fn lose_account(path: &Path) -> String {
+    let mut keys: toml::Table = std::fs::read_to_string(path).unwrap().parse().unwrap();
+    let lost = keys["accounts"].as_array_mut().unwrap().remove(0);
+    std::fs::write(path, keys.to_string()).unwrap();
+    lost["mchid"].as_str().unwrap().to_owned()
 }
 
 fn code_pay(merchant: &Merchant, no: &str, code: &'static [u8]) -> Pay<'static> {
@@ -63,17 +84,17 @@ fn an_account_without_keys_is_refused_and_one_that_loses_them_raises_an_alarm() 
     assert_eq!(named.lines().count(), 1, "one line for all shards: {named}");
     assert!(switch.stop().success());
 
-    let path = deployment.file("channels/wechat.toml");
-    let mut keys: toml::Table = std::fs::read_to_string(&path).unwrap().parse().unwrap();
-    keys["accounts"].as_array_mut().unwrap().remove(0);
-    std::fs::write(&path, keys.to_string()).unwrap();
+    lose_account(&deployment.file("channels/wechat.toml"));
     let switch = world.serve();
     let m = merchant(deployment, 0);
     run(async {
         let mut gateway = Gateway::open(deployment).await;
         for (no, at) in [("a", 1), ("b", 2)] {
             let order = code_pay(&m, no, b"134567890123456789");
-            assert_eq!(gateway.order(&signed_pay(&m, &order, at)).await.state, OrderState::Failed);
+            assert_eq!(
+                gateway.order(&signed_pay(&m, &order, at)).await.code,
+                Code::ChannelUnavailable
+            );
         }
     });
     let line = format!("wechat.toml has no account {}", world.mchid);
@@ -85,9 +106,50 @@ fn an_account_without_keys_is_refused_and_one_that_loses_them_raises_an_alarm() 
 }
 
 #[test]
+fn a_site_with_an_older_keys_file_lets_the_others_lead_until_it_has_the_new_one() {
+    let mut cluster = Cluster::init(3, 1);
+    let (_service, base) = cluster.deployment.wechatpay("");
+    let m = merchant(&cluster.deployment, 0);
+    let shard = m.id.shard(12);
+    // The site that would lead the merchant's shard, and one beside it.
+    let [home, other] = [shard, shard + 1].map(|turn| (turn % 3) as u8 + 1);
+    for site in cluster.sites() {
+        cluster.deployment.edit_site(site, "[[gateways]]", &entry(&base));
+    }
+    let [new, older] = ["channels/wechat.toml", "channels/older.toml"];
+    cluster.deployment.edit_site(home, new, older);
+    let [new, older] = [new, older].map(|name| cluster.deployment.file(name));
+    std::fs::copy(&new, &older).unwrap();
+    cluster.start();
+    wait_until("it leads, and the others reach the service", || {
+        cluster.sites().all(|site| cluster.status(site)["channels"][1]["up"] == true)
+            && cluster.leader(other, shard) == home
+    });
+
+    let mchid = lose_account(&older);
+    cluster.admin(other, &["account", m.id.as_str(), "wechatpay", &mchid]);
+    cluster.process(home).signal("HUP");
+    cluster.process(home).says(&format!("older.toml has no account {mchid}"));
+    wait_until("operators hear of it at any site", || {
+        cluster.admin(other, &["status"]).contains(&format!("site {home} has no keys"))
+    });
+    wait_until("another site leads", || ![0, home].contains(&cluster.leader(other, shard)));
+    run(async {
+        let (client, signer) = (connect(&cluster).await, Signer::new(m.key_id, m.key.clone()));
+        let order = code_pay(&m, "till-1", b"134567890123456789");
+        let paid = client.pay(&order, &signer, Duration::from_secs(60)).await.unwrap();
+        assert_eq!(paid.state, OrderState::Paid);
+    });
+
+    std::fs::copy(&new, &older).unwrap();
+    cluster.process(home).signal("HUP");
+    wait_until("it leads again", || cluster.leader(other, shard) == home);
+}
+
+#[test]
 fn a_code_is_charged_asked_about_and_given_back() {
     let world = World::start("");
-    let _switch = world.serve();
+    let switch = world.serve();
     let m = merchant(&world.deployment, 0);
     run(async {
         let mut gateway = Gateway::open(&world.deployment).await;
@@ -110,5 +172,65 @@ fn a_code_is_charged_asked_about_and_given_back() {
         }
         assert_eq!((refunded.state, refunded.refunded), (RefundState::Success, 234));
     });
+
+    let deployment = &world.deployment;
+    let told = [
+        done(&deployment.payswitch(&["log", "dump", deployment.log_dir().to_str().unwrap()])),
+        done(&deployment.admin(&["explain", m.id.as_str(), "till-1"])),
+        tests::http::get(&deployment.address("admin", "listen"), "/metrics").unwrap().body,
+        deployment.status().unwrap().to_string(),
+        switch.printed(),
+    ];
+    let file = |name| std::fs::read_to_string(deployment.file(name)).unwrap();
+    let (api_key, key) = (file("channels/apiclient_apiv3.key"), file("channels/apiclient_key.pem"));
+    for secret in ["134567890123456789", api_key.trim(), key.lines().nth(2).unwrap()] {
+        assert_eq!(told.iter().position(|text| text.contains(secret)), None, "{secret}");
+    }
     assert!(world.service.stop().success());
+}
+
+/// The state in which a code payment of the first merchant ends, or why it is refused.
+fn charge(deployment: &Deployment, no: &str, code: &'static [u8]) -> (Code, OrderState) {
+    let m = merchant(deployment, 0);
+    let order = code_pay(&m, no, code);
+    run(async {
+        let mut gateway = Gateway::open(deployment).await;
+        loop {
+            let told = gateway.order(&signed_pay(&m, &order, 1)).await;
+            if told.state != OrderState::Processing {
+                return (told.code, told.state);
+            }
+        }
+    })
+}
+
+#[test]
+fn over_the_data_of_the_first_release_the_service_works_once_the_level_has_risen() {
+    let world = World::over(crate::released::released("level-1.tar.gz"), "");
+    let (deployment, _switch) = (&world.deployment, world.serve());
+    let name = || deployment.admin(&["account", "*", "wechatpay", &world.mchid]);
+    assert!(text(&name()).contains("needs format level 3"), "{}", text(&name()));
+    assert_eq!(charge(deployment, "till-1", b"134567890123456789").0, Code::NoRoute);
+    done(&deployment.admin(&["level", "raise"]));
+    done(&name());
+    assert_eq!(charge(deployment, "till-1", b"134567890123456789"), (Code::Ok, OrderState::Paid));
+}
+
+#[test]
+fn a_payment_whose_answer_has_a_new_key_of_the_service_is_paid() {
+    let world = World::start("");
+    let deployment = &world.deployment;
+    deployment.edit("reverse_after_ms = 15000", "reverse_after_ms = 120000");
+    let switch = world.serve();
+    let known = std::fs::read_to_string(deployment.file("wechatpay.toml")).unwrap();
+    let partner = &known.parse::<toml::Table>().unwrap()["accounts"][1];
+    let [mchid, sub] = [partner, &partner["subs"][0]].map(|it| it["mchid"].as_str().unwrap());
+    done(&deployment.admin(&["account", "*", "wechatpay", &format!("{mchid}/{sub}")]));
+    assert_eq!(charge(deployment, "old", b"134567890123456789"), (Code::Ok, OrderState::Paid));
+
+    std::fs::write(deployment.file("wechatpay.plan"), "--platform-certificate=2").unwrap();
+    world.service.signal("HUP");
+    world.service.says("plan taken over");
+    assert_eq!(charge(deployment, "new", b"134567890123456780"), (Code::Ok, OrderState::Paid));
+    switch.says("proves nothing");
 }

@@ -327,5 +327,11 @@ fn a_hundred_equal_puts_are_one_payment_and_a_killed_site_changes_nothing_that_w
         let other = caller.ask("PUT", &number, &order(101));
         assert_eq!((other.status, other.json()["money"].as_str()), (409, Some("no")));
     }
+    let payments = || -> u64 {
+        let status = cluster.status(leader % 3 + 1);
+        status["shards"].as_array().unwrap().iter().filter_map(|it| it["orders"].as_u64()).sum()
+    };
+    wait_until("they are counted", || payments() >= NUMBERS as u64);
+    assert_eq!(payments(), NUMBERS as u64);
     assert!(front.stop().success());
 }

@@ -86,6 +86,9 @@ fn settled_payments_do_not_fill_a_shard() {
         for round in 1..=10 {
             assert_eq!(pays(&mut gateway, &m, &format!("r{round}"), 200).await, [Code::Ok; 200]);
             wait_until("they are counted", || of_shard("orders") == 200 * round);
+            wait_until("they have ended", || {
+                deployment.status().unwrap()["shards"][0]["open"] == 0
+            });
             wait_until("there is room", || of_shard("orders_in_memory") <= 600);
         }
     });

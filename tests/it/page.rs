@@ -1,6 +1,7 @@
 //! A site's page in a real browser, while sites die.
 
 use crate::browser::Browser;
+use crate::cluster::wait_spread;
 use crate::report::browser;
 use tests::cluster::Cluster;
 use tests::wait_until;
@@ -29,13 +30,16 @@ fn the_page_shows_who_died_who_took_over_and_where_to_look_when_its_own_site_is_
     let counted = || cluster.deployment.labelled_metric("channel_outcomes_total", &approved);
     wait_until("the first site has approvals", || counted() > 0);
 
-    let takeovers = |page: &mut Browser| page.text(".events").matches("leads shard").count();
-    let before = takeovers(&mut page);
+    wait_spread(&cluster, 2);
+    let before = page.text(".events");
     let killed = std::time::Instant::now();
     cluster.kill(3);
     wait_until("the dead site is named", || page.text("h1").contains("Site 3 is away (since "));
     println!("the page names the dead site after {:?}", killed.elapsed());
-    wait_until("the takeover is told", || takeovers(&mut page) > before);
+    wait_until("the takeover is told", || {
+        let events = page.text(".events");
+        events.lines().any(|line| line.contains("leads shard") && !before.contains(line))
+    });
     page.resize(390);
     let is_narrow = page.value("document.documentElement.scrollWidth <= innerWidth");
     assert_eq!(is_narrow, true, "nothing is wider than a telephone");

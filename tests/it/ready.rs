@@ -75,6 +75,18 @@ fn a_site_is_ready_exactly_while_it_takes_payments() {
 }
 
 #[test]
+fn a_channel_that_no_route_names_makes_no_site_ready() {
+    let deployment = Deployment::init(20);
+    let (_service, base) = deployment.wechatpay("");
+    let retired = crate::code_payments::entry(&base);
+    let route = "[[routes]]\nmethods = [\"MICROPAY\"]\nchannels = [2]";
+    deployment.edit("[[gateways]]", &retired.replace(route, ""));
+    let _switch = deployment.serve();
+    wait_until("it is reached", || deployment.status().unwrap()["channels"][1]["up"] == true);
+    wait_for(&deployment, "shard 0 has no channel that can be reached", "");
+}
+
+#[test]
 fn a_site_with_a_full_disk_lets_others_lead_and_is_ready() {
     let mut cluster = Cluster::init(3, 20);
     for site in cluster.sites() {

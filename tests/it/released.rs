@@ -78,10 +78,18 @@ fn raise(deployment: &Deployment) -> String {
 }
 
 #[test]
+fn the_configuration_of_the_first_released_version_is_accepted() {
+    let deployment = released("level-1.tar.gz");
+    fs::copy(deployment.file("released/site-1.toml"), deployment.site_file(1)).unwrap();
+    done(&deployment.check(1));
+}
+
+#[test]
 fn the_data_of_the_first_released_version_is_opened_whole_raised_and_opened_again() {
     let deployment = released("level-1.tar.gz");
     let old = payments(&deployment);
     assert_eq!(old.len(), 153);
+    deployment.edit("[engine]", "[history]\nrecent_mib = 0\n[engine]");
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     assert_eq!(sum(&deployment, "orders"), 153);
@@ -95,6 +103,9 @@ fn the_data_of_the_first_released_version_is_opened_whole_raised_and_opened_agai
 
     assert!(raise(&deployment).contains("format level 4 is in force"));
     assert!(raise(&deployment).contains("format level 4 is in force"), "it may be said twice");
+    let held =
+        |shard| deployment.labelled_metric("orders_in_memory", &format!("shard=\"{shard}\""));
+    wait_until("old payments leave memory", || (0..64).map(held).sum::<u64>() < 50);
     let m = merchant(&deployment, 0);
     let new = pay(&m, "new-1", 900);
     let paid = ask(&deployment, &signed_pay(&m, &new, 1));

@@ -56,13 +56,11 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
         let count = metrics.merchants_locked_out.value();
         raise(Alarm::MerchantsLockedOut, &[("site", &site)], &count);
     }
-    // Only who leads a shard sends to channels.
-    let leads = status.shards.iter().any(|shard| shard.leader == site);
     for channel in &status.channels {
         let labels: [(&str, &dyn Display); 2] = [("site", &site), ("channel", &channel.name)];
         if !channel.misfit.is_empty() {
             raise(Alarm::ChannelMisfit, &labels, &channel.misfit);
-        } else if leads && !channel.up {
+        } else if !channel.up {
             raise(Alarm::ChannelDown, &labels, &"");
         }
     }
@@ -71,7 +69,7 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
     }
     for (at, channel) in status.channels.iter().enumerate() {
         let labels: [(&str, &dyn Display); 2] = [("site", &site), ("channel", &channel.name)];
-        if past.now.misses_account(at, past.ten_minutes_ago) {
+        if metrics.channel(at as u16 + 1).is_some_and(|it| it.account_missing.value() > 0) {
             raise(Alarm::AccountMissing, &labels, &"");
         }
         if past.now.fails_to_send(at, past.minute_ago) {
@@ -219,7 +217,7 @@ mod tests {
         assert_eq!(names().len(), 2, "half of them were sent");
         metrics.channel(1).unwrap().not_sent.add(1);
         assert_eq!(names(), [Alarm::NotSent, Alarm::ApprovalsFell, Alarm::Integrity]);
-        metrics.channel(1).unwrap().account_missing.add(1);
+        metrics.channel(1).unwrap().account_missing.set(1);
         assert_eq!(names()[..2], [Alarm::AccountMissing, Alarm::NotSent]);
     }
 }

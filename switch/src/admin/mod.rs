@@ -1,4 +1,4 @@
-//! The operators' door: a small HTTP server, its client for the command line,
+//! The admin HTTP API: a small server, its client for the command line,
 //! and what both exchange.
 //!
 //! Plain HTTP on loopback answers `/ready`, `/status` and `/metrics` and has a page that shows

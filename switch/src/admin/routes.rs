@@ -2,7 +2,7 @@
 
 use super::api::{
     AccountRequest, AskRequest, ChannelRequest, Done, DrainRequest, MemberRequest, MemberStep,
-    RaiseRequest, ResendRequest, SuspendRequest, TransferRequest,
+    RaiseRequest, ResendRequest, Status, SuspendRequest, TransferRequest,
 };
 use super::control::{Answer, Control, Work};
 use super::decisions::Proposals;
@@ -66,6 +66,7 @@ pub(super) fn app(context: Context) -> Router {
     Router::new()
         .route("/ready", get(ready))
         .route("/status", get(async |State(site): Site| json(&site.live.status())))
+        .route("/alarms", get(alarms))
         .route("/metrics", get(metrics))
         .merge(page::routes())
         .merge(for_operators)
@@ -92,6 +93,20 @@ async fn ready(State(site): Site, query: Query) -> Routed {
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
     };
     Ok((status, [(CONTENT_TYPE, TEXT)], text).into_response())
+}
+
+/// What is wrong at this site, then at the others that answer.
+async fn alarms(State(site): Site) -> Response {
+    let mut all = site.live.status().alarms.unwrap_or_default();
+    let others = site.neighbours.ask("/status").await.into_iter();
+    let theirs =
+        others.filter_map(|other| serde_json::from_value::<Status>(other.sample?).ok()?.alarms);
+    for alarm in theirs.flatten() {
+        if !all.iter().any(|known| known.text == alarm.text) {
+            all.push(alarm);
+        }
+    }
+    json(&all)
 }
 
 async fn metrics(State(site): Site) -> Response {
@@ -174,16 +189,23 @@ where
 
 /// Carries out a command for the log. The page tells of merchants that were changed.
 pub(super) async fn command(site: &Context, operator: ShortText, command: AdminCommand) -> Routed {
-    let is_merchants = matches!(
-        command,
-        AdminCommand::PutMerchant { .. }
-            | AdminCommand::SuspendMerchant { .. }
-            | AdminCommand::ChangeLimits { .. }
-            | AdminCommand::PutAccount { .. }
-    );
+    let event = match &command {
+        AdminCommand::PutMerchant { merchant, .. } => {
+            Some(format!("put merchant {}", merchant.mch_id))
+        }
+        AdminCommand::SuspendMerchant { mch_id, suspended: true, .. } => {
+            Some(format!("suspended merchant {mch_id}"))
+        }
+        AdminCommand::SuspendMerchant { mch_id, .. } => Some(format!("resumed merchant {mch_id}")),
+        AdminCommand::ChangeLimits { mch_id, .. } => {
+            Some(format!("changed the limits of merchant {mch_id}"))
+        }
+        AdminCommand::PutAccount { kind, .. } => Some(format!("changed an account at {kind}")),
+        _ => None,
+    };
     let answer = done(site.control.command(operator, command)).await?;
-    if is_merchants {
-        site.live.note("changed a merchant");
+    if let Some(event) = event {
+        site.live.note(&event);
     }
     Ok(answer)
 }

@@ -356,7 +356,7 @@ fn the_page_and_status_tell_since_when_what_is_wrong() {
     assert_eq!(first["since_ms"], alarm.since_ms, "another reason is the same trouble");
     let suspend = SuspendRequest { mch: "M1".into(), suspended: true, note: "OPS-7".into() };
     let _: Done = site.operator().post("/v1/merchant/suspend", &suspend).unwrap();
-    assert_eq!(live()["events"][2]["text"], "changed a merchant");
+    assert_eq!(live()["events"][2]["text"], "suspended merchant M1");
     assert!(site.plain_get("/v1/live?since=x").starts_with("HTTP/1.1 400"));
 }
 

@@ -5,7 +5,7 @@
 //! read. Tested by writing and reading.
 
 use protocol::code::{Method, Scene};
-use protocol::message::Pay;
+use protocol::message::{Pay, Tags};
 use std::net::Ipv6Addr;
 
 /// Who pays, for what and from where.
@@ -21,8 +21,8 @@ pub struct First<'a> {
     pub payer_token: &'a str,
     /// The paying device; may be empty.
     pub device_id: &'a str,
-    /// Pairs of length-prefixed names and values.
-    tags: &'a [u8],
+    /// What else the merchant says.
+    pub tags: Tags<'a>,
 }
 
 /// Writes what the log keeps of a pay and the engine does not read: notify target, payer
@@ -47,22 +47,15 @@ impl<'a> First<'a> {
         let (_notify, rest) = text(content)?;
         let (payer_token, rest) = text(rest)?;
         let (device_id, rest) = text(rest)?;
-        let (_count, tags) = rest.split_first()?;
+        let tags = rest.split_first().map(|(&count, encoded)| Tags { count, encoded })?;
         let client_ip = Some(Ipv6Addr::from(client_ip)).filter(|ip| !ip.is_unspecified());
         Some(Self { method, scene, client_ip, payer_token, device_id, tags })
     }
 
     /// The value of a tag; `None` when it is absent or empty.
     pub fn tag(&self, name: &str) -> Option<&'a str> {
-        let mut rest = self.tags;
-        while let Some((known, behind)) = text(rest) {
-            let (value, next) = text(behind)?;
-            if known == name {
-                return Some(value).filter(|value| !value.is_empty());
-            }
-            rest = next;
-        }
-        None
+        let (_, value) = self.tags.pairs().find(|(known, _)| *known == name.as_bytes())?;
+        std::str::from_utf8(value).ok().filter(|value| !value.is_empty())
     }
 }
 
@@ -76,7 +69,7 @@ fn text(from: &[u8]) -> Option<(&str, &[u8])> {
 pub(super) mod tests {
     use super::*;
     use protocol::id::{MchId, OutTradeNo};
-    use protocol::message::{Auth, Tags};
+    use protocol::message::Auth;
     use protocol::money::{Amount, Currency};
 
     /// The content of a payment with these tags, in the order of their names.

@@ -128,7 +128,7 @@ enum ChannelCommand {
 #[derive(Subcommand, Debug)]
 enum MemberCommand {
     /// Make a site a member of every shard: it gets the log, and votes once it
-    /// is level. Every site's configuration has to know it.
+    /// has caught up. Every site's configuration has to know it.
     Add {
         /// Site.
         site: u16,
@@ -225,7 +225,14 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
     let client = Client::new(&config)?;
     let mut screen = Screen { out, json: args.json };
     match args.command {
-        AdminCommand::Status => screen.show(&client.get::<Status>("/status")?, status::text),
+        AdminCommand::Status => {
+            let mut status: Status = client.get("/status")?;
+            // An earlier version has neither.
+            if status.alarms.is_some() {
+                status.alarms = Some(client.get("/alarms")?);
+            }
+            screen.show(&status, status::text)
+        }
         AdminCommand::InDoubt { limit } => doubt::run(&mut screen, &client, limit.into()),
         AdminCommand::Events(args) => events::run(&mut screen, &client, args),
         AdminCommand::Ask { channel } => {
@@ -295,7 +302,7 @@ fn wait_drained(client: &Client, site: u16) -> Result<(), Failure> {
         }
         if started.elapsed() > DRAIN_MAX {
             let text = format!(
-                "site {site} still leads {left} shards: no other site is level with it; they follow as soon as one is"
+                "site {site} still leads {left} shards: no other site has caught up with it; they follow as soon as one is"
             );
             return Err(Failure::new(Exit::Missed, text));
         }

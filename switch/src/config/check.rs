@@ -339,7 +339,8 @@ impl Check<'_> {
         );
         let plans =
             [("query_plan_ms", &channel.query_plan_ms), ("payer_plan_ms", &channel.payer_plan_ms)];
-        for (name, plan) in plans {
+        let refunds = channel.service().map(|_| ("refund_plan_ms", &channel.refund_plan_ms));
+        for (name, plan) in plans.into_iter().chain(refunds) {
             self.range(format_args!("{at}.{name} (entries)"), plan.len(), 1, 16);
             for (step, delay) in plan.iter().enumerate() {
                 self.range(format_args!("{at}.{name}[{step}]"), *delay, 10, DAY_MS);
@@ -436,7 +437,8 @@ impl Check<'_> {
                     self.refuse(key, number, allowed);
                 }
             }
-            let provable = channel.idempotent_pay || channel.queryable || channel.reversible;
+            let repeats = channel.idempotent_pay && !channel.details;
+            let provable = repeats || channel.queryable || channel.reversible;
             if !provable && at + 1 < numbers.len() {
                 self.refuse(key, number, "only as the last: a channel that is neither idempotent, queryable nor reversible cannot fail over");
             }

@@ -53,7 +53,9 @@ impl Config {
         ChannelConfig {
             number: section.number,
             name: section.name.clone(),
-            idempotent_pay: section.idempotent_pay,
+            // A repetition could not say who pays.
+            idempotent_pay: section.idempotent_pay && !section.details,
+            details: section.details,
             queryable: section.queryable,
             reversible: section.reversible,
             fence_on_cancel: section.fence_on_cancel,
@@ -71,7 +73,8 @@ impl Config {
                 kind: ShortText::new(product.kind.as_bytes()).unwrap_or_default(),
                 offers: product.contract.offers,
                 reverse_not_before_us: if product.contract.offers { 0 } else { 15 * SECOND },
-                refund_plan_us: [10, 60, 300, 1_800].map(|seconds| seconds * SECOND).into(),
+                refund_plan_us: section.refund_plan_ms.iter().map(|delay| delay * MS).collect(),
+                keys: section.keys.display().to_string(),
             }),
         }
     }

@@ -355,6 +355,9 @@ pub struct ChannelSection {
     /// Most operations without answer, per shard.
     #[serde(default = "defaults::channel_in_flight_max")]
     pub in_flight_max: u32,
+    /// Of a native channel: a charge says who pays, and is sent once.
+    #[serde(default)]
+    pub details: bool,
     /// A repeated charge with the same number does not charge twice.
     pub idempotent_pay: bool,
     /// Charges can be queried.
@@ -379,6 +382,9 @@ pub struct ChannelSection {
     /// Delays between queries while the payer must act; the last repeats.
     #[serde(default = "defaults::payer_plan_ms")]
     pub payer_plan_ms: Vec<u64>,
+    /// Of a payment service: delays between queries about a refund; the last repeats.
+    #[serde(default)]
+    pub refund_plan_ms: Vec<u64>,
     /// In-doubt attempts are reversed after this; 0: only at expiry.
     #[serde(default = "defaults::reverse_after_ms")]
     pub reverse_after_ms: u64,

@@ -8,7 +8,8 @@ use crate::channel::product;
 use toml::{Table, Value};
 
 /// Keys that only a native channel has.
-const NATIVE: [&str; 9] = [
+const NATIVE: [&str; 10] = [
+    "details",
     "address",
     "server_name",
     "cert",
@@ -35,7 +36,9 @@ pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
             // Whoever reads the entry names the kinds that there are.
             return Ok(());
         }
-        return of(&SERVICE).map_or(Ok(()), |key| Err(format!("{key}: not for kind {kind:?}")));
+        return of(&SERVICE)
+            .or_else(|| of(&["refund_plan_ms"]))
+            .map_or(Ok(()), |key| Err(format!("{key}: not for kind {kind:?}")));
     }
     if let Some(key) = of(&NATIVE) {
         return Err(format!("{key}: not for kind {kind:?}, whose product says it"));
@@ -53,7 +56,7 @@ pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
     Ok(())
 }
 
-fn defaults(product: &Product) -> [(&'static str, Value); 14] {
+fn defaults(product: &Product) -> [(&'static str, Value); 15] {
     let contract = &product.contract;
     [
         // It is reached by `access`.
@@ -71,6 +74,7 @@ fn defaults(product: &Product) -> [(&'static str, Value); 14] {
         ("connections", 32.into()),
         ("first_query_after_ms", 5_000.into()),
         ("query_plan_ms", Value::Array(vec![5_000.into()])),
+        ("refund_plan_ms", vec![10_000, 60_000, 300_000, 1_800_000].into()),
         ("reverse_after_ms", 45_000.into()),
     ]
 }

@@ -17,7 +17,7 @@ use super::order::Refund;
 use super::output::{Outputs, Payer, ServiceRequest};
 use super::record::{AccountPut, Begin, ForService};
 use super::{ApplyError, Engine};
-use protocol::id::{MchId, ShortText};
+use protocol::id::ShortText;
 use protocol::money::Amount;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ impl Accounts {
         self.0.iter()
     }
 
-    fn of(&self, kind: &ShortText) -> Option<&Arc<str>> {
+    pub(super) fn of(&self, kind: &ShortText) -> Option<&Arc<str>> {
         self.0.iter().find(|(known, _)| known == kind).map(|(_, account)| account)
     }
 
@@ -97,7 +97,11 @@ impl Engine {
     /// The account that a new charge over this channel is made with; empty where it needs
     /// none. `None`: the merchant is not offered the channel.
     pub(super) fn account(&self, merchant: u32, number: u16) -> Option<&Arc<str>> {
-        let Some(service) = self.service(number) else { return Some(self.accounts.text(0)) };
+        let contract = self.contract(number);
+        let Some(service) = &contract.service else {
+            let is_offered = !contract.details || self.level.names_accounts();
+            return is_offered.then(|| self.accounts.text(0));
+        };
         let own = self.merchants.at(merchant).accounts.of(&service.kind);
         let account = own.or_else(|| self.accounts_of_all.of(&service.kind));
         account.filter(|_| self.level.names_accounts())
@@ -117,7 +121,7 @@ impl Engine {
         client_ip: [u8; 16],
     ) -> Option<(Arc<str>, [u8; 16])> {
         let serves = |channel: &ChannelConfig| {
-            channel.service.is_some() && self.account(merchant, channel.number).is_some()
+            channel.hears_payer() && self.account(merchant, channel.number).is_some()
         };
         let account = self.account(merchant, channel)?;
         self.config.channels.iter().any(serves).then(|| (Arc::clone(account), client_ip))
@@ -133,11 +137,10 @@ impl Engine {
 
     /// Whether a further attempt may go over this channel.
     pub(super) fn may_be_next(&self, sequence: u64, channel: u16) -> bool {
-        let known = self.service(channel).is_none() || self.payers.contains_key(&sequence);
-        known && self.account(self.orders[sequence].merchant, channel).is_some()
+        !self.contract(channel).hears_payer() || self.payers.contains_key(&sequence)
     }
 
-    /// What a service is asked with about an attempt; `None` for native channels.
+    /// What a service is asked with about an attempt; `None` where the request says all.
     pub(super) fn ask_service(
         &self,
         channel: u16,
@@ -145,7 +148,7 @@ impl Engine {
         operation: Operation,
         ordinal: u8,
     ) -> Option<Arc<ServiceRequest>> {
-        self.service(channel)?;
+        self.contract(channel).hears_payer().then_some(())?;
         let (order, attempt) = (&self.orders[sequence], self.orders.attempt(sequence, ordinal)?);
         let payer = self.payers.get(&sequence).filter(|_| operation == Operation::Charge);
         let charged = if attempt.charged > 0 { attempt.charged } else { order.amount };
@@ -153,6 +156,7 @@ impl Engine {
             account: Arc::clone(self.accounts.text(attempt.account)),
             total: Amount::new(charged)?,
             begun_ms: attempt.began_ms,
+            mch_id: self.merchants.at(order.merchant).merchant.mch_id,
             out_trade_no: order.out_trade_no,
             again: false,
             payer: payer.map(|payer| (order.method, order.scene, Arc::clone(payer))),
@@ -211,6 +215,7 @@ impl Engine {
             None => &mut self.accounts_of_all,
         };
         accounts.put(put.kind, &put.account);
+        self.channels.iter_mut().for_each(|channel| channel.signers.needs(&put.account));
         self.answer_ticket(leads, out, || {
             let whose = match put.mch_id {
                 Some(mch_id) => format!("merchant {mch_id}"),
@@ -222,12 +227,5 @@ impl Engine {
             }
         });
         Ok(())
-    }
-
-    /// The account that a merchant's payments are charged with at this kind of service.
-    pub fn merchant_account(&self, mch_id: &MchId, kind: &ShortText) -> Option<&str> {
-        let own = self.merchants.find(mch_id).map(|place| &self.merchants.at(place).accounts);
-        let account = own.and_then(|own| own.of(kind)).or_else(|| self.accounts_of_all.of(kind));
-        account.map(|account| &**account)
     }
 }

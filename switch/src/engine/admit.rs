@@ -85,13 +85,8 @@ impl Engine {
         if self.orders.held() >= self.config.orders_max {
             return Err(Code::CapacityReached.into());
         }
-        let channel = self.choose_channel(
-            pay.method,
-            pay.currency,
-            pay.amount.minor(),
-            &pay.origin.mch_id,
-            |channel| self.account(merchant, channel).is_some(),
-        )?;
+        let channel =
+            self.choose_channel(pay.method, pay.currency, pay.amount.minor(), merchant, |_| true)?;
         let entry = self.merchants.at_mut(merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
         entry
@@ -189,17 +184,20 @@ impl Engine {
         method: Method,
         currency: Currency,
         amount: i64,
-        mch_id: &MchId,
+        merchant: u32,
         may_take: impl Fn(u16) -> bool,
     ) -> Result<u16, Refused> {
+        let mch_id = &self.merchants.at(merchant).merchant.mch_id;
         let rule =
             self.config.routes.iter().find(|rule| matches(rule, method, currency, amount, mch_id));
         let route = rule.map_or(&self.config.default_route, |rule| &rule.channels);
         let (mut busy, mut last) = (false, None);
         for &channel in route.iter().filter(|&&channel| may_take(channel)) {
-            if !self.has_room(channel) {
+            let Some(account) = self.account(merchant, channel) else { continue };
+            let signers = || &self.channels[usize::from(channel) - 1].signers;
+            if !self.has_room(channel) || signers().is_unconfirmed(account) {
                 busy |= self.is_configured(channel);
-            } else if self.channels[usize::from(channel) - 1].last_choice {
+            } else if signers().is_paused(account) {
                 last = last.or(Some(channel));
             } else {
                 return Ok(channel);

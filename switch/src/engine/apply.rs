@@ -700,6 +700,7 @@ impl Engine {
             (refund.proposed, refund.created_ms) = (false, at.us / 1000);
         }
         self.orders.busy.put(sequence, true);
+        self.need_keys_of(sequence, start.attempt);
         if at.leads {
             self.answer_overdue(Owner::Refund(place), out);
             let timeout = self

@@ -160,14 +160,13 @@ impl Engine {
             return Err(Code::WindowClosed.into());
         }
         let (attempt, amount, merchant) = (order.attempt.ordinal, order.counted(), order.merchant);
-        let channel = order.attempt.channel;
         if let Some(input) = input
             && self.is_settling(sequence)
         {
             self.postponed.push(Postponed::Reverse(*input));
             return Ok(());
         }
-        self.judge_channel(channel)?;
+        self.judge_channel(sequence, now)?;
         if input.is_some() {
             self.take_refund_rate(merchant, now)?;
         }

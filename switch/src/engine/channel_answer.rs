@@ -136,7 +136,7 @@ impl Engine {
                 (*status, *detail, charge_no, *amount, *currency, *channel_ref)
             }
             Evidence::Offered { charge_no, offer: brought } => {
-                offer = Some(Arc::clone(brought));
+                offer = self.level.keeps_offers().then(|| Arc::clone(brought));
                 (ChannelStatus::Pending, 0, charge_no, 0, order.currency, ShortText::EMPTY)
             }
         };
@@ -297,7 +297,7 @@ impl Engine {
             reason,
             amount: statement.amount,
             channel_ref: statement.channel_ref,
-            offer: statement.offer.clone(),
+            offer: statement.offer.clone().filter(|_| to == AttemptState::Awaiting),
         };
         match statement.class {
             Class::Integrity => raise(out, AlarmKind::Integrity, sequence, outcome.attempt),
@@ -388,14 +388,13 @@ impl Engine {
         if order.attempt.ordinal >= ATTEMPTS_MAX || is_last {
             return Err(Code::NoRoute);
         }
-        let mch_id = self.merchants.at(order.merchant).merchant.mch_id;
         let tried = |channel| {
             (1..=order.attempt.ordinal).any(|ordinal| {
                 self.orders.attempt(sequence, ordinal).is_some_and(|a| a.channel == channel)
             })
         };
         let may_take = |channel| !tried(channel) && self.may_be_next(sequence, channel);
-        self.choose_channel(order.method, order.currency, order.amount, &mch_id, may_take)
+        self.choose_channel(order.method, order.currency, order.amount, order.merchant, may_take)
             .map_err(|refused| refused.0)
     }
 

@@ -152,6 +152,7 @@ pub(super) fn no_contract() -> ChannelConfig {
         in_flight_max: 0,
         resolver_per_second: 0,
         service: None,
+        details: false,
     }
 }
 
@@ -184,9 +185,10 @@ impl Engine {
         self.names.misfit(number, name).or_else(|| self.guide.misfit(number, name))
     }
 
-    /// Whether every channel of this site's configuration is the one that the log means.
+    /// Whether every channel of this site's configuration is the one that the log means, and has
+    /// the keys that the shard needs.
     pub fn fits(&self) -> bool {
-        self.channels.iter().all(|channel| channel.fits)
+        self.channels.iter().all(|channel| channel.fits && channel.signers.has_all())
     }
 
     /// The channels that the log knows and what is open at each, by number. Walks over
@@ -236,6 +238,11 @@ impl Engine {
         (1..).zip(self.channels.iter_mut().map(|channel| std::mem::take(&mut channel.ended)))
     }
 
+    /// Requests whose answer did not come in time, since the last call, by channel.
+    pub fn take_timeouts(&mut self) -> impl Iterator<Item = (u16, u64)> {
+        (1..).zip(self.channels.iter_mut().map(|channel| std::mem::take(&mut channel.timeouts)))
+    }
+
     /// Takes over what shard 0 knows of the channels.
     pub fn heed(&mut self, names: &Arc<ChannelNames>, now: Now, out: &mut Outputs) {
         self.guide = Arc::clone(names);
@@ -247,9 +254,15 @@ impl Engine {
         self.channel(number).unwrap_or(&self.no_contract)
     }
 
-    /// Whether money can go back over this channel now.
-    pub(super) fn judge_channel(&self, number: u16) -> Result<(), Refused> {
-        if self.has_room(number) {
+    /// Whether money can go back over the channel of a payment now.
+    pub(super) fn judge_channel(&mut self, sequence: u64, now: Now) -> Result<(), Refused> {
+        let attempt = &self.orders[sequence].attempt;
+        let (number, account) = (attempt.channel, self.accounts.text(attempt.account));
+        let live = self.channels.get_mut(usize::from(number).wrapping_sub(1));
+        if let Some(live) = live.filter(|live| live.fits && live.signers.lacks(account)) {
+            live.signers.refused(account, now);
+            Err(Refused(Code::ChannelUnavailable, ELSEWHERE_RETRY_MS))
+        } else if self.has_room(number) {
             Ok(())
         } else if self.channel(number).is_some() {
             Err(Refused(Code::ChannelUnavailable, BUSY_RETRY_MS))

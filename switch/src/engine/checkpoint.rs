@@ -288,8 +288,9 @@ impl Engine {
     /// the state: who subscribed here, and which channels are up. Neither leads.
     pub fn inherit(&mut self, from: &mut Self) {
         debug_assert!(self.term.is_none() && from.term.is_none(), "only followers are brought up");
-        for (channel, old) in self.channels.iter_mut().zip(&from.channels) {
+        for (channel, old) in self.channels.iter_mut().zip(&mut from.channels) {
             channel.up = old.up;
+            channel.signers.inherit(&mut old.signers);
         }
         self.guide = Arc::clone(&from.guide);
         self.look_at_channels();

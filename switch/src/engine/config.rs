@@ -1,4 +1,4 @@
-//! The engine's settings: resolved and checked by `runtime::config`, the same
+//! The engine's settings: resolved and checked by `config`, the same
 //! on every replica of a shard.
 
 use protocol::code::Method;
@@ -84,6 +84,15 @@ pub struct ChannelConfig {
     pub resolver_per_second: u32,
     /// Set for a payment service that is no native channel.
     pub service: Option<ServiceConfig>,
+    /// A native channel that is told who pays.
+    pub details: bool,
+}
+
+impl ChannelConfig {
+    /// Whether its charges say who pays. Only the leader that took a payment can send them.
+    pub fn hears_payer(&self) -> bool {
+        self.details || self.service.is_some()
+    }
 }
 
 /// What tells a payment service from a native channel: it charges a merchant's own
@@ -93,6 +102,8 @@ pub struct ChannelConfig {
 pub struct ServiceConfig {
     /// Kind of its accounts.
     pub kind: ShortText,
+    /// The file with their keys, for messages.
+    pub keys: String,
     /// Payers act on what the answer to a charge brings. Else a payer's code is charged,
     /// which works once: no other channel is tried behind it.
     pub offers: bool,

@@ -85,6 +85,7 @@ impl Engine {
         };
         let merchant = self.merchants.put(put.merchant.clone(), self.level);
         out.merchants.push(merchant.clone());
+        self.need_keys_of_all();
         self.answer_ticket(leads, out, || format!("merchant {mch_id} {answer}"));
     }
 

@@ -497,6 +497,7 @@ impl Engine {
         for at in 0..self.channels.len() {
             let first_query = self.config.channels[at].first_query_after_us;
             while let Some((sequence, ordinal)) = self.channels[at].replies.pop_due(now.mono_us) {
+                self.channels[at].timeouts += u64::from(self.waits_for_reply(sequence, ordinal));
                 self.silence(sequence, ordinal, now.mono_us + first_query, now, out);
             }
         }
@@ -639,6 +640,9 @@ impl Engine {
                 open.refused = open.refused.min(REFUSALS_MAX - 1);
             }
             let channel = open.channel;
+            if let Some(live) = self.live_channel(channel) {
+                live.timeouts += 1;
+            }
             self.release_in_flight(channel);
             self.channel_is_silent(channel, now);
             self.judge(case, now, out);

@@ -428,8 +428,17 @@ pub enum Input<'a> {
     ChannelOpen {
         /// Channel number.
         channel: u16,
+        /// Whose charges.
+        signer: ShortText,
         /// If not, it is the last choice.
         open: bool,
+    },
+    /// Which accounts this site can sign for at a payment service.
+    ChannelKeys {
+        /// Channel number.
+        channel: u16,
+        /// All of them.
+        verdicts: std::sync::Arc<super::Verdicts>,
     },
     /// Whether a channel can take requests now (link state, back-pressure).
     ChannelUp {

@@ -18,6 +18,7 @@
 //! | `settled`, `postponed` | payments that leave memory; refunds that wait until theirs stands still |
 //! | `shut` | numbers cancelled before their payment came |
 //! | `channels`, `accounts` | which service a channel's number means; whose account it charges |
+//! | `signers` | which accounts this site has keys for |
 //! | `offers` | what payers must act on |
 //! | `decision` | what operators say about money, judged and applied |
 //! | `channel_answer`, `attempt`, `late_answer` | channel statements; the transition table; what comes too late |
@@ -26,7 +27,7 @@
 //! | `checkpoint` | the whole state as bytes, in slices, and back |
 //! | `outbox`, `waiter` | who is told |
 //! | `level` | which rules records are applied by |
-//! | `order`, `index`, `slab`, `directory`, `limit`, `daily` | where it is kept |
+//! | `order`, `orders`, `index`, `slab`, `directory`, `limit`, `daily` | where it is kept |
 //!
 //! The rules are written in docs/STATES.md. Tested in `tests/`: the rules one by one, replay at
 //! every log prefix, and a seeded model with faults that must catch every mutated rule.
@@ -60,12 +61,14 @@ pub mod level;
 mod limit;
 pub(crate) mod mutation;
 mod offers;
+mod orders;
 mod outbox;
 mod postponed;
 pub(crate) mod prefetch;
 mod refund;
 mod settled;
 mod shut;
+mod signers;
 mod slab;
 #[cfg(test)]
 mod tests;
@@ -85,6 +88,7 @@ pub use level::Level;
 pub use outbox::{GivenUpEvents, event_shard};
 pub use output::{Done, NotDone, Outputs};
 pub use settled::{Wanted, digest_of, put_row, rows};
+pub use signers::{Verdicts, signer};
 pub use view::{AttemptView, ChannelStats, ChargeView, DoubtView, OrderView, RefundView, Stats};
 
 use accounts::{AccountTexts, Accounts};
@@ -92,13 +96,14 @@ use directory::Directory;
 use in_doubt::Resolver;
 use input::{Evidence, OperationId};
 use late_answer::Contradictions;
-use order::Orders;
+use orders::Orders;
 use outbox::Outbox;
 use postponed::Postponed;
 use protocol::message::Offer;
 use record::Record;
 use settled::Stored;
 use shut::ShutNumbers;
+use signers::Signers;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use timer::{Budget, Fifo, Heap};
@@ -171,8 +176,7 @@ struct Counters {
 /// The volatile side of one channel.
 struct Channel {
     up: bool,
-    /// New charges go elsewhere where they can.
-    last_choice: bool,
+    signers: Signers,
     /// Since when nothing comes back from it, monotonic microseconds.
     silent_us: Option<u64>,
     /// It is the service that the log means.
@@ -188,6 +192,8 @@ struct Channel {
     budget: Budget,
     /// Attempts that ended while this site led: approved, declined, void.
     ended: [u64; 3],
+    /// Requests whose answer did not come in time.
+    timeouts: u64,
 }
 
 impl Engine {
@@ -195,7 +201,7 @@ impl Engine {
     pub fn new(config: EngineConfig) -> Self {
         let channels = config.channels.iter().map(|channel| Channel {
             up: false,
-            last_choice: false,
+            signers: Signers::default(),
             silent_us: None,
             fits: true,
             naming: false,
@@ -204,6 +210,7 @@ impl Engine {
             ready: Heap::new(),
             budget: Budget::new(channel.resolver_per_second),
             ended: [0; 3],
+            timeouts: 0,
         });
         Self {
             channels: channels.collect(),
@@ -281,9 +288,14 @@ impl Engine {
             }
             Input::LinkLost { channel } => self.link_lost(channel, now, out),
             Input::ChannelUp { channel, up } => self.channel_up(channel, up, now, out),
-            Input::ChannelOpen { channel, open } => {
+            Input::ChannelOpen { channel, signer, open } => {
                 if let Some(channel) = self.live_channel(channel) {
-                    channel.last_choice = !open;
+                    channel.signers.set_open(signer, open);
+                }
+            }
+            Input::ChannelKeys { channel, verdicts } => {
+                if let Some(channel) = self.live_channel(channel) {
+                    channel.signers.judge(verdicts);
                 }
             }
             Input::Admin(admin) => self.admin(admin, now, out),

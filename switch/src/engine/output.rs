@@ -201,7 +201,7 @@ pub struct Send {
     pub since_us: u64,
     /// What is asked.
     pub request: ChannelRequest,
-    /// What a payment service that is no native channel needs beside it.
+    /// What a channel that hears who pays needs beside it.
     pub service: Option<Arc<ServiceRequest>>,
 }
 
@@ -214,6 +214,8 @@ pub struct ServiceRequest {
     pub total: Amount,
     /// When the attempt or refund began, Unix milliseconds.
     pub begun_ms: u64,
+    /// The merchant.
+    pub mch_id: protocol::id::MchId,
     /// What the merchant knows the payment by.
     pub out_trade_no: OutTradeNo,
     /// It may have been sent before.

@@ -131,7 +131,7 @@ impl Engine {
         if taken + input.amount.minor() > order.counted() {
             return Err(Code::RefundExceedsPaid.into());
         }
-        self.judge_channel(order.attempt.channel)
+        self.judge_channel(sequence, now)
     }
 
     /// Takes a refund's slot and proposes its record. A refund of our own is

@@ -205,6 +205,11 @@ impl Engine {
         self.orders.held()
     }
 
+    /// How many a leader lets them become.
+    pub fn held_max(&self) -> u64 {
+        self.config.orders_max
+    }
+
     /// Whether so many payments wait for a checkpoint that memory calls for one.
     pub fn has_many_unstored(&self) -> bool {
         let many = UNSTORED_MAX.min(self.config.orders_max / 4);

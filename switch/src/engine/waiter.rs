@@ -5,7 +5,8 @@
 
 use super::Engine;
 use super::input::{Now, Waiter};
-use super::order::{Orders, Refund};
+use super::order::Refund;
+use super::orders::Orders;
 use super::output::{Outputs, Reply, ReplyBody};
 use super::slab::{NIL, Slab};
 use super::timer::{Fifo, Heap};

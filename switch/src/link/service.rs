@@ -3,14 +3,12 @@
 //! Requests go to the link's thread, and what becomes of them comes back as evidence.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc};
-use tracing::error;
 
 use crate::channel::{Http, Product};
 use crate::clock;
@@ -19,8 +17,9 @@ use crate::config::ChannelSection;
 use crate::config::HOLD_US;
 use crate::engine::input::Evidence;
 use crate::engine::output::Send;
+use crate::engine::signer;
 use crate::failure::ServeError;
-use crate::link::https::{HttpLink, News, Settings, accounts, signer, start};
+use crate::link::https::{HttpLink, News, Settings, accounts, start};
 use crate::metrics::Metrics;
 use crate::queues::exchange::Item;
 use crate::queues::inbox::Inbox;
@@ -29,13 +28,10 @@ use crate::tls;
 /// See the module.
 pub struct ServiceLink {
     number: u16,
-    name: String,
     product: &'static Product,
     /// The keys file, and whose keys it has.
     keys: PathBuf,
     accounts: RefCell<Vec<String>>,
-    /// Accounts without keys that the log has named.
-    missing: RefCell<HashSet<String>>,
     /// How long a request may wait before it is written.
     hold: Duration,
     http: HttpLink,
@@ -85,11 +81,9 @@ impl ServiceLink {
             .map_err(|error| ServeError::Environment(error.to_string()))?;
         let link = Rc::new(Self {
             number: channel.number,
-            name: channel.name.clone(),
             product,
             keys: channel.keys.clone(),
             accounts,
-            missing: RefCell::default(),
             hold,
             http,
             up: Cell::new(false),
@@ -122,7 +116,6 @@ impl ServiceLink {
     /// Uses these keys once the service has confirmed them.
     pub fn replace(&self, service: Box<dyn Http>) {
         self.accounts.replace(service.accounts());
-        self.missing.borrow_mut().clear();
         self.http.replace(service);
     }
 
@@ -137,24 +130,9 @@ impl ServiceLink {
     /// What the file lacks.
     pub fn can_sign(&self, account: &str) -> Result<(), String> {
         let signer = signer(account);
-        match self.accounts.borrow().iter().any(|known| known == signer) {
+        match self.accounts.borrow().iter().any(|known| known == signer.as_str()) {
             true => Ok(()),
             false => Err(format!("{} has no account {signer}", self.keys.display())),
-        }
-    }
-
-    /// Tells operators once of each account without keys.
-    fn say_missing(&self, account: String) {
-        let (name, keys) = (&self.name, self.keys.display());
-        if !self.missing.borrow().contains(&account) {
-            error!(
-                kind = "AccountMissing",
-                channel = name,
-                account,
-                "channel {name}: {keys} has no account {account}, so its charges fail: add its \
-                 keys and send SIGHUP, or name another one with `payswitch admin account`"
-            );
-            self.missing.borrow_mut().insert(account);
         }
     }
 
@@ -164,6 +142,7 @@ impl ServiceLink {
         metrics: Arc<Metrics>,
         mut heard: mpsc::UnboundedReceiver<News>,
     ) {
+        let mut is_reached = true;
         while let Some(news) = heard.recv().await {
             let metrics = metrics.channel(self.number);
             match news {
@@ -179,21 +158,20 @@ impl ServiceLink {
                     }
                     inbox.push(operation.shard, Item::Evidence(operation, evidence));
                 }
-                News::Up => {
-                    self.up.set(true);
-                    if let Some(metrics) = metrics {
-                        metrics.up.set(1);
-                    }
-                    inbox.push_for_all(Item::ChannelUp(self.number, true));
+                News::Verdicts(verdicts) => {
+                    self.up.set(!verdicts.confirmed.is_empty());
+                    inbox.push_for_all(Item::ChannelKeys(self.number, verdicts));
+                    inbox.push_for_all(Item::ChannelUp(self.number, self.up.get()));
+                    self.tried.notify_one();
                 }
-                News::Tried => self.tried.notify_one(),
-                News::NoKeys(account) => {
-                    if let Some(metrics) = metrics {
-                        metrics.account_missing.add(1);
-                    }
-                    self.say_missing(account);
+                // For operators only: it may be the one channel that can charge a payer.
+                News::Reached(is) => is_reached = is,
+                News::Open(signer, is) => {
+                    inbox.push_for_all(Item::ChannelOpen(self.number, signer, is))
                 }
-                News::Open(is) => inbox.push_for_all(Item::ChannelOpen(self.number, is)),
+            }
+            if let Some(metrics) = metrics {
+                metrics.up.set((self.up.get() && is_reached).into());
             }
         }
     }

@@ -105,7 +105,7 @@ alarms! {
         "site {site} does not reach channel {channel}"
         "payswitch check"
     AccountMissing Page 0
-        "increase(payswitch_channel_account_missing_total[10m]) > 0"
+        "payswitch_channel_account_missing == 1"
         "site {site} has no keys for an account that channel {channel} shall charge"
         "journalctl -u payswitch -g 'has no account'"
     NotSent Page 60

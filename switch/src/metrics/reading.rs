@@ -25,8 +25,6 @@ pub struct Reading {
     pub times: Vec<u64>,
     /// Requests to each channel: answered, and proven not sent.
     sends: Vec<(u64, u64)>,
-    /// Requests to each channel whose account has no keys.
-    accounts_missing: Vec<u64>,
     /// How attempts ended, by channel: see [`OUTCOMES`].
     pub outcomes: Vec<[u64; OUTCOMES.len()]>,
 }
@@ -51,9 +49,6 @@ impl Metrics {
             reloads_refused: self.tls_reloads_refused.value(),
             times: self.total.counts(),
             sends: self.channels.iter().map(sends).collect(),
-            accounts_missing: (self.channels.iter())
-                .map(|channel| channel.account_missing.value())
-                .collect(),
             outcomes: self.channels.iter().map(|channel| channel.outcomes.values()).collect(),
         }
     }
@@ -83,12 +78,6 @@ impl Reading {
         let of = |reading: &Self| reading.sends.get(channel).copied().unwrap_or_default();
         let ((answered, not_sent), then) = (of(self), of(before));
         not_sent - then.1 > (answered - then.0).max(10)
-    }
-
-    /// Whether a channel (by its place, from 0) was asked since an earlier reading to charge an
-    /// account without keys.
-    pub fn misses_account(&self, channel: usize, before: &Self) -> bool {
-        self.accounts_missing.get(channel) > before.accounts_missing.get(channel)
     }
 
     /// Alarms of this kind.

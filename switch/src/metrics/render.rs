@@ -255,7 +255,7 @@ impl Metrics {
             ("shard_applied_index", "Highest applied index.", |s| &s.applied_index),
             ("shard_campaigns", "Times this site stood for election.", |s| &s.campaigns),
             ("shard_elections", "Times this site came to lead.", |s| &s.elections),
-            ("shard_transfers", "Hand-overs that this site started.", |s| &s.transfers),
+            ("shard_transfers", "Leadership transfers that this site started.", |s| &s.transfers),
             ("orders", "Payments.", |s| &s.orders),
             ("orders_in_memory", "Those that are in memory.", |s| &s.held),
             ("orders_max", "How many may be in memory.", |s| &s.orders_max),
@@ -294,7 +294,7 @@ impl Metrics {
             ("channel_timeouts_total", "counter", "No answer in time.", |c| c.timeouts.value()),
             ("channel_lost_total", "counter", "Lost with the connection.", |c| c.lost.value()),
             ("channel_not_sent_total", "counter", "Proven not sent.", |c| c.not_sent.value()),
-            ("channel_account_missing_total", "counter", "Not sent for want of keys.", |c| {
+            ("channel_account_missing", "gauge", "1: an account has no keys.", |c| {
                 c.account_missing.value()
             }),
             ("channel_unmatched_total", "counter", "Useless answers.", |c| c.unmatched.value()),

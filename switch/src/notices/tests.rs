@@ -58,6 +58,15 @@ async fn strangers_learn_nothing_and_reach_no_worker() {
     assert!(worker.try_recv().is_err(), "nothing of it concerns a payment");
 }
 
+#[tokio::test]
+async fn a_notice_that_the_log_does_not_remember_is_asked_for_again() {
+    let (items, _) = mpsc::channel(1);
+    let receiver =
+        Receiver { services: vec![service()], shards: 12, items, complained_us: AtomicU64::new(0) };
+    let path = format!("/notice/wechat/{}", channel::spelled(CHARGE));
+    assert_eq!(status(&Arc::new(receiver), ("POST", &path, GENUINE.into())).await, 503);
+}
+
 #[test]
 fn a_genuine_notice_counts_at_its_own_address_alone() {
     let service = service();

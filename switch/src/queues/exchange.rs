@@ -14,7 +14,7 @@ use crate::engine::input::{
 };
 use crate::engine::merchant::Merchant;
 use crate::engine::output::{Reply, Send};
-use crate::engine::{Done, Engine, Wanted};
+use crate::engine::{Done, Engine, Verdicts, Wanted};
 use crate::replica::Replica;
 use protocol::id::ShortText;
 use protocol::message::{Event, Moved};
@@ -40,8 +40,10 @@ pub enum Item {
     ConnectionClosed(u64),
     /// For every shard.
     ChannelUp(u16, bool),
-    /// Whether a channel shall get new charges before others, for every shard.
-    ChannelOpen(u16, bool),
+    /// Whether a channel shall get new charges of an account before others, for every shard.
+    ChannelOpen(u16, ShortText, bool),
+    /// For every shard.
+    ChannelKeys(u16, Arc<Verdicts>),
     /// For every shard.
     LinkLost(u16),
     Admin(Box<AdminInput>),

@@ -16,7 +16,7 @@ use raft::{Config, ProgressState, RawNode, StateRole};
 
 use super::lease::{Head, Lease};
 use super::members::{self, Members};
-use super::placement::{self, Health, Placement, Stall};
+use super::placement::{self, Fitness, Health, Placement, Stall};
 use super::ready::Ticket;
 use super::snapshot::Sending;
 use super::store::{Store, Wanted};
@@ -151,6 +151,9 @@ pub struct Replica {
     /// A leader counts on blocks up to here that this log does not hold.
     forgotten: Option<u64>,
     pub(super) stall: Stall,
+    pub(super) fitness: Fitness,
+    /// It takes no further blocks.
+    pub(super) is_full: bool,
     /// The site lacks part of the state.
     pub(super) incomplete: bool,
     #[cfg(test)]
@@ -195,6 +198,8 @@ impl Replica {
             placement: Placement::new(&config, &members),
             health: Health::default(),
             stall: Stall::new(&config.timing),
+            fitness: Fitness::Full,
+            is_full: false,
             lease: Lease::new(config.timing.lease_us()),
             node,
             config,
@@ -355,6 +360,11 @@ impl Replica {
         Err(Vec::from(data))
     }
 
+    /// A follower that has no memory for further blocks falls behind, and catches up later.
+    pub fn set_full(&mut self, is_full: bool) {
+        self.is_full = is_full;
+    }
+
     /// The caller has checked that the message comes from the site that it names.
     pub fn receive(&mut self, message: Message) {
         if message.to != self.config.site || !self.may_hear(&message) || self.forgets(&message) {
@@ -363,14 +373,14 @@ impl Replica {
         self.health.heard(message.from, self.tick);
         if message.get_msg_type() == MessageType::MsgAppend
             && !message.entries.is_empty()
-            && self.undurable > UNDURABLE_MAX
+            && (self.undurable > UNDURABLE_MAX || self.is_full)
         {
             return;
         }
         let head = Head::of(&message);
         if message.get_msg_type() == MessageType::MsgHeartbeatResponse {
-            // A bit that the library does not read in these messages.
-            self.health.set_unwilling(message.from, message.reject);
+            // Fields that the library does not read in these messages.
+            self.health.set_unwilling(message.from, message.reject, message.reject_hint == 1);
             self.receive_heartbeat_response(message);
         } else {
             let answers = message.get_msg_type() == MessageType::MsgAppendResponse;

@@ -4,7 +4,7 @@ use raft::{INVALID_ID, StateRole};
 
 use super::core::Replica;
 use super::members;
-use super::placement;
+use super::placement::{self, Fitness};
 
 /// For so many ticks after a leader's death, elections are repeated soon.
 const EAGER_TICKS: u64 = 20;
@@ -16,10 +16,10 @@ impl Replica {
         self.placement.set_away(away);
     }
 
-    /// An unfit site cannot do all that a leader does, and transfers leadership to a fit one. Where
-    /// all are unfit, the leader stays.
-    pub fn set_unfit(&mut self, unfit: bool) {
-        self.placement.set_unfit(unfit.then_some(self.config.site));
+    /// A leader transfers leadership to a site that is fitter. Where there is none, it stays.
+    pub fn set_fitness(&mut self, fitness: Fitness) {
+        self.fitness = fitness;
+        self.placement.set_unfit((fitness != Fitness::Full).then_some(self.config.site));
     }
 
     /// A site that starts without a part of its state is a witness until it has all of it.
@@ -141,6 +141,7 @@ impl Replica {
                 })
         };
         let willing = |site: u64| has_caught_up(site) && !health.is_unwilling(site);
+        let partial = |site: u64| has_caught_up(site) && health.is_partial(site);
         if stuck {
             let best = placement.stalled(site, tick, willing);
             return best.or_else(|| placement.stalled(site, tick, has_caught_up));
@@ -148,6 +149,9 @@ impl Replica {
         let best = placement.target(site, tick, willing);
         match placement.leaves(site) {
             true => best.or_else(|| placement.target(site, tick, has_caught_up)),
+            false if self.fitness == Fitness::Unfit => {
+                best.or_else(|| placement.target(site, tick, partial))
+            }
             false => best,
         }
     }

@@ -22,7 +22,7 @@ pub enum ChangeError {
     Busy,
     #[error("site {0} was removed: a number is never used again; give the new site a new one")]
     UsedUp(u64),
-    #[error("site {0} is not level: it has to be a learner first, and to catch up")]
+    #[error("site {0} has not caught up: it has to be a learner first, and to catch up")]
     NotLevel(u64),
     #[error("without it, fewer than a majority of the sites that vote would be there and level")]
     NoMajority,

@@ -42,7 +42,7 @@ pub use base::Base;
 pub use core::{Append, Counters, Outputs, Replica, ReplicaConfig, Step};
 pub use members::{By, Members, sites};
 pub use membership::{ChangeError, Stage};
-pub use placement::preference;
+pub use placement::{Fitness, preference};
 pub use recover::Recovering;
 pub use snapshot::Sending;
 pub use store::{Wanted, entry};

@@ -31,6 +31,17 @@ pub fn preference(shard: u16, voters: &[u64], witnesses: &[u64]) -> Vec<u64> {
     order
 }
 
+/// How much of a leader's work a site can do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fitness {
+    /// All of it.
+    Full,
+    /// It cannot send some of the payments.
+    Partial,
+    /// It would refuse all new payments.
+    Unfit,
+}
+
 pub(super) struct Placement {
     order: Vec<u64>,
     /// Sites that must not lead: for now, and for ever.
@@ -70,7 +81,7 @@ impl Placement {
         self.unfit = unfit;
     }
 
-    pub(super) fn is_unfit(&self, site: u64) -> bool {
+    fn is_unfit(&self, site: u64) -> bool {
         self.unfit == Some(site)
     }
 
@@ -215,6 +226,8 @@ impl Stall {
 pub(super) struct Health {
     heard: Vec<(u64, u64)>,
     unwilling: u64,
+    /// Those of them that can do a part of the work.
+    partial: u64,
 }
 
 impl Health {
@@ -229,9 +242,14 @@ impl Health {
         self.heard.retain(|(known, _)| *known != site);
     }
 
-    pub(super) fn set_unwilling(&mut self, site: u64, unwilling: bool) {
+    pub(super) fn set_unwilling(&mut self, site: u64, unwilling: bool, partial: bool) {
         let bit = members::bit(site);
         self.unwilling = if unwilling { self.unwilling | bit } else { self.unwilling & !bit };
+        self.partial = if partial { self.partial | bit } else { self.partial & !bit };
+    }
+
+    pub(super) fn is_partial(&self, site: u64) -> bool {
+        members::has(self.partial, site)
     }
 
     pub(super) fn is_unwilling(&self, site: u64) -> bool {

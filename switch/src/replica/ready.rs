@@ -4,6 +4,7 @@ use raft::eraftpb::{Entry, EntryType, HardState as RaftHardState, Message, Messa
 
 use super::HardState;
 use super::core::{Append, Outputs, Replica, Step};
+use super::placement::Fitness;
 use super::store;
 
 /// Frames on their way to the disk, and the messages that wait for them.
@@ -93,11 +94,13 @@ impl Replica {
         self.take_outputs(out);
         // A site that is about to stop is unwilling too, or the others would give it its shards
         // back.
-        let unwilling = self.stall.is_unwilling(self.tick)
-            || self.placement.leaves(self.config.site)
-            || self.placement.is_unfit(self.config.site);
-        for message in out.messages.iter_mut().filter(|_| unwilling) {
-            message.reject |= message.get_msg_type() == MessageType::MsgHeartbeatResponse;
+        let shuns = self.stall.is_unwilling(self.tick) || self.placement.leaves(self.config.site);
+        let fitness = if shuns { Fitness::Unfit } else { self.fitness };
+        for message in out.messages.iter_mut().filter(|_| fitness != Fitness::Full) {
+            if message.get_msg_type() == MessageType::MsgHeartbeatResponse {
+                message.reject = true;
+                message.reject_hint = u64::from(fitness == Fitness::Partial);
+            }
         }
     }
 

@@ -56,6 +56,8 @@ pub struct NodeControl {
     log_dir: PathBuf,
     segment_bytes: u64,
     orders_max: u64,
+    /// The channels that new payments may go to.
+    routed: Vec<u16>,
     shared: Arc<Shared>,
     started: Instant,
     commands: mpsc::Sender<(u16, Item)>,
@@ -87,6 +89,10 @@ impl NodeControl {
             log_dir: config.data_dir.join("worker-0"),
             segment_bytes: u64::from(config.log.segment_mib) << 20,
             orders_max: config.engine.orders_max_per_shard,
+            routed: (config.routes.iter().flat_map(|route| &route.channels))
+                .chain(&config.default_route)
+                .copied()
+                .collect(),
             shared,
             started,
             commands,

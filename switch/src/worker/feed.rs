@@ -62,6 +62,7 @@ impl<D: Disk> Worker<D> {
                 | Item::ConnectionClosed(_)
                 | Item::ChannelUp(..)
                 | Item::ChannelOpen(..)
+                | Item::ChannelKeys(..)
                 | Item::LinkLost(_) => {
                     for shard in &mut self.shards {
                         handle(shard, item, &batch.arena, now);
@@ -183,7 +184,10 @@ pub(super) fn handle(shard: &mut Shard, item: &Item, arena: &[u8], now: Now) {
         }
         Item::ConnectionClosed(connection) => Input::ConnectionClosed { connection: *connection },
         Item::ChannelUp(channel, up) => Input::ChannelUp { channel: *channel, up: *up },
-        Item::ChannelOpen(channel, open) => Input::ChannelOpen { channel: *channel, open: *open },
+        &Item::ChannelOpen(channel, signer, open) => Input::ChannelOpen { channel, signer, open },
+        Item::ChannelKeys(channel, verdicts) => {
+            Input::ChannelKeys { channel: *channel, verdicts: Arc::clone(verdicts) }
+        }
         Item::LinkLost(channel) => Input::LinkLost { channel: *channel },
         Item::Admin(admin) => Input::Admin((**admin).clone()),
         Item::Transfer(ticket, site) => return transfer(shard, *ticket, *site),

@@ -26,6 +26,11 @@ pub(super) enum Limit {
 }
 
 impl Limit {
+    /// Whether its end refuses payments.
+    pub(super) fn refuses(self) -> bool {
+        !matches!(self, Self::OutboxEvents(_))
+    }
+
     /// Its name, and the shard or the channel that has it.
     pub(super) fn labels(self) -> (&'static str, Option<u16>, Option<u16>) {
         match self {

@@ -59,11 +59,13 @@ mod sim;
 mod snapshot;
 mod writer;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use history::History;
+use protocol::id::ShortText;
 use storage::disk::Disk;
 use storage::{FileDisk, Log, LogError, Lsn};
 use tracing::info;
@@ -278,6 +280,8 @@ pub struct Worker<D: Disk = FileDisk> {
     channel_names: Arc<ChannelNames>,
     /// Channels that are not what the log means, as last said.
     misfits: Vec<(u16, Misfit)>,
+    /// Accounts without keys, by channel, as last said.
+    missing_keys: BTreeSet<(u16, ShortText)>,
     limits: Limits,
 }
 
@@ -380,6 +384,7 @@ impl<D: Disk> Worker<D> {
             away: 0,
             channel_names: Arc::default(),
             misfits: Vec::new(),
+            missing_keys: BTreeSet::new(),
             limits: Limits::default(),
         }
     }
@@ -535,10 +540,11 @@ impl<D: Disk> Worker<D> {
             || self.shared.storage_full.load(Ordering::Relaxed);
         let level = self.shards.iter().map(|shard| shard.engine.level()).max();
         let readers = level.map_or(u64::MAX, |level| self.levels.readers(level, now));
+        let stores_nothing = self.checkpoints.as_ref().is_some_and(Checkpointer::fails);
         for shard in &mut self.shards {
             shard.replica.set_stalled(stalled);
             shard.replica.set_readers(readers);
-            shard.replica.set_unfit(bad_disk || !shard.engine.fits());
+            shard.look_at_fitness(bad_disk, stores_nothing);
             shard.replica.tick();
         }
     }

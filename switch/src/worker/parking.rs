@@ -181,6 +181,15 @@ impl Shard {
         true
     }
 
+    /// Sends gateways to the next leader: a disk that hangs must not keep their requests.
+    pub(super) fn refuse_parked(&mut self) {
+        for wanted in self.parking.parked.keys().copied().collect::<Vec<_>>() {
+            let mut parked = self.parking.take(&wanted);
+            parked.retain(|(item, _)| item.waiter().map(|waiter| self.refuse(waiter)).is_none());
+            self.parking.parked.insert(wanted, parked);
+        }
+    }
+
     /// The store could not be read: nothing is known of the payment, and nothing was started.
     /// Says whether something waits on.
     fn fail(&mut self, wanted: Wanted) -> bool {

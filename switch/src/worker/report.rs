@@ -55,7 +55,7 @@ pub struct ShardReport {
     pub committed: u64,
     /// Highest applied index.
     pub applied: u64,
-    /// Elections and hand-overs.
+    /// Elections and leadership transfers.
     pub counters: replica::Counters,
     /// Engine figures.
     pub engine: crate::engine::Stats,
@@ -84,6 +84,9 @@ impl<D: Disk> Worker<D> {
         for shard in &mut self.shards {
             for (channel, ended) in shard.engine.take_ended() {
                 self.shared.metrics.ended(channel, ended);
+            }
+            for (channel, timeouts) in shard.engine.take_timeouts() {
+                self.shared.metrics.channel(channel).inspect(|it| it.timeouts.add(timeouts));
             }
             shard.look_at_lease(now.mono_us);
         }
@@ -114,8 +117,34 @@ impl<D: Disk> Worker<D> {
         let used = used(&report, &self.settings.engines, &self.shared.metrics);
         drop(report);
         self.say_misfits(misfits);
+        self.say_missing_keys(now);
         self.say_limits(used);
         self.say_archives_removed();
+    }
+
+    /// Says which accounts have no keys, once for each.
+    fn say_missing_keys(&mut self, now: Now) {
+        let missing = self.shards.iter_mut().flat_map(|shard| shard.engine.missing_keys(now));
+        let known = std::mem::replace(&mut self.missing_keys, missing.collect());
+        for channel in self.settings.engines.first().into_iter().flat_map(|it| &it.channels) {
+            let Some(service) = &channel.service else { continue };
+            let (name, keys) = (&channel.name, &service.keys);
+            let mut missing =
+                self.missing_keys.iter().filter(|it| it.0 == channel.number).peekable();
+            if let Some(metrics) = self.shared.metrics.channel(channel.number) {
+                metrics.account_missing.set(missing.peek().is_some().into());
+            }
+            for (_, account) in missing.filter(|it| !known.contains(it)) {
+                error!(
+                    kind = "AccountMissing",
+                    channel = name,
+                    %account,
+                    "channel {name}: {keys} has no account {account} whose keys the service has \
+                     confirmed, so other sites lead where they can: add its keys and send SIGHUP, \
+                     or name another one with `payswitch admin account`"
+                );
+            }
+        }
     }
 
     /// Says that a nearly full disk has taken archives.
@@ -133,13 +162,16 @@ impl<D: Disk> Worker<D> {
 
     /// Says which limits are near or reached, when that changes.
     fn say_limits(&mut self, all: Vec<(Limit, u64, u64)>) {
-        let reached = all.iter().filter(|(_, used, max)| used >= max).count();
+        let reached =
+            all.iter().filter(|(limit, used, max)| limit.refuses() && used >= max).count();
         self.shared.metrics.limits_reached.set(reached as u64);
         for (limit, used, max) in all {
             let Some(news) = self.limits.look(limit, used, max) else { continue };
-            let (limit, shard, channel) = limit.labels();
+            let (refuses, (limit, shard, channel)) = (limit.refuses(), limit.labels());
             match news {
                 News::Near => warn!(%limit, shard, channel, used, max, "nearly used up"),
+                // What is given up for it raises an alarm of its own, which wakes nobody.
+                News::Reached if !refuses => error!(%limit, shard, used, max, "used up"),
                 News::Reached => {
                     let kind = AlarmKind::LimitReached;
                     self.shared.metrics.alarm(kind).add(1);

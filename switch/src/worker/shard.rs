@@ -17,7 +17,7 @@ use crate::engine::mutation::Mutation;
 use crate::engine::output::{Outputs, Reply};
 use crate::engine::{Engine, Input, Now};
 use crate::queues::exchange::Item;
-use crate::replica::{self, Base, Replica, Step};
+use crate::replica::{self, Base, Fitness, Replica, Step};
 
 /// Read barriers under way at once: one per round trip is enough, more only
 /// shorten the wait of those that just missed one.
@@ -103,6 +103,21 @@ impl Shard {
     /// Its state is to be written down next.
     pub(super) fn call_for_checkpoint(&mut self) {
         self.grown = u64::MAX / 2;
+    }
+
+    /// Tells the replica whether this site can lead, and follow. `stores_nothing`: checkpoints
+    /// fail, so settled payments stay in memory.
+    pub(super) fn look_at_fitness(&mut self, bad_disk: bool, stores_nothing: bool) {
+        let (held, max) = (self.engine.held(), self.engine.held_max());
+        let fills = self.engine.level().forgets() && (stores_nothing || self.gap.is_some());
+        self.replica.set_fitness(match self.engine.fits() {
+            _ if bad_disk || fills && held >= max => Fitness::Unfit,
+            false => Fitness::Partial,
+            true => Fitness::Full,
+        });
+        // Only leaders refuse payments. Beyond their bound, so that what is open can still end
+        // where all sites have this trouble.
+        self.replica.set_full(fills && held > max + max / 4);
     }
 
     /// Whether consensus takes no block now: handing over, or too much of it is
@@ -225,7 +240,12 @@ impl Shard {
                     self.tap.push((index, term, block.clone()));
                     self.grown += (FRAME_HEADER_BYTES + block.len()) as u64;
                     let input = Input::Committed { index, term, block: &block };
+                    let forgot = self.engine.level().forgets();
                     self.handle(input, now)?;
+                    if !forgot && self.engine.level().forgets() && self.engine.held() > 0 {
+                        // It takes the payments of earlier levels to the history.
+                        self.call_for_checkpoint();
+                    }
                 }
                 Step::Restore { index } => {
                     let engine = arrived.take().filter(|engine| engine.applied() == index);
@@ -268,6 +288,7 @@ impl Shard {
         let mut reads = std::mem::take(&mut self.reads.fresh);
         reads.extend(self.reads.waiting.drain(..).flat_map(|(_, items)| items));
         self.refuse_all(reads);
+        self.refuse_parked();
         Ok(())
     }
 

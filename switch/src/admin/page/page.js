@@ -59,7 +59,11 @@ function verdict() {
     return html`<header class="bad" role="alert"><h1>Site ${own?.site}, which serves this page, has not answered since ${clock(silent_ms)}.</h1>
       <p>${answer ? html`Everything below is as it was at ${clock(answered_ms)}.` : nothing}</p>${elsewhere()}</header>`;
   }
-  const is_flowing = [...samples].some(([site, { status }]) => is_fresh(site) && status.ready) && !all.some(({ name }) => FAILING.includes(name));
+  const pays = (/** @type {number} */ site) => {
+    const status = samples.get(site)?.status;
+    return is_fresh(site) && status?.ready && status.channels.some(({ up }) => up);
+  };
+  const is_flowing = [...samples.keys()].some(pays) && !all.some(({ name }) => FAILING.includes(name));
   const trouble = (/** @type {Alarm} */ { text, since_ms, also }) =>
     `${capital(text)} (since ${clock(since_ms)}).${also.length ? ` The same at site ${also.join(", ")}.` : ""}`;
   const [first, ...more] = all;

@@ -69,7 +69,7 @@ fn step(client: &Client, step: MemberStep) -> Result<MemberProgress, Failure> {
     }
 }
 
-/// Elections, hand-overs, and sites that are just being restarted.
+/// Elections, leadership transfers, and sites that are just being restarted.
 fn passes(error: &ClientError) -> bool {
     match error {
         ClientError::Refused { code, leader, .. } => {

@@ -43,6 +43,7 @@ pub(super) fn channel(number: u16) -> ChannelConfig {
         in_flight_max: 1000,
         resolver_per_second: 1000,
         service: None,
+        details: false,
     }
 }
 

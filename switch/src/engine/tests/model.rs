@@ -138,6 +138,7 @@ fn brings_offers(channel: &mut ChannelConfig) {
         kind: ShortText::new(b"wechatpay").expect("short"),
         offers: true,
         reverse_not_before_us: 0,
+        keys: String::new(),
         refund_plan_us: vec![10 * SECOND, 60 * SECOND],
     });
 }

@@ -1,4 +1,4 @@
-//! Whether a service shall get new charges before the other channels of a route.
+//! Whether a service shall get an account's new charges before the other channels of a route.
 //!
 //! One that fails, lets charges wait or asks for a pause is the last choice for a while. Nothing is
 //! refused for it: only this service can charge its payers' codes. Questions, reversals and refunds
@@ -28,7 +28,7 @@ pub(super) enum Sign {
 }
 
 /// See the module.
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 pub(super) struct Gate {
     failures: u32,
     pause: Duration,

@@ -18,17 +18,19 @@ use crate::config::Access;
 use crate::config::Address;
 use crate::engine::input::{Evidence, Operation, OperationId};
 use crate::engine::output::{Send, ServiceRequest};
+use crate::engine::{Verdicts, signer};
 use crate::lookup::Target;
 use hyper::body::Bytes;
+use protocol::id::ShortText;
 use protocol::message::Offer;
 use std::cell::{Cell, RefCell};
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
 /// A link's settings.
 pub struct Settings {
@@ -50,14 +52,12 @@ pub struct Settings {
 pub enum News {
     /// What became of a request.
     Evidence(OperationId, Evidence),
-    /// Requests can be sent from now on.
-    Up,
-    /// The first attempt to reach the service is over.
-    Tried,
-    /// Whether new charges shall go there before they go elsewhere.
-    Open(bool),
-    /// A request was not sent, because its account has no keys.
-    NoKeys(String),
+    /// What the service says of the keys: told once all were tried, and whenever it changes.
+    Verdicts(Arc<Verdicts>),
+    /// Whether the service answers at all.
+    Reached(bool),
+    /// Whether an account's new charges shall go there before they go elsewhere.
+    Open(ShortText, bool),
 }
 
 /// The switch's end of a link.
@@ -136,14 +136,19 @@ pub(super) struct Link {
     news: mpsc::UnboundedSender<News>,
     /// Questions, reversals and refunds; new charges.
     waiting: RefCell<(VecDeque<Job>, VecDeque<Job>)>,
-    arrived: Notify,
+    /// For tasks that take no new charge, and for the others.
+    arrived: [Notify; 2],
     /// Accounts whose keys the service has confirmed.
-    pub(super) proven: RefCell<HashSet<String>>,
+    pub(super) proven: RefCell<BTreeSet<ShortText>>,
     /// An answer was signed by a key that is not at hand.
     pub(super) unknown_key: Notify,
     /// Which of the service's addresses is used, since when, and how often it failed in a row.
     access: Cell<(usize, Instant, u32)>,
-    gate: RefCell<Gate>,
+    /// Nothing has worked since it failed [`FAILURES_MAX`] times in a row.
+    pub(super) is_away: Cell<bool>,
+    pub(super) went_away: Notify,
+    /// Of accounts with recent trouble.
+    gates: RefCell<BTreeMap<ShortText, Gate>>,
     gate_moved: Notify,
 }
 
@@ -158,11 +163,13 @@ impl Link {
             service: RefCell::new(service.into()),
             news,
             waiting: RefCell::default(),
-            arrived: Notify::new(),
+            arrived: Default::default(),
             proven: RefCell::default(),
             unknown_key: Notify::new(),
             access: Cell::new((0, Instant::now(), 0)),
-            gate: RefCell::default(),
+            is_away: Cell::new(false),
+            went_away: Notify::new(),
+            gates: RefCell::default(),
             gate_moved: Notify::new(),
         })
     }
@@ -175,7 +182,7 @@ impl Link {
         }
         let (fresh, replacements) = mpsc::unbounded_channel();
         tokio::task::spawn_local(Rc::clone(&self).keep_keys(replacements));
-        tokio::task::spawn_local(Rc::clone(&self).tell_gate());
+        tokio::task::spawn_local(Rc::clone(&self).tell_gates());
         while let Some(order) = orders.recv().await {
             match order {
                 Order::Request(job) => self.queue(*job),
@@ -187,22 +194,32 @@ impl Link {
         }
     }
 
-    fn sees(&self, sign: Sign) {
-        self.gate.borrow_mut().sees(sign, Instant::now());
-        self.gate_moved.notify_one();
+    fn sees(&self, signer: ShortText, sign: Sign) {
+        let mut gates = self.gates.borrow_mut();
+        if sign != Sign::Answered || gates.contains_key(&signer) {
+            gates.entry(signer).or_default().sees(sign, Instant::now());
+            self.gate_moved.notify_one();
+        }
     }
 
-    /// Tells whenever the gate opens or closes.
-    async fn tell_gate(self: Rc<Self>) {
-        let mut is_open = true;
+    /// Tells whenever a gate opens or closes.
+    async fn tell_gates(self: Rc<Self>) {
+        let mut told = BTreeSet::new();
         loop {
-            let closed_until = self.gate.borrow().closed_until(Instant::now());
-            if closed_until.is_none() != is_open {
-                is_open = !is_open;
-                self.tell(News::Open(is_open));
+            let (now, mut closed, mut ends) = (Instant::now(), BTreeSet::new(), Vec::new());
+            self.gates.borrow_mut().retain(|signer, gate| {
+                if let Some(until) = gate.closed_until(now) {
+                    closed.insert(*signer);
+                    ends.push(until);
+                }
+                *gate != Gate::default()
+            });
+            for signer in closed.symmetric_difference(&told) {
+                self.tell(News::Open(*signer, !closed.contains(signer)));
             }
+            told = closed;
             let moved = self.gate_moved.notified();
-            match closed_until {
+            match ends.into_iter().min() {
                 None => moved.await,
                 Some(until) => drop(timeout_at(until, moved).await),
             }
@@ -225,13 +242,14 @@ impl Link {
     fn queue(&self, job: Job) {
         let (questions, charges) = &mut *self.waiting.borrow_mut();
         let is_charge = job.send.operation.operation == Operation::Charge;
+        // The task that rested last has the connection that is most likely to stand.
+        self.arrived[usize::from(true)].notify_last();
         if is_charge {
-            charges.push_back(job)
+            charges.push_back(job);
         } else {
-            questions.push_back(job)
+            questions.push_back(job);
+            self.arrived[usize::from(false)].notify_last();
         }
-        // All tasks that wait look: the one that was woken might take no charges.
-        self.arrived.notify_waiters();
     }
 
     fn take(&self, takes_charges: bool) -> Option<Job> {
@@ -243,7 +261,7 @@ impl Link {
     async fn work(self: Rc<Self>, takes_charges: bool) {
         let mut line = Line::new(&self.settings);
         loop {
-            let arrived = self.arrived.notified();
+            let arrived = self.arrived[usize::from(takes_charges)].notified();
             let Some(job) = self.take(takes_charges) else {
                 let idle = line.connection.as_ref().map(|open| open.idle_until);
                 match idle {
@@ -268,24 +286,18 @@ impl Link {
         let Some(asked) = asked(&job.send) else { return Some(Evidence::NotSent) };
         let is_charge = job.send.operation.operation == Operation::Charge;
         let signer = signer(asked.account);
-        if is_charge && !self.proven.borrow().contains(signer) {
-            let known = self.service.borrow().accounts();
-            if !known.iter().any(|known| known == signer) {
-                self.tell(News::NoKeys(signer.to_owned()));
-            }
+        if is_charge && !self.proven.borrow().contains(&signer) {
             return Some(Evidence::NotSent);
         }
         if is_charge && job.since.elapsed() > WAITED_MAX {
-            self.sees(Sign::Waited);
+            self.sees(signer, Sign::Waited);
         }
         let service = Rc::clone(&self.service.borrow());
         let nonce = nonce()?;
         let request = match service.request(&asked, host_time(), &nonce) {
             Ok(request) => request,
-            Err(Unsent::NoKeys) => {
-                self.tell(News::NoKeys(signer.to_owned()));
-                return Some(Evidence::NotSent);
-            }
+            // The worker raises the alarm.
+            Err(Unsent::NoKeys) => return Some(Evidence::NotSent),
             Err(unsent) => {
                 let (name, account) = (&self.settings.name, asked.account);
                 warn!("channel {name}: a request for {account} is not sent: {unsent}");
@@ -294,7 +306,7 @@ impl Link {
         };
         let sent = self.send(&request, job.until, line).await;
         if !matches!(sent, Sent::Answered(_)) {
-            self.sees(Sign::Failed);
+            self.sees(signer, Sign::Failed);
         }
         let said = match sent {
             Sent::Answered(answer) => {
@@ -304,11 +316,14 @@ impl Link {
             Sent::Lost => return Some(Evidence::Lost),
             Sent::Silence => return None,
         };
-        self.sees(match &said {
-            said if said.slow => Sign::Slow,
-            said if said.failed => Sign::Failed,
-            _ => Sign::Answered,
-        });
+        self.sees(
+            signer,
+            match &said {
+                said if said.slow => Sign::Slow,
+                said if said.failed => Sign::Failed,
+                _ => Sign::Answered,
+            },
+        );
         self.heed(&said, &asked);
         Some(evidence(&asked, &said))
     }
@@ -381,18 +396,21 @@ impl Link {
 
     /// The address to connect to: the first one again after a while.
     fn address(&self) -> usize {
-        let (at, since, failures) = self.access.get();
+        let (at, since, _) = self.access.get();
         if at > 0 && since.elapsed() >= FIRST_AGAIN {
             self.access.set((0, Instant::now(), 0));
             return 0;
         }
-        self.access.set((at, since, failures));
         at
     }
 
     fn worked(&self) {
         let (at, since, _) = self.access.get();
         self.access.set((at, since, 0));
+        if self.is_away.replace(false) {
+            info!("channel {}: answers again", self.settings.name);
+            self.tell(News::Reached(true));
+        }
     }
 
     fn failed(&self, why: &str) {
@@ -403,8 +421,14 @@ impl Link {
         let next = (at + 1) % self.settings.access.len();
         let (name, host) = (&self.settings.name, &self.settings.access[next].host);
         let then = if next == at { String::new() } else { format!("; next: {host}") };
-        warn!("channel {name}: failed {FAILURES_MAX} times in a row, last: {why}{then}");
+        if !self.is_away.get() {
+            warn!("channel {name}: failed {FAILURES_MAX} times in a row, last: {why}{then}");
+        }
         self.access.set((next, Instant::now(), 0));
+        if !self.is_away.replace(true) {
+            self.tell(News::Reached(false));
+            self.went_away.notify_one();
+        }
     }
 
     /// What operators have to know of an answer.
@@ -458,7 +482,7 @@ impl Answer {
 
 /// The question that a request of the engine is; `None`: it is none for a service.
 fn asked(send: &Send) -> Option<Asked<'_>> {
-    let ServiceRequest { account, total, begun_ms, out_trade_no, again, payer } =
+    let ServiceRequest { account, total, begun_ms, out_trade_no, again, payer, .. } =
         send.service.as_deref()?;
     let first = payer.as_ref().and_then(|(method, scene, payer)| {
         First::read(*method, *scene, payer.client_ip, &payer.content)
@@ -492,11 +516,6 @@ fn evidence(asked: &Asked<'_>, said: &Said) -> Evidence {
         currency: said.currency,
         channel_ref: said.channel_ref,
     }
-}
-
-/// Whose keys sign for an account: the part before its merchants.
-pub fn signer(account: &str) -> &str {
-    account.split('/').next().unwrap_or(account)
 }
 
 pub(super) fn nonce() -> Option<[u8; 16]> {

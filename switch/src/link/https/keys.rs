@@ -5,8 +5,10 @@
 
 use super::http::{Answer, Line, Link, News, Sent, host_time, nonce};
 use crate::channel::{Http, HttpRequest};
-use std::collections::HashSet;
+use crate::engine::{Verdicts, signer};
+use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -19,21 +21,35 @@ const RENEWED_AFTER: Duration = Duration::from_secs(12 * 3_600);
 /// And once in this time at most when an answer is signed by an unknown one.
 const UNKNOWN_AFTER: Duration = Duration::from_secs(60);
 
+/// Why keys are not confirmed.
+#[derive(Debug, thiserror::Error)]
+enum Unproven {
+    #[error("the service was not reached, or does not work")]
+    Unasked,
+    #[error("{0}")]
+    Refused(String),
+}
+
 impl Link {
     /// See the module. Ends with the link.
     pub(super) async fn keep_keys(
         self: Rc<Self>,
         mut fresh: mpsc::UnboundedReceiver<Rc<dyn Http>>,
     ) {
-        let (mut pause, mut renewed) = (PAUSE.0, Instant::now());
+        let (mut pause, mut renewed, mut told) = (PAUSE.0, Instant::now(), None);
+        let mut not_before = renewed;
         loop {
-            let missing = self.prove_missing(pause >= PAUSE.1).await;
-            self.tell(News::Tried);
+            let verdicts = Arc::new(self.prove_missing(pause >= PAUSE.1).await);
+            let missing = verdicts.confirmed.len() < self.service.borrow().accounts().len();
+            if told.replace(Arc::clone(&verdicts)).as_ref() != Some(&verdicts) {
+                self.tell(News::Verdicts(verdicts));
+            }
+            let missing = self.stays_away().await || missing;
             let next = if missing { Instant::now() + pause } else { renewed + RENEWED_AFTER };
             pause = if missing { (pause * 2).min(PAUSE.1) } else { PAUSE.0 };
             let unknown = async {
+                sleep_until(not_before).await;
                 self.unknown_key.notified().await;
-                sleep_until(renewed + UNKNOWN_AFTER).await;
             };
             tokio::select! {
                 replaced = timeout_at(next, fresh.recv()) => match replaced {
@@ -43,42 +59,49 @@ impl Link {
                     Err(_) if Instant::now() < renewed + RENEWED_AFTER => {}
                     Err(_) => (self.renew().await, renewed = Instant::now()).0,
                 },
-                () = unknown => (self.renew().await, renewed = Instant::now()).0,
+                () = self.went_away.notified() => {}
+                () = unknown => {
+                    self.renew().await;
+                    (renewed, not_before) = (Instant::now(), Instant::now() + UNKNOWN_AFTER);
+                }
             }
         }
     }
 
-    /// Has the keys of accounts confirmed that are not yet. `true`: some are not.
-    async fn prove_missing(&self, tells: bool) -> bool {
-        let (name, mut missing) = (&self.settings.name, false);
+    /// Has the keys of accounts confirmed that are not yet.
+    async fn prove_missing(&self, tells: bool) -> Verdicts {
+        let (name, mut open) = (&self.settings.name, BTreeSet::new());
         let accounts = self.service.borrow().accounts();
         for account in accounts {
-            if self.proven.borrow().contains(&account) {
+            if self.proven.borrow().contains(&signer(&account)) {
                 continue;
             }
             let service = Rc::clone(&self.service.borrow());
             match self.prove(service, &account).await {
                 Ok(service) => {
                     self.service.replace(service);
-                    self.has_proven(HashSet::from([account]));
+                    self.proven.borrow_mut().insert(signer(&account));
                 }
                 Err(why) => {
-                    missing = true;
+                    open.extend(matches!(why, Unproven::Unasked).then(|| signer(&account)));
                     if tells {
                         warn!("channel {name}: {account} takes no new charge: {why}");
                     }
                 }
             }
         }
-        missing
+        Verdicts { confirmed: self.proven.borrow().clone(), open }
     }
 
-    fn has_proven(&self, accounts: HashSet<String>) {
-        let first = self.proven.borrow().is_empty();
-        self.proven.borrow_mut().extend(accounts);
-        if first {
-            self.tell(News::Up);
+    /// Asks a service that is away: where its payments go elsewhere, nobody else would.
+    async fn stays_away(&self) -> bool {
+        let account = self.proven.borrow().first().copied();
+        if let Some(account) = account.filter(|_| self.is_away.get()) {
+            let service = Rc::clone(&self.service.borrow());
+            // Any answer counts.
+            drop(self.prove(service, account.as_str()).await);
         }
+        self.is_away.get()
     }
 
     /// Fetches the service's keys where it has no fixed ones, then asks for a charge that
@@ -87,24 +110,29 @@ impl Link {
         &self,
         mut service: Rc<dyn Http>,
         account: &str,
-    ) -> Result<Rc<dyn Http>, String> {
-        let nonce = nonce().ok_or("the system gives no random bytes")?;
+    ) -> Result<Rc<dyn Http>, Unproven> {
+        let nonce = nonce().ok_or(Unproven::Unasked)?;
         if let Some(request) = service.keys_request(account, host_time(), &nonce) {
             let answer = self.ask(&request).await?;
             let read = answer.heard(|heard| service.with_keys(account, heard, host_time()));
-            service = read?.into();
+            service = read.map_err(Unproven::Refused)?.into();
         }
-        let request = service.probe(account, host_time(), &nonce).map_err(|why| why.to_string())?;
+        let request = service.probe(account, host_time(), &nonce);
+        let request = request.map_err(|why| Unproven::Refused(why.to_string()))?;
         let answer = self.ask(&request).await?;
-        answer.heard(|heard| service.proves(account, heard, host_time()))?;
+        answer
+            .heard(|heard| service.proves(account, heard, host_time()))
+            .map_err(Unproven::Refused)?;
         Ok(service)
     }
 
-    async fn ask(&self, request: &HttpRequest) -> Result<Answer, String> {
+    async fn ask(&self, request: &HttpRequest) -> Result<Answer, Unproven> {
         let until = Instant::now() + self.settings.reply_timeout;
         match self.send(request, until, &mut Line::new(&self.settings)).await {
-            Sent::Answered(answer) => Ok(answer),
-            _ => Err("the service was not reached".to_owned()),
+            Sent::Answered(answer) if answer.heard(|it| it.status < 500 && it.status != 429) => {
+                Ok(answer)
+            }
+            _ => Err(Unproven::Unasked),
         }
     }
 
@@ -121,9 +149,7 @@ impl Link {
             }
         }
         self.service.replace(service);
-        let known = |account: &String| accounts.contains(account);
-        self.proven.borrow_mut().retain(known);
-        self.has_proven(accounts.iter().cloned().collect());
+        self.proven.replace(accounts.iter().map(|account| signer(account)).collect());
         info!("channel {name}: uses the keys read now");
     }
 

@@ -6,10 +6,11 @@ use crate::channel::{
     Asked, Heard, HostTime, Http, HttpRequest, Notice, Product, Said, Unsent, Unverified,
 };
 use crate::config::Access;
+use crate::engine::Verdicts;
 use crate::engine::input::{Evidence, Operation, OperationId};
 use crate::engine::output::{Send, ServiceRequest};
 use protocol::channel::{ChannelRequest, ChannelStatus, charge_number, kind};
-use protocol::id::OutTradeNo;
+use protocol::id::{MchId, OutTradeNo};
 use protocol::money::{Amount, Currency};
 use rustls::pki_types::PrivateKeyDer;
 use std::sync::Arc;
@@ -155,6 +156,20 @@ struct World {
 
 impl World {
     async fn new(played: &Played, access: Vec<Access>, connections: u16) -> Self {
+        let mut world = Self::unconfirmed(played, access, connections);
+        while world.verdicts().await.confirmed.is_empty() {}
+        world
+    }
+
+    async fn verdicts(&mut self) -> Arc<Verdicts> {
+        loop {
+            if let News::Verdicts(verdicts) = self.news.recv().await.unwrap() {
+                return verdicts;
+            }
+        }
+    }
+
+    fn unconfirmed(played: &Played, access: Vec<Access>, connections: u16) -> Self {
         let tls = rustls::ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .unwrap()
@@ -169,9 +184,7 @@ impl World {
             tls: Arc::new(tls),
         };
         let (sender, news) = mpsc::unbounded_channel();
-        let mut world = Self { link: start(settings, Box::new(Plain), sender).unwrap(), news };
-        while !matches!(world.news.recv().await, Some(News::Up)) {}
-        world
+        Self { link: start(settings, Box::new(Plain), sender).unwrap(), news }
     }
 
     fn ask(&self, operation: Operation, sequence: u64) {
@@ -188,6 +201,7 @@ impl World {
             account: "1900000109/19".into(),
             total: amount,
             begun_ms: 0,
+            mch_id: MchId::parse(b"m").unwrap(),
             out_trade_no: OutTradeNo::parse(b"a").unwrap(),
             again: false,
             payer: None,
@@ -264,6 +278,33 @@ fn a_connection_that_ends_without_an_answer_says_that_nobody_knows() {
         world.ask(Operation::Charge, ENDS);
         let (sequence, evidence) = world.heard().await;
         assert!(sequence == ENDS && matches!(evidence, Evidence::Lost), "{evidence:?}");
+    });
+}
+
+#[test]
+fn a_service_that_fails_is_told_to_be_away_and_found_again_without_a_payment() {
+    run(async {
+        let played = play().await;
+        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
+        (0..5).for_each(|_| world.ask(Operation::Charge, ENDS));
+        let (mut reached, mut paused) = (Vec::new(), None);
+        while reached.len() < 2 || paused.is_none() {
+            match world.news.recv().await.unwrap() {
+                News::Reached(is) => reached.push(is),
+                News::Open(signer, false) => paused = Some(signer),
+                _ => {}
+            }
+        }
+        assert_eq!((reached, paused.unwrap().as_str()), (vec![false, true], "1900000109"));
+    });
+}
+
+#[test]
+fn a_service_that_is_away_says_nothing_against_the_keys() {
+    run(async {
+        let (played, stranger) = (play().await, play().await);
+        let verdicts = World::unconfirmed(&played, vec![stranger.access], 1).verdicts().await;
+        assert_eq!((verdicts.confirmed.len(), verdicts.open.len()), (0, 1));
     });
 }
 

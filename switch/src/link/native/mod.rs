@@ -7,6 +7,7 @@
 //!
 //! Tested with a played channel.
 
+mod frames;
 #[cfg(test)]
 mod tests;
 
@@ -16,7 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::channel::ChannelReply;
 use protocol::code::CloseCode;
 use protocol::frame::Splitter;
 use tokio::sync::Notify;
@@ -26,7 +26,7 @@ use crate::link::service::ServiceLink;
 
 use crate::clock;
 use crate::config::ChannelSection;
-use crate::engine::input::{Evidence, OperationId};
+use crate::engine::input::OperationId;
 use crate::engine::output::Send;
 use crate::lookup::Target;
 use crate::metrics::{ChannelMetrics, Metrics};
@@ -174,7 +174,7 @@ impl Link {
             stream.since_us.set(clock::mono_us());
         }
         let correlation = send.operation.pack();
-        send.request.encode_frame(correlation, &mut buffer);
+        frames::encode(send, &mut buffer);
         stream.dirty.set(true);
         if send.operation.sequence.is_multiple_of(SAMPLE) {
             self.sample(correlation);
@@ -378,17 +378,7 @@ impl Link {
             self.metrics.channel_round_trip.record(took);
         }
         self.count(|channel| channel.answered.add(1));
-        let evidence = match ChannelReply::decode(kind, body) {
-            Ok(reply) => Evidence::Answered {
-                status: reply.status,
-                detail: reply.detail,
-                charge_no: reply.charge_no,
-                amount: reply.amount,
-                currency: reply.currency,
-                channel_ref: reply.channel_ref,
-            },
-            Err(_) => Evidence::Lost,
-        };
+        let evidence = frames::evidence(kind, body, self.settings.details);
         self.inbox.push(operation.shard, Item::Evidence(operation, evidence));
     }
 }

@@ -1,10 +1,17 @@
 use std::net::SocketAddr;
 
-use protocol::channel::{ChannelRequest, charge_number, kind};
+use protocol::channel::{
+    ChannelReply, ChannelRequest, ChannelStatus, Details, charge_number, kind,
+};
+use protocol::code::{Method, Scene};
+use protocol::frame::HEADER_LEN;
+use protocol::id::{MchId, OutTradeNo, ShortText};
+use protocol::message::{Offer, OfferKind};
 use protocol::money::{Amount, Currency};
 
 use super::*;
-use crate::engine::input::Operation;
+use crate::engine::input::{Evidence, Operation};
+use crate::engine::output::{Payer, ServiceRequest};
 use crate::serve::testing::{Cluster, Node, eventually_async};
 use crate::tls::{ALPN_CHANNEL, Credentials};
 
@@ -111,4 +118,54 @@ fn what_a_channel_does_not_take_in_time_never_reaches_it() {
         })
         .await;
     });
+}
+
+#[test]
+fn details_follow_a_charge_that_stays_what_it_is() {
+    let (plain, mut frame) = (charge(1), Vec::new());
+    frames::encode(&plain, &mut frame);
+    let end = frame.len();
+    assert!(Details::of(&frame[HEADER_LEN..]).is_none());
+    let content = b"\x06notify\x05payer\x03POS\x01\x05store\x017"[..].into();
+    let service = ServiceRequest {
+        account: "".into(),
+        total: plain.request.amount,
+        begun_ms: 0,
+        mch_id: MchId::parse(b"m").unwrap(),
+        out_trade_no: OutTradeNo::parse(b"no").unwrap(),
+        again: false,
+        payer: Some((Method::QrCode, Scene::Pos, Arc::new(Payer { client_ip: [9; 16], content }))),
+    };
+    frame.clear();
+    frames::encode(&Send { service: Some(Arc::new(service)), ..charge(1) }, &mut frame);
+    let kinds = [Method::QrCode.wire(), Scene::Pos.wire()];
+    let texts = b"\x01m\x02no\x05payer\x03POS\x01\x05store\x017";
+    assert_eq!(frame[end..], [&kinds[..], &[9; 16], texts].concat());
+    assert_eq!(ChannelRequest::decode(kind::CHARGE, &frame[HEADER_LEN..]), Ok(plain.request));
+    let mut again = Vec::new();
+    Details::of(&frame[HEADER_LEN..]).unwrap().encode(&mut again);
+    assert_eq!(again, frame[end..]);
+    assert!((HEADER_LEN..frame.len()).all(|cut| Details::of(&frame[HEADER_LEN..cut]).is_none()));
+}
+
+#[test]
+fn only_a_pending_charge_at_a_channel_with_details_has_an_offer() {
+    let ChannelRequest { charge_no, currency, .. } = charge(1).request;
+    for (asked, status, details, is_offered) in [
+        (kind::CHARGE, ChannelStatus::Pending, true, true),
+        (kind::QUERY, ChannelStatus::Pending, true, true),
+        (kind::CHARGE, ChannelStatus::Pending, false, false),
+        (kind::CHARGE, ChannelStatus::Success, true, false),
+        (kind::REFUND, ChannelStatus::Pending, true, false),
+    ] {
+        let (kind, channel_ref, mut body) = (asked | kind::REPLY, ShortText::EMPTY, Vec::new());
+        ChannelReply { kind, status, detail: 0, charge_no, amount: 0, currency, channel_ref }
+            .encode(&mut body);
+        Offer { kind: OfferKind::QrCode, until_ms: 1, text: "code".into() }.encode(&mut body);
+        match frames::evidence(kind, &body, details) {
+            Evidence::Offered { offer, .. } => assert!(is_offered && offer.text == "code"),
+            Evidence::Answered { status: said, .. } => assert!(!is_offered && said == status),
+            other => panic!("{other:?}"),
+        }
+    }
 }

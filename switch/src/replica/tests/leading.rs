@@ -1,6 +1,7 @@
 //! Elections, leadership transfers, and disks that hang under a leader.
 
 use super::*;
+use crate::replica::Fitness;
 
 #[test]
 fn a_dead_leader_is_followed_by_the_next_in_order_with_everything_committed() {
@@ -119,22 +120,35 @@ fn a_site_that_is_about_to_stop_is_not_given_its_shards_back() {
 #[test]
 fn a_site_that_cannot_do_all_leads_only_while_nobody_else_can() {
     let mut cluster = Cluster::led(3);
-    cluster.site(1).replica.set_unfit(true);
+    cluster.site(1).replica.set_fitness(Fitness::Partial);
     cluster.ticks(700);
     assert_eq!(cluster.leader(), Some(2));
     assert_eq!(cluster.site(1).replica.counters().elections, 1, "it led once");
     // No site is fit: the leader stays.
     for site in [2, 3] {
-        cluster.site(site).replica.set_unfit(true);
+        cluster.site(site).replica.set_fitness(Fitness::Partial);
     }
     cluster.ticks(20);
     let terms = |cluster: &mut Cluster| [1, 2, 3].map(|site| cluster.site(site).replica.term());
     let (leader, before) = (cluster.leader(), terms(&mut cluster));
     cluster.ticks(700);
     assert_eq!((cluster.leader(), terms(&mut cluster)), (leader, before));
-    cluster.site(1).replica.set_unfit(false);
+    cluster.site(1).replica.set_fitness(Fitness::Full);
     cluster.ticks(400);
     assert_eq!(cluster.leader(), Some(1));
+}
+
+#[test]
+fn a_site_that_can_do_nothing_hands_over_to_one_that_can_do_a_part() {
+    let mut cluster = Cluster::led(3);
+    for (site, fitness) in [(3, Fitness::Partial), (2, Fitness::Unfit)] {
+        cluster.site(site).replica.set_fitness(fitness);
+    }
+    cluster.ticks(20);
+    cluster.site(1).replica.set_fitness(Fitness::Unfit);
+    cluster.ticks(700);
+    assert_eq!(cluster.leader(), Some(3));
+    assert_eq!([1, 2, 3].map(|site| cluster.site(site).replica.counters().elections), [1, 0, 1]);
 }
 
 #[test]
@@ -221,4 +235,18 @@ fn a_disk_that_hangs_again_and_again_does_not_get_its_shard_back_each_time() {
     assert!(before >= 6, "it would: {before} times");
     let now = elected_while_the_disk_hangs(true);
     assert!(now <= 2, "{now} times");
+}
+
+#[test]
+fn a_follower_without_memory_falls_behind_and_catches_up() {
+    let mut cluster = Cluster::led(3);
+    let last = |cluster: &mut Cluster| [1, 2, 3].map(|site| cluster.site(site).replica.last());
+    let before = last(&mut cluster)[0];
+    cluster.site(3).replica.set_full(true);
+    cluster.site(1).replica.propose(b"more".to_vec()).unwrap();
+    cluster.ticks(200);
+    assert_eq!((cluster.leader(), last(&mut cluster)), (Some(1), [before + 1, before + 1, before]));
+    cluster.site(3).replica.set_full(false);
+    cluster.ticks(200);
+    assert_eq!(last(&mut cluster), [before + 1; 3]);
 }

@@ -104,7 +104,8 @@ impl NodeControl {
             if shard.engine.held >= self.orders_max {
                 return Some(format!("shard {number} holds engine.orders_max_per_shard payments"));
             }
-            let mut channels = shard.engine.channels.iter();
+            let channels = shard.engine.channels.iter();
+            let mut channels = channels.filter(|channel| self.routed.contains(&channel.number));
             let takes = channels.any(|channel| channel.up && channel.misfit.is_none());
             (!takes).then(|| format!("shard {number} has no channel that can be reached"))
         })

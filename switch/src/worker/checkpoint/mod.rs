@@ -153,6 +153,8 @@ pub(super) struct Checkpointer<D: Disk = FileDisk> {
     /// Shards whose checkpoint is on its way to another site: it stays the
     /// newest, and the log behind it stays, until it is there.
     held: Vec<usize>,
+    /// The last checkpoint has failed.
+    fails: bool,
     not_before_us: u64,
     next_slice_us: u64,
     /// Payments of all shards at the last slice.
@@ -214,6 +216,7 @@ impl<D: Disk> Checkpointer<D> {
             release_failed: false,
             release_not_before_us: 0,
             held: Vec::new(),
+            fails: false,
             not_before_us: 0,
             next_slice_us: 0,
             payments: 0,
@@ -230,6 +233,11 @@ impl<D: Disk> Checkpointer<D> {
     /// Whether the shard's state is being written.
     pub(super) fn writes(&self, at: usize) -> bool {
         self.active.as_ref().is_some_and(|active| active.at == at)
+    }
+
+    /// Whether the last checkpoint has failed.
+    pub(super) fn fails(&self) -> bool {
+        self.fails
     }
 
     /// These shards' newest checkpoints are on their way to other sites, or other states here.
@@ -415,7 +423,7 @@ impl<D: Disk> Checkpointer<D> {
                     shard.engine.checkpoint_is_durable(now);
                 }
                 self.metrics.checkpoints.add(1);
-                self.active = None;
+                (self.active, self.fails) = (None, false);
             }
             Err(error) => self.fail(&error.to_string(), shards, now),
         }
@@ -429,7 +437,7 @@ impl<D: Disk> Checkpointer<D> {
             // Due again at once, after the pause.
             shard.call_for_checkpoint();
         }
-        self.not_before_us = now.mono_us + RETRY_US;
+        (self.fails, self.not_before_us) = (true, now.mono_us + RETRY_US);
         self.metrics.checkpoint_failures.add(1);
         let (shard, index) = (active.shard, active.base.index);
         error!(shard, index, "checkpoint of shard {shard} at index {index} failed: {why}");

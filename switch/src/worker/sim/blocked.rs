@@ -13,7 +13,7 @@ fn a_shard_that_cannot_propose_holds_up_no_other() {
     let leads =
         |sites: &mut Sites, shard: usize| sites.process(0).worker.shards[shard].replica.leads();
     sites.until(|sites| leads(sites, 0));
-    // Hand-overs are tried again: some are refused while the shard changes hands.
+    // Leadership transfers are tried again: some are refused while the shard changes hands.
     sites.until(|sites| {
         for other in 1..3 {
             sites.process(other).worker.shards[1].replica.transfer(1);

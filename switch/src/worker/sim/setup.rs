@@ -313,6 +313,7 @@ fn channel(number: u16, own_us: u64, patient: bool, random: &mut Random) -> Chan
         in_flight_max: 1_000,
         resolver_per_second: 50,
         service: None,
+        details: false,
     }
 }
 

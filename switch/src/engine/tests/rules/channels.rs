@@ -41,7 +41,7 @@ fn rename(world: &mut World, channel: u16, name: &str) -> Result<String, String>
 fn a_channel_that_needs_a_pause_is_the_last_choice_and_never_refused() {
     let mut world = World::with(config(vec![channel(1), channel(2)]));
     let mut tell = |no: &str, channel, open| {
-        world.give(Input::ChannelOpen { channel, open });
+        world.give(Input::ChannelOpen { channel, signer: short(""), open });
         world.charged(no, 100).channel
     };
     assert_eq!(tell("a", 1, true), 1);
@@ -272,4 +272,15 @@ fn a_refund_over_a_channel_that_is_gone_is_not_asked_for_again() {
     world.decide(Some("r1"), true, "ben");
     world.settle();
     assert_eq!(world.query("a").refunded, 10);
+}
+
+#[test]
+fn answers_that_do_not_come_in_time_are_counted() {
+    let mut world = World::new();
+    world.charged("a", 100);
+    world.paid("b", 100);
+    for waits_for in ["the charge", "the first question"] {
+        world.pass(5 * SECOND + 3 * SECOND / 4);
+        assert_eq!(world.engine.take_timeouts().next(), Some((1, 1)), "{waits_for}");
+    }
 }

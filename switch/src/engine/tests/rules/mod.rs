@@ -13,6 +13,7 @@ mod refusals;
 mod services;
 mod shut;
 mod slow;
+mod takeovers;
 
 use super::driver::*;
 use crate::engine::config::ChannelConfig;

@@ -13,7 +13,7 @@ use protocol::message::{Offer, OfferKind};
 use std::sync::Arc;
 
 /// A channel as orders at WeChat Pay are configured.
-fn orders(number: u16) -> ChannelConfig {
+pub(super) fn orders(number: u16) -> ChannelConfig {
     let mut channel = service(number);
     if let Some(service) = &mut channel.service {
         (service.offers, service.reverse_not_before_us) = (true, 0);
@@ -21,7 +21,7 @@ fn orders(number: u16) -> ChannelConfig {
     channel
 }
 
-fn qr_code(text: &str) -> Arc<Offer> {
+pub(super) fn qr_code(text: &str) -> Arc<Offer> {
     let (kind, until_ms) = (OfferKind::QrCode, START_WALL / 1000 + 600_000);
     Arc::new(Offer { kind, until_ms, text: text.to_owned() })
 }
@@ -309,4 +309,32 @@ fn payments_without_an_offer_are_as_before() {
     world.answer(&charge, ChannelStatus::Pending);
     assert_eq!(asked_now(&mut world, "a"), (OrderState::WaitPayer, None));
     assert!(world.engine.offers.is_empty());
+}
+
+fn with_details(number: u16) -> ChannelConfig {
+    ChannelConfig { details: true, idempotent_pay: false, ..channel(number) }
+}
+
+#[test]
+fn a_native_channel_with_details_hears_once_who_pays_and_may_bring_an_offer() {
+    let mut world = World::with(config(vec![with_details(1)]));
+    let charge = world.charged("a", 100);
+    let asked = charge.service.as_ref().unwrap();
+    assert_eq!((asked.mch_id, &*asked.payer.as_ref().unwrap().2.content), (mch(), &b"content"[..]));
+    world.evidence(charge.operation, Evidence::Lost);
+    let question = next(&mut world, Operation::Query);
+    assert!(question.service.as_ref().unwrap().payer.is_none());
+    offer(&mut world, &question, "code");
+    world.crash_at(world.log.len());
+    assert_eq!(asked_now(&mut world, "a"), (OrderState::WaitPayer, Some("code".to_owned())));
+    world.assert_follower_agrees();
+}
+
+#[test]
+fn below_their_level_details_are_not_sent_and_offers_not_recorded() {
+    let mut world = World::released(config(vec![with_details(1), channel(2)]));
+    let charge = world.charged("a", 100);
+    assert_eq!(charge.channel, 2);
+    offer(&mut world, &charge, "code");
+    assert_eq!(asked_now(&mut world, "a"), (OrderState::WaitPayer, None));
 }

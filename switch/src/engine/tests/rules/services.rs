@@ -2,14 +2,16 @@
 //! pays, and reversals that only the state of a charge settles.
 
 use super::*;
-use crate::engine::Level;
 use crate::engine::config::ServiceConfig;
+use crate::engine::input::Input;
 use crate::engine::order::AttemptState;
 use crate::engine::record::{AccountPut, Begin, ForService, NextAttempt, Record, Records, append};
+use crate::engine::{Level, Verdicts};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Method, OrderState, Reason, RefundState, Scene};
 use protocol::id::{MchId, ShortText};
 use protocol::money::Amount;
+use std::sync::Arc;
 
 pub(super) fn short(text: &str) -> ShortText {
     ShortText::new(text.as_bytes()).unwrap()
@@ -26,6 +28,7 @@ pub(super) fn service(number: u16) -> ChannelConfig {
             kind: short("wechatpay"),
             offers: false,
             reverse_not_before_us: 15 * SECOND,
+            keys: String::new(),
             refund_plan_us: vec![10 * SECOND, 60 * SECOND, 300 * SECOND, 1_800 * SECOND],
         }),
         ..channel(number)
@@ -333,4 +336,74 @@ fn a_refund_that_the_service_works_on_never_comes_before_an_operator() {
     assert_eq!(world.query_refund("a", "r").state, RefundState::Processing);
     assert!(!has_alarm(&world, AlarmKind::InDoubtTooLong));
     assert!(world.view("a").attempts.iter().all(|a| a.state == AttemptState::Succeeded));
+}
+
+#[test]
+fn a_pause_of_one_account_sends_no_other_elsewhere() {
+    let mut world = world_with(vec![service(1), channel(2)]);
+    world.give(Input::ChannelOpen { channel: 1, signer: short("1900000110"), open: false });
+    assert_eq!(world.charged("a", 100).channel, 1);
+    world.give(Input::ChannelOpen { channel: 1, signer: short("1900000109"), open: false });
+    assert_eq!(world.charged("b", 100).channel, 2);
+}
+
+/// The site has the keys of this account only.
+fn confirm(world: &mut World, signer: &str) {
+    let verdicts = Verdicts { confirmed: [short(signer)].into(), ..Verdicts::default() };
+    world.give(Input::ChannelKeys { channel: 1, verdicts: Arc::new(verdicts) });
+}
+
+/// Whose keys are missing a moment later.
+fn missing(world: &mut World) -> Option<String> {
+    world.pass(SECOND);
+    let missing = world.engine.missing_keys(world.now).next();
+    assert_eq!(world.engine.fits(), missing.is_none(), "such a site lets others lead");
+    missing.map(|(_, signer)| signer.to_string())
+}
+
+#[test]
+fn a_site_without_the_keys_of_an_account_starts_nothing_under_it() {
+    let mut world = world_with(vec![service(1)]);
+    confirm(&mut world, "1900000109");
+    let open = world.charged("a", 100);
+    assert_eq!(missing(&mut world), None);
+
+    world.put_account(Some(mch()), "1900000110").unwrap();
+    assert_eq!(missing(&mut world).unwrap(), "1900000110");
+    let asked = world.pay("b", 100);
+    assert_eq!(world.order_reply(asked).unwrap().code, Code::ChannelUnavailable);
+    confirm(&mut world, "1900000110");
+    world.paid("b", 100);
+    assert_eq!(missing(&mut world).unwrap(), "1900000109", "a payment is open there");
+    world.answer(&open, ChannelStatus::Success);
+    assert_eq!(missing(&mut world), None);
+
+    let asked = world.refund("a", "r", 40);
+    assert_eq!(world.refund_reply(asked).unwrap().code, Code::ChannelUnavailable);
+    assert_eq!(missing(&mut world).unwrap(), "1900000109", "another site may have them");
+    world.pass(60 * SECOND);
+    assert!(missing(&mut world).is_some(), "the merchant's next request moves nothing");
+    world.pass(3_600 * SECOND);
+    assert_eq!(missing(&mut world), None);
+}
+
+#[test]
+fn keys_that_the_service_could_not_be_asked_about_are_not_missing() {
+    let mut world = world_with(vec![service(1), channel(2)]);
+    let verdicts = Verdicts { open: [short("1900000109")].into(), ..Verdicts::default() };
+    world.give(Input::ChannelKeys { channel: 1, verdicts: Arc::new(verdicts) });
+    assert_eq!(missing(&mut world), None);
+    assert_eq!(world.charged("a", 100).channel, 2);
+}
+
+#[test]
+fn a_site_misses_the_keys_for_a_refund_that_was_taken_with_them() {
+    let mut world = world_with(vec![service(1)]);
+    world.paid("a", 100);
+    world.put_account(Some(mch()), "1900000110").unwrap();
+    world.refund("a", "r", 40);
+    confirm(&mut world, "1900000110");
+    assert_eq!(world.engine.missing_keys(world.now).next(), None, "nothing is open yet");
+    world.settle();
+    assert_eq!(missing(&mut world).unwrap(), "1900000109");
 }

@@ -1,0 +1,149 @@
+//! Which accounts this site can sign for, and which of them need a pause.
+//!
+//! Keys lie in each site's own files, so nothing here is replicated. A site that lacks keys which
+//! its shard needs starts nothing under that account, and lets another site lead.
+//!
+//! Tested in `tests/rules/services.rs`.
+
+use super::Engine;
+use super::input::Now;
+use protocol::id::ShortText;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// What a payment service has said of this site's keys, by [`signer`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Verdicts {
+    /// It has confirmed them.
+    pub confirmed: BTreeSet<ShortText>,
+    /// It could not be asked. They take no charge yet, and nothing is wrong with this site.
+    pub open: BTreeSet<ShortText>,
+}
+
+/// Between two looks whether missing keys are still needed, microseconds.
+const LOOK_US: u64 = 1_000_000;
+/// A refused refund needs them so long. Its merchant asks again: where no site has them, the
+/// leadership goes round once in this time.
+const REFUSED_US: u64 = 3_600_000_000;
+
+/// Whose keys sign for an account: the part before its merchants.
+pub fn signer(account: &str) -> ShortText {
+    let first = account.split('/').next().unwrap_or(account);
+    ShortText::new(first.as_bytes()).unwrap_or_default()
+}
+
+/// What the link to one channel says of its accounts.
+#[derive(Default)]
+pub(super) struct Signers {
+    /// `None`: the channel needs no keys, or has not been tried.
+    verdicts: Option<Arc<Verdicts>>,
+    /// Their new charges go elsewhere where they can.
+    paused: BTreeSet<ShortText>,
+    /// One that is needed and not confirmed.
+    missing: Option<ShortText>,
+    /// When to look for such again, monotonic microseconds.
+    look_us: Option<u64>,
+}
+
+impl Signers {
+    pub(super) fn judge(&mut self, verdicts: Arc<Verdicts>) {
+        (self.verdicts, self.look_us) = (Some(verdicts), Some(0));
+    }
+
+    pub(super) fn set_open(&mut self, signer: ShortText, open: bool) {
+        match open {
+            true => self.paused.remove(&signer),
+            false => self.paused.insert(signer),
+        };
+    }
+
+    /// The same for another state of the shard, which may need other accounts.
+    pub(super) fn inherit(&mut self, from: &mut Self) {
+        *self = Self { look_us: Some(0), ..std::mem::take(from) };
+    }
+
+    pub(super) fn is_unconfirmed(&self, account: &str) -> bool {
+        self.verdicts.as_ref().is_some_and(|it| !it.confirmed.contains(&signer(account)))
+    }
+
+    /// The site has no keys for it, or the service refuses them.
+    pub(super) fn lacks(&self, account: &str) -> bool {
+        self.is_unconfirmed(account)
+            && self.verdicts.as_ref().is_some_and(|it| !it.open.contains(&signer(account)))
+    }
+
+    pub(super) fn is_paused(&self, account: &str) -> bool {
+        !self.paused.is_empty() && self.paused.contains(&signer(account))
+    }
+
+    pub(super) fn has_all(&self) -> bool {
+        self.missing.is_none()
+    }
+
+    /// The shard needs this account from now on.
+    pub(super) fn needs(&mut self, account: &str) {
+        if self.lacks(account) {
+            self.look_us.get_or_insert(0);
+        }
+    }
+
+    /// Money did not go back for want of this account's keys.
+    pub(super) fn refused(&mut self, account: &str, now: Now) {
+        (self.missing, self.look_us) = (Some(signer(account)), Some(now.mono_us + REFUSED_US));
+    }
+}
+
+impl Engine {
+    /// Channels whose keys file lacks an account that this shard needs, each with such an account.
+    /// Walks over all merchants when keys have changed, or while some are missing.
+    pub fn missing_keys(&mut self, now: Now) -> impl Iterator<Item = (u16, ShortText)> {
+        for at in 0..self.channels.len() {
+            if self.channels[at].signers.look_us.is_some_and(|due| due <= now.mono_us) {
+                let missing = self.find_missing(at);
+                let signers = &mut self.channels[at].signers;
+                (signers.missing, signers.look_us) =
+                    (missing, missing.map(|_| now.mono_us + LOOK_US));
+            }
+        }
+        let channels = (1..).zip(&self.channels);
+        channels.filter_map(|(number, channel)| Some((number, channel.signers.missing?)))
+    }
+
+    /// Money goes back from an attempt. Whoever leads next must be able to ask about it.
+    pub(super) fn need_keys_of(&mut self, sequence: u64, ordinal: u8) {
+        let Some(attempt) = self.orders.attempt(sequence, ordinal) else { return };
+        if let Some(channel) = self.channels.get_mut(usize::from(attempt.channel).wrapping_sub(1)) {
+            channel.signers.needs(self.accounts.text(attempt.account));
+        }
+    }
+
+    /// A new merchant is charged to the accounts of all.
+    pub(super) fn need_keys_of_all(&mut self) {
+        for (channel, config) in self.channels.iter_mut().zip(&self.config.channels) {
+            let service = config.service.as_ref();
+            if let Some(account) = service.and_then(|it| self.accounts_of_all.of(&it.kind)) {
+                channel.signers.needs(account);
+            }
+        }
+    }
+
+    /// Among the accounts of open payments and those that new ones would be charged to.
+    fn find_missing(&self, at: usize) -> Option<ShortText> {
+        let number = self.config.channels[at].number;
+        self.service(number)?;
+        let attempts = self.orders.busy.ones().flat_map(|sequence| {
+            let refunds = self.orders.refunds_of(sequence).filter(|(_, refund)| refund.is_open());
+            let earlier =
+                refunds.filter_map(move |(_, it)| self.orders.attempt(sequence, it.attempt));
+            earlier.chain([&self.orders[sequence].attempt])
+        });
+        let open = attempts.filter(|attempt| attempt.channel == number);
+        let open = open.map(|attempt| self.accounts.text(attempt.account));
+        let merchants = 0..self.merchants.entries().len() as u32;
+        let mut needed = open.chain(merchants.filter_map(|place| self.account(place, number)));
+        let signers = &self.channels[at].signers;
+        needed
+            .find(|account| !account.is_empty() && signers.lacks(account))
+            .map(|account| signer(account))
+    }
+}

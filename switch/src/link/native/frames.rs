@@ -1,0 +1,53 @@
+//! From the engine's requests to a native channel's frames, and from its frames to evidence.
+
+use std::sync::Arc;
+
+use protocol::channel::{ChannelReply, ChannelStatus, Details, kind};
+use protocol::frame;
+use protocol::message::Offer;
+
+use crate::channel::first::First;
+use crate::engine::input::Evidence;
+use crate::engine::output::Send;
+
+/// Appends the frame of a request.
+pub(super) fn encode(send: &Send, out: &mut Vec<u8>) {
+    let start = frame::begin(out, send.request.kind, send.operation.pack());
+    send.request.encode(out);
+    if let Some(details) = details(send) {
+        details.encode(out);
+    }
+    frame::end(out, start);
+}
+
+fn details(send: &Send) -> Option<Details<'_>> {
+    let asked = send.service.as_deref()?;
+    let &(method, scene, ref payer) = asked.payer.as_ref()?;
+    let first = First::read(method, scene, payer.client_ip, &payer.content)?;
+    Some(Details {
+        method,
+        scene,
+        client_ip: payer.client_ip,
+        mch_id: asked.mch_id,
+        out_trade_no: asked.out_trade_no,
+        payer_token: first.payer_token.as_bytes(),
+        device_id: first.device_id.as_bytes(),
+        tags: first.tags,
+    })
+}
+
+/// What a reply says. Only a channel with `details` is known to mean an offer by what follows it.
+pub(super) fn evidence(kind: u8, body: &[u8], details: bool) -> Evidence {
+    let Ok((reply, parts)) = ChannelReply::decode_with_parts(kind, body) else {
+        return Evidence::Lost;
+    };
+    let ChannelReply { status, detail, charge_no, amount, currency, channel_ref, .. } = reply;
+    if details
+        && status == ChannelStatus::Pending
+        && matches!(kind & !kind::REPLY, kind::CHARGE | kind::QUERY)
+        && let Some(offer) = Offer::of(parts)
+    {
+        return Evidence::Offered { charge_no, offer: Arc::new(offer) };
+    }
+    Evidence::Answered { status, detail, charge_no, amount, currency, channel_ref }
+}
