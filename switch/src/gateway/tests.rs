@@ -467,7 +467,7 @@ fn what_has_waited_too_long_behind_others_is_refused_unread() {
 /// for all of it.
 #[test]
 fn a_stream_has_its_turn_and_then_the_others_have_theirs() {
-    const QUERIES: usize = 1_000;
+    const QUERIES: usize = 2_000;
     with_room(2 * QUERIES, 1, async |site| {
         let accept = async { site.endpoint.accept().await.unwrap().await.unwrap() };
         let (quic, client) = tokio::join!(accept, site.connect());

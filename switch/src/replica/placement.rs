@@ -248,6 +248,11 @@ impl Health {
         self.partial = if partial { self.partial | bit } else { self.partial & !bit };
     }
 
+    /// Only leaders hear who is willing, so a new one knows of nobody.
+    pub(super) fn forget_willing(&mut self) {
+        (self.unwilling, self.partial) = (u64::MAX, 0);
+    }
+
     pub(super) fn is_partial(&self, site: u64) -> bool {
         members::has(self.partial, site)
     }

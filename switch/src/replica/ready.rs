@@ -116,6 +116,7 @@ impl Replica {
         if self.leading.is_none() && self.is_leader() && settled {
             self.leading = Some(self.node.raft.term);
             self.counters.elections += 1;
+            self.health.forget_willing();
             out.steps.push(Step::Lead { term: self.node.raft.term });
         }
     }

@@ -233,7 +233,7 @@ impl fmt::Display for Repetition {
         }
         let level: Vec<u64> = self.level_ms.iter().flatten().copied().collect();
         if !level.is_empty() {
-            write!(f, ", level {level:?} ms after their return")?;
+            write!(f, ", caught up {level:?} ms after their return")?;
         }
         if hit {
             let spread = Spread::of(self.unavailability_ms.iter().map(|shard| shard.ms));
