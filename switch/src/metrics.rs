@@ -420,6 +420,8 @@ pub struct Metrics {
     pub clock_offset_s: Gauge,
     /// Limits that are used up.
     pub limits_reached: Gauge,
+    /// 1 while idle cores are kept awake.
+    pub cores_awake: Gauge,
     /// Packets of other sites that were not to be understood.
     pub packets_refused: Counter,
     /// Messages that were lost. Only grows.
@@ -522,6 +524,7 @@ impl Metrics {
             certificates: Mutex::default(),
             clock_offset_s: Gauge::default(),
             limits_reached: Gauge::default(),
+            cores_awake: Gauge::default(),
             handshakes: Gauge::default(),
             inbox_batches: Gauge::default(),
             in_flight: Gauge::default(),

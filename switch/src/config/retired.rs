@@ -1,8 +1,7 @@
 //! Keys that earlier versions read: accepted in every file, without a meaning.
 
 /// Section and key.
-const RETIRED: [(&str, &str); 5] = [
-    ("worker", "awake_from_rate"),
+const RETIRED: [(&str, &str); 4] = [
     ("worker", "awake_latency_us"),
     ("worker", "awake_share_percent"),
     ("worker", "cpu"),

@@ -250,6 +250,8 @@ pub struct WorkerConfig {
     /// Unanswered requests of all connections before new ones are shed. Where there are
     /// several gateways, each has half of it at most.
     pub outstanding_max: u32,
+    /// Requests a second from which idle cores are kept awake; 0: never.
+    pub awake_from_rate: u32,
 }
 
 impl Default for WorkerConfig {
@@ -259,6 +261,7 @@ impl Default for WorkerConfig {
             queue_delay_max_ms: 100,
             block_max_bytes: 1 << 20,
             outstanding_max: 65_536,
+            awake_from_rate: 5_000,
         }
     }
 }

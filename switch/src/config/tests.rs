@@ -404,7 +404,7 @@ fn unreadable_files_are_named() {
 
 #[test]
 fn keys_of_earlier_versions_are_accepted_and_named() {
-    let text = "[worker]\nawake_from_rate = 10\ncpu = 1\ndelay_target_ms = \"x\"\n";
+    let text = "[worker]\nawake_latency_us = 10\ncpu = 1\ndelay_target_ms = \"x\"\n";
     let config = parse(&good().replace("[worker]\n", text)).unwrap();
-    assert_eq!(config.retired, ["worker.awake_from_rate", "worker.cpu", "worker.delay_target_ms"]);
+    assert_eq!(config.retired, ["worker.awake_latency_us", "worker.cpu", "worker.delay_target_ms"]);
 }

@@ -187,6 +187,7 @@ impl Metrics {
         let help = "Distance of the host's clock from the site's time, which follows it slowly.";
         page.gauge("clock_offset_seconds", help, &self.clock_offset_s);
         page.gauge("limits_reached", "Limits that are used up.", &self.limits_reached);
+        page.gauge("cores_awake", "1 while idle cores are kept awake.", &self.cores_awake);
         page.gauge("in_flight", "Unanswered requests of gateways.", &self.in_flight);
         let help = "Requests that wait for the worker or its log.";
         page.gauge("waiting", help, &self.waiting);

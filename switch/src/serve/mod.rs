@@ -7,6 +7,7 @@
 //! thread starts them in order, waits for a signal or a failure, and stops them
 //! in the reverse order.
 
+mod awake;
 mod bootstrap;
 mod certificates;
 mod control;
@@ -445,6 +446,8 @@ async fn net_main(
     let notices = notices::start(&front.config, tls.notices, &net)?;
     let links = Rc::clone(&net.links);
     tokio::task::spawn_local(control::run_commands(Rc::clone(inbox), links, Arc::clone(&control)));
+    let (rate, metrics) = (config.worker.awake_from_rate, Arc::clone(control.metrics()));
+    tokio::task::spawn_local(awake::keep(awake::DEVICE.as_ref(), rate, metrics));
     let reload = Reload {
         config,
         keys,

@@ -1,0 +1,73 @@
+//! Keeps idle cores from halting while the site is busy.
+//!
+//! A payment wakes a sleeping thread some six times, and the halted core of a virtual machine
+//! takes tens of microseconds to come back. While a process holds `/dev/cpu_dma_latency` open with
+//! 0 in it, idle cores spin in the kernel. That costs power, so it is done under load only.
+
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::info;
+
+use crate::metrics::Metrics;
+
+pub(super) const DEVICE: &str = "/dev/cpu_dma_latency";
+const PERIOD_MS: u64 = 250;
+/// After so many periods below the rate the cores may sleep.
+const QUIET_PERIODS: u32 = 8;
+/// What a payment takes in the log, about. Other sites' payments show only there.
+const PAYMENT_BYTES: u64 = 175;
+
+/// Holds the device while there are `from_rate` requests a second. Ends if it cannot.
+pub(super) async fn keep(device: &Path, from_rate: u32, metrics: Arc<Metrics>) {
+    if from_rate == 0 {
+        return;
+    }
+    let work = || [metrics.requests.sum(), metrics.log_written_bytes.value() / PAYMENT_BYTES];
+    let (mut counted, mut quiet, mut held) = (work(), 0, None);
+    loop {
+        tokio::time::sleep(Duration::from_millis(PERIOD_MS)).await;
+        let before = std::mem::replace(&mut counted, work());
+        let more = (counted[0] - before[0]).max(counted[1] - before[1]);
+        let is_busy = more * 1_000 >= u64::from(from_rate) * PERIOD_MS;
+        quiet = if is_busy { 0 } else { QUIET_PERIODS.min(quiet + 1) };
+        if quiet == QUIET_PERIODS {
+            held = None;
+        } else if is_busy && held.is_none() {
+            let file = File::options().write(true).open(device);
+            match file.and_then(|mut file| file.write_all(&0_i32.to_ne_bytes()).map(|()| file)) {
+                Ok(file) => held = Some(file),
+                Err(error) => return info!("idle cores sleep: {}: {error}", device.display()),
+            }
+        }
+        metrics.cores_awake.set(held.is_some().into());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::serve::testing::eventually_async;
+
+    #[tokio::test]
+    async fn the_device_is_held_under_load_only() {
+        let device = tempfile::NamedTempFile::new().unwrap();
+        let metrics = Arc::new(Metrics::sized(1, 1, []));
+        let watch = async {
+            eventually_async("it is held", || {
+                metrics.log_written_bytes.add(1_000 * PAYMENT_BYTES);
+                metrics.cores_awake.value() == 1
+            })
+            .await;
+            assert_eq!(std::fs::read(device.path()).unwrap(), [0; 4]);
+            eventually_async("it is let go", || metrics.cores_awake.value() == 0).await;
+        };
+        tokio::select! {
+            () = keep(device.path(), 100, Arc::clone(&metrics)) => panic!("it has ended"),
+            () = watch => {}
+        }
+    }
+}
