@@ -62,7 +62,9 @@ impl Engine {
             && order.attempt.state == AttemptState::Manual
             && !order.live.ending;
         let subject = decidable.then_some(Subject::Attempt(sequence));
-        subject.ok_or_else(|| "nothing of it waits for an operator".into())
+        subject.ok_or_else(|| {
+            format!("it is {}, and nothing of it waits for an operator", order.state.name())
+        })
     }
 
     /// Nothing else may end it from now on. Its payment and ordinal.

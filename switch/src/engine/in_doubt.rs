@@ -284,11 +284,11 @@ impl Engine {
                     order.attempt.state == AttemptState::Awaiting && !order.expired(now.wall_us);
                 (payer_may_act, order.attempt.state == AttemptState::Manual)
             }
-            // What the channel works on may take it days.
+            // What the channel works on may take it days. A service's own plan allows for that.
             Subject::Refund(place) => {
                 let refund = self.orders.refunds.get(place);
                 let manual = refund.is_some_and(|refund| refund.state == RefundState::Manual);
-                (false, manual || open.known)
+                (false, manual || open.known && self.service(open.channel).is_none())
             }
         };
         let refund = matches!(open.subject, Subject::Refund(_));
@@ -436,6 +436,8 @@ impl Engine {
     /// The channel works on the refund: no doubt, however long it takes.
     pub(super) fn refund_is_worked_on(&mut self, case: u32, now: Now) {
         if let Some(open) = self.resolver.cases.get_mut(case) {
+            // Questions that were in vain say nothing of how long the work takes.
+            open.step = if open.known { open.step } else { 0 };
             (open.known, open.alarmed) = (true, false);
         }
         self.next_step(case, now);

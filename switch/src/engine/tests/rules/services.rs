@@ -332,10 +332,26 @@ fn a_refund_that_the_service_works_on_never_comes_before_an_operator() {
             world.answer(&question, ChannelStatus::Pending);
         }
     }
-    assert_eq!(asked[..3], [10, 70, 370]);
+    assert_eq!(asked[..6], [10, 70, 370, 2_170, 3_970, 5_770]);
     assert_eq!(world.query_refund("a", "r").state, RefundState::Processing);
     assert!(!has_alarm(&world, AlarmKind::InDoubtTooLong));
     assert!(world.view("a").attempts.iter().all(|a| a.state == AttemptState::Succeeded));
+}
+
+#[test]
+fn a_refund_that_is_taken_after_long_doubt_is_asked_about_soon() {
+    let mut world = world_with(vec![service(1)]);
+    world.paid("a", 100);
+    world.refund("a", "r", 40);
+    world.settle();
+    let mut asked = world.sent(Operation::Refund);
+    for _ in 0..2 {
+        world.answer(&asked, ChannelStatus::Unavailable);
+        asked = next(&mut world, Operation::QueryRefund);
+    }
+    world.answer(&asked, ChannelStatus::Pending);
+    world.pass(11 * SECOND);
+    world.sent(Operation::QueryRefund);
 }
 
 #[test]
