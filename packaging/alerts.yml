@@ -35,7 +35,7 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "the disk of site {{ $labels.site }} is full: it takes no new payments"
+          summary: "the disk of site {{ $labels.site }} is full: other sites lead in its place, or new payments are refused"
           command: "df -h"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#disk-full
       - alert: PayswitchHistoryDamaged

@@ -59,7 +59,7 @@ clean unshare --net --mount sh -ec "ip link set lo up; mount -t proc none '$work
 umount "$work/image"
 
 step "four machines boot, and the packages install without a network"
-clean chroot "$work/base" sh -c 'apt-get update && apt-get install -y --no-install-recommends systemd curl'
+clean chroot "$work/base" sh -c 'apt-get update && apt-get install -y --no-install-recommends systemd curl ca-certificates'
 : > "$work/base/etc/machine-id"
 cp "$debs"/*.deb "$work/base/root"
 # The same package under a later version.

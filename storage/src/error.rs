@@ -79,7 +79,9 @@ pub enum DamageCause {
     #[error("device cannot read the block")]
     Unreadable,
     /// An archive of a segment is damaged.
-    #[error("archive cannot be unpacked")]
+    #[error(
+        "archive cannot be unpacked: move it away, and repair it from another site (docs/HISTORY.md)"
+    )]
     Archive,
     /// A segment file is missing.
     #[error("segment file is missing")]

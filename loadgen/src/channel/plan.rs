@@ -79,15 +79,17 @@ struct PlanFile {
 const PLAN_MAX: u64 = 64 << 10;
 
 impl FaultArgs {
-    /// Reads a plan: one argument per line, empty lines and those with `#` left out.
+    /// Reads a plan: arguments as on a command line, lines with `#` left out.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let lines = text.lines().map(str::trim);
         let words = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-        PlanFile::try_parse_from(words).map(|plan| plan.faults).map_err(|error| {
-            let text = error.to_string();
-            let first = text.lines().next().unwrap_or_default();
-            first.trim_start_matches("error: ").to_owned()
-        })
+        PlanFile::try_parse_from(words.flat_map(str::split_whitespace))
+            .map(|plan| plan.faults)
+            .map_err(|error| {
+                let text = error.to_string();
+                let first = text.lines().next().unwrap_or_default();
+                first.trim_start_matches("error: ").to_owned()
+            })
     }
 
     pub(super) fn load(path: &Path) -> Result<Self, Failure> {

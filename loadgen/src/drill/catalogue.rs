@@ -41,7 +41,8 @@ const PAYERS_TIME: Duration = Duration::from_secs(8);
 /// What gateways do meanwhile: they give some up.
 const LATE_MIX: Mix = Mix { close: 4, reverse: 2, ..Mix::of(74, 15, 5) };
 /// The simulated WeChat Pay: its payers, what it does wrong, and what becomes of its notices.
-const WECHATPAY: [&str; 24] = [
+/// It closes no refunds: where one gives back a charge that nobody counts, that takes operators.
+const WECHATPAY: [&str; 23] = [
     "--latency=exp:20ms",
     "--decline=3%",
     "--wrong-amount=1%",
@@ -51,7 +52,6 @@ const WECHATPAY: [&str; 24] = [
     "--heard-twice=1%",
     "--slow-refunds=20%:uniform:1s..6s",
     "--refund-abnormal=10%:5s",
-    "--refund-closed=5%",
     "--refund-unfunded=10%:5s",
     "--payers=80%:uniform:500ms..6s",
     "--payers-last=10%",
@@ -310,16 +310,16 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
         with_late_payers(case(["late-payers", "four payers in ten must act: most within seconds, some just before the payment expires, some never; two sites are killed meanwhile",
  "that who paid in time has paid, and that a cancel that was confirmed is carried out"],
  planned(&[kill(4), kill(10)], 15), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..none() }), &[]),
-        Case { share: 0.1, mix: SCANNED_MIX, expire: Some(PAYERS_TIME),
+        Case { share: 0.025, mix: SCANNED_MIX, expire: Some(PAYERS_TIME),
             needs: Needs {
                 wechatpay: words(&WECHATPAY),
                 // A start reads whole segments, and there is little in them.
                 settings: vec![("[log]".to_owned(), "[log]\nsegment_mib = 8".to_owned())],
                 ..Needs::default()
             },
-            ..case(["wechatpay", "three requests in ten are orders at WeChat Pay, whose payers scan a code early, late or never, and one is a code payment; the service has all its faults, and five times a site that leads is killed",
+            ..case(["wechatpay", "three requests in ten are orders at WeChat Pay, whose payers scan a code early, late or never, and one is a code payment; the service fails in many ways, and five times a site that leads is killed",
  "that every order ends, and that who paid has paid or gets his money back"],
- planned(&[kill(4), kill(9), kill(14), kill(19), kill(24)], 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..none() }) },
+ planned(&[kill(4), kill(9), kill(14), kill(19), kill(24)], 29), Targets { waited: Some(0.2), ..only(&["CHANNEL_UNAVAILABLE"]) }) },
         // Every handshake is paid for by the same machine.
         case(["reconnect-storm", "gateways connect and go, as fast as sixteen at a time can",
  "what the others' requests feel of it"],

@@ -51,7 +51,7 @@ pub(super) async fn decide(
         Verdict::Contradicted { first, word } => Err(Refusal::new(
             StatusCode::CONFLICT,
             "contradicted",
-            format!("{first} proposed {word}: agree first"),
+            format!("{first} proposed {word}; {first} can replace that by deciding again"),
         )),
         Verdict::Full => Err(Refusal::new(
             StatusCode::SERVICE_UNAVAILABLE,

@@ -219,7 +219,11 @@ fn repair(out: &mut impl Write, dir: &Path, from: &Path) -> Result<(), Failure> 
 /// Says which segments are gone, and why.
 fn gone(gap: &RangeInclusive<u64>) -> String {
     let (first, last) = (gap.start(), gap.end());
-    format!("segments {first} to {last} are gone (log.keep_mib, log.archive_mib)")
+    let why = match first {
+        1 => "log.keep_mib, log.archive_mib",
+        _ => "older ones are there: see `payswitch log repair`",
+    };
+    format!("segments {first} to {last} are gone ({why})")
 }
 
 /// How the log ends.

@@ -86,7 +86,7 @@ alarms! {
         "systemctl status payswitch"
     DiskFull Page 0
         "payswitch_disk_full == 1"
-        "the disk of site {site} is full: it takes no new payments"
+        "the disk of site {site} is full: other sites lead in its place, or new payments are refused"
         "df -h"
     HistoryDamaged Page 0
         "payswitch_history_damaged == 1"

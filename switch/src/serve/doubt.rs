@@ -48,7 +48,7 @@ fn why_charge(attempt: &AttemptView, doubt: &DoubtView) -> String {
         AttemptState::Reversing => format!("the reversal is not confirmed{}", asked(doubt)),
         AttemptState::Manual => match (attempt.class, attempt.reason) {
             (Class::Integrity, _) => {
-                "the channel took another amount, currency or number than it was asked for".into()
+                "the channel named another amount, currency or number than it was asked for".into()
             }
             (Class::BudgetSpent, _) | (_, Reason::BudgetSpent) => "no answer in time".into(),
             (Class::Declined, _) => "the channel does not give the money back".into(),
