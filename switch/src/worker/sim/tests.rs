@@ -13,8 +13,8 @@ const SEEDS_OF_FIVE: u64 = 460;
 const SEEDS_FAR_APART: u64 = 60;
 const SEEDS_WITH_WITNESS: u64 = 300;
 const SEEDS_OF_CHANGES: u64 = 240;
-/// A flaw must be found within this many seeds.
-const SEEDS_OF_FLAW: u64 = 600;
+/// A flaw must be found within this many seeds. The rarest shows in about one of a thousand.
+const SEEDS_OF_FLAW: u64 = 6_000;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
