@@ -61,7 +61,9 @@ fn the_ten_steps_lead_to_a_payment_and_orders_follow() {
         let command = command.replace("127.0.0.1:7406", &deployment.http_address());
         let mut shell = Command::new("bash");
         let output = shell.args(["-ec", &command]).current_dir(deployment.file("")).output();
-        text(&output.unwrap())
+        let told = text(&output.unwrap());
+        assert_eq!(tests::openapi::demand_printed_fit(&told), 1, "{told}");
+        told
     };
     let paid = pay(curl.clone());
     assert!(paid.contains("\"state\":\"PAID\""), "{paid}");

@@ -29,7 +29,9 @@ fn run(dir: &Path, port_base: u16, commands: &str) -> Output {
         .replace("/tmp/ps", &dir)
         .replace("127.0.0.1:7406", &format!("127.0.0.1:{}", port_base + 6));
     let script = format!("set -e\ntrap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n{script}");
-    Command::new("bash").args(["-c", &script]).output().unwrap()
+    let output = Command::new("bash").args(["-c", &script]).output().unwrap();
+    assert!(tests::openapi::demand_printed_fit(&text(&output)) >= 2, "{}", text(&output));
+    output
 }
 
 #[test]

@@ -16,19 +16,19 @@ use tests::{Deployment, text, wait_until};
 
 /// A caller with the token that `init` wrote.
 #[derive(Clone)]
-struct Caller {
-    address: String,
-    authorization: String,
+pub(crate) struct Caller {
+    pub(crate) address: String,
+    pub(crate) authorization: String,
 }
 
 impl Caller {
-    fn new(deployment: &Deployment) -> Self {
+    pub(crate) fn new(deployment: &Deployment) -> Self {
         let token = std::fs::read_to_string(deployment.file("http.token")).unwrap();
         let authorization = format!("Bearer {}", token.trim());
         Self { address: deployment.http_address(), authorization }
     }
 
-    fn ask(&self, method: &str, path: &str, body: &str) -> Response {
+    pub(crate) fn ask(&self, method: &str, path: &str, body: &str) -> Response {
         self.try_ask(method, path, body).unwrap()
     }
 
@@ -40,7 +40,7 @@ impl Caller {
 }
 
 /// A payment's content; the same for the same amount.
-fn order(amount: u64) -> String {
+pub(crate) fn order(amount: u64) -> String {
     // Whole days: equal requests of a test are equal.
     let day_ms = 86_400_000;
     let expire = (tests::gateway::now_ms() / day_ms + 2) * day_ms;
@@ -263,7 +263,9 @@ fn callers_may_show_certificates() {
             curl.arg("--cert").arg(certs.join(format!("{name}.pem")));
             curl.arg("--key").arg(certs.join(format!("{name}.key")));
         }
-        text(&curl.output().unwrap())
+        let told = text(&curl.output().unwrap());
+        assert_eq!(tests::openapi::demand_printed_fit(&told), 1, "{told}");
+        told
     };
     let paid = ask(Some("gw-1"));
     assert!(paid.contains("\"state\":\"PAID\"") && paid.ends_with(" 200"), "{paid}");

@@ -20,6 +20,7 @@ mod full_disk;
 mod generator;
 mod history;
 mod http;
+mod http_refusals;
 mod limits;
 mod members;
 mod messages;

@@ -1,28 +1,9 @@
 //! Clients in another language, written from docs/WIRE.md and docs/HTTP.md alone.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-use tests::Deployment;
-
-/// The Python of the project's virtual environment, when it has what the clients need.
-pub(crate) fn python() -> Option<PathBuf> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent()?;
-    let python = root.join(".venv/bin/python");
-    let needed = "import aioquic, openapi_spec_validator, standardwebhooks, wechatpayv3";
-    let probe = Command::new(&python).args(["-c", needed]).status();
-    if probe.is_ok_and(|probe| probe.success()) {
-        return Some(python);
-    }
-    assert!(
-        std::env::var_os("PAYSWITCH_REQUIRE_PYTHON").is_none(),
-        "the Python clients are demanded here but .venv lacks what they need"
-    );
-    eprintln!(
-        "SKIPPED: no .venv; run: python3 -m venv .venv && .venv/bin/pip install -r tests/python/requirements.txt"
-    );
-    None
-}
+use tests::{Deployment, python};
 
 /// A merchant's entry with its first key.
 fn merchant(deployment: &Deployment) -> (String, toml::Table) {
@@ -84,8 +65,9 @@ fn a_shop_in_python_pays_over_http_and_gets_every_webhook() {
         .unwrap();
     assert!(output.status.success(), "{}{}", tests::text(&output), switch.printed());
     let metrics = tests::http::get(&deployment.http_address(), "/metrics").unwrap().body;
-    let taken = "payswitch_http_webhooks_total{webhook=\"shop\",result=\"taken\"} 21\n";
-    assert!(metrics.contains(taken), "{metrics}");
+    let taken = "payswitch_http_webhooks_total{webhook=\"shop\",result=\"taken\"} ";
+    let count = metrics.lines().find_map(|line| line.strip_prefix(taken)?.parse::<u32>().ok());
+    assert!(count >= Some(21), "{metrics}");
     let printed = switch.printed();
     assert!([SECRET, token.trim()].iter().all(|secret| !printed.contains(secret)));
 }

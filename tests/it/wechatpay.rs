@@ -47,7 +47,7 @@ fn root() -> &'static Path {
 
 #[test]
 fn a_client_in_python_pays_asks_undoes_and_refunds() {
-    let Some(python) = crate::python::python() else { return };
+    let Some(python) = tests::python() else { return };
     Service::start().serves(&python, "python/test_wechatpay.py");
 }
 

@@ -5,7 +5,6 @@ the OpenAPI document. Prints one line per step; exits 0 when every answer is as 
 """
 
 import argparse
-import copy
 import http.client
 import http.server
 import json
@@ -14,7 +13,7 @@ import re
 import threading
 import time
 
-from jsonschema import Draft202012Validator
+from openapi import Document
 from openapi_spec_validator import validate
 from standardwebhooks import Webhook, WebhookVerificationError
 
@@ -32,12 +31,7 @@ class Shop:
 
     def __init__(self, address, token, mch_id):
         self.address, self.token, self.mch_id = address, token, mch_id
-        self.document = json.loads(self.send("GET", "/openapi.json")[2])
-        strict = copy.deepcopy(self.document["components"])
-        for name in ("Payment", "Refund", "Problem", "Message"):
-            strict["schemas"][name]["additionalProperties"] = False
-        self.components = strict
-        self.seen = set()
+        self.document = Document()
 
     def send(self, method, path, body=None, headers=None):
         connection = http.client.HTTPConnection(self.address, timeout=60)
@@ -46,26 +40,13 @@ class Shop:
         answer = connection.getresponse()
         return answer.status, answer.headers, answer.read().decode()
 
-    def fits(self, schema, value):
-        root = {"$ref": f"#/components/schemas/{schema}", "components": self.components}
-        Draft202012Validator(root).validate(value)
-
     def ask(self, method, path, body=None, headers=None):
         """Status and JSON of an answer, which must be one that the document promises."""
         headers = headers or {"Authorization": f"Bearer {self.token}"}
-        status, told, text = self.send(method, f"/v1/payments/{self.mch_id}/{path}", body, headers)
-        value = json.loads(text)
-        full = f"/v1/payments/{self.mch_id}/{path}".split("?")[0]
-        for template, operations in self.document["paths"].items():
-            if re.fullmatch(re.sub(r"\{\w+\}", "[^/]+", template), full) and method.lower() in operations:
-                operation = operations[method.lower()]
-        promised = operation["responses"][str(status)]
-        if "$ref" in promised:
-            promised = self.document["components"]["responses"][promised["$ref"].split("/")[-1]]
-        schema = promised["content"][told["Content-Type"]]["schema"]["$ref"].split("/")[-1]
-        self.fits(schema, value)
-        self.seen.add((operation["operationId"], status))
-        return status, value
+        path = f"/v1/payments/{self.mch_id}/{path}"
+        status, told, text = self.send(method, path, body, headers)
+        self.document.answer(text, method, path, status, told["Content-Type"])
+        return status, json.loads(text)
 
 
 def order(amount, **more):
@@ -77,7 +58,7 @@ def order(amount, **more):
 
 
 def pay(shop, secret, sign):
-    validate(shop.document)
+    validate(json.loads(shop.send("GET", "/openapi.json")[2]))
     print("the document is valid OpenAPI: ok")
     first = order(1250, tags=TAGS, client_ip="2001:db8::7", device_id="till 3")
     status, paid = shop.ask("PUT", "py-1", first)
@@ -143,6 +124,9 @@ class Receiver:
                     receiver.refused += 1
                 self.send_response(status)
                 self.send_header("Content-Length", "0")
+                if status >= 300:
+                    # A connection that is kept would outlive this receiver.
+                    self.send_header("Connection", "close")
                 self.end_headers()
 
             def log_message(self, *_):
@@ -180,7 +164,7 @@ def webhooks(shop, receiver):
     wait("every event comes", lambda: len(receiver.taken) == len(numbers) + 1)
     messages = [message for message, _, _ in receiver.taken.values()]
     for message in messages:
-        shop.fits("Message", message)
+        shop.document.fits(message, "Message")
     paid = sorted(m["data"]["out_trade_no"] for m in messages if m["type"] == "payment.paid")
     demand("each payment once", paid == sorted(numbers), paid)
     of_refund = [m["data"] for m in messages if m["type"] == "refund.success"]
@@ -206,7 +190,6 @@ def main():
     shop = Shop(args.address, args.token, args.mch)
     pay(shop, bytes.fromhex(args.secret), documented["sign"])
     webhooks(shop, Receiver(int(args.webhook_port), args.webhook_secret))
-    print("answers of", len(shop.seen), "kinds fit the document")
 
 
 if __name__ == "__main__":

@@ -72,5 +72,7 @@ fn within(silence_max: Duration, address: &str, request: &str) -> Result<Respons
     let malformed = || Error::from(ErrorKind::InvalidData);
     let (head, body) = text.split_once("\r\n\r\n").ok_or_else(malformed)?;
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).ok_or_else(malformed)?;
-    Ok(Response { status, head: head.to_owned(), body: body.to_owned() })
+    let response = Response { status, head: head.to_owned(), body: body.to_owned() };
+    crate::openapi::demand_fit(request, &response);
+    Ok(response)
 }

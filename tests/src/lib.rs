@@ -18,6 +18,7 @@ use loadgen::cluster::{self as product, Setup, SiteFaults};
 pub mod cluster;
 pub mod gateway;
 pub mod http;
+pub mod openapi;
 mod process;
 
 pub use process::Process;
@@ -44,6 +45,25 @@ pub fn binaries() -> &'static Path {
         assert!(built.success(), "the binaries do not build");
         dir
     })
+}
+
+/// The Python of the project's virtual environment, when it has what the clients need.
+pub fn python() -> Option<PathBuf> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent()?;
+    let python = root.join(".venv/bin/python");
+    let needed = "import aioquic, openapi_spec_validator, standardwebhooks, wechatpayv3";
+    let probe = Command::new(&python).args(["-c", needed]).status();
+    if probe.is_ok_and(|probe| probe.success()) {
+        return Some(python);
+    }
+    assert!(
+        std::env::var_os("PAYSWITCH_REQUIRE_PYTHON").is_none(),
+        "the Python clients are demanded here but .venv lacks what they need"
+    );
+    eprintln!(
+        "SKIPPED: no .venv; run: python3 -m venv .venv && .venv/bin/pip install -r tests/python/requirements.txt"
+    );
+    None
 }
 
 /// The first of a hundred free ports, below those of the generator's own deployments.
@@ -176,7 +196,17 @@ impl Deployment {
     pub fn configured(&self, site: u8, command: &str, args: &[&str]) -> Output {
         let config = self.site_file(site);
         let own = [command, "--config", config.to_str().expect("a UTF-8 path")];
-        self.payswitch(&[&own, args].concat())
+        let ask = || self.payswitch(&[&own, args].concat());
+        let mut output = ask();
+        // A busy host causes elections.
+        for _ in 0..10 {
+            if !text(&output).contains("(no_leader)") {
+                break;
+            }
+            std::thread::sleep(Duration::from_millis(200));
+            output = ask();
+        }
+        output
     }
 
     pub fn verify_log(&self, site: u8) -> Output {

@@ -1,0 +1,206 @@
+//! What the HTTP front answers when a request is wrong, or a payment does not simply succeed.
+
+use serde_json::{Value, json};
+use tests::http::{Response, get, send};
+use tests::{Deployment, Process, done, wait_until};
+
+use crate::http::Caller;
+
+const FIRST: &str = "payswitch-signature";
+const SECOND: &str = "payswitch-signature-2";
+
+/// A site without a channel: the front judges these requests alone.
+fn front() -> (Deployment, Process, Caller) {
+    let deployment = Deployment::init(1);
+    let (switch, caller) = (deployment.start_switch(), Caller::new(&deployment));
+    wait_until("the front listens", || get(&caller.address, "/ready").is_ok());
+    (deployment, switch, caller)
+}
+
+fn ask(front: &Caller, method: &str, path: &str, body: &str) -> Response {
+    send(&front.address, method, path, &[("authorization", &front.authorization)], body).unwrap()
+}
+
+fn order() -> Value {
+    json!({
+        "amount": 1250, "currency": "CNY", "method": "WALLET", "scene": "APP",
+        "payer_token": "tok_5f3c", "time_expire": 1_797_628_148_736_u64,
+    })
+}
+
+#[test]
+fn what_could_be_misread_is_refused_with_the_name_of_its_field() {
+    let (_deployment, _switch, front) = front();
+    let cases = [
+        ("amount", json!("1250"), "INVALID_AMOUNT", "is a text; expected a whole number"),
+        ("amount", json!(12.5), "INVALID_AMOUNT", "fraction"),
+        ("amount", json!(-5), "INVALID_AMOUNT", "negative"),
+        ("amount", json!(0), "INVALID_AMOUNT", "out of range"),
+        ("amount", json!(1_u64 << 53), "INVALID_AMOUNT", "2^53"),
+        ("amount", json!(1e300), "INVALID_AMOUNT", "2^53"),
+        ("amount", json!(true), "INVALID_AMOUNT", "true or false"),
+        ("amount", Value::Null, "INVALID_AMOUNT", "is missing"),
+        ("currency", json!("cny"), "INVALID_FIELD", "capital letters"),
+        ("method", json!("wallet"), "INVALID_FIELD", "expected one of WALLET, CARD"),
+        ("time_expire", json!(1_797_628_148), "INVALID_FIELD", "milliseconds since 1970, not"),
+        ("payer_token", json!("a&b=c"), "INVALID_FIELD", "without & and ="),
+        ("payer_token", json!("x".repeat(129)), "INVALID_FIELD", "up to 128"),
+        ("client_ip", json!("example"), "INVALID_FIELD", "an IP address"),
+        ("notfy", json!("yes"), "INVALID_FIELD", "no such field here; known: amount,"),
+        ("tags", json!({ "a": 1 }), "INVALID_FIELD", "expected a text"),
+        ("tags", json!({ "": "x" }), "INVALID_FIELD", "too long"),
+        ("tags", json!([]), "INVALID_FIELD", "is a list; expected an object"),
+    ];
+    for (field, value, code, says) in cases {
+        let mut body = order();
+        body[field] = value;
+        let text = body.to_string();
+        let answer = ask(&front, "PUT", "/v1/payments/M000001/order-1", &text);
+        let told = answer.json();
+        assert_eq!((answer.status, &told["code"]), (400, &json!(code)), "{text}");
+        assert_eq!(told["field"], field, "{told}");
+        let detail = told["detail"].as_str().unwrap();
+        assert!(detail.starts_with(&format!("{field}: ")) && detail.contains(says), "{told}");
+        assert_eq!(answer.header("content-type"), Some("application/problem+json"));
+    }
+    let twice = order().to_string().replacen('{', "{\"amount\":1,", 1);
+    let bodies = [
+        (twice.as_str(), "amount: stands in the body more than once"),
+        ("[1]", "the body is a list"),
+        ("amount=1250&currency=CNY", "not JSON in UTF-8"),
+        ("{\"amount\":1250", "not JSON in UTF-8"),
+    ];
+    for (body, says) in bodies {
+        let answer = ask(&front, "PUT", "/v1/payments/M000001/order-1", body);
+        assert!(answer.json()["detail"].as_str().unwrap().contains(says), "{}", answer.body);
+    }
+}
+
+#[test]
+fn http_has_its_own_refusals() {
+    let (_deployment, _switch, front) = front();
+    let payment = "/v1/payments/M000001/order-1";
+    let (long, large) = (format!("/{}", "x".repeat(16 << 10)), "x".repeat((16 << 10) + 1));
+    let cases = [
+        ("GET", "/v1/payment", "", 404, "NO_SUCH_PATH"),
+        ("DELETE", payment, "", 405, "METHOD_NOT_ALLOWED"),
+        ("PUT", payment, &*large, 413, "BODY_TOO_LARGE"),
+        ("GET", &*long, "", 431, "HEAD_TOO_LARGE"),
+        ("GET", "/v1/payments/M000001/a%20b", "", 400, "INVALID_FIELD"),
+        ("GET", "/v1/payments/M000001/a%2Fb", "", 400, "INVALID_FIELD"),
+        ("GET", "/v1/payments/M000001/order-1?refresh=1", "", 400, "INVALID_FIELD"),
+        ("POST", "/v1/payments/M000001/order-1/close", "{\"amount\":1}", 400, "INVALID_FIELD"),
+    ];
+    for (method, path, body, status, code) in cases {
+        let answer = ask(&front, method, path, body);
+        assert_eq!((answer.status, &answer.json()["code"]), (status, &json!(code)));
+        assert_eq!(
+            (&answer.json()["status"], &answer.json()["money"]),
+            (&json!(status), &json!("no"))
+        );
+        assert_eq!(answer.header("x-content-type-options"), Some("nosniff"));
+    }
+    let allowed = ask(&front, "DELETE", payment, "");
+    assert_eq!(allowed.header("allow").unwrap().split(',').count(), 3, "{allowed:?}");
+    let ready = ask(&front, "GET", "/ready/", "");
+    assert_eq!(ready.status, 503);
+}
+
+#[test]
+fn who_does_not_say_who_he_is_gets_401() {
+    let (_deployment, _switch, front) = front();
+    let good = "07".repeat(32);
+    let token = &front.authorization["Bearer ".len()..];
+    let signed =
+        |key: u32| format!("key_id={key}, timestamp=1764028800000, nonce=1, signature={good}");
+    let cases = [
+        ("x-nothing", String::new(), "UNAUTHORISED"),
+        ("authorization", token.to_owned(), "UNAUTHORISED"),
+        ("authorization", "Bearer ".into(), "UNAUTHORISED"),
+        ("authorization", format!("Bearer {}", &token[1..]), "UNAUTHORISED"),
+        ("authorization", format!("Basic {token}"), "UNAUTHORISED"),
+        // To the sites key 0 means unsigned, and this front is trusted.
+        (FIRST, signed(0), "BAD_SIGNATURE"),
+        (FIRST, signed(1).replace(&good, ""), "BAD_SIGNATURE"),
+        (FIRST, signed(1).replace(&good, "00"), "BAD_SIGNATURE"),
+        (FIRST, format!("{}, key_id=2", signed(1)), "BAD_SIGNATURE"),
+        (FIRST, "key_id=1".into(), "BAD_SIGNATURE"),
+        (SECOND, format!("key_id=2, signature={good}"), "BAD_SIGNATURE"),
+    ];
+    for (header, value, code) in cases {
+        let answer =
+            send(&front.address, "GET", "/v1/payments/M000001/order-1", &[(header, &value)], "")
+                .unwrap();
+        assert_eq!((answer.status, &answer.json()["code"]), (401, &json!(code)), "{value}");
+        assert_eq!(answer.header("www-authenticate"), Some("Bearer"));
+        assert!(!answer.body.contains(&good), "{}", answer.body);
+    }
+}
+
+#[test]
+fn every_path_and_method_of_the_document_is_served() {
+    let (_deployment, _switch, front) = front();
+    let document = ask(&front, "GET", "/openapi.json", "").json();
+    let paths = document["paths"].as_object().unwrap();
+    assert_eq!(paths.len(), 4);
+    for (template, operations) in paths {
+        for method in operations.as_object().unwrap().keys().filter(|key| *key != "parameters") {
+            // A number that is none is refused by the path's own handler.
+            let path = template.replace("{mch_id}", "M1").replace("{out_trade_no}", "a%20b");
+            let answer = ask(&front, &method.to_uppercase(), &path.replace(['{', '}'], ""), "");
+            assert_eq!(
+                answer.json()["field"],
+                "out_trade_no",
+                "{method} {template}: {}",
+                answer.body
+            );
+        }
+    }
+}
+
+#[test]
+fn a_caller_learns_when_to_ask_again() {
+    let deployment = Deployment::init(1);
+    let channel = deployment.channel(&["--payers", "1h"]);
+    let _switch = deployment.serve();
+    let caller = Caller::new(&deployment);
+    let pay = |number: &str, amount| caller.ask("PUT", number, &crate::http::order(amount));
+    let open = pay("open", 5);
+    assert_eq!((open.status, &open.json()["final"]), (202, &json!(false)));
+    assert!(open.header("retry-after").is_some(), "{open:?}");
+
+    let capped = deployment.file("capped.toml");
+    std::fs::write(&capped, "[[merchants]]\nid = \"M000001\"\nlimits = { daily_cap = 100 }")
+        .unwrap();
+    done(&deployment.admin(&["merchant", "put", "--replace", capped.to_str().unwrap()]));
+    let capped = pay("capped", 101);
+    assert_eq!((capped.status, &capped.json()["code"]), (429, &json!("DAILY_CAP_EXCEEDED")));
+
+    channel.stop();
+    wait_until("the channel is down", || !deployment.channel_is_up());
+    let refused = pay("refused", 5);
+    assert_eq!((refused.status, &refused.json()["again"]), (503, &json!("same")));
+}
+
+#[test]
+fn a_site_that_stands_still_leaves_the_outcome_unknown() {
+    let mut cluster = tests::cluster::Cluster::init(3, 1);
+    let config = cluster.deployment.file("http.toml");
+    let hasty = std::fs::read_to_string(&config)
+        .unwrap()
+        .replace("# deadline_ms = 30000", "deadline_ms = 1000");
+    std::fs::write(config, hasty).unwrap();
+    let _channel = cluster.deployment.channel(&[]);
+    cluster.start();
+    let _front = cluster.deployment.http_front();
+    let caller = Caller::new(&cluster.deployment);
+    let pay = |number: &str| caller.ask("PUT", number, &crate::http::order(5));
+    wait_until("payments flow", || pay("first").status == 200);
+    (1..=3).for_each(|site| cluster.process(site).signal("STOP"));
+    let unknown = pay("second");
+    // A front that has noticed the silence sends nothing.
+    let told = (unknown.status, unknown.json()["money"].to_string());
+    assert!(matches!((told.0, &*told.1), (504, "\"possibly\"") | (503, "\"no\"")), "{unknown:?}");
+    (1..=3).for_each(|site| cluster.process(site).signal("CONT"));
+    wait_until("the same request is paid", || pay("second").json()["state"] == "PAID");
+}

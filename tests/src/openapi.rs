@@ -1,0 +1,86 @@
+//! Holds every answer of the HTTP front against the OpenAPI document, with a foreign validator.
+
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::process::{ChildStdin, ChildStdout, Command, Stdio};
+use std::sync::{LazyLock, Mutex};
+
+use serde_json::{Value, json};
+
+use crate::http::Response;
+
+/// One process for all tests, which ends with its input.
+static VALIDATOR: LazyLock<Option<Mutex<(ChildStdin, BufReader<ChildStdout>)>>> =
+    LazyLock::new(|| {
+        let mut command = Command::new(crate::python()?);
+        command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("python/openapi.py"));
+        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
+        Some(Mutex::new((child.stdin?, BufReader::new(child.stdout?))))
+    });
+
+/// What the document does not allow of an answer; `None` without Python.
+fn misfit(answer: &Value) -> Option<String> {
+    let (input, output) = &mut *VALIDATOR.as_ref()?.lock().unwrap();
+    writeln!(input, "{answer}").unwrap();
+    let mut line = String::new();
+    assert!(output.read_line(&mut line).unwrap() > 0, "the validator has ended");
+    Some(line.trim().to_owned())
+}
+
+fn demand(answer: &Value) {
+    let misfit = misfit(answer).unwrap_or_default();
+    assert!(misfit.is_empty(), "not as docs/openapi.json says: {answer}: {misfit}");
+}
+
+/// Of a request as it was sent. Other servers of a site have other paths and no such refusals.
+pub(crate) fn demand_fit(request: &str, response: &Response) {
+    let mut words = request.split(' ');
+    let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let kind = response.header("content-type");
+    let is_front = path.starts_with("/v1/payments/") || kind == Some("application/problem+json");
+    if is_front && method != "HEAD" {
+        demand(&json!([response.body, method, path, response.status, kind]));
+    }
+}
+
+/// Of the answers in what `curl` has printed. Returns how many there are.
+pub fn demand_printed_fit(mut printed: &str) -> usize {
+    let mut count = 0;
+    while let Some(start) = printed.find("{\"") {
+        let mut values = serde_json::Deserializer::from_str(&printed[start..]).into_iter::<Value>();
+        let value = values.next().and_then(Result::ok);
+        printed = &printed[start + values.byte_offset().max(1)..];
+        // `init` prints a request, too.
+        if let Some(answer) = value.filter(|value| value.get("time_expire").is_none()) {
+            demand(&json!([answer.to_string()]));
+            count += 1;
+        }
+    }
+    count
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_the_document_does_not_promise_is_found() {
+        let problem = json!({
+            "type": "about:blank", "title": "t", "status": 404, "code": "ORDER_NOT_FOUND",
+            "money": "no", "again": "never",
+        });
+        let fits = |body: &Value, status: u16, kind: &str| {
+            let answer = json!([body.to_string(), "GET", "/v1/payments/M/1", status, kind]);
+            misfit(&answer).map(|misfit| misfit.is_empty())
+        };
+        let kind = "application/problem+json";
+        assert_ne!(fits(&problem, 404, kind), Some(false));
+        assert_ne!(fits(&problem, 418, kind), Some(true));
+        assert_ne!(fits(&problem, 200, "application/json"), Some(true));
+        for (field, value) in [("money", json!("yes")), ("more", json!(1))] {
+            let mut wrong = problem.clone();
+            wrong[field] = value;
+            assert_ne!(fits(&wrong, 404, kind), Some(true), "{field}");
+        }
+    }
+}
