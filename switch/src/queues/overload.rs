@@ -23,8 +23,11 @@ pub struct LoadSettings {
 
 /// Refusals are judged over so long, microseconds.
 const SPAN_US: u64 = 100_000;
-/// So many spans in a row with refusals are overload, not a burst.
+/// So many spans in a row with many refusals are overload, not a burst.
 const SPANS: u8 = 3;
+/// One request in so many is many. A busy host keeps some waiting for a tenth of their time in
+/// every span: if any refusal counted, overload would never be over.
+const MANY: u32 = 4;
 
 /// How long a request may wait for the network thread. In a burst that is all of its time but the
 /// quarter that log and channel need. In overload a queue gains nothing: a tenth keeps them busy.
@@ -33,8 +36,10 @@ struct Patience {
     /// How long callers wait, microseconds.
     wait_us: u64,
     span_ends_us: Cell<u64>,
-    has_refused: Cell<bool>,
-    /// Spans in a row with refusals.
+    /// Requests of this span, and those of them that were refused.
+    asked: Cell<u32>,
+    refused: Cell<u32>,
+    /// Spans in a row with many refusals.
     spans: Cell<u8>,
 }
 
@@ -45,12 +50,13 @@ impl Patience {
 
     fn refuses(&self, waited_us: u64, now_us: u64) -> bool {
         if let Some(over_us) = now_us.checked_sub(self.span_ends_us.get()) {
-            let goes_on = self.has_refused.take() && over_us < SPAN_US;
+            let goes_on = self.refused.take() > self.asked.take() / MANY && over_us < SPAN_US;
             self.spans.update(|spans| if goes_on { spans.saturating_add(1) } else { 0 });
             self.span_ends_us.set(now_us + SPAN_US);
         }
         let refuses = waited_us > self.limit_us();
-        self.has_refused.update(|has| has || refuses);
+        self.asked.update(|asked| asked + 1);
+        self.refused.update(|refused| refused + u32::from(refuses));
         refuses
     }
 }
@@ -152,5 +158,9 @@ mod tests {
         assert_eq!((refused(80, 1_000..1_150), refused(40, 1_150..2_000)), (150, 0), "a burst");
         assert_eq!((refused(80, 2_000..2_400), refused(20, 2_400..3_000)), (400, 600), "overload");
         assert_eq!((refused(5, 3_000..3_200), refused(40, 3_200..4_000)), (0, 0), "it is over");
+        refused(80, 4_000..4_400);
+        let now_and_then =
+            (4_400..5_000).map(|ms| refused(if ms % 10 == 0 { 20 } else { 5 }, ms..ms + 1));
+        assert_eq!(now_and_then.sum::<usize>(), 10, "a few refusals keep no overload up");
     }
 }

@@ -6,8 +6,8 @@
 //! ones once that is longer than callers wait.
 //!
 //! A burst may fill the whole wait, because it is soon over: a host that stood still for a
-//! moment refuses nothing. Where payments wait all the time, more of them come than the
-//! site can take, and a quarter of the wait is enough to keep the log busy.
+//! moment refuses nothing. Where payments wait all the time, their outcomes wait as long again:
+//! each of the two records gets two fifths of the wait.
 //!
 //! Pure: time and counts come from outside.
 
@@ -60,12 +60,12 @@ impl LoadLimit {
             self.judge(span_us);
             (self.from_us, self.begun, self.fewest) = (now_us, 0, waiting);
         }
-        if self.queued == SPANS { self.steady() } else { self.steady() * 4 }
+        if self.queued == SPANS { self.steady() } else { self.steady() * 5 / 2 }
     }
 
-    /// As many as the log takes in a quarter of the callers' wait.
+    /// As many as the log takes in two fifths of the callers' wait.
     fn steady(&self) -> u64 {
-        (self.rate.saturating_mul(self.wait_us) / 4_000_000).max(ROOM_MIN)
+        (self.rate.saturating_mul(self.wait_us) / 2_500_000).max(ROOM_MIN)
     }
 
     fn judge(&mut self, span_us: u64) {
@@ -75,7 +75,7 @@ impl LoadLimit {
         }
         let rate = self.begun.saturating_mul(1_000_000) / span_us;
         // Refusals keep the number near the limit, not at it.
-        let had_queue = self.fewest > self.steady() / 2;
+        let had_queue = self.fewest > self.steady() / if self.queued == SPANS { 2 } else { 1 };
         self.queued = match had_queue {
             true => SPANS.min(self.queued + 1),
             false => self.queued.saturating_sub(1),
@@ -137,7 +137,7 @@ mod tests {
             assert_eq!(taken, 5_000 * capacity);
             assert!(refused.abs_diff(2 * taken) < 100 * capacity, "{refused}");
             let longest_ms = site.most / capacity;
-            assert!(longest_ms <= 30 || site.most <= ROOM_MIN, "{capacity}: {longest_ms} ms");
+            assert!(longest_ms <= 45 || site.most <= ROOM_MIN, "{capacity}: {longest_ms} ms");
         }
     }
 
@@ -156,6 +156,17 @@ mod tests {
         for _ in 0..5 {
             assert_eq!(site.run(90, 100, 0).1, 0);
             assert_eq!(site.run(1_000, 100, 120).1, 0);
+        }
+    }
+
+    /// Far sites, or a slow disk: many payments wait all the time, and none of them too long.
+    #[test]
+    fn a_log_that_takes_long_and_keeps_up_refuses_nothing() {
+        let (mut limit, per_ms, takes_ms) = (LoadLimit::new(100 * MS), 80, 30);
+        for ms in 0..5_000 {
+            limit.begun(per_ms);
+            let room = limit.room(per_ms * takes_ms, ms * MS);
+            assert!(room > per_ms * takes_ms, "room for {room} after {ms} ms");
         }
     }
 
@@ -183,7 +194,7 @@ mod tests {
         site.run(2_000, 400, 20);
         site.most = 0;
         site.run(1_000, 400, 20);
-        assert!(site.most <= 20 * 30, "{}", site.most);
+        assert!(site.most <= 20 * 45, "{}", site.most);
         site.run(2_000, 400, 200);
         assert_eq!(site.run(1_000, 400, 200).0, 200_000);
     }
