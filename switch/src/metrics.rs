@@ -420,6 +420,8 @@ pub struct Metrics {
     pub clock_offset_s: Gauge,
     /// Limits that are used up.
     pub limits_reached: Gauge,
+    /// The limit that was used up last, in words.
+    pub limit_reached_last: Mutex<String>,
     /// 1 while idle cores are kept awake.
     pub cores_awake: Gauge,
     /// Packets of other sites that were not to be understood.
@@ -524,6 +526,7 @@ impl Metrics {
             certificates: Mutex::default(),
             clock_offset_s: Gauge::default(),
             limits_reached: Gauge::default(),
+            limit_reached_last: Mutex::default(),
             cores_awake: Gauge::default(),
             handshakes: Gauge::default(),
             inbox_batches: Gauge::default(),

@@ -63,6 +63,8 @@ fn a_shard_that_fills_up_is_said_before_it_takes_no_more_payments() {
         assert_eq!((alarms(&deployment), lines(&switch, "limit=orders")), (1, 2));
         assert_eq!(deployment.metric("limits_reached"), 1);
         wait_until("the log has the alert", || switch.printed().contains("alert=\"LimitReached"));
+        let status = tests::text(&deployment.admin(&["status"]));
+        assert!(status.contains("site 1, engine.orders_max_per_shard, shard 0"), "{status}");
     });
     assert!(switch.stop().success());
     deployment.edit("orders_max_per_shard = 1000", "orders_max_per_shard = 3000");
@@ -140,4 +142,13 @@ fn a_disk_that_fills_up_is_said_before_it_is_full() {
     faults.disk_capacity(None).unwrap();
     let over = "room again limit=disk";
     wait_until("it is over", || lines(&switch, over) == 1 && deployment.metric("disk_full") == 0);
+}
+
+#[test]
+fn check_warns_of_a_disk_that_the_log_alone_would_fill() {
+    let deployment = Deployment::init(1);
+    let warns = || tests::done(&deployment.check(1)).contains("the log alone takes");
+    assert!(!warns());
+    deployment.edit("keep_mib = 1024", "keep_mib = 16000000");
+    assert!(warns());
 }

@@ -30,7 +30,7 @@ pub use file::FileDisk;
 pub use files::{DirFiles, Files};
 pub use pages::{FilePages, PageFault, Pages};
 pub use sim::{Fault, SimDisk, Tear};
-pub use sys::become_background;
+pub use sys::{available_bytes, become_background};
 
 use crate::release::segment_name;
 use crate::scan::Position;

@@ -48,7 +48,10 @@ pub(crate) fn poll_readable(event: &OwnedFd, timeout_us: u64) -> bool {
 
 /// Bytes on the file system that an ordinary process may still allocate, and how many it could
 /// on an empty one.
-pub(crate) fn available_bytes(path: &Path) -> io::Result<(u64, u64)> {
+///
+/// # Errors
+/// The path is not there.
+pub fn available_bytes(path: &Path) -> io::Result<(u64, u64)> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     // SAFETY: all-zero is a valid statvfs, which is plain data.
     let mut stats: libc::statvfs = unsafe { std::mem::zeroed() };

@@ -91,15 +91,18 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
             raise(alarm, &[], &count);
         }
     }
+    let is_recent = |kind| past.now.alarms(kind) > past.ten_minutes_ago.alarms(kind);
+    if metrics.limits_reached.value() > 0 || is_recent(AlarmKind::LimitReached) {
+        let last = metrics.limit_reached_last.lock().map(|last| last.clone()).unwrap_or_default();
+        raise(Alarm::LimitReached, &[], &format_args!("site {site}, {last}"));
+    }
     for kind in [
-        AlarmKind::LimitReached,
         AlarmKind::Integrity,
         AlarmKind::InDoubtTooLong,
         AlarmKind::OrphanSuccess,
         AlarmKind::Conflict,
     ] {
-        let lasts = kind == AlarmKind::LimitReached && metrics.limits_reached.value() > 0;
-        if lasts || past.now.alarms(kind) > past.ten_minutes_ago.alarms(kind) {
+        if is_recent(kind) {
             raise(kind.into(), &[], &"");
         }
     }

@@ -25,6 +25,9 @@ pub struct Status {
     /// What is wrong, the most urgent first; absent: its version does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alarms: Option<Vec<RaisedAlarm>>,
+    /// Lines of its messages that nobody took.
+    #[serde(default)]
+    pub messages_lost: u64,
     /// Sites that shall not lead.
     #[serde(default)]
     pub drained: Vec<u16>,

@@ -35,7 +35,10 @@ pub enum ClientError {
     #[error("{0}")]
     Unfit(Box<Certificate>),
     /// The site is not there.
-    #[error("cannot reach {address}: {source}; is the site running?")]
+    #[error(
+        "cannot reach {address}: {source}; is the site running? If there are other sites, give \
+         the same command at one of them"
+    )]
     Unreachable {
         /// Its admin address.
         address: Address,

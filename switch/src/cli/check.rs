@@ -31,6 +31,7 @@ pub(super) fn check(out: &mut impl std::io::Write, path: &Path) -> Result<(), Fa
     let mut warnings = channels::warnings(&config, &kek)?;
     warnings.extend(unknown_gateways(&config, &merchants));
     warnings.extend(growth::without_copy(&config));
+    warnings.extend(growth::disk_too_small(&config));
     warnings.extend(unjudged);
     print(out, format_args!("{}", summary(&config, merchants.len(), &certificates, &warnings)))
 }

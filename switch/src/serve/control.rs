@@ -476,6 +476,7 @@ impl Control for NodeControl {
             ready: reason.is_empty(),
             reason,
             alarms: None,
+            messages_lost: crate::messages::lost(),
             drained: site_numbers(report.drained),
             sites: sites::status(self.cluster_view(), &report, self.witnesses),
             shards: shards.collect(),

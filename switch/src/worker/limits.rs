@@ -31,6 +31,17 @@ impl Limit {
         !matches!(self, Self::OutboxEvents(_))
     }
 
+    /// What an operator looks up in OPERATIONS.md.
+    pub(super) fn describe(self) -> String {
+        match self {
+            Self::Disk => "the disk".to_owned(),
+            Self::Orders(shard) => format!("engine.orders_max_per_shard, shard {shard}"),
+            Self::OutboxEvents(shard) => format!("engine.outbox_max_per_shard, shard {shard}"),
+            Self::ChannelInFlight(channel) => format!("in_flight_max of channel {channel}"),
+            Self::Connections => "gateway.connections_max".to_owned(),
+        }
+    }
+
     /// Its name, and the shard or the channel that has it.
     pub(super) fn labels(self) -> (&'static str, Option<u16>, Option<u16>) {
         match self {

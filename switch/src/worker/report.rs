@@ -167,12 +167,16 @@ impl<D: Disk> Worker<D> {
         self.shared.metrics.limits_reached.set(reached as u64);
         for (limit, used, max) in all {
             let Some(news) = self.limits.look(limit, used, max) else { continue };
-            let (refuses, (limit, shard, channel)) = (limit.refuses(), limit.labels());
+            let (refuses, named) = (limit.refuses(), limit);
+            let (limit, shard, channel) = named.labels();
             match news {
                 News::Near => warn!(%limit, shard, channel, used, max, "nearly used up"),
                 // What is given up for it raises an alarm of its own, which wakes nobody.
                 News::Reached if !refuses => error!(%limit, shard, used, max, "used up"),
                 News::Reached => {
+                    if let Ok(mut last) = self.shared.metrics.limit_reached_last.lock() {
+                        *last = named.describe();
+                    }
                     let kind = AlarmKind::LimitReached;
                     self.shared.metrics.alarm(kind).add(1);
                     let sentence = Alarm::from(kind).row().sentence;

@@ -7,8 +7,9 @@ use crate::admin::api::{Explain, Said};
 /// A payment for people.
 pub(super) fn text(explain: &Explain) -> String {
     let money = |minor| amount(minor, &explain.currency);
+    let asked = if explain.said.is_some() { "asked for " } else { "" };
     let mut text = format!(
-        "{} {} (transaction {}, shard {})\n{} {}: {} {}, refunded {}, reserved {}\n",
+        "{} {} (transaction {}, shard {})\n{} {}: {asked}{} {}, refunded {}, reserved {}\n",
         explain.mch_id,
         explain.out_trade_no,
         explain.transaction_id,

@@ -65,6 +65,9 @@ fn figures(status: &Status) -> String {
         fsync(log.fsync_us_p50),
         fsync(log.fsync_us_p99),
     );
+    if let lost @ 1.. = status.messages_lost {
+        let _ = writeln!(text, "messages: {lost} lines were lost; look at what reads them");
+    }
     if !status.level.text.is_empty() {
         let _ = writeln!(text, "{}", status.level.text);
     }

@@ -1,5 +1,6 @@
 //! How fast a site's log grows, as the segments tell that are there, and what it has given up.
 
+use storage::disk::available_bytes;
 use storage::{VerifyError, WholeLog};
 
 use crate::config::Config;
@@ -53,6 +54,23 @@ pub(super) fn without_copy(config: &Config) -> Option<String> {
         Some(_) => return None,
     };
     Some(format!("{why}: see `payswitch history copy` in docs/HISTORY.md"))
+}
+
+/// Warns when the log fills its disk before it gives any segment up.
+pub(super) fn disk_too_small(config: &Config) -> Option<String> {
+    // A site that never ran has no folder yet.
+    let (_, bytes) = config.data_dir.ancestors().find_map(|dir| available_bytes(dir).ok())?;
+    let log = &config.log;
+    // The segment that is written, and two that are ready.
+    let segments = 3 * u64::from(log.segment_mib);
+    let (needed, has) =
+        (u64::from(log.keep_mib) + u64::from(log.reserve_mib) + segments, bytes >> 20);
+    (has < needed).then(|| {
+        format!(
+            "the disk of data_dir has {has} MiB, and the log alone takes {needed}: give it a \
+             larger one, or lower log.keep_mib"
+        )
+    })
 }
 
 /// Bytes written between two stamps, for a day.
