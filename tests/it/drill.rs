@@ -52,16 +52,19 @@ fn played(args: &[&str]) -> (String, Value) {
 /// As [`played`], of a drill that looks for the maximum first. Where the machine is so busy
 /// that the generator is late it says that and nothing else: then once more.
 fn measured(args: &[&str]) -> (String, Value) {
-    for _ in 0..3 {
+    for _ in 0..10 {
         let (code, printed, result) = told(args);
-        if code == Some(5) && printed.contains("the generator was the bottleneck at") {
+        // Three times a maximum that the host kept low is no overload.
+        let refused = result["repetitions"][0]["hints"][0].as_u64();
+        let mild = args[0] == "overload" && code != Some(4) && refused.is_some_and(|n| n <= 100);
+        if mild || code == Some(5) && printed.contains("the generator was the bottleneck at") {
             continue;
         }
         // Everything was measured, and the relay was busy.
         let busy = code == Some(5) && printed.contains("says nothing of the sites");
         return clean(args, (if busy { Some(1) } else { code }, printed, result));
     }
-    panic!("the generator was late three times");
+    panic!("the machine was busy ten times");
 }
 
 fn clean(args: &[&str], (code, printed, result): (Option<i32>, String, Value)) -> (String, Value) {

@@ -71,6 +71,7 @@ fn what_is_too_much_is_refused_with_a_code_and_nothing_admitted_is_lost() {
     let (stop, mut refusals) = (AtomicBool::new(false), BTreeMap::<Code, u64>::new());
     std::thread::scope(|scope| {
         let watching = scope.spawn(|| watch(&deployment, &stop));
+        let ends = SetAtEnd(&stop);
         run(async {
             let mut left: Vec<BTreeSet<u64>> =
                 (0..CONNECTIONS).map(|_| (0..PAYS).collect()).collect();
@@ -106,7 +107,7 @@ fn what_is_too_much_is_refused_with_a_code_and_nothing_admitted_is_lost() {
                 tokio::time::sleep(Duration::from_millis(wait_ms.into())).await;
             }
         });
-        stop.store(true, Ordering::Relaxed);
+        drop(ends);
         let [in_flight, inbox] = watching.join().unwrap();
         assert!(in_flight <= OUTSTANDING_MAX && inbox <= INBOX_MAX, "{in_flight}, {inbox}");
     });
@@ -183,4 +184,13 @@ fn a_burst_larger_than_a_block_is_written_in_parts() {
     });
     assert!(switch.stop().success());
     done(&deployment.verify_log(1));
+}
+
+/// Ends a thread that its scope waits for, also after a panic.
+struct SetAtEnd<'a>(&'a AtomicBool);
+
+impl Drop for SetAtEnd<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
 }

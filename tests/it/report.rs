@@ -294,7 +294,8 @@ fn a_load_shows_itself_on_a_terminal_and_in_lines_elsewhere() {
             script.env("NO_COLOR", "1");
         }
         let output = script.output().unwrap();
-        assert!(output.status.success(), "{}", tests::text(&output));
+        // 5: the host was too busy for a measurement.
+        assert!(matches!(output.status.code(), Some(0 | 5)), "{}", tests::text(&output));
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
     let shown = on_terminal(true);

@@ -188,10 +188,10 @@ fn a_second_answer_that_differs_is_counted_and_written_down() {
     let sites = [address, site(dir.path(), agree)];
     let params = params();
     let writer = AckWriter::create(dir.path(), &params).ok().unwrap();
-    let phase = phase(1_000.0, Duration::from_millis(600));
+    let phase = phase(1_000.0, Duration::from_millis(2_000));
     let gateway = gateway_of(dir.path(), &sites);
     let measure = drive_to(gateway, &phase, DEADLINE, Some(writer)).measure;
-    assert_eq!((measure.ok, measure.unanswered), (600, 0));
+    assert_eq!((measure.ok, measure.unanswered), (2_000, 0));
     assert!(measure.differing_answers > 0, "{}", measure.second_answers);
     let log = AckLog::open(&logs_of(dir.path()).unwrap()[0]).ok().unwrap();
     let (mut all, mut closed) = (0, 0);
@@ -203,7 +203,7 @@ fn a_second_answer_that_differs_is_counted_and_written_down() {
     // On a slow machine a third copy is sent, whose answer is late: written down as well.
     let (differing, late) = (measure.differing_answers, measure.late_replies);
     assert!(closed > 0, "{differing}, {late}");
-    assert_eq!(all, 600 + differing + late);
+    assert_eq!(all, 2_000 + differing + late);
 }
 
 /// Answers CLOSED to everything, all at once when told to.
@@ -327,8 +327,8 @@ fn a_notice_moves_load_although_nobody_is_silent_and_no_answer_says_so() {
         }
     });
     let sites = [site(dir.path(), one), telling];
-    let measure = drive(dir.path(), &sites, 1_500).measure;
-    assert_eq!((measure.ok, measure.unanswered), (1_500, 0));
+    let measure = drive(dir.path(), &sites, 4_000).measure;
+    assert_eq!((measure.ok, measure.unanswered), (4_000, 0));
     let [one, two] = [&after[0], &after[1]].map(|count| count.load(Ordering::Relaxed));
     assert!(two > one, "{one} at the old leader after the notice, {two} at the new one");
 }
