@@ -23,6 +23,8 @@ pub(crate) enum Mutation {
     LeadsTooEarly,
     LeavesUnstored,
     RefundsDoNotWait,
+    /// As after a forced quorum: a row has what no record says.
+    RowAheadOfLog,
 }
 
 impl super::Engine {

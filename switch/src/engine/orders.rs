@@ -97,18 +97,30 @@ impl Orders {
         self.slots.free_before(self.floor);
     }
 
-    /// Takes an older payment into memory.
-    pub(super) fn take_older(&mut self, sequence: u64, order: Order) {
-        debug_assert!(self.has_left(sequence));
+    /// Takes a payment into memory: one that has left it, one whose place was vacated, or the
+    /// next one.
+    pub(super) fn put(&mut self, sequence: u64, order: Order) {
         self.index.insert(&order.digest, sequence);
-        self.older.insert(sequence, Box::new(order));
+        if self.has_left(sequence) {
+            self.older.insert(sequence, Box::new(order));
+        } else if sequence < self.slots.len() {
+            self[sequence] = order;
+        } else {
+            let pushed = self.slots.push(order);
+            debug_assert_eq!(pushed, sequence);
+        }
+    }
+
+    /// Clears a payment's place for [`Self::put`].
+    pub(super) fn vacate(&mut self, sequence: u64) {
+        self.forget(sequence);
+        self.older.remove(&sequence);
     }
 
     /// An older payment leaves memory.
     pub(super) fn drop_older(&mut self, sequence: u64) {
         if self.older.contains_key(&sequence) {
-            self.forget(sequence);
-            self.older.remove(&sequence);
+            self.vacate(sequence);
         }
     }
 

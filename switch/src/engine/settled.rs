@@ -315,6 +315,22 @@ impl Engine {
         taken
     }
 
+    /// A settled payment in memory becomes what a record brought along, as where it has left.
+    /// The two differ only after a forced quorum: the leader's row may have a refund of the lost
+    /// log, which a replica that has read the surviving log lacks.
+    fn replace(&mut self, sequence: u64, state: &[u8]) -> bool {
+        let own = self.brought_along(sequence);
+        if cfg!(test) && !self.mutated(Mutation::RowAheadOfLog) {
+            debug_assert_eq!(own, state, "payment {sequence}");
+        }
+        // Always so at the leader, whose proposal and waiters hang on the payment.
+        if own == state {
+            return true;
+        }
+        self.orders.vacate(sequence);
+        self.take_back(sequence, state)
+    }
+
     /// Whether a record is about a payment that has left memory here. It is no news: elsewhere,
     /// where that payment may still be in memory, it changes nothing either.
     #[inline]
@@ -348,7 +364,7 @@ impl Engine {
         if has_left {
             self.take_back(sequence, start.state).then_some(())?;
         } else if is_settled {
-            debug_assert_eq!(self.brought_along(sequence), start.state, "payment {sequence}");
+            self.replace(sequence, start.state).then_some(())?;
         }
         if !self.mutated(Mutation::LeavesUnstored) {
             self.stored.changes(sequence);

@@ -304,7 +304,7 @@ impl Restore {
 }
 
 impl Engine {
-    /// Reads a payment and takes it into memory: the next one, or one that has left it.
+    /// Reads a payment and takes it into memory: the next one, or one that is not there.
     pub(in crate::engine) fn read_payment(
         &mut self,
         b: &mut Body<'_>,
@@ -336,12 +336,7 @@ impl Engine {
             return None;
         }
         let (events, merchant) = (order.events, order.merchant);
-        if orders.has_left(sequence) {
-            orders.take_older(sequence, order);
-        } else {
-            let pushed = orders.push(order);
-            debug_assert_eq!(pushed, sequence);
-        }
+        orders.put(sequence, order);
         let mut places = Vec::new();
         for _ in 0..b.u16()? {
             let refund = read_refund(b, sequence, level)?;

@@ -104,6 +104,31 @@ fn a_payment_that_is_refunded_during_a_checkpoint_is_stored_as_it_was() {
     assert_eq!(Vec::from_iter(rows(&stored)), [(1, &settled[..])]);
 }
 
+/// After a forced quorum the survivor's row may have a refund that only the lost log knew. A new
+/// site reads the whole surviving log, and has the payment in memory without that refund.
+#[test]
+fn what_a_refund_brings_along_takes_the_place_of_what_is_in_memory() {
+    let mut lost = World::new();
+    let mut survivor = World::weak(config(vec![channel(1)]), Some(Mutation::RowAheadOfLog));
+    for world in [&mut lost, &mut survivor] {
+        paid(world, &["a", "b"]);
+        world.forget();
+    }
+    lost.refund("a", "lost", 40);
+    lost.settle();
+    let send = lost.sent(Operation::Refund);
+    lost.evidence(send.operation, success(&send, 40));
+    lost.forget();
+    survivor.store = lost.store;
+
+    survivor.refund("a", "later", 10);
+    survivor.settle();
+    let joined = survivor.replay(survivor.log.len());
+    let payment = joined.order_view(&mch(), &no("a")).expect("found by its number");
+    assert_eq!((payment.refunded, payment.reserved, payment.refunds.len()), (40, 10, 2));
+    assert_eq!(joined.state_hash(), survivor.engine.state_hash());
+}
+
 /// A refund is asked for while the outcome of another one is being written, which settles the
 /// payment.
 fn refunded_twice(rule: Option<Mutation>) -> (World, u64) {
