@@ -257,7 +257,7 @@ impl Engine {
     pub(super) fn query(&mut self, query: &OrderInput, now: Now, out: &mut Outputs) {
         let waiter = query.origin.waiter;
         let found = self
-            .take_query_rate(&query.origin, now)
+            .take_query_rate(&query.origin, query.prepaid, now)
             .and_then(|merchant| self.find_order(merchant, &query.order, &query.digest));
         if let (Err(Refused(Code::OrderNotFound, _)), OrderRef::OutTradeNo(no)) =
             (found, &query.order)
@@ -284,8 +284,23 @@ impl Engine {
         }
     }
 
-    pub(super) fn take_query_rate(&mut self, origin: &Origin, now: Now) -> Result<u32, Refused> {
+    /// Takes the rate of a query that has to wait for the store, so that the merchant's limit
+    /// bounds the reads of the disk too; `false` when the query was refused.
+    pub fn prepay_query(&mut self, origin: &Origin, now: Now, out: &mut Outputs) -> bool {
+        let taken = self.take_query_rate(origin, false, now);
+        taken.map_err(|refused| out.replies.push(refused.reply(origin.waiter))).is_ok()
+    }
+
+    pub(super) fn take_query_rate(
+        &mut self,
+        origin: &Origin,
+        prepaid: bool,
+        now: Now,
+    ) -> Result<u32, Refused> {
         let merchant = self.merchant_of(origin)?;
+        if prepaid {
+            return Ok(merchant);
+        }
         let entry = self.merchants.at_mut(merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
         entry

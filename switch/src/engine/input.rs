@@ -99,6 +99,8 @@ pub struct OrderInput {
     pub digest: [u8; 16],
     /// Query only: ask the channel when in doubt.
     pub refresh: bool,
+    /// Query only: its rate was taken by [`super::Engine::prepay_query`].
+    pub prepaid: bool,
     /// As [`PayInput::signed_ms`].
     pub signed_ms: u64,
 }
@@ -131,6 +133,8 @@ pub struct QueryRefundInput {
     pub digest: [u8; 16],
     /// Which refund.
     pub out_refund_no: OutRefundNo,
+    /// As [`OrderInput::prepaid`].
+    pub prepaid: bool,
 }
 
 /// Names one operation at a channel; packs into the 64-bit correlation id of

@@ -182,7 +182,7 @@ impl Engine {
     pub(super) fn query_refund(&mut self, query: &QueryRefundInput, now: Now, out: &mut Outputs) {
         let waiter = query.origin.waiter;
         let found = self
-            .take_query_rate(&query.origin, now)
+            .take_query_rate(&query.origin, query.prepaid, now)
             .and_then(|merchant| self.find_order(merchant, &query.order, &query.digest))
             .and_then(|sequence| {
                 let place = self.find_refund(sequence, &query.out_refund_no);

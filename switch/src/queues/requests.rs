@@ -127,6 +127,7 @@ impl Requests {
             order: request.order,
             digest: digest(&request.mch_id, &request.order),
             refresh: request.refresh,
+            prepaid: false,
             signed_ms: signed_ms(&request.auth),
         };
         let item = match to.waiter.kind {
@@ -155,6 +156,7 @@ impl Requests {
             order: query.order,
             digest: digest(&query.mch_id, &query.order),
             out_refund_no: query.out_refund_no,
+            prepaid: false,
         };
         self.inbox.push(shard, Item::QueryRefund(input));
     }

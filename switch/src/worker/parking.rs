@@ -22,7 +22,7 @@ use tracing::{error, info};
 use super::jobs::{JobQueue, NotTaken, Runner};
 use super::shard::Shard;
 use super::{Shared, feed};
-use crate::engine::input::{AdminCommand, Origin};
+use crate::engine::input::{AdminCommand, OrderInput, Origin, QueryRefundInput};
 use crate::engine::output::Reply;
 use crate::engine::{NotDone, Now, Wanted, digest_of};
 use crate::queues::exchange::{Exchange, Item};
@@ -82,15 +82,10 @@ impl Parking {
         parked
     }
 
-    /// Takes a place for a merchant's request, if there is one.
-    fn admits(&mut self, mch_id: &MchId) -> bool {
+    /// Whether one more request of a merchant may wait.
+    fn has_room(&self, mch_id: &MchId) -> bool {
         let own = self.of_merchant.get(mch_id).copied().unwrap_or(0);
-        let has_room = self.requests < PARKED_MAX && own < OF_MERCHANT_MAX;
-        if has_room {
-            self.requests += 1;
-            self.of_merchant.insert(*mch_id, own + 1);
-        }
-        has_room
+        self.requests < PARKED_MAX && own < OF_MERCHANT_MAX
     }
 }
 
@@ -102,7 +97,7 @@ impl Shard {
             return;
         }
         match self.wants(item) {
-            Some(wanted) => self.park(wanted, item, arena),
+            Some(wanted) => self.park(wanted, item, arena, now),
             None => feed::handle(self, item, arena, now),
         }
     }
@@ -141,11 +136,18 @@ impl Shard {
         }
     }
 
-    fn park(&mut self, wanted: Wanted, item: &Item, arena: &[u8]) {
-        if let Some(Origin { waiter, mch_id, .. }) = origin(item)
-            && !self.parking.admits(mch_id)
-        {
-            return self.out.replies.push(Reply::refusal(*waiter, Code::Overloaded, RETRY_MS));
+    fn park(&mut self, wanted: Wanted, item: &Item, arena: &[u8], now: Now) {
+        if let Some(origin) = origin(item) {
+            if !self.parking.has_room(&origin.mch_id) {
+                let refusal = Reply::refusal(origin.waiter, Code::Overloaded, RETRY_MS);
+                return self.out.replies.push(refusal);
+            }
+            let is_query = matches!(item, Item::Query(_) | Item::QueryRefund(_));
+            if is_query && !self.engine.prepay_query(origin, now, &mut self.out) {
+                return;
+            }
+            self.parking.requests += 1;
+            *self.parking.of_merchant.entry(origin.mch_id).or_default() += 1;
         }
         let Parking { parked, fresh, .. } = &mut self.parking;
         let waiting = parked.entry(wanted).or_insert_with(|| {
@@ -226,18 +228,18 @@ fn origin(item: &Item) -> Option<&Origin> {
     }
 }
 
-/// An item that outlives its batch.
+/// An item that outlives its batch. A query has paid its rate by then.
 fn keep(item: &Item, arena: &[u8]) -> Option<Parked> {
     let kept = match item {
         Item::Pay(pay, range) => {
             let content = arena.get(range.start as usize..range.end as usize).unwrap_or_default();
             return Some((Item::Pay(*pay, 0..content.len() as u32), content.to_vec()));
         }
-        Item::Query(of) => Item::Query(*of),
+        Item::Query(of) => Item::Query(OrderInput { prepaid: true, ..*of }),
         Item::Close(of) => Item::Close(*of),
         Item::Reverse(of) => Item::Reverse(*of),
         Item::Refund(of) => Item::Refund(*of),
-        Item::QueryRefund(of) => Item::QueryRefund(*of),
+        Item::QueryRefund(of) => Item::QueryRefund(QueryRefundInput { prepaid: true, ..*of }),
         Item::Evidence(operation, evidence) => Item::Evidence(*operation, evidence.clone()),
         Item::Admin(admin) => Item::Admin(admin.clone()),
         Item::InspectPayment(wanted, look) => Item::InspectPayment(*wanted, look.take().into()),

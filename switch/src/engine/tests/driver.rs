@@ -387,6 +387,7 @@ impl World {
             order: OrderRef::OutTradeNo(no(number)),
             digest: order_digest(&mch(), &no(number)),
             refresh: false,
+            prepaid: false,
             signed_ms: self.signed_ms,
         }
     }
@@ -439,6 +440,7 @@ impl World {
             order: OrderRef::OutTradeNo(no(number)),
             digest: order_digest(&mch(), &no(number)),
             out_refund_no: OutRefundNo::parse(refund.as_bytes()).expect("valid"),
+            prepaid: false,
         }));
         origin.waiter.correlation
     }

@@ -283,6 +283,7 @@ pub(super) fn item(key: usize, ask: Ask, correlation: u64, setup: &Setup) -> Ite
         order,
         digest: key.digest,
         refresh,
+        prepaid: false,
         signed_ms: 0,
     };
     let number = |refund: u8| OutRefundNo::parse(refund_number(refund).as_bytes()).unwrap();
@@ -327,6 +328,7 @@ pub(super) fn item(key: usize, ask: Ask, correlation: u64, setup: &Setup) -> Ite
             order,
             digest: key.digest,
             out_refund_no: number(refund),
+            prepaid: false,
         }),
     }
 }

@@ -75,6 +75,9 @@ impl History for Faulty {
     }
 }
 
+/// Correlation, code and state.
+type Answer = (u64, Code, OrderState);
+
 /// One site with a payment that is paid and has left memory.
 struct Scene {
     sites: Sites,
@@ -140,17 +143,28 @@ impl Scene {
         self.asked
     }
 
-    /// The answers after a while: correlation, code and state. Nobody is charged.
-    fn answers(&mut self) -> Vec<(u64, Code, OrderState)> {
+    /// The answers after a while. Nobody is charged.
+    fn answers(&mut self) -> Vec<Answer> {
+        self.answers_beside(|sites| sites.work(0))
+    }
+
+    /// The same, while no look and no checkpoint gets anywhere.
+    fn answers_without_store(&mut self) -> Vec<Answer> {
+        self.answers_beside(|_| {})
+    }
+
+    fn answers_beside(&mut self, work: impl Fn(&mut Sites)) -> Vec<Answer> {
         let (mut answers, until_us) = (Vec::new(), self.sites.clock.get() + SECOND / 10);
         self.sites.until(|sites| {
-            sites.work(0);
+            work(sites);
             while let Some(out) = sites.process(0).shared.exchange.pop_out() {
                 let charges = |send: &Send| send.operation.operation == Operation::Charge;
                 assert!(!out.sends.iter().any(charges), "the payer is charged again");
                 answers.extend(out.replies.iter().map(|reply| match &reply.body.fields {
                     Fields::Order(fields) => (reply.waiter.correlation, fields.code, fields.state),
-                    Fields::Refund(fields) => panic!("{fields:?}"),
+                    Fields::Refund(fields) => {
+                        (reply.waiter.correlation, fields.code, OrderState::None)
+                    }
                 }));
             }
             sites.clock.get() > until_us
@@ -189,4 +203,20 @@ fn requests_that_the_store_cannot_keep_up_with_are_refused() {
     let answers = scene.answers();
     let of = |code| answers.iter().filter(|answer| answer.1 == code).count();
     assert_eq!((of(Code::Ok), of(Code::Overloaded)), (64, 236));
+}
+
+#[test]
+fn a_query_pays_its_rate_once_and_before_the_store_is_asked() {
+    let mut scene = Scene::new();
+    let limits = &mut scene.sites.setup.merchants[0].limits;
+    (limits.query_per_minute, limits.burst) = (1, 2);
+    let merchant = scene.sites.records(0, 1);
+    scene.sites.push(0, merchant);
+    assert_eq!(scene.answers(), []);
+    let (query, of_refund) = (Ask::Query { refresh: false }, Ask::QueryRefund { refund: 0 });
+    let asked = [query, of_refund, query, of_refund].map(|ask| scene.ask(ask));
+    let limited = |asked| (asked, Code::RateLimited, OrderState::None);
+    assert_eq!(scene.answers_without_store(), [asked[2], asked[3]].map(limited));
+    let paid = (asked[0], Code::Ok, OrderState::Paid);
+    assert_eq!(scene.answers(), [paid, (asked[1], Code::RefundNotFound, OrderState::None)]);
 }
