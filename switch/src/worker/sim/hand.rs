@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use history::History;
 use protocol::id::ShortText;
+use storage::disk::Tear;
 
 use super::client::{Ask, item};
 use super::random::Random;
@@ -70,6 +71,12 @@ impl Sites {
 
     pub(super) fn process(&mut self, site: usize) -> &mut Process {
         self.sites[site].process.as_mut().unwrap()
+    }
+
+    /// The power fails, and a new process starts.
+    pub(super) fn restart(&mut self, site: usize) {
+        self.sites[site].crash(Tear::Nothing);
+        assert!(self.sites[site].boot(&self.clock, &self.setup, 0));
     }
 
     /// One turn of a site; what it sends is dropped.

@@ -1,7 +1,9 @@
 //! Payments that have left memory, and a store that fails.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use history::{Extent, History, HistoryError, MemoryHistory, Row};
 use protocol::channel::ChannelStatus;
@@ -12,18 +14,37 @@ use super::client::{Ask, item};
 use super::hand::Sites;
 use super::level::{NEW, lead, with_merchants};
 use super::setup::SECOND;
+use crate::engine::Engine;
 use crate::engine::input::{Evidence, Operation, PayInput};
 use crate::engine::output::{Fields, Send};
 use crate::queues::exchange::Item;
 
-/// A store that can be made to fail.
+/// A store that can be made to fail. Like the real one it writes keys before states.
 #[derive(Default)]
 struct Faulty {
     rows: MemoryHistory,
+    keys: Mutex<Keys>,
     fails: AtomicBool,
+    /// It fails from this step of its writes on, counted from 1.
+    fails_at_step: AtomicI64,
 }
 
+/// Shard and sequence by digest.
+type Keys = HashMap<[u8; 16], (u16, u64)>;
+
 impl Faulty {
+    fn keys(&self) -> MutexGuard<'_, Keys> {
+        self.keys.lock().unwrap()
+    }
+
+    /// A moment at which a write may be cut off.
+    fn step(&self) -> Result<(), HistoryError> {
+        if self.fails_at_step.fetch_sub(1, Ordering::Relaxed) == 1 {
+            self.fails.store(true, Ordering::Relaxed);
+        }
+        self.check()
+    }
+
     fn check(&self) -> Result<(), HistoryError> {
         if self.fails.load(Ordering::Relaxed) { Err(HistoryError::Stopped) } else { Ok(()) }
     }
@@ -36,8 +57,14 @@ impl History for Faulty {
         block: u64,
         rows: &mut dyn Iterator<Item = Row>,
     ) -> Result<(), HistoryError> {
-        self.check()?;
-        self.rows.put(shard, block, rows)
+        self.step()?;
+        let rows: Vec<Row> = Vec::from_iter(rows);
+        self.keys().extend(rows.iter().map(|row| (row.digest, (shard, row.sequence))));
+        for row in rows {
+            self.step()?;
+            self.rows.put(shard, block, &mut std::iter::once(row))?;
+        }
+        Ok(())
     }
 
     fn state(&self, shard: u16, sequence: u64) -> Result<Option<Vec<u8>>, HistoryError> {
@@ -47,16 +74,18 @@ impl History for Faulty {
 
     fn find(&self, digest: &[u8; 16]) -> Result<Option<(u16, u64)>, HistoryError> {
         self.check()?;
-        self.rows.find(digest)
+        Ok(self.keys().get(digest).copied())
     }
 
     fn perhaps(&self, digest: &[u8; 16]) -> bool {
-        self.rows.perhaps(digest)
+        self.keys().contains_key(digest)
     }
 
     fn cover(&self, shard: u16, block: u64) -> Result<(), HistoryError> {
-        self.check()?;
-        self.rows.cover(shard, block)
+        self.step()?;
+        self.rows.cover(shard, block)?;
+        // The checkpoint gets its name after this.
+        self.step()
     }
 
     fn extent(&self, shard: u16) -> Extent {
@@ -83,48 +112,98 @@ struct Scene {
     sites: Sites,
     store: Arc<Faulty>,
     key: usize,
-    charge: Send,
+    /// The last request to a channel.
+    send: Send,
     asked: u64,
+}
+
+/// The next request that the first site sends to a channel.
+fn sent(sites: &mut Sites, work: impl Fn(&mut Sites)) -> Send {
+    let mut sent = Vec::new();
+    sites.until(|sites| {
+        work(sites);
+        while let Some(out) = sites.process(0).shared.exchange.pop_out() {
+            sent.extend(out.sends.iter().cloned());
+        }
+        !sent.is_empty()
+    });
+    sent.remove(0)
+}
+
+/// A pay of which nobody wants events, up to its charge.
+fn charge(sites: &mut Sites, key: usize) -> Send {
+    let Item::Pay(pay, content) = item(key, Ask::Pay { minor: 100 }, 1, &sites.setup) else {
+        panic!("a pay")
+    };
+    sites.push(0, vec![(0, Item::Pay(PayInput { notify: false, ..pay }, content))]);
+    sent(sites, |_| {})
 }
 
 impl Scene {
     fn new() -> Self {
+        Self::of(1)
+    }
+
+    /// With other sites that follow.
+    fn of(count: u8) -> Self {
         let store = Arc::new(Faulty::default());
-        let history = || Arc::clone(&store) as Arc<dyn History>;
-        let mut sites = Sites::with(1, history, |setup| {
+        let of_first = Cell::new(Some(Arc::clone(&store)));
+        let history = || of_first.take().unwrap_or_default() as Arc<dyn History>;
+        let mut sites = Sites::with(count, history, |setup| {
             (setup.levels, setup.checkpoint_bytes, setup.recent_payments) = (NEW, 1, 0);
         });
         lead(&mut sites);
         with_merchants(&mut sites);
         let key = sites.setup.keys.iter().position(|key| key.shard == 0).unwrap();
-        let Item::Pay(pay, content) = item(key, Ask::Pay { minor: 100 }, 1, &sites.setup) else {
-            panic!("a pay")
-        };
-        sites.push(0, vec![(0, Item::Pay(PayInput { notify: false, ..pay }, content))]);
-        let mut sent = Vec::new();
-        sites.until(|sites| {
-            while let Some(out) = sites.process(0).shared.exchange.pop_out() {
-                sent.extend(out.sends.iter().cloned());
-            }
-            !sent.is_empty()
-        });
-        let mut scene = Self { sites, store, key, charge: sent.remove(0), asked: 1 };
+        let send = charge(&mut sites, key);
+        let mut scene = Self { sites, store, key, send, asked: 1 };
         scene.says(ChannelStatus::Success);
-        // The next checkpoint comes once the log has grown.
-        scene.sites.until(|sites| {
+        scene.checkpoint_until(|engine| engine.stats().orders == 1 && engine.held() == 0);
+        scene
+    }
+
+    /// The next checkpoint comes once the log has grown.
+    fn checkpoint_until(&mut self, done: impl Fn(&Engine) -> bool) {
+        self.sites.until(|sites| {
             let records = sites.records(0, 1);
             sites.push(0, records);
             sites.work(0);
             while sites.process(0).shared.exchange.pop_out().is_some() {}
-            let engine = &sites.process(0).worker.shards[0].engine;
-            engine.stats().orders == 1 && engine.held() == 0
+            done(&sites.process(0).worker.shards[0].engine)
         });
-        scene
     }
 
-    /// The channel answers the charge, again.
+    /// Refunds a part of the old payment and pays three new ones, none of which gets to the store
+    /// yet. Returns the keys of all four.
+    fn settle_more(&mut self) -> Vec<usize> {
+        self.ask(Ask::Refund { refund: 0 });
+        self.send = sent(&mut self.sites, |sites| sites.work(0));
+        self.says(ChannelStatus::Success);
+        let mut keys = vec![self.key];
+        for number in 200..203 {
+            let setup = &mut self.sites.setup;
+            let (key, at) = (setup.key(&setup.merchants[0], number, 60_000), setup.keys.len());
+            setup.keys.push(key);
+            keys.push(at);
+            self.send = charge(&mut self.sites, at);
+            self.says(ChannelStatus::Success);
+        }
+        self.answers_without_store();
+        keys
+    }
+
+    /// Sends these pays again: all are paid, and nobody is charged.
+    fn pay_again(&mut self, keys: &[usize]) {
+        for key in keys {
+            self.key = *key;
+            let asked = self.ask(Ask::Pay { minor: 100 });
+            assert_eq!(self.answers(), [(asked, Code::Ok, OrderState::Paid)]);
+        }
+    }
+
+    /// The channel answers the last request, perhaps again.
     fn says(&mut self, status: ChannelStatus) {
-        let Send { operation, request, .. } = &self.charge;
+        let Send { operation, request, .. } = &self.send;
         let evidence = Evidence::Answered {
             status,
             detail: 0,
@@ -219,4 +298,50 @@ fn a_query_pays_its_rate_once_and_before_the_store_is_asked() {
     assert_eq!(scene.answers_without_store(), [asked[2], asked[3]].map(limited));
     let paid = (asked[0], Code::Ok, OrderState::Paid);
     assert_eq!(scene.answers(), [paid, (asked[1], Code::RefundNotFound, OrderState::None)]);
+}
+
+#[test]
+fn requests_that_wait_for_the_store_are_sent_to_the_next_leader() {
+    let mut scene = Scene::of(3);
+    let asked = [Ask::Pay { minor: 100 }, Ask::Query { refresh: false }].map(|ask| scene.ask(ask));
+    assert_eq!(scene.answers_without_store(), []);
+    scene.sites.until(|sites| {
+        let replica = &mut sites.process(0).worker.shards[0].replica;
+        replica.transfer(2);
+        !replica.leads()
+    });
+    let refused = asked.map(|asked| (asked, Code::NotLeader, OrderState::None));
+    assert_eq!(scene.answers_without_store(), refused);
+    assert_eq!(scene.answers(), [], "the look comes late, and answers nobody twice");
+}
+
+/// Crashes at a step of storing, and starts again. Returns how many keys and states it found.
+fn crash_while_storing(step: i64) -> (u64, u64) {
+    let mut scene = Scene::new();
+    let (keys, store) = (scene.settle_more(), Arc::clone(&scene.store));
+    let engine = &scene.sites.process(0).worker.shards[0].engine;
+    let settled = [1, 2, 3, 4].map(|sequence| Some(engine.brought_along(sequence)));
+    store.fails_at_step.store(step, Ordering::Relaxed);
+    scene.checkpoint_until(|_| store.check().is_err());
+    let found = (store.keys().len() as u64, store.extent(0).payments);
+
+    store.fails.store(false, Ordering::Relaxed);
+    scene.sites.restart(0);
+    lead(&mut scene.sites);
+    scene.pay_again(&keys);
+    scene.checkpoint_until(|engine| engine.held() == 0);
+    let stored = [1, 2, 3, 4].map(|sequence| store.state(0, sequence).unwrap());
+    assert_eq!(stored, settled, "step {step}");
+    scene.pay_again(&keys);
+    assert_eq!(scene.sites.process(0).worker.shards[0].engine.stats().orders, 4, "step {step}");
+    found
+}
+
+/// Before the keys, before each state, before the note of what is covered, and before the
+/// checkpoint has its name.
+#[test]
+fn a_crash_at_every_step_of_storing_loses_nothing_and_doubles_nothing() {
+    let found: Vec<_> = (1..=16).map(crash_while_storing).collect();
+    assert!(found.iter().any(|(keys, states)| keys > states), "no put was cut off: {found:?}");
+    assert_eq!(found.last(), Some(&(4, 4)), "the steps end too early");
 }

@@ -206,7 +206,7 @@ impl Setup {
         &self.merchants[usize::from(self.shards)]
     }
 
-    fn key(&self, merchant: &Merchant, number: u64, lives_ms: u64) -> Key {
+    pub(super) fn key(&self, merchant: &Merchant, number: u64, lives_ms: u64) -> Key {
         let out_trade_no = OutTradeNo::parse(format!("order-{number}").as_bytes()).unwrap();
         let digest = order_digest(&merchant.mch_id, &out_trade_no);
         Key {
