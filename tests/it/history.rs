@@ -12,6 +12,7 @@ use tests::gateway::{
 };
 use tests::{Deployment, done, wait_until};
 
+use crate::full_disk::is_full;
 use crate::{ask, ask_all, run};
 
 /// Of all shards.
@@ -138,6 +139,60 @@ pub fn damage_page(store: &Path) {
         bytes.iter_mut().skip(90).take(1).for_each(|byte| *byte ^= 1);
         fs::write(table, bytes).unwrap();
     }
+}
+
+/// Payments that the log has begun.
+fn begun(deployment: &Deployment) -> usize {
+    let data = deployment.file("data/site-1");
+    let dump = done(&deployment.payswitch(&["log", "dump", data.to_str().unwrap()]));
+    dump.matches("\"kind\":\"begin\"").count()
+}
+
+#[test]
+fn a_payment_on_a_damaged_page_is_neither_denied_nor_charged_again() {
+    let (deployment, m, _) = with_old_payment();
+    // So that a request is the first to meet the damage.
+    deployment.edit("recent_mib = 0", "recent_mib = 0\nscrub_mib_s = 0");
+    let payments = begun(&deployment);
+    damage_page(&deployment.file("data/site-1/history"));
+    let _channel = deployment.channel(&[]);
+    let switch = deployment.serve();
+
+    // Some of each page.
+    let numbers: Vec<_> = (2..=payments).step_by(8).map(|number| format!("h-{number}")).collect();
+    let queries = numbers.iter().map(|no| signed_order(&m, kind::QUERY, by_no(no), 1));
+    let mut unreadable = Vec::new();
+    for (no, reply) in numbers.iter().zip(ask_all(&deployment, queries)) {
+        match (reply.code, reply.state) {
+            (Code::Ok, OrderState::Paid) => {}
+            (Code::Internal, OrderState::None) => unreadable.push(no),
+            _ => panic!("{no}: {reply:?}"),
+        }
+    }
+    assert!(!unreadable.is_empty(), "no query met the damage");
+    wait_until("the damage is told", || deployment.metric("history_damaged") == 1);
+    let pays = unreadable.iter().map(|no| signed_pay(&m, &pay(&m, no, 10), 2));
+    let again = ask_all(&deployment, pays);
+    assert!(again.iter().all(|reply| reply.code == Code::Internal), "{again:?}");
+    assert!(switch.stop().success());
+    assert_eq!(begun(&deployment), payments);
+}
+
+#[test]
+fn a_full_disk_still_knows_the_payments_that_have_left_memory() {
+    let (deployment, m, old) = with_old_payment();
+    let faults = deployment.with_faults();
+    let _running = (deployment.channel(&[]), deployment.serve());
+    // Less than is used, so that it stays full whatever the site deletes.
+    faults.disk_capacity(Some(1)).unwrap();
+    wait_until("the full disk is noticed", || is_full(&deployment));
+    let again = ask(&deployment, &old);
+    assert_eq!((again.code, again.state, again.replayed), (Code::Ok, OrderState::Paid, true));
+    let other = ask(&deployment, &signed_order(&m, kind::QUERY, by_no("h-2"), 2));
+    assert_eq!((other.code, other.state), (Code::Ok, OrderState::Paid));
+    assert!(deployment.metric("history_reads_total") >= 2, "they were in memory");
+    let new = ask(&deployment, &signed_pay(&m, &pay(&m, "new", 100), 3));
+    assert_eq!(new.code, Code::StorageFull);
 }
 
 fn copy_dir(from: &Path, to: &Path) {
