@@ -9,14 +9,15 @@ use serde_json::{Value, json};
 
 use crate::http::Response;
 
+type Pipes = (ChildStdin, BufReader<ChildStdout>);
+
 /// One process for all tests, which ends with its input.
-static VALIDATOR: LazyLock<Option<Mutex<(ChildStdin, BufReader<ChildStdout>)>>> =
-    LazyLock::new(|| {
-        let mut command = Command::new(crate::python()?);
-        command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("python/openapi.py"));
-        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
-        Some(Mutex::new((child.stdin?, BufReader::new(child.stdout?))))
-    });
+static VALIDATOR: LazyLock<Option<Mutex<Pipes>>> = LazyLock::new(|| {
+    let mut command = Command::new(crate::python()?);
+    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("python/openapi.py"));
+    let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
+    Some(Mutex::new((child.stdin?, BufReader::new(child.stdout?))))
+});
 
 /// What the document does not allow of an answer; `None` without Python.
 fn misfit(answer: &Value) -> Option<String> {

@@ -4,6 +4,7 @@ use crate::config::Config;
 use crate::config::http::HttpConfig;
 use crate::init::{InitOptions, init};
 use protocol::code::Code;
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
 
