@@ -202,7 +202,7 @@ impl Service {
     }
 
     fn certificates(&self, account: &Account) -> Value {
-        let newest = self.plan.platform_certificate;
+        let newest = self.newest_certificate();
         let shown = self.keys.certificates(newest).map(|(serial, certificate)| {
             json!({
                 "serial_no": serial,

@@ -69,6 +69,9 @@ pub(crate) struct WechatFaults {
     /// to it. A higher one in the plan and SIGHUP: the key is replaced while the service runs.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) platform_certificate: u32,
+    /// From this second on the next platform certificate signs.
+    #[arg(long, value_name = "SECOND")]
+    pub(crate) rotate_at: Option<u64>,
 }
 
 /// Whether `share` hits draw `number` of a stream.

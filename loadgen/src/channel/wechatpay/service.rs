@@ -128,6 +128,12 @@ impl Service {
         (self.faults, self.plan, self.start) = (faults, plan, Instant::now());
     }
 
+    /// Which platform certificate signs now.
+    pub(super) fn newest_certificate(&self) -> u32 {
+        let rotated = self.plan.rotate_at.is_some_and(|at| self.start.elapsed().as_secs() >= at);
+        self.plan.platform_certificate.saturating_add(rotated.into())
+    }
+
     /// Books what has ended by itself until now; false: that failed.
     pub(super) fn pass(&mut self, now_ms: u64) -> bool {
         self.book.pass(now_ms);
@@ -260,7 +266,7 @@ impl Service {
             }
         };
         self.counters.flawed += u64::from(flaw.is_some());
-        let key = self.keys.signs(heard.wants_public_key(), self.plan.platform_certificate);
+        let key = self.keys.signs(heard.wants_public_key(), self.newest_certificate());
         let mut headers = signature::headers(key, &body, now_s, flaw);
         headers.push(("Request-ID", format!("{}-{error}", random_hex::<22>().to_uppercase())));
         Reply { status, body, headers }
@@ -288,7 +294,7 @@ impl Service {
         if lost || self.faults.is_out(now.at.duration_since(self.start)) {
             return None;
         }
-        let key = self.keys.signs(notice.public_key, self.plan.platform_certificate);
+        let key = self.keys.signs(notice.public_key, self.newest_certificate());
         Some(signature::headers(key, &notice.body, now.unix_ms / 1_000, notice.forged))
     }
 

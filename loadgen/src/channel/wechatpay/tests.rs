@@ -448,3 +448,9 @@ fn the_audit_reads_the_switchs_numbers_and_keeps_strangers_apart() {
     let undone = (booked[2].operation, booked[2].status, booked[2].charge);
     assert_eq!(undone, (kind::REVERSE, ChannelStatus::Reversed, booked[0].charge));
 }
+
+#[test]
+fn the_next_certificate_signs_from_its_second_on() {
+    let newest = |plan| Bench::new(plan).service.newest_certificate();
+    assert_eq!(["", "--rotate-at=3600", "--rotate-at=0"].map(newest), [1, 1, 2]);
+}
