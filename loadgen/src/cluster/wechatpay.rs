@@ -71,13 +71,27 @@ impl Deployment {
 
     /// The service's first account.
     pub(crate) fn account(&self) -> Result<String, Failure> {
-        let path = self.file("channels/wechat.toml");
-        let keys = std::fs::read_to_string(&path).unwrap_or_default();
-        let keys: toml::Table = keys.parse().unwrap_or_default();
-        let first = keys.get("accounts").and_then(|accounts| accounts.get(0));
-        let mchid = first.and_then(|first| first.get("mchid")?.as_str().map(str::to_owned));
-        mchid.ok_or_else(|| {
-            Failure::environment(format_args!("{} names no account", path.display()))
+        self.account_in(|accounts| mchid(accounts.get(0)?).map(str::to_owned))
+    }
+
+    /// The account of a merchant for whom the service's partner asks.
+    pub(crate) fn partner_account(&self) -> Result<String, Failure> {
+        self.account_in(|accounts| {
+            let partner = accounts.get(1)?;
+            Some(format!("{}/{}", mchid(partner)?, mchid(partner.get("subs")?.get(0)?)?))
         })
     }
+
+    fn account_in(&self, find: fn(&toml::Value) -> Option<String>) -> Result<String, Failure> {
+        let path = self.file("wechatpay.toml");
+        let service = std::fs::read_to_string(&path).unwrap_or_default();
+        let service: toml::Table = service.parse().unwrap_or_default();
+        service.get("accounts").and_then(find).ok_or_else(|| {
+            Failure::environment(format_args!("{} lacks an account", path.display()))
+        })
+    }
+}
+
+fn mchid(account: &toml::Value) -> Option<&str> {
+    account.get("mchid")?.as_str()
 }

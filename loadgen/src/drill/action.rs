@@ -15,6 +15,8 @@ pub(super) enum Action {
     Kill,
     /// kill -9, and again while it recovers.
     KillInRecovery,
+    /// kill -9 while the site leads payments at WeChat Pay in every state, and a new start.
+    KillInEveryState,
     /// SIGSTOP and SIGCONT.
     Pause,
     /// `admin drain` and `undrain`.

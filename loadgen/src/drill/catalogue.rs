@@ -41,8 +41,7 @@ const PAYERS_TIME: Duration = Duration::from_secs(8);
 /// What gateways do meanwhile: they give some up.
 const LATE_MIX: Mix = Mix { close: 4, reverse: 2, ..Mix::of(74, 15, 5) };
 /// The simulated WeChat Pay: its payers, what it does wrong, and what becomes of its notices.
-/// It closes no refunds: where one gives back a charge that nobody counts, that takes operators.
-const WECHATPAY: [&str; 23] = [
+const WECHATPAY: [&str; 25] = [
     "--latency=exp:20ms",
     "--decline=3%",
     "--wrong-amount=1%",
@@ -52,6 +51,7 @@ const WECHATPAY: [&str; 23] = [
     "--heard-twice=1%",
     "--slow-refunds=20%:uniform:1s..6s",
     "--refund-abnormal=10%:5s",
+    "--refund-closed=5%",
     "--refund-unfunded=10%:5s",
     "--payers=80%:uniform:500ms..6s",
     "--payers-last=10%",
@@ -66,6 +66,7 @@ const WECHATPAY: [&str; 23] = [
     "--notice-late=20%:1000",
     "--notice-forged=5%",
     "--time-lapse=600",
+    "--rotate-at=12",
 ];
 const SCANNED_MIX: Mix = Mix { qr: 30, code: 10, close: 3, reverse: 2, ..Mix::of(35, 15, 5) };
 /// A service that is away for three hours, in thousandths of the time: first it says nothing,
@@ -190,6 +191,7 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
     let level = |targets| Targets { level_ms: Some(5_000.0), ..targets };
     let channel = |faults: &[&str]| One(Action::Channel(words(faults)));
     let kill = |at| (at, KILLED_FOR, Action::Kill);
+    let kills_in_every_state = [4, 9, 14, 19, 24].map(|at| (at, KILLED_FOR, Action::KillInEveryState));
     let wan = format!("delay={WAN_DELAY_MS}ms");
     let waiting = rate * CHARGING * OVERLOAD_LATENCY_MS as f64 / 1e3;
     let each = (waiting / f64::from(sites.max(1))).ceil().max(1.0) as u64;
@@ -317,9 +319,9 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
                 settings: vec![("[log]".to_owned(), "[log]\nsegment_mib = 8".to_owned())],
                 ..Needs::default()
             },
-            ..case(["wechatpay", "three requests in ten are orders at WeChat Pay, whose payers scan a code early, late or never, and one is a code payment; the service fails in many ways, and five times a site that leads is killed",
- "that every order ends, and that who paid has paid or gets his money back"],
- planned(&[kill(4), kill(9), kill(14), kill(19), kill(24)], 29), Targets { waited: Some(0.2), ..only(&["CHANNEL_UNAVAILABLE"]) }) },
+            ..case(["wechatpay", "three requests in ten are orders at WeChat Pay, whose payers scan a code early, late or never, and one is a code payment; the service has all its faults, and five times a site is killed that leads payments in every state",
+ "that every order ends, and that who paid has paid or gets his money back; operators decide orphan refunds that the service closes"],
+ planned(&kills_in_every_state, 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
         // Every handshake is paid for by the same machine.
         case(["reconnect-storm", "gateways connect and go, as fast as sixteen at a time can",
  "what the others' requests feel of it"],
@@ -406,6 +408,18 @@ mod tests {
         }
         let failure = named("kill", drills).err().unwrap();
         assert!(failure.message.contains("drill list"));
+    }
+
+    #[test]
+    fn wechat_pay_is_drilled_under_every_fault() {
+        use crate::channel::FaultArgs;
+        let all = <FaultArgs as clap::Args>::augment_args(clap::Command::new("faults"));
+        let drilled =
+            |name: &&str| WECHATPAY.iter().any(|it| it.starts_with(&format!("--{name}=")));
+        let names = all.get_arguments().filter_map(clap::Arg::get_long);
+        let others: Vec<_> = names.filter(|name| !drilled(name)).collect();
+        assert_eq!(others, ["platform-certificate"], "--rotate-at raises that one");
+        assert!(FaultArgs::parse(&WECHATPAY.join(" ")).is_ok());
     }
 
     #[test]

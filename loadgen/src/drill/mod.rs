@@ -11,12 +11,14 @@ mod catalogue;
 mod figures;
 mod inject;
 mod maximum;
+mod operators;
 mod plan;
 mod script;
 mod steady;
 mod targets;
 mod turns;
 mod upgrade;
+mod wechatpay;
 
 use crate::cluster::SITES_MAX;
 use crate::drive::{Outcome, Phase};
@@ -298,7 +300,10 @@ async fn loaded(
     let Setting { case, rate, args, .. } = *setting;
     let first = rate * case.share * HALF;
     report.with(case.before.prepare(stage, (first, step(args)), stop).await?);
-    repeat(stage, &case.course, args, report, stop).await?;
+    if !case.needs.wechatpay.is_empty() {
+        wechatpay::name_partner(&stage.deployment).await?;
+    }
+    repeat(stage, case, args, report, stop).await?;
     stage.ask_again(stop).await
 }
 
@@ -308,7 +313,7 @@ fn stopped() -> Failure {
 
 async fn repeat(
     stage: &Stage,
-    course: &Course,
+    case: &Case,
     args: &DrillArgs,
     report: &mut Report,
     stop: &Stop,
@@ -318,7 +323,7 @@ async fn repeat(
     for number in 1..=args.repeat {
         let script = Script::new(stage, args.story.seed, (number - 1).into(), duration);
         let load = (report.load_rate(), Progress::Terminal);
-        let played = play(stage, course, script, load, stop).await?;
+        let played = play(stage, case, script, load, stop).await?;
         let due =
             args.audit_each || played.unsettled > 0 || audit_is_due(number, audited, args.repeat);
         let audit = if due { Some(stage.audit()?) } else { None };
@@ -364,14 +369,18 @@ struct Played {
 /// Plays a script under load, and waits until every payment has ended.
 async fn play(
     stage: &Stage,
-    course: &Course,
+    case: &Case,
     script: Script<'_>,
     load: (f64, Progress),
     stop: &Stop,
 ) -> Result<Played, Failure> {
-    let Driven { outcome, phase, told } = drive(stage, course, script, load, stop).await?;
+    let Driven { outcome, phase, told } = drive(stage, &case.course, script, load, stop).await?;
     let told = told?;
-    let unsettled = stage.settle(stop).await?;
+    let has_operators = !case.needs.wechatpay.is_empty();
+    let unsettled = tokio::select! {
+        unsettled = stage.settle(stop) => unsettled?,
+        never = wechatpay::attend(&stage.deployment), if has_operators => match never {},
+    };
     Ok(played(stage, (outcome, phase), told, unsettled))
 }
 

@@ -6,13 +6,14 @@
 use super::action::{Action, Course, Planned, Target};
 use super::steady::{Changes, Sizes};
 use super::turns::Turns;
+use super::wechatpay::OPEN_STATES;
 use crate::cluster::STATUS_AGE;
 use crate::exit::{Exit, Failure};
 use crate::rng::Stream;
 use crate::schedule::Arrival;
 use crate::stage::Stage;
 use serde::Serialize;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -143,6 +144,8 @@ pub(super) struct Script<'a> {
     timing: Timing,
     /// One fault at a time at each place.
     pub(super) turns: Turns,
+    /// States that [`Action::KillInEveryState`] has not met yet.
+    pub(super) unmet: RefCell<Vec<&'static str>>,
 }
 
 impl<'a> Script<'a> {
@@ -151,8 +154,9 @@ impl<'a> Script<'a> {
         let timing = Timing::new(seed, repetition, duration);
         let moments = Stream::new(seed, 300);
         let turns = Turns::new(stage.deployment.places().count());
+        let unmet = RefCell::new(OPEN_STATES.to_vec());
         // The first draw is the timing's.
-        Self { stage, moments, repetition, draws: Cell::new(1), duration, timing, turns }
+        Self { stage, moments, repetition, draws: Cell::new(1), duration, timing, turns, unmet }
     }
 
     /// When its own faults come.
@@ -254,6 +258,9 @@ impl<'a> Script<'a> {
         let mut done = Vec::new();
         for told in join_all(running).await {
             done.extend(told?);
+        }
+        if faults.iter().any(|fault| fault.action == Action::KillInEveryState) {
+            self.every_state_was_met()?;
         }
         done.sort_by_key(|fault| fault.at);
         Ok(done)

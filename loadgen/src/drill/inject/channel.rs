@@ -1,37 +1,19 @@
 //! What is done to the channel: its plan of faults is replaced while it runs.
 
 use super::super::action::FLAP;
+use super::super::operators::{MANUAL, doubts};
 use super::super::script::{Fault, POLL, Script};
 use crate::exit::{Exit, Failure};
-use serde::Deserialize;
 use std::time::{Duration, Instant};
 
 /// Longer than any drill.
 const OUTAGE: &str = "--outage=0:3600";
 
-/// State of what waits for an operator.
-const MANUAL: &str = "MANUAL";
 /// Longest time in which operators decide everything.
 const DECIDED_IN: Duration = Duration::from_secs(30);
 /// After so long without anything to decide nothing comes any more: it comes with the
 /// replies that were in flight.
 const QUIET: Duration = Duration::from_millis(1_500);
-
-/// A line of `admin in-doubt --json`, as far as it matters here.
-#[derive(Debug, Deserialize)]
-struct Doubt {
-    mch_id: String,
-    out_trade_no: String,
-    state: String,
-    amount: i64,
-    said: Option<Said>,
-}
-
-/// What the channel's last word was, where the log keeps it.
-#[derive(Debug, Deserialize)]
-struct Said {
-    moved: Option<i64>,
-}
 
 impl Script<'_> {
     pub(super) async fn spoil(&self, faults: &[String], hold: Duration) -> Result<Fault, Failure> {
@@ -93,25 +75,15 @@ impl Script<'_> {
     /// Two operators decide what waits at a site; how much that was.
     async fn decide(&self, site: u8) -> Result<u32, Failure> {
         let deployment = &self.stage.deployment;
-        let answer = deployment.ask(site, &["in-doubt", "--limit", "1000", "--json"]).await?;
-        let doubts: Vec<Doubt> = serde_json::from_str(&answer).map_err(|error| {
-            Failure::environment(format_args!("site {site}'s list of doubts: {error}"))
-        })?;
-        let file = |name: &str| deployment.file(name).to_string_lossy().into_owned();
-        let (cert, key) = (file("certs/admin-2.pem"), file("certs/admin-2.key"));
         let mut decided = 0;
-        for doubt in doubts.iter().filter(|doubt| doubt.state == MANUAL) {
-            let (mch_id, number) = (doubt.mch_id.as_str(), doubt.out_trade_no.as_str());
+        for doubt in doubts(deployment, site).await?.iter().filter(|doubt| doubt.state == MANUAL) {
             let asked = doubt.amount.to_string();
-            let mut first = vec!["decide", mch_id, number, "--moved", "--note", "drill"];
+            let mut decision = vec!["--moved"];
             // The channel's books say that it took what was asked: only its word was wrong.
             if doubt.said.as_ref().is_some_and(|said| said.moved.is_some()) {
-                first.extend(["--amount", &asked]);
+                decision.extend(["--amount", &asked]);
             }
-            let mut second = first.clone();
-            second.extend(["--cert", &cert, "--key", &key]);
-            deployment.operate(site, &first).await?;
-            deployment.operate(site, &second).await?;
+            doubt.decide(deployment, site, &decision).await?;
             decided += 1;
         }
         Ok(decided)

@@ -33,6 +33,7 @@ impl Script<'_> {
         let one = match action {
             Action::Kill => self.kill(site, hold).await,
             Action::KillInRecovery => self.kill_in_recovery(site, hold).await,
+            Action::KillInEveryState => self.kill_in_every_state(site, hold).await,
             Action::Pause => self.pause(site, hold).await,
             Action::Drain => self.drain(site, hold).await,
             Action::Restart => self.restart(site).await,

@@ -14,7 +14,7 @@ const RECOVERS_FOR_MS: u64 = 300;
 const NEAR: &str = "delay=0ms jitter=0ms loss=0%";
 
 impl Script<'_> {
-    pub(super) async fn kill(&self, site: u8, hold: Duration) -> Result<Fault, Failure> {
+    pub(in crate::drill) async fn kill(&self, site: u8, hold: Duration) -> Result<Fault, Failure> {
         let mut fault = self.kill_until_level(site, hold).await?;
         self.returned(&mut fault).await;
         Ok(fault)

@@ -1,0 +1,54 @@
+//! What a drill's operators see of payments in doubt, and how two of them decide one.
+
+use crate::cluster::Deployment;
+use crate::exit::Failure;
+use serde::Deserialize;
+
+/// State of what waits for an operator.
+pub(super) const MANUAL: &str = "MANUAL";
+
+/// A line of `admin in-doubt --json`, as far as it matters here.
+#[derive(Debug, Deserialize)]
+pub(super) struct Doubt {
+    pub(super) mch_id: String,
+    pub(super) out_trade_no: String,
+    pub(super) out_refund_no: Option<String>,
+    pub(super) shard: u16,
+    /// Of the attempt or the refund.
+    pub(super) state: String,
+    pub(super) channel_name: String,
+    pub(super) amount: i64,
+    pub(super) said: Option<Said>,
+}
+
+/// What the channel's last word was, where the log keeps it.
+#[derive(Debug, Deserialize)]
+pub(super) struct Said {
+    pub(super) moved: Option<i64>,
+}
+
+/// What is in doubt in all shards, asked at one site.
+pub(super) async fn doubts(deployment: &Deployment, site: u8) -> Result<Vec<Doubt>, Failure> {
+    let answer = deployment.ask(site, &["in-doubt", "--limit", "5000", "--json"]).await?;
+    serde_json::from_str(&answer).map_err(|error| {
+        Failure::environment(format_args!("site {site}'s list of doubts: {error}"))
+    })
+}
+
+impl Doubt {
+    /// Two operators say the same of it.
+    pub(super) async fn decide(
+        &self,
+        deployment: &Deployment,
+        site: u8,
+        decision: &[&str],
+    ) -> Result<(), Failure> {
+        let file = |name: &str| deployment.file(name).to_string_lossy().into_owned();
+        let (cert, key) = (file("certs/admin-2.pem"), file("certs/admin-2.key"));
+        let mut words = vec!["decide", &self.mch_id, &self.out_trade_no, "--note", "drill"];
+        words.extend(decision);
+        deployment.operate(site, &words).await?;
+        words.extend(["--cert", &cert, "--key", &key]);
+        deployment.operate(site, &words).await
+    }
+}

@@ -1,0 +1,122 @@
+//! What only the drill of WeChat Pay does: it has a partner's merchants, kills when payments
+//! are in every state, and has operators for refunds that the service closes.
+
+use super::operators::{Doubt, MANUAL, doubts};
+use super::script::{Fault, POLL, Script};
+use crate::channel::ledger;
+use crate::channel::number::Number;
+use crate::cluster::Deployment;
+use crate::exit::{Exit, Failure};
+use protocol::channel::ChannelStatus;
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+/// The first merchants, who make a fifth of the load, are a partner's. Only its answers are
+/// signed with the certificates that the service replaces.
+const OF_PARTNER: u32 = 10;
+/// The states in which something stays at the service: of attempts, and the last of refunds.
+pub(super) const OPEN_STATES: [&str; 4] = ["AWAITING", "UNKNOWN", "REVERSING", "PROCESSING"];
+/// Longest time for which a kill waits for them.
+const STATES_IN: Duration = Duration::from_secs(1);
+/// Between two tries of an operator.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Gives some merchants the partner's account.
+pub(super) async fn name_partner(deployment: &Deployment) -> Result<(), Failure> {
+    let account = deployment.partner_account()?;
+    for number in 1..=OF_PARTNER {
+        let merchant = format!("M{number:06}");
+        let words = ["account", &merchant, "wechatpay", &account];
+        // A leadership transfer may be in its way.
+        if deployment.operate(1, &words).await.is_err() {
+            tokio::time::sleep(PAUSE).await;
+            deployment.operate(1, &words).await?;
+        }
+    }
+    Ok(())
+}
+
+impl Script<'_> {
+    /// Kills a site once it leads payments in the states that no kill has met yet.
+    pub(super) async fn kill_in_every_state(
+        &self,
+        site: u8,
+        hold: Duration,
+    ) -> Result<Fault, Failure> {
+        let started = Instant::now();
+        let mut unmet = self.unmet.borrow().clone();
+        while !unmet.is_empty() {
+            let states = self.states_at(site).await;
+            unmet = self.unmet.borrow().clone();
+            unmet.retain(|state| !states.iter().any(|met| met == state));
+            if unmet.is_empty() || started.elapsed() > STATES_IN {
+                break;
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        self.unmet.replace(unmet);
+        self.kill(site, hold).await
+    }
+
+    /// The states of what is open at the service, in shards that a site leads.
+    async fn states_at(&self, site: u8) -> Vec<String> {
+        let deployment = &self.stage.deployment;
+        let leaders = deployment.leaders().await;
+        let counts = |doubt: &Doubt| {
+            leaders.get(usize::from(doubt.shard)) == Some(&site)
+                && doubt.channel_name.starts_with("wechat")
+        };
+        // What was not seen does not count as met.
+        let doubts = doubts(deployment, site).await.unwrap_or_default();
+        doubts.into_iter().filter(counts).map(|doubt| doubt.state).collect()
+    }
+
+    /// Kills that have missed a state say nothing about it.
+    pub(super) fn every_state_was_met(&self) -> Result<(), Failure> {
+        match self.unmet.borrow().first() {
+            None => Ok(()),
+            Some(state) => {
+                let text = format_args!("no leader was killed while something was {state}");
+                Err(Failure::new(Exit::Invalid, text))
+            }
+        }
+    }
+}
+
+/// Operators at work, for as long as they are awaited.
+///
+/// The simulated payers also pay orders that the switch gave up before it had shown them. Such
+/// an orphan charge goes back, and when the service closes that refund, it waits for operators.
+pub(super) async fn attend(deployment: &Deployment) -> Infallible {
+    loop {
+        // What they cannot decide in the end stays open, and fails the drill.
+        if let Err(failure) = decide_closed_refunds(deployment).await {
+            println!("   operators try again: {}", failure.message);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Decides the orphan refunds that the service's books have as closed, and nothing else.
+async fn decide_closed_refunds(deployment: &Deployment) -> Result<(), Failure> {
+    for doubt in doubts(deployment, 1).await?.iter().filter(|doubt| doubt.state == MANUAL) {
+        let Some(refund) = &doubt.out_refund_no else { continue };
+        if is_closed_orphan_refund(deployment, refund)? {
+            doubt.decide(deployment, 1, &["--refund", refund, "--not-moved"]).await?;
+            println!("   two operators decided refund {refund}, which the service has closed");
+        }
+    }
+    Ok(())
+}
+
+fn is_closed_orphan_refund(deployment: &Deployment, refund: &str) -> Result<bool, Failure> {
+    let number = Number::parse_text(refund.as_bytes()).filter(|number| number.kind == b'X');
+    let Some(number) = number else { return Ok(false) };
+    let mut closed = false;
+    ledger::read(&deployment.gateway.channel_ledger_dir, |entry| {
+        if entry.refund == Some(number) {
+            closed = entry.status == ChannelStatus::Declined;
+        }
+    })?;
+    Ok(closed)
+}
