@@ -12,7 +12,7 @@ use tests::gateway::{
 };
 use tests::{Deployment, Process, done, text, wait_until};
 
-use crate::cluster::connect;
+use crate::cluster::{connect, wait_spread};
 use crate::run;
 
 /// A deployment whose second channel is the simulated service, and the service.
@@ -31,9 +31,7 @@ impl World {
 
     fn over(deployment: Deployment, plan: &str) -> Self {
         let (service, base) = deployment.wechatpay(plan);
-        let keys = std::fs::read_to_string(deployment.file("channels/wechat.toml")).unwrap();
-        let keys: toml::Table = keys.parse().unwrap();
-        let mchid = keys["accounts"][0]["mchid"].as_str().unwrap().to_owned();
+        let mchid = first_account(&deployment);
         deployment.edit("[[gateways]]", &entry(&base));
         Self { deployment, service, mchid }
     }
@@ -57,6 +55,13 @@ pub fn entry(base: &str) -> String {
          ca = \"channels/wechat-ca.pem\"\nreverse_after_ms = 15000\nrefund_plan_ms = [500]\n\n\
          [[routes]]\nmethods = [\"MICROPAY\"]\nchannels = [2]\n\n[[gateways]]"
     )
+}
+
+/// The number of the first account in the keys file.
+fn first_account(deployment: &Deployment) -> String {
+    let keys = std::fs::read_to_string(deployment.file("channels/wechat.toml")).unwrap();
+    let keys: toml::Table = keys.parse().unwrap();
+    keys["accounts"][0]["mchid"].as_str().unwrap().to_owned()
 }
 
 /// Takes the first account out of a keys file, and returns its number.
@@ -214,6 +219,82 @@ fn over_the_data_of_the_first_release_the_service_works_once_the_level_has_risen
     done(&deployment.admin(&["level", "raise"]));
     done(&name());
     assert_eq!(charge(deployment, "till-1", b"134567890123456789"), (Code::Ok, OrderState::Paid));
+}
+
+/// Waits until the load has brought more payments.
+fn load_goes_on(cluster: &Cluster) {
+    let payments = || -> u64 {
+        let status = cluster.status(1);
+        let shards = status["shards"].as_array().into_iter().flatten();
+        shards.filter_map(|shard| shard["orders"].as_u64()).sum()
+    };
+    let before = payments();
+    wait_until("payments come", || payments() > before + 50);
+}
+
+/// Runs `payswitch admin` until it succeeds: a leadership transfer may be in its way.
+fn insist(cluster: &Cluster, words: &[&str]) {
+    wait_until(&words.join(" "), || cluster.deployment.admin(words).status.success());
+}
+
+/// As [`charge`], at whichever site leads.
+fn charge_anywhere(cluster: &Cluster, no: &str) -> (Code, OrderState) {
+    let m = merchant(&cluster.deployment, 0);
+    let order = code_pay(&m, no, b"134567890123456789");
+    run(async {
+        let (client, signer) = (connect(cluster).await, Signer::new(m.key_id, m.key.clone()));
+        loop {
+            let told = client.pay(&order, &signer, Duration::from_secs(60)).await.unwrap();
+            if told.state != OrderState::Processing {
+                return (told.code, told.state);
+            }
+        }
+    })
+}
+
+/// Begins where `loadgen drill upgrade` has replaced the programs: with logs of the first level.
+#[test]
+fn three_sites_get_the_service_under_load_and_it_works_once_the_level_has_risen() {
+    let mut cluster = Cluster::init(3, 12);
+    for site in cluster.sites() {
+        cluster.deployment.edit_site(site, "\nfirst_level = ", "\n# first_level = ");
+    }
+    let _channel = cluster.deployment.channel(&[]);
+    cluster.start();
+    let [dir, gateway, acks] = ["", "gateway.toml", "acks"]
+        .map(|name| cluster.deployment.file(name).display().to_string());
+    let load = ["run", "--config", &gateway, "--acks", &acks, "--rate=200", "--duration=600"];
+    let mut load = cluster.deployment.start_loadgen("run.out", &load);
+
+    let (_service, base) = cluster.deployment.wechatpay("");
+    for site in cluster.sites() {
+        load_goes_on(&cluster);
+        cluster.deployment.edit_site(site, "[[gateways]]", &entry(&base));
+        cluster.stop(site);
+        cluster.bring_up(site);
+        wait_until("the service has confirmed the keys", || {
+            cluster.status(site)["channels"][1]["up"] == true
+        });
+    }
+    wait_spread(&cluster, 1);
+    let mchid = first_account(&cluster.deployment);
+    let name = ["account", "*", "wechatpay", &mchid];
+    wait_until("the account is refused for the level", || {
+        text(&cluster.deployment.admin(&name)).contains("needs format level 3")
+    });
+    assert_eq!(charge_anywhere(&cluster, "till-1").0, Code::NoRoute);
+
+    insist(&cluster, &["level", "raise"]);
+    insist(&cluster, &name);
+    assert_eq!(charge_anywhere(&cluster, "till-1"), (Code::Ok, OrderState::Paid));
+    load_goes_on(&cluster);
+    load.signal("INT");
+    load.wait(Duration::from_secs(120));
+    wait_until("every payment has ended", || {
+        let shards = |site| cluster.status(site)["shards"].as_array().cloned().unwrap_or_default();
+        cluster.sites().flat_map(shards).all(|shard| shard["open"] == 0)
+    });
+    done(&cluster.deployment.loadgen(&["audit", &dir]));
 }
 
 #[test]
