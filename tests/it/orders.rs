@@ -81,6 +81,20 @@ impl World {
         self.ask("PUT", no, &order.to_string())
     }
 
+    /// An order from a web page, with one more field about the payer.
+    fn web_order(&self, no: &str, (field, value): (&str, &str)) -> Value {
+        let order = json!({
+            "amount": 1_250, "currency": "CNY", "method": "WALLET", "scene": "WEB",
+            "time_expire": now_ms() + 600_000, field: value,
+        });
+        self.ask("PUT", no, &order.to_string())
+    }
+
+    /// What the service has booked.
+    fn ledger(&self) -> String {
+        std::fs::read_to_string(self.deployment.file("data/channel/wechatpay.jsonl")).unwrap()
+    }
+
     /// The payment once it has ended.
     fn end(&self, no: &str) -> Value {
         let mut told = Value::Null;
@@ -141,9 +155,46 @@ fn an_application_gets_parameters_that_its_wallet_verifies() {
     assert_eq!((field("partnerid"), field("package")), (&*mchid, "Sign=WXPay"));
     assert_eq!(field("appid"), keys(&world.deployment)["appid"].as_str().unwrap());
     let signed = ["appid", "timestamp", "noncestr", "prepayid"].map(field).join("\n") + "\n";
-    // This signature has no random part: another library must come to the same.
-    let key = world.deployment.file("channels/apiclient_key.pem");
+    assert_eq!(field("sign"), signature(&world.deployment, &signed));
+}
+
+#[test]
+fn a_page_inside_wechat_gets_parameters_that_the_wallet_verifies() {
+    let world = World::start("--payer-after=3s\n");
+    let _switch = world.deployment.serve();
+    take(&world.deployment);
+
+    let openid = "oUpF8uMuAJO_M2pxb1Q9zNjWeS6o";
+    let shown = world.web_order("jsapi", ("payer_token", openid));
+    assert_eq!(shown["offer"]["kind"], 3, "{shown}");
+    let wallet: Value = serde_json::from_str(shown["offer"]["data"].as_str().unwrap()).unwrap();
+    let field = |name: &str| wallet[name].as_str().unwrap_or_else(|| panic!("{name}: {wallet}"));
+    assert_eq!(field("appId"), keys(&world.deployment)["appid"].as_str().unwrap());
+    assert!(field("package").starts_with("prepay_id=wx") && field("signType") == "RSA", "{wallet}");
+    let signed = ["appId", "timeStamp", "nonceStr", "package"].map(field).join("\n") + "\n";
+    assert_eq!(field("paySign"), signature(&world.deployment, &signed));
+    assert_eq!(world.end("jsapi")["state"], "PAID");
+    assert!(world.ledger().contains(openid), "the service has heard who pays");
+}
+
+#[test]
+fn a_page_outside_wechat_gets_an_address_to_open() {
+    let world = World::start("--payer-after=3s\n");
+    let _switch = world.deployment.serve();
+    take(&world.deployment);
+
+    let shown = world.web_order("h5", ("client_ip", "203.0.113.9"));
+    let offer = &shown["offer"];
+    assert_eq!((&shown["state"], &offer["kind"]), (&json!("WAIT_PAYER"), &json!(2)), "{shown}");
+    assert!(offer["data"].as_str().unwrap().starts_with("https://h5.example/pay?"), "{shown}");
+    assert!(offer["until"].as_u64().unwrap() <= now_ms() + 300_000, "five minutes: {shown}");
+    assert_eq!(world.end("h5")["state"], "PAID");
+}
+
+/// The merchant's signature. It has no random part: another library must come to the same.
+fn signature(deployment: &Deployment, signed: &str) -> String {
+    let key = deployment.file("channels/apiclient_key.pem");
     let key = any_supported_type(&PrivateKeyDer::from_pem_file(key).unwrap()).unwrap();
     let signer = key.choose_scheme(&[SignatureScheme::RSA_PKCS1_SHA256]).unwrap();
-    assert_eq!(field("sign"), BASE64.encode(&signer.sign(signed.as_bytes()).unwrap()));
+    BASE64.encode(&signer.sign(signed.as_bytes()).unwrap())
 }
