@@ -28,6 +28,8 @@ const ENDS: u64 = 3;
 const WAITS: u64 = 4;
 /// No connection takes a request about this one.
 const UNWRITABLE: u64 = 5;
+/// It points to [`ANSWERS`].
+const REDIRECTS: u64 = 6;
 
 /// An adapter whose requests name the payment, and that believes every answer.
 pub(crate) struct Plain;
@@ -55,6 +57,9 @@ impl Http for Plain {
     }
 
     fn answer(&self, asked: &Asked<'_>, heard: &Heard<'_>, _: HostTime, _: &[u8; 16]) -> Said {
+        if heard.status == 307 {
+            return Said::nothing(asked.request.currency);
+        }
         assert_eq!(
             (heard.status, heard.body, heard.header("X-Said")),
             (200, &b"ok"[..], Some("yes"))
@@ -138,7 +143,10 @@ async fn serve(mut stream: tokio_rustls::server::TlsStream<tokio::net::TcpStream
         if does == WAITS {
             go.notified().await;
         }
-        let answer = "HTTP/1.1 200 OK\r\nx-said: yes\r\ncontent-length: 2\r\n\r\nok";
+        let answer = match does {
+            REDIRECTS => "HTTP/1.1 307 Elsewhere\r\nlocation: /1\r\ncontent-length: 0\r\n\r\n",
+            _ => "HTTP/1.1 200 OK\r\nx-said: yes\r\ncontent-length: 2\r\n\r\nok",
+        };
         if stream.write_all(answer.as_bytes()).await.is_err() || does == ANSWERS_AND_CLOSES {
             return;
         }
@@ -296,6 +304,37 @@ fn a_service_that_fails_is_told_to_be_away_and_found_again_without_a_payment() {
             }
         }
         assert_eq!((reached, paused.unwrap().as_str()), (vec![false, true], "1900000109"));
+    });
+}
+
+#[test]
+fn a_redirect_is_not_followed() {
+    run(async {
+        let played = play().await;
+        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
+        world.ask(Operation::Charge, REDIRECTS);
+        let (_, evidence) = world.heard().await;
+        // Where it points, the charge would succeed.
+        let doubt =
+            matches!(evidence, Evidence::Answered { status: ChannelStatus::Unavailable, .. });
+        assert!(doubt, "{evidence:?}");
+    });
+}
+
+#[test]
+fn a_question_is_sent_behind_a_closed_gate() {
+    run(async {
+        let played = play().await;
+        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
+        (0..5).for_each(|_| world.ask(Operation::Charge, ENDS));
+        while !matches!(world.news.recv().await.unwrap(), News::Open(_, false)) {}
+        world.ask(Operation::Query, ANSWERS);
+        let evidence = loop {
+            if let (ANSWERS, evidence) = world.heard().await {
+                break evidence;
+            }
+        };
+        assert!(matches!(evidence, Evidence::Answered { .. }), "{evidence:?}");
     });
 }
 

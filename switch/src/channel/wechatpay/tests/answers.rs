@@ -99,6 +99,22 @@ fn what_does_not_verify_says_no_more_than_in_doubt() {
 }
 
 #[test]
+fn a_redirect_says_nothing_about_money() {
+    let paid = r#"{"mchid":"1900000109","out_trade_no":"SW20260101000000000001","trade_state":"SUCCESS","amount":{"total":100,"currency":"CNY"}}"#;
+    for status in [301, 302, 303, 307, 308] {
+        let headers = vec![("location".to_owned(), "/elsewhere".to_owned())];
+        let unsigned = Recorded { status, headers, body: String::new() };
+        let signed = Recorded::signed(status, paid);
+        for kind in kind::CHARGE..=kind::QUERY_REFUND {
+            let asked = asked(kind);
+            let doubt = |why| Said::unverified(asked.request.currency, why);
+            assert_eq!(answer(&CODE, &asked, &unsigned), doubt(Unverified::Unsigned));
+            assert_eq!(answer(&CODE, &asked, &signed), doubt(Unverified::Unreadable));
+        }
+    }
+}
+
+#[test]
 fn states_of_a_charge_mean_what_the_design_says() {
     let state = |product, state: &str| {
         let body = format!(
