@@ -282,6 +282,8 @@ pub struct ChannelMetrics {
     pub not_sent: Counter,
     /// 1: an account that is needed has no keys.
     pub account_missing: Gauge,
+    /// 1: the service's answers fail for their time alone.
+    pub clock_off: Gauge,
     /// Answers that could not be parsed or matched.
     pub unmatched: Counter,
     /// Attempts that ended in shards led here, by [`OUTCOMES`].
@@ -591,6 +593,7 @@ impl ChannelMetrics {
             lost: Counter::default(),
             not_sent: Counter::default(),
             account_missing: Gauge::default(),
+            clock_off: Gauge::default(),
             unmatched: Counter::default(),
             outcomes: Table::default(),
         }

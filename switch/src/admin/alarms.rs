@@ -138,11 +138,14 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
     all
 }
 
-/// Whether the host's clock has jumped, or differs from that of every other site.
+/// Whether the host's clock has jumped, or differs from that of every other site or from that
+/// of a payment service.
 fn clock_is_off(status: &Status, metrics: &Metrics) -> bool {
     let peers = status.sites.iter().filter_map(|other| metrics.peer(other.site.try_into().ok()?));
     let offsets = peers.filter(|peer| peer.up.value() == 1).map(|peer| peer.clock_offset_s.value());
+    let mut channels = (1..=status.channels.len() as u16).filter_map(|at| metrics.channel(at));
     metrics.clock_offset_s.value().max(offsets.min().unwrap_or(0)) > CLOCK_OFF_S
+        || channels.any(|channel| channel.clock_off.value() > 0)
 }
 
 fn payments_stopped(past: &Past<'_>) -> bool {
@@ -222,5 +225,7 @@ mod tests {
         assert_eq!(names(), [Alarm::NotSent, Alarm::ApprovalsFell, Alarm::Integrity]);
         metrics.channel(1).unwrap().account_missing.set(1);
         assert_eq!(names()[..2], [Alarm::AccountMissing, Alarm::NotSent]);
+        metrics.channel(1).unwrap().clock_off.set(1);
+        assert_eq!(names().last(), Some(&Alarm::ClockOff));
     }
 }

@@ -166,6 +166,11 @@ impl ServiceLink {
                 }
                 // For operators only: it may be the one channel that can charge a payer.
                 News::Reached(is) => is_reached = is,
+                News::ClockOff(is) => {
+                    if let Some(metrics) = metrics {
+                        metrics.clock_off.set(is.into());
+                    }
+                }
                 News::Open(signer, is) => {
                     inbox.push_for_all(Item::ChannelOpen(self.number, signer, is))
                 }

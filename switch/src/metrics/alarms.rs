@@ -165,7 +165,7 @@ alarms! {
         "site {site} refused new certificates and keeps the old ones"
         "payswitch check"
     ClockOff Ticket 60
-        "payswitch_clock_offset_seconds > 2 or min without (peer) (payswitch_peer_clock_offset_seconds and payswitch_peer_up == 1) > 2"
+        "payswitch_clock_offset_seconds > 2 or min without (peer) (payswitch_peer_clock_offset_seconds and payswitch_peer_up == 1) > 2 or max without (channel) (payswitch_channel_clock_off) == 1"
         "the clock of site {site} is off"
         "timedatectl"
     PeerTooFar Ticket 60

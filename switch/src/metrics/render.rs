@@ -283,7 +283,7 @@ impl Metrics {
 
     fn channel_links(&self, page: &mut Page<'_>) {
         type Field = fn(&ChannelMetrics) -> u64;
-        let fields: [(&str, &str, &str, Field); 11] = [
+        let fields: [(&str, &str, &str, Field); 12] = [
             ("channel_up", "gauge", "1 when it can take requests.", |c| c.up.value()),
             ("channel_misfit", "gauge", "1: the log means another service.", |c| c.misfit.value()),
             ("channel_in_flight", "gauge", "Operations without answer.", |c| c.in_flight.value()),
@@ -298,6 +298,7 @@ impl Metrics {
             ("channel_account_missing", "gauge", "1: an account has no keys.", |c| {
                 c.account_missing.value()
             }),
+            ("channel_clock_off", "gauge", "1: its answers are stale.", |c| c.clock_off.value()),
             ("channel_unmatched_total", "counter", "Useless answers.", |c| c.unmatched.value()),
         ];
         for (name, kind, help, field) in fields {

@@ -58,6 +58,8 @@ pub enum News {
     Reached(bool),
     /// Whether an account's new charges shall go there before they go elsewhere.
     Open(ShortText, bool),
+    /// Whether the service's answers fail for their time alone.
+    ClockOff(bool),
 }
 
 /// The switch's end of a link.
@@ -81,6 +83,8 @@ struct Job {
 
 /// Failures in a row after which the next address is taken.
 const FAILURES_MAX: u32 = 5;
+/// Stale answers in a row after which a clock is taken to be off: one may be a replay.
+const STALE_MAX: u32 = 3;
 /// After this the first address is tried again.
 const FIRST_AGAIN: Duration = Duration::from_secs(300);
 
@@ -150,6 +154,8 @@ pub(super) struct Link {
     /// Of accounts with recent trouble.
     gates: RefCell<BTreeMap<ShortText, Gate>>,
     gate_moved: Notify,
+    /// Stale answers since the last verified one.
+    stale: Cell<u32>,
 }
 
 impl Link {
@@ -171,6 +177,7 @@ impl Link {
             went_away: Notify::new(),
             gates: RefCell::default(),
             gate_moved: Notify::new(),
+            stale: Cell::new(0),
         })
     }
 
@@ -443,6 +450,20 @@ impl Link {
         }
         if let Some(why) = said.unverified {
             warn!("channel {name}: an answer to {} proves nothing: {why}", asked.account);
+        }
+        self.watch_clock(said.unverified);
+    }
+
+    fn watch_clock(&self, unverified: Option<Unverified>) {
+        let stale = match unverified {
+            None => 0,
+            Some(Unverified::Clock) => self.stale.get().saturating_add(1),
+            // Its time is not known.
+            Some(_) => return,
+        };
+        let (was_off, is_off) = (self.stale.replace(stale) >= STALE_MAX, stale >= STALE_MAX);
+        if was_off != is_off {
+            self.tell(News::ClockOff(is_off));
         }
     }
 }

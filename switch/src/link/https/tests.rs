@@ -30,6 +30,8 @@ const WAITS: u64 = 4;
 const UNWRITABLE: u64 = 5;
 /// It points to [`ANSWERS`].
 const REDIRECTS: u64 = 6;
+/// The answer about this one is too old.
+const STALE: u64 = 7;
 
 /// An adapter whose requests name the payment, and that believes every answer.
 pub(crate) struct Plain;
@@ -57,6 +59,9 @@ impl Http for Plain {
     }
 
     fn answer(&self, asked: &Asked<'_>, heard: &Heard<'_>, _: HostTime, _: &[u8; 16]) -> Said {
+        if asked.id.sequence == STALE {
+            return Said::unverified(asked.request.currency, Unverified::Clock);
+        }
         if heard.status == 307 {
             return Said::nothing(asked.request.currency);
         }
@@ -335,6 +340,26 @@ fn a_question_is_sent_behind_a_closed_gate() {
             }
         };
         assert!(matches!(evidence, Evidence::Answered { .. }), "{evidence:?}");
+    });
+}
+
+#[test]
+fn three_stale_answers_in_a_row_speak_against_the_clock_until_one_is_verified() {
+    run(async {
+        let played = play().await;
+        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
+        for does in [STALE, STALE, ANSWERS, STALE, STALE, STALE, STALE, ANSWERS] {
+            world.ask(Operation::Query, does);
+        }
+        let (mut answers, mut told) = (0, Vec::new());
+        while answers < 8 {
+            match world.news.recv().await.unwrap() {
+                News::Evidence(..) => answers += 1,
+                News::ClockOff(is) => told.push((answers + 1, is)),
+                _ => {}
+            }
+        }
+        assert_eq!(told, [(6, true), (8, false)], "with which answer");
     });
 }
 
