@@ -210,7 +210,7 @@ groups:
           command: "payswitch check"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#reload-refused
       - alert: PayswitchClockOff
-        expr: "payswitch_clock_offset_seconds > 2 or min without (peer) (payswitch_peer_clock_offset_seconds and payswitch_peer_up == 1) > 2"
+        expr: "payswitch_clock_offset_seconds > 2 or min without (peer) (payswitch_peer_clock_offset_seconds and payswitch_peer_up == 1) > 2 or max without (channel) (payswitch_channel_clock_off) == 1"
         for: 60s
         labels:
           severity: ticket
