@@ -9,13 +9,12 @@ use super::attempt::{Asked, Facts, Step, step};
 use super::input::{Evidence, Now, Operation, OperationId};
 use super::mutation::Mutation;
 use super::order::{AttemptState, CancelCause, Class, Order};
-use super::output::{Alarm, AlarmKind, Outputs, Send};
+use super::output::{Alarm, AlarmKind, Outputs};
 use super::record::{Outcome, Record};
-use protocol::channel::{ChannelRequest, ChannelStatus, charge_number, kind};
-use protocol::code::{Code, OrderState, Reason};
+use protocol::channel::{ChannelStatus, charge_number};
+use protocol::code::{OrderState, Reason};
 use protocol::id::ShortText;
 use protocol::message::Offer;
-use protocol::money::Amount;
 use std::sync::Arc;
 
 /// A statement after comparison with what was asked.
@@ -380,66 +379,6 @@ impl Engine {
         }
     }
 
-    /// The next channel of the order's route that was not tried yet.
-    pub(super) fn next_channel(&self, sequence: u64) -> Result<u16, Code> {
-        let order = &self.orders[sequence];
-        // A payer's code works once.
-        let is_last = self.service(order.attempt.channel).is_some_and(|service| !service.offers);
-        if order.attempt.ordinal >= ATTEMPTS_MAX || is_last {
-            return Err(Code::NoRoute);
-        }
-        let tried = |channel| {
-            (1..=order.attempt.ordinal).any(|ordinal| {
-                self.orders.attempt(sequence, ordinal).is_some_and(|a| a.channel == channel)
-            })
-        };
-        let may_take = |channel| !tried(channel) && self.may_be_next(sequence, channel);
-        self.choose_channel(order.method, order.currency, order.amount, order.merchant, may_take)
-            .map_err(|refused| refused.0)
-    }
-
-    /// Sends the first request of the newest attempt.
-    pub(super) fn send_charge(&self, sequence: u64, out: &mut Outputs) {
-        let attempt = &self.orders[sequence].attempt;
-        self.send(attempt.channel, sequence, Operation::Charge, attempt.ordinal, out);
-    }
-
-    /// Emits a request about an attempt.
-    pub(super) fn send(
-        &self,
-        channel: u16,
-        sequence: u64,
-        operation: Operation,
-        ordinal: u8,
-        out: &mut Outputs,
-    ) {
-        let order = &self.orders[sequence];
-        let Some(amount) = Amount::new(order.amount) else { return };
-        let kind = match operation {
-            Operation::Charge => kind::CHARGE,
-            Operation::Query => kind::QUERY,
-            Operation::Reverse => kind::REVERSE,
-            Operation::Refund => kind::REFUND,
-            Operation::QueryRefund => kind::QUERY_REFUND,
-        };
-        out.sends.push(Send {
-            channel,
-            // Said of all that an input brought about, at its end.
-            term: 0,
-            since_us: 0,
-            operation: OperationId { shard: self.config.shard, sequence, operation, ordinal },
-            request: ChannelRequest {
-                kind,
-                charge_no: charge_number(&order.digest, ordinal),
-                refund_no: None,
-                amount,
-                currency: order.currency,
-                time_expire_ms: order.time_expire_ms,
-            },
-            service: self.ask_service(channel, sequence, operation, ordinal),
-        });
-    }
-
     /// Sets a statement aside until what is proposed is applied: it might
     /// contradict it.
     pub(super) fn defer(&mut self, operation: OperationId, evidence: &Evidence) {
@@ -458,9 +397,6 @@ impl Engine {
         }
     }
 }
-
-/// Most attempts of one order; also bounded by the ordinal's 7 bits.
-const ATTEMPTS_MAX: u8 = 16;
 
 /// Whether the channel said something, be it that it does not know yet.
 pub(super) fn is_answer(evidence: &Evidence) -> bool {

@@ -21,6 +21,7 @@
 //! | `signers` | which accounts this site has keys for |
 //! | `offers` | what payers must act on |
 //! | `decision` | what operators say about money, judged and applied |
+//! | `send` | requests to channels |
 //! | `channel_answer`, `attempt`, `late_answer` | channel statements; the transition table; what comes too late |
 //! | `in_doubt`, `deadline`, `timer` | what is open: what is asked, what time decides, what is due when |
 //! | `apply`, `record` | committed records; their bytes |
@@ -66,6 +67,7 @@ mod outbox;
 mod postponed;
 pub(crate) mod prefetch;
 mod refund;
+mod send;
 mod settled;
 mod shut;
 mod signers;

@@ -1,0 +1,73 @@
+//! What is sent to a channel about an attempt, and which channel is tried next.
+
+use super::Engine;
+use super::input::{Operation, OperationId};
+use super::output::{Outputs, Send};
+use protocol::channel::{ChannelRequest, charge_number, kind};
+use protocol::code::Code;
+use protocol::money::Amount;
+
+/// Most attempts of one order; also bounded by the ordinal's 7 bits.
+const ATTEMPTS_MAX: u8 = 16;
+
+impl Engine {
+    /// The next channel of the order's route that was not tried yet.
+    pub(super) fn next_channel(&self, sequence: u64) -> Result<u16, Code> {
+        let order = &self.orders[sequence];
+        // A payer's code works once.
+        let is_last = self.service(order.attempt.channel).is_some_and(|service| !service.offers);
+        if order.attempt.ordinal >= ATTEMPTS_MAX || is_last {
+            return Err(Code::NoRoute);
+        }
+        let tried = |channel| {
+            (1..=order.attempt.ordinal).any(|ordinal| {
+                self.orders.attempt(sequence, ordinal).is_some_and(|a| a.channel == channel)
+            })
+        };
+        let may_take = |channel| !tried(channel) && self.may_be_next(sequence, channel);
+        self.choose_channel(order.method, order.currency, order.amount, order.merchant, may_take)
+            .map_err(|refused| refused.0)
+    }
+
+    /// Sends the first request of the newest attempt.
+    pub(super) fn send_charge(&self, sequence: u64, out: &mut Outputs) {
+        let attempt = &self.orders[sequence].attempt;
+        self.send(attempt.channel, sequence, Operation::Charge, attempt.ordinal, out);
+    }
+
+    /// Emits a request about an attempt.
+    pub(super) fn send(
+        &self,
+        channel: u16,
+        sequence: u64,
+        operation: Operation,
+        ordinal: u8,
+        out: &mut Outputs,
+    ) {
+        let order = &self.orders[sequence];
+        let Some(amount) = Amount::new(order.amount) else { return };
+        let kind = match operation {
+            Operation::Charge => kind::CHARGE,
+            Operation::Query => kind::QUERY,
+            Operation::Reverse => kind::REVERSE,
+            Operation::Refund => kind::REFUND,
+            Operation::QueryRefund => kind::QUERY_REFUND,
+        };
+        out.sends.push(Send {
+            channel,
+            // Said of all that an input brought about, at its end.
+            term: 0,
+            since_us: 0,
+            operation: OperationId { shard: self.config.shard, sequence, operation, ordinal },
+            request: ChannelRequest {
+                kind,
+                charge_no: charge_number(&order.digest, ordinal),
+                refund_no: None,
+                amount,
+                currency: order.currency,
+                time_expire_ms: order.time_expire_ms,
+            },
+            service: self.ask_service(channel, sequence, operation, ordinal),
+        });
+    }
+}
