@@ -24,6 +24,8 @@ fn sum(deployment: &Deployment, metric: &str) -> u64 {
 /// A site that served a payment `old`, which only its store has; and the request.
 fn with_old_payment() -> (Deployment, Merchant, Vec<u8>) {
     let deployment = Deployment::init(20);
+    // A host that stands still for a second must not end the channel's link.
+    deployment.edit("reply_timeout_ms = 1000", "reply_timeout_ms = 3000");
     deployment.small_segments();
     deployment.edit("[log]", "[log]\ncheckpoint_mib = 1");
     deployment.edit("[engine]", "[history]\nrecent_mib = 0\n[engine]");

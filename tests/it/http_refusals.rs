@@ -1,6 +1,7 @@
 //! What the HTTP front answers when a request is wrong, or a payment does not simply succeed.
 
 use serde_json::{Value, json};
+use tests::cluster::Cluster;
 use tests::http::{Response, get, send};
 use tests::{Deployment, Process, done, wait_until};
 
@@ -9,12 +10,12 @@ use crate::http::Caller;
 const FIRST: &str = "payswitch-signature";
 const SECOND: &str = "payswitch-signature-2";
 
-/// A site without a channel: the front judges these requests alone.
+/// A front whose sites do not run: it judges these requests alone.
 fn front() -> (Deployment, Process, Caller) {
-    let deployment = Deployment::init(1);
-    let (switch, caller) = (deployment.start_switch(), Caller::new(&deployment));
+    let deployment = Cluster::init(3, 1).deployment;
+    let (process, caller) = (deployment.start_http_front(), Caller::new(&deployment));
     wait_until("the front listens", || get(&caller.address, "/ready").is_ok());
-    (deployment, switch, caller)
+    (deployment, process, caller)
 }
 
 fn ask(front: &Caller, method: &str, path: &str, body: &str) -> Response {
@@ -30,7 +31,7 @@ fn order() -> Value {
 
 #[test]
 fn what_could_be_misread_is_refused_with_the_name_of_its_field() {
-    let (_deployment, _switch, front) = front();
+    let (_deployment, _process, front) = front();
     let cases = [
         ("amount", json!("1250"), "INVALID_AMOUNT", "is a text; expected a whole number"),
         ("amount", json!(12.5), "INVALID_AMOUNT", "fraction"),
@@ -78,7 +79,7 @@ fn what_could_be_misread_is_refused_with_the_name_of_its_field() {
 
 #[test]
 fn http_has_its_own_refusals() {
-    let (_deployment, _switch, front) = front();
+    let (_deployment, _process, front) = front();
     let payment = "/v1/payments/M000001/order-1";
     let (long, large) = (format!("/{}", "x".repeat(16 << 10)), "x".repeat((16 << 10) + 1));
     let cases = [
@@ -108,7 +109,7 @@ fn http_has_its_own_refusals() {
 
 #[test]
 fn who_does_not_say_who_he_is_gets_401() {
-    let (_deployment, _switch, front) = front();
+    let (_deployment, _process, front) = front();
     let good = "07".repeat(32);
     let token = &front.authorization["Bearer ".len()..];
     let signed =
@@ -139,7 +140,7 @@ fn who_does_not_say_who_he_is_gets_401() {
 
 #[test]
 fn every_path_and_method_of_the_document_is_served() {
-    let (_deployment, _switch, front) = front();
+    let (_deployment, _process, front) = front();
     let document = ask(&front, "GET", "/openapi.json", "").json();
     let paths = document["paths"].as_object().unwrap();
     assert_eq!(paths.len(), 4);
@@ -161,7 +162,7 @@ fn every_path_and_method_of_the_document_is_served() {
 #[test]
 fn a_caller_learns_when_to_ask_again() {
     let deployment = Deployment::init(1);
-    let channel = deployment.channel(&["--payers", "1h"]);
+    let channel = deployment.channel(&["--payers", "600s"]);
     let _switch = deployment.serve();
     let caller = Caller::new(&deployment);
     let pay = |number: &str, amount| caller.ask("PUT", number, &crate::http::order(amount));
@@ -184,7 +185,7 @@ fn a_caller_learns_when_to_ask_again() {
 
 #[test]
 fn a_site_that_stands_still_leaves_the_outcome_unknown() {
-    let mut cluster = tests::cluster::Cluster::init(3, 1);
+    let mut cluster = Cluster::init(3, 1);
     let config = cluster.deployment.file("http.toml");
     let hasty = std::fs::read_to_string(&config)
         .unwrap()
@@ -202,5 +203,8 @@ fn a_site_that_stands_still_leaves_the_outcome_unknown() {
     let told = (unknown.status, unknown.json()["money"].to_string());
     assert!(matches!((told.0, &*told.1), (504, "\"possibly\"") | (503, "\"no\"")), "{unknown:?}");
     (1..=3).for_each(|site| cluster.process(site).signal("CONT"));
-    wait_until("the same request is paid", || pay("second").json()["state"] == "PAID");
+    wait_until("the same request has an outcome", || pay("second").json()["final"] == true);
+    // The link to the channel may have ended meanwhile.
+    let end = pay("second").json();
+    assert!(end["state"] == "PAID" || end["reason"] == "NOT_SENT", "{end}");
 }

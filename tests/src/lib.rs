@@ -385,10 +385,15 @@ impl Deployment {
     }
 
     /// Starts `payswitch http` beside several sites.
-    pub fn http_front(&self) -> Process {
+    pub fn start_http_front(&self) -> Process {
         let mut command = Command::new(binaries().join("payswitch"));
         command.args(["http", "--config"]).arg(self.file("http.toml"));
-        let mut process = Process::start("payswitch http", command, &self.file("http.out"));
+        Process::start("payswitch http", command, &self.file("http.out"))
+    }
+
+    /// The same, once it is ready.
+    pub fn http_front(&self) -> Process {
+        let mut process = self.start_http_front();
         let address = self.http_address();
         process
             .wait_ready(|_| http::get(&address, "/ready").is_ok_and(|reply| reply.status == 200));

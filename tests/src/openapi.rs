@@ -15,7 +15,8 @@ type Pipes = (ChildStdin, BufReader<ChildStdout>);
 static VALIDATOR: LazyLock<Option<Mutex<Pipes>>> = LazyLock::new(|| {
     let mut command = Command::new(crate::python()?);
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("python/openapi.py"));
-    let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
+    #[expect(clippy::zombie_processes, reason = "it ends with its input")]
+    let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
     Some(Mutex::new((child.stdin?, BufReader::new(child.stdout?))))
 });
 

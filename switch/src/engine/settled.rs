@@ -323,8 +323,8 @@ impl Engine {
         if cfg!(test) && !self.mutated(Mutation::RowAheadOfLog) {
             debug_assert_eq!(own, state, "payment {sequence}");
         }
-        // Always so at the leader, whose proposal and waiters hang on the payment.
-        if own == state {
+        // The leader's proposal and waiters hang on the payment that it has.
+        if own == state || self.orders.refunds_of(sequence).any(|(_, refund)| refund.proposed) {
             return true;
         }
         self.orders.vacate(sequence);

@@ -2,8 +2,7 @@
 //!
 //! It keeps nothing: every answer is a site's. Of the switch it knows `config` and `tls`
 //! only; the sites cannot tell it from another gateway. It runs inside `payswitch serve` or
-//! as a process of its own. Tested through its routes without a site, and by the system
-//! tests with real ones.
+//! as a process of its own. Tested by the system tests.
 
 mod caller;
 mod counts;

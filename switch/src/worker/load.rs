@@ -33,13 +33,14 @@ pub(super) struct LoadLimit {
     from_us: u64,
     /// Payments that became durable since then.
     begun: u64,
-    /// The fewest that waited since then.
+    /// The fewest and the most that waited since then.
     fewest: u64,
+    most: u64,
 }
 
 impl LoadLimit {
     pub(super) fn new(wait_us: u64) -> Self {
-        Self { wait_us, rate: RATE_FIRST, queued: 0, from_us: 0, begun: 0, fewest: 0 }
+        Self { wait_us, rate: RATE_FIRST, queued: 0, from_us: 0, begun: 0, fewest: 0, most: 0 }
     }
 
     /// The first records of so many payments have become durable.
@@ -54,11 +55,11 @@ impl LoadLimit {
 
     /// How many payments may wait, while so many do.
     pub(super) fn room(&mut self, waiting: u64, now_us: u64) -> u64 {
-        self.fewest = self.fewest.min(waiting);
+        (self.fewest, self.most) = (self.fewest.min(waiting), self.most.max(waiting));
         let span_us = now_us.saturating_sub(self.from_us);
         if span_us >= SPAN_US {
             self.judge(span_us);
-            (self.from_us, self.begun, self.fewest) = (now_us, 0, waiting);
+            (self.from_us, self.begun, self.fewest, self.most) = (now_us, 0, waiting, waiting);
         }
         if self.queued == SPANS { self.steady() } else { self.steady() * 5 / 2 }
     }
@@ -74,8 +75,12 @@ impl LoadLimit {
             return;
         }
         let rate = self.begun.saturating_mul(1_000_000) / span_us;
-        // Refusals keep the number near the limit, not at it.
-        let had_queue = self.fewest > self.steady() / if self.queued == SPANS { 2 } else { 1 };
+        let steady = self.steady();
+        let had_queue = match self.queued == SPANS {
+            // Refusals keep the number near the limit, not at it.
+            true => self.fewest > steady / 2 && self.most > steady / 8 * 7,
+            false => self.fewest > steady,
+        };
         self.queued = match had_queue {
             true => SPANS.min(self.queued + 1),
             false => self.queued.saturating_sub(1),
@@ -168,6 +173,12 @@ mod tests {
             let room = limit.room(per_ms * takes_ms, ms * MS);
             assert!(room > per_ms * takes_ms, "room for {room} after {ms} ms");
         }
+        limit.queued = SPANS;
+        for ms in 5_000..6_000 {
+            limit.begun(per_ms);
+            limit.room(per_ms * takes_ms, ms * MS);
+        }
+        assert_eq!(limit.queued, 0, "an overload ends");
     }
 
     #[test]

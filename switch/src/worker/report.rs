@@ -162,21 +162,21 @@ impl<D: Disk> Worker<D> {
 
     /// Says which limits are near or reached, when that changes.
     fn say_limits(&mut self, all: Vec<(Limit, u64, u64)>) {
-        let reached =
-            all.iter().filter(|(limit, used, max)| limit.refuses() && used >= max).count();
-        self.shared.metrics.limits_reached.set(reached as u64);
+        let reached = all.iter().filter(|(limit, used, max)| limit.refuses() && used >= max);
+        if let Some((limit, ..)) = reached.clone().next()
+            && let Ok(mut last) = self.shared.metrics.limit_reached_last.lock()
+        {
+            *last = limit.describe();
+        }
+        self.shared.metrics.limits_reached.set(reached.count() as u64);
         for (limit, used, max) in all {
             let Some(news) = self.limits.look(limit, used, max) else { continue };
-            let (refuses, named) = (limit.refuses(), limit);
-            let (limit, shard, channel) = named.labels();
+            let (refuses, (limit, shard, channel)) = (limit.refuses(), limit.labels());
             match news {
                 News::Near => warn!(%limit, shard, channel, used, max, "nearly used up"),
                 // What is given up for it raises an alarm of its own, which wakes nobody.
                 News::Reached if !refuses => error!(%limit, shard, used, max, "used up"),
                 News::Reached => {
-                    if let Ok(mut last) = self.shared.metrics.limit_reached_last.lock() {
-                        *last = named.describe();
-                    }
                     let kind = AlarmKind::LimitReached;
                     self.shared.metrics.alarm(kind).add(1);
                     let sentence = Alarm::from(kind).row().sentence;
