@@ -222,16 +222,13 @@ fn a_drained_site_leads_nothing_until_it_is_let_back() {
     cluster.stop(1);
     cluster.bring_up(1);
     wait_until("site 1 leads again", || cluster.leads(1)[1] >= 4);
-    wait_until("site 3 leads nothing", || cluster.leads(1)[3] == 0);
+    assert_eq!(cluster.leads(1)[3], 0);
     assert_eq!(cluster.status(1)["drained"], serde_json::json!([3]));
     cluster.admin(3, &["undrain", "3"]);
     wait_spread(&cluster, 3);
-    // It goes home after a second, and a transfer can be lost.
-    wait_until("shard 0 has moved", || {
-        let said = tests::text(&cluster.deployment.admin(&["transfer", "0", "2"]));
-        std::thread::sleep(Duration::from_millis(400));
-        said.contains("shard 0 goes to site 2") && cluster.leader(3, 0) == 2
-    });
+    let moved = cluster.admin(1, &["transfer", "0", "2"]);
+    assert!(moved.contains("shard 0 goes to site 2"), "{moved}");
+    wait_until("shard 0 has moved", || cluster.leader(3, 0) == 2);
     wait_spread(&cluster, 1);
 }
 

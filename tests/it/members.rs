@@ -56,7 +56,7 @@ fn a_site_is_replaced_and_then_a_majority_is_lost_for_good() {
         })
         .collect();
     let (old, new) = orders.split_at(20);
-    assert!(paid(&deployment, old).contains(&false), "an election may repeat some");
+    assert_eq!(paid(&deployment, old), [false; 20]);
 
     // Site 4 joins, site 3 leaves; both commands may be repeated.
     let fourth = deployment.start_site(4);

@@ -50,10 +50,7 @@ fn merchants_are_put_by_the_thousand_and_suspended_one_by_one() {
         "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a"
     );
     let put = ["merchant", "put", &entries(&cluster, ids(), &key)];
-    // Those under way at a change of leader are sent again, and count as replaced.
-    let said = cluster.admin(1, &put);
-    let counts = said.lines().map(|line| line.split(' ').next().unwrap().parse::<u32>().unwrap());
-    assert!(said.contains(" created") && counts.sum::<u32>() == 3_000, "{said}");
+    assert_eq!(cluster.admin(1, &put), "3000 merchants created\n");
     assert_eq!(cluster.admin(2, &put), "3000 merchants replaced\n");
     // Also where one has just gone: its shards get another leader.
     cluster.kill(3);

@@ -65,9 +65,8 @@ fn a_shop_in_python_pays_over_http_and_gets_every_webhook() {
         .unwrap();
     assert!(output.status.success(), "{}{}", tests::text(&output), switch.printed());
     let metrics = tests::http::get(&deployment.http_address(), "/metrics").unwrap().body;
-    let taken = "payswitch_http_webhooks_total{webhook=\"shop\",result=\"taken\"} ";
-    let count = metrics.lines().find_map(|line| line.strip_prefix(taken)?.parse::<u32>().ok());
-    assert!(count >= Some(21), "{metrics}");
+    let taken = "payswitch_http_webhooks_total{webhook=\"shop\",result=\"taken\"} 21\n";
+    assert!(metrics.contains(taken), "{metrics}");
     let printed = switch.printed();
     assert!([SECRET, token.trim()].iter().all(|secret| !printed.contains(secret)));
 }
