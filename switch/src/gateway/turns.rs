@@ -14,22 +14,24 @@ pub(super) const SHARE_MAX: usize = 4 << 10;
 /// See the module.
 pub struct Turns {
     bytes: Semaphore,
-    used_up: Notify,
+    begun: Notify,
 }
 
 impl Default for Turns {
     fn default() -> Self {
-        Self { bytes: Semaphore::new(BYTES_PER_TURN), used_up: Notify::new() }
+        Self { bytes: Semaphore::new(BYTES_PER_TURN), begun: Notify::new() }
     }
 }
 
 impl Turns {
     /// Waits until so many bytes may be taken.
     pub(super) async fn take(&self, bytes: usize) {
+        if self.bytes.available_permits() == BYTES_PER_TURN {
+            self.begun.notify_one();
+        }
         if let Ok(share) = self.bytes.try_acquire_many(bytes as u32) {
             return share.forget();
         }
-        self.used_up.notify_one();
         // It must stand in the queue by the time that `run` looks.
         let queued = tokio::task::unconstrained(self.bytes.acquire_many(bytes as u32));
         if let Ok(share) = queued.await {
@@ -37,13 +39,14 @@ impl Turns {
         }
     }
 
-    /// Begins a new turn whenever one is used up and all other tasks have had theirs.
+    /// Ends a turn when all other tasks have had theirs. The next one has all bytes again: a rest
+    /// would cut a small batch in two, and each half would cost a write of the log.
     pub(super) async fn run(&self) {
         loop {
-            self.used_up.notified().await;
-            while self.bytes.available_permits() == 0 {
+            self.begun.notified().await;
+            while self.bytes.available_permits() < BYTES_PER_TURN {
                 tokio::task::yield_now().await;
-                self.bytes.add_permits(BYTES_PER_TURN);
+                self.bytes.add_permits(BYTES_PER_TURN - self.bytes.available_permits());
             }
         }
     }
@@ -53,7 +56,9 @@ impl Turns {
 mod tests {
     use super::*;
     use std::cell::Cell;
+    use std::pin::pin;
     use std::rc::Rc;
+    use std::task::{Context, Waker};
     use tokio::task::{LocalSet, spawn_local, yield_now};
 
     #[test]
@@ -74,6 +79,25 @@ mod tests {
                 let before = shared.1.get();
                 yield_now().await;
                 assert!(shared.1.get() - before <= 2 * BYTES_PER_TURN);
+            }
+        });
+    }
+
+    #[test]
+    fn a_batch_that_fits_into_a_turn_is_never_cut() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        LocalSet::new().block_on(&runtime, async {
+            let turns = Rc::new(Turns::default());
+            let own = Rc::clone(&turns);
+            spawn_local(async move { own.run().await });
+            for _ in 0..10 {
+                for _ in 0..BYTES_PER_TURN / SHARE_MAX - 1 {
+                    let mut context = Context::from_waker(Waker::noop());
+                    assert!(pin!(turns.take(SHARE_MAX)).poll(&mut context).is_ready());
+                }
+                for _ in 0..3 {
+                    yield_now().await;
+                }
             }
         });
     }
