@@ -250,7 +250,8 @@ pub struct WorkerConfig {
     /// Unanswered requests of all connections before new ones are shed. Where there are
     /// several gateways, each has half of it at most.
     pub outstanding_max: u32,
-    /// Requests a second from which idle cores are kept awake; 0: never.
+    /// Requests a second from which idle cores are kept awake; 0: never. A write of the log
+    /// counts as eight.
     pub awake_from_rate: u32,
 }
 

@@ -20,18 +20,24 @@ const PERIOD_MS: u64 = 250;
 const QUIET_PERIODS: u32 = 8;
 /// What a payment takes in the log, about. Other sites' payments show only there.
 const PAYMENT_BYTES: u64 = 175;
+/// A write of the log counts as so many requests: few clients that wait for each answer make few
+/// requests, and each of theirs wakes every thread on its way.
+const WRITE_REQUESTS: u64 = 8;
 
 /// Holds the device while there are `from_rate` requests a second. Ends if it cannot.
 pub(super) async fn keep(device: &Path, from_rate: u32, metrics: Arc<Metrics>) {
     if from_rate == 0 {
         return;
     }
-    let work = || [metrics.requests.sum(), metrics.log_written_bytes.value() / PAYMENT_BYTES];
+    let work = || {
+        let logged = metrics.log_written_bytes.value() / PAYMENT_BYTES;
+        [metrics.requests.sum(), logged, metrics.batches.value() * WRITE_REQUESTS]
+    };
     let (mut counted, mut quiet, mut held) = (work(), 0, None);
     loop {
         tokio::time::sleep(Duration::from_millis(PERIOD_MS)).await;
         let before = std::mem::replace(&mut counted, work());
-        let more = (counted[0] - before[0]).max(counted[1] - before[1]);
+        let more = counted.iter().zip(before).map(|(now, before)| now - before).fold(0, u64::max);
         let is_busy = more * 1_000 >= u64::from(from_rate) * PERIOD_MS;
         quiet = if is_busy { 0 } else { QUIET_PERIODS.min(quiet + 1) };
         if quiet == QUIET_PERIODS {
@@ -54,11 +60,20 @@ mod tests {
 
     #[tokio::test]
     async fn the_device_is_held_under_load_only() {
+        is_held_during(|metrics| metrics.log_written_bytes.add(1_000 * PAYMENT_BYTES)).await;
+    }
+
+    #[tokio::test]
+    async fn many_small_writes_are_load() {
+        is_held_during(|metrics| metrics.batches.add(100)).await;
+    }
+
+    async fn is_held_during(load: fn(&Metrics)) {
         let device = tempfile::NamedTempFile::new().unwrap();
         let metrics = Arc::new(Metrics::sized(1, 1, []));
         let watch = async {
             eventually_async("it is held", || {
-                metrics.log_written_bytes.add(1_000 * PAYMENT_BYTES);
+                load(&metrics);
                 metrics.cores_awake.value() == 1
             })
             .await;
