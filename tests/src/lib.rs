@@ -196,17 +196,7 @@ impl Deployment {
     pub fn configured(&self, site: u8, command: &str, args: &[&str]) -> Output {
         let config = self.site_file(site);
         let own = [command, "--config", config.to_str().expect("a UTF-8 path")];
-        let ask = || self.payswitch(&[&own, args].concat());
-        let mut output = ask();
-        // A busy host causes elections.
-        for _ in 0..10 {
-            if !text(&output).contains("(no_leader)") {
-                break;
-            }
-            std::thread::sleep(Duration::from_millis(200));
-            output = ask();
-        }
-        output
+        self.payswitch(&[&own, args].concat())
     }
 
     pub fn verify_log(&self, site: u8) -> Output {

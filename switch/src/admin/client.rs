@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio_rustls::TlsConnector;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -81,10 +81,17 @@ impl ClientError {
     pub fn is_silence(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::Broken { .. } | Self::Timeout { .. })
     }
+
+    fn is_leaderless(&self) -> bool {
+        matches!(self, Self::Refused { code, .. } if code == "no_leader")
+    }
 }
 
 /// Times that a request is sent on to the site that leads.
 const REDIRECTS_MAX: u32 = 3;
+/// How long a request waits for a shard to get a leader: sites far apart take 1.6 s to notice.
+const ELECTION_MAX: Duration = Duration::from_secs(3);
+const ELECTION_POLL: Duration = Duration::from_millis(100);
 
 /// A client of one site, which follows it to the leading ones.
 pub struct Client {
@@ -176,8 +183,26 @@ impl Client {
         self.request(Method::POST, path, Bytes::from(serde_json::to_vec(body)?))
     }
 
-    /// Asks the site, and where it says that another one leads, that one.
+    /// Asks the site that leads, and waits for an election to end.
     fn request<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<T, ClientError> {
+        let until = Instant::now() + ELECTION_MAX;
+        loop {
+            match self.follow(method.clone(), path, body.clone()) {
+                Err(error) if error.is_leaderless() && Instant::now() < until => {
+                    std::thread::sleep(ELECTION_POLL);
+                }
+                answer => return answer,
+            }
+        }
+    }
+
+    /// Asks the site, and where it says that another one leads, that one.
+    fn follow<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,

@@ -26,6 +26,8 @@ struct MadeUp {
     commands: Mutex<Vec<(ShortText, AdminCommand)>>,
     merchant: Mutex<Option<Merchant>>,
     not_ready: Mutex<Option<String>>,
+    /// So many commands find no leader.
+    leaderless: Mutex<u32>,
     metrics: OnceLock<Metrics>,
 }
 
@@ -114,6 +116,11 @@ impl Control for MadeUp {
     }
 
     fn command(&self, operator: ShortText, command: AdminCommand) -> Answer<String> {
+        let mut leaderless = self.leaderless.lock().unwrap();
+        if *leaderless > 0 {
+            *leaderless -= 1;
+            return now(Err(ControlError::NoLeader));
+        }
         if let AdminCommand::Decide { word: Word::NotMoved, .. } = command {
             return now(Err(ControlError::Refused("the attempt is not in doubt".to_owned())));
         }
@@ -284,6 +291,18 @@ fn plain_http_reads_and_nothing_else() {
     let answer = site.plain(b"DELETE /status HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
     assert!(answer.starts_with("HTTP/1.1 405"), "{answer}");
     assert!(site.control.commands.lock().unwrap().is_empty());
+}
+
+#[test]
+fn a_command_waits_for_an_election_but_not_for_ever() {
+    let site = site();
+    let drain = |leaderless| {
+        *site.control.leaderless.lock().unwrap() = leaderless;
+        site.operator().post::<Done>("/v1/drain", &DrainRequest { site: 1, drained: true })
+    };
+    drain(1).unwrap();
+    assert_eq!(refusal(drain(u32::MAX)).1, "no_leader");
+    assert_eq!(site.commands(), 1);
 }
 
 #[test]
