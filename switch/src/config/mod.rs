@@ -311,6 +311,13 @@ impl Config {
         }
     }
 
+    /// How long a payment may wait for the log. Distance is no queue: with less than two round
+    /// trips for each record, load shedding would leave far sites room for next to nothing.
+    pub fn queue_delay_max_us(&self) -> u64 {
+        let distance_ms = if self.sites.len() > 1 { 5 * self.replication.round_trip_ms } else { 0 };
+        self.worker.queue_delay_max_ms.max(distance_ms) * 1_000
+    }
+
     /// When format levels rise.
     pub fn levels(&self) -> LevelSettings {
         LevelSettings {

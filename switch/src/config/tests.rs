@@ -90,6 +90,17 @@ fn time_outs_follow_from_the_round_trip() {
 }
 
 #[test]
+fn the_distance_between_sites_is_no_queue() {
+    let waits_ms = |round_trip_ms: u64, sites: usize| {
+        let mut config = parse(&good()).unwrap();
+        config.replication.round_trip_ms = round_trip_ms;
+        config.sites.truncate(sites);
+        config.queue_delay_max_us() / 1_000
+    };
+    assert_eq!([waits_ms(10, 3), waits_ms(60, 3), waits_ms(60, 1)], [100, 300, 100]);
+}
+
+#[test]
 fn the_lease_that_is_configured_lengthens_the_life_of_a_message() {
     let text = good().replacen("[replication]", "[replication]\nround_trip_ms = 60", 1);
     let text =

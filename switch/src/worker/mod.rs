@@ -151,7 +151,7 @@ impl WorkerSettings {
         Self {
             config: std::path::absolute(&config.path).unwrap_or_else(|_| config.path.clone()),
             site: u64::from(config.site),
-            queue_delay_max_us: config.worker.queue_delay_max_ms * 1000,
+            queue_delay_max_us: config.queue_delay_max_us(),
             commit_interval_us: config.log.commit_interval_us,
             blocks_bytes_max: config.worker.block_max_bytes as usize,
             engines: (0..config.shards).map(|shard| config.engine(shard)).collect(),
