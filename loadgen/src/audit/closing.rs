@@ -51,6 +51,12 @@ impl Books {
             .is_some_and(|line| matches!(line.state, RefundState::Processing | RefundState::Manual))
     }
 
+    /// A charge that no real payer could have made, and of which the switch has not heard yet.
+    fn is_unheard_of(&self, at: u32, attempt: u8) -> bool {
+        self.is_unseen(at, attempt)
+            && !self.refunds.contains_key(&(at, ORPHAN_ORDINAL.saturating_add(attempt)))
+    }
+
     fn finish_payment(&mut self, at: u32, settled: bool, sums: &mut Sums) {
         let payment = *self.table.get(at);
         let totals = self.totals.get(&at).copied().unwrap_or_default();
@@ -59,7 +65,7 @@ impl Books {
             won |= attempt == Attempt::Succeeded;
             let orphan = attempt.clear() && charge == Charge::Stands;
             let goes_back = !settled && self.goes_back(at, number);
-            if orphan && (goes_back || self.is_unseen(at, number)) {
+            if orphan && (goes_back || self.is_unheard_of(at, number)) {
                 continue;
             }
             if charge == Charge::Stands {

@@ -93,7 +93,7 @@ impl ChannelArgs {
     }
 }
 
-pub(crate) use wechatpay::create as create_wechatpay;
+pub(crate) use wechatpay::{create as create_wechatpay, repay as repay_at_wechatpay};
 
 /// What happened, for the line at the end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

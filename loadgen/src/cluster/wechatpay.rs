@@ -1,7 +1,7 @@
 //! The simulated WeChat Pay of a deployment: QR orders and code payments go there.
 
 use super::{Deployment, Process, SITE_STEP, here, loopback};
-use crate::channel::create_wechatpay;
+use crate::channel::{create_wechatpay, repay_at_wechatpay};
 use crate::exit::Failure;
 use std::process::Command;
 
@@ -67,6 +67,12 @@ impl Deployment {
         let mut command = Command::new(here()?);
         command.args(["channel", "--config"]).arg(&config).args(faults);
         self.printing_ready("loadgen channel (WeChat Pay)", command, "wechatpay.out").await
+    }
+
+    /// Repays a refund in the service's console; `false`: the service has not closed it.
+    pub(crate) async fn repay(&self, refund: &str) -> Result<bool, Failure> {
+        let service = loopback(self.base + SERVICE_PORT);
+        repay_at_wechatpay(service, &self.file("channels/wechat-ca.pem"), refund).await
     }
 
     /// The service's first account.

@@ -320,7 +320,7 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
                 ..Needs::default()
             },
             ..case(["wechatpay", "three requests in ten are orders at WeChat Pay, whose payers scan a code early, late or never, and one is a code payment; the service has all its faults, and five times a site is killed that leads payments in every state",
- "that every order ends, and that who paid has paid or gets his money back; where the service closes the refund of an order that nobody was shown, operators decide it as not moved"],
+ "that every order ends, and that who paid has paid or gets his money back; where the service closes the refund of an order that nobody was shown, operators repay it in the console"],
  planned(&kills_in_every_state, 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
         // Every handshake is paid for by the same machine.
         case(["reconnect-storm", "gateways connect and go, as fast as sixteen at a time can",

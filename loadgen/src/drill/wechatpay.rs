@@ -3,11 +3,9 @@
 
 use super::operators::{Doubt, MANUAL, doubts};
 use super::script::{Fault, POLL, Script};
-use crate::channel::ledger;
 use crate::channel::number::Number;
 use crate::cluster::Deployment;
 use crate::exit::{Exit, Failure};
-use protocol::channel::ChannelStatus;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
@@ -26,12 +24,7 @@ pub(super) async fn name_partner(deployment: &Deployment) -> Result<(), Failure>
     let account = deployment.partner_account()?;
     for number in 1..=OF_PARTNER {
         let merchant = format!("M{number:06}");
-        let words = ["account", &merchant, "wechatpay", &account];
-        // A leadership transfer may be in its way.
-        if deployment.operate(1, &words).await.is_err() {
-            tokio::time::sleep(PAUSE).await;
-            deployment.operate(1, &words).await?;
-        }
+        deployment.operate(1, &["account", &merchant, "wechatpay", &account]).await?;
     }
     Ok(())
 }
@@ -90,33 +83,27 @@ impl Script<'_> {
 pub(super) async fn attend(deployment: &Deployment) -> Infallible {
     loop {
         // What they cannot decide in the end stays open, and fails the drill.
-        if let Err(failure) = decide_closed_refunds(deployment).await {
+        if let Err(failure) = repay_closed_refunds(deployment).await {
             println!("   operators try again: {}", failure.message);
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// Decides the orphan refunds that the service's books have as closed, and nothing else.
-async fn decide_closed_refunds(deployment: &Deployment) -> Result<(), Failure> {
+/// As the runbook says: first the payer gets the money, then the switch is told.
+async fn repay_closed_refunds(deployment: &Deployment) -> Result<(), Failure> {
     for doubt in doubts(deployment, 1).await?.iter().filter(|doubt| doubt.state == MANUAL) {
-        let Some(refund) = &doubt.out_refund_no else { continue };
-        if is_closed_orphan_refund(deployment, refund)? {
-            doubt.decide(deployment, 1, &["--refund", refund, "--not-moved"]).await?;
-            println!("   two operators decided refund {refund}, which the service has closed");
+        let Some(refund) = doubt.out_refund_no.as_ref().filter(|no| is_orphan(no)) else {
+            continue;
+        };
+        if deployment.repay(refund).await? {
+            doubt.decide(deployment, 1, &["--refund", refund, "--moved"]).await?;
+            println!("   operators repaid refund {refund}, which the service has closed");
         }
     }
     Ok(())
 }
 
-fn is_closed_orphan_refund(deployment: &Deployment, refund: &str) -> Result<bool, Failure> {
-    let number = Number::parse_text(refund.as_bytes()).filter(|number| number.kind == b'X');
-    let Some(number) = number else { return Ok(false) };
-    let mut closed = false;
-    ledger::read(&deployment.gateway.channel_ledger_dir, |entry| {
-        if entry.refund == Some(number) {
-            closed = entry.status == ChannelStatus::Declined;
-        }
-    })?;
-    Ok(closed)
+fn is_orphan(refund: &str) -> bool {
+    Number::parse_text(refund.as_bytes()).is_some_and(|number| number.kind == b'X')
 }

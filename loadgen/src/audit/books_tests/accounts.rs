@@ -25,7 +25,7 @@ fn questions_go_to_the_account_that_the_record_names() {
 /// An order that its payer paid after the switch had given it up.
 #[test]
 fn who_paid_has_paid_or_gets_his_money_back() {
-    let late = |shown: bool, gives_back: bool| {
+    let late = |shown: bool, refund: Option<(Ending, ChannelStatus)>| {
         let mut history = History::new();
         history.begin();
         history.books.names_account(0, 1, "19");
@@ -35,7 +35,7 @@ fn who_paid_has_paid_or_gets_his_money_back() {
         history.end(1, Ending::Void, false);
         history.charge(1, ChannelStatus::Pending, history.amount());
         history.charge(1, ChannelStatus::Success, history.amount());
-        if gives_back {
+        if let Some((ending, status)) = refund {
             let back = Fact::Refund {
                 ordinal: 111,
                 attempt: 1,
@@ -43,13 +43,16 @@ fn who_paid_has_paid_or_gets_his_money_back() {
                 out_refund_no: "",
             };
             history.record(back);
-            history.record(Fact::RefundEnd { ordinal: 111, ending: Ending::Succeeded });
-            history.book(kind::REFUND, 1, 111, ChannelStatus::Success, history.amount());
+            history.record(Fact::RefundEnd { ordinal: 111, ending });
+            history.book(kind::REFUND, 1, 111, status, history.amount());
         }
         history.broken()
     };
-    assert!(late(true, false).contains(&19), "{:?}", late(true, false));
-    assert_eq!(late(true, true), CLEAN);
-    assert_eq!(late(false, true), CLEAN);
-    assert_eq!(late(false, false), CLEAN, "no real payer could have paid it");
+    assert!(late(true, None).contains(&19), "{:?}", late(true, None));
+    for shown in [true, false] {
+        assert_eq!(late(shown, Some((Ending::Succeeded, ChannelStatus::Success))), CLEAN);
+        let kept = late(shown, Some((Ending::Declined, ChannelStatus::Declined)));
+        assert!(kept.contains(&19), "the switch knows of the charge: {kept:?}");
+    }
+    assert_eq!(late(false, None), CLEAN, "no real payer could have paid it");
 }

@@ -59,6 +59,8 @@ pub(super) struct Returned {
     /// When it became what it is.
     pub(super) since_ms: u64,
     pub(super) notify_url: Option<String>,
+    /// It is closed, and its money went back by hand.
+    repaid: bool,
 }
 
 /// A place in the book.
@@ -275,6 +277,25 @@ impl Book {
         self.refunds.len() as u32 - 1
     }
 
+    /// Gives back what a closed refund was for, once. The refund itself stays closed.
+    pub(super) fn repay(&mut self, out_refund_no: &str, now_ms: u64) -> Result<(), Refused> {
+        let refund = self.refunds.iter().find(|refund| refund.out_refund_no == out_refund_no);
+        let refund = refund.ok_or(RESOURCE_NOT_EXISTS)?;
+        if refund.repaid {
+            return Ok(());
+        }
+        let order = self.order(refund.order);
+        if refund.state != State::Closed || order.refunded + refund.amount > order.pay.total {
+            return Err(Refused::because(INVALID_REQUEST, "the payer is not owed this refund"));
+        }
+        self.record(Entry {
+            out_refund_no: Some(out_refund_no.to_owned()),
+            amount: refund.amount,
+            ..entry(&order.pay, Did::Repay, State::Success, now_ms)
+        });
+        Ok(())
+    }
+
     /// Somebody asked for a number of a switch that the account does not have: for the audit.
     pub(super) fn missed(&mut self, number: &str, party: &Party, now_ms: u64) {
         if Number::parse_text(number.as_bytes()).is_some() {
@@ -333,6 +354,11 @@ impl Book {
         let key = key(&entry.mchid, no);
         if let Some(known) = self.refund_places.get(&key) {
             let refund = &mut self.refunds[*known as usize];
+            if entry.did == Did::Repay {
+                refund.repaid = true;
+                order.refunded += entry.amount;
+                return;
+            }
             (refund.state, refund.since_ms) = (entry.state, entry.at_ms);
             if entry.state == State::Closed {
                 order.refunded -= entry.amount;
@@ -351,6 +377,7 @@ impl Book {
             taken_ms: entry.at_ms,
             since_ms: entry.at_ms,
             notify_url: entry.notify_url.clone(),
+            repaid: false,
         });
         self.refund_places.insert(key, place);
         self.goes_on(Place::Refund(place), entry);

@@ -21,6 +21,8 @@ pub(super) enum Did {
     Cancel,
     /// Money went back.
     Refund,
+    /// The merchant paid a closed refund back by hand, in the console.
+    Repay,
     /// Nothing: somebody asked for what the account does not have.
     Missed,
 }
@@ -91,7 +93,7 @@ impl Entry {
         let operation = match self.did {
             Did::Charge => kind::CHARGE,
             Did::Cancel => kind::REVERSE,
-            Did::Refund => kind::REFUND,
+            Did::Refund | Did::Repay => kind::REFUND,
             Did::Missed => kind::QUERY,
         };
         let status = match (self.state, self.did) {

@@ -162,6 +162,9 @@ impl Service {
 
     /// Answers a request.
     pub(super) fn answer(&mut self, heard: &Heard<'_>, now: Now) -> Answer {
+        if let Some(answer) = self.console(heard, now.unix_ms) {
+            return answer;
+        }
         self.counters.requests += 1;
         let (now_ms, now_s) = (now.unix_ms, now.unix_ms / 1_000);
         let asked = self.asked(heard, now_s);

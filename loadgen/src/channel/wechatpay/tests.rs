@@ -302,6 +302,27 @@ fn refunds_wait_for_money_or_for_another_account_or_fail() {
 }
 
 #[test]
+fn only_a_closed_refund_is_repaid_in_the_console_and_only_once() {
+    let mut bench = Bench::new("--refund-closed=100%");
+    let repay = |bench: &mut Bench| bench.post("/console/repay/r-1", Value::Null).0;
+    bench.scan("no-1", 100);
+    assert_eq!(repay(&mut bench), 404);
+    bench.refund("no-1", "r-1", 100);
+    assert_eq!(repay(&mut bench), 400, "it is under way");
+    bench.passes(SECOND);
+    assert_eq!([repay(&mut bench), repay(&mut bench)], [204; 2]);
+    assert_eq!(bench.get("/v3/refund/domestic/refunds/r-1").1["status"], "CLOSED");
+    let mut back = 0;
+    let count = |entry: &Entry| {
+        if entry.refund.is_some() && entry.status == ChannelStatus::Success {
+            back += entry.amount;
+        }
+    };
+    ledger::read(bench.ledger_dir.path(), count).unwrap();
+    assert_eq!((back, bench.state("no-1").as_str()), (100, "REFUND"));
+}
+
+#[test]
 fn nobody_pays_an_order_that_the_merchant_could_not_show() {
     for plan in ["--drop-reply=100%", "--system-error=100%", "--bad-signature=100%"] {
         let mut bench = Bench::new(plan);
