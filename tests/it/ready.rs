@@ -4,7 +4,7 @@ use protocol::code::{Code, OrderState};
 use protocol::message::kind;
 use tests::cluster::Cluster;
 use tests::gateway::{Gateway, Merchant, by_no, merchant, pay, signed_order, signed_pay};
-use tests::{Deployment, http, wait_until};
+use tests::{Deployment, http, text, wait_until};
 
 use crate::cluster::wait_spread;
 use crate::full_disk::{is_full, used_bytes};
@@ -103,5 +103,10 @@ fn a_site_with_a_full_disk_lets_others_lead_and_is_ready() {
     wait_for(&cluster.deployment, "", "");
     let m = merchant(&cluster.deployment, 0);
     assert_eq!(answers(&cluster.deployment, &m, "early"), (Code::Ok, OrderState::Paid));
+    let drain = |site| cluster.deployment.configured(1, "admin", &["drain", site]);
+    assert!(drain("2").status.success());
+    let last = drain("3");
+    assert!(last.status.code() == Some(1) && text(&last).contains("has room"), "{}", text(&last));
+    assert_eq!(answers(&cluster.deployment, &m, "later"), (Code::Ok, OrderState::Paid));
     faults.disk_capacity(None).unwrap();
 }

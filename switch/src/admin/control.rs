@@ -100,7 +100,7 @@ pub enum ControlError {
         leader: u16,
     },
     /// The shard has no leader at present, or has another one than a moment ago.
-    #[error("the shard has no leader at present: ask again")]
+    #[error("the shard has no leader at present: ask again while most sites run")]
     NoLeader,
     /// The worker's inbox is full.
     #[error("the node is overloaded: ask again")]

@@ -4,6 +4,7 @@ mod account;
 mod certificate;
 mod decide;
 mod doubt;
+mod drain;
 mod events;
 mod explain;
 mod level;
@@ -26,11 +27,6 @@ use merchant::MerchantCommand;
 use show::{Screen, percent_encode};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
-
-/// How long `drain` waits for a site's shards to be led elsewhere.
-const DRAIN_MAX: Duration = Duration::from_secs(10);
-const DRAIN_POLL: Duration = Duration::from_millis(20);
 
 #[derive(Args, Debug)]
 pub(super) struct AdminArgs {
@@ -252,11 +248,7 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
             is_used(&client.get("/status")?, number, &name)?;
             screen.done(&client.post("/v1/channel", &ChannelRequest { channel: number, name })?)
         }
-        AdminCommand::Drain { site } => {
-            let request = DrainRequest { site, drained: true };
-            screen.done(&client.post("/v1/drain", &request)?)?;
-            wait_drained(&client, site)
-        }
+        AdminCommand::Drain { site } => drain::run(&mut screen, &client, site),
         AdminCommand::Undrain { site } => {
             let request = DrainRequest { site, drained: false };
             screen.done(&client.post("/v1/drain", &request)?)
@@ -289,25 +281,6 @@ fn is_used(status: &Status, number: u16, name: &str) -> Result<(), Failure> {
         status.site
     );
     Err(Failure::new(Exit::Missed, text))
-}
-
-/// Waits until a drained site leads nothing any more.
-fn wait_drained(client: &Client, site: u16) -> Result<(), Failure> {
-    let started = Instant::now();
-    loop {
-        let status: Status = client.get("/status")?;
-        let left = status.shards.iter().filter(|shard| shard.leader == site).count();
-        if left == 0 {
-            return Ok(());
-        }
-        if started.elapsed() > DRAIN_MAX {
-            let text = format!(
-                "site {site} still leads {left} shards: no other site has caught up with it; they follow as soon as one is"
-            );
-            return Err(Failure::new(Exit::Missed, text));
-        }
-        std::thread::sleep(DRAIN_POLL);
-    }
 }
 
 impl LimitArgs {

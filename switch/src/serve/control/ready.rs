@@ -71,7 +71,7 @@ impl NodeControl {
         } else if self.is_stranger(report) {
             "this site is no member: see admin member add"
         } else if !self.all_led() {
-            "not every shard is led yet"
+            "not every shard is led yet: that takes a majority of the sites"
         } else if report.shards.iter().any(|shard| shard.incomplete && shard.leader == self.site) {
             "the history is incomplete, and no other site leads in place of this one"
         } else if let Some(site) = self.leader_away() {
