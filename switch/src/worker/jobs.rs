@@ -2,6 +2,7 @@
 //! out, both bounded. A thread carries them out; in the simulation the harness
 //! does, one at a time and whenever the seed says so.
 
+#[cfg(test)]
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::mpsc::{self, SyncSender, TrySendError};
@@ -32,7 +33,7 @@ pub(super) enum NotTaken<O> {
 
 enum Way<L: Runner> {
     Thread(SyncSender<L::Job>),
-    #[cfg_attr(not(test), expect(dead_code, reason = "simulations only"))]
+    #[cfg(test)]
     Here {
         runner: L,
         waiting: VecDeque<L::Job>,
@@ -107,7 +108,9 @@ impl<L: Runner> JobQueue<L> {
                 TrySendError::Full(job) => NotTaken::Full(job),
                 TrySendError::Disconnected(_) => NotTaken::Ended,
             }),
+            #[cfg(test)]
             Way::Here { waiting, room, .. } if waiting.len() >= *room => Err(NotTaken::Full(job)),
+            #[cfg(test)]
             Way::Here { waiting, .. } => {
                 waiting.push_back(job);
                 Ok(())
