@@ -1,0 +1,198 @@
+//! Gives a site years of paid payments in minutes, to measure what they cost it.
+//!
+//! `cargo run --release -p benches --example history_input -- site-1.toml 400000000`
+//!
+//! The site is the only one of a deployment of `payswitch init`. It is stopped, and has had enough
+//! load for a checkpoint of every shard. The switch's own engine applies the payments and its own
+//! store takes them; the site then finds what looks like another site's snapshot. No log has these
+//! payments and no channel knows them, so the deployment cannot be audited afterwards.
+
+use std::error::Error;
+use std::ops::ControlFlow;
+use std::path::Path;
+
+use history::{DiskHistory, History, Row};
+use protocol::channel::order_digest;
+use protocol::code::{Method, OrderState, Reason, Scene};
+use protocol::id::{MchId, OutTradeNo, ShortText};
+use protocol::money::{Amount, Currency};
+use storage::{CHECKPOINT_NOTE_BYTES, Checkpoint, CheckpointNote, FrameKind, WholeLog};
+use switch::clock;
+use switch::config::{Config, HISTORY};
+use switch::engine::order::{AttemptState, Class};
+use switch::engine::record::{Begin, Outcome, Record, append};
+use switch::engine::{Engine, Now, Outputs, Restore, Slice, digest_of, rows};
+
+type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
+
+/// Payments of a block.
+const BLOCK: u64 = 256;
+/// Payments that a checkpoint looks at in one step.
+const SLICE: u64 = 4096;
+/// The first so many of the merchants that `init` makes.
+const MERCHANTS: u32 = 200;
+/// The byte of a checkpoint's note that says that the log does not lead to it.
+const RECEIVED_AT: usize = CHECKPOINT_NOTE_BYTES - 3;
+
+fn main() -> Result<()> {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let [path, payments] = &args[..] else { return Err("usage: SITE.toml PAYMENTS".into()) };
+    let config = &Config::load(Path::new(path))?;
+    if config.sites.len() > 1 {
+        return Err("the site must be alone".into());
+    }
+    let each = payments.parse::<u64>()? / u64::from(config.shards);
+    // Fails while the site runs.
+    let history = &DiskHistory::open(&config.data_dir.join(HISTORY), config.cluster)?;
+    let mut shards = Shard::restore_all(config)?;
+    let half = shards.len().div_ceil(2);
+    std::thread::scope(|scope| {
+        let fill = |shards: &mut [Shard]| -> Result<()> {
+            shards.iter_mut().try_for_each(|shard| shard.fill(each, config, history))
+        };
+        let threads: Vec<_> =
+            shards.chunks_mut(half).map(|shards| scope.spawn(move || fill(shards))).collect();
+        threads.into_iter().try_for_each(|thread| thread.join().expect("no panic"))
+    })
+}
+
+struct Shard {
+    engine: Engine,
+    at: Checkpoint,
+    note: CheckpointNote,
+}
+
+impl Shard {
+    /// As a start does it: the newest checkpoints, then the log.
+    fn restore_all(config: &Config) -> Result<Vec<Self>> {
+        let shards = (0..config.shards).map(|shard| Self::restore(config, shard));
+        let mut shards = shards.collect::<Result<Vec<_>>>()?;
+        let mut log = WholeLog::open(config.worker_log().dir)?;
+        let (first, mut applied) = (log.first_segment()?, Ok(()));
+        log.read(first..=u64::MAX, &mut |found| {
+            let frame = found.frame;
+            if let Some(shard) = shards.get_mut(usize::from(frame.shard))
+                && frame.kind == FrameKind::Block
+                && frame.index > shard.engine.applied()
+            {
+                shard.at.term = frame.term;
+                applied = shard.apply(frame.payload);
+            }
+            if applied.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        applied.map(|()| shards)
+    }
+
+    fn restore(config: &Config, shard: u16) -> Result<Self> {
+        let mut checkpoints = storage::checkpoints(&config.worker_log().dir)?;
+        let newest = checkpoints.list(shard)?.first().copied();
+        let newest = newest.ok_or("a shard has no checkpoint yet: send more load first")?;
+        let mut reader = checkpoints.open(shard, newest)?;
+        let (mut restore, mut chunk) = (Restore::new(config.engine(shard)), Vec::new());
+        while reader.chunk(&mut chunk)? {
+            restore.chunk(&chunk)?;
+        }
+        let note = reader.note().ok_or("the checkpoint is of an earlier version")?;
+        Ok(Self { engine: restore.finish()?, at: reader.of(), note })
+    }
+
+    fn apply(&mut self, block: &[u8]) -> Result<()> {
+        let (index, out) = (self.engine.applied() + 1, &mut Outputs::default());
+        Ok(self.engine.apply(index, self.at.term, block, Now::default(), out)?)
+    }
+
+    fn fill(&mut self, payments: u64, config: &Config, history: &DiskHistory) -> Result<()> {
+        let shard = self.at.shard;
+        let all = (1..=MERCHANTS).flat_map(|n| MchId::parse(format!("M{n:06}").as_bytes()));
+        let merchants: Vec<_> = all.filter(|id| id.shard(config.shards) == shard).collect();
+        let mut block = Vec::new();
+        for _ in 0..payments.div_ceil(BLOCK) {
+            let (next, now_us) = (self.begun() + 1, clock::host().wall_us);
+            for (sequence, mch_id) in (next..next + BLOCK).zip(merchants.iter().cycle()) {
+                pay(&mut block, now_us, sequence, *mch_id);
+            }
+            self.apply(&block)?;
+            block.clear();
+            if self.engine.has_many_unstored() {
+                self.store(history)?;
+            }
+        }
+        self.store(history)?;
+        self.write_checkpoint(config, history)?;
+        println!("shard {shard} has {} payments", self.begun());
+        Ok(())
+    }
+
+    fn begun(&self) -> u64 {
+        self.engine.left() + self.engine.held()
+    }
+
+    /// Moves the settled payments from memory to the history.
+    fn store(&mut self, history: &DiskHistory) -> Result<()> {
+        let index = self.engine.begin_checkpoint(&mut |_| {});
+        while self.engine.checkpoint_slice(SLICE, &mut |_| {}) != Slice::None {}
+        let packed = self.engine.checkpoint_rows();
+        let row = |(sequence, state): (u64, &[u8])| {
+            Some(Row { sequence, digest: digest_of(state)?, state: state.to_vec() })
+        };
+        let all: Vec<_> = rows(&packed).filter_map(row).collect();
+        history.put(self.at.shard, index, &mut all.into_iter())?;
+        self.engine.checkpoint_is_durable(Now::default());
+        self.engine.release(0, u32::MAX, Now { mono_us: u64::MAX, ..Now::default() });
+        Ok(())
+    }
+
+    fn write_checkpoint(&mut self, config: &Config, history: &DiskHistory) -> Result<()> {
+        (self.at.index, self.note[RECEIVED_AT]) = (self.engine.applied(), 1);
+        history.cover(self.at.shard, self.at.index)?;
+        let checkpoints = storage::checkpoints(&config.worker_log().dir)?;
+        let (mut writer, mut chunks) = (checkpoints.create(self.at, &self.note)?, Vec::new());
+        self.engine.checkpoint(&mut |chunk| chunks.push(chunk.to_vec()));
+        chunks.iter().try_for_each(|chunk| writer.chunk(chunk))?;
+        Ok(writer.commit().map(drop)?)
+    }
+}
+
+/// Appends the two records of a payment that is as large, and as random, as the load generator's.
+fn pay(block: &mut Vec<u8>, now_us: u64, sequence: u64, mch_id: MchId) {
+    let out_trade_no = OutTradeNo::parse(format!("old-{sequence:016}").as_bytes()).expect("valid");
+    let digest = order_digest(&mch_id, &out_trade_no);
+    let random =
+        u128::from_le_bytes(digest).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
+    let amount = 1 + (random % 100_000) as i64;
+    let begin = Begin {
+        sequence,
+        mch_id,
+        out_trade_no,
+        digest,
+        fingerprint: random.to_be_bytes(),
+        amount: Amount::new(amount).expect("positive"),
+        currency: Currency::new(*b"CNY").expect("letters"),
+        method: Method::Wallet,
+        scene: Scene::App,
+        channel: 1,
+        gateway: 1,
+        time_expire_ms: now_us / 1_000 + 600_000,
+        payer_hash: 0,
+        device_hash: 0,
+        notify: false,
+        second_signature: false,
+        behind_cancel: false,
+        service: None,
+        content: &[],
+    };
+    append(block, now_us, &Record::Begin(begin));
+    let outcome = Outcome {
+        sequence,
+        attempt: 1,
+        cancel_result: false,
+        class: Class::Success,
+        attempt_state: AttemptState::Succeeded,
+        order_state: OrderState::Paid,
+        reason: Reason::None,
+        amount,
+        channel_ref: ShortText::new(format!("P{:012x}", random >> 80).as_bytes()).expect("short"),
+        offer: None,
+    };
+    append(block, now_us, &Record::Outcome(outcome));
+}
