@@ -4,7 +4,10 @@
 //! no insert ever stalls on copying what is already there. Tested beside the
 //! code.
 
+use super::directory::FoldHasher;
 use super::prefetch::prefetch;
+use std::collections::HashMap;
+use std::hash::BuildHasherDefault;
 
 const CHUNK_BITS: u32 = 14;
 const CHUNK: usize = 1 << CHUNK_BITS;
@@ -197,12 +200,10 @@ impl<T> Slab<T> {
     }
 }
 
-/// One bit per record; finds the set ones fast when few are set.
+/// One bit per record. Only words with a set bit take memory, however many records there were.
 #[derive(Default)]
 pub(super) struct Bitmap {
-    words: Vec<u64>,
-    /// One bit per word: some of its bits are set.
-    some: Vec<u64>,
+    words: HashMap<u64, u64, BuildHasherDefault<FoldHasher>>,
     set: u64,
 }
 
@@ -212,39 +213,29 @@ impl Bitmap {
     }
 
     pub(super) fn has(&self, index: u64) -> bool {
-        self.words.get((index >> 6) as usize).is_some_and(|word| word >> (index & 63) & 1 == 1)
+        self.words.get(&(index >> 6)).is_some_and(|word| word >> (index & 63) & 1 == 1)
     }
 
     pub(super) fn put(&mut self, index: u64, value: bool) {
-        let (word, bit) = ((index >> 6) as usize, 1_u64 << (index & 63));
-        if word >= self.words.len() {
-            if !value {
-                return;
-            }
-            self.words.resize(word + 1, 0);
-            self.some.resize((word >> 6) + 1, 0);
-        }
-        let was = self.words[word] & bit != 0;
-        if was != value {
-            self.words[word] ^= bit;
-            if value {
-                self.set += 1;
-            } else {
-                self.set -= 1;
-            }
-            let bit = 1 << (word & 63);
-            match self.words[word] {
-                0 => self.some[word >> 6] &= !bit,
-                _ => self.some[word >> 6] |= bit,
+        let (at, bit) = (index >> 6, 1_u64 << (index & 63));
+        if value {
+            let word = self.words.entry(at).or_default();
+            self.set += u64::from(*word & bit == 0);
+            *word |= bit;
+        } else if let Some(word) = self.words.get_mut(&at) {
+            self.set -= u64::from(*word & bit != 0);
+            *word &= !bit;
+            if *word == 0 {
+                self.words.remove(&at);
             }
         }
     }
 
     /// Set bits, ascending.
     pub(super) fn ones(&self) -> impl Iterator<Item = u64> + '_ {
-        let some = self.some.iter().enumerate().filter(|(_, some)| **some != 0);
-        let words = some.flat_map(|(at, some)| ones_of(at as u64, *some));
-        words.flat_map(|at| ones_of(at, self.words[at as usize]))
+        let mut words: Vec<_> = self.words.iter().collect();
+        words.sort_unstable();
+        words.into_iter().flat_map(|(at, word)| ones_of(*at, *word))
     }
 }
 
@@ -316,5 +307,15 @@ mod tests {
             (bits.count(), bits.has(64), bits.has(65), bits.has(99_999)),
             (3, true, false, false)
         );
+    }
+
+    #[test]
+    fn bitmap_takes_no_memory_for_what_is_over() {
+        let mut bits = Bitmap::default();
+        for i in 1 << 50..(1 << 50) + 100_000 {
+            bits.put(i, true);
+            bits.put(i - 1, false);
+        }
+        assert_eq!((bits.count(), bits.words.len()), (1, 1));
     }
 }

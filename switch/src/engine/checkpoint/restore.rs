@@ -25,6 +25,9 @@ use protocol::money::Currency;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// Transaction ids have fifteen digits for the sequence.
+const PAYMENTS_MAX: u64 = 1_000_000_000_000_000;
+
 /// Why a checkpoint is refused. Nothing of it is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
@@ -205,7 +208,7 @@ impl Restore {
     }
 
     fn head(&mut self, b: &mut Body<'_>) -> Option<()> {
-        self.payments = b.u64()?;
+        self.payments = b.u64().filter(|payments| *payments < PAYMENTS_MAX)?;
         self.merchants = b.u32()?;
         let counters = &mut self.engine.counters;
         counters.ignored_records = b.u64()?;
@@ -226,7 +229,7 @@ impl Restore {
             self.engine.accounts_of_all = read_accounts(b)?;
         }
         if self.engine.level.forgets() {
-            self.engine.orders.begin_at(self.payments.checked_add(1)?);
+            self.engine.orders.begin_at(self.payments + 1);
         }
         Some(())
     }

@@ -304,6 +304,15 @@ fn survive(world: &World, bodies: &[(u8, u32, Vec<u8>)]) {
     }
 }
 
+#[test]
+fn more_payments_than_transaction_ids_are_refused() {
+    let world = world();
+    let mut bodies = bodies(&world);
+    bodies[0].2[..8].copy_from_slice(&10_u64.pow(15).to_le_bytes());
+    let (level, applied) = (world.engine.level().number(), world.engine.applied());
+    refuse(&world, &sealed(level, world.config.shard, applied, &bodies));
+}
+
 fn bodies(world: &World) -> Vec<(u8, u32, Vec<u8>)> {
     let word = |chunk: &[u8]| u32::from_le_bytes(chunk.try_into().expect("four bytes"));
     let split = |chunk: &Vec<u8>| (chunk[6], word(&chunk[28..32]), chunk[64..].to_vec());
