@@ -198,6 +198,13 @@ macro_rules! text_id {
             }
         }
 
+        impl From<$name> for ShortText {
+            #[inline]
+            fn from(id: $name) -> Self {
+                id.0
+            }
+        }
+
         impl std::fmt::Display for $name {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.write_str(self.0.as_str())

@@ -39,9 +39,7 @@ impl Currency {
     /// `None`: no such currency, or no money that has minor units (gold, test codes).
     /// Judges new requests and settings, never what is stored: the list changes.
     pub fn exponent(self) -> Option<u8> {
-        let (list, _) = ISO_4217.as_chunks::<5>();
-        let at = list.binary_search_by(|entry| entry[..3].cmp(&self.0[..])).ok()?;
-        Some(list[at][3] - b'0')
+        DECIMALS[place(self.0)].checked_sub(b'0')
     }
 
     /// An amount in minor units as people write it: `12.34 CNY`. Where the standard knows no
@@ -104,6 +102,21 @@ impl std::fmt::Display for Decimal {
         };
         f.pad(&text)
     }
+}
+
+/// The digit that [`ISO_4217`] gives each code, else 0. Every payment asks, so it is no search.
+static DECIMALS: [u8; 26 * 26 * 26] = {
+    let (mut table, mut list) = ([0; _], ISO_4217);
+    while let [a, b, c, decimals, _, rest @ ..] = list {
+        table[place([*a, *b, *c])] = *decimals;
+        list = rest;
+    }
+    table
+};
+
+/// Where three upper-case letters stand in [`DECIMALS`].
+const fn place([a, b, c]: [u8; 3]) -> usize {
+    ((a - b'A') as usize * 26 + (b - b'A') as usize) * 26 + (c - b'A') as usize
 }
 
 /// Codes with their decimals, in order: ISO 4217 list one as published on 2026-01-01 by

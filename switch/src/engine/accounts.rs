@@ -96,6 +96,7 @@ impl AccountTexts {
 impl Engine {
     /// The account that a new charge over this channel is made with; empty where it needs
     /// none. `None`: the merchant is not offered the channel.
+    #[inline]
     pub(super) fn account(&self, merchant: u32, number: u16) -> Option<&Arc<str>> {
         let contract = self.contract(number);
         let Some(service) = &contract.service else {
@@ -123,8 +124,8 @@ impl Engine {
         let serves = |channel: &ChannelConfig| {
             channel.hears_payer() && self.account(merchant, channel.number).is_some()
         };
-        let account = self.account(merchant, channel)?;
-        self.config.channels.iter().any(serves).then(|| (Arc::clone(account), client_ip))
+        self.config.channels.iter().any(serves).then_some(())?;
+        Some((Arc::clone(self.account(merchant, channel)?), client_ip))
     }
 
     /// A payment is on record that this leader took: it remembers who pays.
@@ -141,6 +142,7 @@ impl Engine {
     }
 
     /// What a service is asked with about an attempt; `None` where the request says all.
+    #[inline]
     pub(super) fn ask_service(
         &self,
         channel: u16,
@@ -149,6 +151,15 @@ impl Engine {
         ordinal: u8,
     ) -> Option<Arc<ServiceRequest>> {
         self.contract(channel).hears_payer().then_some(())?;
+        self.service_request(sequence, operation, ordinal)
+    }
+
+    fn service_request(
+        &self,
+        sequence: u64,
+        operation: Operation,
+        ordinal: u8,
+    ) -> Option<Arc<ServiceRequest>> {
         let (order, attempt) = (&self.orders[sequence], self.orders.attempt(sequence, ordinal)?);
         let payer = self.payers.get(&sequence).filter(|_| operation == Operation::Charge);
         let charged = if attempt.charged > 0 { attempt.charged } else { order.amount };

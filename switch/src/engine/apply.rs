@@ -17,7 +17,7 @@ use super::order::{Attempt, AttemptState, CancelCause, Class, EarlierAttempt, Re
 use super::output::{Outputs, Stage};
 use super::record::{
     Begin, CancelStart, DecodeError, NextAttempt, Outcome, Record, Records, RefundOutcome,
-    RefundStart, Sequences, SiteMember, Stamped,
+    RefundStart, Sequences, SiteMember,
 };
 use super::refund::refund_of;
 use super::waiter::Owner;
@@ -123,14 +123,14 @@ impl Engine {
         far.by_ref().take(WARM_FAR).for_each(|sequence| self.orders.warm(sequence));
         near.by_ref().take(WARM_NEAR).for_each(drop);
         let mut records = Records::new(block)?;
-        // By reference: a record is too large to be moved for nothing.
-        while let Some(stamped) = &records.next() {
-            let Stamped { at_us, record } = stamped.as_ref().map_err(|error| *error)?;
+        while let Some(raw) = records.next_raw()? {
+            // By reference: a record is too large to be moved for nothing.
+            let Some(record) = &raw.record() else { return Err(raw.error().into()) };
             // The cache misses of the records to come overlap with the work on
             // this one: first their order, then who waits for it.
             far.next().into_iter().for_each(|sequence| self.orders.warm(sequence));
             near.next().into_iter().for_each(|sequence| self.warm_waiter(sequence));
-            self.apply_record(record, At { us: *at_us, leads }, now, out)?;
+            self.apply_record(record, At { us: raw.at_us, leads }, now, out)?;
         }
         self.applied = index;
         if leads {

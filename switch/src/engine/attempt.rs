@@ -80,6 +80,7 @@ pub(super) enum Step {
 }
 
 /// The table.
+#[inline]
 pub(super) fn step(state: AttemptState, asked: Asked, class: Class, facts: &Facts) -> Step {
     use AttemptState as S;
     match state {

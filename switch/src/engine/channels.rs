@@ -217,6 +217,7 @@ impl Engine {
     }
 
     /// Counts how the newest attempt of a payment ended, if it did.
+    #[inline]
     pub(super) fn count_end(&mut self, sequence: u64) {
         let attempt = &self.orders[sequence].attempt;
         let outcome = match attempt.state {

@@ -271,9 +271,11 @@ impl Engine {
         taken
     }
 
+    // In one frame with its caller, which would copy the input for it.
+    #[inline(always)]
     fn take(&mut self, input: Input<'_>, now: Now, out: &mut Outputs) -> Result<(), ApplyError> {
         match input {
-            Input::Pay(pay) => self.pay(&pay, now, out),
+            Input::Pay(ref pay) => self.pay(pay, now, out),
             Input::Query(query) => self.query(&query, now, out),
             Input::Close(close) => self.close(&close, now, out),
             Input::Reverse(reverse) => self.reverse(&reverse, now, out),
@@ -285,8 +287,8 @@ impl Engine {
             }
             Input::EventAck { event_id, waiter } => self.event_ack(event_id, &waiter, now, out),
             Input::ConnectionClosed { connection } => self.connection_closed(connection),
-            Input::Evidence { operation, evidence } => {
-                self.evidence(operation, &evidence, now, out);
+            Input::Evidence { operation, ref evidence } => {
+                self.evidence(operation, evidence, now, out);
             }
             Input::LinkLost { channel } => self.link_lost(channel, now, out),
             Input::ChannelUp { channel, up } => self.channel_up(channel, up, now, out),

@@ -320,7 +320,7 @@ impl Engine {
             state: event.state,
             reason: event.reason,
             out_refund_no: refund
-                .and_then(|refund| ShortText::new(refund.out_refund_no.as_bytes()))
+                .map(|refund| ShortText::from(refund.out_refund_no))
                 .unwrap_or_default(),
             refund_state: event.refund_state,
             amount: refund.map_or(order.counted(), |refund| refund.amount),

@@ -115,7 +115,7 @@ impl Asker {
             channel: 0,
             finished_at_ms: number.since_ms,
             leader_hint: 0,
-            out_trade_no: ShortText::new(out_trade_no.as_bytes()).unwrap_or_default(),
+            out_trade_no: (*out_trade_no).into(),
             channel_ref: ShortText::EMPTY,
         });
         Reply { waiter: self.waiter, body: fields.into() }

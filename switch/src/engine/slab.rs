@@ -204,6 +204,9 @@ impl<T> Slab<T> {
 #[derive(Default)]
 pub(super) struct Bitmap {
     words: HashMap<u64, u64, BuildHasherDefault<FoldHasher>>,
+    /// The word that was changed last, and its place. It is not in `words`: neighbours come in a
+    /// row, and need no look-up.
+    last: (u64, u64),
     set: u64,
 }
 
@@ -213,27 +216,33 @@ impl Bitmap {
     }
 
     pub(super) fn has(&self, index: u64) -> bool {
-        self.words.get(&(index >> 6)).is_some_and(|word| word >> (index & 63) & 1 == 1)
+        let at = index >> 6;
+        let word = if at == self.last.0 { Some(&self.last.1) } else { self.words.get(&at) };
+        word.is_some_and(|word| word >> (index & 63) & 1 == 1)
     }
 
+    #[inline]
     pub(super) fn put(&mut self, index: u64, value: bool) {
         let (at, bit) = (index >> 6, 1_u64 << (index & 63));
-        if value {
-            let word = self.words.entry(at).or_default();
-            self.set += u64::from(*word & bit == 0);
-            *word |= bit;
-        } else if let Some(word) = self.words.get_mut(&at) {
-            self.set -= u64::from(*word & bit != 0);
-            *word &= !bit;
-            if *word == 0 {
-                self.words.remove(&at);
-            }
+        if at != self.last.0 {
+            self.turn_to(at);
+        }
+        let word = &mut self.last.1;
+        self.set = self.set + u64::from(value) - u64::from(*word & bit != 0);
+        *word = if value { *word | bit } else { *word & !bit };
+    }
+
+    fn turn_to(&mut self, at: u64) {
+        let next = (at, self.words.remove(&at).unwrap_or(0));
+        let (at, word) = std::mem::replace(&mut self.last, next);
+        if word != 0 {
+            self.words.insert(at, word);
         }
     }
 
     /// Set bits, ascending.
     pub(super) fn ones(&self) -> impl Iterator<Item = u64> + '_ {
-        let mut words: Vec<_> = self.words.iter().collect();
+        let mut words: Vec<_> = self.words.iter().chain([(&self.last.0, &self.last.1)]).collect();
         words.sort_unstable();
         words.into_iter().flat_map(|(at, word)| ones_of(*at, *word))
     }
@@ -316,6 +325,6 @@ mod tests {
             bits.put(i, true);
             bits.put(i - 1, false);
         }
-        assert_eq!((bits.count(), bits.words.len()), (1, 1));
+        assert_eq!((bits.count(), bits.words.len()), (1, 0));
     }
 }

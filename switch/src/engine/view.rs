@@ -182,6 +182,7 @@ pub struct RefundView {
 
 impl Engine {
     /// Reply about a payment as it stands.
+    #[inline]
     pub(super) fn order_body(&self, sequence: u64, code: Code, replayed: bool) -> ReplyBody {
         let order = &self.orders[sequence];
         let fields = Fields::Order(OrderReply {
@@ -198,7 +199,7 @@ impl Engine {
             channel: order.attempt.channel,
             finished_at_ms: order.finished_ms,
             leader_hint: 0,
-            out_trade_no: ShortText::new(order.out_trade_no.as_bytes()).unwrap_or_default(),
+            out_trade_no: order.out_trade_no.into(),
             channel_ref: order.attempt.channel_ref,
         });
         let offer = match order.state {

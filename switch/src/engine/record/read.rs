@@ -27,7 +27,6 @@ pub struct Records<'a> {
     block: &'a [u8],
     stamp: u64,
     at: usize,
-    failed: bool,
 }
 
 impl<'a> Records<'a> {
@@ -37,10 +36,10 @@ impl<'a> Records<'a> {
     /// [`DecodeError::Truncated`] when it is shorter than its stamp.
     pub fn new(block: &'a [u8]) -> Result<Self, DecodeError> {
         if block.is_empty() {
-            return Ok(Self { block, stamp: 0, at: 0, failed: false });
+            return Ok(Self { block, stamp: 0, at: 0 });
         }
         let stamp = block.first_chunk().ok_or(DecodeError::Truncated { offset: 0 })?;
-        Ok(Self { block, stamp: u64::from_le_bytes(*stamp), at: STAMP_LEN, failed: false })
+        Ok(Self { block, stamp: u64::from_le_bytes(*stamp), at: STAMP_LEN })
     }
 
     /// The block's wall stamp, Unix microseconds.
@@ -48,7 +47,12 @@ impl<'a> Records<'a> {
         self.stamp
     }
 
-    fn read(&mut self) -> Result<Stamped<'a>, DecodeError> {
+    /// The next record, with its body unread.
+    #[inline]
+    pub(in crate::engine) fn next_raw(&mut self) -> Result<Option<Raw<'a>>, DecodeError> {
+        if self.at >= self.block.len() {
+            return Ok(None);
+        }
         let offset = self.at;
         let truncated = DecodeError::Truncated { offset };
         let rest = self.block.get(offset..).ok_or(truncated)?;
@@ -57,15 +61,48 @@ impl<'a> Records<'a> {
         let length = usize::from(u16::from_le_bytes([l0, l1]));
         let body = body.get(..length).ok_or(truncated)?;
         self.at = offset + HEADER_LEN + length;
-        if !is_kind(kind) {
-            return Err(DecodeError::UnknownKind { offset, kind });
+        let at_us = self.stamp.saturating_add(u32::from_le_bytes([d0, d1, d2, d3]).into());
+        Ok(Some(Raw { at_us, offset, kind, flags, body }))
+    }
+
+    fn read(&mut self) -> Result<Option<Stamped<'a>>, DecodeError> {
+        let Some(raw) = self.next_raw()? else { return Ok(None) };
+        Ok(Some(Stamped { at_us: raw.at_us, record: raw.record().ok_or_else(|| raw.error())? }))
+    }
+}
+
+/// A record's header and the bytes of its body.
+pub(in crate::engine) struct Raw<'a> {
+    /// Stamp, Unix microseconds.
+    pub(in crate::engine) at_us: u64,
+    offset: usize,
+    kind: u8,
+    flags: u8,
+    body: &'a [u8],
+}
+
+impl<'a> Raw<'a> {
+    /// The record; `None`: [`Self::error`] says why not. A record is large, and each wrapper around
+    /// it would copy it.
+    #[inline]
+    pub(in crate::engine) fn record(&self) -> Option<Record<'a>> {
+        let (flags, body) = (self.flags, Body(self.body));
+        // An unknown flag is a record of a later version: refuse rather than guess.
+        match self.kind {
+            kind if flags & !known_flags(kind) != 0 => None,
+            kind::BEGIN => read_begin(flags, body),
+            kind::EVIDENCE => read_outcome(false, flags, body),
+            kind::CANCEL_RESULT => read_outcome(true, flags, body),
+            kind => read_other(kind, flags, body),
         }
-        let Some(record) = read_body(kind, flags, Body(body)) else {
-            return Err(DecodeError::InvalidBody { offset, kind });
-        };
-        self.failed = false;
-        let delta = u64::from(u32::from_le_bytes([d0, d1, d2, d3]));
-        Ok(Stamped { at_us: self.stamp.saturating_add(delta), record })
+    }
+
+    pub(in crate::engine) fn error(&self) -> DecodeError {
+        let (offset, kind) = (self.offset, self.kind);
+        match is_kind(kind) {
+            true => DecodeError::InvalidBody { offset, kind },
+            false => DecodeError::UnknownKind { offset, kind },
+        }
     }
 }
 
@@ -97,12 +134,11 @@ impl<'a> Iterator for Records<'a> {
     type Item = Result<Stamped<'a>, DecodeError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.failed || self.at >= self.block.len() {
-            return None;
+        let read = self.read();
+        if read.is_err() {
+            self.at = self.block.len();
         }
-        // Until it is read, so that the record can be built where the caller wants it.
-        self.failed = true;
-        Some(self.read())
+        read.transpose()
     }
 }
 
@@ -218,9 +254,8 @@ impl<'a> Body<'a> {
     }
 }
 
-fn read_body<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
-    // An unknown flag is a record of a later version: refuse rather than guess.
-    let known = match kind {
+fn known_flags(kind: u8) -> u8 {
+    match kind {
         kind::BEGIN | kind::DECISION => 15,
         kind::CANCEL_START | kind::REFUND_START => 3,
         kind::NEXT_ATTEMPT
@@ -232,29 +267,17 @@ fn read_body<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
         | kind::LIMITS_PUT
         | kind::SUSPEND => 1,
         _ => 0,
-    };
-    if flags & !known != 0 {
-        return None;
     }
+}
+
+/// The records that an ordinary payment does without.
+fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
     let record = match kind {
-        kind::BEGIN => return read_begin(flags, b).map(Record::Begin),
         kind::NEXT_ATTEMPT => Record::NextAttempt(NextAttempt {
             sequence: b.u64()?,
             ordinal: b.u8()?,
             channel: b.u16()?,
             account: if flags & 1 != 0 { b.account().filter(|text| !text.is_empty())? } else { "" },
-        }),
-        kind::EVIDENCE | kind::CANCEL_RESULT => Record::Outcome(Outcome {
-            cancel_result: kind == kind::CANCEL_RESULT,
-            sequence: b.u64()?,
-            attempt: b.u8()?,
-            class: Class::from_wire(b.u8()?)?,
-            attempt_state: AttemptState::from_wire(b.u8()?)?,
-            order_state: OrderState::from_wire(b.u8()?)?,
-            reason: b.reason()?,
-            amount: b.i64()?,
-            channel_ref: b.short()?,
-            offer: if flags & 1 != 0 { Some(b.offer()?) } else { None },
         }),
         kind::CANCEL_START => Record::CancelStart(CancelStart {
             sequence: b.u64()?,
@@ -392,8 +415,24 @@ fn read_members<'a>(flags: u8, mut b: Body<'a>) -> Option<Members<'a>> {
     whole.then_some(Members { operator, forced: flags & 1 != 0, transition, changes })
 }
 
-fn read_begin<'a>(flags: u8, mut b: Body<'a>) -> Option<Begin<'a>> {
-    Some(Begin {
+fn read_outcome(cancel_result: bool, flags: u8, mut b: Body<'_>) -> Option<Record<'_>> {
+    let record = Record::Outcome(Outcome {
+        cancel_result,
+        sequence: b.u64()?,
+        attempt: b.u8()?,
+        class: Class::from_wire(b.u8()?)?,
+        attempt_state: AttemptState::from_wire(b.u8()?)?,
+        order_state: OrderState::from_wire(b.u8()?)?,
+        reason: b.reason()?,
+        amount: b.i64()?,
+        channel_ref: b.short()?,
+        offer: if flags & 1 != 0 { Some(b.offer()?) } else { None },
+    });
+    b.done(record)
+}
+
+fn read_begin(flags: u8, mut b: Body<'_>) -> Option<Record<'_>> {
+    Some(Record::Begin(Begin {
         sequence: b.u64()?,
         digest: b.array()?,
         fingerprint: b.array()?,
@@ -417,7 +456,7 @@ fn read_begin<'a>(flags: u8, mut b: Body<'a>) -> Option<Begin<'a>> {
             None
         },
         content: b.0,
-    })
+    }))
 }
 
 pub(in crate::engine) fn read_limits(b: &mut Body<'_>) -> Option<Limits> {
