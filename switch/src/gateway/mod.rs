@@ -35,7 +35,7 @@ use crate::gateway::connections::Connections;
 use crate::gateway::handshakes::{Admission, Handshakes};
 use crate::gateway::leader_notices::LeaderNotices;
 use crate::gateway::stream::{Stream, Streams, stream_slot};
-use crate::gateway::turns::{SHARE_MAX, Turns};
+use crate::gateway::turns::Turns;
 use crate::merchants::Merchants;
 use crate::merchants::directory::{Peer, mapped};
 use crate::metrics::Metrics;
@@ -442,6 +442,7 @@ impl Front {
     ) {
         let mut chunks: [Bytes; 64] = std::array::from_fn(|_| Bytes::new());
         let mut splitter = Splitter::new();
+        let is_late = || self.load.is_late(stream.waited_us(clock::mono_us()));
         while let Ok(Some(count)) = recv.read_chunks(&mut chunks).await {
             stream.read_us.set(clock::mono_us());
             let (mut left, mut unshared) = (0, chunks[..count].iter().map(Bytes::len).sum());
@@ -449,7 +450,7 @@ impl Front {
                 let mut chunk = std::mem::take(chunk);
                 while !chunk.is_empty() {
                     if left == 0 {
-                        left = self.share(stream, unshared).await;
+                        left = self.turns.share(unshared, is_late).await;
                         unshared -= left;
                     }
                     if stream.subscribed.get() {
@@ -467,17 +468,6 @@ impl Front {
                 }
             }
         }
-    }
-
-    /// Waits until a stream may go on, and says with how many of these bytes. Requests that have
-    /// waited too long are only refused: they need no turn.
-    async fn share(&self, stream: &Stream, bytes: usize) -> usize {
-        if self.load.is_late(stream.waited_us(clock::mono_us())) {
-            return bytes;
-        }
-        let share = bytes.min(SHARE_MAX);
-        self.turns.take(share).await;
-        share
     }
 
     /// Takes the frames that a piece of a stream completes.

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, Semaphore};
 /// Bytes of all streams that are taken in one turn: some 300 payments.
 pub(super) const BYTES_PER_TURN: usize = 64 << 10;
 /// The most that one stream gets before it is the next one's turn.
-pub(super) const SHARE_MAX: usize = 4 << 10;
+const SHARE_MAX: usize = 4 << 10;
 
 /// See the module.
 pub struct Turns {
@@ -24,8 +24,24 @@ impl Default for Turns {
 }
 
 impl Turns {
+    /// Waits until a stream may go on, and says with how many of these bytes. Requests that are
+    /// late are only refused, and use nothing of a turn. In overload most of those that waited are
+    /// late: they would leave little for the others.
+    pub(super) async fn share(&self, bytes: usize, is_late: impl Fn() -> bool) -> usize {
+        if is_late() {
+            return bytes;
+        }
+        let share = bytes.min(SHARE_MAX);
+        self.take(share).await;
+        if !is_late() {
+            return share;
+        }
+        self.bytes.add_permits(share.min(BYTES_PER_TURN - self.bytes.available_permits()));
+        bytes
+    }
+
     /// Waits until so many bytes may be taken.
-    pub(super) async fn take(&self, bytes: usize) {
+    async fn take(&self, bytes: usize) {
         if self.bytes.available_permits() == BYTES_PER_TURN {
             self.begun.notify_one();
         }
@@ -58,7 +74,7 @@ mod tests {
     use std::cell::Cell;
     use std::pin::pin;
     use std::rc::Rc;
-    use std::task::{Context, Waker};
+    use std::task::{Context, Poll, Waker};
     use tokio::task::{LocalSet, spawn_local, yield_now};
 
     #[test]
@@ -81,6 +97,27 @@ mod tests {
                 assert!(shared.1.get() - before <= 2 * BYTES_PER_TURN);
             }
         });
+    }
+
+    #[test]
+    fn streams_that_became_late_in_the_queue_leave_the_turn_to_others() {
+        let mut context = Context::from_waker(Waker::noop());
+        let (turns, late) = (Turns::default(), Cell::new(false));
+        assert!(pin!(turns.take(BYTES_PER_TURN)).poll(&mut context).is_ready());
+        let stream = |_| Box::pin(turns.share(2 * SHARE_MAX, || late.get()));
+        let mut ahead: Vec<_> = (0..100).map(stream).collect();
+        assert!(ahead.iter_mut().all(|stream| stream.as_mut().poll(&mut context).is_pending()));
+        let mut fresh = pin!(turns.share(2 * SHARE_MAX, || false));
+        assert!(fresh.as_mut().poll(&mut context).is_pending());
+
+        late.set(true);
+        // The next turn.
+        turns.bytes.add_permits(BYTES_PER_TURN);
+        for stream in &mut ahead {
+            assert_eq!(stream.as_mut().poll(&mut context), Poll::Ready(2 * SHARE_MAX));
+        }
+        assert_eq!(fresh.poll(&mut context), Poll::Ready(SHARE_MAX));
+        assert_eq!(turns.bytes.available_permits(), BYTES_PER_TURN - SHARE_MAX);
     }
 
     #[test]
