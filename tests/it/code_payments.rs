@@ -1,8 +1,9 @@
 //! Code payments at WeChat Pay: the switch and the simulated service, which share no code.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use loadgen::cluster::Setup;
 use protocol::client::Signer;
 use protocol::code::{Code, Method, OrderState, RefundState, Scene};
 use protocol::message::{Pay, kind};
@@ -252,13 +253,21 @@ fn charge_anywhere(cluster: &Cluster, no: &str) -> (Code, OrderState) {
     })
 }
 
-/// Begins where `loadgen drill upgrade` has replaced the programs: with logs of the first level.
-#[test]
-fn three_sites_get_the_service_under_load_and_it_works_once_the_level_has_risen() {
-    let mut cluster = Cluster::init(3, 12);
-    for site in cluster.sites() {
+/// Three sites of the first release, whose `payswitch` is named by `PAYSWITCH_TEST_RELEASED`.
+/// Without it they are today's, with logs of the first level.
+fn released_cluster() -> Cluster {
+    let earlier = std::env::var_os("PAYSWITCH_TEST_RELEASED").map(PathBuf::from);
+    let is_todays = earlier.is_none();
+    let cluster = Cluster::of(Setup { earlier, founders: 3, merchants: 12, ..Setup::default() });
+    for site in cluster.sites().filter(|_| is_todays) {
         cluster.deployment.edit_site(site, "\nfirst_level = ", "\n# first_level = ");
     }
+    cluster
+}
+
+#[test]
+fn three_upgraded_sites_get_the_service_under_load_and_it_works_once_the_level_has_risen() {
+    let mut cluster = released_cluster();
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
     let [dir, gateway, acks] = ["", "gateway.toml", "acks"]
@@ -266,6 +275,10 @@ fn three_sites_get_the_service_under_load_and_it_works_once_the_level_has_risen(
     let load = ["run", "--config", &gateway, "--acks", &acks, "--rate=200", "--duration=600"];
     let mut load = cluster.deployment.start_loadgen("run.out", &load);
 
+    for site in cluster.sites() {
+        load_goes_on(&cluster);
+        cluster.upgrade(site);
+    }
     let (_service, base) = cluster.deployment.wechatpay("");
     for site in cluster.sites() {
         load_goes_on(&cluster);

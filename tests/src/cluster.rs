@@ -59,6 +59,13 @@ impl Cluster {
         assert!(status.success(), "{status}");
     }
 
+    /// Restarts a site with today's program.
+    pub fn upgrade(&mut self, site: u8) {
+        self.stop(site);
+        self.deployment.made.set_earlier(site, false);
+        self.bring_up(site);
+    }
+
     pub fn status(&self, site: u8) -> serde_json::Value {
         self.deployment.site_status(site).unwrap_or_default()
     }

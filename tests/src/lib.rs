@@ -124,6 +124,9 @@ impl Deployment {
         let deployment = Self { made: made.unwrap(), base, sites, has_channel };
         // A slow test machine is no overload and no dead gateway.
         for site in 1..=sites {
+            // The first release writes this key into its files.
+            let unset = |text: &str| Some(text.replace("\nqueue_delay_max", "\n# queue_delay_max"));
+            deployment.made.rewrite(site, "queue_delay_max_ms", unset).unwrap();
             deployment.edit_site(site, "[worker]", "[worker]\nqueue_delay_max_ms = 10000");
             // A test may wait for something on the thread of its connection.
             deployment.edit_site(site, "[gateway]", "[gateway]\nidle_timeout_ms = 60000");

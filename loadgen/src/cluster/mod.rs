@@ -123,7 +123,7 @@ impl Deployment {
     }
 
     /// Sets the version that a site runs from its next start on.
-    pub(crate) fn set_earlier(&self, site: u8, is: bool) {
+    pub fn set_earlier(&self, site: u8, is: bool) {
         if let Some((_, sites)) = &self.earlier {
             let others = sites.load(Relaxed) & !(1 << site);
             sites.store(others | u64::from(is) << site, Relaxed);
