@@ -1,6 +1,8 @@
 //! Orders at WeChat Pay, whose payers act on what the switch shows them: the switch and the
 //! simulated service, which share no code.
 
+use std::process::Command;
+
 use data_encoding::BASE64;
 use rustls::SignatureScheme;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
@@ -140,6 +142,33 @@ fn an_order_is_paid_by_what_the_payer_is_shown_or_not_at_all() {
     let ledger = world.deployment.file("data/channel/wechatpay.jsonl");
     let ledger = std::fs::read_to_string(ledger).unwrap();
     assert_eq!(ledger.matches("\"state\":\"SUCCESS\"").count(), 1, "{ledger}");
+}
+
+/// Each request holds a connection until it is answered, and each connection is an open file.
+#[test]
+fn a_slow_service_gets_all_orders_whatever_the_soft_limit_on_open_files() {
+    let world = World::start("--latency=2s\n--payer-never=100%\n");
+    let (deployment, mut limited) = (&world.deployment, Command::new("sh"));
+    let site = deployment.site_command(1);
+    limited.args(["-c", "ulimit -Sn 100 && exec \"$@\"", "sh"]);
+    limited.arg(site.get_program()).args(site.get_args());
+    let _switch = deployment.ready(Process::start("site", limited, &deployment.file("switch.out")));
+    take(deployment);
+
+    let numbers: Vec<String> = (0..100).map(|at| format!("slow-{at}")).collect();
+    std::thread::scope(|scope| {
+        for no in &numbers {
+            scope.spawn(|| world.order(no, "QR_CODE", 600_000));
+        }
+    });
+    for no in &numbers {
+        let mut told = Value::Null;
+        wait_until("the service has answered", || {
+            told = world.ask("GET", no, "");
+            told["state"] != "PROCESSING"
+        });
+        assert_eq!(told["state"], "WAIT_PAYER", "{told}");
+    }
 }
 
 #[test]

@@ -317,7 +317,8 @@ impl Check<'_> {
                 self.refuse(format_args!("{at}.access"), url, "https://NAME or https://NAME:PORT");
             }
         }
-        self.range(format_args!("{at}.connections"), channel.connections, 1, 64);
+        let connections_max = if channel.service().is_some() { 1_024 } else { 64 };
+        self.range(format_args!("{at}.connections"), channel.connections, 1, connections_max);
         self.range(format_args!("{at}.in_flight_max"), channel.in_flight_max, 1, 1 << 22);
         let life_ms = channel.max_msg_life_ms;
         let idle_ms = channel.link_idle_ms();

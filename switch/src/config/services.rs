@@ -71,7 +71,9 @@ fn defaults(product: &Product) -> [(&'static str, Value); 15] {
         ("reversible", contract.reversible.into()),
         ("fence_on_cancel", contract.fences.into()),
         ("max_msg_life_ms", (contract.max_msg_life_ms as i64).into()),
-        ("connections", 32.into()),
+        // A request holds one until it is answered, a lost one for all of `reply_timeout_ms`. They
+        // are opened as they are needed.
+        ("connections", 256.into()),
         ("first_query_after_ms", 5_000.into()),
         ("query_plan_ms", Value::Array(vec![5_000.into()])),
         ("refund_plan_ms", vec![10_000, 60_000, 300_000, 1_800_000].into()),

@@ -299,6 +299,10 @@ impl Link {
         if is_charge && job.since.elapsed() > WAITED_MAX {
             self.sees(signer, Sign::Waited);
         }
+        // Signing what is dropped would make those behind it late, too.
+        if Instant::now() >= job.until {
+            return Some(Evidence::NotSent);
+        }
         let service = Rc::clone(&self.service.borrow());
         let nonce = nonce()?;
         let request = match service.request(&asked, host_time(), &nonce) {

@@ -14,7 +14,7 @@ use protocol::id::{MchId, OutTradeNo};
 use protocol::money::{Amount, Currency};
 use rustls::pki_types::PrivateKeyDer;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -32,6 +32,9 @@ const UNWRITABLE: u64 = 5;
 const REDIRECTS: u64 = 6;
 /// The answer about this one is too old.
 const STALE: u64 = 7;
+/// A request about this one may not wait at all.
+const LATE: u64 = 8;
+static LATE_WAS_SIGNED: AtomicBool = AtomicBool::new(false);
 
 /// An adapter whose requests name the payment, and that believes every answer.
 pub(crate) struct Plain;
@@ -53,6 +56,7 @@ impl Http for Plain {
     }
 
     fn request(&self, asked: &Asked<'_>, _: HostTime, _: &[u8; 16]) -> Result<HttpRequest, Unsent> {
+        LATE_WAS_SIGNED.fetch_or(asked.id.sequence == LATE, Ordering::Relaxed);
         let space = if asked.id.sequence == UNWRITABLE { " " } else { "" };
         let path = format!("/{space}{}", asked.id.sequence);
         Ok(HttpRequest { method: "POST", path, headers: Vec::new(), body: "{}".into() })
@@ -222,7 +226,8 @@ impl World {
         let operation = OperationId { shard: 0, sequence, operation, ordinal: 1 };
         let service = Some(Arc::new(service));
         let send = Send { channel: 1, operation, term: 1, since_us: 0, request, service };
-        assert!(self.link.send(&send, Duration::from_secs(20)));
+        let hold = Duration::from_secs(if sequence == LATE { 0 } else { 20 });
+        assert!(self.link.send(&send, hold));
     }
 
     /// What is heard next: of which payment, and what.
@@ -386,6 +391,17 @@ fn slow_charges_never_keep_a_question_waiting() {
             played.release.notify_one();
             assert_eq!(world.heard().await.0, WAITS);
         }
+    });
+}
+
+#[test]
+fn what_has_waited_too_long_costs_no_signature() {
+    run(async {
+        let played = play().await;
+        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
+        world.ask(Operation::Charge, LATE);
+        assert!(matches!(world.heard().await, (LATE, Evidence::NotSent)));
+        assert!(!LATE_WAS_SIGNED.load(Ordering::Relaxed));
     });
 }
 
