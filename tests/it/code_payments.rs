@@ -153,6 +153,35 @@ fn a_site_with_an_older_keys_file_lets_the_others_lead_until_it_has_the_new_one(
 }
 
 #[test]
+fn a_site_that_starts_leads_only_when_the_service_has_confirmed_its_keys() {
+    let mut cluster = Cluster::init(3, 1);
+    let (service, base) = cluster.deployment.wechatpay("");
+    for site in cluster.sites() {
+        cluster.deployment.edit_site(site, "[[gateways]]", &entry(&base));
+    }
+    cluster.start();
+    wait_until("all sites reach the service", || {
+        cluster.sites().all(|site| cluster.status(site)["channels"][1]["up"] == true)
+    });
+    let m = merchant(&cluster.deployment, 0).id;
+    cluster.admin(1, &["account", m.as_str(), "wechatpay", &first_account(&cluster.deployment)]);
+    let shard = m.shard(12);
+    let [home, other] = [shard, shard + 1].map(|turn| (turn % 3) as u8 + 1);
+
+    service.signal("STOP");
+    cluster.kill(home);
+    wait_until("others lead its shards", || cluster.leads(other)[usize::from(home)] == 0);
+    cluster.start_site(home);
+    let beside = (shard + 3) % 12;
+    wait_until("it leads where no keys are needed", || cluster.leader(other, beside) == home);
+    // Its shards would come back together.
+    std::thread::sleep(Duration::from_secs(1));
+    assert_ne!(cluster.leader(other, shard), home, "it would refuse what others can charge");
+    service.signal("CONT");
+    wait_until("it leads again", || cluster.leader(other, shard) == home);
+}
+
+#[test]
 fn a_code_is_charged_asked_about_and_given_back() {
     let world = World::start("");
     let switch = world.serve();

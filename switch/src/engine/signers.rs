@@ -1,7 +1,8 @@
 //! Which accounts this site can sign for, and which of them need a pause.
 //!
 //! Keys lie in each site's own files, so nothing here is replicated. A site that lacks keys which
-//! its shard needs starts nothing under that account, and lets another site lead.
+//! its shard needs starts nothing under that account, and lets another site lead. So does one whose
+//! keys the service has not confirmed yet, after a restart for example.
 //!
 //! Tested in `tests/rules/services.rs`.
 
@@ -39,8 +40,10 @@ pub(super) struct Signers {
     verdicts: Option<Arc<Verdicts>>,
     /// Their new charges go elsewhere where they can.
     paused: BTreeSet<ShortText>,
-    /// One that is needed and not confirmed.
+    /// One that is needed, and that the site [lacks](Self::lacks).
     missing: Option<ShortText>,
+    /// One is needed that the service could not be asked about. Only new verdicts end that.
+    awaited: bool,
     /// When to look for such again, monotonic microseconds.
     look_us: Option<u64>,
 }
@@ -68,8 +71,11 @@ impl Signers {
 
     /// The site has no keys for it, or the service refuses them.
     pub(super) fn lacks(&self, account: &str) -> bool {
-        self.is_unconfirmed(account)
-            && self.verdicts.as_ref().is_some_and(|it| !it.open.contains(&signer(account)))
+        self.is_unconfirmed(account) && !self.is_awaited(account)
+    }
+
+    fn is_awaited(&self, account: &str) -> bool {
+        self.verdicts.as_ref().is_some_and(|it| it.open.contains(&signer(account)))
     }
 
     pub(super) fn is_paused(&self, account: &str) -> bool {
@@ -77,12 +83,12 @@ impl Signers {
     }
 
     pub(super) fn has_all(&self) -> bool {
-        self.missing.is_none()
+        self.missing.is_none() && !self.awaited
     }
 
     /// The shard needs this account from now on.
     pub(super) fn needs(&mut self, account: &str) {
-        if self.lacks(account) {
+        if self.lacks(account) || !self.awaited && self.is_awaited(account) {
             self.look_us.get_or_insert(0);
         }
     }
@@ -99,8 +105,10 @@ impl Engine {
     pub fn missing_keys(&mut self, now: Now) -> impl Iterator<Item = (u16, ShortText)> {
         for at in 0..self.channels.len() {
             if self.channels[at].signers.look_us.is_some_and(|due| due <= now.mono_us) {
-                let missing = self.find_missing(at);
+                let missing = self.find_needed(at, Signers::lacks);
+                let awaited = self.find_needed(at, Signers::is_awaited).is_some();
                 let signers = &mut self.channels[at].signers;
+                signers.awaited = awaited;
                 (signers.missing, signers.look_us) =
                     (missing, missing.map(|_| now.mono_us + LOOK_US));
             }
@@ -128,7 +136,7 @@ impl Engine {
     }
 
     /// Among the accounts of open payments and those that new ones would be charged to.
-    fn find_missing(&self, at: usize) -> Option<ShortText> {
+    fn find_needed(&self, at: usize, is: fn(&Signers, &str) -> bool) -> Option<ShortText> {
         let number = self.config.channels[at].number;
         self.service(number)?;
         let attempts = self.orders.busy.ones().flat_map(|sequence| {
@@ -143,7 +151,7 @@ impl Engine {
         let mut needed = open.chain(merchants.filter_map(|place| self.account(place, number)));
         let signers = &self.channels[at].signers;
         needed
-            .find(|account| !account.is_empty() && signers.lacks(account))
+            .find(|account| !account.is_empty() && is(signers, account))
             .map(|account| signer(account))
     }
 }

@@ -17,7 +17,7 @@ use crate::config::ChannelSection;
 use crate::config::HOLD_US;
 use crate::engine::input::Evidence;
 use crate::engine::output::Send;
-use crate::engine::signer;
+use crate::engine::{Verdicts, signer};
 use crate::failure::ServeError;
 use crate::link::https::{HttpLink, News, Settings, accounts, start};
 use crate::metrics::Metrics;
@@ -77,6 +77,10 @@ impl ServiceLink {
         };
         let (news, heard) = mpsc::unbounded_channel();
         let accounts = RefCell::new(service.accounts());
+        // The first verdicts may take several time-outs, and other sites shall lead meanwhile.
+        let open = accounts.borrow().iter().map(|account| signer(account)).collect();
+        let unasked = Arc::new(Verdicts { open, ..Verdicts::default() });
+        inbox.push_for_all(Item::ChannelKeys(channel.number, unasked));
         let http = start(settings, service, news)
             .map_err(|error| ServeError::Environment(error.to_string()))?;
         let link = Rc::new(Self {

@@ -418,8 +418,22 @@ fn keys_that_the_service_could_not_be_asked_about_are_not_missing() {
     let mut world = world_with(vec![service(1), channel(2)]);
     let verdicts = Verdicts { open: [short("1900000109")].into(), ..Verdicts::default() };
     world.give(Input::ChannelKeys { channel: 1, verdicts: Arc::new(verdicts) });
-    assert_eq!(missing(&mut world), None);
+    assert_eq!(world.engine.missing_keys(world.now).next(), None);
+    assert!(!world.engine.fits(), "a site whose keys are confirmed leads better");
     assert_eq!(world.charged("a", 100).channel, 2);
+    confirm(&mut world, "1900000109");
+    assert_eq!(missing(&mut world), None);
+}
+
+#[test]
+fn keys_that_nobody_needs_may_wait_for_the_service() {
+    let mut world = world_with(vec![service(1)]);
+    let (confirmed, open) = ([short("1900000109")].into(), [short("1900000110")].into());
+    world.give(Input::ChannelKeys { channel: 1, verdicts: Arc::new(Verdicts { confirmed, open }) });
+    assert_eq!(missing(&mut world), None);
+    world.put_account(Some(mch()), "1900000110").unwrap();
+    assert_eq!(world.engine.missing_keys(world.now).next(), None);
+    assert!(!world.engine.fits());
 }
 
 #[test]
