@@ -4,7 +4,9 @@
 use super::certificates;
 use super::identity;
 use super::refuse_early_data;
-use super::transport::{INITIAL_MTU, PAYLOAD_MAX, Port, base_transport, idle_timeout, kib};
+use super::transport::{
+    INITIAL_MTU, PAYLOAD_MAX, Port, ack_frequency, base_transport, idle_timeout, kib,
+};
 use super::{ALPN_PEER, Audience, Credentials, EndpointKeys, Role, Shown, TlsError};
 use crate::config::{Config, GatewayConfig};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
@@ -89,6 +91,8 @@ fn peer_transport() -> TransportConfig {
         .receive_window(kib(16 * 1024))
         .send_window(16 << 20)
         .max_idle_timeout(idle_timeout(IDLE_MS))
-        .keep_alive_interval(Some(KEEP_ALIVE));
+        .keep_alive_interval(Some(KEEP_ALIVE))
+        // Packets flow both ways all the time, and acknowledgements ride along with them.
+        .ack_frequency_config(ack_frequency(20, Duration::from_millis(5)));
     transport
 }

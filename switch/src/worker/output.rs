@@ -25,6 +25,10 @@ impl<D: Disk> Worker<D> {
         }
         let ready = !self.log.in_flight() && !self.log.unsubmitted();
         let blocks = self.proposable_bytes();
+        if ready && self.writer.is_due(now) {
+            // A block that misses this write would wait a whole interval for the own disk.
+            self.proposals.due_us = self.proposals.due_us.min(now.mono_us);
+        }
         let propose = blocks > 0
             && match self.alone {
                 true => ready && !self.writer.pace.holds(now, blocks),
@@ -54,6 +58,10 @@ impl<D: Disk> Worker<D> {
         }
         if !self.alone && self.writer.holds(now) {
             return Ok(propose);
+        }
+        if propose || blocks == 0 {
+            // The next blocks go with the next write: one wake-up serves both.
+            self.proposals.due_us = self.writer.pace.due_us;
         }
         // From here on it may say what this site promised.
         self.shared.log_is_empty.store(false, Ordering::Release);

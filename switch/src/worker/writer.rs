@@ -68,10 +68,14 @@ impl Pace {
         self.interval_us = wanted.max(self.least_us);
     }
 
-    /// Whether it is too early for `bytes`; large ones never wait. When it is
-    /// not, the next interval begins.
+    /// Whether it is too early for `bytes`; large ones never wait.
+    fn is_early(&self, now: Now, bytes: usize) -> bool {
+        self.due_us > now.mono_us && bytes < WRITE_AT_ONCE_BYTES
+    }
+
+    /// Whether it is too early for `bytes`. When it is not, the next interval begins.
     pub(super) fn holds(&mut self, now: Now, bytes: usize) -> bool {
-        if self.due_us > now.mono_us && bytes < WRITE_AT_ONCE_BYTES {
+        if self.is_early(now, bytes) {
             return true;
         }
         let interval = self.interval_us;
@@ -134,6 +138,11 @@ impl Writer {
     /// their steps would, one after the other, while the shard has no leader.
     pub(super) fn holds(&mut self, now: Now) -> bool {
         !self.urgent && self.pace.holds(now, self.queued_bytes)
+    }
+
+    /// Whether something waits that [`Self::holds`] would let go.
+    pub(super) fn is_due(&self, now: Now) -> bool {
+        !self.is_empty() && (self.urgent || !self.pace.is_early(now, self.queued_bytes))
     }
 
     /// How long it is too early, microseconds.

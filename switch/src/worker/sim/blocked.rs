@@ -1,4 +1,5 @@
-//! What a worker refuses: a shard that cannot propose, and the limit on load.
+//! What waits in a worker and what it refuses: a shard that cannot propose, the pace of
+//! proposals, and the limit on load.
 
 use protocol::code::Code;
 
@@ -61,6 +62,29 @@ fn a_shard_that_cannot_propose_holds_up_no_other() {
         shard.replica.last() > last || shard.out.block_records > 0,
         "the other pay is on its way"
     );
+}
+
+#[test]
+fn a_block_goes_with_the_write_of_another_sites_block() {
+    let mut sites = Sites::new(3, LevelSettings::default());
+    let last = |sites: &mut Sites, at: usize| sites.process(at).worker.shards[at].replica.last();
+    sites.until(|sites| {
+        (0..2).all(|at| {
+            let last = last(sites, at);
+            let shard = &sites.process(at).worker.shards[at];
+            shard.replica.leads() && shard.out.block.is_empty() && shard.engine.applied() == last
+        })
+    });
+    let before = last(&mut sites, 0);
+    sites.process(0).worker.proposals.due_us = u64::MAX;
+    for at in 0..2 {
+        let record = sites.records(at, 1);
+        sites.push(usize::from(at), record);
+    }
+    sites.until(|sites| last(sites, 0) > before);
+    let worker = &sites.process(0).worker;
+    assert!(worker.writer.is_empty(), "it is in the same write");
+    assert_eq!(worker.proposals.due_us, worker.writer.pace.due_us);
 }
 
 /// With a rate that is too low, one slow moment would shrink the room for good.
