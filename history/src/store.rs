@@ -36,6 +36,8 @@ use crate::{Extent, Row, check};
 const CACHE_BYTES: u64 = 64 << 20;
 /// Tables that stay open. Many systems let a process open 1,024 files, and the log needs some.
 const FILES_MAX: usize = 256;
+/// Added to the nice value of the thread that merges: it gets a tenth of what others get.
+const MERGE_NICE: i32 = 10;
 /// Tables of a keyspace that wait to be merged: with this many they are. Each merge writes all of
 /// its epoch again, so few merges of many tables cost least.
 const MERGED_AT: u8 = 64;
@@ -119,11 +121,25 @@ fn decode_found(bytes: &[u8]) -> Result<(u16, u64), Damage> {
     Ok((u16::from_be_bytes(*shard), sequence))
 }
 
-impl Store {
-    pub(crate) fn open(dir: &Path, epoch_bytes: u64) -> Result<Store, HistoryError> {
+/// A merge takes a core for seconds, and can wait while payments need it. Its thread inherits
+/// the priority of the one that opens the database.
+fn open_database(dir: &Path) -> Result<Database, HistoryError> {
+    let open = || {
+        // Only a favour to other threads.
+        let _ = rustix::process::nice(MERGE_NICE);
         // With more threads than one, the first spins while another one merges.
         let db = Database::builder(dir).worker_threads(1).cache_size(CACHE_BYTES);
-        let db = db.max_cached_files(Some(FILES_MAX)).open()?;
+        db.max_cached_files(Some(FILES_MAX)).open()
+    };
+    std::thread::scope(|scope| {
+        let opening = std::thread::Builder::new().spawn_scoped(scope, open)?;
+        Ok(opening.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?)
+    })
+}
+
+impl Store {
+    pub(crate) fn open(dir: &Path, epoch_bytes: u64) -> Result<Store, HistoryError> {
+        let db = open_database(dir)?;
         Ok(Store {
             pages: Epochs::open(&db, "pages", page_options, epoch_bytes)?,
             late: Epochs::open(&db, "late", options, LATE * epoch_bytes)?,

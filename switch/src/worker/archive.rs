@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use storage::disk::{Disk, become_background};
+use storage::disk::Disk;
 use storage::{DiskError, FileDisk, LogRelease, Space};
 use tracing::{error, warn};
 
@@ -129,11 +129,9 @@ impl<D: Disk> Runner for Compressing<D> {
     type Job = Box<LogRelease<D>>;
     /// The release, and which of its segments have no archive.
     type Done = (Box<LogRelease<D>>, Result<Vec<u64>, DiskError>);
+    const NICE: i32 = 10;
 
     fn run(&mut self, mut release: Self::Job) -> Option<Self::Done> {
-        if self.has_thread {
-            become_background();
-        }
         let has_thread = self.has_thread;
         let result = release.archive(self.max_bytes, &mut || {
             if has_thread {

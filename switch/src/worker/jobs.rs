@@ -18,6 +18,8 @@ pub(super) trait Runner {
     type Job;
     /// What came of it.
     type Done;
+    /// Added to the nice value of its thread.
+    const NICE: i32 = 0;
     /// Does it.
     fn run(&mut self, job: Self::Job) -> Option<Self::Done>;
 }
@@ -68,6 +70,8 @@ where
         let done = Arc::new(ArrayQueue::new(room + 2));
         let (results, exchange) = (Arc::clone(&done), Arc::clone(exchange));
         thread::Builder::new().name(name.into()).spawn(move || {
+            // Only a favour to other threads.
+            let _ = rustix::process::nice(L::NICE);
             while let Ok(job) = inbox.recv() {
                 let mut result = runner.run(job);
                 // The worker takes results before it hands in more: there is room

@@ -510,6 +510,8 @@ impl<D: Disk> Writing<D> {
 impl<D: Disk> Runner for Writing<D> {
     type Job = Job<D>;
     type Done = Done<D>;
+    /// Payments go first on busy cores. A third of their share still keeps up with them.
+    const NICE: i32 = 5;
 
     /// What follows a failure is passed over until the next begins.
     fn run(&mut self, order: Job<D>) -> Option<Done<D>> {
