@@ -86,6 +86,12 @@ pub struct Batch {
 }
 
 impl Batch {
+    /// Its items without the answers of channels. The limit on load allows for a payment's outcome
+    /// when it counts the payment.
+    fn load(&self) -> u64 {
+        self.items.iter().filter(|(_, item)| !matches!(item, Item::Evidence(..))).count() as u64
+    }
+
     /// Empties it and keeps its memory.
     pub fn clear(&mut self) {
         self.items.clear();
@@ -163,7 +169,7 @@ pub struct Exchange {
     listens: AtomicU8,
     notify: Notify,
     net_wake: Arc<tokio::sync::Notify>,
-    /// Items of the batches that wait for the worker.
+    /// [`Batch::load`] of the batches that wait for the worker.
     items: AtomicU64,
     /// Payments whose first record is not durable yet.
     pub begun: AtomicU64,
@@ -197,7 +203,7 @@ impl Exchange {
     /// Hands a batch to the worker, or gives it back when the queue is full.
     pub fn push(&self, batch: Box<Batch>) -> Result<(), Box<Batch>> {
         // Counted first: the worker must not take off what was not put on yet.
-        let items = batch.items.len() as u64;
+        let items = batch.load();
         self.items.fetch_add(items, Ordering::Relaxed);
         if let Err(batch) = self.inbox.push(batch) {
             self.items.fetch_sub(items, Ordering::Relaxed);
@@ -246,11 +252,11 @@ impl Exchange {
 
     pub fn pop(&self) -> Option<Box<Batch>> {
         let batch = self.inbox.pop()?;
-        self.items.fetch_sub(batch.items.len() as u64, Ordering::Relaxed);
+        self.items.fetch_sub(batch.load(), Ordering::Relaxed);
         Some(batch)
     }
 
-    /// Items that wait for the worker, and payments that wait for their first durable record.
+    /// Requests that wait for the worker, and payments that wait for their first durable record.
     pub fn load(&self) -> u64 {
         self.items.load(Ordering::Relaxed) + self.begun.load(Ordering::Relaxed)
     }
@@ -315,6 +321,7 @@ impl Exchange {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::input::Operation;
 
     #[test]
     fn a_worker_that_listens_to_packets_sleeps_through_batches() {
@@ -344,6 +351,20 @@ mod tests {
                 assert_eq!(during.listens.load(Ordering::Relaxed), left as u8, "{listen:?}");
             }
         }
+    }
+
+    #[test]
+    fn answers_of_channels_take_no_room_from_new_payments() {
+        let exchange = Exchange::new(4, Notify::new().unwrap(), Arc::default());
+        let charge =
+            OperationId { shard: 0, sequence: 1, operation: Operation::Charge, ordinal: 1 };
+        let mut batch = exchange.batch();
+        batch.items.push((0, Item::Evidence(charge, Evidence::Lost)));
+        batch.items.push((0, Item::ConnectionClosed(7)));
+        assert!(exchange.push(batch).is_ok());
+        assert_eq!(exchange.load(), 1);
+        assert!(exchange.pop().is_some());
+        assert_eq!(exchange.load(), 0);
     }
 
     #[test]
