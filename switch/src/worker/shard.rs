@@ -148,7 +148,7 @@ impl Shard {
     }
 
     /// Until when requests may leave for channels; the network thread keeps them
-    /// back later than that (`runtime/held`).
+    /// back later than that (`link/lease_gate.rs`).
     pub(super) fn may_send_until(&self) -> u64 {
         match self.engine.mutated(Mutation::SendWithoutLease) {
             true => u64::MAX,
