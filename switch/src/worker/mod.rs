@@ -662,7 +662,7 @@ impl<D: Disk> Worker<D> {
                 listen = Listen::Nothing;
             }
         } else {
-            if blocks {
+            if blocks && self.has_room_for_blocks() {
                 timeout = timeout.min(self.proposals.due_us.saturating_sub(now.mono_us));
                 if self.proposals.busy {
                     // What comes meanwhile goes with them.

@@ -32,10 +32,7 @@ impl<D: Disk> Worker<D> {
         let propose = blocks > 0
             && match self.alone {
                 true => ready && !self.writer.pace.holds(now, blocks),
-                false => {
-                    self.writer.queued_bytes() < self.settings.blocks_bytes_max
-                        && !self.proposals.holds(now, blocks)
-                }
+                false => self.has_room_for_blocks() && !self.proposals.holds(now, blocks),
             };
         if propose {
             self.propose();
@@ -80,6 +77,11 @@ impl<D: Disk> Worker<D> {
             self.peer_outbox.send(&mut self.shards);
         }
         Ok(written)
+    }
+
+    /// Whether less than one full write waits for the disk.
+    pub(super) fn has_room_for_blocks(&self) -> bool {
+        self.writer.queued_bytes() < self.settings.blocks_bytes_max
     }
 
     /// Bytes of open blocks that consensus would take now.

@@ -64,10 +64,14 @@ fn a_shard_that_cannot_propose_holds_up_no_other() {
     );
 }
 
-#[test]
-fn a_block_goes_with_the_write_of_another_sites_block() {
+/// The last block of the shard that the site at this place leads.
+fn last(sites: &mut Sites, at: usize) -> u64 {
+    sites.process(at).worker.shards[at].replica.last()
+}
+
+/// Three sites. The first two lead a shard each, and have applied all of it.
+fn at_rest() -> Sites {
     let mut sites = Sites::new(3, LevelSettings::default());
-    let last = |sites: &mut Sites, at: usize| sites.process(at).worker.shards[at].replica.last();
     sites.until(|sites| {
         (0..2).all(|at| {
             let last = last(sites, at);
@@ -75,6 +79,31 @@ fn a_block_goes_with_the_write_of_another_sites_block() {
             shard.replica.leads() && shard.out.block.is_empty() && shard.engine.applied() == last
         })
     });
+    sites
+}
+
+#[test]
+fn a_block_that_waits_for_the_disk_lets_the_worker_sleep() {
+    let mut sites = at_rest();
+    let quiet_us = sites.clock.get() + 20_000;
+    sites.until(|sites| sites.clock.get() > quiet_us);
+    sites.process(0).worker.proposals.due_us = u64::MAX;
+    let record = sites.records(0, 1);
+    sites.push(0, record);
+    sites.turn(0);
+    let now_us = sites.clock.get();
+    let process = sites.process(0);
+    let now = process.clocks(now_us);
+    process.worker.proposals.due_us = 0;
+    assert_eq!(process.worker.rest(now).0, 0, "it is due");
+    // As if the writer's queue were full.
+    process.worker.settings.blocks_bytes_max = 0;
+    assert!(process.worker.rest(now).0 > 0);
+}
+
+#[test]
+fn a_block_goes_with_the_write_of_another_sites_block() {
+    let mut sites = at_rest();
     let before = last(&mut sites, 0);
     sites.process(0).worker.proposals.due_us = u64::MAX;
     for at in 0..2 {
