@@ -23,6 +23,8 @@ pub struct Verdicts {
 
 /// Between two looks whether missing keys are still needed, microseconds.
 const LOOK_US: u64 = 1_000_000;
+/// The same for keys that wait for the service, which may be away for hours.
+const LOOK_AWAITED_US: u64 = 10_000_000;
 /// A refused refund needs them so long. Its merchant asks again: where no site has them, the
 /// leadership goes round once in this time.
 const REFUSED_US: u64 = 3_600_000_000;
@@ -42,7 +44,7 @@ pub(super) struct Signers {
     paused: BTreeSet<ShortText>,
     /// One that is needed, and that the site [lacks](Self::lacks).
     missing: Option<ShortText>,
-    /// One is needed that the service could not be asked about. Only new verdicts end that.
+    /// One is needed that the service could not be asked about.
     awaited: bool,
     /// When to look for such again, monotonic microseconds.
     look_us: Option<u64>,
@@ -101,16 +103,16 @@ impl Signers {
 
 impl Engine {
     /// Channels whose keys file lacks an account that this shard needs, each with such an account.
-    /// Walks over all merchants when keys have changed, or while some are missing.
+    /// Walks over all merchants when keys have changed, or while some are missing or awaited.
     pub fn missing_keys(&mut self, now: Now) -> impl Iterator<Item = (u16, ShortText)> {
         for at in 0..self.channels.len() {
             if self.channels[at].signers.look_us.is_some_and(|due| due <= now.mono_us) {
                 let missing = self.find_needed(at, Signers::lacks);
                 let awaited = self.find_needed(at, Signers::is_awaited).is_some();
                 let signers = &mut self.channels[at].signers;
-                signers.awaited = awaited;
-                (signers.missing, signers.look_us) =
-                    (missing, missing.map(|_| now.mono_us + LOOK_US));
+                (signers.missing, signers.awaited) = (missing, awaited);
+                let pause_us = missing.map(|_| LOOK_US).or(awaited.then_some(LOOK_AWAITED_US));
+                signers.look_us = pause_us.map(|pause_us| now.mono_us + pause_us);
             }
         }
         let channels = (1..).zip(&self.channels);

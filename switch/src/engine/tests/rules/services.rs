@@ -434,6 +434,9 @@ fn keys_that_nobody_needs_may_wait_for_the_service() {
     world.put_account(Some(mch()), "1900000110").unwrap();
     assert_eq!(world.engine.missing_keys(world.now).next(), None);
     assert!(!world.engine.fits());
+    world.put_account(Some(mch()), "1900000109").unwrap();
+    world.pass(10 * SECOND);
+    assert_eq!(missing(&mut world), None, "the need has ended");
 }
 
 #[test]
