@@ -21,7 +21,7 @@ fn blocks() -> Vec<String> {
 
 #[test]
 fn the_ten_steps_lead_to_a_payment_and_orders_follow() {
-    let [keys, code, curl, order] = blocks().try_into().unwrap();
+    let [keys, code, curl, order, order_curl] = blocks().try_into().unwrap();
     let deployment = Deployment::init(1);
     let (_service, base) = deployment.wechatpay("");
 
@@ -65,8 +65,8 @@ fn the_ten_steps_lead_to_a_payment_and_orders_follow() {
         assert_eq!(tests::openapi::demand_printed_fit(&told), 1, "{told}");
         told
     };
-    let paid = pay(curl.clone());
+    let paid = pay(curl);
     assert!(paid.contains("\"state\":\"PAID\""), "{paid}");
-    let shown = pay(curl.replace("till-1", "qr-1").replace("MICROPAY", "QR_CODE"));
+    let shown = pay(order_curl);
     assert!(shown.contains("\"offer\":{\"kind\":1,"), "{shown}");
 }
