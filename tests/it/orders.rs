@@ -147,7 +147,7 @@ fn an_order_is_paid_by_what_the_payer_is_shown_or_not_at_all() {
 /// Each request holds a connection until it is answered, and each connection is an open file.
 #[test]
 fn a_slow_service_gets_all_orders_whatever_the_soft_limit_on_open_files() {
-    let world = World::start("--latency=2s\n--payer-never=100%\n");
+    let world = World::start("--latency=2s\n--payer-after=1s\n--payer-never=100%\n");
     let (deployment, mut limited) = (&world.deployment, Command::new("sh"));
     let site = deployment.site_command(1);
     limited.args(["-c", "ulimit -Sn 100 && exec \"$@\"", "sh"]);

@@ -32,6 +32,8 @@ fn the_page_shows_who_died_who_took_over_and_where_to_look_when_its_own_site_is_
 
     wait_spread(&cluster, 2);
     let before = page.text(".events");
+    // On busy cores the site may have lost its shards for a moment meanwhile.
+    wait_spread(&cluster, 2);
     let killed = std::time::Instant::now();
     cluster.kill(3);
     wait_until("the dead site is named", || page.text("h1").contains("Site 3 is away (since "));

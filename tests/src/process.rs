@@ -10,7 +10,7 @@ const READY_MAX: Duration = Duration::from_secs(60);
 pub struct Process(cluster::Process);
 
 impl Process {
-    pub(crate) fn start(name: &str, mut command: Command, output: &Path) -> Self {
+    pub fn start(name: &str, mut command: Command, output: &Path) -> Self {
         Self(cluster::Process::start(name, &mut command, output).unwrap())
     }
 
