@@ -312,8 +312,7 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
         with_late_payers(case(["late-payers", "four payers in ten must act: most within seconds, some just before the payment expires, some never; two sites are killed meanwhile",
  "that who paid in time has paid, and that a cancel that was confirmed is carried out"],
  planned(&[kill(4), kill(10)], 15), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..none() }), &[]),
-        // An order takes several RSA signatures at both ends: twice the load fills two cores.
-        Case { share: 0.0125, mix: SCANNED_MIX, expire: Some(PAYERS_TIME),
+        Case { share: 0.025, mix: SCANNED_MIX, expire: Some(PAYERS_TIME),
             needs: Needs {
                 wechatpay: words(&WECHATPAY),
                 // A start reads whole segments, and there is little in them.
