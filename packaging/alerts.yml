@@ -120,12 +120,12 @@ groups:
           command: "payswitch admin status"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#approvals-fell
       - alert: PayswitchOverloaded
-        expr: "sum by (site) (rate(payswitch_refusals_total{code=\"OVERLOADED\"}[1m])) > 0"
+        expr: "sum by (site) (rate(payswitch_refusals_total{code=\"OVERLOADED\"}[1m])) > 0 or sum by (site) (rate(payswitch_throttles_total[1m])) > 0"
         for: 120s
         labels:
           severity: page
         annotations:
-          summary: "site {{ $labels.site }} refuses payments because it is overloaded"
+          summary: "site {{ $labels.site }} is overloaded: it refuses payments, or tells gateways to"
           command: "payswitch admin status"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#overloaded
       - alert: PayswitchNoPayments

@@ -135,6 +135,8 @@ pub(crate) struct Measure {
     pub(crate) unanswered: u64,
     /// Planned, and not sent for lack of a window or a connection.
     pub(crate) not_sent: u64,
+    /// Those of them that a site's throttle kept back.
+    pub(crate) throttled: u64,
     /// Left out: the payment it refers to was not acknowledged.
     pub(crate) skipped: u64,
     /// Answers that came after the deadline or twice.
@@ -199,6 +201,7 @@ impl Measure {
             (&mut self.ok_in_span, other.ok_in_span),
             (&mut self.unanswered, other.unanswered),
             (&mut self.not_sent, other.not_sent),
+            (&mut self.throttled, other.throttled),
             (&mut self.skipped, other.skipped),
             (&mut self.late_replies, other.late_replies),
             (&mut self.malformed, other.malformed),
@@ -269,6 +272,11 @@ impl Measure {
             figures.not_sent += 1;
             figures.planned.record_infinite();
         }
+    }
+
+    /// The reason why a request is not sent is a site's throttle.
+    pub(crate) fn throttled(&mut self, planned_ns: u64) {
+        self.throttled += u64::from(self.counts(planned_ns));
     }
 
     /// A request was left out.

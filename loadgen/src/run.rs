@@ -80,6 +80,10 @@ pub(crate) struct LoadArgs {
     /// Most requests in flight or waiting; more are shed and counted.
     #[arg(long, default_value_t = 100_000)]
     pub(crate) in_flight: usize,
+    /// Play a gateway that ignores an overloaded site's THROTTLE, as --closed does. Without it,
+    /// requests beyond the throttle count as not sent.
+    #[arg(long)]
+    pub(crate) ignore_throttle: bool,
     /// Seconds after which a request without answer counts as unknown.
     #[arg(long, default_value_t = 10.0)]
     pub(crate) deadline: f64,
@@ -200,6 +204,7 @@ impl LoadArgs {
             connections: self.connections,
             streams: self.streams,
             in_flight_max: self.in_flight,
+            ignores_throttle: self.ignore_throttle,
             deadline: seconds("deadline", self.deadline)?,
             pace: self.pace,
             tick: Duration::from_micros(self.tick_us),

@@ -174,6 +174,7 @@ impl Stage {
             connections: 2,
             streams: 16,
             in_flight_max: 100_000,
+            ignores_throttle: false,
             deadline: Duration::from_secs(10),
             pace: Pace::Tick,
             tick: TICK,

@@ -26,6 +26,8 @@ pub mod kind {
     pub const PING: u8 = 0x03;
     /// Server to client on the control stream: who leads which shard.
     pub const LEADER: u8 = 0x04;
+    /// Server to client on the control stream: the site is overloaded, send less.
+    pub const THROTTLE: u8 = 0x05;
     /// Charge a payer.
     pub const PAY: u8 = 0x10;
     /// State of a payment.
@@ -296,6 +298,16 @@ pub struct GoAway {
     pub code: CloseCode,
     /// How long the server waits for answers in flight, milliseconds.
     pub deadline_ms: u32,
+}
+
+/// An overloaded server's request to refuse callers instead of sending or queuing their requests.
+/// The server does not enforce it. A newer one replaces it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Throttle {
+    /// Most unanswered requests of this connection that the server can use.
+    pub in_flight_max: u32,
+    /// For how long, milliseconds.
+    pub duration_ms: u32,
 }
 
 /// Who leads a shard, as one site knows it.

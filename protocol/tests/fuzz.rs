@@ -7,7 +7,7 @@ use protocol::channel::{ChannelReply, ChannelRequest};
 use protocol::frame::{BODY_MAX, HEADER_LEN, Header, Splitter};
 use protocol::message::{
     Ack, ErrorFrame, Event, GoAway, Hello, Leaders, OrderReply, OrderRequest, Pay, Ping, Pong,
-    QueryRefund, Refund, RefundReply, Subscribe, kind,
+    QueryRefund, Refund, RefundReply, Subscribe, Throttle, kind,
 };
 
 /// xorshift64*: the run is a pure function of its seed.
@@ -129,6 +129,7 @@ fuzz!(ack, 12, &[kind::ACK], Ack);
 fuzz!(error_frame, 13, &[kind::ERROR], ErrorFrame);
 fuzz!(subscribe, 14, &[kind::SUBSCRIBE], Subscribe);
 fuzz!(leaders, 18, &[kind::LEADER], Leaders);
+fuzz!(throttle, 19, &[kind::THROTTLE], Throttle);
 
 #[test]
 fn channel_request() {

@@ -42,6 +42,7 @@ fn tables_list_exactly_what_the_code_has() {
         (kind::GOAWAY, "GOAWAY"),
         (kind::PING, "PING"),
         (kind::LEADER, "LEADER"),
+        (kind::THROTTLE, "THROTTLE"),
         (kind::PAY, "PAY"),
         (kind::QUERY, "QUERY"),
         (kind::REFUND, "REFUND"),

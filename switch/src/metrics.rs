@@ -411,6 +411,8 @@ pub struct Metrics {
     pub connections_max: Gauge,
     /// Gateway connections refused.
     pub connections_refused: Counter,
+    /// Times that gateways were told to send less.
+    pub throttles: Counter,
     /// Certificates and keys read again.
     pub tls_reloads: Counter,
     /// Certificates and keys that were to be read again and are not usable.
@@ -521,6 +523,7 @@ impl Metrics {
             connections: Gauge::default(),
             connections_max: Gauge::default(),
             connections_refused: Counter::default(),
+            throttles: Counter::default(),
             packets_refused: Counter::default(),
             messages_dropped: Gauge::default(),
             tls_reloads: Counter::default(),

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tests::{Deployment, Process, wait_until};
 
 /// Longer than any pause of a busy machine.
-const WITHIN: Duration = Duration::from_secs(120);
+pub const WITHIN: Duration = Duration::from_secs(120);
 /// The run says nothing.
 const INVALID: i32 = 5;
 const ENVIRONMENT: i32 = 3;
@@ -22,14 +22,14 @@ fn gateway(deployment: &Deployment) -> String {
 }
 
 /// Starts a run that writes `run.json`.
-fn start_run(deployment: &Deployment, more: &[&str]) -> Process {
+pub fn start_run(deployment: &Deployment, more: &[&str]) -> Process {
     let (config, json) = (gateway(deployment), deployment.file("run.json"));
     let mut args = vec!["run", "--config", &config, "--json", json.to_str().unwrap()];
     args.extend(more);
     deployment.start_loadgen("run.out", &args)
 }
 
-fn result(deployment: &Deployment) -> Value {
+pub fn result(deployment: &Deployment) -> Value {
     serde_json::from_slice(&std::fs::read(deployment.file("run.json")).unwrap()).unwrap()
 }
 

@@ -8,8 +8,9 @@ use protocol::code::{Code, OrderState};
 use protocol::id::OutTradeNo;
 use protocol::message::{OrderRef, OrderReply, kind};
 use tests::gateway::{Gateway, Merchant, merchant, pay, signed_order, signed_pay};
-use tests::{Deployment, done};
+use tests::{Deployment, done, wait_until};
 
+use crate::generator::{WITHIN, result, start_run};
 use crate::run;
 
 const CONNECTIONS: u64 = 4;
@@ -141,6 +142,31 @@ fn what_is_too_much_is_refused_with_a_code_and_nothing_admitted_is_lost() {
         let calm = gateway.order(&signed_pay(m, &pay(m, "calm", 100), 1)).await;
         assert_eq!((calm.code, calm.state), (Code::Ok, OrderState::Paid));
     });
+    assert!(switch.stop().success());
+}
+
+/// The generator's two windows let the site refuse nothing: all else would wait in the generator.
+#[test]
+fn a_site_that_stays_behind_tells_gateways_to_send_less() {
+    let deployment = Deployment::init(20);
+    deployment.edit("queue_delay_max_ms = 10000", "queue_delay_max_ms = 100");
+    let _channel = deployment.channel(&[]);
+    let switch = deployment.serve();
+    let throttles = || deployment.metric("throttles_total");
+    let flood = |more: &[&str]| {
+        let before = throttles();
+        let args = [&["--rate", "1000000", "--duration", "200", "--warmup", "0"], more].concat();
+        let mut generator = start_run(&deployment, &args);
+        wait_until("it is throttled", || throttles() >= before + 10);
+        generator.signal("INT");
+        generator.wait(WITHIN);
+        let result = result(&deployment);
+        assert!(result["ok"].as_u64() > Some(0), "{result}");
+        result["throttled"].as_u64().unwrap()
+    };
+    assert_eq!(throttles(), 0);
+    assert!(flood(&[]) > 0);
+    assert_eq!(flood(&["--ignore-throttle"]), 0);
     assert!(switch.stop().success());
 }
 

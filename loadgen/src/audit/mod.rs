@@ -435,6 +435,7 @@ async fn requery(config: &Path, dir: &Path, stop: &Stop) -> Result<(), Failure> 
             connections: 2,
             streams: 16,
             in_flight_max: 10_000,
+            ignores_throttle: false,
             deadline: Duration::from_secs(20),
             pace: Pace::Tick,
             tick: TICK,

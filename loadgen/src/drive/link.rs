@@ -9,7 +9,7 @@ use crate::config::SiteEntry;
 use crate::tls;
 use bytes::{Bytes, BytesMut};
 use protocol::frame::{HEADER_LEN, Header, Splitter};
-use protocol::message::{GoAway, Hello, Leaders, kind};
+use protocol::message::{GoAway, Hello, Leaders, Throttle, kind};
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
@@ -48,6 +48,8 @@ pub(super) struct Link {
     pub(super) quiet: Cell<bool>,
     /// Most requests in flight, as the HELLO says.
     window: Cell<u32>,
+    /// The site's throttle: most requests in flight, and until when.
+    pub(super) throttle: Cell<Option<(u32, u64)>>,
     /// Requests in flight.
     pub(super) in_flight: Cell<u32>,
     /// Streams.
@@ -74,6 +76,7 @@ impl Link {
             listens: Cell::new(false),
             quiet: Cell::new(false),
             window: Cell::new(0),
+            throttle: Cell::new(None),
             in_flight: Cell::new(0),
             streams: (0..streams.max(1)).map(outgoing).collect(),
             quic: RefCell::new(None),
@@ -89,7 +92,8 @@ impl Link {
 
     /// Whether one more request may be sent.
     pub(super) fn has_room(&self) -> bool {
-        self.up.get() && self.in_flight.get() < self.window.get()
+        let window = self.throttle.get().map_or(u32::MAX, |(window, _)| window);
+        self.up.get() && self.in_flight.get() < window.min(self.window.get())
     }
 
     /// Why the last attempt to connect failed.
@@ -193,7 +197,7 @@ impl Link {
         if let Some(state) = state.upgrade() {
             state.borrow_mut().link_up();
         }
-        if let Some(away) = go_away(&mut control, state).await {
+        if let Some(away) = go_away(self, &mut control, state).await {
             self.up.set(false);
             self.drain(Duration::from_millis(away.deadline_ms.into())).await;
             quic.close(0_u32.into(), b"gone");
@@ -207,6 +211,7 @@ impl Link {
             self.wake(at);
         }
         self.in_flight.set(0);
+        self.throttle.take();
         if let Some(state) = state.upgrade() {
             state.borrow_mut().link_lost(self.number);
         }
@@ -291,9 +296,12 @@ async fn hello(quic: &quinn::Connection) -> Result<(Hello, quinn::RecvStream), S
     bounded.unwrap_or_else(|_| Err("no HELLO".to_owned()))
 }
 
-/// Hands on who leads which shard until a GOAWAY; `None` when the connection ended
-/// without one.
-async fn go_away(control: &mut quinn::RecvStream, state: &Weak<RefCell<State>>) -> Option<GoAway> {
+/// Hands on what the site says until a GOAWAY; `None` when the connection ended without one.
+async fn go_away(
+    link: &Link,
+    control: &mut quinn::RecvStream,
+    state: &Weak<RefCell<State>>,
+) -> Option<GoAway> {
     loop {
         let (header, body) = frame(control).await?;
         match header.kind {
@@ -301,6 +309,11 @@ async fn go_away(control: &mut quinn::RecvStream, state: &Weak<RefCell<State>>) 
             kind::LEADER => {
                 if let (Some(state), Ok(leaders)) = (state.upgrade(), Leaders::decode(&body)) {
                     state.borrow_mut().leaders_told(&leaders);
+                }
+            }
+            kind::THROTTLE => {
+                if let (Some(state), Ok(throttle)) = (state.upgrade(), Throttle::decode(&body)) {
+                    state.borrow_mut().throttle_told(link, throttle);
                 }
             }
             _ => {}

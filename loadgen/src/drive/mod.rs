@@ -17,6 +17,7 @@ mod slots;
 mod state;
 #[cfg(test)]
 mod tests;
+mod throttle;
 
 use crate::acks::AckWriter;
 use crate::config::{GatewayFile, SiteEntry};
@@ -54,6 +55,8 @@ pub(crate) struct Options {
     pub(crate) streams: usize,
     /// Most requests in flight or waiting to be sent.
     pub(crate) in_flight_max: usize,
+    /// Send and queue also what a site's throttle says not to.
+    pub(crate) ignores_throttle: bool,
     /// A request without answer for this long is given up as unknown.
     pub(crate) deadline: Duration,
     /// How the pacer waits.

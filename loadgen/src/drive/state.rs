@@ -43,12 +43,14 @@ pub(super) struct State {
     /// Outcome events, when they are wanted.
     pub(super) events: Option<Events>,
     pub(super) links: Vec<Rc<Link>>,
+    /// One of them has a throttle.
+    pub(super) is_throttling: bool,
     /// What is known beyond the requests when links lead to several sites; with
     /// one there is nothing to choose.
     pub(super) sites: Option<Box<Sites>>,
     /// Answers of one batch, decoded; kept for its memory.
     arrived: Vec<Arrived>,
-    options: Options,
+    pub(super) options: Options,
     base: Instant,
     base_ms: u64,
     pub(super) slots: Slots,
@@ -57,7 +59,7 @@ pub(super) struct State {
     pub(super) next_n: u64,
     schedule: Option<Schedule>,
     phase_ns: u64,
-    closed: Option<usize>,
+    pub(super) closed: Option<usize>,
     closed_until_ns: u64,
     backlog: VecDeque<(u64, u64)>,
     /// Payments to be queried, in place of a schedule.
@@ -97,6 +99,7 @@ impl State {
             sites: several
                 .then(|| Box::new(Sites::new(shards, options.in_flight_max, links.len()))),
             links,
+            is_throttling: false,
             arrived: Vec::new(),
             options,
             base: Instant::now(),
@@ -219,6 +222,7 @@ impl State {
     /// Sends everything that is due and has room.
     pub(super) fn pump(&mut self) -> Result<(), Failure> {
         let now_ns = self.now_ns();
+        self.end_throttles(now_ns);
         self.pull_due(now_ns);
         self.send_again(now_ns);
         self.send_backlog(now_ns);
@@ -257,11 +261,12 @@ impl State {
     /// Whether request `n` belongs to this part of the plan.
     fn is_ours(&self, n: u64) -> bool {
         let Part { index, of } = self.options.part;
-        if of == 1 {
-            return true;
-        }
-        let k = if self.plan.op(n) == Op::Pay { n } else { self.plan.target(n) };
-        k % of == index
+        of == 1 || self.about(n) % of == index
+    }
+
+    /// The payment that request `n` is about.
+    fn about(&self, n: u64) -> u64 {
+        if self.plan.op(n) == Op::Pay { n } else { self.plan.target(n) }
     }
 
     fn send_again(&mut self, now_ns: u64) {
@@ -307,7 +312,10 @@ impl State {
 
     fn send_backlog(&mut self, now_ns: u64) {
         while let Some(&(n, planned_ns)) = self.backlog.front() {
-            if !self.send(n, planned_ns, now_ns) {
+            if self.is_throttling && self.is_throttled(self.about(n)) {
+                self.measure.throttled(planned_ns);
+                self.not_sent(n, planned_ns);
+            } else if !self.send(n, planned_ns, now_ns) {
                 return;
             }
             self.backlog.pop_front();
@@ -371,7 +379,7 @@ impl State {
 
     /// Sends a request. False: no room.
     fn transmit(&mut self, n: u64, op: Op, k: u64, planned_ns: u64, now_ns: u64) -> bool {
-        if self.slots.is_full() {
+        if self.slots.is_full() || self.is_throttling && self.is_throttled(k) {
             return false;
         }
         let Some(place) = self.place(k) else { return false };

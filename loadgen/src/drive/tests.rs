@@ -131,6 +131,7 @@ fn pays(deadline: Duration, events: bool) -> (Rc<Plan>, Encoder, Options) {
         connections: 1,
         streams: 4,
         in_flight_max: 50_000,
+        ignores_throttle: false,
         deadline,
         pace,
         tick: TICK,

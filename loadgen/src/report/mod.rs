@@ -181,6 +181,8 @@ pub(crate) struct Report {
     refused: u64,
     unanswered: u64,
     not_sent: u64,
+    /// Those of them that a site's throttle kept back.
+    throttled: u64,
     skipped: u64,
     resent: u64,
     retried_by_code: BTreeMap<&'static str, u64>,
@@ -288,6 +290,7 @@ impl Report {
             refused: measure.refused,
             unanswered: measure.unanswered,
             not_sent: measure.not_sent,
+            throttled: measure.throttled,
             skipped: measure.skipped,
             resent: measure.resent,
             retried_by_code: measure.retried_by_code(),

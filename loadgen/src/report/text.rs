@@ -30,6 +30,9 @@ impl Report {
             self.skipped,
             self.resent
         );
+        if self.throttled > 0 {
+            println!("{} were not sent because an overloaded site said THROTTLE", self.throttled);
+        }
         self.print_latencies();
         println!("answers   {}", joined(&self.by_code));
         println!("states    {}", joined(&self.by_state));

@@ -160,8 +160,17 @@ impl<'a> Asking<'a> {
         if now < self.next_send {
             return Ok(self.next_send.min(deadline));
         }
-        let candidates = self.candidates();
+        let mut candidates = self.candidates();
         let any = !candidates.is_empty();
+        // Copies are not throttled: the first one may have moved money.
+        if self.sent == 0 {
+            // Another site would forward the request to an overloaded leader.
+            let leader = self.led_now().site;
+            if candidates.iter().any(|link| link.hello.site == leader && link.is_throttled(now)) {
+                return Err(ClientError::Full);
+            }
+            candidates.retain(|link| !link.is_throttled(now));
+        }
         let taken =
             candidates.into_iter().find(|link| link.send(self.question.key, correlation, frame));
         match taken {

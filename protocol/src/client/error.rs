@@ -101,7 +101,7 @@ pub enum ClientError {
     #[error("the deadline is above 240 s")]
     DeadlineTooLong,
     /// As many requests are without answer as the client, or every site that it
-    /// is connected to, allows; nothing was sent. Try again after answers came.
+    /// is connected to, allows, or an overloaded site asks for fewer; nothing was sent. Try again after answers came.
     #[error("too many requests are without answer")]
     Full,
     /// No site was connected before the deadline: nothing was sent.

@@ -6,14 +6,14 @@ use super::pending::Pending;
 use super::sites::Shared;
 use crate::code::CloseCode;
 use crate::frame::{HEADER_LEN, Header, Splitter};
-use crate::message::{GoAway, Hello, Leaders, kind};
+use crate::message::{GoAway, Hello, Leaders, Throttle, kind};
 use bytes::Bytes;
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// How long to wait for a stream beyond the first: the server may allow fewer
 /// than we ask for, and opening then waits without end.
@@ -38,6 +38,8 @@ pub(super) struct Link {
     /// gave up leaves its id behind: the server still counts the request.
     unanswered: Mutex<HashSet<u64>>,
     in_flight_max: usize,
+    /// The server's newest THROTTLE: most unanswered requests, and until when.
+    throttle: Mutex<Option<(usize, Instant)>>,
 }
 
 /// Frames that wait for a stream's writer; bounded by the link's `in_flight_max`.
@@ -85,6 +87,7 @@ impl Link {
             streams: writers.iter().map(|_| Arc::default()).collect(),
             unanswered: Mutex::default(),
             in_flight_max: hello.in_flight_max.min(shared.config.in_flight_max) as usize,
+            throttle: Mutex::default(),
         });
         for (queue, send) in link.streams.iter().zip(writers) {
             tokio::spawn(write(Arc::clone(queue), link.quic.clone(), send));
@@ -104,6 +107,16 @@ impl Link {
     /// Whether new requests may be sent here.
     pub(super) fn usable(&self) -> bool {
         self.alive() && !self.draining.load(Ordering::Acquire)
+    }
+
+    /// Whether the site is overloaded, and has as many requests of ours as it can use.
+    pub(super) fn is_throttled(&self, now: Instant) -> bool {
+        let throttle = *self.throttle();
+        throttle.is_some_and(|(most, until)| now < until && self.unanswered().len() >= most)
+    }
+
+    fn throttle(&self) -> MutexGuard<'_, Option<(usize, Instant)>> {
+        self.throttle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Queues a frame on the stream that `key` chooses; `false` when the site
@@ -221,7 +234,7 @@ async fn read_frame(recv: &mut quinn::RecvStream) -> Option<(Header, Vec<u8>)> {
     Some((header, body))
 }
 
-/// Waits for GOAWAY. The link then takes nothing new; the server closes it by
+/// Takes the site's notices until GOAWAY. The link then takes nothing new; the server closes it by
 /// its deadline, else we do.
 async fn watch_control(link: Arc<Link>, shared: Arc<Shared>, mut control: quinn::RecvStream) {
     let deadline = loop {
@@ -235,6 +248,13 @@ async fn watch_control(link: Arc<Link>, shared: Arc<Shared>, mut control: quinn:
             if news {
                 shared.changed();
             }
+        }
+        if header.kind == kind::THROTTLE
+            && let Ok(Throttle { in_flight_max, duration_ms }) = Throttle::decode(&body)
+        {
+            let most = link.in_flight_max.min(in_flight_max as usize);
+            let until = Instant::now() + Duration::from_millis(duration_ms.into());
+            *link.throttle() = Some((most, until));
         }
         // Other kinds are a later version's news.
         if header.kind == kind::GOAWAY

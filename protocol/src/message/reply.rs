@@ -2,7 +2,7 @@
 
 use super::{
     Ack, DecodeError, ErrorFrame, Event, GoAway, Hello, OrderReply, Parts, Ping, Pong, RefundReply,
-    Subscribe, kind,
+    Subscribe, Throttle, kind,
 };
 use crate::code::{CloseCode, Code, OrderState, Reason, RefundState};
 use crate::frame;
@@ -207,6 +207,25 @@ impl GoAway {
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.code.wire().to_le_bytes());
         out.extend_from_slice(&self.deadline_ms.to_le_bytes());
+    }
+}
+
+framed!(Throttle, kind::THROTTLE);
+impl Throttle {
+    /// Reads a body.
+    ///
+    /// # Errors
+    /// [`DecodeError`] naming the field at fault.
+    pub fn decode(body: &[u8]) -> Result<Self, DecodeError> {
+        let reader = &mut Reader::new(body);
+        let in_flight_max = reader.u32("in_flight_max")?;
+        Ok(Self { in_flight_max, duration_ms: reader.u32("duration")? })
+    }
+
+    /// Appends the body.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.in_flight_max.to_le_bytes());
+        out.extend_from_slice(&self.duration_ms.to_le_bytes());
     }
 }
 

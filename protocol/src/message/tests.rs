@@ -230,6 +230,10 @@ proptest! {
         Ping { token: a }.encode(&mut body);
         prop_assert_eq!(Ping::decode(&body), Ok(Ping { token: a }));
         prop_assert_eq!(Ack::decode(&body), Ok(Ack { event_id: a }));
+        let throttle = Throttle { in_flight_max: a as u32, duration_ms: c };
+        body.clear();
+        throttle.encode(&mut body);
+        prop_assert_eq!(Throttle::decode(&body), Ok(throttle));
         for &code in CloseCode::ALL {
             let goaway = GoAway { code, deadline_ms: c };
             body.clear();

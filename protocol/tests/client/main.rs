@@ -10,7 +10,7 @@ use protocol::client::{Site, TlsError};
 use protocol::code::{CloseCode, Code, Method, Scene};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, TransactionId};
 use protocol::message::{
-    Auth, FieldAtFault, OrderRef, OrderRequest, Pay, QueryRefund, Refund, Tags,
+    Auth, FieldAtFault, OrderRef, OrderReply, OrderRequest, Pay, QueryRefund, Refund, Tags,
 };
 use protocol::money::{Amount, Currency};
 use protocol::sign::{MerchantKey, SigningKey};
@@ -434,6 +434,49 @@ async fn the_site_s_own_window_is_kept() {
     let (first, second, third) = tokio::join!(ask(SHORT), ask(SHORT), ask(WITHIN));
     let unknown = Err(ClientError::OutcomeUnknown { last: None });
     assert_eq!((first, second, third), (unknown, unknown, Err(ClientError::Full)));
+}
+
+/// Pays again and again: a notice takes its time.
+async fn until_answered(client: &Client, wanted: Result<OrderReply, ClientError>) {
+    let paying = async {
+        while client.pay(&pay(), &signer(), WITHIN).await != wanted {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(WITHIN, paying).await.unwrap_or_else(|_| panic!("never {wanted:?}"));
+}
+
+#[tokio::test]
+async fn an_overloaded_leader_gets_nothing_through_other_sites() {
+    let cluster = Cluster::start(vec![always(Act::Done), always(Act::Done)]);
+    let client = cluster.client().await;
+    let (signer, pay) = (signer(), pay());
+    let ask = || client.pay(&pay, &signer, WITHIN);
+    let leader = &cluster.sites[0];
+    leader.tell_leader(1, 4);
+    leader.throttle(0, u32::MAX);
+    until_answered(&client, Err(ClientError::Full)).await;
+    let sent = || cluster.sites.iter().map(|site| site.requests().len()).sum::<usize>();
+    let before = sent();
+    assert_eq!((ask().await, sent()), (Err(ClientError::Full), before));
+    // The newer one counts, and ends.
+    leader.throttle(0, 1);
+    until_answered(&client, Ok(paid(1))).await;
+}
+
+#[tokio::test]
+async fn a_throttle_leaves_room_and_holds_no_copy_back() {
+    let cluster = Cluster::start(vec![always(Act::Silent), always(Act::Done)]);
+    let client = cluster.client().await;
+    let [silent, other] = [0, 1].map(|at| &cluster.sites[at]);
+    other.tell_leader(2, 4);
+    other.throttle(0, u32::MAX);
+    until_answered(&client, Err(ClientError::Full)).await;
+    let before = silent.requests().len();
+    silent.tell_leader(1, 5);
+    silent.throttle(1_000, u32::MAX);
+    until_answered(&client, Ok(paid(2))).await;
+    assert_eq!(silent.requests().len(), before + 1, "the new leader was asked first");
 }
 
 #[tokio::test]

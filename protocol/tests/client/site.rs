@@ -6,7 +6,7 @@ use protocol::frame::{self, Header, Splitter};
 use protocol::id::{MchId, OutTradeNo, ShortText, TransactionId};
 use protocol::message::{
     Ack, Event, FieldAtFault, GoAway, Hello, Leader, Leaders, OrderReply, Ping, RefundReply,
-    Subscribe, kind,
+    Subscribe, Throttle, kind,
 };
 use protocol::money::Currency;
 use quinn::crypto::rustls::QuicServerConfig;
@@ -84,6 +84,8 @@ pub struct FakeSite {
     /// Who leads, to be told on the control stream of the next or only connection.
     leaders: Mutex<Vec<Leader>>,
     tell: Notify,
+    /// To be told there, too.
+    throttle: Mutex<Option<Throttle>>,
     /// What it says with GOAWAY.
     pub deadline_ms: AtomicU32,
     /// Lets the answers go that are held.
@@ -104,6 +106,7 @@ impl FakeSite {
             go_away: Notify::new(),
             leaders: Mutex::default(),
             tell: Notify::new(),
+            throttle: Mutex::default(),
             deadline_ms: AtomicU32::new(50_000),
             release: Notify::new(),
             acknowledged: Mutex::default(),
@@ -140,6 +143,11 @@ impl FakeSite {
     pub fn tell_leader(&self, site: u8, term: u64) {
         let leader = |shard| Leader { shard, site, term };
         *self.leaders.lock().unwrap() = (0..12).map(leader).collect();
+        self.tell.notify_one();
+    }
+
+    pub fn throttle(&self, in_flight_max: u32, duration_ms: u32) {
+        *self.throttle.lock().unwrap() = Some(Throttle { in_flight_max, duration_ms });
         self.tell.notify_one();
     }
 
@@ -286,6 +294,9 @@ async fn greet_and_serve(quic: &quinn::Connection, site: &Arc<FakeSite>) {
             }
             frame.clear();
             Leaders::encode_frame(&site.leaders.lock().unwrap(), 0, &mut frame);
+            if let Some(throttle) = site.throttle.lock().unwrap().take() {
+                throttle.encode_frame(0, &mut frame);
+            }
             drop(control.write_all(&frame).await);
         }
         frame.clear();

@@ -10,7 +10,7 @@ use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText, TransactionId};
 use protocol::message::{
     Ack, Auth, ErrorFrame, Event, FieldAtFault, GoAway, Hello, Leader, Leaders, Moved, OrderRef,
     OrderReply, OrderRequest, Pay, Ping, Pong, QueryRefund, Refund, RefundReply, Subscribe, Tags,
-    kind,
+    Throttle, kind,
 };
 use protocol::money::{Amount, Currency};
 use protocol::sign::SigningKey;
@@ -434,6 +434,8 @@ fn control() -> Vec<Sample> {
         let name = format!("goaway: {}", code.name());
         samples.push(plain(&name, |out| goaway.encode_frame(0, out)));
     }
+    let throttle = Throttle { in_flight_max: 1_500, duration_ms: 300 };
+    samples.push(plain("throttle", |out| throttle.encode_frame(0, out)));
     samples
 }
 

@@ -8,7 +8,7 @@ use protocol::id::{ChannelNo, MchId, OutRefundNo, OutTradeNo, ShortText, Transac
 use protocol::message::{
     Ack, Auth, ErrorFrame, Event, FieldAtFault, GoAway, Hello, Leader, Leaders, Moved, OrderRef,
     OrderReply, OrderRequest, Parts, Pay, Ping, Pong, QueryRefund, Refund, RefundReply, Subscribe,
-    Tags, kind, part,
+    Tags, Throttle, kind, part,
 };
 use protocol::money::{Amount, Currency};
 
@@ -188,6 +188,11 @@ fn read_body(kind: u8, body: &[u8], twin: &mut Twin, canonical: &mut Vec<u8>) {
             let m = GoAway::decode(body).unwrap();
             twin.put("code", m.code.name());
             twin.put("deadline", m.deadline_ms);
+        }
+        kind::THROTTLE => {
+            let m = Throttle::decode(body).unwrap();
+            twin.put("in_flight_max", m.in_flight_max);
+            twin.put("duration", m.duration_ms);
         }
         kind::LEADER => {
             for m in Leaders::decode(body).unwrap().iter() {
@@ -402,6 +407,11 @@ pub fn write(twin: &Twin) -> Vec<u8> {
             GoAway { code: by_name!(twin, CloseCode, "code"), deadline_ms: twin.number("deadline") }
                 .encode_frame(correlation, o)
         }
+        kind::THROTTLE => Throttle {
+            in_flight_max: twin.number("in_flight_max"),
+            duration_ms: twin.number("duration"),
+        }
+        .encode_frame(correlation, o),
         kind::LEADER => {
             let lines = twin.0.iter();
             let leaders: Vec<Leader> = lines

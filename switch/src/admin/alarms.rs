@@ -79,7 +79,8 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
             raise(Alarm::ApprovalsFell, &[("channel", &channel.name)], &"");
         }
     }
-    if past.now.refused(Code::Overloaded) > past.minute_ago.refused(Code::Overloaded) {
+    let shed = |reading: &Reading| reading.refused(Code::Overloaded) + reading.throttles;
+    if shed(past.now) > shed(past.minute_ago) {
         raise(Alarm::Overloaded, &[("site", &site)], &"");
     }
     let sum = |of: fn(&super::api::ShardStatus) -> u64| status.shards.iter().map(of).sum::<u64>();

@@ -10,9 +10,10 @@ mod handshakes;
 mod leader_notices;
 mod request;
 mod stream;
+pub mod throttle;
 mod turns;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use bytes::Bytes;
 use protocol::code::CloseCode;
 use protocol::frame::{self, Splitter};
 use protocol::id::ShortText;
-use protocol::message::{Event, GoAway, Hello, Moved, kind};
+use protocol::message::{Event, GoAway, Hello, Moved, Throttle, kind};
 use tokio::sync::Notify;
 
 use crate::clock;
@@ -35,6 +36,7 @@ use crate::gateway::connections::Connections;
 use crate::gateway::handshakes::{Admission, Handshakes};
 use crate::gateway::leader_notices::LeaderNotices;
 use crate::gateway::stream::{Stream, Streams, stream_slot};
+use crate::gateway::throttle::{Backlog, Span};
 use crate::gateway::turns::Turns;
 use crate::merchants::Merchants;
 use crate::merchants::directory::{Peer, mapped};
@@ -69,6 +71,10 @@ pub struct Connection {
     pub of_gateway_max: usize,
     /// It is closed or forgotten: what is still read of it counts for nothing.
     pub gone: Cell<bool>,
+    /// Requests that were taken since the last [`Span`].
+    taken: Cell<u64>,
+    /// To be said on the control stream.
+    throttle: Cell<Option<Throttle>>,
     quic: quinn::Connection,
     streams: Streams,
     dirty: Cell<bool>,
@@ -207,6 +213,8 @@ pub struct Front {
     pub load: Rc<Load>,
     /// Whose bytes are taken next.
     pub turns: Turns,
+    /// How long they wait for that.
+    pub backlog: RefCell<Backlog>,
     /// Who may speak for a merchant.
     pub merchants: Rc<Merchants>,
     /// The way of requests to the worker.
@@ -317,6 +325,8 @@ impl Front {
             of_gateway: self.connections.unanswered_of(gateway),
             of_gateway_max: self.load.of_gateway_max(),
             gone: Cell::new(false),
+            taken: Cell::new(0),
+            throttle: Cell::new(None),
             quic: quic.clone(),
             streams: Streams::default(),
             dirty: Cell::new(false),
@@ -381,7 +391,7 @@ impl Front {
         Ok((peer, gateway.number))
     }
 
-    /// Greets on the control stream, says who leads which shard, and at last
+    /// Greets on the control stream, says who leads which shard and when to send less, and at last
     /// good-bye. A gateway that does not read holds up this task and nothing else.
     async fn run_control(&self, connection: &Connection) {
         let Ok(mut control) = connection.quic.open_uni().await else { return };
@@ -402,6 +412,9 @@ impl Front {
         loop {
             if self.cluster_view.sites() > 1 {
                 told.news(&self.cluster_view, &mut frame);
+            }
+            if let Some(throttle) = connection.throttle.take() {
+                throttle.encode_frame(0, &mut frame);
             }
             if !frame.is_empty() && control.write_all(&frame).await.is_err() {
                 return;
@@ -479,9 +492,9 @@ impl Front {
         piece: &[u8],
     ) -> Result<(), frame::FrameError> {
         let now = clock::host();
-        let (mut completed, mut wrote) = (false, false);
+        let (mut frames, mut wrote) = (0, false);
         splitter.push(piece, |header, body| {
-            completed = true;
+            frames += 1;
             wrote |= request::frame(self, connection, stream, header, body, now);
         })?;
         // Answers of the worker are bounded where they come in, these here.
@@ -489,8 +502,30 @@ impl Front {
             connection.bound_unread(stream);
             stream.wake.notify_one();
         }
-        stream.has_read(completed, !splitter.is_empty(), now.mono_us);
+        stream.has_read(frames > 0, !splitter.is_empty(), now.mono_us);
+        let waited_us = stream.waited_us(now.mono_us);
+        if let Some(span) = self.backlog.borrow_mut().taken(frames, waited_us, now.mono_us) {
+            self.throttle(span);
+        }
         Ok(())
+    }
+
+    /// In overload, tells every connection how many unanswered requests to have. One that got less
+    /// than the mean may grow to it: a busy connection cannot starve the others.
+    fn throttle(&self, span: Span) {
+        let connections = self.connections.all();
+        let taken = connections.iter().map(|connection| connection.taken.get());
+        let mean = taken.clone().sum::<u64>() / taken.filter(|n| *n > 0).count().max(1) as u64;
+        self.metrics.throttles.add(span.is_overload.into());
+        for connection in connections {
+            let taken = connection.taken.take().max(mean);
+            if span.is_overload {
+                let round_trip_us = connection.quic.min_rtt().as_micros() as u64;
+                let throttle = span.throttle(connection.in_flight.get(), taken, round_trip_us);
+                connection.throttle.set(Some(throttle));
+                connection.control.notify_one();
+            }
+        }
     }
 
     /// Acknowledgements have no answer that could refuse them: where they come faster than

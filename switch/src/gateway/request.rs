@@ -336,6 +336,7 @@ impl Context<'_> {
         self.stream.pending.set(self.stream.pending.get() + 1);
         self.connection.in_flight.set(self.connection.in_flight.get() + 1);
         self.connection.of_gateway.set(self.connection.of_gateway.get() + 1);
+        self.connection.taken.update(|taken| taken + 1);
         self.front.load.taken();
     }
 

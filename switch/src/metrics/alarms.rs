@@ -125,8 +125,8 @@ alarms! {
         "channel {channel} approves at most half of the share that it did in the hour before"
         "payswitch admin status"
     Overloaded Page 120
-        "sum by (site) (rate(payswitch_refusals_total{code=\"OVERLOADED\"}[1m])) > 0"
-        "site {site} refuses payments because it is overloaded"
+        "sum by (site) (rate(payswitch_refusals_total{code=\"OVERLOADED\"}[1m])) > 0 or sum by (site) (rate(payswitch_throttles_total[1m])) > 0"
+        "site {site} is overloaded: it refuses payments, or tells gateways to"
         "payswitch admin status"
     NoPayments Ticket 0
         "sum(increase(payswitch_channel_outcomes_total[5m])) == 0 and sum(increase(payswitch_channel_outcomes_total[1h] offset 5m)) > 0"

@@ -13,6 +13,8 @@ pub struct Reading {
     refusals: Vec<u64>,
     /// Alarms, by kind.
     alarms: [u64; 7],
+    /// Times that gateways were told to send less.
+    pub throttles: u64,
     /// Checkpoints given up.
     pub checkpoint_failures: u64,
     /// Payments of all sites; 0 until the log is read.
@@ -43,6 +45,7 @@ impl Metrics {
             answers: payments.iter().map(|op| self.replies.of(*op).value()).sum(),
             refusals: Code::ALL.iter().map(refused).collect(),
             alarms: self.alarms.values(),
+            throttles: self.throttles.value(),
             checkpoint_failures: self.checkpoint_failures.value(),
             payments: self.shards.iter().map(|shard| shard.orders.value()).sum(),
             reloads: self.tls_reloads.value(),

@@ -181,6 +181,8 @@ impl Metrics {
         page.sample(name, "", self.messages_dropped.value());
         let help = "Gateway connections refused.";
         page.counter("connections_refused_total", help, &self.connections_refused);
+        let help = "Times that gateways were told to send less: ten a second in overload.";
+        page.counter("throttles_total", help, &self.throttles);
         let results = [("done", &self.tls_reloads), ("refused", &self.tls_reloads_refused)];
         let help = "Certificates and keys read again.";
         page.family("tls_reloads_total", help, "result", results.into_iter());

@@ -10,6 +10,7 @@ use crate::config::Config;
 use crate::gateway::Front;
 use crate::gateway::clocks::Clocks;
 use crate::gateway::connections::Connections;
+use crate::gateway::throttle::Backlog;
 use crate::link::links::Links;
 use crate::link::native::AnyLink;
 use crate::merchants::Merchants;
@@ -74,6 +75,7 @@ impl Net {
         let links =
             Links::new(links, Rc::clone(&inbox), Arc::clone(cluster_view), Arc::clone(metrics));
         let front = Front {
+            backlog: Backlog::new(settings.queue_delay_max_ms * 1_000).into(),
             config,
             connections: Connections::new(Rc::clone(&load), Arc::clone(metrics)),
             load,

@@ -1,0 +1,230 @@
+//! Tells gateways to send less when the network thread stays behind.
+//!
+//! A refusal costs that thread up to a fifth of a payment, so refusals alone cannot protect it. And
+//! a gateway with a full window queues where no site sees the age of its requests. So the site says
+//! how many unanswered requests it can use, and the gateway refuses the rest itself.
+//!
+//! The first throttle leaves as long a queue as the site itself would accept. It gets shorter only
+//! while requests wait too long, and the throttle ends when it has grown back.
+//!
+//! Pure: time and counts come from outside.
+
+use protocol::message::Throttle;
+
+/// Waits are judged over so long, microseconds.
+const SPAN_US: u64 = 100_000;
+/// So many spans with a queue are overload. A busy host is slow for a second or two, and then
+/// catches up: a throttle would turn that delay into refusals.
+const SPANS: u8 = 50;
+/// A span with a queue counts so often when half as much again comes as usual: it is not the host.
+const SURGE: u8 = 10;
+/// The usual rate is that of so long, microseconds.
+const USUAL_US: u64 = 50 * SPAN_US;
+/// Two more spans renew a throttle before it ends. A site that stands still renews nothing.
+const DURATION_US: u64 = 3 * SPAN_US;
+/// A mean wait above this part of the callers' wait is a queue.
+const QUEUE: u64 = 50;
+/// Above this part it is too long. In overload an answer takes some four times that mean, because
+/// log and channel work in larger batches. The slowest answers take twice as long again.
+const TOO_LONG: u64 = 12;
+/// A queue below this part makes batches small, which costs throughput.
+const SHORTEST: u64 = 8;
+
+/// How long requests wait for the network thread.
+#[derive(Debug, Default)]
+pub struct Backlog {
+    /// How long callers wait, microseconds.
+    wait_us: u64,
+    from_us: u64,
+    /// Frames since then, and the sum of their waits.
+    frames: u64,
+    waited_us: u64,
+    /// Frames in a second, on average.
+    usual_rate: u64,
+    /// Recent spans with a queue; one without halves it. It stays at [`SPANS`] during overload.
+    spans: u8,
+    /// The queue that a throttle leaves, microseconds.
+    queue_us: u64,
+}
+
+/// A span of an overload, or of what may become one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Span {
+    length_us: u64,
+    queue_us: u64,
+    pub(super) is_overload: bool,
+}
+
+impl Backlog {
+    /// For callers that wait so long.
+    pub fn new(wait_us: u64) -> Self {
+        Self { wait_us, queue_us: wait_us * 3 / 4, ..Self::default() }
+    }
+
+    /// So many frames were taken after this wait. Returns the span that ended, unless all is calm.
+    pub(super) fn taken(&mut self, frames: u64, waited_us: u64, now_us: u64) -> Option<Span> {
+        let length_us = now_us.saturating_sub(self.from_us);
+        let ended = (length_us >= SPAN_US).then(|| self.end_span(length_us)).flatten();
+        self.frames += frames;
+        self.waited_us += frames * waited_us;
+        ended
+    }
+
+    fn end_span(&mut self, length_us: u64) -> Option<Span> {
+        let mean_us = self.waited_us / self.frames.max(1);
+        let (rate, weight) = (self.frames * 1_000_000 / length_us, length_us.min(USUAL_US));
+        let usual_rate = (self.usual_rate * (USUAL_US - weight) + rate * weight) / USUAL_US;
+        let calm =
+            Self { from_us: self.from_us + length_us, usual_rate, ..Self::new(self.wait_us) };
+        let queue_us = match mean_us > self.wait_us / TOO_LONG {
+            true => (self.queue_us * 3 / 5).max(self.wait_us / SHORTEST),
+            false => (self.queue_us * 9 / 8).min(calm.queue_us),
+        };
+        let spans = match mean_us > self.wait_us / QUEUE {
+            // The gateways have paused, or this host has.
+            _ if length_us > DURATION_US => 0,
+            true if rate > usual_rate * 3 / 2 => SPANS.min(self.spans + SURGE),
+            true => SPANS.min(self.spans + 1),
+            false if self.spans < SPANS => self.spans / 2,
+            // The throttle itself may be why nothing waits.
+            false if queue_us < calm.queue_us => SPANS,
+            false => 0,
+        };
+        *self = if spans == 0 { calm } else { Self { spans, queue_us, ..calm } };
+        (spans > 0).then_some(Span { length_us, queue_us, is_overload: spans == SPANS })
+    }
+}
+
+impl Span {
+    /// The throttle of a connection that has so many requests in work, and of which so many were
+    /// taken in this span: those in work, and the queue before them (Little's law). A slow payment
+    /// service or a long way to the gateway therefore costs it nothing.
+    pub(super) fn throttle(self, in_work: u32, taken: u64, round_trip_us: u64) -> Throttle {
+        let queued = (taken * (self.queue_us + round_trip_us)).div_ceil(self.length_us).max(1);
+        let in_flight_max = in_work.saturating_add(queued.try_into().unwrap_or(u32::MAX));
+        Throttle { in_flight_max, duration_ms: (DURATION_US / 1_000) as u32 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: u64 = 1_000;
+
+    /// A site that takes 100 requests in a millisecond, and a gateway that obeys it.
+    struct Site {
+        backlog: Backlog,
+        now_ms: u64,
+        queued: u64,
+        taken: u64,
+        /// The gateway's window, and until which millisecond.
+        throttle: (u64, u64),
+    }
+
+    #[derive(Debug, Default)]
+    struct Seen {
+        taken: u64,
+        kept_back: u64,
+        longest_ms: u64,
+        throttles: u64,
+    }
+
+    impl Site {
+        fn new() -> Self {
+            let backlog = Backlog::new(100 * MS);
+            Self { backlog, now_ms: 0, queued: 0, taken: 0, throttle: (0, 0) }
+        }
+
+        /// `capacity` is 100 at most, and 0 while the site stands still.
+        fn run(&mut self, ms: u64, offered: u64, capacity: u64) -> Seen {
+            let mut seen = Seen::default();
+            for _ in 0..ms {
+                self.now_ms += 1;
+                let window = if self.now_ms < self.throttle.1 { self.throttle.0 } else { u64::MAX };
+                let sent = offered.min(window.saturating_sub(self.queued));
+                let taken = capacity.min(self.queued + sent);
+                self.queued = self.queued + sent - taken;
+                seen.kept_back += offered - sent;
+                seen.taken += taken;
+                seen.longest_ms = seen.longest_ms.max(self.queued / 100);
+                seen.throttles += u64::from(taken > 0 && self.take(taken));
+            }
+            seen
+        }
+
+        /// Returns whether the gateway was throttled.
+        fn take(&mut self, frames: u64) -> bool {
+            self.taken += frames;
+            let waited_us = self.queued * MS / 100;
+            let Some(span) = self.backlog.taken(frames, waited_us, self.now_ms * MS) else {
+                return false;
+            };
+            let told = span.throttle(0, std::mem::take(&mut self.taken), 0);
+            if span.is_overload {
+                let until_ms = self.now_ms + u64::from(told.duration_ms);
+                self.throttle = (told.in_flight_max.into(), until_ms);
+            }
+            span.is_overload
+        }
+    }
+
+    #[test]
+    fn overload_costs_no_throughput_and_leaves_a_short_queue() {
+        for offered in [110, 300] {
+            let mut site = Site::new();
+            site.run(2_000, offered, 100);
+            let seen = site.run(10_000, offered, 100);
+            assert_eq!((seen.taken, seen.throttles), (1_000_000, 100), "{offered}");
+            assert!(seen.longest_ms <= 15, "{offered}: {seen:?}");
+        }
+    }
+
+    #[test]
+    fn a_site_that_stands_still_for_moments_keeps_nothing_back() {
+        for (still_ms, runs_ms, offered) in [(25, 225, 80), (70, 930, 60)] {
+            let mut site = Site::new();
+            for _ in 0..40 {
+                assert_eq!(site.run(still_ms, offered, 0).kept_back, 0);
+                assert_eq!(site.run(runs_ms, offered, 100).kept_back, 0, "{still_ms} ms");
+            }
+        }
+    }
+
+    #[test]
+    fn a_slow_host_is_overload_only_after_seconds() {
+        let mut site = Site::new();
+        site.run(20_000, 70, 100);
+        for _ in 0..10 {
+            assert_eq!(site.run(2_000, 70, 65).throttles, 0);
+            assert_eq!(site.run(3_000, 70, 100).throttles, 0);
+        }
+        assert!(site.run(7_000, 70, 65).throttles > 0);
+    }
+
+    #[test]
+    fn the_throttle_ends_with_the_overload() {
+        let mut site = Site::new();
+        site.run(3_000, 300, 100);
+        assert_eq!(site.run(2_500, 50, 100).kept_back, 0);
+        assert_eq!(site.run(1_000, 50, 100).throttles, 0);
+        assert_eq!(site.run(10, 700, 100).kept_back, 0, "a burst is taken again");
+    }
+
+    #[test]
+    fn a_pause_of_the_gateways_ends_it_too() {
+        let mut site = Site::new();
+        site.run(3_000, 300, 100);
+        site.run(1_000, 0, 100);
+        assert_eq!(site.run(1_000, 50, 100).throttles, 0);
+    }
+
+    #[test]
+    fn requests_at_a_slow_service_or_on_a_long_way_are_added() {
+        let span = Span { length_us: 100 * MS, queue_us: 20 * MS, is_overload: true };
+        assert_eq!(span.throttle(0, 1_000, 0).in_flight_max, 200);
+        assert_eq!(span.throttle(3_000, 1_000, 0).in_flight_max, 3_200);
+        assert_eq!(span.throttle(0, 1_000, 30 * MS).in_flight_max, 500);
+        assert_eq!(span.throttle(0, 0, 0).in_flight_max, 1, "nobody is shut out");
+    }
+}
