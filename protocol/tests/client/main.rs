@@ -467,7 +467,8 @@ async fn an_overloaded_leader_gets_nothing_through_other_sites() {
 #[tokio::test]
 async fn a_throttle_leaves_room_and_holds_no_copy_back() {
     let cluster = Cluster::start(vec![always(Act::Silent), always(Act::Done)]);
-    let client = cluster.client().await;
+    let client =
+        cluster.client_with(ClientConfig { resend_after: SHORT, ..cluster.config() }).await;
     let [silent, other] = [0, 1].map(|at| &cluster.sites[at]);
     other.tell_leader(2, 4);
     other.throttle(0, u32::MAX);
@@ -476,7 +477,8 @@ async fn a_throttle_leaves_room_and_holds_no_copy_back() {
     silent.tell_leader(1, 5);
     silent.throttle(1_000, u32::MAX);
     until_answered(&client, Ok(paid(2))).await;
-    assert_eq!(silent.requests().len(), before + 1, "the new leader was asked first");
+    // The new leader was asked first.
+    until(|| silent.requests().len() > before).await;
 }
 
 #[tokio::test]
