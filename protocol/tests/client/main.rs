@@ -477,8 +477,8 @@ async fn a_throttle_leaves_room_and_holds_no_copy_back() {
     silent.tell_leader(1, 5);
     silent.throttle(1_000, u32::MAX);
     until_answered(&client, Ok(paid(2))).await;
-    // The new leader was asked first.
     until(|| silent.requests().len() > before).await;
+    assert_eq!(silent.requests().len(), before + 1, "the new leader was asked once");
 }
 
 #[tokio::test]
