@@ -1,7 +1,7 @@
-//! What request `n` of a run is: a pure function of the parameters and `n`.
+//! Request `n` of a run, as a pure function of the parameters and `n`.
 //!
 //! The generator sends from it and the audit makes every request again from
-//! it, so neither stores one. Never knows what was answered: a plan that asks
+//! it, so neither stores one. It never knows the answers: a plan that asks
 //! for an earlier payment names it, and the driver leaves the request out when
 //! that payment was not acknowledged. Tested for purity, shares and references.
 
@@ -170,7 +170,7 @@ impl Mix {
     }
 }
 
-/// What a request does.
+/// A request's operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Op {
@@ -281,7 +281,7 @@ impl Plan {
         self.currency
     }
 
-    /// What request `n` does.
+    /// The operation of request `n`.
     pub(crate) fn op(&self, n: u64) -> Op {
         if n < self.params.lag {
             return Op::Pay;

@@ -1,17 +1,13 @@
 //! `loadgen search`: the highest rate that keeps the goals.
 //!
-//! The search is a pure state machine: it asks for a rate, is told whether the
-//! goals were kept, and ends with the highest confirmed rate. A host that other
-//! guests share spoils single runs, so two decide: a rate is missed when two of its
-//! runs missed the goals, and confirmed when two of at most three kept them. A run
-//! in which the generator was the bottleneck says nothing about the switch: it is
-//! repeated once, and when it is so again the search ends without a result; so it
-//! does when the sites are full. Runs and connections are outside of it. Drills look
-//! for the maximum with the same machine, shortly. Tested against made-up switches.
-//!
-//! What is found is what was answered in the least of the confirmations: the planned rate
-//! holds requests that were left out, too.
+//! This module runs the loads that `bisect` asks for. The result is the lowest answered rate among
+//! the confirmations, because the planned rate also counts requests that were left out.
 
+mod bisect;
+
+pub(crate) use bisect::{Search, Verdict, Want};
+
+use self::bisect::{CONFIRMATIONS, RATE_MIN, TRIES_MAX};
 use crate::config::GatewayFile;
 use crate::drive::{Phase, Session};
 use crate::exit::{self, Exit, Failure};
@@ -25,16 +21,6 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Runs that must keep the goals at the found rate.
-const CONFIRMATIONS: u32 = 2;
-/// The bracket is this narrow when bisection ends.
-const PRECISION: f64 = 1.03;
-/// Factor on the rate when a confirmation fails.
-const STEP_DOWN: f64 = 0.97;
-/// Rates that are tried at most.
-const TRIES_MAX: u32 = 60;
-/// Slowest rate that is tried.
-const RATE_MIN: f64 = 1.0;
 /// A step fails below this share of the offered rate, or above this share of errors.
 const RATE_SHARE_MIN: f64 = 0.99;
 
@@ -71,193 +57,7 @@ impl SearchArgs {
     }
 }
 
-/// What the search wants next.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Want {
-    /// Try this rate.
-    Try(f64),
-    /// Confirmed.
-    Found(f64),
-    /// Not even the slowest rate keeps the goals.
-    NotFound,
-    /// The tries are used up.
-    Spent {
-        /// The highest rate that kept the goals, unconfirmed.
-        good: Option<f64>,
-    },
-    /// At this rate the generator was the bottleneck, twice: what the switch can do
-    /// is not known.
-    Limited {
-        /// The rate.
-        rate: f64,
-        /// The highest one that kept the goals, unconfirmed.
-        good: Option<f64>,
-    },
-    /// It was stopped before its end.
-    Stopped {
-        /// The highest rate that kept the goals, unconfirmed.
-        good: Option<f64>,
-    },
-    /// The sites hold all that they can: no rate would be kept any more.
-    Full {
-        /// The highest rate that kept the goals, unconfirmed.
-        good: Option<f64>,
-    },
-}
-
-/// What a run says about its rate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    /// The goals were kept.
-    Kept,
-    /// They were not.
-    Missed,
-    /// The generator was the bottleneck.
-    Generator,
-    /// The sites have no room left for payments.
-    Full,
-}
-
-/// How thorough a search is.
-#[derive(Clone, Copy, Debug)]
-struct Care {
-    /// Factor of the climb.
-    climb: f64,
-    precision: f64,
-    confirmations: u32,
-    /// Runs at one rate that must miss the goals before it counts as missed.
-    misses: u32,
-}
-
-/// The search.
-#[derive(Clone, Debug)]
-pub(crate) struct Search {
-    care: Care,
-    good: Option<f64>,
-    bad: Option<f64>,
-    max: f64,
-    trying: f64,
-    confirming: bool,
-    tries: u32,
-    /// Runs at the rate being tried that kept the goals, and that missed them.
-    kept: u32,
-    missed: u32,
-    /// The last run said nothing: this one repeats it.
-    again: bool,
-    ended: Option<Want>,
-}
-
-impl Search {
-    /// Starts at a rate, never above `max`.
-    pub(crate) fn new(start: f64, max: f64) -> Self {
-        Self {
-            care: Care {
-                climb: 2.0,
-                precision: PRECISION,
-                confirmations: CONFIRMATIONS,
-                misses: 2,
-            },
-            good: None,
-            bad: None,
-            max,
-            trying: start.clamp(RATE_MIN, max),
-            confirming: false,
-            tries: 0,
-            kept: 0,
-            missed: 0,
-            again: false,
-            ended: None,
-        }
-    }
-
-    /// One that believes every run, and ends some percent below the limit.
-    pub(crate) fn short(start: f64, max: f64) -> Self {
-        let care = Care { climb: 1.6, precision: 1.07, confirmations: 0, misses: 1 };
-        Self { care, ..Self::new(start, max) }
-    }
-
-    /// What to do next.
-    pub(crate) fn want(&self) -> Want {
-        self.ended.unwrap_or(Want::Try(self.trying))
-    }
-
-    /// Whether the current try is a confirmation.
-    pub(crate) fn confirming(&self) -> bool {
-        self.confirming
-    }
-
-    /// Ends it as far as it is.
-    pub(crate) fn stop(&mut self) {
-        self.ended = Some(Want::Stopped { good: self.good });
-    }
-
-    /// Takes the result of the rate that was wanted.
-    pub(crate) fn tell(&mut self, verdict: Verdict) {
-        self.tries += 1;
-        let again = std::mem::replace(&mut self.again, verdict == Verdict::Generator);
-        match verdict {
-            Verdict::Kept => self.kept += 1,
-            Verdict::Missed => self.missed += 1,
-            Verdict::Generator if again => {
-                self.ended = Some(Want::Limited { rate: self.trying, good: self.good });
-            }
-            Verdict::Generator => {}
-            Verdict::Full => self.ended = Some(Want::Full { good: self.good }),
-        }
-        if self.ended.is_none() {
-            self.decide();
-        }
-        if self.tries >= TRIES_MAX && self.ended.is_none() {
-            self.ended = Some(Want::Spent { good: self.good });
-        }
-    }
-
-    /// Goes on when enough runs at this rate say the same.
-    fn decide(&mut self) {
-        if self.confirming && self.kept == self.care.confirmations {
-            self.ended = Some(Want::Found(self.trying));
-        } else if self.confirming && self.missed == self.care.misses {
-            let lower = self.trying * STEP_DOWN;
-            if lower < RATE_MIN {
-                self.ended = Some(Want::NotFound);
-            }
-            self.try_next(lower);
-        } else if !self.confirming && self.kept > 0 {
-            self.good = Some(self.trying);
-            self.narrow();
-        } else if !self.confirming && self.missed == self.care.misses {
-            self.bad = Some(self.trying);
-            self.narrow();
-        }
-    }
-
-    fn narrow(&mut self) {
-        let Care { climb, precision, .. } = self.care;
-        match (self.good, self.bad) {
-            (Some(good), _) if good >= self.max => self.confirm(good),
-            (Some(good), None) => self.try_next((good * climb).min(self.max)),
-            (Some(good), Some(bad)) if bad / good <= precision => self.confirm(good),
-            (Some(good), Some(bad)) => self.try_next((good * bad).sqrt()),
-            (None, Some(bad)) if bad <= RATE_MIN => self.ended = Some(Want::NotFound),
-            (None, Some(bad)) => self.try_next((bad / (climb * climb)).max(RATE_MIN)),
-            (None, None) => {}
-        }
-    }
-
-    fn confirm(&mut self, rate: f64) {
-        self.confirming = true;
-        if self.care.confirmations == 0 {
-            self.ended = Some(Want::Found(rate));
-        }
-        self.try_next(rate);
-    }
-
-    fn try_next(&mut self, rate: f64) {
-        (self.trying, self.kept, self.missed) = (rate, 0, 0);
-    }
-}
-
-/// What is said of a run in which the switch was not the bottleneck.
+/// The reason shown for a run in which the generator was the bottleneck.
 const GENERATOR: &str = "generator";
 
 /// One step of the table.
@@ -306,7 +106,7 @@ struct Findings {
     goals: Vec<String>,
     /// Highest confirmed rate as it was planned; `null` when there is none.
     rate: Option<f64>,
-    /// What was answered per second in the least of its confirmations.
+    /// The lowest answered rate among its confirmations.
     achieved_rate: Option<f64>,
     /// How it ended.
     ended: Ended,
@@ -431,7 +231,7 @@ pub(crate) async fn run(args: &SearchArgs, stop: &Stop) -> Result<(), Failure> {
     conclusion(found, &goals)
 }
 
-/// What was answered per second in the least of a rate's confirmations.
+/// The lowest answered rate among a rate's confirmations.
 fn least(rate: f64, steps: &[Step]) -> Option<f64> {
     let confirmed = steps.iter().filter(|step| step.confirmation && step.kept && step.rate == rate);
     confirmed.map(|step| step.report.achieved_rate).reduce(f64::min)
@@ -475,7 +275,7 @@ fn conclusion(found: Want, goals: &str) -> Result<(), Failure> {
     }
 }
 
-/// What an unfinished search can say.
+/// The partial result of an unfinished search.
 fn known(good: Option<f64>, goals: &str) -> String {
     good.map_or_else(
         || "no rate was seen to keep the goals".to_owned(),
@@ -524,6 +324,7 @@ fn print_step(report: &Report, verdict: Verdict, confirmation: bool, reason: &st
 
 #[cfg(test)]
 mod tests {
+    use super::bisect::PRECISION;
     use super::*;
     use crate::report::tests::report_of;
     use clap::Parser;

@@ -1,26 +1,26 @@
-//! What is due, what is in flight, what came back: every decision of the
-//! driver, without a socket or a task.
+//! The driver's decisions about due requests and requests in flight, without a socket or a task.
 //!
 //! Bounded: requests in flight and waiting together stay below one limit;
 //! beyond it a planned request is shed and counted, never queued.
 
-use super::answer::{Answer, Arrived, decode};
+mod answers;
+
+use super::answer::{Answer, Arrived};
 use super::events::Events;
 use super::known::{Expiry, Known};
 use super::link::Link;
 use super::sites::Sites;
-use super::slots::{NO_LINK, Slot, Slots, correlation, uncorrelate};
+use super::slots::{NO_LINK, Slot, Slots, correlation};
 use super::{Options, Part, Phase};
-use crate::acks::{Ack, AckWriter, flag};
+use crate::acks::{AckWriter, flag};
 use crate::encode::Encoder;
 use crate::exit::Failure;
 use crate::live::Frame;
-use crate::measure::{Business, Measure, Sample};
+use crate::measure::{Measure, Sample};
 use crate::plan::{Op, Plan};
 use crate::schedule::Schedule;
 use crate::trace::{Done, End};
-use protocol::code::{Code, OrderState, RefundState};
-use protocol::frame::Header;
+use protocol::code::Code;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::rc::Rc;
@@ -32,9 +32,6 @@ const STREAM_BATCH: usize = 48 << 10;
 const STREAM_FULL: usize = 1 << 20;
 /// Requests whose place is asked for ahead: a long run may be stopped early.
 const RESERVED_MAX: usize = 64 << 20;
-/// Pause before a request goes to another site, or to the same once more.
-const REDIRECT_NS: u64 = 5_000_000;
-
 /// The driver's state.
 pub(super) struct State {
     pub(super) plan: Rc<Plan>,
@@ -45,8 +42,7 @@ pub(super) struct State {
     pub(super) links: Vec<Rc<Link>>,
     /// One of them has a throttle.
     pub(super) is_throttling: bool,
-    /// What is known beyond the requests when links lead to several sites; with
-    /// one there is nothing to choose.
+    /// Leaders and the sites' health, when links lead to several sites.
     pub(super) sites: Option<Box<Sites>>,
     /// Answers of one batch, decoded; kept for its memory.
     arrived: Vec<Arrived>,
@@ -71,10 +67,10 @@ pub(super) struct State {
     turn: usize,
     dirty: Vec<(usize, usize)>,
     pub(super) measure: Measure,
-    /// What became of every request, when that is wanted.
+    /// The outcome of every request, when that is wanted.
     trace: Option<Vec<Done>>,
     failure: Option<Failure>,
-    /// What was done to the system last, for the live view.
+    /// The drill's latest action, for the live view.
     note: Option<String>,
 }
 
@@ -470,127 +466,12 @@ impl State {
         written
     }
 
-    /// Takes one answer in; it counts at the next [`State::count_answers`].
-    pub(super) fn take(&mut self, header: Header, body: &[u8]) {
-        let (index, n) = uncorrelate(header.correlation);
-        match decode(header.kind, body) {
-            Some(answer) => self.arrived.push(Arrived { index, n, answer }),
-            None => self.measure.malformed += 1,
-        }
-    }
-
-    /// Counts the answers that were taken from a link.
-    pub(super) fn count_answers(&mut self, link: &Link, now_ns: u64) {
-        let mut arrived = std::mem::take(&mut self.arrived);
-        arrived.drain(..).for_each(|arrived| self.answer(link, &arrived, now_ns));
-        self.arrived = arrived;
-    }
-
-    fn answer(&mut self, link: &Link, arrived: &Arrived, now_ns: u64) {
-        let &Arrived { index, n, ref answer } = arrived;
-        let Some(slot) = self.slots.get_mut(index, n).map(|slot| *slot) else {
-            if self.echoed(link, n, answer, now_ns) {
-                return;
-            }
-            self.measure.late_replies += 1;
-            // Late, and an acknowledgement all the same.
-            if n < self.next_n {
-                self.record(n, answer, now_ns, 0);
-            }
-            return;
-        };
-        // In a plan only a pay is about the payment of its own number.
-        let requery = slot.own && slot.op == Op::Query;
-        let flags = if requery { flag::REQUERY } else { 0 };
-        if self.sites.is_some() {
-            if self.answer_of_several(link, (index, &slot), answer, flags, now_ns) {
-                return;
-            }
-        } else if slot.link != NO_LINK {
-            link.in_flight.set(link.in_flight.get().saturating_sub(1));
-        }
-        if matches!(answer.code, Code::NotLeader | Code::NoLeader)
-            && now_ns < self.deadline(&slot.sample())
-        {
-            self.send_later(index, &slot, now_ns + REDIRECT_NS);
-            return;
-        }
-        // Nobody can pay by a code that he is not shown.
-        let waits = answer.state == Business::Order(OrderState::WaitPayer);
-        if waits
-            && !answer.offers
-            && self.plan.method(self.payment(&slot)) == protocol::code::Method::QrCode
-        {
-            self.measure.malformed += 1;
-        }
-        self.record(n, answer, now_ns, flags);
-        if slot.own && slot.op != Op::BadSignature {
-            self.learn(n, answer, requery);
-        }
-        if slot.own && slot.op != Op::BadSignature || slot.op == Op::Refund {
-            self.expect_event(n, answer);
-        }
-        self.measure.hint(answer.code, answer.retry_after_ms);
-        let told = (answer.code, answer.state);
-        self.measure.answered(slot.sample(), told, link.site, now_ns);
-        let end = End::Answered(answer.code);
-        self.trace(slot.op, self.payment(&slot), slot.planned_ns, end, now_ns);
-        self.slots.remove(index);
-    }
-
-    /// An outcome of a payment or refund that was told has its event.
-    fn expect_event(&mut self, n: u64, answer: &Answer) {
-        let Some(events) = &mut self.events else { return };
-        let is_final = match answer.state {
-            // Cancelled before it came, it has neither payment nor event.
-            Business::Order(OrderState::Closed) => answer.transaction != 0,
-            Business::Order(state) => state.is_final(),
-            Business::Refund(state) => state == RefundState::Success,
-        };
-        if answer.code == Code::Ok && is_final {
-            events.due(n);
-        }
-    }
-
-    fn learn(&mut self, k: u64, answer: &Answer, requery: bool) {
-        let Some(known) = self.known.get_mut(k as usize) else { return };
-        match (answer.code, answer.state) {
-            (Code::Ok, Business::Order(OrderState::Paid)) => *known = Known::Paid,
-            (Code::Ok, Business::Order(state)) if state.is_final() => *known = Known::Over,
-            (Code::Ok, Business::Order(OrderState::WaitPayer)) => *known = Known::Waits,
-            (Code::Ok, _) => {}
-            // A refusal of the pay is final, one of the query only when it says
-            // that the payment never came to be.
-            (Code::OrderNotFound, _) => *known = Known::Over,
-            (code, _) if !requery && !code.retryable() => *known = Known::Over,
-            _ => {}
-        }
-    }
-
-    /// Puts a request that nobody carries aside until `due_ns`.
+    /// Puts a request that is on no link aside until `due_ns`.
     pub(super) fn send_later(&mut self, index: u32, slot: &Slot, due_ns: u64) {
         if let Some(slot) = self.slots.get_mut(index, slot.n) {
             slot.link = NO_LINK;
         }
         self.resend.push(Reverse((due_ns, index, slot.n)));
-    }
-
-    pub(super) fn record(&mut self, n: u64, answer: &Answer, now_ns: u64, flags: u8) {
-        let Some(acks) = &mut self.acks else { return };
-        let replayed = if answer.replayed { flag::REPLAYED } else { 0 };
-        acks.push(&Ack {
-            n,
-            transaction: answer.transaction,
-            amount: answer.amount,
-            refunded: answer.refunded,
-            at_us: now_ns / 1_000,
-            code: answer.code.wire(),
-            state: match answer.state {
-                Business::Order(state) => state.wire(),
-                Business::Refund(state) => state.wire(),
-            },
-            flags: flags | replayed,
-        });
     }
 
     /// A batch of answers was taken: there may be room for what waits.
@@ -695,7 +576,7 @@ impl State {
         self.slots.remove(index);
     }
 
-    /// Tells what is being done to the system.
+    /// Shows the drill's action in the live view.
     pub(super) fn note(&mut self, text: String) {
         self.note = Some(text);
     }

@@ -1,226 +1,12 @@
-//! Bodies of the admin API, shared by server and command line. `GET /status`
-//! is also read by load generators and scripts: fields are only ever added.
+//! Bodies of the admin API, shared by server and command line.
 
-use crate::config::Problem;
-use crate::config::merchants::{
-    AmountsSpec, KindSpec, LimitsSpec, MerchantSpec, StatusSpec, format_range, parse_currency,
-    parse_offset,
-};
-use crate::engine::merchant::{LimitsChange, Merchant};
+mod merchant;
+mod status;
+
+pub use merchant::*;
+pub use status::*;
+
 use serde::{Deserialize, Serialize};
-
-/// `GET /status`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Status {
-    /// This site.
-    pub site: u16,
-    /// Version of the binary.
-    pub version: String,
-    /// Seconds since start.
-    pub uptime_s: u64,
-    /// Whether it serves.
-    pub ready: bool,
-    /// Why not; empty when it does.
-    pub reason: String,
-    /// What is wrong, the most urgent first; absent: its version does not say.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub alarms: Option<Vec<RaisedAlarm>>,
-    /// Lines of its messages that nobody took.
-    #[serde(default)]
-    pub messages_lost: u64,
-    /// Sites that shall not lead.
-    #[serde(default)]
-    pub drained: Vec<u16>,
-    /// Every site of the configuration, as this one sees it.
-    #[serde(default)]
-    pub sites: Vec<SiteStatus>,
-    /// Every shard.
-    pub shards: Vec<ShardStatus>,
-    /// Every channel.
-    pub channels: Vec<ChannelStatus>,
-    /// The certificates that it shows.
-    #[serde(default)]
-    pub certificates: Vec<CertificateStatus>,
-    /// The log.
-    pub log: LogStatus,
-    /// Format levels.
-    #[serde(default)]
-    pub level: LevelStatus,
-    /// Gateway connections.
-    pub connections: u64,
-    /// Unanswered requests.
-    pub in_flight: u64,
-}
-
-/// An alarm that is raised: docs/RUNBOOK.md has a heading for each name.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RaisedAlarm {
-    /// Its name, as in the alert rules behind `Payswitch`.
-    pub name: String,
-    /// `page`: a person must look at once; `ticket`: on the next working day.
-    pub severity: String,
-    /// What is wrong.
-    pub text: String,
-    /// Since when, Unix milliseconds.
-    pub since_ms: u64,
-    /// What to run first.
-    pub command: String,
-}
-
-/// A site.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SiteStatus {
-    /// Number.
-    pub site: u16,
-    /// What it does.
-    pub state: SiteState,
-    /// Since when it is away, Unix milliseconds; absent: it is not, or was not seen since
-    /// the asked site started.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub away_since_ms: Option<u64>,
-    /// Shards that it leads.
-    pub leads: u64,
-}
-
-/// What a site does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum SiteState {
-    /// It leads shards, or may.
-    Serves,
-    /// It is there and shall not lead.
-    Drained,
-    /// It only votes.
-    Witness,
-    /// The asked site does not reach it.
-    Away,
-    /// It holds no shard.
-    NoMember,
-}
-
-/// A shard at this site.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct ShardStatus {
-    /// Number.
-    pub shard: u16,
-    /// `leader`, `follower`, `candidate`, `learner`, or `none`: this site is no
-    /// member.
-    pub role: String,
-    /// Leading site; 0: none known.
-    pub leader: u16,
-    /// Sites that vote.
-    #[serde(default)]
-    pub voters: Vec<u16>,
-    /// Sites that get the log without a vote.
-    #[serde(default)]
-    pub learners: Vec<u16>,
-    /// Whether a change of voters is under way.
-    #[serde(default)]
-    pub joint: bool,
-    /// Format level.
-    #[serde(default)]
-    pub level: u16,
-    /// Raft term.
-    pub term: u64,
-    /// Highest committed index.
-    pub commit: u64,
-    /// Highest applied index.
-    pub applied: u64,
-    /// Last block in its newest checkpoint; 0: none.
-    #[serde(default)]
-    pub checkpoint: u64,
-    /// Payments held.
-    pub orders: u64,
-    /// Payments without a final state.
-    pub open: u64,
-    /// Payments in doubt.
-    pub in_doubt: u64,
-    /// Payments in front of an operator.
-    pub manual: u64,
-    /// Events that no gateway has taken over yet.
-    #[serde(default)]
-    pub events: u64,
-    /// Seconds since the oldest of them waits.
-    #[serde(default)]
-    pub events_age_s: u64,
-    /// Events that were given up.
-    #[serde(default)]
-    pub events_given_up: u64,
-}
-
-/// Format levels: what is written to disk, as this site sees it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct LevelStatus {
-    /// The one in force.
-    pub in_force: u16,
-    /// The highest one that all members can read.
-    pub possible: u16,
-    /// When it rises by itself, seconds from now; absent: it does not.
-    pub rises_in_s: Option<u64>,
-    /// Members that have not said of late that they can read the newest one.
-    pub held_up_by: Vec<u16>,
-    /// All of that as a sentence.
-    pub text: String,
-}
-
-/// A channel's link.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct ChannelStatus {
-    /// Number.
-    pub number: u16,
-    /// Name.
-    pub name: String,
-    /// Whether it can take requests.
-    pub up: bool,
-    /// Operations without answer.
-    pub in_flight: u64,
-    /// Requests sent since start.
-    pub sent: u64,
-    /// Answers since start.
-    pub answered: u64,
-    /// Operations lost or timed out since start.
-    pub unanswered: u64,
-    /// Why nothing goes over it, when the log means another service by its number.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub misfit: String,
-}
-
-/// A certificate that a site shows.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CertificateStatus {
-    /// `gateways`, `other sites`, `operators`, or `channel` and its name.
-    pub shown_to: String,
-    /// Its file.
-    pub file: String,
-    /// When it ends, Unix milliseconds.
-    pub ends_at_ms: Option<i64>,
-    /// When the next of the authorities ends by which the other side is judged, Unix
-    /// milliseconds.
-    pub authority_ends_at_ms: Option<i64>,
-    /// Why it is not shown, and what it is for is shut; empty: it is.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub refused: String,
-}
-
-/// The log.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct LogStatus {
-    /// `uring` or `blocking`.
-    pub backend: String,
-    /// Segment files.
-    pub segments: u64,
-    /// Bytes of the segments.
-    pub bytes: u64,
-    /// Free bytes of the file system.
-    pub disk_free_bytes: u64,
-    /// Whether only the reserve is left: no new payment is admitted.
-    #[serde(default)]
-    pub disk_full: bool,
-    /// Median of write and fdatasync, microseconds; absent before the first.
-    pub fsync_us_p50: Option<u64>,
-    /// 99th percentile.
-    pub fsync_us_p99: Option<u64>,
-}
 
 /// A payment in doubt or in front of an operator.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -246,7 +32,7 @@ pub struct InDoubt {
     /// The refund that it is about; absent: the payment itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub out_refund_no: Option<String>,
-    /// What is known of the money.
+    /// The last statement about the money.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub said: Option<Said>,
     /// The channel's name in the log or in the site's configuration.
@@ -255,7 +41,7 @@ pub struct InDoubt {
     /// Why it waits.
     #[serde(default)]
     pub why: String,
-    /// What an operator has proposed; only the site that leads the shard knows it.
+    /// An operator's proposal; only the site that leads the shard knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proposed: Option<Proposed>,
 }
@@ -263,9 +49,9 @@ pub struct InDoubt {
 /// A decision that waits for a second operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposed {
-    /// Who proposed it.
+    /// The proposing operator.
     pub operator: String,
-    /// What, as the options of `payswitch admin decide`.
+    /// The decision, as the options of `payswitch admin decide`.
     pub word: String,
     /// Their evidence.
     pub note: String,
@@ -273,7 +59,7 @@ pub struct Proposed {
     pub until_ms: u64,
 }
 
-/// The last word about a charge or a refund that counted.
+/// The last statement that counted about a charge or a refund.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Said {
     /// The statement, as the record in the log names its class; `OPERATORS`: theirs.
@@ -358,7 +144,7 @@ pub struct Explain {
     pub refunded: i64,
     /// Reserved by refunds under way, minor units.
     pub reserved: i64,
-    /// What is known of the newest attempt's money.
+    /// The last statement about the newest attempt's money.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub said: Option<Said>,
     /// There is no payment: the number was cancelled before its pay came. A pay that was signed
@@ -387,206 +173,14 @@ pub struct ExplainRecord {
     pub at_ms: u64,
     /// Kind.
     pub kind: String,
-    /// What it says.
+    /// Its content, as text.
     pub text: String,
-}
-
-/// `GET /v1/merchant`: keys without their material.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct MerchantView {
-    /// Id.
-    pub id: String,
-    /// What it may do at present.
-    pub status: StatusSpec,
-    /// Who suspended it, if somebody did.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub suspended: Option<SuspendedBy>,
-    /// Keys.
-    pub keys: Vec<KeyView>,
-    /// Gateways that may speak for it; empty: all.
-    pub gateways: Vec<String>,
-    /// Ranges; empty: all.
-    pub addresses: Vec<String>,
-    /// Limits in force.
-    pub limits: LimitsSpec,
-    /// What follows when temporary limits end, the next first; the last stays.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub later: Vec<LaterLimits>,
-}
-
-/// An operator has suspended a merchant.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SuspendedBy {
-    /// Who.
-    pub operator: String,
-    /// Why.
-    pub note: String,
-    /// Since when, Unix milliseconds.
-    pub since_ms: u64,
-}
-
-/// Limits that hold from a moment on.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct LaterLimits {
-    /// Unix milliseconds.
-    pub from_ms: u64,
-    /// The limits.
-    pub limits: LimitsSpec,
-}
-
-/// A key without its material.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct KeyView {
-    /// Id on the wire.
-    pub key_id: u32,
-    /// Kind.
-    pub kind: KindSpec,
-}
-
-impl MerchantView {
-    /// A merchant as it is at a moment.
-    pub fn at(merchant: &Merchant, now_ms: u64) -> Self {
-        let key = |key: &crate::engine::merchant::MerchantKey| KeyView {
-            key_id: key.key_id,
-            kind: key.kind.into(),
-        };
-        let ends = merchant.temporary.iter().map(|temporary| temporary.until_ms);
-        let ends = ends.filter(|end| *end > now_ms);
-        Self {
-            id: merchant.mch_id.to_string(),
-            status: merchant.status_now().into(),
-            suspended: merchant.suspended.as_ref().map(|by| SuspendedBy {
-                operator: by.operator.to_string(),
-                note: by.note.to_string(),
-                since_ms: by.since_ms,
-            }),
-            keys: merchant.keys.iter().map(key).collect(),
-            gateways: merchant.gateways.iter().map(ToString::to_string).collect(),
-            addresses: merchant.addresses.iter().map(format_range).collect(),
-            limits: merchant.limits_at(now_ms).into(),
-            later: ends
-                .map(|from_ms| LaterLimits { from_ms, limits: merchant.limits_at(from_ms).into() })
-                .collect(),
-        }
-    }
-}
-
-/// `POST /v1/merchants`: entries as `POST /v1/merchant` takes them, many at once.
-#[derive(Clone, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct MerchantsRequest {
-    /// The entries.
-    pub merchants: Vec<MerchantSpec>,
-}
-
-/// What became of one entry: either of the two.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EntryAnswer {
-    /// Merchant.
-    pub id: String,
-    /// What was done.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub done: Option<String>,
-    /// Why nothing was.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub error: Option<ErrorDetail>,
-}
-
-/// `POST /v1/merchant/suspend`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct SuspendRequest {
-    /// Merchant.
-    pub mch: String,
-    /// It shall make no new payments from now on, or may again.
-    pub suspended: bool,
-    /// Why, at most 32 characters; may only be empty when the suspension ends.
-    #[serde(default)]
-    pub note: String,
 }
 
 /// `POST /v1/level/raise`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RaiseRequest {}
-
-/// `POST /v1/limit`. Absent limits stay as they are.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct LimitRequest {
-    /// Merchant.
-    pub mch: String,
-    /// When the previous limits come back, Unix milliseconds; 0: never.
-    #[serde(default)]
-    pub until_ms: u64,
-    /// Pays per minute.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pay_per_minute: Option<u32>,
-    /// Queries per minute.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub query_per_minute: Option<u32>,
-    /// Refunds per minute.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub refund_per_minute: Option<u32>,
-    /// Operations at once.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub burst: Option<u32>,
-    /// Sum per day, minor units.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub daily_cap: Option<i64>,
-    /// Largest single payment, minor units.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub single_max: Option<i64>,
-    /// Second signature from this amount, minor units.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub second_signature_from: Option<i64>,
-    /// The currency that the three amounts are for; absent: each that has none of its own.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub currency: Option<String>,
-    /// The currency first loses the amounts of its own.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub forget: bool,
-    /// How far the merchant's clocks are ahead of UTC, as `+08:00`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub utc_offset: Option<String>,
-}
-
-impl LimitRequest {
-    /// The engine's change.
-    ///
-    /// # Errors
-    /// Every value that is not allowed.
-    pub fn parse(&self) -> Result<LimitsChange, Vec<Problem>> {
-        let mut problems = Vec::new();
-        let problem =
-            |key: &str, message: &str| Problem { key: key.into(), message: message.into() };
-        if self.burst == Some(0) {
-            problems.push(problem("burst", "0; allowed: from 1"));
-        }
-        if self.forget && self.currency.is_none() {
-            problems.push(problem("forget", "only with currency"));
-        }
-        let amounts = AmountsSpec {
-            daily_cap: self.daily_cap,
-            single_max: self.single_max,
-            second_signature_from: self.second_signature_from,
-        };
-        let code = self.currency.as_deref();
-        let offset = self.utc_offset.as_deref();
-        let change = LimitsChange {
-            pay_per_minute: self.pay_per_minute,
-            query_per_minute: self.query_per_minute,
-            refund_per_minute: self.refund_per_minute,
-            burst: self.burst,
-            amounts: amounts.parse("limits", &mut problems),
-            currency: code.and_then(|code| parse_currency("currency", code, &mut problems)),
-            forget: self.forget,
-            utc_offset_min: offset
-                .and_then(|offset| parse_offset("utc_offset", offset, &mut problems)),
-        };
-        if problems.is_empty() { Ok(change) } else { Err(problems) }
-    }
-}
 
 /// `POST /v1/decide`. The first operator's request is a proposal (status 202);
 /// it is carried out when another operator sends the same decision.
@@ -678,7 +272,7 @@ pub struct TransferRequest {
     pub site: u16,
 }
 
-/// `POST /v1/member`: notes in the log who asked for what; the change itself is
+/// `POST /v1/member`: notes the operator's request in the log; the change itself is
 /// made with `POST /v1/member/step`, shard by shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -715,14 +309,14 @@ pub struct MemberProgress {
 /// The answer to a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Done {
-    /// What was done.
+    /// The result, as text.
     pub done: String,
 }
 
 /// Every answer that is not a success.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorBody {
-    /// What went wrong.
+    /// The error.
     pub error: ErrorDetail,
 }
 

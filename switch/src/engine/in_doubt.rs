@@ -1,19 +1,19 @@
-//! The open set: what is asked next, when, and by which operation
-//! (docs/STATES.md, C11).
+//! Queries channels about open attempts and refunds (docs/STATES.md, C11).
 //!
 //! A case is the volatile work on one open attempt or refund. Its moments live in
 //! a heap; when a case wants to ask it queues at its channel, oldest doubt first,
-//! and asks when the channel is up, has room, and the budget allows. What time
-//! alone decides stands in `deadline.rs`. Nothing here is replicated: a new leader
+//! and asks when the channel is up, has room, and the budget allows. Deadlines
+//! are in `deadline.rs`. Nothing here is replicated: a new leader
 //! opens its own cases.
 
+mod ask;
+mod silence;
+
 use super::Engine;
-use super::attempt::Asked;
-use super::channel_answer::{Statement, decline_reason};
+use super::channel_answer::decline_reason;
 use super::config::ChannelConfig;
 use super::input::{Evidence, Now, Operation};
-use super::mutation::Mutation;
-use super::order::{AttemptState, CancelCause, Class};
+use super::order::AttemptState;
 use super::output::Outputs;
 use super::record::Record;
 use super::refund::REFUSAL_HOLDS_US;
@@ -22,7 +22,7 @@ use super::timer::Heap;
 use protocol::channel::ChannelStatus;
 use protocol::code::{OrderState, Reason, RefundState};
 
-/// What a case is about.
+/// The attempt or refund of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Subject {
     /// The newest attempt of a payment.
@@ -48,7 +48,7 @@ pub(super) struct Case {
     pub(super) unheard_us: u64,
     /// The newest moment of a question that is known to be answered.
     pub(super) heard_us: u64,
-    /// The newest moment of a question that nobody answered in time.
+    /// The newest moment of a question that timed out.
     pub(super) silent_us: u64,
     /// When the charge was last sent, or may have been.
     last_send_us: u64,
@@ -56,7 +56,7 @@ pub(super) struct Case {
     step: u16,
     /// The channel has said that it has the charge, or works on the refund.
     pub(super) known: bool,
-    /// What it last said that it took while the reversal goes on; 0: nothing.
+    /// The amount that the channel last reported as charged during the reversal; 0: none.
     pub(super) took: i64,
     /// Reversals refused.
     refused: u8,
@@ -70,7 +70,7 @@ pub(super) struct Case {
     refusal: Option<(u64, Reason)>,
     /// The next operation is a query although a reversal is under way.
     ask_charge: bool,
-    /// The next question was asked for: it takes no step of the plan.
+    /// The next question is an extra one: it takes no step of the plan.
     extra: bool,
     pub(super) alarmed: bool,
     queued: bool,
@@ -86,8 +86,6 @@ pub(super) struct Resolver {
 const REFUSALS_MAX: u8 = 3;
 /// Where pauses grow they double up to this.
 const PAUSE_MAX_US: u64 = 3_600_000_000;
-/// A channel that gave no answer for this long was away.
-const AWAY_US: u64 = 10_000_000;
 
 impl Resolver {
     pub(super) fn new() -> Self {
@@ -183,8 +181,7 @@ impl Engine {
         self.link_case(closed.subject, NIL);
     }
 
-    /// Books what came back for the case's operation; `answered`: the channel said
-    /// something about it.
+    /// Ends the case's operation; `answered`: the channel said something about it.
     pub(super) fn case_answered(&mut self, case: u32, operation: Operation, answered: bool) {
         let Some(open) = self.resolver.cases.get_mut(case) else { return };
         if operation == Operation::Reverse {
@@ -252,14 +249,14 @@ impl Engine {
         }
     }
 
-    /// No answer that settles anything: what time decides, then the plan.
+    /// The answer settled nothing: applies the deadlines, then plans the next question.
     pub(super) fn go_on(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let case = self.orders[sequence].live.case;
         self.judge(case, now, out);
         self.next_step(case, now);
     }
 
-    /// Plans the next question. One that was only asked for leaves the plan alone.
+    /// Plans the next question. An extra question leaves the plan alone.
     pub(super) fn next_step(&mut self, case: u32, now: Now) {
         let Some(open) = self.resolver.cases.get(case) else { return };
         if open.asked.is_some() || open.queued {
@@ -284,7 +281,7 @@ impl Engine {
                     order.attempt.state == AttemptState::Awaiting && !order.expired(now.wall_us);
                 (payer_may_act, order.attempt.state == AttemptState::Manual)
             }
-            // What the channel works on may take it days. A service's own plan allows for that.
+            // A channel may work on a refund for days. A service's own plan allows for that.
             Subject::Refund(place) => {
                 let refund = self.orders.refunds.get(place);
                 let manual = refund.is_some_and(|refund| refund.state == RefundState::Manual);
@@ -297,7 +294,7 @@ impl Engine {
             return until_us - now.mono_us;
         }
         let plan = match channel {
-            // That a reversal was taken says nothing: what became of the charge does.
+            // An accepted reversal proves nothing; only the state of the charge does.
             Some(channel) if open.ask_charge && channel.service.is_some() => return 1000,
             Some(ChannelConfig { service: Some(service), .. }) if refund => &service.refund_plan_us,
             Some(channel) if payer => &channel.payer_plan_us,
@@ -324,7 +321,7 @@ impl Engine {
         self.start_now(case, now, out);
     }
 
-    /// The reversal was refused: learn what stands.
+    /// The reversal was refused: the next operation queries the charge.
     pub(super) fn ask_charge(&mut self, sequence: u64, now: Now) {
         let case = self.orders[sequence].live.case;
         if let Some(open) = self.resolver.cases.get_mut(case) {
@@ -343,8 +340,7 @@ impl Engine {
         }
     }
 
-    /// Somebody wants a fresh look: one question at once, within the budget and
-    /// beside the plan.
+    /// Asks one extra question at once, within the budget.
     pub(super) fn ask_soon(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let case = self.orders[sequence].live.case;
         let Some(open) = self.resolver.cases.get_mut(case) else { return };
@@ -413,8 +409,8 @@ impl Engine {
         }
     }
 
-    /// Notes that a payment service refused a refund that may have been sent before. Of the
-    /// earlier request that says nothing.
+    /// Notes that a payment service refused a refund that may have been sent before. That says
+    /// nothing about the earlier request.
     pub(super) fn hear_refusal(&mut self, case: u32, evidence: &Evidence, now: Now) {
         let channel = self.resolver.cases.get(case).map_or(0, |open| open.channel);
         if self.service(channel).is_none() {
@@ -428,7 +424,7 @@ impl Engine {
         }
     }
 
-    /// What [`Self::hear_refusal`] has noted.
+    /// The refusal that [`Self::hear_refusal`] has noted.
     pub(super) fn heard_refusal(&self, case: u32) -> Option<(u64, Reason)> {
         self.resolver.cases.get(case).and_then(|open| open.refusal)
     }
@@ -443,7 +439,7 @@ impl Engine {
         self.next_step(case, now);
     }
 
-    /// In front of an operator: asked about on, ever more seldom.
+    /// The case waits for an operator: questions continue, with growing pauses.
     pub(super) fn ask_on_slowly(&mut self, case: u32, now: Now) {
         let Some(open) = self.resolver.cases.get(case) else { return };
         let steps = self.channel(open.channel).map_or(1, |channel| channel.query_plan_us.len());
@@ -491,295 +487,6 @@ impl Engine {
             .collect();
         for place in open {
             self.open_refund_case(place, false, now.mono_us, now);
-        }
-    }
-
-    /// First sends whose answer is overdue.
-    pub(super) fn reply_timeouts(&mut self, now: Now, out: &mut Outputs) {
-        for at in 0..self.channels.len() {
-            let first_query = self.config.channels[at].first_query_after_us;
-            while let Some((sequence, ordinal)) = self.channels[at].replies.pop_due(now.mono_us) {
-                self.channels[at].timeouts += u64::from(self.waits_for_reply(sequence, ordinal));
-                self.silence(sequence, ordinal, now.mono_us + first_query, now, out);
-            }
-        }
-    }
-
-    /// The first send of an attempt stays without answer.
-    fn silence(&mut self, sequence: u64, ordinal: u8, due_us: u64, now: Now, out: &mut Outputs) {
-        if !self.waits_for_reply(sequence, ordinal) {
-            return;
-        }
-        let order = &mut self.orders[sequence];
-        order.live.in_flight = false;
-        let (channel, ending) = (order.attempt.channel, order.live.ending);
-        self.release_in_flight(channel);
-        self.channel_is_silent(channel, now);
-        if ending {
-            return;
-        }
-        if self.mutated(Mutation::TimeoutIsDecline) || self.lacks_offer(&self.orders[sequence]) {
-            return self.hear_nothing(sequence, now, out);
-        }
-        self.doubt(sequence, due_us, now, out);
-    }
-
-    /// The first send of an attempt has no answer, and that decides.
-    fn hear_nothing(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        let silent = Statement::plain(Class::Silent, Reason::None);
-        self.decide(sequence, Asked::Charge, &silent, now, out);
-    }
-
-    fn waits_for_reply(&self, sequence: u64, ordinal: u8) -> bool {
-        self.orders
-            .committed(sequence)
-            .is_some_and(|order| order.live.in_flight && order.attempt.ordinal == ordinal)
-    }
-
-    /// Removes answered sends from the front of the time-out queues.
-    pub(super) fn trim_replies(&mut self) {
-        for at in 0..self.channels.len() {
-            while let Some((_, (sequence, ordinal))) = self.channels[at].replies.front()
-                && !self.waits_for_reply(sequence, ordinal)
-            {
-                self.channels[at].replies.pop();
-            }
-        }
-    }
-
-    /// Nothing that was sent on this link will be answered on it.
-    pub(super) fn link_lost(&mut self, number: u16, now: Now, out: &mut Outputs) {
-        if self.term.is_none() {
-            return;
-        }
-        self.channel_is_silent(number, now);
-        let at = usize::from(number).wrapping_sub(1);
-        while let Some((_, (sequence, ordinal))) =
-            self.channels.get_mut(at).and_then(|channel| channel.replies.pop())
-        {
-            self.silence(sequence, ordinal, now.mono_us, now, out);
-        }
-        for case in self.cases_of(number, |open| open.asked.is_some()) {
-            if let Some(open) = self.resolver.cases.get_mut(case) {
-                open.asked = None;
-            }
-            self.release_in_flight(number);
-            self.next_step(case, now);
-        }
-    }
-
-    fn cases_of(&self, number: u16, which: impl Fn(&Case) -> bool) -> Vec<u32> {
-        let cases = &self.resolver.cases;
-        let fits =
-            |&case: &u32| cases.get(case).is_some_and(|open| open.channel == number && which(open));
-        cases.indexes().filter(fits).collect()
-    }
-
-    pub(super) fn channel_up(&mut self, number: u16, up: bool, now: Now, out: &mut Outputs) {
-        if let Some(channel) = self.live_channel(number) {
-            channel.up = up;
-        }
-        if self.term.is_none() {
-            return;
-        }
-        if up {
-            self.channel_answers(number, now);
-            self.run_ready(number, now, out);
-        } else {
-            self.channel_is_silent(number, now);
-        }
-    }
-
-    /// Nothing came back from the channel in time.
-    fn channel_is_silent(&mut self, number: u16, now: Now) {
-        if let Some(channel) = self.live_channel(number) {
-            channel.silent_us.get_or_insert(now.mono_us);
-        }
-    }
-
-    /// The channel is there. When it was away, everything that waits for it is
-    /// asked about at once, within the budget, and its plan begins anew.
-    pub(super) fn channel_answers(&mut self, number: u16, now: Now) {
-        let Some(channel) = self.live_channel(number) else { return };
-        let Some(silent_us) = channel.silent_us.take() else { return };
-        if now.mono_us.saturating_sub(silent_us) >= AWAY_US {
-            self.ask_all(number, now);
-        }
-    }
-
-    /// Asks about everything that is open at a channel; returns how much it is.
-    pub(super) fn ask_all(&mut self, number: u16, now: Now) -> usize {
-        let cases = self.cases_of(number, |open| open.asked.is_none() && !open.queued);
-        for &case in &cases {
-            if let Some(open) = self.resolver.cases.get_mut(case) {
-                (open.step, open.plan_us) = (0, now.mono_us);
-            }
-            self.queue(case, now);
-        }
-        cases.len()
-    }
-
-    /// Cases that are due, then whatever the channels can take.
-    pub(super) fn work_due(&mut self, now: Now, out: &mut Outputs) {
-        while let Some((case, generation)) = self.resolver.due.pop_due(now.mono_us) {
-            let current = self.resolver.cases.live(case, generation);
-            if current.is_some_and(|open| open.due_us <= now.mono_us) {
-                self.fall_due(case, now, out);
-            }
-        }
-        for number in 1..=self.channels.len() as u16 {
-            self.run_ready(number, now, out);
-        }
-    }
-
-    fn fall_due(&mut self, case: u32, now: Now, out: &mut Outputs) {
-        let Some(open) = self.resolver.cases.get_mut(case) else { return };
-        if let Some(operation) = open.asked.take() {
-            // Its answer is overdue; the next question comes by the plan.
-            open.silent_us = open.asked_us;
-            if operation == Operation::Reverse {
-                // It may be carried out yet: one more must be refused.
-                open.refused = open.refused.min(REFUSALS_MAX - 1);
-            }
-            let channel = open.channel;
-            if let Some(live) = self.live_channel(channel) {
-                live.timeouts += 1;
-            }
-            self.release_in_flight(channel);
-            self.channel_is_silent(channel, now);
-            self.judge(case, now, out);
-            return self.next_step(case, now);
-        }
-        if !self.judge(case, now, out) {
-            return;
-        }
-        let owed = self.owes_question(case, now);
-        let Some(open) = self.resolver.cases.get_mut(case) else { return };
-        if owed {
-            // Silence is followed up by the plan from its start.
-            (open.step, open.plan_us) = (0, now.mono_us);
-        }
-        if open.plan_us <= now.mono_us {
-            self.queue(case, now);
-        } else {
-            self.schedule_next(case, now);
-        }
-    }
-
-    fn queue(&mut self, case: u32, now: Now) {
-        let generation = self.resolver.cases.generation(case);
-        let Some(open) = self.resolver.cases.get_mut(case) else { return };
-        if !std::mem::replace(&mut open.queued, true) {
-            let (since, number) = (open.since_us, open.channel);
-            if let Some(channel) = self.live_channel(number) {
-                channel.ready.push(since, (case, generation));
-            }
-        }
-        self.schedule_deadline(case, now);
-    }
-
-    fn run_ready(&mut self, number: u16, now: Now, out: &mut Outputs) {
-        while self.has_room(number) {
-            let Some(channel) = self.live_channel(number) else { return };
-            let Some((_, (case, generation))) = channel.ready.first() else { return };
-            let waits = self.resolver.cases.live(case, generation).is_some_and(|open| open.queued);
-            let Some(channel) = self.live_channel(number) else { return };
-            if waits && !channel.budget.take(now.mono_us) {
-                return;
-            }
-            channel.ready.pop();
-            if waits {
-                self.ask(case, now, out);
-            }
-        }
-    }
-
-    /// Asks the channel what this case needs next.
-    fn ask(&mut self, case: u32, now: Now, out: &mut Outputs) {
-        let Some(open) = self.resolver.cases.get_mut(case) else { return };
-        open.queued = false;
-        let (subject, number) = (open.subject, open.channel);
-        // What was asked before is superseded; its late answer still counts.
-        if open.asked.take().is_some() {
-            self.release_in_flight(number);
-        }
-        let Some(channel) = self.channel(number) else { return };
-        let timeout = channel.reply_timeout_us;
-        let Some(operation) = self.next_operation(case, channel, now) else {
-            return self.schedule_deadline(case, now);
-        };
-        let takes_turns = channel.service.is_some();
-        let Some(open) = self.resolver.cases.get_mut(case) else { return };
-        let again = open.sent;
-        match operation {
-            Operation::Charge => (open.resend, open.last_send_us) = (false, now.mono_us),
-            Operation::Refund => (open.resend, open.sent) = (false, true),
-            Operation::Query => open.ask_charge = false,
-            Operation::Reverse => {
-                open.reversals = open.reversals.saturating_add(1);
-                open.ask_charge |= takes_turns;
-            }
-            Operation::QueryRefund => {}
-        }
-        (open.asked, open.asked_us) = (Some(operation), now.mono_us);
-        if open.unheard_us == 0 && operation != Operation::Reverse {
-            open.unheard_us = now.mono_us;
-        }
-        if let Some(live) = self.live_channel(number) {
-            live.in_flight += 1;
-        }
-        self.resolver.schedule(case, now.mono_us + timeout);
-        match subject {
-            Subject::Attempt(sequence) => {
-                let ordinal = self.orders[sequence].attempt.ordinal;
-                self.send(number, sequence, operation, ordinal, out);
-            }
-            Subject::Refund(place) => self.send_refund(number, place, operation, again, out),
-        }
-    }
-
-    /// `None` when the case has nothing to ask now.
-    fn next_operation(&self, case: u32, channel: &ChannelConfig, now: Now) -> Option<Operation> {
-        let open = self.resolver.cases.get(case)?;
-        let sequence = match open.subject {
-            Subject::Refund(place) => {
-                let refund = self.orders.refunds.get(place)?;
-                if refund.ending || !refund.is_open() {
-                    return None;
-                }
-                // Operators may be about to say that it failed.
-                if refund.state == RefundState::Manual {
-                    return channel.queryable.then_some(Operation::QueryRefund);
-                }
-                // A refund number moves money once: without queries it is sent again.
-                let again = open.resend || !channel.queryable;
-                return Some(if again { Operation::Refund } else { Operation::QueryRefund });
-            }
-            Subject::Attempt(sequence) => sequence,
-        };
-        let order = &self.orders[sequence];
-        if order.live.ending || order.live.cancelling != CancelCause::None {
-            return None;
-        }
-        let wanted = !order.cancel.is_cancel() && !order.expired(now.wall_us);
-        match order.attempt.state {
-            AttemptState::Reversing if open.ask_charge && channel.queryable => {
-                Some(Operation::Query)
-            }
-            AttemptState::Reversing if self.reverses_too_soon(sequence, now) => {
-                Some(Operation::Query)
-            }
-            AttemptState::Reversing => Some(Operation::Reverse),
-            AttemptState::Started | AttemptState::Unknown | AttemptState::Awaiting => {
-                if channel.idempotent_pay && wanted && (open.resend || !channel.queryable) {
-                    return Some(Operation::Charge);
-                }
-                channel.queryable.then_some(Operation::Query)
-            }
-            AttemptState::Manual if channel.queryable => Some(Operation::Query),
-            // Its wish is on record: whatever became of it, it may be sent again.
-            AttemptState::Manual if order.attempt.reversal_started => Some(Operation::Reverse),
-            _ => None,
         }
     }
 }

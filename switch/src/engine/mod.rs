@@ -19,16 +19,16 @@
 //! | `shut` | numbers cancelled before their payment came |
 //! | `channels`, `accounts` | which service a channel's number means; whose account it charges |
 //! | `signers` | which accounts this site has keys for |
-//! | `offers` | what payers must act on |
+//! | `offers` | QR codes and other data that payers must act on |
 //! | `decision` | what operators say about money, judged and applied |
 //! | `send` | requests to channels |
 //! | `channel_answer`, `attempt`, `late_answer` | channel statements; the transition table; what comes too late |
 //! | `in_doubt`, `deadline`, `timer` | what is open: what is asked, what time decides, what is due when |
 //! | `apply`, `record` | committed records; their bytes |
 //! | `checkpoint` | the whole state as bytes, in slices, and back |
-//! | `outbox`, `waiter` | who is told |
+//! | `outbox`, `waiter` | outcome events; requests that wait for an answer |
 //! | `level` | which rules records are applied by |
-//! | `order`, `orders`, `index`, `slab`, `directory`, `limit`, `daily` | where it is kept |
+//! | `order`, `orders`, `index`, `slab`, `directory`, `limit`, `daily` | the state's data structures |
 //!
 //! The rules are written in docs/STATES.md. Tested in `tests/`: the rules one by one, replay at
 //! every log prefix, and a seeded model with faults that must catch every mutated rule.
@@ -127,15 +127,15 @@ pub struct Engine {
     level: Level,
     /// Which service each channel's number means.
     names: Arc<ChannelNames>,
-    /// What shard 0 says of that.
+    /// The same, as shard 0 has it.
     guide: Arc<ChannelNames>,
     /// Accounts that attempts name.
     accounts: AccountTexts,
     /// Accounts of merchants that have none of their own.
     accounts_of_all: Accounts,
-    /// Who pays, of payments that this leader took and that a payment service may charge.
+    /// The payers of payments that this leader took and that a payment service may charge.
     payers: HashMap<u64, Arc<output::Payer>>,
-    /// What payers must act on, of payments that wait for them.
+    /// Offers, such as QR codes, of payments that wait for their payer.
     offers: HashMap<u64, Arc<Offer>>,
     /// For payments whose channel cannot be asked.
     no_contract: config::ChannelConfig,
@@ -153,10 +153,10 @@ pub struct Engine {
     /// Statements that came while another outcome of their attempt or refund
     /// was proposed and that might contradict it.
     deferred: Vec<(OperationId, Evidence)>,
-    /// What waits for an outcome that may settle its payment.
+    /// Work that waits for an outcome that may settle its payment.
     postponed: Vec<Postponed>,
     contradictions: Contradictions,
-    /// What the site's store has.
+    /// Which payments the site's history store has.
     stored: Stored,
     /// The checkpoint being written.
     freeze: Option<Box<checkpoint::Freeze>>,
@@ -166,7 +166,7 @@ pub struct Engine {
     salt: std::cell::Cell<u8>,
 }
 
-/// What happened, counted on this replica.
+/// Counters of this replica.
 #[derive(Clone, Copy, Default)]
 struct Counters {
     ignored_records: u64,

@@ -3,6 +3,7 @@
 //! network thread, which puts them into the workers' batches.
 
 mod ready;
+mod status;
 
 pub use ready::Hindrance;
 
@@ -22,11 +23,7 @@ use super::certificates::Certificates;
 use super::doubt;
 use super::explain;
 use super::known;
-use super::sites;
-use crate::admin::api::{
-    ChannelStatus, Explain, GivenUpEvent, InDoubt, KnownChannel, LevelStatus, LogStatus,
-    MemberProgress, ShardStatus, Status,
-};
+use crate::admin::api::{Explain, GivenUpEvent, InDoubt, KnownChannel, MemberProgress, Status};
 use crate::admin::control::{Answer, Control, ControlError, Work};
 use crate::clock;
 use crate::config::Config;
@@ -35,13 +32,12 @@ use crate::engine::merchant::Merchant;
 use crate::engine::{Done, Engine, GivenUpEvents, NotDone, Wanted, event_shard};
 use crate::link::links::Links;
 use crate::merchants::Keyed;
-use crate::messages;
 use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::{Exchange, Item};
 use crate::queues::inbox::Inbox;
-use crate::replica::{self, By, ChangeError, Replica, Stage};
-use crate::worker::{Report, Shared};
+use crate::replica::{By, ChangeError, Replica, Stage};
+use crate::worker::Shared;
 
 /// Commands waiting for the network thread; more are refused as busy.
 const COMMANDS_MAX: usize = 256;
@@ -80,7 +76,7 @@ pub struct NodeControl {
 }
 
 impl NodeControl {
-    /// Over what the worker shares.
+    /// Reads the state that the worker shares.
     pub fn new(config: &Config, shared: Arc<Shared>, started: Instant) -> Self {
         let (commands, inbox) = mpsc::channel(COMMANDS_MAX);
         Self {
@@ -119,7 +115,7 @@ impl NodeControl {
         &self.shared.exchange
     }
 
-    /// What is shared about the other sites.
+    /// The shared view of the other sites.
     pub fn cluster_view(&self) -> &Arc<ClusterView> {
         &self.shared.cluster_view
     }
@@ -143,7 +139,7 @@ impl NodeControl {
     pub fn answer(&self, ticket: u64, result: Done) {
         let sender = self.tickets.lock().ok().and_then(|mut tickets| tickets.remove(&ticket));
         if let Some(sender) = sender {
-            // Nobody waits any more: the record stands all the same.
+            // The caller may have left; the record stands all the same.
             drop(sender.send(result));
         }
     }
@@ -248,75 +244,6 @@ impl NodeControl {
         self.hinder(Hindrance::Keys, reason);
     }
 
-    /// The worker's last report, with the gauges set to it: nobody needs them
-    /// more often than somebody looks.
-    fn report(&self) -> Report {
-        let report = self.shared.report.lock().map(|report| report.clone()).unwrap_or_default();
-        let metrics = self.metrics();
-        for shard in &report.shards {
-            let Some(gauges) = metrics.shard(shard.shard) else { continue };
-            gauges.leader.set(shard.leads.into());
-            gauges.term.set(shard.term);
-            gauges.commit_index.set(shard.committed);
-            gauges.applied_index.set(shard.applied);
-            gauges.campaigns.set(shard.counters.campaigns);
-            gauges.elections.set(shard.counters.elections);
-            gauges.transfers.set(shard.counters.transfers);
-            gauges.orders.set(shard.engine.orders);
-            gauges.held.set(shard.engine.held);
-            gauges.open.set(shard.engine.open);
-            gauges.in_doubt.set(shard.engine.in_doubt);
-            gauges.manual.set(shard.engine.manual);
-            gauges.waiters.set(shard.engine.waiters);
-            gauges.outbox.set(shard.engine.outbox);
-            gauges.outbox_age_s.set(age_s(shard.engine.outbox_since_ms));
-            gauges.events_given_up.set(shard.engine.events_given_up);
-            let checkpoint = &shard.checkpoint;
-            let age_us = match checkpoint.index {
-                0 => 0,
-                _ => clock::mono_us().saturating_sub(checkpoint.at_us),
-            };
-            gauges.beyond_log.set(shard.beyond_log);
-            gauges.checkpoint_index.set(checkpoint.index);
-            gauges.checkpoint_age_s.set(age_us / 1_000_000);
-            gauges.checkpoint_ms.set(checkpoint.took_us / 1000);
-        }
-        for number in 1.. {
-            let Some(channel) = metrics.channel(number) else { break };
-            let engines = report.shards.iter().flat_map(|shard| &shard.engine.channels);
-            let engines = engines.filter(|c| c.number == number);
-            channel.in_flight.set(engines.clone().map(|c| u64::from(c.in_flight)).sum());
-            channel.misfit.set(engines.clone().any(|c| c.misfit.is_some()).into());
-        }
-        if let Some(log) = &report.log {
-            let segments =
-                (log.segment + 1).saturating_sub(log.first_segment.max(1)) + log.disk.spares as u64;
-            metrics.log_segments.set(segments);
-            metrics.log_bytes.set(segments * self.segment_bytes);
-            let room = log.room.unwrap_or_default();
-            metrics.disk_free_bytes.set(room.free_bytes);
-            metrics.disk_free_bytes_min.set(room.needed_bytes);
-        }
-        let seconds = |us: u64| us / 1_000_000;
-        metrics.clock_offset_s.set(seconds(clock::host_ahead_us().unsigned_abs()));
-        for site in self.cluster_view().others() {
-            let ahead_ms = self.cluster_view().route(site).and_then(|route| route.clock_ahead_ms());
-            if let Some(peer) = metrics.peer(site) {
-                let holds = report.shards.iter().any(|shard| shard.members.contains(site.into()));
-                peer.member.set(holds.into());
-                peer.clock_offset_s.set(ahead_ms.unwrap_or(0).unsigned_abs() / 1_000);
-            }
-        }
-        metrics.ready.set(self.unready(Work::Payments).is_none().into());
-        metrics.messages_dropped.set(messages::lost());
-        metrics.disk_full.set(self.shared.storage_full.load(Ordering::Relaxed).into());
-        metrics.inbox_batches.set(self.shared.exchange.waiting() as u64);
-        if let Ok(mut certificates) = metrics.certificates.lock() {
-            *certificates = self.certificates.ends();
-        }
-        report
-    }
-
     /// Runs `look` on an engine, on its worker's thread.
     fn inspect(&self, shard: u16, look: impl FnOnce(&Engine) + Send + 'static) -> bool {
         self.commands.try_send((shard, Item::Inspect(Cell::new(Some(Box::new(look)))))).is_ok()
@@ -350,14 +277,6 @@ impl NodeControl {
     }
 }
 
-/// Seconds since a moment in Unix milliseconds; 0: there was none.
-fn age_s(since_ms: u64) -> u64 {
-    match since_ms {
-        0 => 0,
-        _ => (clock::now().wall_us / 1000).saturating_sub(since_ms) / 1000,
-    }
-}
-
 /// Puts operators' commands into the workers' batches.
 pub async fn run_commands(open: Rc<Inbox>, links: Rc<Links>, control: Arc<NodeControl>) {
     let inbox = control.inbox.lock().ok().and_then(|mut inbox| inbox.take());
@@ -379,10 +298,6 @@ fn cannot_charge(links: &Links, command: &AdminCommand) -> Option<String> {
     let named = Some(account).filter(|account| !account.is_empty())?;
     let why = links.cannot_charge(kind.as_str(), named)?;
     Some(format!("{why}: add its keys at every site and send SIGHUP first"))
-}
-
-fn site_numbers(set: u64) -> Vec<u16> {
-    replica::sites(set).map(|site| site as u16).collect()
 }
 
 /// How far a change of members is, for operators.
@@ -421,89 +336,7 @@ impl Control for NodeControl {
     }
 
     fn status(&self) -> Status {
-        let reason = self.unready(Work::Payments).unwrap_or_default();
-        let metrics = self.metrics();
-        let report = self.report();
-        let shards = report.shards.iter().map(|shard| ShardStatus {
-            shard: shard.shard,
-            role: match (shard.leads, shard.candidate) {
-                _ if !shard.members.contains(u64::from(self.site)) => "none",
-                (true, _) => "leader",
-                (false, true) => "candidate",
-                (false, false) if shard.members.is_voter(u64::from(self.site)) => "follower",
-                (false, false) => "learner",
-            }
-            .into(),
-            leader: shard.leader,
-            voters: site_numbers(shard.members.voters),
-            learners: site_numbers(shard.members.learners | shard.members.learners_next),
-            joint: shard.members.is_joint(),
-            level: shard.level,
-            term: shard.term,
-            commit: shard.committed,
-            applied: shard.applied,
-            checkpoint: shard.checkpoint.index,
-            orders: shard.engine.orders,
-            open: shard.engine.open,
-            in_doubt: shard.engine.in_doubt,
-            manual: shard.engine.manual,
-            events: shard.engine.outbox,
-            events_age_s: age_s(shard.engine.outbox_since_ms),
-            events_given_up: shard.engine.events_given_up,
-        });
-        let channels = (1..).map_while(|number| metrics.channel(number).map(|c| (number, c)));
-        let channels = channels.map(|(number, channel)| ChannelStatus {
-            number,
-            name: channel.name.clone(),
-            up: channel.up.value() == 1,
-            in_flight: channel.in_flight.value(),
-            sent: channel.sent.value(),
-            answered: channel.answered.value(),
-            unanswered: channel.lost.value() + channel.timeouts.value(),
-            misfit: report
-                .shards
-                .iter()
-                .flat_map(|shard| &shard.engine.channels)
-                .filter(|of| of.number == number)
-                .find_map(|of| of.misfit)
-                .map(|misfit| misfit.describe(number, &channel.name))
-                .unwrap_or_default(),
-        });
-        Status {
-            site: self.site,
-            version: env!("CARGO_PKG_VERSION").into(),
-            uptime_s: self.started.elapsed().as_secs(),
-            ready: reason.is_empty(),
-            reason,
-            alarms: None,
-            messages_lost: crate::messages::lost(),
-            drained: site_numbers(report.drained),
-            sites: sites::status(self.cluster_view(), &report, self.witnesses),
-            shards: shards.collect(),
-            channels: channels.collect(),
-            certificates: self.certificates.status(),
-            log: LogStatus {
-                backend: report
-                    .log
-                    .map(|log| format!("{:?}", log.disk.backend))
-                    .unwrap_or_default(),
-                segments: metrics.log_segments.value(),
-                bytes: metrics.log_bytes.value(),
-                disk_free_bytes: metrics.disk_free_bytes.value(),
-                disk_full: metrics.disk_full.value() == 1,
-                fsync_us_p50: metrics.fsync.quantile(0.5),
-                fsync_us_p99: metrics.fsync.quantile(0.99),
-            },
-            level: LevelStatus {
-                in_force: report.levels.in_force.number(),
-                possible: report.levels.possible.number(),
-                rises_in_s: report.levels.rises_in_s,
-                text: report.levels.to_string(),
-                held_up_by: report.levels.held_up_by,
-            },
-            connections: metrics.connections.value(),
-            in_flight: metrics.in_flight.value(),
-        }
+        self.site_status()
     }
 
     fn metrics(&self) -> &Metrics {

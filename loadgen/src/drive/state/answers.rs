@@ -1,0 +1,133 @@
+//! Matches answers to their requests, counts them and writes them to the acknowledgement log.
+
+use super::State;
+use crate::acks::{Ack, flag};
+use crate::drive::answer::{Answer, Arrived, decode};
+use crate::drive::known::Known;
+use crate::drive::link::Link;
+use crate::drive::slots::{NO_LINK, uncorrelate};
+use crate::measure::Business;
+use crate::plan::Op;
+use crate::trace::End;
+use protocol::code::{Code, OrderState, RefundState};
+use protocol::frame::Header;
+
+/// Pause before a request goes to another site, or to the same once more.
+const REDIRECT_NS: u64 = 5_000_000;
+
+impl State {
+    /// Takes one answer in; it counts at the next [`State::count_answers`].
+    pub(in crate::drive) fn take(&mut self, header: Header, body: &[u8]) {
+        let (index, n) = uncorrelate(header.correlation);
+        match decode(header.kind, body) {
+            Some(answer) => self.arrived.push(Arrived { index, n, answer }),
+            None => self.measure.malformed += 1,
+        }
+    }
+
+    /// Counts the answers that were taken from a link.
+    pub(in crate::drive) fn count_answers(&mut self, link: &Link, now_ns: u64) {
+        let mut arrived = std::mem::take(&mut self.arrived);
+        arrived.drain(..).for_each(|arrived| self.answer(link, &arrived, now_ns));
+        self.arrived = arrived;
+    }
+
+    fn answer(&mut self, link: &Link, arrived: &Arrived, now_ns: u64) {
+        let &Arrived { index, n, ref answer } = arrived;
+        let Some(slot) = self.slots.get_mut(index, n).map(|slot| *slot) else {
+            if self.echoed(link, n, answer, now_ns) {
+                return;
+            }
+            self.measure.late_replies += 1;
+            // Late, and an acknowledgement all the same.
+            if n < self.next_n {
+                self.record(n, answer, now_ns, 0);
+            }
+            return;
+        };
+        // In a plan only a pay is about the payment of its own number.
+        let requery = slot.own && slot.op == Op::Query;
+        let flags = if requery { flag::REQUERY } else { 0 };
+        if self.sites.is_some() {
+            if self.answer_of_several(link, (index, &slot), answer, flags, now_ns) {
+                return;
+            }
+        } else if slot.link != NO_LINK {
+            link.in_flight.set(link.in_flight.get().saturating_sub(1));
+        }
+        if matches!(answer.code, Code::NotLeader | Code::NoLeader)
+            && now_ns < self.deadline(&slot.sample())
+        {
+            self.send_later(index, &slot, now_ns + REDIRECT_NS);
+            return;
+        }
+        // A payer cannot pay by QR code unless the answer carries the code.
+        let waits = answer.state == Business::Order(OrderState::WaitPayer);
+        if waits
+            && !answer.offers
+            && self.plan.method(self.payment(&slot)) == protocol::code::Method::QrCode
+        {
+            self.measure.malformed += 1;
+        }
+        self.record(n, answer, now_ns, flags);
+        if slot.own && slot.op != Op::BadSignature {
+            self.learn(n, answer, requery);
+        }
+        if slot.own && slot.op != Op::BadSignature || slot.op == Op::Refund {
+            self.expect_event(n, answer);
+        }
+        self.measure.hint(answer.code, answer.retry_after_ms);
+        let told = (answer.code, answer.state);
+        self.measure.answered(slot.sample(), told, link.site, now_ns);
+        let end = End::Answered(answer.code);
+        self.trace(slot.op, self.payment(&slot), slot.planned_ns, end, now_ns);
+        self.slots.remove(index);
+    }
+
+    /// An outcome of a payment or refund that was told has its event.
+    fn expect_event(&mut self, n: u64, answer: &Answer) {
+        let Some(events) = &mut self.events else { return };
+        let is_final = match answer.state {
+            // Cancelled before it came, it has neither payment nor event.
+            Business::Order(OrderState::Closed) => answer.transaction != 0,
+            Business::Order(state) => state.is_final(),
+            Business::Refund(state) => state == RefundState::Success,
+        };
+        if answer.code == Code::Ok && is_final {
+            events.due(n);
+        }
+    }
+
+    fn learn(&mut self, k: u64, answer: &Answer, requery: bool) {
+        let Some(known) = self.known.get_mut(k as usize) else { return };
+        match (answer.code, answer.state) {
+            (Code::Ok, Business::Order(OrderState::Paid)) => *known = Known::Paid,
+            (Code::Ok, Business::Order(state)) if state.is_final() => *known = Known::Over,
+            (Code::Ok, Business::Order(OrderState::WaitPayer)) => *known = Known::Waits,
+            (Code::Ok, _) => {}
+            // A refusal of the pay is final, one of the query only when it says
+            // that the payment never came to be.
+            (Code::OrderNotFound, _) => *known = Known::Over,
+            (code, _) if !requery && !code.retryable() => *known = Known::Over,
+            _ => {}
+        }
+    }
+
+    pub(in crate::drive) fn record(&mut self, n: u64, answer: &Answer, now_ns: u64, flags: u8) {
+        let Some(acks) = &mut self.acks else { return };
+        let replayed = if answer.replayed { flag::REPLAYED } else { 0 };
+        acks.push(&Ack {
+            n,
+            transaction: answer.transaction,
+            amount: answer.amount,
+            refunded: answer.refunded,
+            at_us: now_ns / 1_000,
+            code: answer.code.wire(),
+            state: match answer.state {
+                Business::Order(state) => state.wire(),
+                Business::Refund(state) => state.wire(),
+            },
+            flags: flags | replayed,
+        });
+    }
+}

@@ -1,0 +1,216 @@
+//! The body of `GET /status`. Load generators and scripts read it: fields are only ever added.
+
+use serde::{Deserialize, Serialize};
+
+/// `GET /status`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Status {
+    /// This site.
+    pub site: u16,
+    /// Version of the binary.
+    pub version: String,
+    /// Seconds since start.
+    pub uptime_s: u64,
+    /// Whether it serves.
+    pub ready: bool,
+    /// Why not; empty when it does.
+    pub reason: String,
+    /// Raised alarms, the most urgent first; absent: its version does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alarms: Option<Vec<RaisedAlarm>>,
+    /// Log lines that were dropped because their reader was too slow.
+    #[serde(default)]
+    pub messages_lost: u64,
+    /// Sites that shall not lead.
+    #[serde(default)]
+    pub drained: Vec<u16>,
+    /// Every site of the configuration, as this one sees it.
+    #[serde(default)]
+    pub sites: Vec<SiteStatus>,
+    /// Every shard.
+    pub shards: Vec<ShardStatus>,
+    /// Every channel.
+    pub channels: Vec<ChannelStatus>,
+    /// The certificates that it shows.
+    #[serde(default)]
+    pub certificates: Vec<CertificateStatus>,
+    /// The log.
+    pub log: LogStatus,
+    /// Format levels.
+    #[serde(default)]
+    pub level: LevelStatus,
+    /// Gateway connections.
+    pub connections: u64,
+    /// Unanswered requests.
+    pub in_flight: u64,
+}
+
+/// An alarm that is raised: docs/RUNBOOK.md has a heading for each name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RaisedAlarm {
+    /// Its name, as in the alert rules behind `Payswitch`.
+    pub name: String,
+    /// `page`: a person must look at once; `ticket`: on the next working day.
+    pub severity: String,
+    /// The problem, as text.
+    pub text: String,
+    /// Since when, Unix milliseconds.
+    pub since_ms: u64,
+    /// The command to run first.
+    pub command: String,
+}
+
+/// A site.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiteStatus {
+    /// Number.
+    pub site: u16,
+    /// Its state.
+    pub state: SiteState,
+    /// Since when it is away, Unix milliseconds; absent: it is not, or was not seen since
+    /// the asked site started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub away_since_ms: Option<u64>,
+    /// Shards that it leads.
+    pub leads: u64,
+}
+
+/// The state of a site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SiteState {
+    /// It leads shards, or may.
+    Serves,
+    /// It is there and shall not lead.
+    Drained,
+    /// It only votes.
+    Witness,
+    /// The asked site does not reach it.
+    Away,
+    /// It holds no shard.
+    NoMember,
+}
+
+/// A shard at this site.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ShardStatus {
+    /// Number.
+    pub shard: u16,
+    /// `leader`, `follower`, `candidate`, `learner`, or `none`: this site is no
+    /// member.
+    pub role: String,
+    /// Leading site; 0: none known.
+    pub leader: u16,
+    /// Sites that vote.
+    #[serde(default)]
+    pub voters: Vec<u16>,
+    /// Sites that get the log without a vote.
+    #[serde(default)]
+    pub learners: Vec<u16>,
+    /// Whether a change of voters is under way.
+    #[serde(default)]
+    pub joint: bool,
+    /// Format level.
+    #[serde(default)]
+    pub level: u16,
+    /// Raft term.
+    pub term: u64,
+    /// Highest committed index.
+    pub commit: u64,
+    /// Highest applied index.
+    pub applied: u64,
+    /// Last block in its newest checkpoint; 0: none.
+    #[serde(default)]
+    pub checkpoint: u64,
+    /// Payments held.
+    pub orders: u64,
+    /// Payments without a final state.
+    pub open: u64,
+    /// Payments in doubt.
+    pub in_doubt: u64,
+    /// Payments in front of an operator.
+    pub manual: u64,
+    /// Events that no gateway has taken over yet.
+    #[serde(default)]
+    pub events: u64,
+    /// Seconds since the oldest of them waits.
+    #[serde(default)]
+    pub events_age_s: u64,
+    /// Events that were given up.
+    #[serde(default)]
+    pub events_given_up: u64,
+}
+
+/// Format levels, as this site sees it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct LevelStatus {
+    /// The one in force.
+    pub in_force: u16,
+    /// The highest one that all members can read.
+    pub possible: u16,
+    /// When it rises by itself, seconds from now; absent: it does not.
+    pub rises_in_s: Option<u64>,
+    /// Members that have not said of late that they can read the newest one.
+    pub held_up_by: Vec<u16>,
+    /// All of that as a sentence.
+    pub text: String,
+}
+
+/// A channel's link.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ChannelStatus {
+    /// Number.
+    pub number: u16,
+    /// Name.
+    pub name: String,
+    /// Whether it can take requests.
+    pub up: bool,
+    /// Operations without answer.
+    pub in_flight: u64,
+    /// Requests sent since start.
+    pub sent: u64,
+    /// Answers since start.
+    pub answered: u64,
+    /// Operations lost or timed out since start.
+    pub unanswered: u64,
+    /// Why nothing goes over it, when the log means another service by its number.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub misfit: String,
+}
+
+/// A certificate that a site shows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateStatus {
+    /// `gateways`, `other sites`, `operators`, or `channel` and its name.
+    pub shown_to: String,
+    /// Its file.
+    pub file: String,
+    /// When it ends, Unix milliseconds.
+    pub ends_at_ms: Option<i64>,
+    /// When the next of the authorities ends by which the other side is judged, Unix
+    /// milliseconds.
+    pub authority_ends_at_ms: Option<i64>,
+    /// Why the site does not use it and keeps its endpoint closed; empty: it is in use.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub refused: String,
+}
+
+/// The log.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct LogStatus {
+    /// `uring` or `blocking`.
+    pub backend: String,
+    /// Segment files.
+    pub segments: u64,
+    /// Bytes of the segments.
+    pub bytes: u64,
+    /// Free bytes of the file system.
+    pub disk_free_bytes: u64,
+    /// Whether only the reserve is left: no new payment is admitted.
+    #[serde(default)]
+    pub disk_full: bool,
+    /// Median of write and fdatasync, microseconds; absent before the first.
+    pub fsync_us_p50: Option<u64>,
+    /// 99th percentile.
+    pub fsync_us_p99: Option<u64>,
+}

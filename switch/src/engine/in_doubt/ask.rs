@@ -1,0 +1,175 @@
+//! Due cases queue at their channel, and send their next operation when it has room and budget.
+
+use super::{REFUSALS_MAX, Subject};
+use crate::engine::Engine;
+use crate::engine::config::ChannelConfig;
+use crate::engine::input::{Now, Operation};
+use crate::engine::order::{AttemptState, CancelCause};
+use crate::engine::output::Outputs;
+use protocol::code::RefundState;
+
+impl Engine {
+    /// Queues the cases that are due, then asks as many as the channels can take.
+    pub(in crate::engine) fn work_due(&mut self, now: Now, out: &mut Outputs) {
+        while let Some((case, generation)) = self.resolver.due.pop_due(now.mono_us) {
+            let current = self.resolver.cases.live(case, generation);
+            if current.is_some_and(|open| open.due_us <= now.mono_us) {
+                self.fall_due(case, now, out);
+            }
+        }
+        for number in 1..=self.channels.len() as u16 {
+            self.run_ready(number, now, out);
+        }
+    }
+
+    fn fall_due(&mut self, case: u32, now: Now, out: &mut Outputs) {
+        let Some(open) = self.resolver.cases.get_mut(case) else { return };
+        if let Some(operation) = open.asked.take() {
+            // Its answer is overdue; the next question comes by the plan.
+            open.silent_us = open.asked_us;
+            if operation == Operation::Reverse {
+                // It may be carried out yet: one more must be refused.
+                open.refused = open.refused.min(REFUSALS_MAX - 1);
+            }
+            let channel = open.channel;
+            if let Some(live) = self.live_channel(channel) {
+                live.timeouts += 1;
+            }
+            self.release_in_flight(channel);
+            self.channel_is_silent(channel, now);
+            self.judge(case, now, out);
+            return self.next_step(case, now);
+        }
+        if !self.judge(case, now, out) {
+            return;
+        }
+        let owed = self.owes_question(case, now);
+        let Some(open) = self.resolver.cases.get_mut(case) else { return };
+        if owed {
+            // Silence is followed up by the plan from its start.
+            (open.step, open.plan_us) = (0, now.mono_us);
+        }
+        if open.plan_us <= now.mono_us {
+            self.queue(case, now);
+        } else {
+            self.schedule_next(case, now);
+        }
+    }
+
+    pub(super) fn queue(&mut self, case: u32, now: Now) {
+        let generation = self.resolver.cases.generation(case);
+        let Some(open) = self.resolver.cases.get_mut(case) else { return };
+        if !std::mem::replace(&mut open.queued, true) {
+            let (since, number) = (open.since_us, open.channel);
+            if let Some(channel) = self.live_channel(number) {
+                channel.ready.push(since, (case, generation));
+            }
+        }
+        self.schedule_deadline(case, now);
+    }
+
+    pub(super) fn run_ready(&mut self, number: u16, now: Now, out: &mut Outputs) {
+        while self.has_room(number) {
+            let Some(channel) = self.live_channel(number) else { return };
+            let Some((_, (case, generation))) = channel.ready.first() else { return };
+            let waits = self.resolver.cases.live(case, generation).is_some_and(|open| open.queued);
+            let Some(channel) = self.live_channel(number) else { return };
+            if waits && !channel.budget.take(now.mono_us) {
+                return;
+            }
+            channel.ready.pop();
+            if waits {
+                self.ask(case, now, out);
+            }
+        }
+    }
+
+    /// Asks the channel what this case needs next.
+    pub(super) fn ask(&mut self, case: u32, now: Now, out: &mut Outputs) {
+        let Some(open) = self.resolver.cases.get_mut(case) else { return };
+        open.queued = false;
+        let (subject, number) = (open.subject, open.channel);
+        // The earlier question is superseded; its late answer still counts.
+        if open.asked.take().is_some() {
+            self.release_in_flight(number);
+        }
+        let Some(channel) = self.channel(number) else { return };
+        let timeout = channel.reply_timeout_us;
+        let Some(operation) = self.next_operation(case, channel, now) else {
+            return self.schedule_deadline(case, now);
+        };
+        let takes_turns = channel.service.is_some();
+        let Some(open) = self.resolver.cases.get_mut(case) else { return };
+        let again = open.sent;
+        match operation {
+            Operation::Charge => (open.resend, open.last_send_us) = (false, now.mono_us),
+            Operation::Refund => (open.resend, open.sent) = (false, true),
+            Operation::Query => open.ask_charge = false,
+            Operation::Reverse => {
+                open.reversals = open.reversals.saturating_add(1);
+                open.ask_charge |= takes_turns;
+            }
+            Operation::QueryRefund => {}
+        }
+        (open.asked, open.asked_us) = (Some(operation), now.mono_us);
+        if open.unheard_us == 0 && operation != Operation::Reverse {
+            open.unheard_us = now.mono_us;
+        }
+        if let Some(live) = self.live_channel(number) {
+            live.in_flight += 1;
+        }
+        self.resolver.schedule(case, now.mono_us + timeout);
+        match subject {
+            Subject::Attempt(sequence) => {
+                let ordinal = self.orders[sequence].attempt.ordinal;
+                self.send(number, sequence, operation, ordinal, out);
+            }
+            Subject::Refund(place) => self.send_refund(number, place, operation, again, out),
+        }
+    }
+
+    /// `None` when the case has nothing to ask now.
+    fn next_operation(&self, case: u32, channel: &ChannelConfig, now: Now) -> Option<Operation> {
+        let open = self.resolver.cases.get(case)?;
+        let sequence = match open.subject {
+            Subject::Refund(place) => {
+                let refund = self.orders.refunds.get(place)?;
+                if refund.ending || !refund.is_open() {
+                    return None;
+                }
+                // Operators may be about to say that it failed.
+                if refund.state == RefundState::Manual {
+                    return channel.queryable.then_some(Operation::QueryRefund);
+                }
+                // A refund number moves money once: without queries it is sent again.
+                let again = open.resend || !channel.queryable;
+                return Some(if again { Operation::Refund } else { Operation::QueryRefund });
+            }
+            Subject::Attempt(sequence) => sequence,
+        };
+        let order = &self.orders[sequence];
+        if order.live.ending || order.live.cancelling != CancelCause::None {
+            return None;
+        }
+        let wanted = !order.cancel.is_cancel() && !order.expired(now.wall_us);
+        match order.attempt.state {
+            AttemptState::Reversing if open.ask_charge && channel.queryable => {
+                Some(Operation::Query)
+            }
+            AttemptState::Reversing if self.reverses_too_soon(sequence, now) => {
+                Some(Operation::Query)
+            }
+            AttemptState::Reversing => Some(Operation::Reverse),
+            AttemptState::Started | AttemptState::Unknown | AttemptState::Awaiting => {
+                if channel.idempotent_pay && wanted && (open.resend || !channel.queryable) {
+                    return Some(Operation::Charge);
+                }
+                channel.queryable.then_some(Operation::Query)
+            }
+            AttemptState::Manual if channel.queryable => Some(Operation::Query),
+            // The reversal is in the log, so it may be sent again.
+            AttemptState::Manual if order.attempt.reversal_started => Some(Operation::Reverse),
+            _ => None,
+        }
+    }
+}

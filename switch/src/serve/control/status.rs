@@ -1,0 +1,178 @@
+//! The site's status and gauges, from the worker's last report.
+
+use std::sync::atomic::Ordering;
+
+use super::NodeControl;
+use crate::admin::api::{ChannelStatus, LevelStatus, LogStatus, ShardStatus, Status};
+use crate::admin::control::Work;
+use crate::serve::sites;
+use crate::worker::Report;
+use crate::{clock, messages, replica};
+
+impl NodeControl {
+    /// The worker's last report, with the gauges set to it: they are refreshed only when read.
+    pub(super) fn report(&self) -> Report {
+        let report = self.shared.report.lock().map(|report| report.clone()).unwrap_or_default();
+        let metrics = self.metrics();
+        for shard in &report.shards {
+            let Some(gauges) = metrics.shard(shard.shard) else { continue };
+            gauges.leader.set(shard.leads.into());
+            gauges.term.set(shard.term);
+            gauges.commit_index.set(shard.committed);
+            gauges.applied_index.set(shard.applied);
+            gauges.campaigns.set(shard.counters.campaigns);
+            gauges.elections.set(shard.counters.elections);
+            gauges.transfers.set(shard.counters.transfers);
+            gauges.orders.set(shard.engine.orders);
+            gauges.held.set(shard.engine.held);
+            gauges.open.set(shard.engine.open);
+            gauges.in_doubt.set(shard.engine.in_doubt);
+            gauges.manual.set(shard.engine.manual);
+            gauges.waiters.set(shard.engine.waiters);
+            gauges.outbox.set(shard.engine.outbox);
+            gauges.outbox_age_s.set(age_s(shard.engine.outbox_since_ms));
+            gauges.events_given_up.set(shard.engine.events_given_up);
+            let checkpoint = &shard.checkpoint;
+            let age_us = match checkpoint.index {
+                0 => 0,
+                _ => clock::mono_us().saturating_sub(checkpoint.at_us),
+            };
+            gauges.beyond_log.set(shard.beyond_log);
+            gauges.checkpoint_index.set(checkpoint.index);
+            gauges.checkpoint_age_s.set(age_us / 1_000_000);
+            gauges.checkpoint_ms.set(checkpoint.took_us / 1000);
+        }
+        for number in 1.. {
+            let Some(channel) = metrics.channel(number) else { break };
+            let engines = report.shards.iter().flat_map(|shard| &shard.engine.channels);
+            let engines = engines.filter(|c| c.number == number);
+            channel.in_flight.set(engines.clone().map(|c| u64::from(c.in_flight)).sum());
+            channel.misfit.set(engines.clone().any(|c| c.misfit.is_some()).into());
+        }
+        if let Some(log) = &report.log {
+            let segments =
+                (log.segment + 1).saturating_sub(log.first_segment.max(1)) + log.disk.spares as u64;
+            metrics.log_segments.set(segments);
+            metrics.log_bytes.set(segments * self.segment_bytes);
+            let room = log.room.unwrap_or_default();
+            metrics.disk_free_bytes.set(room.free_bytes);
+            metrics.disk_free_bytes_min.set(room.needed_bytes);
+        }
+        let seconds = |us: u64| us / 1_000_000;
+        metrics.clock_offset_s.set(seconds(clock::host_ahead_us().unsigned_abs()));
+        for site in self.cluster_view().others() {
+            let ahead_ms = self.cluster_view().route(site).and_then(|route| route.clock_ahead_ms());
+            if let Some(peer) = metrics.peer(site) {
+                let holds = report.shards.iter().any(|shard| shard.members.contains(site.into()));
+                peer.member.set(holds.into());
+                peer.clock_offset_s.set(ahead_ms.unwrap_or(0).unsigned_abs() / 1_000);
+            }
+        }
+        metrics.ready.set(self.unready(Work::Payments).is_none().into());
+        metrics.messages_dropped.set(messages::lost());
+        metrics.disk_full.set(self.shared.storage_full.load(Ordering::Relaxed).into());
+        metrics.inbox_batches.set(self.shared.exchange.waiting() as u64);
+        if let Ok(mut certificates) = metrics.certificates.lock() {
+            *certificates = self.certificates.ends();
+        }
+        report
+    }
+
+    pub(super) fn site_status(&self) -> Status {
+        let reason = self.unready(Work::Payments).unwrap_or_default();
+        let metrics = self.metrics();
+        let report = self.report();
+        let shards = report.shards.iter().map(|shard| ShardStatus {
+            shard: shard.shard,
+            role: match (shard.leads, shard.candidate) {
+                _ if !shard.members.contains(u64::from(self.site)) => "none",
+                (true, _) => "leader",
+                (false, true) => "candidate",
+                (false, false) if shard.members.is_voter(u64::from(self.site)) => "follower",
+                (false, false) => "learner",
+            }
+            .into(),
+            leader: shard.leader,
+            voters: site_numbers(shard.members.voters),
+            learners: site_numbers(shard.members.learners | shard.members.learners_next),
+            joint: shard.members.is_joint(),
+            level: shard.level,
+            term: shard.term,
+            commit: shard.committed,
+            applied: shard.applied,
+            checkpoint: shard.checkpoint.index,
+            orders: shard.engine.orders,
+            open: shard.engine.open,
+            in_doubt: shard.engine.in_doubt,
+            manual: shard.engine.manual,
+            events: shard.engine.outbox,
+            events_age_s: age_s(shard.engine.outbox_since_ms),
+            events_given_up: shard.engine.events_given_up,
+        });
+        let channels = (1..).map_while(|number| metrics.channel(number).map(|c| (number, c)));
+        let channels = channels.map(|(number, channel)| ChannelStatus {
+            number,
+            name: channel.name.clone(),
+            up: channel.up.value() == 1,
+            in_flight: channel.in_flight.value(),
+            sent: channel.sent.value(),
+            answered: channel.answered.value(),
+            unanswered: channel.lost.value() + channel.timeouts.value(),
+            misfit: report
+                .shards
+                .iter()
+                .flat_map(|shard| &shard.engine.channels)
+                .filter(|of| of.number == number)
+                .find_map(|of| of.misfit)
+                .map(|misfit| misfit.describe(number, &channel.name))
+                .unwrap_or_default(),
+        });
+        Status {
+            site: self.site,
+            version: env!("CARGO_PKG_VERSION").into(),
+            uptime_s: self.started.elapsed().as_secs(),
+            ready: reason.is_empty(),
+            reason,
+            alarms: None,
+            messages_lost: messages::lost(),
+            drained: site_numbers(report.drained),
+            sites: sites::status(self.cluster_view(), &report, self.witnesses),
+            shards: shards.collect(),
+            channels: channels.collect(),
+            certificates: self.certificates.status(),
+            log: LogStatus {
+                backend: report
+                    .log
+                    .map(|log| format!("{:?}", log.disk.backend))
+                    .unwrap_or_default(),
+                segments: metrics.log_segments.value(),
+                bytes: metrics.log_bytes.value(),
+                disk_free_bytes: metrics.disk_free_bytes.value(),
+                disk_full: metrics.disk_full.value() == 1,
+                fsync_us_p50: metrics.fsync.quantile(0.5),
+                fsync_us_p99: metrics.fsync.quantile(0.99),
+            },
+            level: LevelStatus {
+                in_force: report.levels.in_force.number(),
+                possible: report.levels.possible.number(),
+                rises_in_s: report.levels.rises_in_s,
+                text: report.levels.to_string(),
+                held_up_by: report.levels.held_up_by,
+            },
+            connections: metrics.connections.value(),
+            in_flight: metrics.in_flight.value(),
+        }
+    }
+}
+
+/// Seconds since a moment in Unix milliseconds; 0: there was none.
+fn age_s(since_ms: u64) -> u64 {
+    match since_ms {
+        0 => 0,
+        _ => (clock::now().wall_us / 1000).saturating_sub(since_ms) / 1000,
+    }
+}
+
+fn site_numbers(set: u64) -> Vec<u16> {
+    replica::sites(set).map(|site| site as u16).collect()
+}
