@@ -1,13 +1,12 @@
-//! Whose account at a payment service is charged, and who pays there.
+//! Merchants' accounts at payment services, and the payer details that those services need.
 //!
-//! A merchant has at most one account at each kind of service, set by operators; the one
-//! for all holds for merchants without their own. A charge is made with the account of
-//! the moment, and its attempt keeps it: every later question goes there. From format
-//! level 3 on.
+//! A merchant has at most one account at each kind of service, set by operators. A default account
+//! covers merchants without their own. An attempt keeps the account that was current when it
+//! started, and every later request about it goes there. From format level 3 on.
 //!
-//! Who pays stands in the log for people alone. A service is told once, by the leader
-//! that took the payment, which remembers it until the payment ends; another leader can
-//! ask about a charge and undo it, but starts none there.
+//! The log holds the payer details only for people to read. The leader that accepted the payment
+//! keeps them in memory until the payment ends, and sends them to a service once. Another leader
+//! can query or reverse a charge at that service, but starts none there.
 //!
 //! Tested in `tests/rules/services.rs`.
 
@@ -25,13 +24,13 @@ use std::sync::Arc;
 /// Longest name of an account.
 pub const ACCOUNT_MAX: usize = 70;
 
-/// Whether a text can name an account: printable, and itself in JSON.
+/// Whether a text is a valid account name: printable, and needing no escapes in JSON.
 pub fn is_account(text: &[u8]) -> bool {
     let plain = |byte: &u8| (0x21..0x7f).contains(byte) && !b"\"\\".contains(byte);
     text.len() <= ACCOUNT_MAX && text.iter().all(plain)
 }
 
-/// Accounts by the kind of their service, in its order.
+/// Accounts, sorted by the kind of their service.
 #[derive(Clone, Default)]
 pub(super) struct Accounts(Vec<(ShortText, Arc<str>)>);
 
@@ -44,7 +43,7 @@ impl Accounts {
         self.0.iter().find(|(known, _)| known == kind).map(|(_, account)| account)
     }
 
-    /// Adds the account of a kind behind all others; `false` when it does not belong there.
+    /// Appends an account; `false` if it is empty or its kind is out of order.
     pub(super) fn push(&mut self, kind: ShortText, account: &str) -> bool {
         let follows = self.0.last().is_none_or(|(last, _)| *last < kind) && !account.is_empty();
         if follows {
@@ -53,7 +52,7 @@ impl Accounts {
         follows
     }
 
-    /// Sets or, by an empty text, forgets an account.
+    /// Sets an account; an empty text removes it.
     pub(super) fn put(&mut self, kind: ShortText, account: &str) {
         let known = self.0.binary_search_by_key(&kind, |(known, _)| *known);
         match (known, account.is_empty()) {
@@ -65,8 +64,8 @@ impl Accounts {
     }
 }
 
-/// The accounts that attempts name, each text once. Places mean nothing outside this
-/// replica's memory.
+/// The interned account names that attempts refer to. An index is valid only in this replica's
+/// memory.
 pub(super) struct AccountTexts {
     texts: Vec<Arc<str>>,
     places: HashMap<Arc<str>, u32>,
@@ -74,7 +73,7 @@ pub(super) struct AccountTexts {
 
 impl AccountTexts {
     pub(super) fn new() -> Self {
-        // Place 0: no account.
+        // Index 0: no account.
         Self { texts: vec!["".into()], places: HashMap::from([("".into(), 0)]) }
     }
 
@@ -94,8 +93,8 @@ impl AccountTexts {
 }
 
 impl Engine {
-    /// The account that a new charge over this channel is made with; empty where it needs
-    /// none. `None`: the merchant is not offered the channel.
+    /// The account for a new charge over this channel; empty if the channel needs none. `None`: the
+    /// merchant cannot use the channel.
     #[inline]
     pub(super) fn account(&self, merchant: u32, number: u16) -> Option<&Arc<str>> {
         let contract = self.contract(number);
@@ -108,13 +107,13 @@ impl Engine {
         account.filter(|_| self.level.names_accounts())
     }
 
-    /// What tells a payment service from a native channel.
+    /// The channel's payment service settings; `None` for a native channel.
     pub(super) fn service(&self, number: u16) -> Option<&ServiceConfig> {
         self.contract(number).service.as_ref()
     }
 
-    /// What B keeps for a payment that may be charged at a payment service: at its first
-    /// channel or at a later one.
+    /// The account and client address for the B record, if the payment may be charged at a payment
+    /// service, on its first channel or a later one.
     pub(super) fn for_service(
         &self,
         merchant: u32,
@@ -128,7 +127,7 @@ impl Engine {
         Some((Arc::clone(self.account(merchant, channel)?), client_ip))
     }
 
-    /// A payment is on record that this leader took: it remembers who pays.
+    /// Keeps the payer details of a committed payment that this leader accepted.
     pub(super) fn remember_payer(&mut self, begin: &Begin<'_>) {
         if let Some(ForService { client_ip, .. }) = begin.service {
             let payer = Payer { client_ip, content: begin.content.into() };
@@ -141,7 +140,7 @@ impl Engine {
         !self.contract(channel).hears_payer() || self.payers.contains_key(&sequence)
     }
 
-    /// What a service is asked with about an attempt; `None` where the request says all.
+    /// The extra data for a request about an attempt; `None` if the channel needs none.
     #[inline]
     pub(super) fn ask_service(
         &self,
@@ -187,20 +186,20 @@ impl Engine {
         Some(Arc::new(ServiceRequest { begun_ms, again, ..ServiceRequest::clone(&asked) }))
     }
 
-    /// When a charge that its channel is still busy with is asked about first.
+    /// The time of the first query about a charge that the channel is still processing.
     pub(super) fn first_question_us(&self, channel: u16, now: Now) -> u64 {
         let pause = self.service(channel).map(|_| self.contract(channel).first_query_after_us);
         now.mono_us.saturating_add(pause.unwrap_or_default())
     }
 
-    /// Whether a reversal would come too soon behind the charge.
+    /// Whether the charge is too recent to be reversed.
     pub(super) fn reverses_too_soon(&self, sequence: u64, now: Now) -> bool {
         let attempt = &self.orders[sequence].attempt;
         let age_us = now.wall_us.saturating_sub(attempt.began_ms.saturating_mul(1000));
         self.service(attempt.channel).is_some_and(|service| age_us < service.reverse_not_before_us)
     }
 
-    /// An operator names a merchant's account, or that of all merchants without their own.
+    /// Validates a command that sets a merchant's account or the default account.
     pub(super) fn judge_account(&self, put: &AccountPut) -> Result<(), String> {
         self.level.require(3)?;
         if put.kind.is_empty() || !is_account(put.account.as_bytes()) {

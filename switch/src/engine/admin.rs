@@ -1,5 +1,5 @@
-//! Operators' commands: judged, turned into records, answered when those are
-//! committed. Authentication happened before.
+//! Operator commands: the leader validates them, proposes their records, and answers on commit. The
+//! caller has already authenticated the operator.
 
 use super::entry::Effect;
 use super::in_doubt::Subject;
@@ -105,8 +105,8 @@ impl Engine {
             AdminCommand::Decide { mch_id, out_trade_no, out_refund_no, word, second, notes } => {
                 let about = (&mch_id, &out_trade_no, out_refund_no.as_ref());
                 let subject = self.find_undecided(about)?;
-                // "Not moved" decides about money, too: it frees a reservation, or says
-                // FAILED to a merchant who then takes another number.
+                // "Not moved" is a decision about money too: it frees a reservation, or reports
+                // FAILED to a merchant who then pays under another number.
                 if second.is_empty() || second == operator {
                     return Err("a decision about money needs a second operator".into());
                 }
@@ -133,7 +133,7 @@ impl Engine {
         Ok(None)
     }
 
-    /// The merchant as it is when nothing else comes before the change.
+    /// Validates a change of limits; returns the merchant with only this change applied.
     fn judge_change(&self, edit: &LimitsEdit, now: Now) -> Result<Merchant, String> {
         let place = self.merchants.find(&edit.mch_id).ok_or("no such merchant")?;
         let now_ms = now.wall_us / 1000;
@@ -157,8 +157,8 @@ impl Engine {
         self.level.require(2).map_err(why)
     }
 
-    /// Level 1 knows whole limits only: those that stand, and one temporary set, which
-    /// a change for good writes down again.
+    /// Level 1 records only complete sets of limits: the permanent set and one temporary set. A
+    /// permanent change writes the temporary set again.
     fn put_whole_limits(
         &mut self,
         ticket: u64,
@@ -176,7 +176,7 @@ impl Engine {
         }
         for (limits, until_ms) in puts {
             let (operator, mch_id, limits) = (edit.operator, edit.mch_id, limits.clone());
-            // Every record answers the next ticket: the second answer finds nobody.
+            // Each record pops one ticket. No caller waits for the second answer.
             self.tickets.push_back(ticket);
             let put = LimitsPut { operator, mch_id, limits, until_ms };
             self.propose(now, &Record::LimitsPut(put), out);
@@ -214,7 +214,7 @@ impl Engine {
                 });
                 out.merchants.push(after);
             }
-            // Others came before it in the same moment.
+            // A concurrent change was applied first, and this one no longer fits.
             Err(reason) => {
                 self.counters.ignored_records += 1;
                 self.answer_ticket_with(leads, out, || Err(reason));
@@ -223,7 +223,7 @@ impl Engine {
         Ok(())
     }
 
-    /// The record of the operator that waits longest is applied: what it has changed.
+    /// Tells the longest-waiting operator what the applied record has changed.
     pub(super) fn answer_ticket(
         &mut self,
         leads: bool,
@@ -233,7 +233,7 @@ impl Engine {
         self.answer_ticket_with(leads, out, || Ok(changed()));
     }
 
-    /// As [`Self::answer_ticket`], of a record that may have changed nothing.
+    /// As [`Self::answer_ticket`], for a record that may have changed nothing.
     fn answer_ticket_with(
         &mut self,
         leads: bool,

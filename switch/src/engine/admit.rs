@@ -1,8 +1,8 @@
 //! Pay and query: duplicates, merchant, limits, route; then the BEGIN record.
 //!
-//! A refusal costs no record and leaves the number free. The order in which a
-//! request is judged is fixed: a known number first (its outcome must not
-//! depend on limits), the rate last (a refused request uses no rate).
+//! A refusal writes no record and leaves the number free. The checks run in a fixed order: the
+//! duplicate check first (a known payment's outcome must not depend on limits), the rate limit last
+//! (a refused request uses no rate).
 
 use super::Engine;
 use super::config::RouteRule;
@@ -21,8 +21,8 @@ use protocol::id::{MchId, ShortText};
 use protocol::message::OrderRef;
 use protocol::money::Currency;
 
-/// Why a request is refused, and when to come back (milliseconds; 0: it does
-/// not help, or nobody knows).
+/// A refusal code and the retry delay in milliseconds (0: a retry does not help, or the delay is
+/// unknown).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Refused(pub(super) Code, pub(super) u32);
 
@@ -39,11 +39,11 @@ impl Refused {
     }
 }
 
-/// Of something that is not durable yet nothing can be told, and who asks may not
-/// wait for it: too many do, or it is not theirs.
+/// The refusal for a request about a record that is not durable yet, if the request cannot wait for
+/// the commit: too many requests wait already, or the record is another request's.
 pub(super) const TOO_MANY_ASK: Refused = Refused(Code::Overloaded, BUSY_RETRY_MS);
 
-/// Wait advised when a channel or queue is full or down, milliseconds.
+/// Retry delay when a channel or queue is full or down, milliseconds.
 const BUSY_RETRY_MS: u32 = 200;
 
 impl Engine {
@@ -72,12 +72,12 @@ impl Engine {
             let number = (&pay.digest, &pay.out_trade_no);
             return self.tell_shut(number, Asker::of_pay(pay), now, out);
         }
-        // Behind the known numbers: what was taken before stays so when it is sent again.
+        // After the duplicate check: a payment that was accepted stays accepted on a retry.
         if pay.forbidden_token {
             return Err(Code::InvalidField.into());
         }
         self.judge_expiry(pay, now)?;
-        // Not before: what was accepted in a currency that is none is still told.
+        // After the duplicate check too: an accepted payment in an unknown currency is reported.
         if pay.currency.exponent().is_none() {
             return Err(Code::InvalidField.into());
         }
@@ -99,7 +99,7 @@ impl Engine {
         Ok(())
     }
 
-    /// The merchant's place, on a leader.
+    /// The merchant's index in the directory. Fails unless this replica leads.
     pub(super) fn merchant_of(&self, origin: &Origin) -> Result<u32, Refused> {
         if self.term.is_none() {
             return Err(Code::NotLeader.into());
@@ -107,7 +107,7 @@ impl Engine {
         self.merchants.find(&origin.mch_id).ok_or(Code::UnknownMerchant.into())
     }
 
-    /// A number that is known.
+    /// Handles a pay whose number already has a payment.
     fn pay_again(
         &mut self,
         sequence: u64,
@@ -119,7 +119,7 @@ impl Engine {
         let running = order.state == OrderState::Processing;
         let owner = Owner::Order(sequence);
         if order.fingerprint != pay.fingerprint {
-            // Of what a crash could still forget nobody hears.
+            // Never reveal a payment that a crash could still lose.
             let durable = self.is_durable(owner);
             return Err(if durable { Code::IdempotencyConflict.into() } else { TOO_MANY_ASK });
         }
@@ -177,8 +177,8 @@ impl Engine {
         Ok(())
     }
 
-    /// The first channel of the route that may take this request and has room for it; one that
-    /// needs a pause only if there is no other.
+    /// The first channel of the route that may take this request and has room for it. A channel
+    /// whose account is paused is chosen only if there is no other.
     pub(super) fn choose_channel(
         &self,
         method: Method,
@@ -284,8 +284,8 @@ impl Engine {
         }
     }
 
-    /// Takes the rate of a query that has to wait for the store, so that the merchant's limit
-    /// bounds the reads of the disk too; `false` when the query was refused.
+    /// Takes the rate of a query before it waits for the store, so that the merchant's rate limit
+    /// also bounds disk reads. Returns `false` if the query was refused.
     pub fn prepay_query(&mut self, origin: &Origin, now: Now, out: &mut Outputs) -> bool {
         let taken = self.take_query_rate(origin, false, now);
         taken.map_err(|refused| out.replies.push(refused.reply(origin.waiter))).is_ok()
@@ -331,7 +331,7 @@ impl Engine {
     }
 }
 
-/// A new order as its BEGIN record says.
+/// Builds a new order from its BEGIN record.
 pub(super) fn order_of(begin: &Begin<'_>, merchant: u32) -> Order {
     Order {
         digest: begin.digest,

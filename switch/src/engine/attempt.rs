@@ -1,12 +1,12 @@
-//! The transition table of an attempt: one pure function from state, event and
-//! facts to what must be done (docs/STATES.md, C3 and C8).
+//! The transition table of an attempt: one pure function from state, event and facts to the next
+//! step (docs/STATES.md, C3 and C8).
 //!
-//! It changes nothing by itself. Its whole table, illegal pairs included, is
-//! held by a snapshot in `tests/table.rs`.
+//! The function has no side effects. `tests/table.rs` compares the whole table, illegal pairs
+//! included, with a snapshot.
 
 use super::order::{AttemptState, Class};
 
-/// Which question the channel answered.
+/// The kind of request that the channel answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Asked {
     Charge,
@@ -14,7 +14,7 @@ pub(super) enum Asked {
     Reverse,
 }
 
-/// What a decision depends on besides state and statement.
+/// The inputs of a transition besides state and statement.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Facts {
     /// The channel never charges one number twice.
@@ -25,55 +25,55 @@ pub(super) struct Facts {
     pub(super) fences: bool,
     /// The order is neither cancelled nor expired.
     pub(super) wanted: bool,
-    /// No request sent before can be acted on any more, and no answer given
-    /// before that is still under way.
+    /// The channel can no longer act on any earlier request, and no earlier answer is still in
+    /// transit.
     pub(super) lifetime_over: bool,
-    /// The channel has said that it has the charge: a later "no such number" was
-    /// given earlier, or contradicts it.
+    /// The channel has said that it has the charge. A later "no such number" is then stale or a
+    /// contradiction.
     pub(super) known: bool,
     /// The channel refused the reversal so often that a success stands.
     pub(super) reversal_refused: bool,
-    /// An earlier reversal has no answer yet: this one may be its.
+    /// A reversal is still unanswered, so this answer may belong to an earlier one.
     pub(super) reversal_open: bool,
-    /// In front of an operator only because nobody answered.
+    /// The attempt is MANUAL only because the channel did not answer.
     pub(super) reopens: bool,
     /// A reversal was started in the attempt's life.
     pub(super) reversal_started: bool,
     /// The attempt became void by a confirmed reversal.
     pub(super) void_by_reversal: bool,
-    /// Only the state of a charge settles it, and the payer may still confirm what the
-    /// service does not know yet: time decides when it is reversed.
+    /// Only the state of the charge settles the attempt, and the payer may still confirm a charge
+    /// that the service does not know yet. So a deadline decides when to reverse it.
     pub(super) settled_by_state: bool,
 }
 
-/// What to do about an attempt.
+/// The next step for an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Nothing: the statement is expected or says nothing new.
     Ignore,
     /// Propose this state.
     To(AttemptState),
-    /// In doubt from now on: work it off by the query plan.
+    /// Mark the attempt as in doubt and follow the query plan.
     Doubt,
     /// No answer yet: go on with the plan.
     Wait,
-    /// Other money than was asked for stands while the reversal is under way:
-    /// alarm, and let the reversal finish.
+    /// The channel charged a different amount or currency while the reversal is under way: raise
+    /// the alarm, and let the reversal finish.
     Alarm,
-    /// The channel never had it and it is still wanted: charge again under the
+    /// The channel never received the charge and the order is still wanted: charge again under the
     /// same number.
     Resend,
     /// Start reversing.
     Fence,
-    /// The channel answers again: it is no operator's case any more.
+    /// The channel answers again: the attempt leaves MANUAL.
     Reopen,
-    /// The reversal was refused: ask what stands.
+    /// The reversal was refused: query the state of the charge.
     AskCharge,
-    /// A charge stands that nobody counts: give it back.
+    /// A charge succeeded after its attempt ended: refund it.
     Orphan,
-    /// The payer may still pay a charge that nobody counts: ask what becomes of it.
+    /// The payer may still pay an attempt that has ended: keep querying it.
     Watch,
-    /// A charge that was reversed shows up: verify that it is revoked.
+    /// The channel reports success for a reversed charge: verify the reversal.
     Residue,
     /// A definitive state is contradicted: note it, ask once, alarm.
     Conflict,
@@ -104,7 +104,7 @@ pub(super) fn step(state: AttemptState, asked: Asked, class: Class, facts: &Fact
 
 fn open(state: AttemptState, asked: Asked, class: Class, facts: &Facts) -> Step {
     use AttemptState as S;
-    // Where a statement settles nothing: STARTED enters doubt, the others stay.
+    // If a statement settles nothing, STARTED enters doubt and the other states stay.
     let wait = if state == S::Started { Step::Doubt } else { Step::Wait };
     match class {
         Class::Success => Step::To(S::Succeeded),
@@ -142,20 +142,20 @@ fn not_found(state: AttemptState, facts: &Facts) -> Option<Step> {
 fn reversing(asked: Asked, class: Class, facts: &Facts) -> Step {
     use AttemptState as S;
     match (asked, class) {
-        // Without a fence a wandering charge could still land after the reversal.
+        // Without a fence a delayed charge could still land after the reversal.
         (_, Class::Reversed) if facts.fences || facts.lifetime_over => Step::To(S::Void),
         (Asked::Reverse, Class::Success) if facts.reversal_open => Step::AskCharge,
         (Asked::Reverse, Class::Success) => Step::To(S::Succeeded),
         (Asked::Reverse, Class::Declined) => Step::AskCharge,
         (Asked::Charge | Asked::Query, Class::Declined) => Step::To(S::Void),
-        // Never acted on while the reversal is under way: it must finish first.
+        // A success counts only once the reversal is refused: the reversal must finish first.
         (Asked::Query, Class::Success) if facts.reversal_refused => Step::To(S::Succeeded),
         (Asked::Query, Class::NotFound)
             if facts.settled_by_state && facts.lifetime_over && !facts.known =>
         {
             Step::To(S::Void)
         }
-        // Where a success would stand, other money does: no rule knows what it is.
+        // Where a success would be final, a mismatched one goes to operators: no rule covers it.
         (Asked::Reverse, Class::Integrity) => Step::To(S::Manual),
         (Asked::Query, Class::Integrity) if facts.reversal_refused => Step::To(S::Manual),
         (_, Class::Integrity) => Step::Alarm,
@@ -167,15 +167,15 @@ fn reversing(asked: Asked, class: Class, facts: &Facts) -> Step {
 fn manual(asked: Asked, class: Class, facts: &Facts) -> Step {
     use AttemptState as S;
     match class {
-        // A reversal that wanders may still undo what stands at the moment.
+        // A delayed reversal may still undo the charge.
         Class::Success if facts.reversal_started && facts.reopens => Step::Reopen,
         Class::Success if facts.reversal_started => Step::Ignore,
         Class::Success if asked != Asked::Reverse => Step::To(S::Succeeded),
         Class::Declined if asked != Asked::Reverse => Step::To(S::Declined),
-        // Without a fence only time makes a reversal final, and nobody counts it here.
+        // Without a fence only time makes a reversal final, and MANUAL runs no timer for that.
         Class::Reversed if facts.fences => Step::To(S::Void),
         Class::Reversed if facts.reopens && facts.lifetime_over => Step::To(S::Void),
-        // Only where an answer leads on: else it would come back to the operator.
+        // Reopen only if the answer allows progress, or the attempt would return to MANUAL.
         Class::Pending if facts.reopens && (facts.wanted || facts.reversible) => Step::Reopen,
         Class::NotFound if facts.reopens => match not_found(S::Unknown, facts) {
             Some(Step::Resend | Step::Fence) => Step::Reopen,

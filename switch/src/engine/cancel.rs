@@ -1,8 +1,7 @@
-//! Close, reverse and expiry (docs/STATES.md, C10): the cancel wish.
+//! Cancellation: close, reverse and expiry (docs/STATES.md, C10).
 //!
-//! A wish is durable before anything is sent for it. It never changes an
-//! answered outcome: a paid order is given back by a refund under a number of
-//! its own, and stays PAID.
+//! A cancel is durable before the leader sends anything for it. It never changes an outcome that
+//! was already reported: a paid order is refunded under a separate number, and stays PAID.
 
 use super::Engine;
 use super::admit::{Refused, TOO_MANY_ASK};
@@ -52,8 +51,8 @@ impl Engine {
             return Ok(());
         }
         let first = !self.goes_back(order, order.cancel_wish());
-        // Behind an outcome that ends the order there is nothing to cancel: who asks
-        // hears of it.
+        // If a proposed outcome ends the order, there is nothing to cancel: the caller is told that
+        // outcome.
         let settling = order.live.settling;
         let durable = self.is_durable(owner) && self.cancel_is_durable(sequence);
         if !durable && !self.may_wait(owner) {
@@ -73,7 +72,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Whether a crash could still forget that the order is cancelled, or how it ended.
+    /// Whether the order's cancel or final state is committed, so that a crash cannot lose it.
     pub(super) fn cancel_is_durable(&self, sequence: u64) -> bool {
         let order = &self.orders[sequence];
         self.goes_back(order, order.cancel) || order.state.is_final()
@@ -103,7 +102,7 @@ impl Engine {
     ) {
         let order = &self.orders[sequence];
         let known = order.cancel_wish();
-        // The merchant's wish waits for nothing: it stands behind what is proposed.
+        // A merchant's cancel does not wait for a proposed outcome: it follows it in the log.
         let waits = order.live.ending && cause != CancelCause::Merchant;
         let outranks = cause == CancelCause::Merchant && !self.goes_back(order, known);
         let repeats = known.is_cancel() && cause.is_cancel() && !outranks;
@@ -115,8 +114,8 @@ impl Engine {
             AttemptState::Started | AttemptState::Unknown | AttemptState::Awaiting
         );
         let reversible = self.channel(order.attempt.channel).is_some_and(|c| c.reversible);
-        // An attempt that is only proposed is never sent once a cancel stands behind it,
-        // and what nobody was shown ends with its answer; a proposed cancel reverses already.
+        // No reversal is needed for an attempt that is only proposed (the cancel stops its send),
+        // for one without an offer (it ends with its answer), or if a proposed cancel reverses it.
         let ends = order.live.starting || self.lacks_offer(order);
         let is_first = order.live.cancelling == CancelCause::None;
         let reversing = open && reversible && !ends && is_first;
@@ -184,16 +183,15 @@ impl Engine {
         Ok(())
     }
 
-    /// Answers everyone who waits for the order, now that it settled: final,
-    /// in front of the payer, or in front of an operator.
+    /// Answers the requests that wait for the order, once it is final, WAIT_PAYER or MANUAL.
     pub(super) fn answer_settled(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let state = self.orders[sequence].state;
         if state == OrderState::Processing {
             return;
         }
         let owner = Owner::Order(sequence);
-        // Who asked for a cancel does not want to hear that the payer must act, and
-        // nothing before the wish is durable.
+        // A close or reverse keeps waiting while the payer must act, and until its cancel is
+        // durable.
         let keep_cancels = state == OrderState::WaitPayer || !self.cancel_is_durable(sequence);
         let mut list = self.take_waiters(owner);
         while let Some(wait) = self.next_of_list(&mut list, |w| keep_cancels && w.is_cancel()) {
@@ -208,7 +206,7 @@ impl Engine {
         }
     }
 
-    /// A reverse that was waiting when the order became paid.
+    /// Handles a reverse that was waiting when the order became paid.
     pub(super) fn reverse_settled(
         &mut self,
         sequence: u64,
@@ -232,7 +230,7 @@ impl Engine {
             .find(|(_, r)| r.kind == RefundKind::Reversal && r.state == RefundState::Processing)
             .map(|(place, _)| place);
         match (started, reversal) {
-            // Whose time is over hears of it as soon as it is durable.
+            // A request whose wait has expired is answered as soon as the refund is durable.
             (Ok(()), Some(place)) if wait.overdue => {
                 self.hold(Owner::Refund(place), wait.waiter, false, now);
             }
@@ -250,8 +248,8 @@ impl Engine {
         }
     }
 
-    /// Starts the cancel of those who asked while another outcome was proposed
-    /// that left the order open.
+    /// Starts the cancel for a close or reverse that arrived while an outcome was proposed, if that
+    /// outcome left the order open.
     pub(super) fn cancel_if_asked(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let order = &self.orders[sequence];
         let undecided = !order.state.is_final() && !self.goes_back(order, order.cancel_wish());

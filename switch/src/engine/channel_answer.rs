@@ -17,13 +17,13 @@ use protocol::id::ShortText;
 use protocol::message::Offer;
 use std::sync::Arc;
 
-/// A statement after comparison with what was asked.
+/// A channel's statement after comparison with the request.
 pub(super) struct Statement {
     pub(super) class: Class,
     pub(super) reason: Reason,
     pub(super) amount: i64,
     pub(super) channel_ref: ShortText,
-    /// What the payer must act on.
+    /// The offer that the payer must act on.
     pub(super) offer: Option<Arc<Offer>>,
 }
 
@@ -33,8 +33,8 @@ impl Statement {
     }
 }
 
-/// Most statements set aside while an outcome is proposed; more are dropped,
-/// as the network might have done.
+/// Most statements deferred while an outcome is proposed. Further ones are dropped, as the network
+/// might have dropped them.
 const DEFERRED_MAX: usize = 4096;
 
 impl Engine {
@@ -94,8 +94,8 @@ impl Engine {
         self.decide(sequence, asked, &statement, now, out);
     }
 
-    /// Books the answer of an operation in flight; whether it is the charge's
-    /// first send inside its time-out.
+    /// Marks an operation in flight as answered. Returns whether it is the charge's first send,
+    /// within its time-out.
     fn answered(&mut self, operation: OperationId, evidence: &Evidence, now: Now) -> bool {
         let order = &mut self.orders[operation.sequence];
         let (channel, case) = (order.attempt.channel, order.live.case);
@@ -112,8 +112,7 @@ impl Engine {
         first
     }
 
-    /// Compares a statement with what was asked; `None` when it is about
-    /// something else.
+    /// Compares a statement with the request; `None` if it is about something else.
     fn compare(
         &mut self,
         operation: OperationId,
@@ -124,7 +123,7 @@ impl Engine {
         let order = &self.orders[operation.sequence];
         let mut offer = None;
         let (status, detail, charge_no, amount, currency, channel_ref) = match evidence {
-            // Only the first send proves it: an earlier one may be under way.
+            // "Not sent" is proof only for the first send: else an earlier one may be in transit.
             Evidence::NotSent if first_life => {
                 return Some(Statement::plain(Class::NotSent, Reason::NotSent));
             }
@@ -140,11 +139,11 @@ impl Engine {
             }
         };
         let number_fits = *charge_no == charge_number(&order.digest, operation.ordinal);
-        // The newest attempt may count with another amount, by the operators' word.
+        // Operators may have decided a different amount for the newest attempt.
         let newest = operation.ordinal == order.attempt.ordinal;
         let expected = if newest { order.counted() } else { order.amount };
         let money_fits = amount == expected && currency == order.currency;
-        // Of another charge, or in another currency: no amount of this payment.
+        // An amount for another charge or in another currency is not this payment's.
         let names_it = number_fits && currency == order.currency;
         let amount = if names_it || !self.level.keeps_what_moved() { amount } else { 0 };
         let (class, reason) = match status {
@@ -164,7 +163,7 @@ impl Engine {
         Some(Statement { class, reason, amount, channel_ref, offer })
     }
 
-    /// The open newest attempt: ask the table and act.
+    /// Looks up a statement about the open newest attempt in the table, and takes the step.
     pub(super) fn decide(
         &mut self,
         sequence: u64,
@@ -265,7 +264,7 @@ impl Engine {
             wanted: !order.cancel_wish().is_cancel() && !order.expired(now.wall_us),
             lifetime_over,
             known: self.case_is_known(case),
-            // What is only closed was not paid before: a success stands.
+            // The service closes only unpaid orders, so a success is final.
             reversal_refused: reversal_refused || self.brings_offers(channel.number),
             reversal_open: self.reversal_is_open(case),
             reopens: self.level.reopens() && order.attempt.class == Class::BudgetSpent,
@@ -311,7 +310,7 @@ impl Engine {
             && order_state == OrderState::Processing
             && let Ok(channel) = self.next_channel(sequence)
         {
-            // Behind its proof in the same block: one commit less to wait for.
+            // The next attempt follows its proof in the same block, which saves one commit.
             self.start_next(sequence, channel, now, out);
         }
         if self.mutated(Mutation::AnswerBeforeCommitted) {
@@ -322,7 +321,7 @@ impl Engine {
         }
     }
 
-    /// What the order becomes when its newest attempt becomes `to`.
+    /// The order's state and reason after its newest attempt becomes `to`.
     fn order_after(
         &self,
         sequence: u64,
@@ -335,7 +334,7 @@ impl Engine {
         match to {
             AttemptState::Awaiting => (OrderState::WaitPayer, Reason::None),
             AttemptState::Manual => (OrderState::Manual, statement.reason),
-            // Money stands although it is not wanted: it goes back first.
+            // The order is cancelled but was charged: the refund comes first.
             AttemptState::Succeeded if self.goes_back(order, wish) => {
                 (OrderState::Processing, Reason::None)
             }
@@ -379,15 +378,15 @@ impl Engine {
         }
     }
 
-    /// Sets a statement aside until what is proposed is applied: it might
-    /// contradict it.
+    /// Defers a statement until the proposed outcome is applied, because it might contradict that
+    /// outcome.
     pub(super) fn defer(&mut self, operation: OperationId, evidence: &Evidence) {
         if self.deferred.len() < DEFERRED_MAX {
             self.deferred.push((operation, evidence.clone()));
         }
     }
 
-    /// Statements that were set aside, once nothing is proposed about them.
+    /// Processes the deferred statements again; those with a proposed outcome stay deferred.
     pub(super) fn hear_deferred(&mut self, now: Now, out: &mut Outputs) {
         if self.deferred.is_empty() {
             return;
@@ -398,7 +397,7 @@ impl Engine {
     }
 }
 
-/// Whether the channel said something, be it that it does not know yet.
+/// Whether the channel answered, even if only that it has no result yet.
 pub(super) fn is_answer(evidence: &Evidence) -> bool {
     match evidence {
         Evidence::Answered { status, .. } => *status != ChannelStatus::Unavailable,

@@ -1,15 +1,14 @@
-//! Which service a channel's number means.
+//! Channel names: the log records which service each channel number stands for.
 //!
-//! The log names a payment's channel by its number in the configuration. Were that
-//! another service after an edit, a charge that one service did would be asked for,
-//! and done again, at the other one. So the log keeps the name of every number: the
-//! leader writes it down before anything that rests on the number, and a site whose
-//! configuration has another name there uses that channel as if it had none (C14 in
-//! docs/STATES.md). Addresses may differ: they are no part of what a service is.
+//! The log identifies a payment's channel by its number in the configuration. If an edit gave that
+//! number to another service, the leader would query a charge at the wrong service and repeat it
+//! there. So the leader logs the name of every number before any record that uses the number. A
+//! site whose configuration has another name there treats the channel as missing (C14 in
+//! docs/STATES.md). Addresses may differ: they do not identify a service.
 //!
-//! Each shard has names of its own, since no other log is level with its payments.
-//! Those of shard 0 guide the other ones: a number that is new to a shard is judged
-//! by them, and what operators rename there is renamed everywhere.
+//! Each shard keeps its own names, because no other log is ordered with its payments. Shard 0 is
+//! the reference for the others: a number that is new to a shard is checked against its names, and
+//! a rename in shard 0 is copied to every shard.
 //!
 //! Tested in `tests/rules/channels.rs`.
 
@@ -25,22 +24,22 @@ use protocol::id::ShortText;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The service that a number means.
+/// The name of the service behind a channel number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChannelName {
     /// The channel's number.
     pub channel: u16,
     /// Its name.
     pub name: ShortText,
-    /// How often operators have said that it is the same service under another name.
+    /// How often operators have renamed the service.
     pub renames: u32,
 }
 
-/// What the log knows of the channels, by number.
+/// The channel names in the log, by number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChannelNames(Vec<ChannelName>);
 
-/// What is at a channel.
+/// A channel and the count of its open payments and refunds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChannelUse {
     /// Its number.
@@ -51,12 +50,12 @@ pub struct ChannelUse {
     pub open: u64,
 }
 
-/// Why a channel of the configuration is not the one that the log means.
+/// A mismatch between a configured channel and the names in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Misfit {
-    /// Its number is that of this service.
+    /// The log gives the channel's number to the service of this name.
     Number(ShortText),
-    /// The service has this number.
+    /// The log has the service under this other number.
     Service(u16),
 }
 
@@ -71,8 +70,8 @@ impl FromIterator<(u16, ShortText)> for ChannelNames {
 }
 
 impl Misfit {
-    /// What is wrong and what to do, for operators, about the channel that a configuration
-    /// has under this number and name.
+    /// Describes the mismatch and its remedy for operators. `number` and `name` are those of the
+    /// configured channel.
     pub fn describe(&self, number: u16, name: &str) -> String {
         match self {
             Self::Number(known) => format!(
@@ -98,7 +97,7 @@ impl ChannelNames {
         self.0.iter().find(|known| known.channel == channel)
     }
 
-    /// What speaks against the channel that a configuration has under this number.
+    /// The mismatch, if any, between these names and a configured number and name.
     pub fn misfit(&self, channel: u16, name: &str) -> Option<Misfit> {
         match self.of(channel) {
             Some(known) if known.name.as_str() == name => None,
@@ -110,7 +109,7 @@ impl ChannelNames {
         }
     }
 
-    /// Takes a name over; `false` when what is known is as new.
+    /// Stores a name; `false` if the stored one is at least as recent.
     fn put(&mut self, name: ChannelName) -> bool {
         match self.0.binary_search_by_key(&name.channel, |known| known.channel) {
             Ok(at) if name.renames > self.0[at].renames => self.0[at] = name,
@@ -120,7 +119,7 @@ impl ChannelNames {
         true
     }
 
-    /// Adds a name behind all others; `false` when it does not belong there.
+    /// Appends a name; `false` if its number is out of order.
     pub(super) fn push(&mut self, name: ChannelName) -> bool {
         let follows = self.0.last().is_none_or(|last| last.channel < name.channel);
         if follows {
@@ -130,8 +129,8 @@ impl ChannelNames {
     }
 }
 
-/// How a payment is treated whose channel cannot be asked: not at all, and after the
-/// usual times there is an alarm, and it is in front of an operator.
+/// The settings for a payment whose channel cannot be used here. Nothing is sent; after the usual
+/// delays the alarm is raised and the payment becomes MANUAL.
 pub(super) fn no_contract() -> ChannelConfig {
     const MINUTE_US: u64 = 60_000_000;
     ChannelConfig {
@@ -156,9 +155,9 @@ pub(super) fn no_contract() -> ChannelConfig {
     }
 }
 
-/// Wait advised where another site, or an operator, has to help, milliseconds.
+/// Retry delay when another site or an operator has to step in, milliseconds.
 const ELSEWHERE_RETRY_MS: u32 = 5_000;
-/// Wait advised when a channel is full or down, milliseconds.
+/// Retry delay when a channel is full or down, milliseconds.
 const BUSY_RETRY_MS: u32 = 200;
 
 impl Engine {
@@ -176,7 +175,7 @@ impl Engine {
         }
     }
 
-    /// What speaks against a channel of this site's configuration.
+    /// The mismatch, if any, between a channel of this site's configuration and the log.
     pub fn misfit(&self, channel: &ChannelConfig) -> Option<Misfit> {
         let (number, name) = (channel.number, channel.name.as_str());
         if self.names.of(number).is_some() {
@@ -185,14 +184,14 @@ impl Engine {
         self.names.misfit(number, name).or_else(|| self.guide.misfit(number, name))
     }
 
-    /// Whether every channel of this site's configuration is the one that the log means, and has
-    /// the keys that the shard needs.
+    /// Whether every channel of this site's configuration matches its name in the log, and has the
+    /// keys that the shard needs.
     pub fn fits(&self) -> bool {
         self.channels.iter().all(|channel| channel.fits && channel.signers.has_all())
     }
 
-    /// The channels that the log knows and what is open at each, by number. Walks over
-    /// all that is open.
+    /// The channels in the log with their counts of open payments and refunds, by number. Walks
+    /// over all open payments.
     pub fn channel_uses(&self) -> Vec<ChannelUse> {
         let mut open: BTreeMap<u16, u64> =
             self.names.iter().map(|known| (known.channel, 0)).collect();
@@ -244,18 +243,18 @@ impl Engine {
         (1..).zip(self.channels.iter_mut().map(|channel| std::mem::take(&mut channel.timeouts)))
     }
 
-    /// Takes over what shard 0 knows of the channels.
+    /// Adopts the channel names of shard 0 as the reference.
     pub fn heed(&mut self, names: &Arc<ChannelNames>, now: Now, out: &mut Outputs) {
         self.guide = Arc::clone(names);
         self.compare_channels(now, out);
     }
 
-    /// The contract of an operation's channel, also when it cannot be asked here.
+    /// The contract of a channel, or the fallback if the channel cannot be used here.
     pub(super) fn contract(&self, number: u16) -> &ChannelConfig {
         self.channel(number).unwrap_or(&self.no_contract)
     }
 
-    /// Whether money can go back over the channel of a payment now.
+    /// Checks that the payment's channel can take a refund now.
     pub(super) fn judge_channel(&mut self, sequence: u64, now: Now) -> Result<(), Refused> {
         let attempt = &self.orders[sequence].attempt;
         let (number, account) = (attempt.channel, self.accounts.text(attempt.account));
@@ -270,7 +269,7 @@ impl Engine {
         } else if self.is_configured(number) {
             Err(Refused(Code::ChannelUnavailable, ELSEWHERE_RETRY_MS))
         } else {
-            // Asking again does not help before an operator has brought it back.
+            // A retry does not help until an operator configures the channel again.
             Err(Code::NoRoute.into())
         }
     }
@@ -280,8 +279,8 @@ impl Engine {
         (1..=self.config.channels.len()).contains(&usize::from(number))
     }
 
-    /// As [`Self::look_at_channels`]. The leader also writes down what the log lacks, in
-    /// front of whatever will rest on it.
+    /// As [`Self::look_at_channels`]. The leader also proposes the names that the log lacks, ahead
+    /// of any record that depends on them.
     pub(super) fn compare_channels(&mut self, now: Now, out: &mut Outputs) {
         self.look_at_channels();
         if self.term.is_none() || !self.level.names_channels() {
@@ -303,7 +302,7 @@ impl Engine {
         }
     }
 
-    /// The names of a checkpoint.
+    /// Restores the names from a checkpoint.
     pub(super) fn restore_channel_names(&mut self, names: ChannelNames) {
         self.names = Arc::new(names);
         self.look_at_channels();
@@ -328,7 +327,7 @@ impl Engine {
         }
     }
 
-    /// An operator says that a number's service has another name.
+    /// Validates an operator's rename of a channel, and returns the new entry.
     pub(super) fn rename_channel(
         &mut self,
         number: u16,

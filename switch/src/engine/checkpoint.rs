@@ -1,10 +1,9 @@
-//! The committed state of a shard as bytes, and back.
+//! Checkpoints: the committed state of a shard, serialized and restored.
 //!
-//! The bytes are canonical: every replica that applied the same blocks writes
-//! the same ones, whatever it led, restarted from or was restored from, down to
-//! the borders of the chunks. Their last sum is therefore the state's hash.
-//! Nothing volatile is in them: no proposal, waiter, case, delivery or admitted
-//! limit.
+//! The bytes are canonical: all replicas that applied the same blocks write the same bytes and
+//! chunk borders, whether they led, restarted or were restored. The last chunk's sum is therefore
+//! the state's hash. A checkpoint holds nothing volatile: no proposals, waiters, cases, deliveries
+//! or admitted limits.
 //!
 //! ## Bytes
 //! A checkpoint is a sequence of chunks of at most 256 KiB, little endian:
@@ -24,30 +23,26 @@
 //! | 32 | SHA-256(sum of the chunk before, zeros at first; bytes 0-31; body) | 32 bytes |
 //! | 64 | body | |
 //!
-//! One head (payments u64, merchants u32, ignored records, attempts and refunds
-//! in front of an operator, and the sites that shall not lead, u64 each; from level 2 on the
-//! channels' names behind a count, u16, and from level 3 on the accounts of merchants without
-//! their own), the merchants in the order in which they were created, the numbers that are shut in the order of their digests (from
-//! level 2 on), the payments in the order of their sequence (from level 4 on those that are not
-//! settled, each behind its sequence, u64), the events that were
-//! given up, oldest first (from level 2 on), one end without
-//! items. An item never crosses a chunk; a chunk is closed by the first item that
-//! does not fit. Items are written by `encode.rs` and read by `restore.rs`, field
-//! by field in the same order. Events that are not delivered stand with their
-//! payment; the key index and everything else that follows is built anew.
+//! The head comes first: payments (u64), merchants (u32), then ignored records, MANUAL attempts,
+//! MANUAL refunds and drained sites (u64 each). Level 2 adds the count of given-up events (u64) and
+//! the channel names after a count (u16). Level 3 adds the default accounts. Then follow the
+//! merchants in order of creation, the shut numbers by digest (from level 2 on), the payments by
+//! sequence (from level 4 on only unsettled ones, each after its sequence, u64), the given-up
+//! events, oldest first (from level 2 on), and one end without items. An item never crosses a
+//! chunk: the first item that does not fit closes the chunk. `encode.rs` writes the items and
+//! `restore.rs` reads them, field by field in the same order. Undelivered events are stored with
+//! their payment. The key index and all other derived data are rebuilt on restore.
 //!
 //! ## Slices
-//! A worker must not stand still for a large shard. [`Engine::begin_checkpoint`]
-//! freezes the state as it is and writes the head, the merchants (limits in
-//! use change with every payment; they are few) and the numbers that are shut. [`Engine::checkpoint_slice`]
-//! writes some payments at a time. When a record is about to change a payment
-//! that is not written yet, its bytes as they were are kept aside and written
-//! in its turn. From level 4 on a slice also has the rows for the store, of payments that are
-//! settled. Every record is about one payment, so that one look per record
-//! is all it costs while no checkpoint runs, and one encoding per *touched*
-//! payment while one does. Memory: about 250 bytes per payment that is older than
-//! the checkpoint and changes before its turn; the payments begun meanwhile are
-//! not looked at.
+//! A large shard must not stall the worker. [`Engine::begin_checkpoint`] freezes the state and
+//! writes the head, the merchants (they are few, and their usage changes with every payment) and
+//! the shut numbers. [`Engine::checkpoint_slice`] writes a few payments at a time; from level 4 on
+//! it also yields the store's rows for settled payments. The rest is copy-on-write: before a record
+//! changes a payment that is not written yet, the engine saves the payment's bytes and writes those
+//! in its turn. Every record is about one payment, so the cost is one check per record while no
+//! checkpoint runs, and one encoding per *touched* payment while one does. Memory: about 250 bytes
+//! per payment that is older than the checkpoint and changes before its turn. Payments begun after
+//! the checkpoint are ignored.
 //!
 //! Tested in `tests/checkpoint.rs` and, on every block of every seed of the
 //! model, in `tests/replicas.rs`.
@@ -72,7 +67,7 @@ const HEADER_LEN: usize = 64;
 /// The part of the header that is summed.
 const SUMMED_LEN: usize = 32;
 
-/// What a chunk holds.
+/// The kind of items in a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 enum Kind {
@@ -84,14 +79,14 @@ enum Kind {
     GivenUp = 6,
 }
 
-/// How far a checkpoint has come.
+/// The progress of a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Slice {
-    /// None was begun.
+    /// No checkpoint is under way.
     None,
     /// There is more to write.
     More,
-    /// That was the end.
+    /// The checkpoint is complete.
     Done {
         /// The state's hash.
         hash: [u8; 32],
@@ -107,7 +102,7 @@ pub(super) struct Freeze {
     next: u64,
     /// The first payment that did not exist yet.
     end: u64,
-    /// Payments that changed before their turn, as they were.
+    /// The saved bytes of payments that changed before their turn.
     kept: HashMap<u64, Kept>,
     /// Events that were given up, newest first.
     given_up: Vec<UndeliveredEvent>,
@@ -132,7 +127,7 @@ impl Freeze {
         })
     }
 
-    /// Whether the payment's turn comes yet.
+    /// Whether the payment is still to be written.
     fn awaits(&self, sequence: u64) -> bool {
         let early = self.early.as_slice();
         (self.next..self.end).contains(&sequence) || early.binary_search(&sequence).is_ok()
@@ -143,12 +138,12 @@ impl Freeze {
     }
 }
 
-/// What a slice finds for the store.
+/// A slice's results for the store.
 #[derive(Default)]
 pub(super) struct Aside {
     /// Settled payments, as [`super::rows`] reads them.
     pub(super) rows: Vec<u8>,
-    /// The other ones.
+    /// The sequences of the payments that are not settled.
     pub(super) outside: Vec<u64>,
 }
 
@@ -172,7 +167,7 @@ impl Chunks {
         Self { version, shard, applied, number, kind, items, buffer, sum: [0; 32] }
     }
 
-    /// Adds what `write` appends, as one item.
+    /// Adds the bytes that `write` appends as one item.
     fn item(&mut self, kind: Kind, out: &mut dyn FnMut(&[u8]), write: impl FnOnce(&mut Vec<u8>)) {
         if kind != self.kind {
             self.close(self.buffer.len(), out);
@@ -187,7 +182,7 @@ impl Chunks {
         self.items += 1;
     }
 
-    /// Closes the chunk before `end`; what follows begins the next one.
+    /// Closes the chunk at `end`; the remaining bytes begin the next one.
     fn close(&mut self, end: usize, out: &mut dyn FnMut(&[u8])) {
         let header = &mut self.buffer[..HEADER_LEN];
         header[..4].copy_from_slice(&MAGIC);
@@ -205,7 +200,7 @@ impl Chunks {
         (self.number, self.items) = (self.number + 1, 0);
     }
 
-    /// Closes what is open and writes the end.
+    /// Closes the open chunk and writes the end chunk.
     fn end(&mut self, out: &mut dyn FnMut(&[u8])) -> [u8; 32] {
         self.close(self.buffer.len(), out);
         self.kind = Kind::End;
@@ -223,8 +218,8 @@ fn sum_of(before: &[u8; 32], chunk: &[u8]) -> [u8; 32] {
 }
 
 impl Engine {
-    /// Writes the committed state at once, chunk by chunk, and returns its
-    /// hash. See [`Self::begin_checkpoint`] for doing it beside the work.
+    /// Writes the whole committed state in one call, chunk by chunk, and returns its hash. See
+    /// [`Self::begin_checkpoint`] for the incremental way.
     pub fn checkpoint(&self, out: &mut dyn FnMut(&[u8])) -> [u8; 32] {
         let mut freeze = self.freeze_now(out);
         self.write_payments(&mut freeze, u64::MAX, &mut Aside::default(), out);
@@ -237,10 +232,10 @@ impl Engine {
         self.checkpoint(&mut |_| {})
     }
 
-    /// Begins a checkpoint of the state as it is now and returns its index. One
-    /// that was under way is given up.
+    /// Begins a checkpoint of the current state and returns its index. Abandons any checkpoint
+    /// under way.
     pub fn begin_checkpoint(&mut self, out: &mut dyn FnMut(&[u8])) -> u64 {
-        // First, so that the memory of the old one is free before.
+        // Free the old checkpoint's memory before allocating the new one.
         self.freeze = None;
         let freeze = self.freeze_now(out);
         self.stored.expect(self.level.forgets().then_some(freeze.end));
@@ -248,8 +243,8 @@ impl Engine {
         self.applied
     }
 
-    /// Writes the next `payments` payments of the checkpoint under way. What it found for the
-    /// store is in [`Self::checkpoint_rows`] then.
+    /// Writes the next `payments` payments of the checkpoint under way. [`Self::checkpoint_rows`]
+    /// then returns the rows for the store.
     pub fn checkpoint_slice(&mut self, payments: u64, out: &mut dyn FnMut(&[u8])) -> Slice {
         let Some(mut freeze) = self.freeze.take() else { return Slice::None };
         let mut aside = Aside::default();
@@ -262,13 +257,13 @@ impl Engine {
         Slice::More
     }
 
-    /// Gives up the checkpoint under way.
+    /// Abandons the checkpoint under way.
     pub fn abandon_checkpoint(&mut self) {
         self.freeze = None;
         self.stored.expect(None);
     }
 
-    /// The state of a checkpoint; a follower until told otherwise.
+    /// Restores an engine from a checkpoint. It starts as a follower.
     ///
     /// # Errors
     /// [`RestoreError`] for anything but the whole of one checkpoint of this
@@ -284,8 +279,8 @@ impl Engine {
         restore.finish()
     }
 
-    /// Takes over from the engine whose place this one takes what is no part of
-    /// the state: who subscribed here, and which channels are up. Neither leads.
+    /// Takes over the local, unreplicated state of the engine that this one replaces:
+    /// subscriptions, and which channels are up. Both engines must be followers.
     pub fn inherit(&mut self, from: &mut Self) {
         debug_assert!(self.term.is_none() && from.term.is_none(), "only followers are brought up");
         for (channel, old) in self.channels.iter_mut().zip(&mut from.channels) {
@@ -300,8 +295,8 @@ impl Engine {
         self.break_rule(from.mutation);
     }
 
-    /// The merchants as committed, in no particular order: after a restore
-    /// nobody was told of them through [`super::Outputs::merchants`].
+    /// The committed merchants, in no particular order. A restore does not report them through
+    /// [`super::Outputs::merchants`].
     pub fn merchants(&self) -> impl Iterator<Item = &Merchant> {
         self.merchants.entries().iter().map(|entry| &entry.merchant)
     }
@@ -389,7 +384,7 @@ impl Engine {
 
     fn keep_payment(&mut self, record: &Record<'_>) {
         let Some(mut freeze) = self.freeze.take() else { return };
-        // An event that is given up may push the oldest off the list, which settles its payment.
+        // A given-up event may push the oldest off the list, which settles that one's payment.
         let pushed_off = match record {
             Record::Delivered { taken: false, .. } => self.outbox.oldest_given_up(),
             _ => None,

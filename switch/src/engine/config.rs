@@ -22,13 +22,13 @@ pub struct EngineConfig {
     pub refund_window_us: u64,
     /// How long after payment a reverse is accepted, microseconds.
     pub reverse_window_us: u64,
-    /// How long a number stays shut that was cancelled before its payment came: as long as
-    /// a copy of that pay may still be accepted somewhere, microseconds.
+    /// How long a number stays shut after a cancel overtook its pay, microseconds: as long as any
+    /// site may still accept a copy of that pay.
     pub shut_us: u64,
     /// Longest allowed distance of `time_expire`, microseconds (7 days).
     pub expire_max_us: u64,
-    /// Undelivered events held; above it the oldest of whichever merchant has the most
-    /// is given up.
+    /// Most undelivered events held. Above it the leader gives up the oldest event of the merchant
+    /// that has the most.
     pub outbox_max: usize,
     /// Pause after which an unacknowledged event is delivered again, microseconds;
     /// 0: pauses that grow.
@@ -61,8 +61,8 @@ pub struct ChannelConfig {
     pub reversible: bool,
     /// After a confirmed reversal the number can never be charged.
     pub fence_on_cancel: bool,
-    /// Longest time a request may wander before the channel acts on it,
-    /// microseconds; 0: the channel guarantees nothing.
+    /// Longest time a request may be in transit before the channel acts on it, microseconds; 0: the
+    /// channel guarantees nothing.
     pub max_msg_life_us: u64,
     /// Time to wait for a reply, microseconds.
     pub reply_timeout_us: u64,
@@ -82,34 +82,33 @@ pub struct ChannelConfig {
     pub in_flight_max: u32,
     /// Resolver operations per second and shard (the channel's query budget).
     pub resolver_per_second: u32,
-    /// Set for a payment service that is no native channel.
+    /// Set for a payment service, `None` for a native channel.
     pub service: Option<ServiceConfig>,
-    /// A native channel that is told who pays.
+    /// Whether this native channel receives payer details.
     pub details: bool,
 }
 
 impl ChannelConfig {
-    /// Whether its charges say who pays. Only the leader that took a payment can send them.
+    /// Whether its charges carry payer details. Only the leader that accepted a payment has them.
     pub fn hears_payer(&self) -> bool {
         self.details || self.service.is_some()
     }
 }
 
-/// What tells a payment service from a native channel: it charges a merchant's own
-/// account, hears once who pays, and only the state of a charge says whether a reversal
-/// has undone it.
+/// The settings of a payment service. Unlike a native channel it charges a merchant's own account,
+/// receives the payer details once, and confirms a reversal only through the state of the charge.
 #[derive(Clone, Debug)]
 pub struct ServiceConfig {
     /// Kind of its accounts.
     pub kind: ShortText,
     /// The file with their keys, for messages.
     pub keys: String,
-    /// Payers act on what the answer to a charge brings. Else a payer's code is charged,
-    /// which works once: no other channel is tried behind it.
+    /// The answer to a charge brings an offer for the payer to act on. If `false`, the service
+    /// charges the payer's single-use code, so no other channel is tried afterwards.
     pub offers: bool,
     /// A charge is not reversed sooner than this after it began, microseconds.
     pub reverse_not_before_us: u64,
-    /// Delays between questions about a refund, microseconds; the last repeats.
+    /// Delays between queries about a refund, microseconds; the last repeats.
     pub refund_plan_us: Vec<u64>,
 }
 

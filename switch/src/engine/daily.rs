@@ -1,15 +1,13 @@
-//! What a merchant's accepted payments of a day come to.
+//! Daily totals of a merchant's accepted payments, for the daily cap.
 //!
-//! From level 2 on there is a sum for each day and currency, and payments that end
-//! without money give their part back. Sums are kept by the day that the stamps of
-//! their payments lie in, so that a clock that goes back over midnight, as at a
-//! takeover, finds the day before as it was left.
+//! From level 2 on there is a sum for each day and currency, and a payment that ends unpaid is
+//! subtracted again. Sums are keyed by the day of their payments' stamps. So a clock that goes back
+//! over midnight, as at a takeover, finds the previous day's sum unchanged.
 //!
-//! The present clock is believed. A day that begins more than an hour from now was
-//! counted by a clock that was wrong: its sum counts for today. It counts for its own
-//! day as well once that comes, for it may be the present clock that is wrong, and a
-//! cap must not be spent twice. Knows no clock. Tested here against a plain model,
-//! and through the engine.
+//! The current time is trusted. A sum whose day begins more than an hour from now came from a wrong
+//! clock, and counts for today. It also counts for its own day once that comes, because the current
+//! clock may be the wrong one, and a cap must not be spent twice. This module reads no clock.
+//! Tested here against a plain model, and through the engine.
 
 use super::merchant::Limits;
 use protocol::money::Currency;
@@ -17,7 +15,7 @@ use smallvec::SmallVec;
 
 const DAY_MS: u64 = 86_400_000;
 const HOUR_MS: u64 = 3_600_000;
-/// Sums kept for a currency: of today, of the day before, and two for clocks that are wrong.
+/// Sums kept for a currency: today, yesterday, and two for wrong clocks.
 const SUMS_MAX: usize = 4;
 
 /// When the day began, Unix milliseconds.
@@ -72,14 +70,14 @@ impl Daily {
         }
     }
 
-    /// A payment that was accepted at `created_ms` ended without money.
+    /// Subtracts a payment that was accepted at `created_ms` and ended unpaid.
     pub(super) fn give_back(&mut self, created_ms: u64, money: (i64, Currency)) {
         if let Self::ByCurrency(sums) = self {
             sums.give_back(created_ms, money);
         }
     }
 
-    /// The level rises. Nobody knows the currencies of the old sum: it counts for each.
+    /// Converts to sums by currency. The old sum's currencies are unknown, so it counts for each.
     pub(super) fn split(&mut self) {
         if let Self::OfAll(DailySum { day, sum }) = *self {
             let day = day.saturating_mul(DAY_MS);
@@ -90,7 +88,7 @@ impl Daily {
     }
 }
 
-/// Amount accepted on one UTC day, in whatever currency.
+/// Amount accepted on one UTC day, all currencies added up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct DailySum {
     pub(super) day: u64,
@@ -111,15 +109,15 @@ impl DailySum {
     }
 }
 
-/// What payments of one day come to in one currency.
+/// The total of one day's payments in one currency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Sum {
-    /// When the day began that their stamps lie in, Unix milliseconds.
+    /// Start of the day in which the payments were stamped, Unix milliseconds.
     pub(super) stamped: u64,
-    /// When the day began that they count for: another one, if the clock was wrong or
-    /// the merchant's day was moved.
+    /// Start of the day that they count for. It differs from `stamped` if the clock was wrong or
+    /// the merchant's UTC offset changed.
     pub(super) day: u64,
-    /// `None`: any, counted before the shard told them apart.
+    /// `None`: a level 1 sum, which counts for every currency.
     pub(super) currency: Option<Currency>,
     pub(super) sum: i64,
 }
@@ -140,9 +138,9 @@ impl Sums {
         counts.fold(0, |total, sum| total.saturating_add(sum.sum))
     }
 
-    /// Returns today. Days that are neither over nor about to begin are today: a wrong
-    /// clock counted them, or the merchant's day begins at another hour now. What was
-    /// stamped today is today's, whatever a clock said in between.
+    /// Returns today, and moves to today every sum whose day is neither over nor about to begin: a
+    /// wrong clock counted it, or the merchant's UTC offset has changed. A sum stamped today always
+    /// counts for today, even if a wrong clock moved it in between.
     fn settle(&mut self, now_ms: u64, utc_offset_min: i16) -> u64 {
         let today = day_of(now_ms, utc_offset_min);
         for sum in &mut self.0 {
@@ -173,8 +171,8 @@ impl Sums {
         self.0.push(sum);
     }
 
-    /// Takes from the currency's own sums first. What they lack was counted when
-    /// currencies were not told apart, and no other currency's part is touched.
+    /// Subtracts from the currency's own sums first, and the remainder from the level 1 sum. The
+    /// sums of other currencies stay untouched.
     fn give_back(&mut self, created_ms: u64, (amount, currency): (i64, Currency)) {
         let mut left = amount;
         for own in [Some(currency), None] {

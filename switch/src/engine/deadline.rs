@@ -1,8 +1,8 @@
-//! What time alone decides about open attempts and refunds (docs/STATES.md, C10
-//! and C11): alarms, reversals of the switch's own, and when an operator is called.
+//! Deadlines of open attempts and refunds (docs/STATES.md, C10 and C11): alarms, reversals that the
+//! switch starts itself, and escalation to operators.
 //!
-//! Nothing is reversed before its channel was asked behind the moment from which it
-//! may be: a payer who paid in time has paid, however late that is heard.
+//! Once a reversal is due, the leader queries the channel before it reverses: a payer who paid in
+//! time has paid, however late the switch learns of it.
 
 use super::Engine;
 use super::channel_answer::{Statement, raise};
@@ -14,7 +14,7 @@ use super::output::{AlarmKind, Outputs};
 use protocol::code::{Reason, RefundState};
 
 impl Engine {
-    /// Looks at a case again when its plan or a deadline says so.
+    /// Schedules a case for its next planned query or deadline, whichever comes first.
     pub(super) fn schedule_next(&mut self, case: u32, now: Now) {
         let Some(open) = self.resolver.cases.get(case) else { return };
         let due_us = open.plan_us.max(now.mono_us).min(self.next_deadline(open, now));
@@ -28,7 +28,7 @@ impl Engine {
         self.resolver.schedule(case, due_us);
     }
 
-    /// The next moment at which time decides something about a case.
+    /// The time of a case's next deadline.
     fn next_deadline(&self, open: &Case, now: Now) -> u64 {
         let channel = self.contract(open.channel);
         let clock_us = self.clock_us(open, now);
@@ -44,8 +44,8 @@ impl Engine {
         later.unwrap_or(now.mono_us + channel.manual_after_us.max(60_000_000))
     }
 
-    /// Since when a case's time counts. A payer who must act is nobody's doubt
-    /// before `time_expire`, a refund that is worked on none while it is answered.
+    /// The time from which a case's deadlines count. An attempt that awaits its payer is not in
+    /// doubt before `time_expire`; a pending refund is not in doubt while the channel answers.
     fn clock_us(&self, open: &Case, now: Now) -> u64 {
         match open.subject {
             Subject::Attempt(sequence)
@@ -67,8 +67,8 @@ impl Engine {
         now.mono_us.saturating_add(expire_us).saturating_sub(now.wall_us)
     }
 
-    /// Whether a case must be asked about now, whatever its plan says: once behind
-    /// `time_expire`, and once before its attempt is reversed.
+    /// Whether a case needs a query now, regardless of its plan: once after `time_expire`, and once
+    /// before its attempt is reversed.
     pub(super) fn owes_question(&self, case: u32, now: Now) -> bool {
         let Some(open) = self.resolver.cases.get(case) else { return false };
         let Subject::Attempt(sequence) = open.subject else { return false };
@@ -79,7 +79,7 @@ impl Engine {
             || self.undo(sequence, open, now).is_some_and(|undo| unasked(undo.from_us))
     }
 
-    /// What time alone decides about a case. `true`: it may ask on.
+    /// Acts on the deadlines that a case has passed. `true`: it may go on querying.
     pub(super) fn judge(&mut self, case: u32, now: Now, out: &mut Outputs) -> bool {
         let Some(open) = self.resolver.cases.get(case) else { return false };
         let channel = self.contract(open.channel);
@@ -138,7 +138,7 @@ impl Engine {
             self.alarm_case(case, sequence, ordinal, out);
         }
         let Some(open) = self.resolver.cases.get(case) else { return };
-        // Before anybody is asked: what can be undone needs no operator.
+        // A reversal comes before escalation: an attempt that can be reversed needs no operator.
         if let Some(undo) = self.undo(sequence, open, now).filter(|undo| undo.may_start) {
             self.start_cancel(sequence, undo.cause, false, now, out);
         } else if spent && !waits_for_payer {
@@ -173,8 +173,8 @@ impl Engine {
             (false, Some(from_us)) => from_us,
             (false, None) => return None,
         };
-        // Only an answer tells whether the payer paid in time. Silence will do where the
-        // switch may give up waiting for one.
+        // Only an answer tells whether the payer paid in time. An unanswered query is enough only
+        // if the switch may give up waiting.
         let told = open.heard_us >= from_us || !channel.queryable;
         let gives_up = gave_up_us.is_some() && open.silent_us >= from_us;
         let cause = if expired && told { CancelCause::Expired } else { CancelCause::GaveUp };
@@ -204,11 +204,11 @@ impl Engine {
     }
 }
 
-/// A reversal that time asks for.
+/// A reversal that a deadline calls for.
 struct Undo {
     cause: CancelCause,
-    /// The channel must be asked from then on, monotonic microseconds; 0: need not.
+    /// The channel must be queried at or after this time, monotonic microseconds; 0: no need.
     from_us: u64,
-    /// It was.
+    /// That query was made, so the reversal may start.
     may_start: bool,
 }

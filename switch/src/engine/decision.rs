@@ -1,8 +1,8 @@
-//! Operators' decisions about money (docs/STATES.md, C5): what waits for them, what
-//! the channel last said of it, which word fits that, and what the word does.
+//! Operators' decisions about MANUAL attempts and refunds (docs/STATES.md, C5): each is checked
+//! against the channel's last statement, then applied.
 //!
-//! A word that would lose money is refused with what to do instead, and the channel
-//! is asked once more: its answer may settle the matter, or make room for the word.
+//! The leader refuses a decision that would lose money, says what to do instead, and queries the
+//! channel once more. The answer may settle the case, or make the decision acceptable.
 
 use super::Engine;
 use super::apply::{ApplyError, At};
@@ -18,14 +18,14 @@ use protocol::id::{MchId, OutRefundNo, OutTradeNo};
 use protocol::money::Currency;
 
 impl Attempt {
-    /// The channel says that it took money, whatever amount, and nothing undid that.
+    /// Whether the channel reported a charge, of any amount, that has not been undone.
     fn stands(&self) -> bool {
         self.class == Class::Integrity || self.charged > 0
     }
 }
 
 impl Refund {
-    /// What the channel last said. Level 1 keeps no more of it than a reason.
+    /// The class of the channel's last statement. Level 1 keeps only a reason.
     fn last_word(&self) -> Class {
         let other_money = self.class == Class::Silent && self.reason == Reason::Integrity;
         if other_money { Class::Integrity } else { self.class }
@@ -33,7 +33,7 @@ impl Refund {
 }
 
 impl Engine {
-    /// What a decision is about: only what is in front of an operator.
+    /// Finds the attempt or refund that a decision is about. It must be MANUAL.
     pub(super) fn find_undecided(
         &self,
         (mch_id, out_trade_no, out_refund_no): (&MchId, &OutTradeNo, Option<&OutRefundNo>),
@@ -67,7 +67,7 @@ impl Engine {
         })
     }
 
-    /// Nothing else may end it from now on. Its payment and ordinal.
+    /// Blocks any other outcome of the subject. Returns its payment's sequence and its ordinal.
     pub(super) fn mark_decided(&mut self, subject: Subject) -> (u64, u8) {
         match subject {
             Subject::Attempt(sequence) => {
@@ -85,7 +85,7 @@ impl Engine {
         }
     }
 
-    /// The money of a decision, if the word fits what is known; `None` before level 2.
+    /// Checks a decision against the known facts and returns its amounts; `None` before level 2.
     pub(super) fn weigh(
         &self,
         subject: Subject,
@@ -109,7 +109,7 @@ impl Engine {
         weighed.map(|money| keeps.then_some(money))
     }
 
-    /// What a decision would do, for those who make it.
+    /// Describes the effect that a decision would have, for the operators.
     pub(super) fn outlook(&self, subject: Subject, word: Word, money: Option<Money>) -> String {
         match subject {
             Subject::Attempt(sequence) => self.charge_outlook(sequence, word, money),
@@ -130,8 +130,8 @@ impl Engine {
         }
     }
 
-    /// One question about what waits for operators. None moves money: at a channel
-    /// without queries nothing is asked.
+    /// Sends one query about a MANUAL attempt or refund. This must not move money, so a channel
+    /// without queries is sent nothing.
     fn ask_for_operators(&self, subject: Subject, out: &mut Outputs) {
         let (sequence, ordinal) = match subject {
             Subject::Attempt(sequence) => (sequence, self.orders[sequence].attempt.ordinal),
@@ -153,8 +153,8 @@ impl Engine {
         }
     }
 
-    /// A statement that settles nothing about an attempt in front of operators: they
-    /// decide by it.
+    /// Records a statement that does not settle a MANUAL attempt, because operators base their
+    /// decision on it.
     pub(super) fn keep_word(
         &mut self,
         sequence: u64,
@@ -169,7 +169,7 @@ impl Engine {
             Class::Reversed => 0,
             _ => return,
         };
-        // What nobody answered for stays so: another answer may still lead on.
+        // Keep the class `BudgetSpent`, so that a later answer can still reopen the attempt.
         let class = match (known.class, statement.class) {
             (Class::BudgetSpent, Class::Success | Class::Reversed) => Class::BudgetSpent,
             (_, class) => class,
@@ -198,7 +198,7 @@ impl Engine {
         self.propose(now, &Record::Outcome(outcome), out);
     }
 
-    /// As [`Self::keep_word`], of a refund.
+    /// As [`Self::keep_word`], for a refund.
     pub(super) fn keep_refund_word(
         &mut self,
         place: u32,
@@ -227,8 +227,8 @@ impl Engine {
         self.propose(now, &Record::RefundOutcome(record), out);
     }
 
-    /// A refund whose decline goes to operators: the money would stay taken, and no
-    /// merchant is there to ask for it again.
+    /// Whether a decline of this refund goes to operators: the payer would stay charged, and no
+    /// merchant would request the refund again.
     pub(super) fn is_ours_to_end(&self, sequence: u64, kind: RefundKind) -> bool {
         let order = &self.orders[sequence];
         let given_back = order.cancel == CancelCause::Operators && !order.state.is_final();
@@ -252,7 +252,7 @@ impl Engine {
         Ok(())
     }
 
-    /// As [`Self::outlook`], out of the record.
+    /// As [`Self::outlook`], from the decision's record.
     fn decided(&self, decision: &Decision) -> String {
         let word = match (decision.success, decision.money) {
             (false, _) => Word::NotMoved,

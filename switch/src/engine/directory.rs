@@ -1,4 +1,4 @@
-//! The merchants of the shard with what they used of their limits.
+//! The merchants of the shard and their usage of their limits.
 //!
 //! Records and replicated usage change only by applied records; the volatile
 //! usage is the leader's. Tested through the engine's limit tests.
@@ -15,16 +15,16 @@ pub(super) struct Entry {
     pub(super) merchant: Merchant,
     /// Its accounts at payment services.
     pub(super) accounts: Accounts,
-    /// Moved by applied records.
+    /// Usage as updated by applied records.
     pub(super) applied: Usage,
-    /// Volatile: moved at admission on the leader.
+    /// Volatile: usage as updated at admission on the leader.
     pub(super) admitted: Usage,
     /// Volatile.
     pub(super) query: Gcra,
 }
 
 impl Entry {
-    /// An entry as the log made it; nothing was admitted since.
+    /// An entry with the usage from the log, and nothing admitted since.
     pub(super) fn restored(merchant: Merchant, applied: Usage) -> Self {
         let accounts = Accounts::default();
         Self { merchant, accounts, admitted: applied.clone(), applied, query: Gcra::default() }
@@ -51,8 +51,7 @@ impl Directory {
         &mut self.entries[place as usize]
     }
 
-    /// Creates or replaces a record; usage stays, and so does what an operator has said
-    /// beside the entry.
+    /// Creates or replaces a merchant's record. Its usage, accounts and suspension are kept.
     pub(super) fn put(&mut self, merchant: Merchant, level: Level) -> &Merchant {
         let place = match self.find(&merchant.mch_id) {
             Some(place) => {
@@ -71,14 +70,14 @@ impl Directory {
         &self.at(place).merchant
     }
 
-    /// A new leader starts from what the log says.
+    /// Resets admitted usage to applied usage: a new leader starts from the log.
     pub(super) fn forget_admitted(&mut self) {
         for entry in &mut self.entries {
             entry.admitted.clone_from(&entry.applied);
         }
     }
 
-    /// The shard tells currencies apart from now on.
+    /// Switches the daily sums to one for each currency.
     pub(super) fn split_sums(&mut self) {
         for entry in &mut self.entries {
             entry.applied.daily.split();
@@ -86,7 +85,7 @@ impl Directory {
         }
     }
 
-    /// All entries in the order in which they were created: their places.
+    /// All entries in order of creation, which is the order of their indexes.
     pub(super) fn entries(&self) -> &[Entry] {
         &self.entries
     }
@@ -102,8 +101,8 @@ impl Directory {
     }
 }
 
-/// Folds eight bytes at a time. Only operators create keys of the map, so that
-/// nobody can fill it with collisions.
+/// Folds eight bytes at a time. Only operators create keys of the map, so clients cannot flood it
+/// with collisions.
 #[derive(Default)]
 pub(crate) struct FoldHasher(u64);
 

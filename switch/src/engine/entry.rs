@@ -1,7 +1,7 @@
-//! Merchants' entries as operators write them: judged against the entry that exists,
-//! and suspended beside it.
+//! Operators' changes to merchants: a new entry is validated against the existing one, and a
+//! suspension is kept apart from the entry.
 //!
-//! An entry replaces the one before as a whole. Tested in `tests/merchants.rs`.
+//! A new entry replaces the old one as a whole. Tested in `tests/merchants.rs`.
 
 use super::Engine;
 use super::admin::check_limits;
@@ -11,12 +11,12 @@ use super::output::Outputs;
 use super::record::{KEY_MATERIAL_MAX, KEYS_MAX, MerchantPut, RANGES_MAX, Suspend};
 use protocol::id::{MchId, ShortText};
 
-/// What becomes of an entry that exists when another one comes.
+/// How a new entry treats an existing entry of the same merchant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
-    /// It stays.
+    /// The existing entry stays.
     Kept,
-    /// It is replaced: what the new one leaves out has its default again.
+    /// It is replaced: settings that the new entry omits return to their defaults.
     Replaced,
     /// As [`Self::Replaced`], unless the merchant would lose its keys, or its limits to
     /// an entry that names none.
@@ -26,7 +26,7 @@ pub enum Existing {
     },
 }
 
-/// What an entry does.
+/// The effect of putting an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// The merchant is new.
@@ -43,10 +43,10 @@ impl Engine {
         self.merchants.find(mch_id).map(|place| &self.merchants.at(place).merchant)
     }
 
-    /// What an entry would do.
+    /// Validates an entry and returns the effect that it would have.
     ///
     /// # Errors
-    /// Why it is refused.
+    /// The reason why the entry is refused.
     pub fn judge_entry(&self, merchant: &Merchant, existing: Existing) -> Result<Effect, String> {
         let known = self.merchant(&merchant.mch_id);
         if known.is_some() && existing == Existing::Kept {
@@ -89,7 +89,7 @@ impl Engine {
         self.answer_ticket(leads, out, || format!("merchant {mch_id} {answer}"));
     }
 
-    /// Whether a merchant has to be suspended, or that to be ended. `Ok(Some)`: it is so already.
+    /// Validates a suspend or resume command. `Ok(Some)`: the merchant is already in that state.
     pub(super) fn judge_suspend(&self, wish: &Suspend) -> Result<Option<String>, String> {
         self.level.require(2)?;
         let merchant = self.merchant(&wish.mch_id).ok_or("no such merchant")?;
@@ -119,7 +119,7 @@ impl Engine {
             let suspension = Suspension { operator, note, since_ms: at_ms };
             merchant.suspended.get_or_insert_with(|| Box::new(suspension));
         } else if merchant.suspended.take().is_none() && !merchant.status.pays() {
-            // Its entry had said so.
+            // The entry's own status blocked payments.
             merchant.status = MerchantStatus::Active;
         }
         let (pays, status) = (merchant.status.pays(), merchant.status.name());
@@ -138,7 +138,7 @@ impl Engine {
     }
 }
 
-/// Settings that a merchant has and an entry without them would take away.
+/// Names the settings that the merchant would lose because the new entry omits them.
 fn lost(known: &Merchant, new: &Merchant, names_limits: bool) -> Option<&'static str> {
     let keys = !known.keys.is_empty() && new.keys.is_empty();
     let limits = known.limits != new.limits || !known.temporary.is_empty();

@@ -1,10 +1,10 @@
 //! The key index: order digest to payment sequence.
 //!
-//! Open addressing in 32 sub-tables by the first digest byte, so that growing
-//! one of them moves 1/32 of the keys and never stalls the shard. They fill
-//! alike, and would all grow within the same second: each has its own share at
-//! which it does. It holds 64 bits of the digest; the caller compares the whole
-//! key on a hit. Tested beside the code against a standard map.
+//! Open addressing in 32 sub-tables chosen by the first digest byte, so that growing one moves 1/32
+//! of the keys and never stalls the shard. The tables fill at the same rate and would all grow
+//! within the same second, so each grows at its own load factor. An entry holds 64 bits of the
+//! digest; the caller compares the whole key on a hit. Tested beside the code against a standard
+//! map.
 
 use super::prefetch::prefetch;
 
@@ -18,7 +18,7 @@ struct Entry {
 struct Table {
     entries: Vec<Entry>,
     used: usize,
-    /// It grows before it holds more.
+    /// The table grows before it holds more entries than this.
     used_max: usize,
 }
 
@@ -30,9 +30,9 @@ pub(super) struct Index {
 /// Few enough that the heads of all shards stay in the cache.
 const TABLES: usize = 32;
 const FIRST_LEN: usize = 64;
-/// How full the first table gets before it grows; the last gets twice as full. Between
-/// them in even steps of the logarithm, so that growing is spread over the whole way from
-/// one doubling to the next. Probes are longest at the upper end: 13 entries at 0.8.
+/// The load factor at which the first table grows; the last grows at twice that. The others lie
+/// between, evenly spaced on a log scale, so that growth is spread over the whole time from one
+/// doubling to the next. Probes are longest at the upper end: 13 entries at 0.8.
 const FIRST_SHARE: f64 = 0.4;
 
 impl Index {
@@ -45,8 +45,7 @@ impl Index {
         Self { tables: (0..TABLES).map(table).collect() }
     }
 
-    /// Asks for the memory that [`Self::find`] of this digest will read, without
-    /// waiting for it.
+    /// Prefetches the memory that [`Self::find`] will read for this digest.
     #[inline]
     pub(super) fn warm(&self, digest: &[u8; 16]) {
         let table = &self.tables[usize::from(digest[0]) % TABLES];
@@ -155,7 +154,7 @@ mod tests {
         (u128::from(mixed ^ mixed >> 32) | u128::from(mixed) << 64).to_le_bytes()
     }
 
-    /// All at once they stopped a shard of millions for a tenth of a second.
+    /// Growing all tables at once would stall a shard of millions for a tenth of a second.
     #[test]
     fn tables_grow_one_after_the_other() {
         let mut index = Index::new();
@@ -164,7 +163,7 @@ mod tests {
         (0..first).for_each(|n| index.insert(&digest(n), n));
         let (mut before, start) = (lens(&index), lens(&index));
         let mut most = 0;
-        // Two doublings, in steps of a sixteenth of what is there already.
+        // Two doublings, each step adding a sixteenth of the current keys.
         let mut n = first;
         while n < last {
             let step = n / 16;

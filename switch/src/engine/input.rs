@@ -1,5 +1,5 @@
-//! Everything the engine is told. Plain values: the runtime turns frames,
-//! channel replies and operator requests into these.
+//! The engine's inputs. They are plain values: the runtime builds them from frames, channel replies
+//! and operator requests.
 
 use protocol::channel::ChannelStatus;
 use protocol::code::{Method, Scene};
@@ -31,9 +31,8 @@ pub struct Waiter {
     pub correlation: u64,
 }
 
-/// What every request carries besides its own fields. Signature, gateway
-/// identity and address were already judged by the front against the merchant
-/// directory (see `Effect::MerchantChanged`).
+/// The fields common to every request. The gateway front has already checked signature, gateway
+/// identity and address against the merchant directory (see `Effect::MerchantChanged`).
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
     /// Where the answer goes.
@@ -42,7 +41,7 @@ pub struct Origin {
     pub mch_id: MchId,
     /// Number of the gateway certificate in the configuration.
     pub gateway: u16,
-    /// How long the asker waits from `Now`, microseconds; 0: the engine's bound.
+    /// How long the caller waits from `Now`, microseconds; 0: the engine's bound.
     pub wait_us: u64,
 }
 
@@ -65,7 +64,7 @@ pub struct PayInput<'a> {
     pub currency: Currency,
     /// How the payer pays.
     pub method: Method,
-    /// Where.
+    /// Where the payer pays.
     pub scene: Scene,
     /// After this no attempt starts, Unix milliseconds.
     pub time_expire_ms: u64,
@@ -146,7 +145,7 @@ pub struct OperationId {
     pub shard: u16,
     /// Payment sequence within the shard (below 2^44).
     pub sequence: u64,
-    /// What was asked.
+    /// The kind of request.
     pub operation: Operation,
     /// Attempt number (charge, query, reverse) or refund ordinal (refund,
     /// query-refund) within the payment, from 1 (below 128).
@@ -197,7 +196,7 @@ impl OperationId {
     }
 }
 
-/// What became of one operation, as far as the link can tell.
+/// The result of one channel operation, as far as the link can tell.
 #[derive(Clone, Debug)]
 pub enum Evidence {
     /// The channel's answer (signature or transport identity already verified).
@@ -215,11 +214,11 @@ pub enum Evidence {
         /// The channel's own number.
         channel_ref: ShortText,
     },
-    /// The charge stands at the channel, and its payer must act on this.
+    /// The channel has created the charge, and the payer must act on its offer.
     Offered {
         /// The charge number the channel answered for.
         charge_no: ChannelNo,
-        /// What he must act on.
+        /// The offer that the payer must act on.
         offer: Arc<Offer>,
     },
     /// Proof that not one byte was handed to the transport, in this process's life.
@@ -234,9 +233,9 @@ pub enum Evidence {
 pub struct AdminInput {
     /// Ticket of the answer.
     pub ticket: u64,
-    /// Who asks (certificate name), at most 32 bytes of ASCII.
+    /// The operator's certificate name, at most 32 bytes of ASCII.
     pub operator: ShortText,
-    /// What.
+    /// The command.
     pub command: AdminCommand,
 }
 
@@ -247,32 +246,32 @@ pub enum AdminCommand {
     PutMerchant {
         /// The record.
         merchant: super::merchant::Merchant,
-        /// What becomes of one that exists.
+        /// How to treat an existing entry.
         existing: super::Existing,
     },
-    /// Suspend a merchant, or end that.
+    /// Suspend or resume a merchant.
     SuspendMerchant {
         /// The merchant.
         mch_id: MchId,
-        /// Why.
+        /// The operator's reason.
         note: ShortText,
-        /// It shall make no new payments.
+        /// `true` suspends: the merchant can make no new payments.
         suspended: bool,
     },
     /// Name the account that a payment service charges for a merchant.
     PutAccount {
-        /// For whose payments.
+        /// The merchants that the account is for.
         whose: AccountOf,
         /// Kind of the service.
         kind: ShortText,
         /// The account; empty: none.
         account: Box<str>,
     },
-    /// Change limits until a moment (Unix milliseconds; 0: for good).
+    /// Change limits until a given time (Unix milliseconds; 0: permanently).
     ChangeLimits {
         /// The merchant.
         mch_id: MchId,
-        /// What changes.
+        /// The changes.
         change: super::merchant::LimitsChange,
         /// When the previous limits come back; 0: never.
         until_ms: u64,
@@ -283,11 +282,10 @@ pub enum AdminCommand {
         site: u8,
         /// It shall not lead.
         drained: bool,
-        /// The other sites that can lead, a bit per number: one has to be left.
+        /// The other sites that can lead, a bit per number. At least one must remain undrained.
         others: u64,
     },
-    /// Note that a site is to become a member, or none any more. Kept in shard
-    /// 0, valid for all.
+    /// Record a request to add a site to the cluster or remove it. Kept in shard 0, valid for all.
     SetMember {
         /// Site, from 1.
         site: u8,
@@ -296,13 +294,13 @@ pub enum AdminCommand {
     },
     /// Send events again that were given up.
     SendEventsAgain(super::GivenUpEvents),
-    /// Ask a channel about everything that is open there, within its budget.
+    /// Query every open attempt and refund at a channel, within its budget.
     AskChannel {
         /// Number.
         channel: u16,
     },
-    /// Judge a decision and tell what it would do: nobody is to be asked for a second
-    /// word that is refused.
+    /// Validate a decision and describe its effect without making it, so that a second operator is
+    /// not asked to confirm a decision that would be refused.
     Weigh {
         /// The merchant.
         mch_id: MchId,
@@ -310,18 +308,17 @@ pub enum AdminCommand {
         out_trade_no: OutTradeNo,
         /// Refund number when the decision is about a refund; else `None`.
         out_refund_no: Option<OutRefundNo>,
-        /// What became of the money.
+        /// The operators' finding about the money.
         word: Word,
     },
-    /// A channel's service has another name. Kept by shard 0, valid for all.
+    /// Rename a channel's service. Kept by shard 0, valid for all.
     RenameChannel {
         /// Its number.
         channel: u16,
         /// Its name from now on.
         name: ShortText,
     },
-    /// Decide an attempt or a refund in front of an operator. Either result is
-    /// about money and needs a second operator.
+    /// Decide a MANUAL attempt or refund. Either result is about money and needs a second operator.
     Decide {
         /// The merchant.
         mch_id: MchId,
@@ -329,7 +326,7 @@ pub enum AdminCommand {
         out_trade_no: OutTradeNo,
         /// Refund number when the decision is about a refund; else `None`.
         out_refund_no: Option<OutRefundNo>,
-        /// What became of the money.
+        /// The operators' finding about the money.
         word: Word,
         /// The second operator.
         second: ShortText,
@@ -338,20 +335,20 @@ pub enum AdminCommand {
     },
 }
 
-/// Whose payments an account is for.
+/// The merchants that an account is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccountOf {
-    /// This merchant's.
+    /// One merchant.
     Merchant(MchId),
-    /// Those of all merchants of this shard that have no account of their own.
+    /// All merchants of this shard that have no account of their own.
     Others(u16),
 }
 
-/// What operators say became of the money.
+/// The operators' finding about the money of a MANUAL attempt or refund.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Word {
-    /// It moved and counts. Without an amount: as much as the channel said, or else
-    /// as was asked.
+    /// The money moved and counts. Without an amount: the one that the channel reported, or else
+    /// the one requested.
     Moved(Option<Amount>),
     /// It moved, goes back to the payer, and the payment is closed.
     GiveBack(Option<Amount>),
@@ -402,12 +399,12 @@ pub enum Input<'a> {
         /// `Waiter::stream`.
         stream: u32,
     },
-    /// A subscriber took an event over. Counts only from the connection and stream of a
-    /// subscription whose gateway may have the event.
+    /// A subscriber acknowledged an event. Counts only from the connection and stream of a
+    /// subscription whose gateway may receive the event.
     EventAck {
-        /// Which.
+        /// The event.
         event_id: u64,
-        /// Whose subscription.
+        /// The subscription that acknowledges it.
         waiter: Waiter,
     },
     /// A gateway connection ended: forget its waiters and subscriptions.
@@ -415,33 +412,32 @@ pub enum Input<'a> {
         /// `Waiter::connection`.
         connection: u64,
     },
-    /// Something is known about an operation at a channel. Leader only.
+    /// The result of an operation at a channel. Leader only.
     Evidence {
         /// Which operation.
         operation: OperationId,
-        /// What.
+        /// The result.
         evidence: Evidence,
     },
-    /// All operations sent on this channel's link before now are without answer
-    /// for good.
+    /// No operation sent on this channel's link so far will ever be answered on it.
     LinkLost {
         /// Channel number.
         channel: u16,
     },
-    /// Whether new charges shall go to a channel before the others of their route.
+    /// Pauses or resumes one signer's new charges at a channel.
     ChannelOpen {
         /// Channel number.
         channel: u16,
-        /// Whose charges.
+        /// The signer whose charges are affected.
         signer: ShortText,
-        /// If not, it is the last choice.
+        /// `false` pauses: the channel becomes the last choice of its routes.
         open: bool,
     },
     /// Which accounts this site can sign for at a payment service.
     ChannelKeys {
         /// Channel number.
         channel: u16,
-        /// All of them.
+        /// The verdicts on all of this site's keys.
         verdicts: std::sync::Arc<super::Verdicts>,
     },
     /// Whether a channel can take requests now (link state, back-pressure).
@@ -453,7 +449,7 @@ pub enum Input<'a> {
     },
     /// An operator's command. Leader only.
     Admin(AdminInput),
-    /// Time passed: run what is due.
+    /// Time passed: run the timers that are due.
     Tick,
     /// A committed block, in log order, on leaders and followers alike.
     Committed {

@@ -1,8 +1,8 @@
-//! Statements about definitive attempts (docs/STATES.md, C8): what is put on
-//! record, what is asked about, and what is given back. None changes an outcome.
+//! Late statements about definitive attempts (docs/STATES.md, C8). The leader records them,
+//! verifies them by query, or refunds the charge. None changes an outcome.
 //!
-//! What this leader has asked is volatile, bounded, and kept apart from the
-//! orders: contradictions are rare, and a new leader begins without any.
+//! The state of these queries is volatile, bounded, and kept apart from the orders: contradictions
+//! are rare, and a new leader begins without any.
 
 use super::Engine;
 use super::attempt::{Asked, Facts, Step, step};
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 /// A payment and the ordinal of its attempt.
 type Key = (u64, u8);
 
-/// What this leader does about contradicted attempts.
+/// The contradicted attempts that this leader is tracking.
 pub(super) struct Contradictions {
     known: BTreeMap<Key, Contradiction>,
     /// When to ask again.
@@ -28,11 +28,11 @@ pub(super) struct Contradictions {
 }
 
 struct Contradiction {
-    /// A statement that is heard from then on was made after the first one.
+    /// A statement received from this time on was made after the first contradicting one.
     fresh_us: u64,
-    /// Questions that may still be asked.
+    /// Queries that may still be sent.
     left: u8,
-    /// Nothing is to be learned any more.
+    /// No further query is needed.
     settled: bool,
     /// Its record is proposed.
     noted: bool,
@@ -41,9 +41,9 @@ struct Contradiction {
 /// Most contradicted attempts that are remembered; the oldest payments are
 /// forgotten first, and would be asked about anew.
 const KNOWN_MAX: usize = 65_536;
-/// Most questions about a charge that was reversed, the first one included.
+/// Most queries about a reversed charge, the first one included.
 const QUESTIONS_MAX: u8 = 6;
-/// Shortest time between two of them.
+/// Shortest time between two such queries.
 const PAUSE_US: u64 = 1_000_000;
 
 impl Contradictions {
@@ -73,7 +73,7 @@ impl Contradictions {
         true
     }
 
-    /// Whether something is to be learned of a payment yet.
+    /// Whether the payment has an unresolved contradiction.
     pub(super) fn is_about(&self, sequence: u64) -> bool {
         let mut known = self.known.range((sequence, 0)..=(sequence, u8::MAX));
         known.any(|(_, contradiction)| !contradiction.settled)
@@ -111,7 +111,7 @@ impl Engine {
             }
             Step::Orphan => self.compensate(key, now, out),
             Step::Residue => self.residue(key, asked, statement, now, out),
-            // Nobody can pay what nobody was shown.
+            // The payer cannot pay an offer that was never shown.
             Step::Watch if attempt.class == Class::Silent => {}
             Step::Watch => self.watch(key, now),
             Step::Conflict => {
@@ -128,11 +128,10 @@ impl Engine {
         }
     }
 
-    /// A charge that was reversed shows up. The answer to the charge was most
-    /// likely given before the reversal: it is verified. An answer to a query
-    /// says that the charge stands, unless it was given before, too: what was
-    /// given before the first such statement was heard cannot come any more
-    /// once the channel's message life has passed.
+    /// Handles a success for a charge that was reversed. An answer to the charge itself most likely
+    /// predates the reversal, so the leader verifies it by query. An answer to a query proves that
+    /// the charge stands, unless it is stale too. A stale answer can no longer arrive once the
+    /// channel's message life has passed since the first such statement.
     fn residue(
         &mut self,
         key: Key,
@@ -158,8 +157,8 @@ impl Engine {
         }
     }
 
-    /// A payer has a charge before him that nobody counts. He may pay until the
-    /// order expires: so long every answer is worth another question.
+    /// Watches an ended attempt that the payer can still pay. Until the order expires, every
+    /// pending answer renews the query budget.
     fn watch(&mut self, key: Key, now: Now) {
         let Some(life_us) = self.verifiable(key) else { return };
         if self.contradictions.learn(key, now.mono_us.saturating_add(life_us)) {
@@ -171,8 +170,8 @@ impl Engine {
         }
     }
 
-    /// An answer to a query after which no charge is looked for any more. That the
-    /// channel revoked it cannot have been true before the reversal.
+    /// Stops querying if a query's answer shows that no charge stands. "Reversed" always does,
+    /// because it cannot predate the reversal.
     fn nothing_stands(&mut self, key: Key, class: Class, now: Now) {
         let absent = matches!(class, Class::Declined | Class::NotFound);
         if class == Class::Reversed || absent && self.contradictions.is_fresh(key, now) {
@@ -180,12 +179,12 @@ impl Engine {
         }
     }
 
-    /// For how long an answer may be under way at the attempt's channel; `None`
-    /// for a channel that cannot be asked.
+    /// How long an answer from the attempt's channel may be in transit; `None` for a channel that
+    /// cannot be queried.
     fn verifiable(&self, (sequence, ordinal): Key) -> Option<u64> {
         let attempt = self.orders.attempt(sequence, ordinal)?;
         let channel = self.channel(attempt.channel).filter(|channel| channel.queryable)?;
-        // Without a promise at least as long as an answer is waited for.
+        // At least the reply time-out, in case the channel guarantees no message life.
         Some(channel.max_msg_life_us.max(channel.reply_timeout_us))
     }
 
@@ -218,7 +217,7 @@ impl Engine {
         self.propose(now, &Record::Outcome(outcome), out);
     }
 
-    /// One question about a definitive attempt.
+    /// Sends one query about a definitive attempt.
     fn ask_what_stands(&self, (sequence, ordinal): Key, out: &mut Outputs) {
         let Some(attempt) = self.orders.attempt(sequence, ordinal) else { return };
         if self.channel(attempt.channel).is_some_and(|channel| channel.queryable) {
@@ -226,7 +225,7 @@ impl Engine {
         }
     }
 
-    /// Charges that were reversed and whose question had no answer that counts.
+    /// Repeats the due queries about reversed charges that have no conclusive answer yet.
     pub(super) fn ask_again_due(&mut self, now: Now, out: &mut Outputs) {
         while let Some(key) = self.contradictions.due.pop_due(now.mono_us) {
             let (sequence, ordinal) = key;
@@ -252,7 +251,7 @@ impl Engine {
         }
     }
 
-    /// An orphan success: give it back, once per attempt.
+    /// Refunds an orphan success, once per attempt.
     pub(super) fn compensate(&mut self, (sequence, ordinal): Key, now: Now, out: &mut Outputs) {
         let done = |(_, refund): (u32, &super::order::Refund)| {
             refund.kind == RefundKind::Orphan && refund.attempt == ordinal

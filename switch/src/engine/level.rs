@@ -1,13 +1,13 @@
-//! Format levels: what the records of a shard mean, and which of them there are.
+//! Format levels: which records a shard's log may hold, and the rules for applying them.
 //!
-//! A level is a number in the replicated state. A `V` record raises it, and every
-//! replica applies what follows by the rules of that level for ever, whichever
-//! program reads the log. So a site of the released version and one of a later
-//! one hold the same state until all of them know the new rules.
+//! A level is a number in the replicated state. A `V` record raises it. Every replica applies the
+//! records after it by the rules of that level, whichever program version reads the log. So sites
+//! of the released version and of a later one hold the same state until all of them know the new
+//! rules.
 //!
-//! What a level adds to the state is written only by records that are applied at
-//! it: a checkpoint of the level before has no place for it, and a replica that was
-//! restored from one must not differ from a replica that replayed the log.
+//! Only records applied at a level may write the state that the level adds. A checkpoint of the
+//! previous level cannot hold that state, and a replica restored from one must not differ from a
+//! replica that replayed the log.
 //!
 //! Rules of the leader alone (refusals, when a channel is asked) need no level.
 
@@ -31,10 +31,10 @@ impl Level {
         self.0
     }
 
-    /// Whether a command may do what exists from level `needed` on.
+    /// Checks that this level allows a command that exists from level `needed` on.
     ///
     /// # Errors
-    /// Why not, and what helps, for the operator.
+    /// A message for the operator with the reason and the remedy.
     pub fn require(self, needed: u16) -> Result<(), String> {
         if self.0 >= needed {
             return Ok(());
@@ -46,8 +46,8 @@ impl Level {
         ))
     }
 
-    /// What is in front of an operator for want of an answer is open again once the
-    /// channel says something.
+    /// An attempt or refund that is MANUAL for lack of an answer reopens when the channel answers
+    /// again.
     pub(super) fn reopens(self) -> bool {
         self.0 >= 2
     }
@@ -72,8 +72,8 @@ impl Level {
         self.0 >= 2
     }
 
-    /// What waits for operators keeps the channel's last word, and their decisions
-    /// say how much moved and whether it goes back.
+    /// MANUAL attempts and refunds keep the channel's last statement. Decisions record how much
+    /// moved and whether it is refunded.
     pub(super) fn keeps_what_moved(self) -> bool {
         self.0 >= 2
     }
@@ -83,21 +83,20 @@ impl Level {
         self.0 >= 3
     }
 
-    /// What a payer must act on stands with its attempt, and a merchant's cancel takes the
-    /// place of an expiry.
+    /// An attempt stores its offer, and a merchant's cancel overrides an expiry.
     pub(super) fn keeps_offers(self) -> bool {
         self.0 >= 3
     }
 
-    /// Settled payments leave memory: checkpoints hold the others, and a refund's record
-    /// brings the payment along.
+    /// Settled payments leave memory. Checkpoints hold only the others, and a refund's record
+    /// carries a copy of its payment.
     pub(crate) fn forgets(self) -> bool {
         self.0 >= 4
     }
 
-    /// Daily caps hold for each currency by itself, payments that end without money
-    /// give their part back, and limits have the merchant's own day and amounts of
-    /// single currencies. Records say what changes of limits, not what they become.
+    /// Daily caps apply per currency, and payments that end unpaid free their amount. Limits have a
+    /// UTC offset and per-currency amounts. Records hold changes to limits, not the resulting
+    /// limits.
     pub(super) fn tells_currencies_apart(self) -> bool {
         self.0 >= 2
     }

@@ -1,10 +1,9 @@
-//! Rate limits (GCRA), exact, in integers; and what a merchant used of all its limits.
+//! Exact integer rate limits (GCRA), and a merchant's usage of all its limits.
 //!
-//! Each merchant has two copies of this state. The replicated one moves when a
-//! record is applied, with the record's stamp; the leader's volatile one moves
-//! at admission. Both see the same stamps, so that a new leader, which starts
-//! from the replicated copy, continues exactly where the log ends. Knows no
-//! clock. Tested beside the code.
+//! Each merchant has two copies of this state. Applying a record updates the replicated copy, with
+//! the record's stamp. Admission updates the leader's volatile copy. Both see the same stamps, so a
+//! new leader, which starts from the replicated copy, continues exactly where the log ends. This
+//! module reads no clock. Tested beside the code.
 
 use super::daily::{Daily, DailySum};
 use super::level::Level;
@@ -33,9 +32,9 @@ impl Gcra {
         let interval = interval_ns(per_minute).ok_or(u32::MAX)?;
         let ahead = self.tat_ns.saturating_sub(wall_us.saturating_mul(1000));
         let allowed = interval.saturating_mul(u64::from(burst.max(1)) - 1);
-        // Further ahead than a spent burst: the clock went back, or the limits
-        // were other ones. One operation, which `take` counts from a spent burst,
-        // instead of a merchant shut out for as long as the clock went back.
+        // Further ahead than a spent burst: the clock went back, or the limits changed. Allow one
+        // operation, after which `take` treats the burst as spent. Otherwise the merchant would be
+        // locked out for as long as the clock went back.
         if ahead > allowed.saturating_add(interval) {
             return Ok(());
         }
@@ -54,7 +53,7 @@ impl Gcra {
     }
 }
 
-/// What one merchant used up.
+/// One merchant's usage of its limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Usage {
     pub(super) pay: Gcra,
@@ -63,7 +62,7 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// Nothing, by the rules of a level.
+    /// Zero usage, in the form that the level requires.
     pub(super) fn none(level: Level) -> Self {
         let mut daily = Daily::OfAll(DailySum::default());
         if level.tells_currencies_apart() {

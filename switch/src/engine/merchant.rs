@@ -1,10 +1,10 @@
-//! Merchants as the shard knows them: keys, status, who may speak for them,
-//! limits. Part of the replicated state; changed only by admin records.
+//! A shard's merchants: keys, status, allowed gateways and addresses, limits. Part of the
+//! replicated state; changed only by admin records.
 
 use protocol::id::{MchId, ShortText};
 use protocol::money::Currency;
 
-/// What a merchant may do.
+/// The operations that a merchant is allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum MerchantStatus {
@@ -25,7 +25,7 @@ impl MerchantStatus {
         matches!(self, Self::Active | Self::Limited)
     }
 
-    /// The word for it in files and answers.
+    /// Its name in files and answers.
     pub fn name(self) -> &'static str {
         match self {
             Self::Active => "active",
@@ -36,10 +36,10 @@ impl MerchantStatus {
     }
 }
 
-/// An operator has suspended a merchant: no new payments, whatever its entry says.
+/// An operator's suspension of a merchant: no new payments, regardless of the entry's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suspension {
-    /// Who.
+    /// The operator who suspended it.
     pub operator: ShortText,
     /// Why: a ticket or file number.
     pub note: ShortText,
@@ -89,7 +89,7 @@ pub struct Limits {
     pub refund_per_minute: u32,
     /// Burst: how many operations may come at once before the rate bites.
     pub burst: u32,
-    /// Sum of accepted pays of a day in each currency by itself, minor units; 0: no cap.
+    /// Cap on a day's accepted pays, per currency, minor units; 0: no cap.
     pub daily_cap: i64,
     /// Largest single payment, minor units; 0: no bound.
     pub single_max: i64,
@@ -97,16 +97,16 @@ pub struct Limits {
     pub second_signature_from: i64,
     /// Currencies with amounts of their own, in order, at most [`CURRENCIES_MAX`].
     pub own: Vec<(Currency, Amounts)>,
-    /// Minutes that the merchant's clocks are ahead of UTC: its day begins by them.
+    /// The merchant's offset from UTC in minutes, which sets the start of its day.
     pub utc_offset_min: i16,
 }
 
 /// Most currencies with amounts of their own.
 pub const CURRENCIES_MAX: usize = 16;
-/// Most moments at which temporary limits of a merchant end.
+/// Most distinct end times of a merchant's temporary limits.
 pub const TEMPORARY_MAX: usize = 8;
 
-/// Amounts as far as they are named, minor units; 0: no bound.
+/// Optional amount limits, minor units; 0: no bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Amounts {
     /// As [`Limits::daily_cap`].
@@ -117,7 +117,7 @@ pub struct Amounts {
     pub second_signature_from: Option<i64>,
 }
 
-/// What bounds a payment in its currency, minor units; 0: no bound.
+/// The amount limits in force for one currency, minor units; 0: no bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Bounds {
     pub(super) daily_cap: i64,
@@ -126,7 +126,7 @@ pub(super) struct Bounds {
 }
 
 impl Limits {
-    /// The amounts for a currency: its own go before the general ones, one by one.
+    /// The amounts for a currency: each of its own overrides the general one.
     #[inline]
     pub(super) fn bounds(&self, currency: Currency) -> Bounds {
         let own = self.own.iter().find(|(of, _)| *of == currency);
@@ -172,8 +172,8 @@ impl Limits {
         rows
     }
 
-    /// What is other than before, by name: as it was, and as it is. An own limit of a
-    /// currency that is not there is the one for all.
+    /// The limits that differ from `before`, as name, old value and new value. A missing
+    /// per-currency limit is shown as following the general one.
     pub fn changed(&self, before: &Self) -> Vec<(String, String, String)> {
         const FOR_ALL: &str = "as for all";
         let (old, new) = (before.rows(), self.rows());
@@ -187,13 +187,13 @@ impl Limits {
         rows.filter(|(_, old, new)| old != new).collect()
     }
 
-    /// Whether the released version has a place for all of it.
+    /// Whether the released version's format (level 1) can hold these limits.
     pub(super) fn is_plain(&self) -> bool {
         self.own.is_empty() && self.utc_offset_min == 0
     }
 }
 
-/// What an operator changes; the rest stays.
+/// An operator's change to some limits; the others stay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LimitsChange {
     /// As [`Limits::pay_per_minute`].
@@ -208,7 +208,7 @@ pub struct LimitsChange {
     pub amounts: Amounts,
     /// The currency that `amounts` are for.
     pub currency: Option<Currency>,
-    /// The currency first loses the amounts that it has.
+    /// Clear the currency's own amounts first.
     pub forget: bool,
     /// As [`Limits::utc_offset_min`].
     pub utc_offset_min: Option<i16>,
@@ -260,9 +260,9 @@ fn set<T>(value: &mut T, change: Option<T>) {
 /// Limits that end by themselves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Temporary {
-    /// When, Unix milliseconds.
+    /// When they end, Unix milliseconds.
     pub until_ms: u64,
-    /// What holds until then, from the end of the one before.
+    /// The limits in force from the end of the previous set until `until_ms`.
     pub limits: Limits,
 }
 
@@ -275,20 +275,20 @@ pub struct Merchant {
     pub status: MerchantStatus,
     /// At most two live keys.
     pub keys: Vec<MerchantKey>,
-    /// Names of the gateways that may speak for it; empty: every gateway. At most 16.
+    /// Names of the gateways that may act for it; empty: every gateway. At most 16.
     pub gateways: Vec<ShortText>,
     /// Ranges its gateways may come from; empty: everywhere. At most 16.
     pub addresses: Vec<AddressRange>,
-    /// Limits for good.
+    /// The permanent limits.
     pub limits: Limits,
-    /// Limits that hold before, the first to end in front. None in a new record.
+    /// Temporary limits, earliest end first. Empty in a new record.
     pub temporary: Vec<Temporary>,
-    /// It is suspended. None in a new record: the entry that it replaces hands it on.
+    /// Its suspension. `None` in a new record: it is inherited from the replaced entry.
     pub suspended: Option<Box<Suspension>>,
 }
 
 impl Merchant {
-    /// What it may do at present.
+    /// The effective status, including a suspension.
     pub fn status_now(&self) -> MerchantStatus {
         if self.suspended.is_some() { MerchantStatus::Suspended } else { self.status }
     }
@@ -300,8 +300,8 @@ impl Merchant {
         temporary.map_or(&self.limits, |temporary| &temporary.limits)
     }
 
-    /// What a change of the limits has made other than before: of those that stand, or of
-    /// those in force when it only lasts for a time.
+    /// Describes how the limits differ from `before`: the permanent limits for a permanent change,
+    /// the limits in force for a temporary one.
     pub(super) fn limits_changed(&self, before: &Self, until_ms: u64, at_ms: u64) -> String {
         let changed = match until_ms {
             0 => self.limits.changed(&before.limits),
@@ -315,8 +315,8 @@ impl Merchant {
         }
     }
 
-    /// Takes whole limits, as records of level 1 carry them. A temporary one that is
-    /// replaced does not come back.
+    /// Sets complete limits, as level 1 records carry them. Any earlier temporary limits are
+    /// dropped.
     pub(super) fn put_limits(&mut self, limits: Limits, until_ms: u64) {
         self.temporary.clear();
         match until_ms {
@@ -325,12 +325,12 @@ impl Merchant {
         }
     }
 
-    /// The merchant with a change that holds from now until a moment (0: for good).
-    /// Every limit is a function of time; a change touches what it names, and only as
-    /// long as it lasts.
+    /// The merchant with a change that holds from now until `until_ms` (0: permanently). Every
+    /// limit is a function of time: a change affects only the limits that it names, and only while
+    /// it lasts.
     ///
     /// # Errors
-    /// What there would be too many of.
+    /// There would be too many end times, or too many currencies.
     pub(super) fn with_limits(
         &self,
         change: &LimitsChange,

@@ -1,6 +1,5 @@
-//! Rules that tests weaken one at a time, to show that the checker notices
-//! (docs/STATES.md, C12). Outside tests every rule is in force and the switch
-//! costs nothing.
+//! Mutations: tests break one rule at a time, to show that the checker notices (docs/STATES.md,
+//! C12). Outside tests every rule is in force and the checks cost nothing.
 
 /// A mutated rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,12 +22,12 @@ pub(crate) enum Mutation {
     LeadsTooEarly,
     LeavesUnstored,
     RefundsDoNotWait,
-    /// As after a forced quorum: a row has what no record says.
+    /// As after a forced quorum: a stored row holds a change that no record has.
     RowAheadOfLog,
 }
 
 impl super::Engine {
-    /// Weakens a rule, or none.
+    /// Selects the rule to break, or none.
     #[cfg(test)]
     pub(crate) fn break_rule(&mut self, rule: Option<Mutation>) {
         self.mutation = rule;

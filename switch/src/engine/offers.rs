@@ -1,11 +1,11 @@
-//! Orders whose payer acts on what their answer brings: the text of a QR code, an address,
-//! parameters for a wallet (docs/STATES.md, C16).
+//! Orders with an offer: the service answers a charge with a QR code text, a URL or wallet
+//! parameters, and the payer acts on that (docs/STATES.md, C16).
 //!
-//! Nobody can pay such an order but by what the switch has shown, and it shows only what is
-//! on record. So an attempt without an offer on record never is in doubt: once its answer is
-//! overdue it is VOID. The service can close an order, not undo a paid one.
+//! A payer can pay such an order only through its offer, and the switch shows only offers that are
+//! in the log. So an attempt without a logged offer is never in doubt: it becomes VOID once its
+//! answer is overdue. The service can close an unpaid order, but not undo a paid one.
 //!
-//! Few payments have an offer: they are kept beside the orders. Tested in
+//! Few payments have an offer, so offers are kept apart from the orders. Tested in
 //! `tests/rules/offers.rs`.
 
 use super::Engine;
@@ -16,19 +16,19 @@ use super::order::{AttemptState, CancelCause, Class, Order};
 use super::output::Outputs;
 
 impl Engine {
-    /// Whether payers act on what this channel's answer brings.
+    /// Whether this channel answers a charge with an offer.
     pub(super) fn brings_offers(&self, channel: u16) -> bool {
         self.service(channel).is_some_and(|service| service.offers)
     }
 
-    /// Whether nobody can pay the newest attempt yet, for want of an offer.
+    /// Whether the newest attempt still has no offer, so that the payer cannot pay it.
     pub(super) fn lacks_offer(&self, order: &Order) -> bool {
         let waits = order.attempt.state == AttemptState::Started && !order.live.ending;
         waits && self.brings_offers(order.attempt.channel)
     }
 
-    /// Whether the newest attempt ends without anybody having seen it: its answer brought
-    /// nothing, or too late. `step` is what any other channel's attempt would do.
+    /// Whether the newest attempt ends with no offer shown: its answer brought none, or came too
+    /// late. `step` is the step that an attempt at any other channel would take.
     pub(super) fn stays_unseen(
         &self,
         order: &Order,
@@ -40,7 +40,7 @@ impl Engine {
         is_open && self.lacks_offer(order) && !(wanted && statement.offer.is_some())
     }
 
-    /// Tidies up at the service, once: it may have the order that nobody has seen.
+    /// Sends one close for an attempt with no offer shown: the service may have created the order.
     pub(super) fn close_unseen(&self, sequence: u64, out: &mut Outputs) {
         let attempt = &self.orders[sequence].attempt;
         let unseen = attempt.state == AttemptState::Void && attempt.class == Class::Silent;
@@ -49,14 +49,14 @@ impl Engine {
         }
     }
 
-    /// Whether money that is charged goes back under this wish. A payer who paid an order in
-    /// time has paid, also when that is heard after its expiry.
+    /// Whether a successful charge is refunded under this cancel. An offer that was paid in time
+    /// stays paid, even if the switch learns of it after the expiry.
     pub(super) fn goes_back(&self, order: &Order, wish: CancelCause) -> bool {
         let expired = wish == CancelCause::Expired && self.brings_offers(order.attempt.channel);
         wish.is_cancel() && !expired
     }
 
-    /// Nobody has to act on it any more.
+    /// Drops the payment's offer.
     pub(super) fn forget_offer(&mut self, sequence: u64) {
         if !self.offers.is_empty() {
             self.offers.remove(&sequence);

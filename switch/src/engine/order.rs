@@ -23,11 +23,11 @@ pub enum AttemptState {
     Declined = 4,
     /// Proven not to stand and never to stand. Definitive.
     Void = 5,
-    /// Nobody here knows.
+    /// In doubt: the outcome is not known here.
     Unknown = 6,
     /// Being undone.
     Reversing = 7,
-    /// In front of an operator.
+    /// Waits for operators to decide.
     Manual = 8,
 }
 
@@ -69,7 +69,7 @@ impl AttemptState {
     }
 }
 
-/// What a channel statement, or the absence of one, amounts to.
+/// The classification of a channel statement, or of its absence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Class {
@@ -91,7 +91,7 @@ pub enum Class {
     Integrity = 8,
     /// No definite answer within the budget.
     BudgetSpent = 9,
-    /// No statement: the order ends as its attempts stand.
+    /// No statement: the route is over, and the order ends with its attempts as they are.
     RouteEnded = 10,
     /// Contradicts a definitive state: noted, nothing changes.
     Noted = 11,
@@ -136,19 +136,19 @@ impl Class {
     }
 }
 
-/// Who wishes the order cancelled.
+/// The cause of an order's cancel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum CancelCause {
-    /// Nobody.
+    /// No cancel.
     None = 0,
     /// The merchant, by close or reverse.
     Merchant = 1,
     /// `time_expire` passed.
     Expired = 2,
-    /// Nobody: the resolver gave up waiting for this attempt.
+    /// The resolver gave up waiting for this attempt; the order itself is not cancelled.
     GaveUp = 3,
-    /// Operators, who give the money back. In no X record.
+    /// Operators decided to give the money back. Never appears in an X record.
     Operators = 4,
 }
 
@@ -186,7 +186,7 @@ impl CancelCause {
     }
 }
 
-/// What a refund is for.
+/// The purpose of a refund.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum RefundKind {
@@ -214,8 +214,8 @@ impl RefundKind {
         }
     }
 
-    /// Ordinal of a refund of this kind: the merchant's count up from 1, ours
-    /// have places of their own, so that their numbers never meet.
+    /// Ordinal of a refund of this kind. The merchant's refunds count up from 1; the switch's own
+    /// use reserved ordinals, so that the numbers never collide.
     pub(super) fn ordinal(self, merchants: u8, attempt: u8) -> u8 {
         match self {
             Self::Merchant => merchants + 1,
@@ -241,23 +241,23 @@ const ORPHAN_ORDINAL: u8 = 110;
 /// One attempt.
 #[derive(Clone, Copy)]
 pub(super) struct Attempt {
-    /// Place of the account that is charged; 0: the channel knows none.
+    /// Index of the charged account; 0: the channel has no accounts.
     pub(super) account: u32,
     /// Unix milliseconds; 0: begun before the log kept it.
     pub(super) began_ms: u64,
-    /// What the channel took, minor units; 0: nothing, or ended before the log kept it.
-    /// In front of operators: what it says that it took.
+    /// The amount charged, minor units; 0: nothing, or ended before the log kept it. While MANUAL:
+    /// the amount that the channel reports.
     pub(super) charged: i64,
     pub(super) channel_ref: ShortText,
     pub(super) channel: u16,
     pub(super) reason: Reason,
     pub(super) ordinal: u8,
     pub(super) state: AttemptState,
-    /// What made it definitive; tells a reversal from a "not found".
+    /// The class of the deciding statement; distinguishes a reversal from a "not found".
     pub(super) class: Class,
     /// A contradiction was logged.
     pub(super) noted: bool,
-    /// A reversal was started: its request may wander for long.
+    /// A reversal was started: its request may stay in transit for long.
     pub(super) reversal_started: bool,
 }
 
@@ -279,7 +279,7 @@ pub(super) struct Live {
     pub(super) waiter_count: u8,
     /// Cancel that is proposed.
     pub(super) cancelling: CancelCause,
-    /// Somebody is to be answered as soon as BEGIN is durable.
+    /// A waiter is to be answered as soon as BEGIN is durable.
     pub(super) overdue: bool,
     /// An outcome is proposed.
     pub(super) ending: bool,
@@ -310,14 +310,14 @@ impl Live {
 pub(super) struct Order {
     pub(super) digest: [u8; 16],
     pub(super) fingerprint: [u8; 16],
-    /// As asked. What counts is [`Order::counted`].
+    /// The amount requested. [`Order::counted`] is the effective amount.
     pub(super) amount: i64,
     pub(super) refunded: i64,
     pub(super) reserved: i64,
     pub(super) time_expire_ms: u64,
     pub(super) created_ms: u64,
     pub(super) finished_ms: u64,
-    /// Merchant's place in the directory.
+    /// Merchant's index in the directory.
     pub(super) merchant: u32,
     /// First of the earlier attempts, newest first.
     pub(super) earlier: u32,
@@ -341,7 +341,7 @@ pub(super) struct Order {
 }
 
 impl Order {
-    /// What fills place 0, which no payment has.
+    /// The placeholder for slot 0, which no payment uses.
     pub(super) fn nothing() -> Self {
         let text = |raw: &[u8]| OutTradeNo::parse(raw);
         let Ok(out_trade_no) = text(b"-") else { unreachable!("a valid number") };
@@ -374,8 +374,8 @@ impl Order {
         }
     }
 
-    /// The amount that counts: what was charged, where operators said that it is
-    /// another one; else what was asked. No more than this goes back.
+    /// The effective amount: the amount charged if operators decided a different one, else the
+    /// amount requested. Refunds never exceed it.
     #[inline]
     pub(super) fn counted(&self) -> i64 {
         let charged = self.attempt.charged;
@@ -386,12 +386,12 @@ impl Order {
         }
     }
 
-    /// What counts, where it is not what was asked.
+    /// The effective amount, if it differs from the amount requested.
     pub(super) fn other_amount(&self) -> Option<i64> {
         Some(self.counted()).filter(|counted| *counted != self.amount)
     }
 
-    /// The cancel wish as it will stand once everything proposed is applied.
+    /// The cancel cause as it will be once all proposals are applied.
     pub(super) fn cancel_wish(&self) -> CancelCause {
         let outranked = self.live.cancelling == CancelCause::Merchant;
         if self.cancel.is_cancel() && !outranked { self.cancel } else { self.live.cancelling }
@@ -413,7 +413,7 @@ pub(super) struct Refund {
     pub(super) reason: Reason,
     pub(super) kind: RefundKind,
     pub(super) state: RefundState,
-    /// The channel's last word, from level 2 on.
+    /// The class of the channel's last statement, from level 2 on.
     pub(super) class: Class,
     pub(super) ordinal: u8,
     /// Ordinal of the attempt whose money goes back.

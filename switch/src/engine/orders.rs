@@ -1,6 +1,6 @@
-//! Where the payments of a shard lie while they are in memory.
+//! The in-memory table of a shard's payments.
 //!
-//! A payment's place is its sequence, so that a transaction id or an operation id leads to it
+//! A payment's slot is its sequence, so that a transaction id or an operation id leads to it
 //! without a look-up.
 
 use super::directory::FoldHasher;
@@ -15,10 +15,10 @@ use std::hash::BuildHasherDefault;
 
 /// The payments of the shard that are in memory.
 pub(super) struct Orders {
-    /// Those from `floor` on.
+    /// Payments from `floor` on.
     slots: Chunked<Order>,
     floor: u64,
-    /// Those before it: open ones, and settled ones that somebody asked for.
+    /// Payments before `floor`: open ones, and settled ones that a request has recalled.
     older: HashMap<u64, Box<Order>, BuildHasherDefault<FoldHasher>>,
     pub(super) index: Index,
     /// The next sequence whose B record is to be applied; slots from here on
@@ -60,12 +60,12 @@ impl Orders {
 
     /// Payments in memory.
     pub(super) fn held(&self) -> u64 {
-        // Place 0 is none.
+        // Slot 0 holds no payment.
         self.slots.len() - self.floor.max(1) + self.older.len() as u64
     }
 
-    /// All payments in memory are this one or a later one, but for older ones that are open or
-    /// were asked for.
+    /// The first sequence in the slots. Earlier payments are in memory only if they are open or
+    /// were recalled.
     pub(super) fn floor(&self) -> u64 {
         self.floor
     }
@@ -79,7 +79,7 @@ impl Orders {
     /// Raises the floor by one payment, which leaves memory unless it `stays`.
     pub(super) fn raise_floor(&mut self, stays: bool) {
         let sequence = self.floor;
-        // Nothing has touched these for long. Many at once, so that their misses overlap.
+        // These are cold. Prefetch many at once, so that their cache misses overlap.
         const AHEAD: u64 = 16;
         if sequence.is_multiple_of(AHEAD) {
             let soon = (sequence..sequence + AHEAD).filter_map(|soon| self.slots.get(soon));
@@ -97,8 +97,8 @@ impl Orders {
         self.slots.free_before(self.floor);
     }
 
-    /// Takes a payment into memory: one that has left it, one whose place was vacated, or the
-    /// next one.
+    /// Puts a payment into memory: one that has left it, one whose slot was vacated, or the next in
+    /// sequence.
     pub(super) fn put(&mut self, sequence: u64, order: Order) {
         self.index.insert(&order.digest, sequence);
         if self.has_left(sequence) {
@@ -111,7 +111,7 @@ impl Orders {
         }
     }
 
-    /// Clears a payment's place for [`Self::put`].
+    /// Clears a payment's slot for [`Self::put`].
     pub(super) fn vacate(&mut self, sequence: u64) {
         self.forget(sequence);
         self.older.remove(&sequence);
@@ -124,7 +124,7 @@ impl Orders {
         }
     }
 
-    /// Frees what a payment that leaves memory has elsewhere.
+    /// Frees a payment's index entry, earlier attempts and refunds.
     fn forget(&mut self, sequence: u64) {
         let Order { digest, earlier, refunds, .. } = self[sequence];
         self.index.remove(&digest, sequence);
@@ -163,8 +163,8 @@ impl Orders {
         })
     }
 
-    /// Asks for the memory of an order without waiting for it: an order spans
-    /// four cache lines that were last touched a channel's round trip ago.
+    /// Prefetches an order: it spans four cache lines that were last touched a channel's round trip
+    /// ago.
     #[inline]
     pub(super) fn warm(&self, sequence: u64) {
         if let Some(order) = self.slots.get(sequence) {
@@ -188,7 +188,7 @@ impl Orders {
         }
     }
 
-    // Apart, so that the look at a recent payment is small enough to be inlined.
+    // Separate, so that the look-up of a recent payment is small enough to be inlined.
     #[cold]
     fn older(&self, sequence: u64) -> Option<&Order> {
         self.older.get(&sequence).map(|order| &**order)
@@ -237,7 +237,7 @@ impl Orders {
         self.earlier.get_mut(at).map(|earlier| &mut earlier.attempt)
     }
 
-    /// The order's refunds with their places, newest first.
+    /// The order's refunds with their slab indexes, newest first.
     pub(super) fn refunds_of(&self, sequence: u64) -> impl Iterator<Item = (u32, &Refund)> {
         let mut at = self.get(sequence).map_or(NIL, |order| order.refunds);
         std::iter::from_fn(move || {

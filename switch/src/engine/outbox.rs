@@ -1,15 +1,15 @@
-//! Outcome events on their way to gateways: delivered at least once, until a gateway
-//! takes them over or the leader gives them up.
+//! The outbox of outcome events for gateways. Delivery is at least once: it repeats until a gateway
+//! acknowledges the event or the leader gives it up.
 //!
-//! Which events wait and which were given up is replicated. Who subscribed belongs to this
-//! site; to whom an event was offered, and when it is offered again, is the leader's
-//! volatile view. Tested in `tests/events.rs`.
+//! The waiting and the given-up events are replicated. Subscriptions are local to this site. The
+//! subscriber that an event was last offered to, and the time of its next offer, are volatile state
+//! of the leader. Tested in `tests/events.rs`.
 //!
 //! | file | what |
 //! |---|---|
-//! | `offer` | to whom and when the leader offers an event |
+//! | `offer` | delivery: choice of subscriber, and retries |
 //! | `given_up` | the list of events that were given up; operators send them again |
-//! | `shares`, `row` | each merchant's events by age; who has the most |
+//! | `shares`, `row` | each merchant's events by age; the merchant with the most |
 //! | `subscribers` | subscriptions by gateway |
 
 mod given_up;
@@ -32,21 +32,21 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasherDefault;
 use subscribers::Subscribers;
 
-/// Where an event stands. Replicas agree on whether it was given up; the rest is the
-/// leader's.
+/// An event's delivery stage. Only `GivenUp` is replicated; the other stages are local to the
+/// leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Nobody has it.
+    /// Not offered to any subscriber at present.
     Idle,
-    /// It was offered and waits to be offered again, among others with the same pause.
+    /// Offered, and queued for a retry with the other events that have the same pause.
     Offered { pause: u8 },
     /// Its removal is proposed.
     Leaving,
-    /// Nobody took it over in time. Operators may send it again.
+    /// Not acknowledged in time. Operators may send it again.
     GivenUp,
 }
 
-/// An event that no gateway took over.
+/// An event that no gateway has acknowledged.
 #[derive(Clone, Copy)]
 pub(super) struct UndeliveredEvent {
     pub(super) payment: u64,
@@ -56,7 +56,7 @@ pub(super) struct UndeliveredEvent {
     pub(super) since_ms: u64,
     pub(super) state: OrderState,
     pub(super) reason: Reason,
-    /// Refund's place, if it is about one.
+    /// The refund's slab index, if the event is about a refund.
     pub(super) refund: Option<u32>,
     pub(super) refund_state: RefundState,
     merchant: u32,
@@ -73,7 +73,7 @@ pub(super) struct UndeliveredEvent {
 }
 
 impl UndeliveredEvent {
-    /// An event that nobody has yet, of a payment and with a number within it.
+    /// A new idle event, identified by its payment and its number within that payment.
     pub(super) fn new(
         (payment, number): (u64, u32),
         merchant: u32,
@@ -104,7 +104,7 @@ impl UndeliveredEvent {
 
 pub(super) struct Outbox {
     shard: u16,
-    /// Events that may wait; with more the leader gives up the oldest.
+    /// Most events that may wait; above it the leader gives up the oldest.
     max: usize,
     events: Slab<UndeliveredEvent>,
     places: HashMap<u64, u32, BuildHasherDefault<FoldHasher>>,
@@ -117,12 +117,12 @@ pub(super) struct Outbox {
     pub(super) given_up_total: u64,
     /// Created and not offered yet.
     fresh: VecDeque<u32>,
-    /// Offered events by their pause: each row is in the order in which they are due.
+    /// Offered events, one list for each pause, each in order of due time.
     offered: [Row; offer::PAUSES],
     subscribers: Subscribers,
-    /// Counts the changes of who may have events.
+    /// Counts the changes to subscriptions and to merchants' allowed gateways.
     edition: u32,
-    /// The next place to look at, and how many are left, after such a change.
+    /// The rescan after such a change: its position in the slab, and the slots left to scan.
     look_at: u32,
     look_left: u32,
     /// When the leader last warned of events that it gives up, Unix milliseconds.
@@ -168,7 +168,7 @@ impl Outbox {
         event_id(self.shard, event.payment, event.number)
     }
 
-    /// Adds a new event and returns its place.
+    /// Adds a new event and returns its slab index.
     fn add(&mut self, event: UndeliveredEvent) -> u32 {
         let place = self.events.insert(event);
         self.shares.add(&mut self.events, place);
@@ -188,7 +188,7 @@ impl Outbox {
         }
     }
 
-    /// Takes an event out of the rows that its stage put it in.
+    /// Unlinks an event from the lists of its stage.
     fn take_out(&mut self, place: u32) {
         let Some(stage) = self.events.get(place).map(|event| event.stage) else { return };
         match stage {
@@ -221,7 +221,7 @@ impl Outbox {
         })
     }
 
-    /// Whether a payment that ever had so many `events` has one that waits or was given up.
+    /// Whether a payment has a waiting or given-up event. `events`: how many it ever had.
     pub(super) fn has_events(&self, sequence: u64, events: u32) -> bool {
         let last = if self.places.is_empty() { 0 } else { events };
         (oldest_held(events)..=last).any(|number| {
@@ -240,7 +240,7 @@ impl Outbox {
         free
     }
 
-    /// Checkpoints hold events by payment: puts each merchant's in the order of their age.
+    /// Sorts each merchant's events by age after a restore: checkpoints hold them by payment.
     pub(super) fn restored(&mut self) {
         let key = |place: &u32| self.events.get(*place).map(|event| (event.since_ms, *place));
         let waits = |place: &u32| {
@@ -265,8 +265,8 @@ fn event_id(shard: u16, sequence: u64, number: u32) -> u64 {
     u64::from(shard) << 54 | u64::from(number & 1023) << 44 | sequence
 }
 
-/// The oldest event that a payment of so many may still have: ids repeat after 1024,
-/// and the later event takes the place.
+/// The lowest event number that may still be held for a payment with `events` events. Ids repeat
+/// after 1024, and the later event replaces the earlier.
 pub(super) fn oldest_held(events: u32) -> u32 {
     events.saturating_sub(1023).max(1)
 }
@@ -277,7 +277,7 @@ pub(super) fn event_payment(event_id: u64) -> u64 {
 }
 
 impl Engine {
-    /// An outcome became final. On every replica.
+    /// Creates the event for a final outcome. Runs on every replica.
     pub(super) fn create_event(&mut self, sequence: u64, refund: Option<u32>, at_ms: u64) {
         let order = &mut self.orders[sequence];
         if !order.notify {
@@ -301,8 +301,7 @@ impl Engine {
         }
     }
 
-    /// The amount that moved, of an event about a payment that was charged with another
-    /// one than asked.
+    /// The amount that moved, for a payment's event, if it differs from the amount requested.
     fn moved_of(&self, event: &UndeliveredEvent) -> Option<Moved> {
         let other = self.orders[event.payment].other_amount();
         other.filter(|_| event.refund.is_none()).map(Moved)
@@ -325,7 +324,7 @@ impl Engine {
             refund_state: event.refund_state,
             amount: refund.map_or(order.counted(), |refund| refund.amount),
             currency: order.currency,
-            // Events are made when what they tell of ends.
+            // An event is created when its payment or refund ends.
             at_ms: refund.map_or(order.finished_ms, |refund| refund.finished_ms),
         }
     }

@@ -1,5 +1,5 @@
-//! Everything the engine wants. The runtime clears and reuses one `Outputs`
-//! per batch, so that a payment costs no allocation.
+//! The engine's outputs. The runtime clears and reuses one `Outputs` per batch, so that a payment
+//! costs no allocation.
 
 use super::input::{OperationId, Waiter};
 use super::merchant::Merchant;
@@ -26,7 +26,7 @@ pub struct Outputs {
     pub replies: Vec<Reply>,
     /// Requests to channels.
     pub sends: Vec<Send>,
-    /// Outcome events to subscribers, and the amount that moved where it has to be said.
+    /// Outcome events to subscribers, with the amount that moved if it is not the one requested.
     pub events: Vec<(Waiter, Event, Option<Moved>)>,
     /// Changes of the merchant directory, on every replica.
     pub merchants: Vec<Merchant>,
@@ -40,16 +40,16 @@ pub struct Outputs {
     pub begun: u64,
 }
 
-/// What an operator's command has done.
+/// The result of an operator's command.
 pub type Done = Result<String, NotDone>;
 
-/// Why an operator's command has done nothing, as far as is known.
+/// Why an operator's command has no known effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotDone {
-    /// Another site has come to lead: the command may stand all the same. It can be repeated.
+    /// Another site leads. The command may still have taken effect, and can be repeated.
     #[error("leadership moved: ask the new leader")]
     Moved,
-    /// For this reason.
+    /// The command was refused for this reason.
     #[error("{0}")]
     Refused(String),
 }
@@ -66,14 +66,14 @@ pub enum Stage {
 /// An answer to a gateway.
 #[derive(Clone, Debug)]
 pub struct Reply {
-    /// To whom.
+    /// The recipient.
     pub waiter: Waiter,
-    /// What.
+    /// The content.
     pub body: ReplyBody,
 }
 
 impl Reply {
-    /// Whether it was done, or why not.
+    /// The result code.
     pub fn code(&self) -> Code {
         match &self.body.fields {
             Fields::Order(fields) => fields.code,
@@ -123,14 +123,14 @@ impl Reply {
     }
 }
 
-/// An answer's fields and the parts behind them (docs/WIRE.md, 6.3).
+/// An answer's fields and the optional parts that follow them (docs/WIRE.md, 6.3).
 #[derive(Clone, Debug)]
 pub struct ReplyBody {
     /// The fields.
     pub fields: Fields,
-    /// What the payer must act on.
+    /// The offer that the payer must act on.
     pub offer: Option<Arc<Offer>>,
-    /// The amount that moved, where it has to be said.
+    /// The amount that moved, if it differs from the amount requested.
     pub moved: Option<Moved>,
     /// Name of the field for which the request is refused.
     pub field_at_fault: Option<&'static str>,
@@ -152,7 +152,7 @@ impl From<Fields> for ReplyBody {
 }
 
 impl ReplyBody {
-    /// Says when to come back, milliseconds; 0: it does not help, or nobody knows.
+    /// Sets the retry delay, milliseconds; 0: a retry does not help, or the delay is unknown.
     pub fn retry_after(&mut self, ms: u32) {
         match &mut self.fields {
             Fields::Order(fields) => fields.retry_after_ms = ms,
@@ -194,18 +194,17 @@ pub struct Send {
     pub channel: u16,
     /// Correlation.
     pub operation: OperationId,
-    /// The term of the leader that asks.
+    /// The term of the leader that sends it.
     pub term: u64,
-    /// When it was let go, by the monotonic clock, microseconds: its life is
-    /// counted from then.
+    /// When the engine emitted it, monotonic microseconds. Its message life counts from then.
     pub since_us: u64,
-    /// What is asked.
+    /// The request.
     pub request: ChannelRequest,
-    /// What a channel that hears who pays needs beside it.
+    /// Extra data for a channel that receives payer details.
     pub service: Option<Arc<ServiceRequest>>,
 }
 
-/// What a payment service is asked with.
+/// The extra data of a request to a payment service.
 #[derive(Clone)]
 pub struct ServiceRequest {
     /// The account that was charged, or is to be.
@@ -216,11 +215,11 @@ pub struct ServiceRequest {
     pub begun_ms: u64,
     /// The merchant.
     pub mch_id: protocol::id::MchId,
-    /// What the merchant knows the payment by.
+    /// The merchant's number of the payment.
     pub out_trade_no: OutTradeNo,
     /// It may have been sent before.
     pub again: bool,
-    /// How, where and who pays: of a charge only.
+    /// Method, scene and payer details; set only for a charge.
     pub payer: Option<(Method, Scene, Arc<Payer>)>,
 }
 
@@ -231,7 +230,7 @@ impl std::fmt::Debug for ServiceRequest {
     }
 }
 
-/// Who pays, for what and from where. Never printed.
+/// Payer details: the payer's identity and address, and the purpose. Never printed.
 pub struct Payer {
     /// The payer's address, IPv4 mapped into IPv6; all zero when unknown.
     pub client_ip: [u8; 16],
@@ -265,6 +264,6 @@ pub enum AlarmKind {
     Conflict,
     /// Events of a merchant begin to be given up.
     EventsGivenUp,
-    /// A limit that ends service for everybody is reached. No engine says so, but its worker.
+    /// A limit is reached that stops service for all merchants. The worker raises this one.
     LimitReached,
 }

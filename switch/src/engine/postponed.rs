@@ -1,8 +1,7 @@
-//! What would give back money of a settled payment while an outcome is being written that
-//! may settle it: a refund's record brings the payment along as it stands, so that it waits
-//! for that one commit.
+//! Refunds that wait while a proposed outcome may settle their payment. A refund's record carries a
+//! copy of a settled payment, so the refund waits for that one commit.
 //!
-//! Volatile, and the leader's. Tested in `tests/settled.rs`.
+//! Volatile state of the leader. Tested in `tests/settled.rs`.
 
 use super::Engine;
 use super::input::{Now, OrderInput, RefundInput};
@@ -11,14 +10,14 @@ use super::output::{Outputs, Reply};
 use super::waiter::Wait;
 use protocol::code::Code;
 
-/// Something that is judged again once nothing is being written about its payment.
+/// Work that is retried once no outcome of its payment is proposed.
 pub(super) enum Postponed {
     Refund(RefundInput),
     /// A reverse of a paid payment.
     Reverse(OrderInput),
-    /// The same, of somebody who waited for the payment.
+    /// A reverse that was waiting when the payment became paid.
     Waited(u64, Wait),
-    /// A charge that nobody counts: payment and attempt.
+    /// The refund of an orphan charge: payment and attempt.
     Orphan((u64, u8)),
 }
 
@@ -32,7 +31,7 @@ impl Engine {
         self.level.forgets() && settles() && !self.mutated(Mutation::RefundsDoNotWait)
     }
 
-    /// Judges what was postponed once more.
+    /// Retries the postponed work.
     pub(super) fn hear_postponed(&mut self, now: Now, out: &mut Outputs) {
         for postponed in std::mem::take(&mut self.postponed) {
             match postponed {
@@ -46,7 +45,7 @@ impl Engine {
         }
     }
 
-    /// Leadership ends: another site is asked.
+    /// Answers postponed requests with `NotLeader` on step-down.
     pub(super) fn refuse_postponed(&mut self, out: &mut Outputs) {
         for postponed in std::mem::take(&mut self.postponed) {
             let waiter = match postponed {

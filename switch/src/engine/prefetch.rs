@@ -1,9 +1,9 @@
-//! Asks the processor for memory ahead of its use.
+//! CPU cache prefetching.
 //!
-//! A payment's records are touched four times, a commit or a channel's round
-//! trip apart: each time they have left the caches. Asked for a few payments
-//! ahead, the misses of a batch overlap instead of adding up. Changes nothing
-//! that can be observed but time; does nothing on processors other than x86-64.
+//! A payment's records are touched four times, a commit or a channel's round trip apart, and each
+//! time they have left the caches. Prefetching a few payments ahead lets the misses of a batch
+//! overlap instead of adding up. It affects only timing, and does nothing on processors other than
+//! x86-64.
 
 #![allow(unsafe_code)] // Reason: the instruction is an intrinsic that takes a pointer.
 
@@ -11,7 +11,7 @@
 #[cfg(target_arch = "x86_64")]
 const LINE: usize = 64;
 
-/// Asks for every cache line of `place`, without waiting for any.
+/// Prefetches every cache line of `place`.
 #[inline(always)]
 pub(crate) fn prefetch<T>(place: &T) {
     #[cfg(target_arch = "x86_64")]

@@ -99,7 +99,7 @@ pub struct Begin<'a> {
     pub notify: bool,
     /// A second signature was given.
     pub second_signature: bool,
-    /// Its number was shut for an earlier pay; this one was signed behind the cancel.
+    /// Its number was shut for an earlier pay, but this pay was signed after the cancel.
     pub behind_cancel: bool,
     /// Set where a payment service may charge it. From level 3 on.
     pub service: Option<ForService<'a>>,
@@ -107,10 +107,10 @@ pub struct Begin<'a> {
     pub content: &'a [u8],
 }
 
-/// What a payment service needs of a payment.
+/// The data that a payment service needs about a payment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ForService<'a> {
-    /// The account that the first attempt charges; empty: its channel knows none.
+    /// The account that the first attempt charges; empty: its channel has no accounts.
     pub account: &'a str,
     /// The payer's address, IPv4 mapped into IPv6; all zero when unknown.
     pub client_ip: [u8; 16],
@@ -125,11 +125,11 @@ pub struct NextAttempt<'a> {
     pub ordinal: u8,
     /// Its channel.
     pub channel: u16,
-    /// The account that it charges; empty: the channel knows none. From level 3 on.
+    /// The account that it charges; empty: the channel has no accounts. From level 3 on.
     pub account: &'a str,
 }
 
-/// E or Y: evidence, and what follows for attempt and order.
+/// E or Y: evidence, and the resulting states of attempt and order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     /// Payment sequence.
@@ -150,7 +150,7 @@ pub struct Outcome {
     pub amount: i64,
     /// The channel's own number.
     pub channel_ref: ShortText,
-    /// What the payer must act on from now on. From level 3 on.
+    /// The offer that the payer must act on. From level 3 on.
     pub offer: Option<Arc<Offer>>,
 }
 
@@ -161,9 +161,9 @@ pub struct CancelStart {
     pub sequence: u64,
     /// Attempt.
     pub attempt: u8,
-    /// Who wishes it.
+    /// The cause of the cancel.
     pub cause: CancelCause,
-    /// The attempt is being reversed from now on; else only the wish is set.
+    /// The attempt is being reversed from now on; else only the cancel is recorded.
     pub reversing: bool,
     /// It counts in the merchant's refund rate.
     pub counted: bool,
@@ -189,7 +189,7 @@ pub struct RefundStart<'a> {
     pub sequence: u64,
     /// Ordinal of the refund within the payment.
     pub ordinal: u8,
-    /// What it is for.
+    /// The refund's purpose.
     pub kind: RefundKind,
     /// Attempt whose money goes back.
     pub attempt: u8,
@@ -199,7 +199,7 @@ pub struct RefundStart<'a> {
     pub out_refund_no: OutRefundNo,
     /// It counts in the merchant's refund rate.
     pub counted: bool,
-    /// The payment as it stood, for replicas that do not have it in memory; empty while it was
+    /// A copy of the payment, for replicas that do not have it in memory; empty if the payment was
     /// open. From level 4 on.
     pub state: &'a [u8],
 }
@@ -234,7 +234,7 @@ pub struct Decision {
     pub success: bool,
     /// Operator.
     pub operator: ShortText,
-    /// Second operator; empty only in logs of before every decision took two.
+    /// Second operator; empty only in old logs, where not every decision needed two.
     pub second: ShortText,
     /// Evidence in their words.
     pub note: ShortText,
@@ -244,12 +244,12 @@ pub struct Decision {
     pub second_note: ShortText,
 }
 
-/// The money of a decision, before and after it; minor units.
+/// The amounts of a decision, as reported and as decided; minor units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Money {
-    /// What the channel had said that it took; 0: nothing, or not how much.
+    /// The amount that the channel reported; 0: none, or unknown.
     pub said: i64,
-    /// What moved by the operators' word; 0: nothing.
+    /// The amount that moved according to the operators; 0: nothing.
     pub moved: i64,
     /// It goes back, and the payment is closed.
     pub give_back: bool,
@@ -264,7 +264,7 @@ pub struct MerchantPut {
     pub merchant: Merchant,
 }
 
-/// A merchant's limits changed: what they became. Level 1.
+/// A merchant's complete new limits. Level 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LimitsPut {
     /// Operator.
@@ -277,20 +277,20 @@ pub struct LimitsPut {
     pub until_ms: u64,
 }
 
-/// A merchant's limits changed: what of them. From level 2 on.
+/// A change to some of a merchant's limits. From level 2 on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LimitsEdit {
     /// Operator.
     pub operator: ShortText,
     /// Merchant.
     pub mch_id: MchId,
-    /// What changes.
+    /// The changes.
     pub change: LimitsChange,
     /// When the change ends, Unix milliseconds; 0: never.
     pub until_ms: u64,
 }
 
-/// H: a merchant is suspended, or is not any more. From level 2 on.
+/// H: a merchant is suspended or resumed. From level 2 on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suspend {
     /// Operator.
@@ -327,8 +327,8 @@ pub struct SiteDrain {
     pub drained: bool,
 }
 
-/// An operator asked for a site to become a member, or to be none any more.
-/// Only in the log of shard 0; the changes themselves are [`Members`] records.
+/// An operator asked to add a site to the cluster, or to remove it. Only in the log of shard 0; the
+/// changes themselves are [`Members`] records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SiteMember {
     /// Operator.
@@ -343,22 +343,22 @@ pub struct SiteMember {
 /// an entry of consensus and means nothing to payments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Members<'a> {
-    /// Who asked for it; empty: the replicas themselves, ending a change.
+    /// The operator who asked for it; empty: the replicas themselves, ending a change.
     pub operator: ShortText,
     /// Made by `recover --force-quorum`, without a majority.
     pub forced: bool,
-    /// How consensus carries it out: 0 as it sees fit, 1 through a joint
-    /// majority that ends by itself, 2 through one that is ended by a record.
+    /// The Raft transition: 0 automatic, 1 joint consensus that ends by itself, 2 joint consensus
+    /// that a record ends.
     pub transition: u8,
-    /// Pairs of what becomes of a site (one of [`members`]) and the site.
+    /// Pairs of a site's new role (one of [`members`]) and the site.
     pub changes: &'a [[u8; 2]],
 }
 
-/// What becomes of a site in a [`Members`] record.
+/// A site's new role in a [`Members`] record.
 pub mod members {
     /// It votes.
     pub const VOTER: u8 = 0;
-    /// It is none any more.
+    /// It is no longer a member.
     pub const REMOVED: u8 = 1;
     /// It gets the log and has no vote.
     pub const LEARNER: u8 = 2;
@@ -373,10 +373,10 @@ pub mod members {
     }
 }
 
-/// K: what a channel's number means.
+/// K: the service name of a channel number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChannelNamed {
-    /// Who renamed it; empty: the leader, which writes down what it knows.
+    /// The operator who renamed it; empty: the leader logged the name by itself.
     pub operator: ShortText,
     /// The number and the name.
     pub name: ChannelName,
@@ -404,18 +404,18 @@ pub enum Record<'a> {
         /// Attempt.
         attempt: u8,
     },
-    /// N: an event was taken over, or given up.
+    /// N: an event was acknowledged, or given up.
     Delivered {
         /// Event.
         event_id: u64,
-        /// Taken over by a subscriber.
+        /// Acknowledged by a subscriber.
         taken: bool,
     },
     /// R: an event that was given up is sent again.
     SentAgain {
         /// Event.
         event_id: u64,
-        /// Who asked for it; empty: whoever the last record of the same command names.
+        /// The operator who asked for it; empty in all but the last record of a command.
         operator: ShortText,
     },
     /// M.
@@ -424,7 +424,7 @@ pub enum Record<'a> {
     MerchantPut(Box<MerchantPut>),
     /// Limits record.
     LimitsPut(LimitsPut),
-    /// Limits record that names what changes.
+    /// Limits record that holds only the changes.
     LimitsEdit(LimitsEdit),
     /// H.
     Suspend(Suspend),
@@ -432,7 +432,7 @@ pub enum Record<'a> {
     AccountPut(AccountPut),
     /// Site record.
     SiteDrain(SiteDrain),
-    /// Membership wish.
+    /// Membership request.
     SiteMember(SiteMember),
     /// C.
     Members(Members<'a>),
@@ -503,7 +503,7 @@ impl Record<'_> {
             Self::Outcome(r) if r.class == Class::Noted => "noted",
             Self::Outcome(r) if r.attempt_state == AttemptState::Awaiting => "awaiting",
             Self::Outcome(r) if r.class == Class::RouteEnded => "route_end",
-            // It waited for an operator, and the channel answers again.
+            // The attempt was MANUAL, and the channel answers again.
             Self::Outcome(r)
                 if matches!(r.attempt_state, AttemptState::Unknown | AttemptState::Reversing) =>
             {

@@ -1,6 +1,5 @@
-//! Refunds (docs/STATES.md, C9): the amount is reserved by a durable record
-//! before the channel hears of it, and stays reserved until the channel says
-//! what became of it.
+//! Refunds (docs/STATES.md, C9). A durable record reserves the amount before the refund is sent,
+//! and the amount stays reserved until the channel reports the outcome.
 
 use super::Engine;
 use super::admit::{Refused, TOO_MANY_ASK};
@@ -113,7 +112,7 @@ impl Engine {
         let being_reversed = self.orders.refunds_of(sequence).any(|(_, refund)| {
             refund.kind == RefundKind::Reversal && refund.state != RefundState::Failed
         });
-        // The cancel wish of a paid order was refused with its reversal.
+        // Only the reversal counts: if it failed, the paid order's cancel was refused with it.
         if being_reversed {
             return Err(Code::OrderCancelling.into());
         }
@@ -166,7 +165,7 @@ impl Engine {
         place
     }
 
-    /// A refund that the switch itself needs; nobody waits for it.
+    /// Starts a refund that the switch itself needs; no request waits for it.
     pub(super) fn start_refund_of_our_own(
         &mut self,
         sequence: u64,
@@ -228,7 +227,7 @@ impl Engine {
         let kind = if operation == Operation::Refund { kind::REFUND } else { kind::QUERY_REFUND };
         out.sends.push(Send {
             channel,
-            // Said of all that an input brought about, at its end.
+            // `Engine::handle` fills in these two for all sends of an input.
             term: 0,
             since_us: 0,
             operation: OperationId {
@@ -310,7 +309,7 @@ impl Engine {
             Class::Success => {
                 self.conclude_refund(place, RefundState::Success, &statement, now, out)
             }
-            // The charge would stand for ever, and nobody waits who could ask again.
+            // The payer would stay charged, and no merchant would request this refund again.
             Class::Declined if self.is_ours_to_end(operation.sequence, kind) => {
                 if state == RefundState::Manual {
                     self.keep_refund_word(place, &statement, now, out);
@@ -341,7 +340,7 @@ impl Engine {
         }
     }
 
-    /// Whether it is in front of an operator only because nobody answered.
+    /// Whether the refund is MANUAL only because the channel did not answer.
     fn refund_reopens(&self, place: u32) -> bool {
         let waits = |refund: &Refund| {
             refund.state == RefundState::Manual && refund.reason == Reason::BudgetSpent
@@ -400,7 +399,7 @@ impl Engine {
         self.propose(now, &Record::RefundOutcome(record), out);
     }
 
-    /// Answers everyone who waits for a refund.
+    /// Answers all requests that wait for a refund.
     pub(super) fn answer_refund(&mut self, place: u32, out: &mut Outputs) {
         while let Some(wait) = self.take_waiter(Owner::Refund(place)) {
             let body = self.as_it_stands(&wait);
@@ -408,8 +407,8 @@ impl Engine {
         }
     }
 
-    /// What a settled reversal means for an order that is not final: its
-    /// wish is fulfilled, refused, or in front of an operator.
+    /// The state of an unfinished order after an outcome of its reversal: the cancel is done,
+    /// refused, or left to operators.
     pub(super) fn order_after_reversal(
         cancel: CancelCause,
         state: RefundState,
@@ -427,11 +426,11 @@ impl Engine {
     }
 }
 
-/// A repeated refund that was refused has failed when a question finds nothing so much
-/// later: until then an earlier request may still be carried out.
+/// A resent refund that was refused has failed only if a query finds nothing this much later. Until
+/// then the service may still carry out an earlier request.
 pub(super) const REFUSAL_HOLDS_US: u64 = 60_000_000;
 
-/// A refund as its record says.
+/// Builds a refund from its record.
 pub(super) fn refund_of(record: &RefundStart<'_>, created_ms: u64) -> Refund {
     Refund {
         sequence: record.sequence,

@@ -1,4 +1,4 @@
-//! What is sent to a channel about an attempt, and which channel is tried next.
+//! Requests to a channel about an attempt, and the choice of the next channel.
 
 use super::Engine;
 use super::input::{Operation, OperationId};
@@ -55,7 +55,7 @@ impl Engine {
         };
         out.sends.push(Send {
             channel,
-            // Said of all that an input brought about, at its end.
+            // `Engine::handle` fills in these two for all sends of an input.
             term: 0,
             since_us: 0,
             operation: OperationId { shard: self.config.shard, sequence, operation, ordinal },

@@ -1,14 +1,14 @@
-//! Settled payments leave memory. They stay in the site's store, and come back when somebody
-//! asks for one or gives its money back (docs/STATES.md, C17).
+//! Eviction of settled payments from memory. They stay in the site's store, and are loaded again
+//! for a request or a refund (docs/STATES.md, C17).
 //!
-//! A payment is settled when its order is final, none of its refunds is open, and it has no
-//! event that waits or can be sent again. From format level 4 on a checkpoint holds the other
-//! payments only; the settled ones go to the store with it, as [`rows`]. When each leaves
-//! memory is this replica's own affair: a record about a payment that may have left elsewhere
-//! brings the payment along, or changes nothing anywhere.
+//! A payment is settled when its order is final, none of its refunds is open, and it has no event
+//! that waits or can be sent again. From format level 4 on a checkpoint holds only the other
+//! payments; the settled ones go to the store with it, as [`rows`]. Each replica decides by itself
+//! when to evict a payment. So a record about a payment that another replica may have evicted
+//! either carries a copy of the payment, or changes nothing on any replica.
 //!
-//! The store itself is the worker's. Tested in `tests/settled.rs` and, with payments that
-//! leave at random, in `tests/model.rs`.
+//! The worker owns the store. Tested in `tests/settled.rs` and, with random eviction, in
+//! `tests/model.rs`.
 
 use super::Engine;
 use super::checkpoint::Aside;
@@ -22,27 +22,27 @@ use protocol::id::{MchId, OutTradeNo};
 use protocol::message::OrderRef;
 use std::collections::{BTreeSet, VecDeque};
 
-/// How long a payment that was asked for stays, microseconds: who asks once often asks again.
-/// Tests forget sooner, because their runs are short.
+/// How long a recalled payment stays in memory, microseconds: a client often asks again soon. Tests
+/// evict sooner, because their runs are short.
 const STAYS_US: u64 = if cfg!(test) { 200_000 } else { 10_000_000 };
 
 /// New payments after which a checkpoint is due however small they are in the log.
 const UNSTORED_MAX: u64 = 1 << 18;
 
-/// What this replica's store has. Nothing of it is replicated.
+/// Tracks which payments this replica's store holds. Not replicated.
 pub(super) struct Stored {
-    /// Payments before this one are in the store as they stand, but for those that are `missing`.
+    /// The store has the current state of all payments before this one, except the `missing`.
     before: u64,
     missing: BTreeSet<u64>,
     /// The same, once the checkpoint under way is durable.
     next: Option<Next>,
-    /// Payments before the floor that may leave memory, and since when.
+    /// Payments before the floor that may be evicted, as time queued and sequence.
     leaving: VecDeque<(u64, u64)>,
-    /// Counts the moments at which what the store has changed.
+    /// Counts the changes of the store's content.
     edition: u64,
 }
 
-/// What the checkpoint under way makes of [`Stored`].
+/// The values that [`Stored`] takes once the checkpoint under way is durable.
 struct Next {
     before: u64,
     missing: BTreeSet<u64>,
@@ -56,12 +56,12 @@ impl Stored {
         Self { before: 1, missing, next: None, leaving, edition: 0 }
     }
 
-    /// That of a replica whose checkpoint has these payments out of all before `before`.
+    /// The state after a restore: the store has all payments before `before`, except `missing`.
     pub(super) fn all_but(missing: BTreeSet<u64>, before: u64) -> Self {
         Self { before, missing, ..Self::nothing() }
     }
 
-    /// Whether the store has the payment as it stands.
+    /// Whether the store has the payment's current state.
     fn has(&self, sequence: u64) -> bool {
         sequence < self.before && !self.missing.contains(&sequence)
     }
@@ -71,13 +71,13 @@ impl Stored {
         (self.missing.iter().copied().collect(), self.before)
     }
 
-    /// A checkpoint begins that will have looked at all payments before this one; or none does.
+    /// Tracks a checkpoint of all payments before `before`; `None`: no checkpoint runs.
     pub(super) fn expect(&mut self, before: Option<u64>) {
         let next = |before| Next { before, missing: BTreeSet::new(), rows: Vec::new() };
         self.next = before.map(next);
     }
 
-    /// Takes what a slice of the checkpoint found.
+    /// Collects the results of a checkpoint slice.
     pub(super) fn put_aside(&mut self, aside: Aside) {
         if let Some(next) = &mut self.next {
             next.rows.extend_from_slice(&aside.rows);
@@ -85,12 +85,12 @@ impl Stored {
         }
     }
 
-    /// Nothing that was read for the engine before this one counts any more.
+    /// Invalidates the store reads that were made for the replaced engine.
     pub(super) fn follow(&mut self, before: &Self) {
         self.edition = before.edition + 1;
     }
 
-    /// The payment is not any more as the store has it, or will have it.
+    /// Marks the payment's row as stale, in the store and in the checkpoint under way.
     fn changes(&mut self, sequence: u64) {
         if sequence < self.before {
             self.missing.insert(sequence);
@@ -101,7 +101,7 @@ impl Stored {
     }
 }
 
-/// What has to be read from the store before a request can be judged.
+/// A payment that must be read from the store before a request can be handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Wanted {
     /// A payment that has left memory.
@@ -111,8 +111,8 @@ pub enum Wanted {
 }
 
 impl Engine {
-    /// What a request about a payment needs from the store, which only has to be looked at for
-    /// a digest that `perhaps` is there.
+    /// The store read that a request needs, if any. A digest needs one only if the filter `perhaps`
+    /// says that the store may have it.
     #[inline]
     pub fn wants(
         &self,
@@ -142,13 +142,13 @@ impl Engine {
         (!known).then_some(Wanted::Number(*digest))
     }
 
-    /// As [`Self::wants`], for what concerns a payment by its sequence.
+    /// As [`Self::wants`], for a payment's sequence.
     #[inline]
     pub fn wants_payment(&self, sequence: u64) -> Option<Wanted> {
         self.orders.has_left(sequence).then_some(Wanted::Payment(sequence))
     }
 
-    /// What the store had when this number was the same is what it has.
+    /// The store's version: a read stays valid while this number is unchanged.
     pub fn stored_edition(&self) -> u64 {
         self.stored.edition
     }
@@ -158,8 +158,8 @@ impl Engine {
         self.orders.len() - 1 - self.orders.held()
     }
 
-    /// Lets somebody look at the engine while a payment is in memory as its row has it, also
-    /// where it does not lead; `false` when the row cannot be read.
+    /// Calls `look` with the payment temporarily loaded from its row. Also works on a follower.
+    /// Returns `false` if the row cannot be read.
     pub fn show(&mut self, sequence: u64, state: &[u8], look: impl FnOnce(&Self)) -> bool {
         let has_left = self.orders.has_left(sequence);
         if has_left && !self.take_back(sequence, state) {
@@ -172,8 +172,8 @@ impl Engine {
         true
     }
 
-    /// Takes a payment back into memory as its row has it; `false` when that cannot be read.
-    /// Only where all is applied that was committed: the row may be ahead of the log here.
+    /// Loads a payment from its row back into memory; `false` if the row cannot be read. Call it
+    /// only when all committed blocks are applied: the row may be ahead of this replica's log.
     pub fn recall(&mut self, sequence: u64, state: &[u8], now: Now) -> bool {
         if !self.orders.has_left(sequence) {
             return true;
@@ -188,7 +188,7 @@ impl Engine {
         self.stored.next.as_mut().map(|next| std::mem::take(&mut next.rows)).unwrap_or_default()
     }
 
-    /// The checkpoint whose end was written last is durable, and so are its rows.
+    /// Notes that the last completed checkpoint and its rows are durable.
     pub fn checkpoint_is_durable(&mut self, now: Now) {
         let Some(next) = self.stored.next.take() else { return };
         self.stored.edition += 1;
@@ -205,12 +205,12 @@ impl Engine {
         self.orders.held()
     }
 
-    /// How many a leader lets them become.
+    /// Most payments that a leader allows in memory.
     pub fn held_max(&self) -> u64 {
         self.config.orders_max
     }
 
-    /// Whether so many payments wait for a checkpoint that memory calls for one.
+    /// Whether so many payments await a checkpoint that one is needed to free memory.
     pub fn has_many_unstored(&self) -> bool {
         let many = UNSTORED_MAX.min(self.config.orders_max / 4);
         self.level.forgets() && self.orders.committed - self.stored.before > many
@@ -222,8 +222,8 @@ impl Engine {
         self.stored.missing.len() as u64 > self.config.orders_max / 2
     }
 
-    /// Lets payments leave memory, `count` at most, while there are more than `keep`; whether
-    /// there were so many to look at.
+    /// Evicts at most `count` payments while more than `keep` are in memory. Returns whether it
+    /// used up `count`.
     pub fn release(&mut self, keep: u64, count: u32, now: Now) -> bool {
         if !self.deferred.is_empty() || !self.postponed.is_empty() {
             return false;
@@ -249,7 +249,7 @@ impl Engine {
     }
 
     fn release_older(&mut self, sequence: u64, now: Now) {
-        // Changed meanwhile: the checkpoint that stores it brings it here again.
+        // It changed meanwhile: the checkpoint that stores it will queue it again.
         if !self.stored.has(sequence) || self.orders.get(sequence).is_none() {
             return;
         }
@@ -260,7 +260,7 @@ impl Engine {
         }
     }
 
-    /// Whether this leader has something to do with a settled payment.
+    /// Whether this leader still has work or waiters on a settled payment.
     fn is_used(&self, sequence: u64) -> bool {
         let Some(Order { live, .. }) = self.orders.get(sequence) else { return false };
         let refunds = &mut self.orders.refunds_of(sequence);
@@ -277,8 +277,8 @@ impl Engine {
             && !self.outbox.has_events(sequence, self.orders[sequence].events)
     }
 
-    /// What a refund's record brings along: nothing while the payment is sure to be open when
-    /// it is applied.
+    /// The copy of the payment that a refund's record carries; empty if the payment is sure to be
+    /// open when the record is applied.
     pub(crate) fn brought_along(&self, sequence: u64) -> Vec<u8> {
         let mut state = Vec::new();
         if self.level.forgets() && !self.orders.busy.has(sequence) {
@@ -287,7 +287,7 @@ impl Engine {
         state
     }
 
-    /// A settled payment as rows and records have it.
+    /// Encodes a settled payment for a row or a record.
     fn pack(&self, b: &mut Vec<u8>, sequence: u64) {
         put_u16(b, self.level.number());
         self.encode_settled(b, sequence);
@@ -315,15 +315,15 @@ impl Engine {
         taken
     }
 
-    /// A settled payment in memory becomes what a record brought along, as where it has left.
-    /// The two differ only after a forced quorum: the leader's row may have a refund of the lost
-    /// log, which a replica that has read the surviving log lacks.
+    /// Replaces a settled payment in memory with the record's copy, to match replicas that evicted
+    /// it. The two differ only after a forced quorum: the leader's row may have a refund of the
+    /// lost log, which a replica that has read the surviving log lacks.
     fn replace(&mut self, sequence: u64, state: &[u8]) -> bool {
         let own = self.brought_along(sequence);
         if cfg!(test) && !self.mutated(Mutation::RowAheadOfLog) {
             debug_assert_eq!(own, state, "payment {sequence}");
         }
-        // The leader's proposal and waiters hang on the payment that it has.
+        // The leader keeps its own copy, because its proposal and waiters refer to it.
         if own == state || self.orders.refunds_of(sequence).any(|(_, refund)| refund.proposed) {
             return true;
         }
@@ -331,8 +331,8 @@ impl Engine {
         self.take_back(sequence, state)
     }
 
-    /// Whether a record is about a payment that has left memory here. It is no news: elsewhere,
-    /// where that payment may still be in memory, it changes nothing either.
+    /// Whether a record is about a payment that this replica has evicted. Ignoring it is safe: it
+    /// changes nothing on replicas that still have the payment in memory either.
     #[inline]
     pub(super) fn comes_too_late(&self, record: &Record<'_>) -> bool {
         let is_about_one = match record {
@@ -348,9 +348,9 @@ impl Engine {
         is_about_one.is_some_and(|sequence| self.orders.has_left(sequence))
     }
 
-    /// Before a refund begins: the payment is in memory from here on, and not in the store.
-    /// `Some(false)`: the record changes nothing, at no replica. `None`: what it brought along
-    /// cannot be read.
+    /// Prepares a refund: loads the payment into memory and marks its stored row as stale.
+    /// `Some(false)`: the record changes nothing on any replica. `None`: the record's copy of the
+    /// payment cannot be read.
     pub(super) fn make_ready(&mut self, start: &RefundStart<'_>) -> Option<bool> {
         let sequence = start.sequence;
         let (has_left, begun) = (self.orders.has_left(sequence), sequence < self.orders.committed);

@@ -1,12 +1,12 @@
 //! Numbers that were cancelled before their payment came (docs/STATES.md, C10).
 //!
-//! A till that gives up waiting cancels while its pay may still be on its way: kept
-//! for a leader by another site, or sent again by a gateway. So the number is shut
-//! until no copy of that pay is accepted any more, and a copy is told CLOSED. It is
-//! no payment: it has no transaction, no event and a record of its own.
+//! A till that gives up waiting may cancel while its pay is still in transit: another site holds it
+//! for a leader, or a gateway resends it. So the number is shut (blocked) until no copy of that pay
+//! can be accepted any more, and a copy is answered CLOSED. A shut number is not a payment: it has
+//! no transaction id and no event, and it has its own kind of record.
 //!
-//! Part of the replicated state; changed by records and by their stamps only. What
-//! is proposed is the leader's. Tested in `tests/rules/shut.rs`.
+//! Part of the replicated state; changed only by records and their stamps. Proposals are local to
+//! the leader. Tested in `tests/rules/shut.rs`.
 
 use super::Engine;
 use super::admit::{Refused, TOO_MANY_ASK};
@@ -33,9 +33,9 @@ type Digest = [u8; 16];
 /// A number that is shut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Number {
-    /// Merchant's place in the directory.
+    /// Merchant's index in the directory.
     pub(super) merchant: u32,
-    /// When its newest cancel was signed, Unix milliseconds; 0: one was not.
+    /// When its newest cancel was signed, Unix milliseconds; 0: a cancel was unsigned.
     pub(super) signed_ms: u64,
     /// When it was shut, Unix milliseconds.
     pub(super) since_ms: u64,
@@ -43,24 +43,24 @@ pub(super) struct Number {
     pub(super) until_ms: u64,
 }
 
-/// What was cancelled under a pay's number before it came.
+/// The target of a cancel that arrived under a pay's number before the pay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CancelBefore {
-    /// Nothing.
+    /// There was no cancel.
     None,
-    /// This pay, or one that cannot be told from it.
+    /// This pay, or one that cannot be distinguished from it.
     OfThis,
     /// An earlier pay, which never came.
     OfEarlier,
 }
 
-/// Whether a cancel signed at one moment is meant for a pay signed at another. Only
-/// two signatures tell that the pay is the later one; 0: there is none.
+/// Whether a cancel applies to a pay, by their signing times (0: unsigned). The pay counts as the
+/// later one only if both are signed.
 fn covers(cancel_ms: u64, pay_ms: u64) -> bool {
     cancel_ms == 0 || pay_ms == 0 || pay_ms <= cancel_ms
 }
 
-/// The moment that stands for two cancels of one number.
+/// The signing time that represents two cancels of one number; 0 if either is unsigned.
 fn later(one_ms: u64, other_ms: u64) -> u64 {
     if one_ms == 0 || other_ms == 0 { 0 } else { one_ms.max(other_ms) }
 }
@@ -74,12 +74,12 @@ struct Proposed {
     askers: Vec<Asker>,
 }
 
-/// Who is told that a number is shut.
+/// A request that is to be told that its number is shut.
 #[derive(Clone, Copy)]
 pub(super) struct Asker {
     waiter: Waiter,
     replayed: bool,
-    /// What a pay asked for; its answer repeats it.
+    /// A pay's amount and currency, which its answer repeats.
     wanted: Option<(Amount, Currency)>,
 }
 
@@ -99,7 +99,7 @@ impl Asker {
         Self { waiter: cancel.origin.waiter, replayed, wanted: None }
     }
 
-    /// Its answer: as of a cancelled payment, but that there is none.
+    /// The same answer as for a cancelled payment, but without a transaction id.
     fn reply(self, out_trade_no: &OutTradeNo, number: &Number) -> Reply {
         let fields = Fields::Order(OrderReply {
             code: Code::Ok,
@@ -169,7 +169,7 @@ impl ShutNumbers {
         Some(number)
     }
 
-    /// Forgets what is over at a record's stamp.
+    /// Drops the numbers that have expired by a record's stamp.
     #[inline]
     pub(super) fn forget(&mut self, at_us: u64) {
         while let Some((until_ms, digest)) = self.ends.first().copied()
@@ -179,12 +179,12 @@ impl ShutNumbers {
         }
     }
 
-    /// A number that is shut at this moment of the leader's.
+    /// The number, if it is still shut by the leader's clock.
     fn find(&self, digest: &Digest, now: Now) -> Option<&Number> {
         self.numbers.get(digest).filter(|number| now.wall_us / 1000 < number.until_ms)
     }
 
-    /// When the newest cancel of a number was signed that is shut or about to be.
+    /// The signing time of the newest cancel of a number, committed or proposed.
     fn signed_ms(&self, digest: &Digest, now: Now) -> Option<u64> {
         let known = self.find(digest, now).map(|number| number.signed_ms);
         let proposed = self.proposed.get(digest).map(|proposed| proposed.signed_ms);
@@ -194,13 +194,13 @@ impl ShutNumbers {
         }
     }
 
-    /// Whether one more number may be shut. What is proposed comes on top: it is as much
-    /// as the refund rates let through while a block is written.
+    /// Checks that one more number may be shut. Proposals are not counted: the excess is bounded by
+    /// what the refund rates admit while a block is written.
     fn judge_room(&self, merchant: u32, now: Now) -> Result<(), Refused> {
         let own = self.of_merchant.get(&merchant).copied().unwrap_or(0);
         let full = self.numbers.len() >= NUMBERS_MAX || own >= OF_MERCHANT_MAX;
         let Some((first_ms, _)) = self.ends.first().filter(|_| full) else { return Ok(()) };
-        // Forgotten by the very record that is to be proposed: 0 milliseconds are left.
+        // With 0 milliseconds left, applying the new record itself drops the oldest number.
         match first_ms.saturating_sub(now.wall_us / 1000) {
             0 => Ok(()),
             left_ms => Err(Refused(Code::RateLimited, left_ms.try_into().unwrap_or(u32::MAX))),
@@ -228,7 +228,7 @@ impl Engine {
         }
     }
 
-    /// Cancels a number without payment: closed, once that is durable.
+    /// Cancels a number that has no payment. Answers CLOSED once that is durable.
     pub(super) fn shut_number(
         &mut self,
         merchant: u32,
@@ -244,8 +244,8 @@ impl Engine {
         }
         let (digest, signed_ms) = (cancel.digest, cancel.signed_ms);
         let known_ms = self.shut.signed_ms(&digest, now);
-        // The same cancel again, or an older one. Without signatures it may be a newer one,
-        // which is meant for a newer pay.
+        // A repeated or older cancel needs no record. An unsigned one does: it may be a newer
+        // cancel, meant for a newer pay.
         if known_ms.is_some_and(|known_ms| signed_ms != 0 && signed_ms <= known_ms) {
             let asker = Asker::of_cancel(cancel, true);
             return self.tell_shut((&digest, &out_trade_no), asker, now, out);
@@ -273,7 +273,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Tells that a number is shut, once nothing about that is only proposed.
+    /// Answers that a number is shut, after any proposed records about it are applied.
     pub(super) fn tell_shut(
         &mut self,
         (digest, out_trade_no): (&Digest, &OutTradeNo),
@@ -313,7 +313,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Answers who asked for a number, or about it, once its last record is applied.
+    /// Answers the requests that wait on a number, once its last proposed record is applied.
     fn answer_shut(&mut self, digest: &Digest, out: &mut Outputs) {
         let Some(proposed) = self.shut.proposed.get_mut(digest) else { return };
         proposed.records -= 1;
@@ -328,7 +328,7 @@ impl Engine {
         out.replies.extend(replies);
     }
 
-    /// Leadership ends: what is proposed is gone.
+    /// Drops the proposals on step-down, and answers their requests with `NotLeader`.
     pub(super) fn forget_proposed_shut(&mut self, out: &mut Outputs) {
         for (_, proposed) in std::mem::take(&mut self.shut.proposed) {
             let refusal = |asker: &Asker| Reply::refusal(asker.waiter, Code::NotLeader, 0);

@@ -1,8 +1,8 @@
 //! Which accounts this site can sign for, and which of them need a pause.
 //!
-//! Keys lie in each site's own files, so nothing here is replicated. A site that lacks keys which
-//! its shard needs starts nothing under that account, and lets another site lead. So does one whose
-//! keys the service has not confirmed yet, after a restart for example.
+//! Each site has keys in its own files, so nothing here is replicated. A site that lacks keys which
+//! its shard needs starts nothing under that account, and lets another site lead. The same holds
+//! while the service has not confirmed the site's keys, after a restart for example.
 //!
 //! Tested in `tests/rules/services.rs`.
 
@@ -12,41 +12,41 @@ use protocol::id::ShortText;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What a payment service has said of this site's keys, by [`signer`].
+/// A payment service's verdicts on this site's keys, by [`signer`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Verdicts {
-    /// It has confirmed them.
+    /// Signers whose keys the service has confirmed.
     pub confirmed: BTreeSet<ShortText>,
-    /// It could not be asked. They take no charge yet, and nothing is wrong with this site.
+    /// Signers not checked, as the service was unreachable. They take no charges; the site is fine.
     pub open: BTreeSet<ShortText>,
 }
 
-/// Between two looks whether missing keys are still needed, microseconds.
+/// Interval between checks whether missing keys are still needed, microseconds.
 const LOOK_US: u64 = 1_000_000;
-/// The same for keys that wait for the service, which may be away for hours.
+/// The same for keys that await the service's verdict: it may be down for hours.
 const LOOK_AWAITED_US: u64 = 10_000_000;
-/// A refused refund needs them so long. Its merchant asks again: where no site has them, the
-/// leadership goes round once in this time.
+/// How long keys count as needed after a refund was refused for lack of them. The merchant retries:
+/// if no site has the keys, leadership goes round the sites once in this time.
 const REFUSED_US: u64 = 3_600_000_000;
 
-/// Whose keys sign for an account: the part before its merchants.
+/// The signer whose keys an account uses: the part of its name before the first `/`.
 pub fn signer(account: &str) -> ShortText {
     let first = account.split('/').next().unwrap_or(account);
     ShortText::new(first.as_bytes()).unwrap_or_default()
 }
 
-/// What the link to one channel says of its accounts.
+/// The state of one channel's signers, as its link reports it.
 #[derive(Default)]
 pub(super) struct Signers {
     /// `None`: the channel needs no keys, or has not been tried.
     verdicts: Option<Arc<Verdicts>>,
-    /// Their new charges go elsewhere where they can.
+    /// Signers whose new charges go to another channel if possible.
     paused: BTreeSet<ShortText>,
-    /// One that is needed, and that the site [lacks](Self::lacks).
+    /// A signer that the shard needs and the site [lacks](Self::lacks).
     missing: Option<ShortText>,
-    /// One is needed that the service could not be asked about.
+    /// The shard needs a signer that the service could not be asked about.
     awaited: bool,
-    /// When to look for such again, monotonic microseconds.
+    /// When to recompute `missing` and `awaited`, monotonic microseconds.
     look_us: Option<u64>,
 }
 
@@ -62,7 +62,7 @@ impl Signers {
         };
     }
 
-    /// The same for another state of the shard, which may need other accounts.
+    /// Takes over from a replaced engine, and checks again: the new state may need other accounts.
     pub(super) fn inherit(&mut self, from: &mut Self) {
         *self = Self { look_us: Some(0), ..std::mem::take(from) };
     }
@@ -95,7 +95,7 @@ impl Signers {
         }
     }
 
-    /// Money did not go back for want of this account's keys.
+    /// Notes that a refund was refused for lack of this account's keys.
     pub(super) fn refused(&mut self, account: &str, now: Now) {
         (self.missing, self.look_us) = (Some(signer(account)), Some(now.mono_us + REFUSED_US));
     }
@@ -119,7 +119,7 @@ impl Engine {
         channels.filter_map(|(number, channel)| Some((number, channel.signers.missing?)))
     }
 
-    /// Money goes back from an attempt. Whoever leads next must be able to ask about it.
+    /// Marks a refunded attempt's account as needed: the next leader must be able to query it.
     pub(super) fn need_keys_of(&mut self, sequence: u64, ordinal: u8) {
         let Some(attempt) = self.orders.attempt(sequence, ordinal) else { return };
         if let Some(channel) = self.channels.get_mut(usize::from(attempt.channel).wrapping_sub(1)) {
@@ -127,7 +127,7 @@ impl Engine {
         }
     }
 
-    /// A new merchant is charged to the accounts of all.
+    /// Marks the default accounts as needed, because a new merchant uses them.
     pub(super) fn need_keys_of_all(&mut self) {
         for (channel, config) in self.channels.iter_mut().zip(&self.config.channels) {
             let service = config.service.as_ref();
@@ -137,7 +137,7 @@ impl Engine {
         }
     }
 
-    /// Among the accounts of open payments and those that new ones would be charged to.
+    /// Finds a signer for which `is` holds, among the accounts of open and of future payments.
     fn find_needed(&self, at: usize, is: fn(&Signers, &str) -> bool) -> Option<ShortText> {
         let number = self.config.channels[at].number;
         self.service(number)?;

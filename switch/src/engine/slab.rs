@@ -14,13 +14,13 @@ const CHUNK: usize = 1 << CHUNK_BITS;
 
 /// A sequence in chunks of 16 Ki records: it grows at its end and is freed from its front.
 pub(super) struct Chunked<T> {
-    /// The first record that it ever had.
+    /// The index of the first record that it ever had.
     first: u64,
-    /// Empty where they were freed.
+    /// A freed chunk is empty.
     chunks: Vec<Vec<T>>,
     /// Where the next record goes.
     len: u64,
-    /// The memory of one that was freed.
+    /// The allocation of a freed chunk, kept for reuse.
     spare: Vec<T>,
 }
 
@@ -29,7 +29,7 @@ impl<T> Chunked<T> {
         Self::begin_at(0)
     }
 
-    /// One whose first record will be this one.
+    /// An empty sequence whose first record will have index `first`.
     pub(super) fn begin_at(first: u64) -> Self {
         Self { first, chunks: Vec::new(), len: first, spare: Vec::new() }
     }
@@ -59,7 +59,7 @@ impl<T> Chunked<T> {
         index
     }
 
-    /// Nobody asks for records before `end` any more: frees the chunk that ends there.
+    /// Frees the chunk that ends at `end`, if any. Records before `end` must no longer be needed.
     pub(super) fn free_before(&mut self, end: u64) {
         let (next, place) = self.place(end);
         let last = next.checked_sub(1).filter(|_| place == 0);
@@ -151,7 +151,7 @@ impl<T> Slab<T> {
         index
     }
 
-    /// Asks for the memory of a slot without waiting for it.
+    /// Prefetches a slot.
     #[inline]
     pub(super) fn warm(&self, index: u32) {
         if let Some(slot) = self.slots.get(u64::from(index)) {
@@ -189,7 +189,7 @@ impl<T> Slab<T> {
         if slot.generation == generation { slot.value.as_ref() } else { None }
     }
 
-    /// Slots there are: all indexes are below.
+    /// The number of slots, used or free: every index is below it.
     pub(super) fn places(&self) -> u32 {
         self.slots.len() as u32
     }
@@ -204,8 +204,8 @@ impl<T> Slab<T> {
 #[derive(Default)]
 pub(super) struct Bitmap {
     words: HashMap<u64, u64, BuildHasherDefault<FoldHasher>>,
-    /// The word that was changed last, and its place. It is not in `words`: neighbours come in a
-    /// row, and need no look-up.
+    /// The position and value of the word changed last. It is kept out of `words`, so that
+    /// consecutive changes to neighbouring bits need no look-up.
     last: (u64, u64),
     set: u64,
 }

@@ -1,6 +1,6 @@
-//! What is due when. Constant delays need no heap: their entries fall due in
-//! the order they were made. Entries of things that ended meanwhile are skipped
-//! lazily by whoever owns the thing. Knows no clock. Tested beside the code.
+//! Timer queues. Constant delays need no heap: their entries fall due in insertion order. The owner
+//! of a queue lazily skips entries whose subject has ended meanwhile. This module reads no clock.
+//! Tested beside the code.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -72,7 +72,7 @@ impl<T: Copy + Ord> Heap<T> {
     }
 }
 
-/// Tokens that come back at a constant rate, at most one second's worth.
+/// A token bucket that refills at a constant rate and holds at most one second's worth.
 pub(super) struct Budget {
     per_second: u32,
     /// Credit in millionths of a token.

@@ -1,5 +1,4 @@
-//! What is shown of the state: reply bodies, statistics, the explain view.
-//! Changes nothing.
+//! Read-only views of the state: reply bodies, statistics, the explain view.
 
 use super::Engine;
 use super::admit::{Refused, TOO_MANY_ASK};
@@ -28,9 +27,9 @@ pub struct Stats {
     pub open: u64,
     /// Attempts and refunds in doubt, being undone or waiting for the payer.
     pub in_doubt: u64,
-    /// Attempts and refunds in front of an operator.
+    /// MANUAL attempts and refunds.
     pub manual: u64,
-    /// Askers waiting.
+    /// Requests that wait for an outcome.
     pub waiters: u64,
     /// Events not delivered.
     pub outbox: u64,
@@ -57,7 +56,7 @@ pub struct ChannelStats {
     pub up: bool,
     /// Operations without answer.
     pub in_flight: u32,
-    /// Why nothing goes over it from here, if it is not the service that the log means.
+    /// The mismatch with the log's channel names, if any. This site then sends nothing over it.
     pub misfit: Option<Misfit>,
 }
 
@@ -96,7 +95,7 @@ pub struct OrderView {
     pub refunds: Vec<RefundView>,
 }
 
-/// Something in doubt or in front of an operator.
+/// An attempt or refund that is in doubt or MANUAL.
 #[derive(Clone, Debug)]
 pub struct DoubtView {
     /// The payment.
@@ -107,7 +106,7 @@ pub struct DoubtView {
     pub state: &'static str,
     /// Channel number.
     pub channel: u16,
-    /// Its name; empty: nobody knows it.
+    /// The channel's name; empty if unknown.
     pub channel_name: String,
     /// Whether it can be asked from here.
     pub channel_is_up: bool,
@@ -132,22 +131,22 @@ pub struct AttemptView {
     pub reason: Reason,
     /// The last statement that counted.
     pub class: Class,
-    /// What the channel took by it, minor units; 0: nothing, or not kept.
+    /// The amount charged according to that statement, minor units; 0: nothing, or not kept.
     pub charged: i64,
     /// The channel's own number.
     pub channel_ref: ShortText,
 }
 
-/// What a payment service's own word about a charge is held against.
+/// The facts against which a payment service's notification about a charge is checked.
 #[derive(Clone, Debug)]
 pub struct ChargeView {
     /// Number of the channel.
     pub channel: u16,
-    /// Whose money it is; empty at native channels.
+    /// The account that is charged; empty at native channels.
     pub account: Arc<str>,
     /// Number at the channel.
     pub charge_no: ChannelNo,
-    /// It is on record that the payer paid, or that his money goes back.
+    /// The log says that the payer paid, or that the charge has a refund.
     pub is_paid: bool,
 }
 
@@ -156,7 +155,7 @@ pub struct ChargeView {
 pub struct RefundView {
     /// Ordinal.
     pub ordinal: u8,
-    /// What it is for.
+    /// The refund's purpose.
     pub kind: RefundKind,
     /// The merchant's number, or ours.
     pub out_refund_no: OutRefundNo,
@@ -234,8 +233,8 @@ impl Engine {
         fields.into()
     }
 
-    /// Refuses a request that names its payment by either number, and tells what is true
-    /// of that payment: "no" must not sound like "there is none".
+    /// Refuses a request that names its payment by either number, and includes that payment's
+    /// state, so that the refusal does not read as "no such payment".
     pub(super) fn refusal(
         &self,
         origin: &Origin,
@@ -245,12 +244,12 @@ impl Engine {
         let Refused(code, retry_ms) = refused;
         let mut reply = refused.reply(origin.waiter);
         let found = self.merchant_of(origin).and_then(|of| self.find_order(of, order, digest));
-        // Who asks for something else under a known number learns nothing of it.
+        // A request with other content under a known number learns nothing about the payment.
         let Some(sequence) = found.ok().filter(|_| code != Code::IdempotencyConflict) else {
             return reply;
         };
         if !self.is_durable(Owner::Order(sequence)) {
-            // Nor does anybody of what a crash could still forget.
+            // Never reveal a payment that a crash could still lose.
             let speaks_of_it = matches!(code.wire(), 300..=399);
             return if speaks_of_it { TOO_MANY_ASK.reply(origin.waiter) } else { reply };
         }
@@ -259,7 +258,7 @@ impl Engine {
                 reply.body = self.order_body(sequence, code, false);
                 reply.body.retry_after(retry_ms);
             }
-            // There is no refund, but the payment's sums.
+            // There is no refund to report, so report the payment's sums.
             Fields::Refund(fields) => {
                 let order = &self.orders[sequence];
                 fields.transaction_id = Some(TransactionId::new(self.config.shard, sequence));
@@ -304,7 +303,7 @@ impl Engine {
         }
     }
 
-    /// The merchant and its number of a payment.
+    /// A payment's merchant and the merchant's number for it.
     pub fn names(&self, sequence: u64) -> Option<(&MchId, &OutTradeNo)> {
         let order = self.orders.get(sequence).filter(|_| sequence > 0)?;
         Some((&self.merchants.at(order.merchant).merchant.mch_id, &order.out_trade_no))
@@ -362,8 +361,8 @@ impl Engine {
         })
     }
 
-    /// What is in doubt, waits for the payer, is being undone or is in front of
-    /// an operator: oldest payment first, at most `limit`.
+    /// Attempts and refunds that are in doubt, await the payer, are being reversed or are MANUAL:
+    /// oldest payment first, at most `limit`.
     pub fn doubt_views(&self, limit: usize) -> Vec<DoubtView> {
         let doubts = self.orders.busy.ones().flat_map(|sequence| {
             let order = &self.orders[sequence];

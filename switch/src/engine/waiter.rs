@@ -1,7 +1,6 @@
-//! Askers that wait for an outcome: bounded per payment, each with an end.
+//! Requests that wait for an outcome: bounded per payment, each with a deadline.
 //!
-//! Knows nothing of payments but whose waiters they are. Tested through the
-//! engine.
+//! This module knows payments only as owners of waiters. Tested through the engine.
 
 use super::Engine;
 use super::input::{Now, Waiter};
@@ -13,12 +12,12 @@ use super::timer::{Fifo, Heap};
 use protocol::code::Code;
 use protocol::message::kind;
 
-/// Whose outcome is waited for.
+/// The payment or refund whose outcome a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
     /// A payment.
     Order(u64),
-    /// A refund, by its place.
+    /// A refund, by its slab index.
     Refund(u32),
 }
 
@@ -26,7 +25,7 @@ pub(super) enum Owner {
 pub(super) struct Wait {
     pub(super) waiter: Waiter,
     pub(super) replayed: bool,
-    /// Is answered as soon as what it waits for is durable.
+    /// Answer it as soon as the record that it waits for is durable.
     pub(super) overdue: bool,
     owner: Owner,
     next: u32,
@@ -41,9 +40,9 @@ impl Wait {
 
 pub(super) struct Waiters {
     waits: Slab<Wait>,
-    /// Ends of those who wait for the engine's bound.
+    /// Deadlines of the waits that last for the engine's bound.
     ends: Fifo<(u32, u32)>,
-    /// Ends of the more impatient.
+    /// Deadlines of shorter waits.
     early_ends: Heap<(u32, u32)>,
 }
 
@@ -117,13 +116,13 @@ fn head_of(orders: &mut Orders, owner: Owner) -> Option<(&mut u32, &mut u8)> {
 }
 
 impl Engine {
-    /// Whether one more asker may wait for an owner.
+    /// Whether the owner has room for one more waiter.
     pub(super) fn may_wait(&mut self, owner: Owner) -> bool {
         let most = self.config.waiters_per_order_max;
         head_of(&mut self.orders, owner).is_some_and(|(_, count)| *count < most)
     }
 
-    /// Lets an asker wait; `false` when the owner has its maximum of waiters.
+    /// Lets a request wait; `false` when the owner has its maximum of waiters.
     pub(super) fn attach(
         &mut self,
         owner: Owner,
@@ -155,7 +154,7 @@ impl Engine {
         true
     }
 
-    /// Asks for the memory of a payment's first waiter without waiting for it.
+    /// Prefetches a payment's first waiter.
     #[inline]
     pub(super) fn warm_waiter(&self, sequence: u64) {
         if let Some(order) = self.orders.get(sequence) {
@@ -163,9 +162,9 @@ impl Engine {
         }
     }
 
-    /// Lets an asker wait until its owner is durable and no longer: what a crash
-    /// could still forget is never told, and its transaction id would be given to
-    /// another payment. `false` when the owner has its maximum of waiters.
+    /// Lets a request wait only until its owner is durable. An earlier answer could report a
+    /// payment that a crash then loses, and its transaction id would go to another payment. `false`
+    /// when the owner has its maximum of waiters.
     pub(super) fn hold(&mut self, owner: Owner, waiter: Waiter, replayed: bool, now: Now) -> bool {
         if !self.attach(owner, waiter, 0, replayed, now) {
             return false;
@@ -196,7 +195,7 @@ impl Engine {
         }
     }
 
-    /// An owner became durable: answers those who only waited for that.
+    /// Answers the requests that waited only for the owner to become durable.
     pub(super) fn answer_overdue(&mut self, owner: Owner, out: &mut Outputs) {
         let forgettable = match owner {
             Owner::Order(sequence) => !self.cancel_is_durable(sequence),
@@ -211,12 +210,12 @@ impl Engine {
         }
     }
 
-    /// What a waiter is told of its owner now.
+    /// The reply for a waiter, from its owner's current state.
     pub(super) fn as_it_stands(&self, wait: &Wait) -> ReplyBody {
         match wait.owner {
             Owner::Order(sequence) => self.order_body(sequence, Code::Ok, wait.replayed),
             Owner::Refund(place) => match self.orders.refunds.get(place) {
-                // Who asked for a reverse hears of the payment, not of its refund.
+                // A reverse is answered with the payment's state, not the refund's.
                 Some(refund) if wait.waiter.kind == kind::REVERSE => {
                     self.order_body(refund.sequence, Code::Ok, wait.replayed)
                 }
@@ -277,8 +276,8 @@ impl Engine {
         false
     }
 
-    /// Answers PROCESSING to those who waited long enough, or lets them wait for
-    /// the commit that the answer rests on.
+    /// Handles expired waits: answers PROCESSING, or keeps the request waiting for the commit that
+    /// the answer depends on.
     pub(super) fn waits_over(&mut self, now: Now, out: &mut Outputs) {
         loop {
             let waiters = &mut self.waiters;

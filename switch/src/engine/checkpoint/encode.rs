@@ -1,5 +1,4 @@
-//! The items of a checkpoint, written. `restore.rs` reads the same fields in the
-//! same order.
+//! Encodes the items of a checkpoint. `restore.rs` reads the same fields in the same order.
 
 use super::Engine;
 use crate::engine::accounts::Accounts;
@@ -39,15 +38,15 @@ impl Engine {
         }
     }
 
-    /// A payment with its attempts, refunds and undelivered events, as
-    /// committed: what is only proposed is left out.
+    /// Encodes a payment with its attempts, refunds and undelivered events, as committed: proposals
+    /// are left out.
     pub(super) fn encode_payment(&self, b: &mut Vec<u8>, sequence: u64) {
         self.encode_without_events(b, sequence);
         self.encode_events(b, sequence);
     }
 
-    /// As [`Self::encode_payment`], of one whose events are all delivered, or will be when this
-    /// is read.
+    /// As [`Self::encode_payment`], for a payment whose events are all delivered, or will be by the
+    /// time these bytes are read.
     pub(in crate::engine) fn encode_settled(&self, b: &mut Vec<u8>, sequence: u64) {
         self.encode_without_events(b, sequence);
         put_u16(b, 0);
@@ -159,7 +158,7 @@ impl Engine {
     }
 
     fn encode_event(&self, b: &mut Vec<u8>, event: &UndeliveredEvent) {
-        // A place in memory means nothing elsewhere: the nth refund does.
+        // A slab index is local to this replica, so encode the refund's position in its payment.
         let nth = event.refund.and_then(|refund| {
             self.committed_refunds(event.payment).iter().position(|place| *place == refund)
         });
@@ -170,7 +169,7 @@ impl Engine {
         b.extend_from_slice(&[event.state.wire(), event.refund_state.wire()]);
     }
 
-    /// Places of the payment's committed refunds, oldest first.
+    /// Slab indexes of the payment's committed refunds, oldest first.
     pub(super) fn committed_refunds(&self, sequence: u64) -> Vec<u32> {
         let refunds = self.orders.refunds_of(sequence).filter(|(_, refund)| !refund.proposed);
         let mut places: Vec<u32> = refunds.map(|(place, _)| place).collect();
@@ -209,7 +208,7 @@ pub(super) fn merchant(b: &mut Vec<u8>, entry: &Entry, level: Level) {
     }
 }
 
-/// Level 1: a merchant with the limits of the moment, and what comes back.
+/// Level 1: a merchant with its current limits and, if those are temporary, the permanent ones.
 fn released_limits(b: &mut Vec<u8>, merchant: &Merchant) {
     let temporary = merchant.temporary.first();
     write_merchant(b, merchant, temporary.map_or(&merchant.limits, |temporary| &temporary.limits));

@@ -1,5 +1,5 @@
-//! A checkpoint read back: every length, number and relation is checked, so that
-//! nothing but a whole and unaltered checkpoint becomes a state.
+//! Restores a checkpoint. Every length, number and reference is checked, so that only a complete
+//! and unaltered checkpoint becomes a state.
 
 use super::sum_of;
 use super::{CHUNK_BYTES_MAX, HEADER_LEN, Kind, MAGIC, SUMMED_LEN};
@@ -40,7 +40,7 @@ pub enum RestoreError {
     /// A version that this program does not know.
     #[error("checkpoint of unknown version {0}")]
     Version(u16),
-    /// Another shard's, or of another index than the chunks before.
+    /// A chunk of another shard, or with another log index than the earlier chunks.
     #[error("chunk {chunk} belongs to another checkpoint")]
     Foreign {
         /// Chunk.
@@ -52,7 +52,7 @@ pub enum RestoreError {
         /// Chunk.
         chunk: u32,
     },
-    /// An item that cannot be.
+    /// An invalid item.
     #[error("chunk {chunk} holds an item that cannot be read")]
     Item {
         /// Chunk.
@@ -78,9 +78,9 @@ pub struct Restore {
     number: u32,
     sum: [u8; 32],
     merchants: u32,
-    /// Payments that the head promises: begun, and up to level 3 all in here.
+    /// The head's count of payments begun. Up to level 3 the checkpoint holds all of them.
     payments: u64,
-    /// Those that are in here, from level 4 on.
+    /// The payments that the checkpoint holds, from level 4 on.
     open: BTreeSet<u64>,
 }
 
@@ -105,7 +105,7 @@ impl Restore {
         taken
     }
 
-    /// The shard that it is of.
+    /// The shard being restored.
     pub fn shard(&self) -> u16 {
         self.engine.config.shard
     }
@@ -307,7 +307,7 @@ impl Restore {
 }
 
 impl Engine {
-    /// Reads a payment and takes it into memory: the next one, or one that is not there.
+    /// Reads a payment into memory: the next in sequence, or one that is not in memory.
     pub(in crate::engine) fn read_payment(
         &mut self,
         b: &mut Body<'_>,
@@ -346,7 +346,7 @@ impl Engine {
             if !(1..=attempts).contains(&refund.attempt) || refund.amount <= 0 {
                 return None;
             }
-            // Ordinals end at 255: the count of the merchant's is one of them.
+            // Ordinals end at 255, and the count of the merchant's refunds is an ordinal too.
             if places.len() >= usize::from(u8::MAX) {
                 return None;
             }

@@ -1,6 +1,6 @@
-//! Events that the leader gives up: a gateway had a day to take them over, or the outbox is
-//! full. From the level on that lists them, the newest stay in the state, and operators
-//! send them again.
+//! Given-up events (the dead-letter list). The leader gives up an event after a day without an
+//! acknowledgement, or when the outbox is full. From level 2 on the newest stay in the state, and
+//! operators can send them again.
 
 use super::offer::PER_CALL;
 use super::row::{self, BY_TURN};
@@ -14,12 +14,12 @@ use protocol::message::Event;
 
 /// Most events that the list holds; the oldest leave it.
 pub(in crate::engine) const LIST_MAX: usize = 10_000;
-/// After so long without one, the next event of a merchant that is given up is news.
+/// After this long without a given-up event, a merchant's next one raises the alarm again.
 const QUIET_MS: u64 = 3_600_000;
-/// Between two warnings of one shard.
+/// Shortest time between two such alarms of one shard.
 const WARNING_PAUSE_MS: u64 = 60_000;
 
-/// Which of the events that were given up.
+/// A selection of the events that were given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GivenUpEvents {
     /// The one with this id.
@@ -59,7 +59,7 @@ impl Outbox {
         }
     }
 
-    /// Takes an event of a checkpoint's list; `false` when it cannot be.
+    /// Restores a given-up event from a checkpoint; `false` if the list is full or its id taken.
     pub(in crate::engine) fn restore_given_up(&mut self, event: UndeliveredEvent) -> bool {
         if self.given_up_count == LIST_MAX || !self.restore(event) {
             return false;
@@ -72,7 +72,7 @@ impl Outbox {
 }
 
 impl Engine {
-    /// Gives up the oldest events of whoever has the most until the others fit.
+    /// Gives up the oldest events of the merchant with the most, until the outbox is within bounds.
     pub(super) fn make_room(&mut self, now: Now, out: &mut Outputs) {
         for _ in 0..PER_CALL {
             if !self.outbox.is_over_full() {
@@ -91,14 +91,14 @@ impl Engine {
         self.warn_given_up(&event, now, out);
     }
 
-    /// An alarm when events of a merchant begin to be given up, not for each.
+    /// Raises an alarm when a merchant's events begin to be given up, not for each event.
     fn warn_given_up(&mut self, event: &UndeliveredEvent, now: Now, out: &mut Outputs) {
         let now_ms = now.wall_us / 1000;
         let outbox = &mut self.outbox;
         let last_ms = &mut outbox.shares.of(event.merchant).given_up_ms;
         if now_ms.saturating_sub(*last_ms) >= QUIET_MS {
             if now_ms.saturating_sub(outbox.warned_ms) < WARNING_PAUSE_MS {
-                // Many merchants at once: this one's next event tells of it.
+                // Many merchants at once: this merchant's next event raises its alarm.
                 return;
             }
             outbox.warned_ms = now_ms;
@@ -108,7 +108,7 @@ impl Engine {
         *last_ms = now_ms;
     }
 
-    /// An event was taken over, or given up.
+    /// Applies the record that an event was acknowledged or given up.
     pub(in crate::engine) fn apply_delivered(&mut self, event_id: u64, taken: bool, at_ms: u64) {
         let outbox = &mut self.outbox;
         let Some(&place) = outbox.places.get(&event_id) else { return };
@@ -164,7 +164,7 @@ impl Engine {
         }
     }
 
-    /// An event that was given up waits again, for as long as a new one.
+    /// Puts a given-up event back into the outbox, with the lifetime of a new one.
     pub(in crate::engine) fn apply_sent_again(
         &mut self,
         event_id: u64,
@@ -201,7 +201,7 @@ impl Engine {
         }
     }
 
-    /// What was given up and when (Unix milliseconds), newest first.
+    /// The given-up events and when each was given up (Unix milliseconds), newest first.
     pub fn given_up_events(&self, of: Option<&MchId>, limit: usize) -> Vec<(Event, u64)> {
         let merchant = of.map(|mch_id| self.merchants.find(mch_id));
         let wanted = |event: &&UndeliveredEvent| {

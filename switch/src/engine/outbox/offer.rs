@@ -1,10 +1,10 @@
-//! To whom and when the leader offers an event.
+//! Event delivery: the leader's choice of subscriber, and its retries.
 //!
-//! A merchant's event goes to the gateway that took its last one, then to the others in
-//! turn. The pause before the next offer follows from the event's age alone, so that a new
-//! leader goes on where the last one stopped. What nobody may have waits without a timer;
-//! when somebody subscribes, or the gateways of a merchant change, the leader looks at all
-//! events once more, some at a time.
+//! A merchant's event goes to the gateway that acknowledged its last one, then to the others in
+//! turn. The pause before the next offer depends only on the event's age, so that a new leader
+//! continues the old one's back-off. An event that no subscriber may receive waits without a timer.
+//! When a gateway subscribes, or a merchant's gateways change, the leader rescans all events in
+//! batches.
 
 use super::row::BY_TURN;
 use super::{Outbox, Stage, UndeliveredEvent};
@@ -19,9 +19,9 @@ use protocol::id::ShortText;
 pub(super) const PAUSES: usize = 8;
 const FIRST_PAUSE_S: u64 = 15;
 const LAST_PAUSE_S: u64 = 30 * 60;
-/// For so long after its creation an event is offered.
+/// How long after its creation an event is offered.
 const LIFE_MS: u64 = 24 * 3_600_000;
-/// Events that one call offers, looks at or gives up of each kind: a backlog must not
+/// Most events that one call offers, scans or gives up, each counted separately: a backlog must not
 /// stall the shard.
 pub(super) const PER_CALL: usize = 1024;
 
@@ -37,7 +37,7 @@ fn age_ms(event: &UndeliveredEvent, now: Now) -> u64 {
     (now.wall_us / 1000).saturating_sub(event.since_ms)
 }
 
-/// Whether a gateway may have the events of a merchant: it may speak for it.
+/// Whether a gateway may receive a merchant's events: it must be allowed to act for the merchant.
 fn may_have(gateway: u16, merchant: &Merchant, names: &[ShortText]) -> bool {
     let name = names.get(usize::from(gateway).wrapping_sub(1));
     merchant.gateways.is_empty() || name.is_some_and(|name| merchant.gateways.contains(name))
@@ -59,8 +59,7 @@ impl Outbox {
         rows.map(|event| event.due_us).min()
     }
 
-    /// Every subscription of a connection ends. What it got and did not acknowledge goes
-    /// to others.
+    /// Ends every subscription of a connection. Its unacknowledged events go to other subscribers.
     pub(in crate::engine) fn unsubscribe_all(&mut self, connection: u64) {
         if self.subscribers.remove(|known| known.waiter.connection == connection) {
             self.look_again();
@@ -75,14 +74,14 @@ impl Outbox {
         }
     }
 
-    /// Who may have events, or who has them, has changed: all events that nobody has
-    /// are offered once more.
+    /// Starts a rescan after subscriptions or allowed gateways changed: every event that no live
+    /// subscription holds is offered again.
     pub(in crate::engine) fn look_again(&mut self) {
         self.edition += 1;
         self.look_left = self.events.places();
     }
 
-    /// Leadership ends: who has which event is the next leader's to find out.
+    /// Resets the delivery state on step-down. The next leader offers the events anew.
     pub(in crate::engine) fn forget_offers(&mut self) {
         for place in 0..self.events.places() {
             let Some(event) = self.events.get_mut(place) else { continue };
@@ -113,12 +112,12 @@ impl Outbox {
         }
     }
 
-    /// A gateway took the event over: the record of it is about to be proposed, once.
+    /// Notes a gateway's acknowledgement, so that its record is proposed only once.
     fn take_over(&mut self, place: u32, gateway: u16) {
         let Some(event) = self.events.get_mut(place) else { return };
         event.offers = 0;
         self.shares.of(event.merchant).taker = Some(gateway);
-        // Only a record changes the list of what was given up.
+        // Only a record changes the list of given-up events.
         if event.stage != Stage::GivenUp {
             self.leave(place);
         }
@@ -133,7 +132,7 @@ impl Outbox {
         Some(place)
     }
 
-    /// Nobody has the event any more.
+    /// Makes an offered event idle again.
     fn take_back(&mut self, place: u32) {
         let Some(event) = self.events.get_mut(place) else { return };
         if let Stage::Offered { pause } = std::mem::replace(&mut event.stage, Stage::Idle) {
@@ -141,18 +140,18 @@ impl Outbox {
         }
     }
 
-    /// The next place to look at after a change of who may have events.
+    /// The next slab index of the rescan.
     fn next_look(&mut self) -> Option<u32> {
         self.look_left = self.look_left.checked_sub(1)?;
-        // Round and round, so that changes in a row keep no event from its turn.
+        // The position wraps around, so that repeated rescans starve no event.
         self.look_at = if self.look_at + 1 < self.events.places() { self.look_at + 1 } else { 0 };
         Some(self.look_at)
     }
 }
 
 impl Engine {
-    /// Subscriptions belong to this site's connections, whoever leads: a site
-    /// that comes to lead finds those that were made while another did.
+    /// Adds a subscription, on leaders and followers alike. It belongs to this site's connection,
+    /// so a new leader already has those made while it followed.
     pub(in crate::engine) fn subscribe(
         &mut self,
         waiter: Waiter,
@@ -166,11 +165,10 @@ impl Engine {
         }
     }
 
-    /// Ids can be guessed, so only a subscriber that may have the event, and only once
-    /// it was offered, takes it over. Anybody else's word counts for nothing: a
-    /// subscriber of before that has a new stream, or to whom the leader before this
-    /// one had offered the event, hears it again. A late word takes an event off the
-    /// list of those that were given up.
+    /// Handles an acknowledgement. Event ids can be guessed, so it counts only from a subscriber
+    /// that may receive the event, and only after this leader offered it. Others are ignored: a
+    /// subscriber with a new stream, or one that got the event from the previous leader, receives
+    /// it again. A late acknowledgement takes the event off the given-up list.
     pub(in crate::engine) fn event_ack(
         &mut self,
         event_id: u64,
@@ -193,7 +191,7 @@ impl Engine {
         self.propose(now, &Record::Delivered { event_id, taken: true }, out);
     }
 
-    /// Offers what is new, within the budget of one call.
+    /// Offers new events, within the budget of one call.
     pub(in crate::engine) fn deliver_new(&mut self, now: Now, out: &mut Outputs) {
         for _ in 0..PER_CALL {
             let Some(place) = self.outbox.fresh.pop_front() else { break };
@@ -202,7 +200,7 @@ impl Engine {
         self.make_room(now, out);
     }
 
-    /// Offers again what nobody took over in time.
+    /// Offers again the events that were not acknowledged in time.
     pub(in crate::engine) fn deliver_due(&mut self, now: Now, out: &mut Outputs) {
         self.deliver_new(now, out);
         for _ in 0..PER_CALL {
@@ -212,7 +210,7 @@ impl Engine {
         self.look_over(now, out);
     }
 
-    /// Offers what nobody has: it waited for somebody who may, or whoever had it is gone.
+    /// Continues the rescan: offers events that had no eligible subscriber, or lost theirs.
     fn look_over(&mut self, now: Now, out: &mut Outputs) {
         if self.outbox.subscribers.is_empty() {
             return;
@@ -228,7 +226,7 @@ impl Engine {
         }
     }
 
-    /// Offers an event that nobody has. `again`: its pause is over.
+    /// Offers an idle event. `again`: its pause is over.
     fn offer(&mut self, place: u32, again: bool, now: Now, out: &mut Outputs) {
         let Some(event) = self.outbox.events.get(place).copied() else { return };
         if event.stage != Stage::Idle {
@@ -258,8 +256,8 @@ impl Engine {
         }
     }
 
-    /// First the gateway that took the merchant's last event; then, each time that the
-    /// event is offered again, the next one.
+    /// Chooses first the gateway that acknowledged the merchant's last event, then the next gateway
+    /// on each retry.
     fn choose_subscriber(
         &mut self,
         event: &UndeliveredEvent,

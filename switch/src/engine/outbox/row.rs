@@ -1,6 +1,5 @@
-//! Events in a row: a doubly linked list through the slab that holds them, so that
-//! an event leaves the middle of its row at once and leaves nothing behind.
-//! Tested with the shares.
+//! A row is a doubly linked list of events through the slab that holds them, so that removal from
+//! the middle takes constant time and leaves nothing behind. Tested with the shares.
 
 use super::UndeliveredEvent;
 use crate::engine::slab::{NIL, Slab};
@@ -56,7 +55,7 @@ impl Row {
         }
     }
 
-    /// Takes out an event that stands in this row.
+    /// Unlinks an event, which must be in this row.
     pub(super) fn remove(&mut self, events: &mut Slab<UndeliveredEvent>, place: u32, of: Of) {
         let Some(event) = events.get_mut(place) else { return };
         let Link { before, after } = std::mem::replace(of(event), Link::NONE);
@@ -71,7 +70,7 @@ impl Row {
     }
 }
 
-/// The places of the given-up events before this one, newest first.
+/// The slab index of the given-up event before this one.
 pub(super) fn before(event: &UndeliveredEvent) -> u32 {
     event.by_turn.before
 }

@@ -1,6 +1,6 @@
-//! Each merchant's share of the outbox: its waiting events by age, and which merchant
-//! has the most. Counting is a few steps whatever the number of merchants: it happens
-//! with every event.
+//! Each merchant's share of the outbox: its waiting events by age, and which merchant has the most.
+//! Every event updates the counts, so an update takes constant time regardless of the number of
+//! merchants.
 //!
 //! Merchants are ranked by their number of events. `above[n]` merchants have more than
 //! `n`; so those with exactly `n` stand in the ranks from `above[n]` up to `above[n - 1]`,
@@ -10,15 +10,15 @@ use super::UndeliveredEvent;
 use super::row::{BY_AGE, Row};
 use crate::engine::slab::{NIL, Slab};
 
-/// What the outbox knows of one merchant. Everything but its events is this leader's.
+/// One merchant's part of the outbox. Everything but its events is local to this leader.
 pub(super) struct Share {
     /// Its waiting events, oldest first.
     events: Row,
     count: u32,
     rank: u32,
-    /// The gateway that took its last event.
+    /// The gateway that acknowledged its last event.
     pub(super) taker: Option<u16>,
-    /// No subscriber may have its events, as of this edition of the subscribers.
+    /// The outbox's `edition` in which no subscriber was allowed to receive its events.
     pub(super) deserted_in: u32,
     /// When one of its events was given up last, Unix milliseconds.
     pub(super) given_up_ms: u64,
@@ -26,7 +26,7 @@ pub(super) struct Share {
 
 #[derive(Default)]
 pub(super) struct Shares {
-    /// By the merchant's place in the directory.
+    /// By the merchant's index in the directory.
     shares: Vec<Share>,
     /// Merchants, the one with the most events first.
     ranked: Vec<u32>,
@@ -135,7 +135,7 @@ mod tests {
     }
 
     proptest! {
-        /// Held against a plain list: who has the most, and which event is its oldest.
+        /// Compares with a plain list: the merchant with the most events, and its oldest event.
         #[test]
         fn the_merchant_with_the_most_gives_its_oldest(
             steps in prop::collection::vec((0_u32..6, any::<prop::sample::Index>()), 1..300),

@@ -1,5 +1,5 @@
-//! Who subscribed to events at this site, by gateway, and whose turn it is. Subscriptions
-//! belong to this site's connections, whoever leads. Tested through the engine.
+//! This site's event subscriptions, by gateway, served round-robin. Subscriptions belong to this
+//! site's connections, whichever site leads. Tested through the engine.
 
 use crate::engine::input::Waiter;
 
@@ -9,7 +9,7 @@ const SUBSCRIPTIONS_MAX: usize = 1024;
 #[derive(Clone, Copy)]
 pub(super) struct Subscription {
     pub(super) waiter: Waiter,
-    /// Its own among all that this site ever had; later ones have higher numbers.
+    /// Unique within this site; later subscriptions have higher numbers.
     pub(super) serial: u32,
 }
 
@@ -69,8 +69,8 @@ impl Subscribers {
         self.count < all
     }
 
-    /// The next subscription of the first gateway, counted from `first` on, that may
-    /// have an event.
+    /// The next subscription of the first gateway, counted from `first` on, that may receive the
+    /// event.
     pub(super) fn choose(
         &mut self,
         first: usize,

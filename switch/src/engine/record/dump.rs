@@ -1,4 +1,4 @@
-//! Records as JSON for dumps and time lines. Tested on what must never appear.
+//! Records as JSON for dumps and time lines. Tests check that the payer's content never appears.
 
 use super::members;
 use super::{Begin, Decision, Members, Money, Outcome, Record, Stamped};
@@ -141,7 +141,7 @@ impl Stamped<'_> {
     }
 }
 
-/// The account that is charged, where the channel knows any.
+/// Writes the charged account, if the channel has accounts.
 fn write_account(account: &str, out: &mut String) -> std::fmt::Result {
     if account.is_empty() { Ok(()) } else { write!(out, ",\"account\":\"{account}\"") }
 }
@@ -210,7 +210,7 @@ fn write_outcome_json(r: &Outcome, out: &mut String) -> std::fmt::Result {
         r.amount,
         Escaped(&r.channel_ref),
     )?;
-    // Never its text: whoever has that can pay.
+    // Never print the offer's text: it is enough to pay the order.
     r.offer.as_ref().map_or(Ok(()), |offer| write!(out, ",\"offer\":\"{}\"", offer.kind.name()))
 }
 

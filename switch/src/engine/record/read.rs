@@ -1,5 +1,5 @@
-//! Records out of the bytes of a block: every length and number is checked. Tested
-//! by round trips, by truncation at every byte and by random bytes.
+//! Decodes the records of a block, checking every length and number. Tested by round trips, by
+//! truncation at every byte and by random bytes.
 
 use super::kind;
 use super::members;
@@ -82,8 +82,8 @@ pub(in crate::engine) struct Raw<'a> {
 }
 
 impl<'a> Raw<'a> {
-    /// The record; `None`: [`Self::error`] says why not. A record is large, and each wrapper around
-    /// it would copy it.
+    /// Decodes the record; on `None`, [`Self::error`] gives the reason. It returns no `Result`,
+    /// because a record is large and each wrapper would copy it.
     #[inline]
     pub(in crate::engine) fn record(&self) -> Option<Record<'a>> {
         let (flags, body) = (self.flags, Body(self.body));
@@ -106,8 +106,8 @@ impl<'a> Raw<'a> {
     }
 }
 
-/// The payments that the records of a block are about, without decoding or
-/// checking anything: a hint of what will be needed.
+/// The payment sequences of a block's records, read without decoding or checking: a hint for
+/// prefetching.
 pub(in crate::engine) struct Sequences<'a>(&'a [u8]);
 
 impl<'a> Sequences<'a> {
@@ -174,7 +174,7 @@ fn is_kind(kind: u8) -> bool {
     )
 }
 
-/// Fields in order out of bytes; `None` when they end or do not fit.
+/// Reads fields in order from bytes; `None` when the bytes end or a field is invalid.
 pub(in crate::engine) struct Body<'a>(pub(in crate::engine) &'a [u8]);
 
 impl<'a> Body<'a> {
@@ -212,7 +212,7 @@ impl<'a> Body<'a> {
         Some(head)
     }
 
-    /// All that is left, and something is.
+    /// The remaining bytes; `None` if there are none.
     pub(in crate::engine) fn rest(&mut self) -> Option<&'a [u8]> {
         Some(std::mem::take(&mut self.0)).filter(|rest| !rest.is_empty())
     }
@@ -227,7 +227,7 @@ impl<'a> Body<'a> {
         std::str::from_utf8(text).ok()
     }
 
-    /// What a payer must act on, as replies have it: a part.
+    /// An offer, encoded as the same part as in replies.
     pub(in crate::engine) fn offer(&mut self) -> Option<Arc<Offer>> {
         let [_, l0, l1] = *self.0.first_chunk()?;
         let length = 3 + usize::from(u16::from_le_bytes([l0, l1]));
@@ -270,7 +270,7 @@ fn known_flags(kind: u8) -> u8 {
     }
 }
 
-/// The records that an ordinary payment does without.
+/// Decodes the kinds of records other than B, E and Y.
 fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
     let record = match kind {
         kind::NEXT_ATTEMPT => Record::NextAttempt(NextAttempt {
@@ -472,7 +472,7 @@ pub(in crate::engine) fn read_limits(b: &mut Body<'_>) -> Option<Limits> {
     })
 }
 
-/// Reads what [`read_limits`] leaves out.
+/// Reads the UTC offset and per-currency amounts, which [`read_limits`] leaves out.
 pub(in crate::engine) fn read_own_limits(b: &mut Body<'_>, limits: &mut Limits) -> Option<()> {
     limits.utc_offset_min = b.u16()? as i16;
     limits.own =

@@ -1,4 +1,4 @@
-//! Records into the bytes of a block. Tested with their reading.
+//! Encodes records into a block. Tested together with decoding.
 
 use super::kind;
 use super::{Begin, HEADER_LEN, Record, STAMP_LEN};
@@ -25,10 +25,9 @@ pub fn append(block: &mut Vec<u8>, wall_us: u64, record: &Record<'_>) {
     block[start + 2..start + 4].copy_from_slice(&(length as u16).to_le_bytes());
 }
 
-/// Moves the records of an open block that reach beyond `max` bytes into
-/// `rest`, which is empty, as a block of the same stamp: the two applied in
-/// order are the one. At least one record stays, whatever its size. Returns how
-/// many stay.
+/// Moves the records of an open block that reach beyond `max` bytes into the empty `rest`, as a
+/// block with the same stamp. Applying both in order equals applying the original. At least one
+/// record stays, regardless of its size. Returns how many stay.
 pub fn split_off(block: &mut Vec<u8>, max: usize, rest: &mut Vec<u8>) -> u32 {
     let (mut at, mut stays) = (STAMP_LEN, 0);
     while let Some(&[_, _, l0, l1]) = block.get(at..).and_then(|tail| tail.first_chunk()) {
@@ -237,7 +236,7 @@ pub(in crate::engine) fn write_limits(b: &mut Vec<u8>, limits: &Limits) {
     }
 }
 
-/// What [`write_limits`] has no place for.
+/// Writes the UTC offset and per-currency amounts, which [`write_limits`] leaves out.
 pub(in crate::engine) fn write_own_limits(b: &mut Vec<u8>, limits: &Limits) {
     put_u16(b, limits.utc_offset_min as u16);
     b.push(limits.own.len() as u8);
@@ -268,7 +267,7 @@ fn put_option(b: &mut Vec<u8>, value: Option<u64>) {
     value.into_iter().for_each(|value| put_u64(b, value));
 }
 
-/// A merchant with the limits that stand for good in its record.
+/// Writes a merchant with the given `limits`.
 pub(in crate::engine) fn write_merchant(b: &mut Vec<u8>, merchant: &Merchant, limits: &Limits) {
     put_text(b, merchant.mch_id.as_bytes());
     b.push(merchant.status as u8);
