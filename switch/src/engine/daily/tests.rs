@@ -10,7 +10,7 @@ fn currency(code: &[u8; 3]) -> Currency {
     Currency::new(*code).expect("letters")
 }
 
-/// What is counted against the cap at a moment.
+/// The amount counted against the cap at `at_ms`.
 fn used(sums: &mut Sums, at_ms: u64, code: &[u8; 3], offset: i16) -> i64 {
     let today = sums.settle(at_ms, offset);
     sums.on(today, currency(code))
@@ -70,7 +70,7 @@ fn a_sum_of_before_the_level_counts_for_each_currency() {
     let both =
         |sums: &mut Sums| [b"CNY", b"KWD"].map(|code| used(sums, MIDNIGHT_MS + MINUTE_MS, code, 0));
     assert_eq!(both(&mut sums), [60, 50]);
-    // 30 of the 50 were yuan; nobody may spend for it what dinars may have used.
+    // 30 of the 50 were yuan. Freeing them must not free the part that dinars may have used.
     sums.give_back(MIDNIGHT_MS, (30, currency(b"CNY")));
     assert_eq!(both(&mut sums), [30, 30]);
     assert_eq!(used(&mut sums, MIDNIGHT_MS + DAY_MS, b"CNY", 0), 0);
@@ -88,8 +88,8 @@ fn plain_sum(paid: &[Paid], at_ms: u64, code: &[u8; 3], offset: i16) -> i64 {
 }
 
 proptest! {
-    /// However payments are spaced, and while clocks of sites differ by less than an
-    /// hour, a day's sum is what was accepted on it and did not end without money.
+    /// However payments are spaced, and while clocks of sites differ by less than an hour, a day's
+    /// sum is the total accepted on that day, less the payments that ended unpaid.
     #[test]
     fn sums_are_those_of_a_plain_list(
         offset in -720_i16..=840,
@@ -117,9 +117,9 @@ proptest! {
         }
     }
 
-    /// What a clock counted that was ahead for a moment counts for the day on which it
-    /// is right again, for the day of its stamps, and for no other. It is given back
-    /// there, too.
+    /// A payment stamped by a clock that was briefly ahead counts for the day on which the clock is
+    /// right again, for the day of its stamp, and for no other. If it ends unpaid, it is subtracted
+    /// from both.
     #[test]
     fn a_clock_that_was_ahead_for_a_moment_spends_no_day_between(
         hour in 0_u64..24, ahead_h in 1_u64..2000, days in 1_u64..100, ends: bool,

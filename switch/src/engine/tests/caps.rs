@@ -1,4 +1,4 @@
-//! Daily caps: what counts against them, and on which day.
+//! Daily caps: which payments count against them, and on which day.
 
 use super::driver::*;
 use crate::engine::Level;
@@ -204,7 +204,7 @@ fn a_clock_that_was_wrong_for_a_moment_does_not_spend_the_caps_of_days() {
     world.assert_follower_agrees();
 }
 
-/// Nothing is given back at level 1, and what was begun there gives back later.
+/// Level 1 frees no amount. A payment begun at level 1 frees its amount if it ends at a later one.
 #[test]
 fn a_payment_of_before_the_level_gives_its_part_back() {
     let mut world = World::released(config(vec![channel(1)]));

@@ -1,5 +1,5 @@
-//! Checkpoints: whole or refused, canonical, and written in slices while the
-//! state changes. The model holds the same on its seeds (`replicas`).
+//! Checkpoints are restored whole or refused, are canonical, and are written in slices while the
+//! state changes. The model checks the same on its seeds (`replicas`).
 
 use super::driver::*;
 use super::replicas::chunks;
@@ -221,7 +221,7 @@ fn a_state_is_written_by_its_level_and_a_higher_one_keeps_it() {
     assert_eq!(u16::from(version(&world)), Level::NEWEST.number());
     world.paid("b", 100);
     assert_eq!(world.engine.orders[2].attempt.charged, 100);
-    // Whoever begins with the old checkpoint holds the same.
+    // A replica restored from the old checkpoint reaches the same state.
     world.assert_follower_agrees();
     let (mut out, blocks) = (Default::default(), world.log.len() as u64);
     let mut late = old;
@@ -232,7 +232,7 @@ fn a_state_is_written_by_its_level_and_a_higher_one_keeps_it() {
     assert_eq!(late.state_hash(), world.engine.state_hash());
 }
 
-/// The limits of the moment, those that come back, and one sum of all currencies.
+/// Level 1 holds the current limits, the permanent ones, and one sum of all currencies.
 #[test]
 fn at_level_1_merchants_are_written_as_the_released_version_reads_them() {
     let mut world = World::released(config(vec![channel(1)]));
@@ -287,8 +287,8 @@ fn every_flipped_bit_and_every_cut_is_refused() {
     }
 }
 
-/// Restores what a forger with the right sums would send. It may be refused or
-/// be a state; it must never panic, and a state must survive being led.
+/// Restores forged chunks with valid sums. The restore may refuse or accept them, but must never
+/// panic, and an accepted state must work as a leader.
 fn survive(world: &World, bodies: &[(u8, u32, Vec<u8>)]) {
     let forged =
         sealed(world.engine.level().number(), world.config.shard, world.engine.applied(), bodies);

@@ -36,7 +36,7 @@ fn amounts() -> impl Strategy<Value = Amounts> {
     })
 }
 
-/// Half of them as the released version knows them.
+/// Random limits; half of them use only the fields of the released version.
 fn limits() -> impl Strategy<Value = Limits> {
     let own = prop::collection::vec((currency(), amounts()), 0..=CURRENCIES_MAX);
     let own = prop::option::of((own, any::<i16>())).prop_map(Option::unwrap_or_default);
@@ -215,7 +215,7 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
                 channel_ref,
             })
         });
-    // The second note has a place where the money has.
+    // The record holds the second note only if it holds the amounts.
     let money = prop::option::of((any::<(i64, i64, bool)>(), short())).prop_map(|money| {
         let (money, second_note) = money.unzip();
         let money = money.map(|(said, moved, give_back)| Money { said, moved, give_back });

@@ -102,7 +102,7 @@ pub(super) fn no(text: &str) -> OutTradeNo {
     OutTradeNo::parse(text.as_bytes()).expect("valid")
 }
 
-/// What a channel says that charged `amount`.
+/// A channel's answer that it charged `amount`.
 pub(super) fn success(send: &Send, amount: i64) -> Evidence {
     Evidence::Answered {
         status: ChannelStatus::Success,
@@ -123,7 +123,7 @@ pub(super) struct World {
     pub(super) log: Vec<Vec<u8>>,
     pub(super) term: u64,
     asked: u64,
-    /// Waiters of the next requests close to this.
+    /// How long the next requests wait for an outcome.
     pub(super) wait_us: u64,
     /// When the next requests are signed; 0: they are not.
     pub(super) signed_ms: u64,
@@ -145,7 +145,7 @@ impl Store {
         }
     }
 
-    /// What an input needs, as the worker looks for it.
+    /// Finds the row that an input needs, as the worker does.
     fn find(&self, engine: &Engine, input: &Input<'_>) -> Option<(u64, &[u8])> {
         let perhaps = |digest: &[u8; 16]| self.numbers.contains_key(digest);
         let named = |origin: &Origin, order: &OrderRef, digest: &[u8; 16]| {
@@ -219,7 +219,7 @@ impl World {
         }
     }
 
-    /// A checkpoint, and what it has for the store; then as many payments leave memory as may.
+    /// Writes a checkpoint, stores its rows, and evicts as many payments as possible.
     pub(super) fn forget(&mut self) {
         self.engine.begin_checkpoint(&mut |_| {});
         while self.engine.checkpoint_slice(2, &mut |_| {}) == Slice::More {}
@@ -460,7 +460,7 @@ impl World {
         }
     }
 
-    /// As [`Self::order_reply`], with the parts behind the fields.
+    /// As [`Self::order_reply`], with the optional parts.
     pub(super) fn take_reply(&mut self, correlation: u64) -> Option<ReplyBody> {
         let at = self.out.replies.iter().position(|r| r.waiter.correlation == correlation)?;
         Some(self.out.replies.remove(at).body)

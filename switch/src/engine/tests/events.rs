@@ -1,4 +1,4 @@
-//! Outcome events: who gets them, how often, what is given up, and how it comes back.
+//! Outcome events: delivery, retries, giving up, and sending again.
 
 use super::driver::*;
 use crate::engine::input::{AdminCommand, AdminInput, Input, Operation, Waiter};
@@ -22,7 +22,7 @@ fn on(connection: u64) -> Waiter {
     Waiter { connection, stream: 1, kind: kind::SUBSCRIBE, correlation: 5 }
 }
 
-/// Pauses and life of events as they are when the configuration does not name them.
+/// A world with the default pauses and lifetime of events.
 fn as_shipped() -> World {
     World::with(shipped())
 }
@@ -102,8 +102,8 @@ fn events_are_delivered_until_taken_over_or_given_up() {
     world.assert_follower_agrees();
 }
 
-/// Event ids can be computed: only a subscriber that may have the event, and was told of
-/// it, can make it go away.
+/// Event ids can be computed, so only a subscriber that may receive the event can acknowledge it,
+/// and only after it was offered.
 #[test]
 fn an_event_is_taken_over_only_by_a_subscriber_that_may_have_it() {
     let mut config = config(vec![channel(1)]);
@@ -132,7 +132,7 @@ fn an_event_is_taken_over_only_by_a_subscriber_that_may_have_it() {
     ignored(&mut world, foreign, "delivered, and still not its");
     ignored(&mut world, on(2, 2), "another stream of the subscriber's connection");
     ignored(&mut world, on(3, 1), "the same stream of another connection");
-    // A new leader has delivered nothing yet: what was acknowledged before comes again.
+    // A new leader has delivered nothing yet: it ignores the acknowledgement and offers again.
     world.give(Input::StepDown);
     world.lead();
     ignored(&mut world, own, "not delivered by this leader");
@@ -206,8 +206,8 @@ fn an_event_is_repeated_after_pauses_that_double_and_given_up_after_a_day() {
     world.assert_follower_agrees();
 }
 
-/// The age of an event is in the state: a new leader offers it at once, because it does not
-/// know who has it, and then goes on with the pause of that age.
+/// The age of an event is in the state. A new leader offers it at once, because it does not know
+/// which subscriber has it, and then continues with the pause for that age.
 #[test]
 fn a_takeover_does_not_begin_the_pauses_anew() {
     let mut world = as_shipped();
@@ -222,7 +222,7 @@ fn a_takeover_does_not_begin_the_pauses_anew() {
     assert_eq!(heard(&mut world).len(), 1);
 }
 
-/// What nobody may have is not repeated to anybody: it waits, also for longer than a day.
+/// An event without an eligible subscriber is not retried: it waits, even for more than a day.
 #[test]
 fn a_gateway_that_was_away_for_two_days_gets_its_events() {
     let mut world = as_shipped();
@@ -237,7 +237,7 @@ fn a_gateway_that_was_away_for_two_days_gets_its_events() {
     assert_eq!(world.engine.stats().outbox, 0);
 }
 
-/// It was connected and did not answer for hours; its pauses are long by now.
+/// The gateway was connected and did not answer for hours, so the retry pauses are long.
 #[test]
 fn a_gateway_that_was_restarted_gets_at_once_what_it_had_not_acknowledged() {
     let mut world = as_shipped();
@@ -263,7 +263,7 @@ fn an_event_goes_to_the_gateway_that_took_the_last_one_and_then_to_the_others() 
         world.give(Input::Subscribe { waiter: on(gateway), gateway: gateway as u16 });
     }
     world.paid("a", 500);
-    // Whoever was first does not answer; the next one does.
+    // The first gateway does not answer; the next one does.
     world.out.events.clear();
     world.pass(16 * SECOND);
     let taker = world.out.events[0].0.connection;
@@ -337,7 +337,7 @@ fn an_alarm_says_that_events_begin_to_be_given_up_and_not_one_for_each() {
         world.paid(&format!("a-{number}"), 500);
     }
     assert_eq!(alarms(&mut world), ["shop a-0"]);
-    // A merchant that is concerned only now is told too, a minute later.
+    // A merchant that is affected later gets its own alarm, once a minute has passed.
     world.pass(2 * MINUTE);
     for number in 0..20 {
         paid_to(&mut world, "other", &format!("b-{number}"));
@@ -385,7 +385,7 @@ fn what_was_given_up_is_listed_after_a_takeover_and_out_of_a_checkpoint() {
 #[test]
 fn operators_send_events_again_one_of_a_merchant_or_all() {
     let mut world = with_given_up();
-    // Room for them: the outbox of before was full.
+    // Make room for them: the outbox was full.
     world.config.outbox_max = 100;
     world.crash_at(world.log.len());
     world.give(Input::Subscribe { waiter: on(1), gateway: 1 });
@@ -408,7 +408,7 @@ fn operators_send_events_again_one_of_a_merchant_or_all() {
     assert_eq!(world.out.events[0].1.out_trade_no.as_str(), "b");
     assert!(given_up(&world.engine).is_empty());
     world.assert_follower_agrees();
-    // It has another day.
+    // A resent event has another day to live.
     world.pass(20 * HOUR);
     assert!(given_up(&world.engine).is_empty());
     acknowledge(&mut world);

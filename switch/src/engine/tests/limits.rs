@@ -160,7 +160,7 @@ fn each_temporary_limit_lasts_until_its_own_end() {
         let limits = merchant.limits_at(at(minute));
         assert_eq!((limits.single_max, limits.burst == 3), (expected, minute < 20), "{minute}");
     }
-    // For good means from now on, whatever was raised for a time.
+    // A permanent change applies at once, and overrides a temporary raise.
     world.change_limits(single_max(100), at(40)).expect("done");
     world.change_limits(single_max(20), 0).expect("done");
     assert_eq!(single_max_now(&world), 20);
@@ -204,7 +204,7 @@ fn a_limit_of_one_currency_goes_before_the_one_for_all() {
     assert_eq!(code_in(&mut world, "a", 5, b"KWD"), Code::SingleLimitExceeded);
     assert_eq!(code_in(&mut world, "a", 4, b"KWD"), Code::Ok);
     assert_eq!(code_in(&mut world, "b", 10, b"CNY"), Code::Ok);
-    // Others of the currency's amounts stay those for all.
+    // The currency's other amounts still follow the general limits.
     let amounts = Amounts { second_signature_from: Some(2), ..Amounts::default() };
     world.change_limits(LimitsChange { amounts, ..LimitsChange::default() }, 0).expect("done");
     assert_eq!(code_in(&mut world, "c", 3, b"KWD"), Code::SecondSignatureRequired);

@@ -12,7 +12,7 @@ fn short(text: &str) -> ShortText {
     ShortText::new(text.as_bytes()).expect("short")
 }
 
-/// What an operator is answered.
+/// Runs an operator's command and returns the answer.
 fn say(world: &mut World, operator: &str, command: AdminCommand) -> Result<String, String> {
     world.out.admin.clear();
     world.give(Input::Admin(AdminInput { ticket: 3, operator: short(operator), command }));
@@ -58,7 +58,7 @@ fn a_suspended_merchant_makes_no_new_payments_and_all_else_goes_on() {
     world.answer(&open, ChannelStatus::Success);
     assert_eq!(world.query("open").state, OrderState::Paid, "what was accepted is finished");
 
-    // Neither another word, nor a new entry, nor a restart says otherwise.
+    // A second suspend, a new entry and a restart all leave the suspension unchanged.
     assert!(suspend(&mut world, "ben", "other").expect("already").contains("by anna: OPS-7"));
     world.put_merchant(merchant());
     world.settle();
@@ -148,7 +148,7 @@ fn one_site_is_left_that_may_lead() {
         others: 0b1110 & !(1 << site),
     };
     assert!(say(&mut world, "anna", drain(1, true)).expect("drained").contains("leads no shard"));
-    // Two at the same moment are not more than one after the other.
+    // Two concurrent drains are checked as if one followed the other.
     for site in [2, 3] {
         let (ticket, operator) = (site.into(), short("anna"));
         let command = drain(site, true);

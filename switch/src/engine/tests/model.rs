@@ -45,7 +45,7 @@ impl Random {
     }
 }
 
-/// What the channel did about one charge number.
+/// The channel's ledger entry for one charge number.
 #[derive(Clone, Debug, Default)]
 struct Charge {
     state: Option<ChannelStatus>,
@@ -89,7 +89,7 @@ struct Model {
     random: Random,
     /// Follower of the committed log.
     shadow: Engine,
-    /// What must be the same everywhere; not looked at when a rule is mutated.
+    /// The checks that replicas agree; skipped when a rule is mutated.
     replicas: Option<Replicas>,
     ledger: Vec<BTreeMap<String, Charge>>,
     agenda: BinaryHeap<std::cmp::Reverse<(u64, u64)>>,
@@ -98,7 +98,7 @@ struct Model {
     /// Sealed blocks that are not committed yet.
     sealed: std::collections::VecDeque<Vec<u8>>,
     commit_planned: bool,
-    /// When payments leave memory; of its own, so that the runs do not depend on it.
+    /// Decides when payments are evicted. A separate generator, so that runs do not depend on it.
     store: Random,
     faults: bool,
     keys: Vec<String>,
@@ -117,20 +117,20 @@ struct Model {
     events: BTreeMap<String, BTreeSet<u32>>,
     began: BTreeSet<String>,
     down: Vec<bool>,
-    /// What payers were shown so that they can pay an order.
+    /// The offers that payers were shown, and so can pay.
     shown: BTreeSet<String>,
     short_patience: bool,
     /// The channel breaks its message life: charges appear after their end.
     rogue: bool,
     /// It also says that it reversed charges that it keeps.
     liar: bool,
-    /// Prints what happens: for one seed by hand.
+    /// Prints a trace, for debugging one seed.
     trace: bool,
 }
 
 const KEYS: usize = 5;
 
-/// Makes a channel of orders out of a native one.
+/// Turns a native channel into a payment service with offers.
 fn brings_offers(channel: &mut ChannelConfig) {
     (channel.reversible, channel.queryable) = (true, true);
     (channel.idempotent_pay, channel.fence_on_cancel) = (false, true);
@@ -162,7 +162,7 @@ impl Model {
             }
             channel.manual_after_us = if short_patience { 40 * SECOND } else { 86_400 * SECOND };
         }
-        // Of its own, so that the other seeds' runs do not depend on it.
+        // A separate generator, so that the other seeds' runs do not depend on it.
         let mut services = Random(seed ^ 0x0ffe5);
         let offers = !rogue && services.percent(25);
         for channel in channels.iter_mut().filter(|_| offers && services.percent(70)) {
@@ -171,7 +171,7 @@ impl Model {
         let mut config = config(channels);
         config.sync_wait_us = 3 * SECOND;
         config.event_tries_max = 200;
-        // Of its own, so that the other seeds' runs do not depend on it.
+        // A separate generator, so that the other seeds' runs do not depend on it.
         let mut levels = Random(seed ^ 0x1e7e1);
         let rises = levels.percent(50) && !offers;
         let level = if rises { Level::FIRST } else { Level::NEWEST };
@@ -307,7 +307,7 @@ impl Model {
             Happening::PayerActs(channel, no) => {
                 let charge = self.ledger[usize::from(channel) - 1].get_mut(&no).expect("pending");
                 if charge.state == Some(ChannelStatus::Pending) {
-                    // Nobody watches for one who pays what expired and was given up.
+                    // The switch stops watching an attempt once it has expired and was given up.
                     let over = self.rogue && self.world.now.wall_us >= START_WALL + 450 * SECOND;
                     let pays = self.random.percent(60) && !over;
                     charge.charged = u32::from(pays);
@@ -354,11 +354,11 @@ impl Model {
         }
     }
 
-    /// A pay whose expiry is a function of its key, as a client would repeat it. It may
-    /// have wandered since it was signed; the log keeps when that was.
+    /// A pay whose expiry is a function of its key, as a client would repeat it. It may have been
+    /// delayed since it was signed; its content carries the signing time into the log.
     fn pay_once(&mut self, key: &str, minor: i64) -> u64 {
         let mut pay = self.world.pay_input(key, minor);
-        // A charge that appears behind its expiry would be declined.
+        // A charge that arrives after its expiry would be declined.
         let life = if self.rogue { 450 } else { 140 } * SECOND;
         pay.time_expire_ms = (START_WALL + life) / 1000 + key.len() as u64;
         if self.signs {
@@ -369,8 +369,8 @@ impl Model {
         pay.origin.waiter.correlation
     }
 
-    /// As the worker does it: first everything proposed, with what follows from it, then
-    /// the record alone.
+    /// Raises the level as the worker does: commits all proposals and their follow-up records, then
+    /// the level record alone.
     fn raise(&mut self) {
         self.drain();
         let World { engine, now, out, .. } = &mut self.world;
@@ -389,7 +389,7 @@ impl Model {
     }
 
     fn crash(&mut self) {
-        // Some of what was sealed may have reached the disk.
+        // Some of the sealed blocks may have reached the disk.
         let survive = self.random.below(self.sealed.len() as u64 + 1) as usize;
         let survivors: Vec<_> = self.sealed.drain(..).take(survive).collect();
         for block in survivors {
@@ -488,7 +488,7 @@ impl Model {
         }
     }
 
-    /// Who was told that a payment is closed is not charged by a pay of before.
+    /// Once a cancel was answered CLOSED, no pay from before that cancel may begin.
     fn judge_begin(&self, begin: &Begin<'_>) {
         let Some(cancel_ms) = self.overtaken.get(begin.out_trade_no.as_str()) else { return };
         let pay_ms = u64::from_le_bytes(begin.content.try_into().expect("eight bytes"));
@@ -554,12 +554,12 @@ impl Model {
         }
     }
 
-    /// Whether payers act on what the channel's answer brings.
+    /// Whether the channel answers a charge with an offer.
     fn is_order(&self, channel: u16) -> bool {
         self.world.config.channels[usize::from(channel) - 1].service.is_some()
     }
 
-    /// A payer sees the offer of an order, and may pay it from then on; else nobody can.
+    /// Shows an offer to the payer, who can pay the order only from then on.
     fn show(&mut self, body: &ReplyBody) {
         let Fields::Order(reply) = &body.fields else { return };
         let waits = reply.state == OrderState::WaitPayer && self.is_order(reply.channel);
@@ -627,7 +627,7 @@ impl Model {
         if !self.faults || self.random.percent(75) {
             return 1000 + self.random.below(50_000);
         }
-        // Below the channel's message life, whatever happens.
+        // Always below the channel's message life.
         self.random.below(55 * SECOND)
     }
 
@@ -664,7 +664,7 @@ impl Model {
                 charge.state.expect("set")
             }
             Operation::Query => charge.state.unwrap_or(ChannelStatus::NotFound),
-            // It closes what is not paid, and says nothing of money.
+            // The service closes an unpaid order, and its answer says nothing about money.
             Operation::Reverse if is_order => {
                 if charge.state == Some(ChannelStatus::Pending) {
                     charge.state = Some(ChannelStatus::Reversed);
@@ -708,8 +708,8 @@ impl Model {
         if kept {
             self.tell_of_kept(send);
         }
-        // Sometimes the channel acted and answers that it is busy. Of a charge behind
-        // its message life nobody would ever hear again.
+        // Sometimes the channel acts but answers "busy". Not for a rogue channel's charge: the
+        // switch would never learn of a charge made after its message life.
         let told = rogue && send.operation.operation == Operation::Charge;
         let busy = self.faults && self.random.percent(5) && !told;
         let status = if busy { ChannelStatus::Unavailable } else { status };
@@ -741,8 +741,8 @@ impl Model {
         }
     }
 
-    /// The answer to a charge that the channel kept though it was to reverse it,
-    /// once no leader comes any more who would forget having asked about it.
+    /// Reports success for a charge that the channel kept despite a reversal. The answer comes
+    /// after the last crash, because a new leader would forget its queries.
     fn tell_of_kept(&mut self, send: &Send) {
         let operation = OperationId { operation: Operation::Charge, ..send.operation };
         let delay = 200 * SECOND + self.random.below(200 * SECOND);
@@ -857,7 +857,7 @@ impl Model {
                 let entry = charge.refunds.entry(refund.refund_no.to_string());
                 let done = entry.or_insert((refund.amount, ChannelStatus::Declined));
                 if refund.kind == RefundKind::Orphan {
-                    // What the channel declined the operator gave back outside.
+                    // The channel declined, so the operator refunded it another way.
                     done.1 = ChannelStatus::Success;
                 }
                 let success = done.1 == ChannelStatus::Success;
@@ -936,8 +936,8 @@ fn sound_rules_hold_under_every_seed() {
     }
 }
 
-/// Charges that appear after their attempt ended, and such that the channel kept
-/// though it was to reverse them, are given back, and no answer changes for them.
+/// The switch refunds charges that appear after their attempt ended, and charges that the channel
+/// kept despite a reversal. No answer changes because of them.
 #[test]
 fn orphans_are_compensated_under_every_seed() {
     let from = std::env::var("ENGINE_SEED").ok().and_then(|seed| seed.parse().ok());

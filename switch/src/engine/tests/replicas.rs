@@ -1,11 +1,10 @@
-//! What must be the same on every replica of a shard, whatever its history:
-//! held on every block of every seed of the model.
+//! Checks that all replicas of a shard have the same state, regardless of their history. They run
+//! on every block of every seed of the model.
 //!
-//! Beside the leader with its proposals and the follower of the log stands a third
-//! engine that is restored from a checkpoint now and then and follows the tail.
-//! A leader that dies comes back from a checkpoint, from the log, or was only deposed.
-//! Checkpoints that the leader writes in slices, while blocks are applied in
-//! between, must be the very bytes that the follower writes at once.
+//! Besides the leader with its proposals and the follower of the log, a third engine is restored
+//! from a checkpoint now and then and follows the tail. A leader that dies comes back from a
+//! checkpoint, from the log, or was only deposed. Checkpoints that the leader writes in slices,
+//! while blocks are applied in between, must equal the bytes that the follower writes in one call.
 
 use super::driver::{Store, World};
 use super::model::Random;
@@ -14,7 +13,7 @@ use crate::engine::{CHUNK_BYTES_MAX, Engine, Input, Now, Outputs, Slice, Stats};
 pub(super) struct Replicas {
     random: Random,
     restored: Engine,
-    /// What the leader's checkpoint must be, and what of it is written.
+    /// The expected bytes of the leader's checkpoint, and the bytes written so far.
     slicing: Option<(Vec<u8>, Vec<u8>)>,
     /// The leader's checkpoint is written, and not durable yet.
     whole: bool,
@@ -122,7 +121,7 @@ impl Replicas {
                 // Blocks may be applied before the rows are durable.
                 self.whole = true;
             } else if slice == Slice::None {
-                // Given up: the level has risen, and says how states are written.
+                // Abandoned: the level has risen, and the level determines the checkpoint's format.
                 let version = u16::from_le_bytes([expected[4], expected[5]]);
                 assert!(version < leader.level().number());
                 self.slicing = None;

@@ -1,5 +1,5 @@
-//! Payments that have left memory: found again, given back, and the same to every replica
-//! whether it has them or not.
+//! Evicted payments can be found and refunded, and records about them have the same effect on every
+//! replica, whether or not it has them in memory.
 
 use super::driver::{SECOND, World, channel, config, mch, no, success};
 use crate::engine::input::{Now, Operation};
@@ -12,7 +12,7 @@ use crate::engine::{Engine, Input, Level, Outputs, rows};
 use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::id::ShortText;
 
-/// Payments that are paid and of which nobody wants events.
+/// Makes paid payments that ask for no events.
 fn paid(world: &mut World, numbers: &[&str]) {
     for number in numbers {
         let pay = crate::engine::input::PayInput { notify: false, ..world.pay_input(number, 100) };
@@ -90,7 +90,7 @@ fn what_is_open_stays_and_alone_fills_a_shard() {
     assert_eq!(world.order_reply(open).expect("answered").state, OrderState::Paid);
 }
 
-/// A site that takes the checkpoint over counts on its row.
+/// A site that restores the checkpoint relies on the payment's row.
 #[test]
 fn a_payment_that_is_refunded_during_a_checkpoint_is_stored_as_it_was() {
     let mut world = World::new();
@@ -222,7 +222,7 @@ fn a_record_about_a_settled_payment_does_the_same_with_and_without_it() {
     without.begin_checkpoint(&mut |_| {});
     without.checkpoint_slice(100, &mut |_| {});
     without.checkpoint_is_durable(world.now);
-    // The event of the refund waits for nobody: it was not wanted.
+    // The refund leaves no waiting event: the payment asked for none.
     without.release(0, 100, world.now);
     assert_eq!((with.held(), without.held()), (1, 0));
     let records = [

@@ -1,5 +1,5 @@
-//! The whole transition table of an attempt, illegal pairs included, held as
-//! a snapshot: whoever changes a rule sees which cells move.
+//! A snapshot of the whole transition table of an attempt, illegal pairs included. A change to a
+//! rule shows which cells move.
 
 use crate::engine::attempt::{Asked, Facts, Step, step};
 use crate::engine::order::{AttemptState, Class};
@@ -81,7 +81,7 @@ fn definitive_states_are_never_left_whatever_the_facts() {
                     if reversal && !facts.fences && !facts.lifetime_over {
                         assert_eq!(to, Step::Wait);
                     }
-                    // "Not found" is final only when nothing can wander any more.
+                    // "Not found" is final only when no request can still be in transit.
                     if class == Class::NotFound && !facts.lifetime_over {
                         assert!(!matches!(to, Step::To(_)), "{state:?}");
                     }

@@ -177,8 +177,8 @@ fn a_follower_answers_nobody_and_a_damaged_block_is_loud() {
     }
 }
 
-/// A close or reverse that comes while another outcome is being written down, and whose
-/// asker's time is over before that is done.
+/// A close or reverse that arrives while another outcome is proposed, and whose wait expires before
+/// that outcome is committed.
 fn crossing(config: EngineConfig, first: ChannelStatus, reverse: bool) -> (World, Send) {
     let mut world = World::with(config);
     let charge = world.charged("a", 100);
@@ -234,7 +234,7 @@ fn c10_a_close_while_a_decline_is_written_starts_no_other_charge() {
     assert_eq!(world.view("a").state, OrderState::Closed);
 }
 
-/// Whatever a crash leaves, a cancel that was confirmed is carried out.
+/// A confirmed cancel is carried out even after a crash.
 #[test]
 fn c10_a_confirmed_cancel_survives_a_crash() {
     for status in [ChannelStatus::Pending, ChannelStatus::Unavailable] {
@@ -261,8 +261,8 @@ fn c10_a_confirmed_cancel_survives_a_crash() {
     }
 }
 
-/// A reversal of the switch's own, refused three times; the fourth is done. The answer to
-/// the last question was given before it and comes behind it.
+/// The channel refuses the switch's own reversal three times, and accepts the fourth. The answer to
+/// the last query was given before that reversal, and arrives after it is sent.
 #[test]
 fn c8_a_success_that_was_said_before_the_reversal_does_not_count() {
     let mut c = channel(1);

@@ -1,4 +1,4 @@
-//! What a channel's number means (C14).
+//! Channel names (C14).
 
 use super::has_alarm;
 use crate::engine::config::ChannelConfig;
@@ -27,7 +27,7 @@ fn restart_with(world: &mut World, channels: Vec<ChannelConfig>) {
     world.crash_at(world.log.len());
 }
 
-/// What an operator hears who renames a channel.
+/// Renames a channel and returns the operator's answer.
 fn rename(world: &mut World, channel: u16, name: &str) -> Result<String, String> {
     let command = AdminCommand::RenameChannel { channel, name: short(name) };
     world.give(Input::Admin(AdminInput { ticket: 77, operator: short("anna"), command }));
@@ -62,7 +62,7 @@ fn another_service_under_an_old_number_is_not_charged_again() {
     let misfit = world.engine.stats().channels[0].misfit;
     assert_eq!(misfit, Some(Misfit::Number(short("channel-1"))));
     assert!(!world.engine.fits());
-    // Neither for what is new. Another site may help soon.
+    // New requests are refused too. Another site may take them soon.
     let pay = world.pay("c", 100);
     assert_eq!(world.order_reply(pay).map(|r| r.code), Some(Code::ChannelUnavailable));
     let refund = world.refund("b", "r1", 1);
@@ -87,7 +87,7 @@ fn payments_over_the_other_channels_go_on() {
     assert_eq!(world.sent(Operation::Charge).channel, 3);
 }
 
-/// A table that was put in front of others moves them all.
+/// A channel inserted ahead of others in the configuration renumbers them all.
 #[test]
 fn a_known_service_gets_no_second_number() {
     let mut world = World::with(config(vec![channel(1), channel(2)]));
@@ -96,13 +96,13 @@ fn a_known_service_gets_no_second_number() {
     let moved = [None, Some(Misfit::Number(short("channel-2"))), Some(Misfit::Service(2))];
     assert_eq!(misfits, moved);
     assert_eq!(world.engine.channel_names().iter().len(), 2);
-    // Added behind the others it is one more.
+    // A channel appended after the others is accepted as new.
     restart_with(&mut world, vec![channel(1), channel(2), named(3, "new")]);
     assert!(world.engine.fits());
     assert_eq!(world.engine.channel_names().iter().len(), 3);
 }
 
-/// Whatever rests on a number stands behind its name in the log.
+/// A channel's name precedes every record that uses its number.
 #[test]
 fn a_name_is_written_before_the_first_request_leaves() {
     let mut world = World::with(config(vec![channel(1)]));
@@ -231,7 +231,7 @@ fn operators_end_what_was_left_at_a_channel_that_is_gone() {
         world.decide(None, moved, "ben");
         world.settle();
         if moved && cancelled {
-            // The money has to go back, which only people can see to.
+            // The money must be refunded, and only operators can do that.
             world.pass(3 * 3600 * SECOND);
             assert_eq!(world.view("a").refunds[0].state, RefundState::Manual);
             world.decide(None, true, "ben");

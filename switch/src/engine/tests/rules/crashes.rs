@@ -50,7 +50,7 @@ fn c7_a_crash_after_any_block_ends_safely() {
     }
 }
 
-/// Every question gets its answer: what was charged before the crash stands.
+/// Answers every request. Charges made before the crash have succeeded.
 fn answer_honestly(world: &mut World) {
     for _ in 0..40 {
         while !world.out.sends.is_empty() {
@@ -155,7 +155,7 @@ fn c7_what_was_only_proposed_leaves_no_trace() {
     world.assert_follower_agrees();
 }
 
-/// Nobody hears of a payment before it is durable, not even that it exists.
+/// No reply reveals a payment before it is durable, not even that it exists.
 #[test]
 fn c7_a_conflict_with_what_a_crash_forgets_is_not_told() {
     let mut world = World::new();

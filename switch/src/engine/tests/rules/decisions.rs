@@ -1,4 +1,4 @@
-//! What operators say about money (C5), and what follows from it.
+//! Operators' decisions about money (C5), and their effects.
 
 use super::has_alarm;
 use super::refund_code;
@@ -22,7 +22,7 @@ fn took(amount: i64) -> (World, Send) {
     (world, charge)
 }
 
-/// An order of 100 that is in front of operators, and of which the channel said nothing.
+/// A MANUAL order of 100 about which the channel said nothing.
 fn silent(mut world: World) -> (World, Send) {
     let charge = world.charged("a", 100);
     world.evidence(charge.operation, Evidence::Lost);
@@ -32,14 +32,14 @@ fn silent(mut world: World) -> (World, Send) {
     (world, charge)
 }
 
-/// At a channel that cannot reverse: what is in doubt there goes to operators.
+/// A world whose channel cannot reverse, so that attempts in doubt go to operators.
 fn irreversible() -> World {
     let mut channel = channel(1);
     channel.reversible = false;
     World::with(config(vec![channel]))
 }
 
-/// What two operators are answered.
+/// Makes a decision as two operators and returns the answer.
 fn say(world: &mut World, refund: Option<&str>, word: Word) -> Result<String, String> {
     world.decide_as(refund, word, "ben");
     world.settle();
@@ -88,7 +88,7 @@ fn c5_refunds_stay_within_what_was_charged() {
     }
 }
 
-/// In replies and events alike: `amount` says it, and the part says that it is another one.
+/// In replies and events alike, `amount` is the amount that moved, and a part marks a difference.
 #[test]
 fn c5_gateways_are_told_what_moved() {
     for (moved, part) in [(60, Some(Moved(60))), (100, None)] {
@@ -210,7 +210,7 @@ fn c5_what_is_given_back_closes_the_payment() {
     }
 }
 
-/// The merchant had cancelled it: that stays why it is closed.
+/// The merchant had cancelled the payment, so the cancel stays the reason why it is closed.
 #[test]
 fn c5_a_cancelled_payment_is_closed_by_its_cancel() {
     let (mut world, _) = took(60);
@@ -249,14 +249,14 @@ fn c5_not_moved_is_refused_while_a_charge_stands() {
     let (mut world, _) = took(60);
     let refused = say(&mut world, None, Word::NotMoved).expect_err("60 stand");
     assert!(refused.contains("60 CNY") && refused.contains("--give-back"), "{refused}");
-    // It was asked again: somebody had it undone there.
+    // The refusal sent a query, which finds the charge reversed at the channel.
     let query = world.sent(Operation::Query);
     world.answer(&query, ChannelStatus::Reversed);
     assert_eq!(world.view("a").state, OrderState::Failed);
     world.assert_follower_agrees();
 }
 
-/// Its word about a reversal is not final there, and enough for operators.
+/// Without a fence "reversed" is not final, but it is enough for operators to decide.
 #[test]
 fn c5_what_was_undone_at_a_channel_without_a_fence_may_be_called_not_moved() {
     let mut channel = channel(1);
@@ -274,7 +274,7 @@ fn c5_what_was_undone_at_a_channel_without_a_fence_may_be_called_not_moved() {
     world.assert_follower_agrees();
 }
 
-/// The answer to a question that was asked when operators had the payment already.
+/// The channel's answer arrives when the payment is already MANUAL.
 #[test]
 fn c5_what_the_channel_says_meanwhile_counts() {
     let (mut world, charge) = silent(irreversible());

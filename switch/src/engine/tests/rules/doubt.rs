@@ -119,7 +119,7 @@ fn c3_a_payer_who_must_act_is_waited_for_until_expiry() {
 fn c11_alarm_then_operator_and_never_a_guess() {
     let mut world = World::new();
     in_doubt(&mut world, "a");
-    // Looked at when its next question falls due.
+    // The deadline is checked when the next query falls due.
     world.pass(70 * SECOND);
     assert!(has_alarm(&world, AlarmKind::InDoubtTooLong));
     let mut config = world.config.clone();
@@ -217,7 +217,7 @@ fn c11_what_cannot_be_reversed_at_expiry_has_its_time_from_then() {
     answering(&mut world, 4 * HOUR + 70 * SECOND, payer_hesitates);
     assert_eq!(world.view("a").attempts[0].state, AttemptState::Awaiting);
     world.out.alarms.clear();
-    // It is asked on, and may not even be reached.
+    // The switch keeps querying, even if the channel is unreachable.
     world.give(Input::ChannelUp { channel: 1, up: false });
     world.pass(HOUR);
     assert_eq!(world.view("a").attempts[0].state, AttemptState::Awaiting);
@@ -239,14 +239,14 @@ fn c11_a_payer_who_must_act_is_waited_for_at_a_channel_without_queries() {
     let reverse = world.sent(Operation::Reverse);
     world.answer(&reverse, ChannelStatus::Reversed);
     assert_eq!(world.view("a").reason, Reason::Expired);
-    // The payer's word in time.
+    // The payer's success arrives in time.
     let (mut world, send) = hours_to_pay(|c| (c.queryable, c.idempotent_pay) = (false, false));
     world.pass(3 * HOUR);
     world.answer(&send, ChannelStatus::Success);
     assert_eq!(world.view("a").state, OrderState::Paid);
 }
 
-/// Sent again under its number, the charge is the question.
+/// Resending the charge under its number serves as the query.
 #[test]
 fn c11_an_idempotent_channel_without_queries_tells_that_the_payer_paid() {
     let (mut world, first) = hours_to_pay(|c| c.queryable = false);

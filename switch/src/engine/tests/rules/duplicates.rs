@@ -1,4 +1,4 @@
-//! Duplicates (C6), and what is told before it is durable.
+//! Duplicates (C6), and answers to requests about a payment that is not durable yet.
 
 use crate::engine::input::{Input, Operation};
 use crate::engine::tests::driver::*;

@@ -31,7 +31,7 @@ fn c8_late_success_while_reversing_does_not_stop_the_reversal() {
     world.answer(&reverse, ChannelStatus::Reversed);
     let reply = world.order_reply(closing).expect("answered");
     assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Closed));
-    // Its residue is verified by one query and changes nothing.
+    // The late success is verified by one query and changes nothing.
     world.answer(&send, ChannelStatus::Success);
     world.sent(Operation::Query);
     world.answer(&send, ChannelStatus::Success);
@@ -120,14 +120,14 @@ fn c8_a_charge_that_stands_although_it_was_reversed_is_given_back_once() {
     world.answer(&send, ChannelStatus::Success);
     let query = world.sent(Operation::Query);
     assert!(!has_alarm(&world, AlarmKind::Conflict), "expected residue");
-    // That may still be what was true before the reversal.
+    // This answer may still predate the reversal.
     world.answer(&query, ChannelStatus::Success);
     assert!(has_alarm(&world, AlarmKind::Conflict), "but it is no residue of the charge");
     let noted = world.log.len();
     world.answer(&query, ChannelStatus::Success);
     world.nothing_sent();
     assert_eq!(world.log.len(), noted, "put on record once");
-    // What was true before cannot be told any more.
+    // After the message life, an answer can no longer predate the reversal.
     world.pass(61 * SECOND);
     let query = world.sent(Operation::Query);
     world.answer(&query, ChannelStatus::Success);

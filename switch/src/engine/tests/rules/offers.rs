@@ -1,4 +1,4 @@
-//! Orders whose payer acts on what their answer brings (docs/STATES.md, C16).
+//! Orders with an offer that the payer acts on (docs/STATES.md, C16).
 
 use super::services::{next, service, short, world_with};
 use super::*;
@@ -26,7 +26,7 @@ pub(super) fn qr_code(text: &str) -> Arc<Offer> {
     Arc::new(Offer { kind, until_ms, text: text.to_owned() })
 }
 
-/// The service answers a charge with what its payer must act on.
+/// The service answers a charge with an offer.
 fn offer(world: &mut World, charge: &Send, text: &str) {
     let (charge_no, offer) = (charge.request.charge_no, qr_code(text));
     world.evidence(charge.operation, Evidence::Offered { charge_no, offer });
@@ -41,7 +41,7 @@ fn awaiting(world: &mut World, number: &str) -> u64 {
     asked
 }
 
-/// Nobody pays until the switch closes the order. Tells when it has asked, seconds from now.
+/// Leaves the order unpaid until the switch closes it. Returns the query times, seconds from now.
 fn unpaid(world: &mut World) -> (Vec<u64>, Send) {
     let (from_us, mut asked) = (world.now.mono_us, Vec::new());
     loop {
@@ -119,13 +119,13 @@ fn what_nobody_was_shown_ends_with_its_answer_and_is_closed_once() {
         let close = world.sent(Operation::Reverse);
         assert_eq!(close.request.charge_no, charge.request.charge_no);
         world.answer(&close, ChannelStatus::Unavailable);
-        // The answer comes after all: nobody will see it.
+        // The answer comes after all, but its offer is never shown.
         offer(&mut world, &charge, "late");
         world.answer(&charge, ChannelStatus::Pending);
         world.pass(1_000 * SECOND);
         world.nothing_sent();
         assert!(world.engine.offers.is_empty());
-        // Should somebody have paid it all the same, he gets his money back.
+        // If the payer paid all the same, the charge is refunded.
         world.answer(&charge, ChannelStatus::Success);
         world.sent(Operation::Refund);
         world.assert_follower_agrees();
@@ -148,7 +148,7 @@ fn the_next_channel_is_tried_and_has_an_offer_of_its_own() {
     world.assert_follower_agrees();
 }
 
-/// What a payer was shown is nothing that he can act on at the next channel.
+/// An offer from one channel is not valid at the next channel.
 #[test]
 fn an_offer_goes_with_its_attempt() {
     let mut world = world_with(vec![orders(1), channel(2)]);
@@ -179,7 +179,7 @@ fn a_payer_is_asked_about_after_10_s_then_every_30_and_at_the_end() {
     let (asked, close) = unpaid(&mut world);
     let expected: Vec<u64> = (10..600).step_by(30).chain([600]).collect();
     assert_eq!(asked, expected);
-    // That it was taken says nothing: the state does.
+    // An accepted close proves nothing: only the order's state does.
     world.answer(&close, ChannelStatus::Unavailable);
     let question = next(&mut world, Operation::Query);
     world.answer(&question, ChannelStatus::Reversed);
@@ -299,7 +299,7 @@ fn an_offer_has_these_bytes_in_the_log_and_no_text_in_dumps() {
     assert!(line.contains("\"offer\":\"QR_CODE\"") && !line.contains("weixin"), "{line}");
 }
 
-/// Native channels that make their payers wait bring nothing, and nothing is kept for them.
+/// A native channel that makes its payer wait brings no offer, and none is stored.
 #[test]
 fn payments_without_an_offer_are_as_before() {
     let mut world = World::with(config(vec![channel(1)]));

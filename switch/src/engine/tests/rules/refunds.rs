@@ -94,8 +94,8 @@ impl World {
     }
 }
 
-/// What the channel did not give back when the order was cancelled, the merchant
-/// gives back as any other paid order.
+/// If the channel refused the refund of a cancelled order, the merchant can refund it like any
+/// other paid order.
 #[test]
 fn c9_a_paid_order_whose_cancel_was_refused_is_refunded() {
     let mut world = world_of(|c| c.reversible = false);
@@ -115,7 +115,7 @@ fn c9_a_paid_order_whose_cancel_was_refused_is_refunded() {
     let reply = world.refund_reply(asked).expect("answered");
     assert_eq!((reply.code, reply.state, reply.refunded), (Code::Ok, RefundState::Success, 60));
     assert_eq!(refund_code(&mut world, "a", "r2", 41), Code::RefundExceedsPaid);
-    // A cancel's key is its order: asked again, it tells what became of it.
+    // A cancel's key is its order: a repeated cancel reports the first one's outcome.
     let again = world.reverse("a");
     let reply = world.order_reply(again).expect("stored");
     assert_eq!((reply.code, reply.replayed, reply.refunded), (Code::Ok, true, 60));
@@ -137,7 +137,7 @@ fn c9_a_refund_waits_for_a_reversal_in_front_of_an_operator() {
     assert_eq!(refund_code(&mut world, "a", "r1", 10), Code::OrderCancelling);
 }
 
-/// Not paid when its refund ended: the order's event says it all.
+/// The order was not PAID when its refund ended, so the order's event is enough.
 #[test]
 fn c9_the_refund_that_undoes_a_cancelled_order_has_no_event_of_its_own() {
     for status in [ChannelStatus::Success, ChannelStatus::Declined] {
@@ -205,7 +205,7 @@ fn c8_a_success_that_crosses_an_operators_word_or_a_spent_budget_counts() {
     world.settle();
     assert_eq!(world.view("a").refunds[0].state, RefundState::Failed);
     assert!(has_alarm(&world, AlarmKind::Conflict));
-    // One whose budget is only proposed to be spent is settled by it.
+    // An answer still settles a refund whose MANUAL state is only proposed.
     world.refund("a", "r2", 40);
     world.settle();
     world.out.sends.retain(|send| send.operation.operation == Operation::Refund);

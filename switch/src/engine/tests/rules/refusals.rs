@@ -1,4 +1,4 @@
-//! What a refusal says of the payment that it is about.
+//! The payment state that a refusal reports.
 
 use crate::engine::input::{Input, Operation};
 use crate::engine::merchant::{Limits, Merchant};
@@ -120,8 +120,8 @@ fn only_a_close_that_came_before_makes_a_close_a_replay() {
     assert!(world.order_reply(again).expect("closed").replayed);
 }
 
-/// Whoever sends the same bytes again, after the deployment stopped taking such tokens, must
-/// not read in the refusal that nothing was paid.
+/// A client may resend a pay after the deployment stopped accepting such tokens. It must not get a
+/// refusal that implies that nothing was paid.
 #[test]
 fn a_forbidden_token_is_refused_by_name_unless_its_payment_is_known() {
     let mut world = World::new();

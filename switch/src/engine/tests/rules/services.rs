@@ -1,5 +1,5 @@
-//! Payment services that are no native channels (docs/STATES.md, C16): accounts, who
-//! pays, and reversals that only the state of a charge settles.
+//! Payment services, as opposed to native channels (docs/STATES.md, C16): accounts, payer details,
+//! and reversals that only the state of a charge settles.
 
 use super::*;
 use crate::engine::config::ServiceConfig;
@@ -206,7 +206,7 @@ fn a_payer_who_still_confirms_is_silence_and_then_the_charge_is_undone() {
     };
     let after_us = world.now.mono_us - began_us;
     assert!((45 * SECOND..60 * SECOND).contains(&after_us), "after {after_us} us");
-    // That it was taken says nothing: the state is asked for, and success is undone again.
+    // An accepted reversal proves nothing: the switch queries, and reverses a success again.
     world.answer(&reversal, ChannelStatus::Unavailable);
     let question = next(&mut world, Operation::Query);
     world.answer(&question, ChannelStatus::Success);
@@ -379,7 +379,7 @@ fn confirm(world: &mut World, signer: &str) {
     world.give(Input::ChannelKeys { channel: 1, verdicts: Arc::new(verdicts) });
 }
 
-/// Whose keys are missing a moment later.
+/// The signer whose keys are missing a second later.
 fn missing(world: &mut World) -> Option<String> {
     world.pass(SECOND);
     let missing = world.engine.missing_keys(world.now).next();

@@ -10,7 +10,7 @@ use protocol::code::{Code, OrderState, Reason};
 use protocol::id::TransactionId;
 use protocol::message::{OrderRef, kind};
 
-/// What a request was told, if anything.
+/// The answer to a request, if any.
 fn told(world: &mut World, asked: u64) -> Option<(Code, OrderState)> {
     world.order_reply(asked).map(|reply| (reply.code, reply.state))
 }
@@ -99,7 +99,7 @@ fn c10_a_pay_that_comes_while_its_cancel_is_only_proposed_waits_for_it() {
         assert_eq!(told(&mut world, asked), CLOSED);
     }
     world.nothing_sent();
-    // The same when leadership is lost: nobody was told anything.
+    // The same when leadership is lost: no request learns of the cancel.
     let [closing, paying] = [world.close("b"), world.pay("b", 100)];
     world.give(Input::StepDown);
     for asked in [closing, paying] {
@@ -119,7 +119,7 @@ fn c10_a_pay_that_was_signed_behind_the_cancel_is_a_new_payment() {
     assert!(pays(&mut world, "a", first_ms + 6));
     let charge = world.sent(Operation::Charge);
     world.answer(&charge, ChannelStatus::Success);
-    // The copy that still wanders finds the payment and starts nothing.
+    // The delayed copy finds the payment and starts nothing.
     world.signed_ms = first_ms;
     let copy = world.pay("a", 100);
     assert_eq!(told(&mut world, copy), Some((Code::Ok, OrderState::Paid)));
@@ -135,7 +135,7 @@ fn c10_a_cancel_without_signature_stops_every_pay_of_its_number() {
     world.settle();
     let later_ms = moment(&world) + 60_000;
     assert!(!pays(&mut world, "a", later_ms));
-    // Nor does a signed cancel behind it tell what the first one was meant for.
+    // A later signed cancel does not reveal which pay the unsigned one was meant for.
     world.signed_ms = later_ms;
     world.close("a");
     world.settle();
@@ -222,7 +222,7 @@ fn c10_invented_numbers_fill_no_memory() {
     let reply = world.order_reply(asked).expect("at once");
     let left_ms = (world.config.shut_us / 1000 - 1000) as u32;
     assert_eq!((reply.code, reply.retry_after_ms), (Code::RateLimited, left_ms));
-    // Pays go on, and so do cancels of what is known.
+    // Pays still work, and so do cancels of known numbers.
     assert!(pays(&mut world, "more", 0));
     let known = world.close("n7");
     world.settle();

@@ -19,7 +19,7 @@ fn as_shipped(number: u16) -> ChannelConfig {
     c
 }
 
-/// What `payswitch init` writes.
+/// The configuration that `payswitch init` writes.
 fn as_init(number: u16) -> ChannelConfig {
     let mut c = as_shipped(number);
     (c.reply_timeout_us, c.first_query_after_us, c.max_msg_life_us) = (SECOND, SECOND / 10, 0);
@@ -270,7 +270,7 @@ fn c11_a_log_of_the_released_version_leaves_to_operators_what_no_answer_settles(
     assert_eq!(world.view("a").state, OrderState::Paid);
 }
 
-/// Its wish is on record and it was never answered.
+/// The cancel is in the log, and the channel never answered the reversal.
 #[test]
 fn c11_an_interrupted_reversal_is_sent_again_after_an_outage() {
     let mut world = World::with(config(vec![as_shipped(1)]));
@@ -288,7 +288,7 @@ fn c11_an_interrupted_reversal_is_sent_again_after_an_outage() {
     assert_eq!(world.view("a").state, OrderState::Closed);
 }
 
-/// It hears nothing, but its link stands: the first answer to anybody tells.
+/// The channel is silent but its link stays up. Its first answer to any request shows it is back.
 #[test]
 fn c11_a_channel_that_was_silent_is_asked_about_everything_at_its_first_answer() {
     let mut world = World::with(config(vec![as_shipped(1)]));
@@ -375,7 +375,7 @@ fn c9_a_refund_that_waits_for_an_operator_goes_on_when_the_channel_is_back() {
     away(&mut world, 3 * HOUR);
     assert_eq!(world.view("a").refunds[0].state, RefundState::Manual);
     let query = world.sent(Operation::QueryRefund);
-    // It never came there: it is sent again under its number.
+    // The channel never received the refund: it is sent again under its number.
     world.answer(&query, ChannelStatus::NotFound);
     assert_eq!(world.view("a").refunds[0].state, RefundState::Processing);
     let query = world.sent(Operation::QueryRefund);
@@ -386,7 +386,7 @@ fn c9_a_refund_that_waits_for_an_operator_goes_on_when_the_channel_is_back() {
     world.assert_follower_agrees();
 }
 
-/// What follows when operators look at a refund that the channel still works on.
+/// Operators try to decide a refund that the channel is still processing.
 #[test]
 fn c9_a_refund_that_the_channel_works_on_is_not_given_twice() {
     let mut world = World::with(config(vec![as_shipped(1)]));
@@ -401,7 +401,7 @@ fn c9_a_refund_that_the_channel_works_on_is_not_given_twice() {
             world.answer(&send, ChannelStatus::Pending);
         }
     }
-    // It has not moved yet: true when they look.
+    // The money has not moved yet when the operators look.
     world.decide(Some("r1"), false, "ben");
     world.settle();
     world.refund("a", "r2", 40);

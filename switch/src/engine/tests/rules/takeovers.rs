@@ -26,7 +26,7 @@ enum Charge {
     Undone,
 }
 
-/// What the service knows of the payment.
+/// The service's ledger entry for the payment.
 #[derive(Default)]
 struct Book {
     is_order: bool,
