@@ -1,5 +1,5 @@
-//! An alarm in words: the payment that it is about, its amounts, and the command that shows
-//! what happened to it. Tested by the system tests, which run that command.
+//! Logs an alarm with its payment, the amounts, and the command that shows the payment's history.
+//! Tested by the system tests, which run that command.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use crate::engine::Engine;
 use crate::engine::output::{Alarm, AlarmKind};
 use crate::metrics::alarms;
 
-/// Tells operators. `config` is the site's configuration.
+/// Logs the alarm for operators. `config` is the path of the site's configuration.
 pub(super) fn tell(alarm: &Alarm, engine: &Engine, config: &Path) {
     let names = engine.names(alarm.sequence);
     let order = names.and_then(|(mch_id, number)| engine.order_view(mch_id, number));
@@ -17,7 +17,7 @@ pub(super) fn tell(alarm: &Alarm, engine: &Engine, config: &Path) {
         let (mch_id, number) = (mch_id.as_str(), number.as_str());
         match alarm.kind {
             AlarmKind::EventsGivenUp => format!("events --mch={}", word(mch_id)),
-            // Both may begin as an option does.
+            // Either name may start with a dash, like an option.
             _ => format!("explain -- {} {}", word(mch_id), word(number)),
         }
     });
@@ -41,7 +41,7 @@ pub(super) fn tell(alarm: &Alarm, engine: &Engine, config: &Path) {
     );
 }
 
-/// A word as a shell reads it.
+/// Quotes `text` for a shell, if necessary.
 fn word(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-./,:+@%=".contains(&byte);
     match text.bytes().all(plain) {

@@ -1,8 +1,8 @@
-//! Compresses what is about to be released, before it is released.
+//! Compresses log segments before they are deleted.
 //!
-//! On a thread of its own with low priority, and with a pause between two reads: the log's
-//! writer must not feel it. A release whose segments could not be compressed is held and tried
-//! again, unless the disk is full and archives may be given up.
+//! A low-priority thread does the work and pauses between reads, so that it does not slow the log
+//! writer. If compression fails, the segments are kept and compression is retried, unless the disk
+//! is full and archives may be dropped.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use super::jobs::{JobQueue, NotTaken, Runner};
 use crate::engine::Now;
 use crate::queues::exchange::Exchange;
 
-/// Between two reads of 256 KiB, so that the log's own writes get their turn. Longer ones would
-/// make it fall behind a log of 100,000 payments a second.
+/// Pause between two reads of 256 KiB, so that log writes get their turn. With a longer pause the
+/// archiver would fall behind a log of 100,000 payments a second.
 const PAUSE: Duration = Duration::from_micros(250);
-/// After a failure the segments wait for this long, microseconds.
+/// Delay before a failed compression is retried, microseconds.
 const RETRY_US: u64 = 10_000_000;
 
-/// Where releases wait until their segments are compressed, one at a time.
+/// Holds one release at a time until its segments are compressed.
 pub(super) struct Archiver<D: Disk = FileDisk> {
     jobs: JobQueue<Compressing<D>>,
     max_bytes: u64,
@@ -33,10 +33,10 @@ pub(super) struct Archiver<D: Disk = FileDisk> {
 }
 
 impl Archiver {
-    /// Starts the thread; the archives have at most `max_bytes`, or any number (0).
+    /// Starts the thread. `max_bytes` limits the total size of the archives; 0: no limit.
     ///
     /// # Errors
-    /// No thread can be had.
+    /// A thread cannot be spawned.
     pub(super) fn start(max_bytes: u64, exchange: &Arc<Exchange>) -> std::io::Result<Self> {
         let compressing = Compressing { max_bytes, has_thread: true, disk: PhantomData };
         Ok(Self::over(JobQueue::thread("log-archive", compressing, 1, exchange)?, max_bytes))
@@ -44,14 +44,14 @@ impl Archiver {
 }
 
 impl<D: Disk> Archiver<D> {
-    /// One whose jobs the harness carries out.
+    /// An archiver without a thread: the test harness runs its jobs.
     #[cfg(test)]
     pub(super) fn here(max_bytes: u64) -> Self {
         let compressing = Compressing { max_bytes, has_thread: false, disk: PhantomData };
         Self::over(JobQueue::here(compressing, 1), max_bytes)
     }
 
-    /// What the harness works off.
+    /// The job queue, for the test harness.
     #[cfg(test)]
     pub(super) fn jobs(&mut self) -> &mut JobQueue<Compressing<D>> {
         &mut self.jobs
@@ -72,7 +72,7 @@ impl<D: Disk> Archiver<D> {
         self.waiting = Some(Box::new(release));
     }
 
-    /// One turn's share. Returns a release that may run.
+    /// Does one turn's work. Returns a release that is ready to run.
     pub(super) fn run(&mut self, space: Space, now: Now) -> Option<LogRelease<D>> {
         if let Some((release, result)) = self.jobs.take() {
             self.is_working = false;
@@ -110,7 +110,7 @@ impl<D: Disk> Archiver<D> {
             match self.jobs.offer(release) {
                 Ok(()) => self.is_working = true,
                 Err(NotTaken::Full(release)) => self.waiting = Some(release),
-                // The site ends.
+                // The site is shutting down.
                 Err(NotTaken::Ended) => self.is_working = true,
             }
         }
@@ -118,7 +118,7 @@ impl<D: Disk> Archiver<D> {
     }
 }
 
-/// What the thread does.
+/// The job runner of the archive thread.
 pub(super) struct Compressing<D> {
     max_bytes: u64,
     has_thread: bool,
@@ -173,7 +173,7 @@ mod tests {
         log.plan_release(&[checkpoint]).unwrap().expect("something to release")
     }
 
-    /// What is not compressed stays, until the disk has room for nothing else.
+    /// Uncompressed segments are kept until the disk is full.
     #[test]
     fn segments_wait_for_their_archives() {
         for (max_bytes, space, is_deleted) in [

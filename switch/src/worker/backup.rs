@@ -1,9 +1,9 @@
-//! A second history for a site that is alone, made from its log.
+//! Builds a backup of a single site's history from its log.
 //!
-//! The copy has checkpoints of its own. From those it applies the site's log up to the site's
-//! newest checkpoints, and must come to the same states. It never opens the site's history: so it
-//! is made while the site serves, takes no damage over, and can still be brought up to date when
-//! that history is lost. Tested by `tests/it/history.rs`.
+//! The copy has its own checkpoints. From those it replays the site's log up to the site's newest
+//! checkpoints, and must reach the same states. It never opens the site's history. So it can be
+//! made while the site serves, inherits no damage, and can still be updated when that history is
+//! lost. Tested by `tests/it/history.rs`.
 
 use std::fs;
 use std::io;
@@ -24,7 +24,7 @@ use crate::engine::{ApplyError, Engine, Now, Outputs, Slice};
 
 /// The file that names the segment with which the next copy begins.
 const NEXT_SEGMENT: &str = "next-segment";
-/// Payments that are packed at once.
+/// Payments serialized per slice.
 const SLICE: u64 = 4096;
 
 /// Why a copy was not made.
@@ -36,7 +36,7 @@ pub enum CopyError {
          site (docs/HISTORY.md). Archives need log.archive_mib, and room on the disk"
     )]
     TooOld(u16),
-    /// The directory holds something else.
+    /// The directory holds a copy that does not match this log.
     #[error(
         "shard {0} of the copy does not fit this site's log: begin a new one (docs/HISTORY.md)"
     )]
@@ -44,13 +44,13 @@ pub enum CopyError {
     /// The copy would change a site's data, or a backup of it.
     #[error("it holds a log: name another directory")]
     HoldsLog,
-    /// Their logs have blocks that never counted.
+    /// The site is not the only member. Such a log can hold blocks that were never committed.
     #[error("several sites copy a history from each other: this is for a site that is alone")]
     NotAlone,
     /// The site has checkpoints of a shard, and none can be used.
     #[error("the site's checkpoints of shard {0} cannot be read")]
     Unreadable(u16),
-    /// A block does not fit.
+    /// A block cannot be applied.
     #[error(transparent)]
     Apply(#[from] ApplyError),
     /// The log cannot be read.
@@ -59,10 +59,10 @@ pub enum CopyError {
     /// The copy's history cannot be used.
     #[error(transparent)]
     History(#[from] HistoryError),
-    /// Its checkpoints cannot be written.
+    /// The copy's checkpoints cannot be written.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
-    /// Its directory cannot be written.
+    /// The copy's directory cannot be written.
     #[error(transparent)]
     Directory(#[from] io::Error),
 }
@@ -74,7 +74,7 @@ pub enum CopyError {
 pub fn copy_history(config: &Config, dir: &Path) -> Result<u64, CopyError> {
     let log_dir = config.worker_log().dir;
     let mut log = WholeLog::open(&log_dir)?;
-    // All blocks behind the checkpoints that are read next lie in this segment or later ones.
+    // All blocks after the checkpoints that are read next are in this segment or later ones.
     let next_segment = log.first_segment()?;
     let theirs = storage::checkpoints(&log_dir)?;
     if dir.join(log_dir.file_name().unwrap_or_default()).exists() {
@@ -144,7 +144,7 @@ fn shards(
 /// A shard of the copy.
 struct Copied {
     engine: Engine,
-    /// Of the blocks that it has applied.
+    /// Hash chain value of the applied blocks.
     chain: [u8; 32],
     /// The site's newest checkpoint.
     goal: Restored,

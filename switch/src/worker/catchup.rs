@@ -1,5 +1,5 @@
-//! Old blocks for sites that were away: read back from the log's files on a
-//! thread of their own, so that the worker never waits for the disk.
+//! Reads old blocks from the log files for lagging followers. A separate thread reads them, so that
+//! the worker never waits for the disk.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use super::shard::Shard;
 use crate::queues::exchange::Exchange;
 use crate::replica::{self, Wanted};
 
-/// Ranges that may wait to be read; a follower's next heartbeat asks again for
-/// what found no room.
+/// Maximum number of queued reads. If the queue is full, the follower's next heartbeat triggers the
+/// read again.
 const READS_MAX: usize = 32;
 
 struct Request {
@@ -32,11 +32,11 @@ struct Answer {
     entries: Vec<Entry>,
 }
 
-/// Reads under way.
+/// Reads in progress.
 pub(super) struct CatchUp {
     requests: SyncSender<Request>,
     answers: Arc<ArrayQueue<Answer>>,
-    /// By token: the shard's place, and what it asked for.
+    /// By token: the shard's position in the worker's list, and the range that it asked for.
     open: HashMap<u64, (usize, Wanted)>,
     next_token: u64,
 }
@@ -45,7 +45,7 @@ impl CatchUp {
     /// Starts the reader. It ends with the worker.
     ///
     /// # Errors
-    /// No thread can be had.
+    /// A thread cannot be spawned.
     pub(super) fn start(log: &Log, exchange: &Arc<Exchange>) -> std::io::Result<Self> {
         let (requests, inbox) = mpsc::sync_channel::<Request>(READS_MAX);
         // Every request is answered once, and no more than these are open.
@@ -62,7 +62,7 @@ impl CatchUp {
         Ok(Self { requests, answers, open: HashMap::new(), next_token: 1 })
     }
 
-    /// Asks for what the shards' followers need, and hands over what was read.
+    /// Queues the reads that followers need, and passes finished reads to the replicas.
     pub(super) fn run<D: Disk>(&mut self, shards: &mut [Shard], log: &Log<D>) {
         while let Some(Answer { token, entries }) = self.answers.pop() {
             if let Some((at, wanted)) = self.open.remove(&token)
@@ -75,7 +75,7 @@ impl CatchUp {
             while let Some(wanted) = shard.replica.take_wanted() {
                 let number = shard.replica.shard();
                 if let Some(first) = forgotten(log, number, &wanted) {
-                    // Whoever needs it is given a state instead.
+                    // A follower that needs these blocks gets a snapshot instead.
                     shard.replica.released(first);
                     shard.replica.fetched(wanted, Vec::new());
                 } else if let Err(wanted) = self.ask(at, number, wanted, log) {
@@ -106,8 +106,8 @@ impl CatchUp {
     }
 }
 
-/// The first block whose place in the log is known, where that is behind what is wanted:
-/// of a long log only so many places are kept in memory.
+/// The first block whose position in the log is known, if the wanted range starts before it. The
+/// log keeps only a limited number of positions in memory.
 fn forgotten<D: Disk>(log: &Log<D>, shard: u16, wanted: &Wanted) -> Option<u64> {
     log.first_index(shard).filter(|first| *first > wanted.from)
 }
@@ -124,8 +124,8 @@ pub(super) fn read<P: Pages>(
         entries.push(replica::entry(frame.index, frame.term, payload));
     });
     if let Err(error) = done {
-        // What came before is sound; the site that asked stays behind until an
-        // operator has looked.
+        // The blocks before the error are intact. The follower stays behind until an operator
+        // intervenes.
         error!(
             block = route.from(),
             "catch-up: blocks for another site cannot be read back: {error}"
@@ -154,7 +154,7 @@ mod tests {
         let context = || GetEntriesContext::empty(false);
         let wanted = |from| Wanted { from, to: from + 1, max_bytes: 1, context: context() };
         assert_eq!(forgotten(&log, 0, &wanted(1)), None, "nothing is known of an empty log");
-        // Its beginning is gone, as that of a log of more segments than are remembered.
+        // The log's start is gone, as in a log with more segments than it tracks.
         let chain = [3; 32];
         let payload = b"a block".as_slice();
         let base =

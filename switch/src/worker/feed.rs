@@ -1,4 +1,4 @@
-//! From the inbox to the engines: what is refused, and what goes where.
+//! Routes items from the inbox to the engines, or refuses them.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,13 +15,12 @@ use crate::engine::prefetch::prefetch;
 use crate::engine::{Input, NotDone, Now};
 use crate::queues::exchange::{Batch, Item};
 
-/// Batches taken from the inbox between two looks at the log.
+/// Batches taken from the inbox between two polls of the log.
 const BATCHES_PER_TURN: usize = 64;
-/// Wait advised when the disk is full: the free space is looked at four times a
-/// second, and nobody frees some in less, milliseconds.
+/// Retry delay advised when the disk is full, milliseconds. Free space is checked four times a
+/// second, and an operator needs at least this long to free some.
 const STORAGE_RETRY_MS: u32 = 1_000;
-/// Items whose memory is asked for at once, ahead of their turn: few enough that
-/// what was fetched is still in the cache when it is needed.
+/// Items prefetched at once: few enough that their data is still in the cache when it is needed.
 const WARM_ITEMS: usize = 16;
 
 impl<D: Disk> Worker<D> {
@@ -29,7 +28,7 @@ impl<D: Disk> Worker<D> {
     pub(super) fn drain_inbox(&mut self, now: Now) -> usize {
         let exchange = Arc::clone(&self.shared.exchange);
         let mut taken = 0;
-        // What cannot be proposed now must not hold up what can.
+        // A shard that cannot propose must not block the others.
         let free = self.shards.iter().filter(|shard| !shard.is_held());
         let open: usize = free.map(|shard| shard.out.block.len()).sum();
         let room = open < self.settings.blocks_bytes_max / 2;
@@ -80,7 +79,7 @@ impl<D: Disk> Worker<D> {
         }
     }
 
-    /// Whether an item may be a pay sent again: its answer needs no room.
+    /// Whether an item may be a resent pay, whose answer needs no disk space.
     fn is_known(&self, shard: u16, item: &Item) -> bool {
         let Item::Pay(pay, _) = item else { return false };
         self.shards.get(usize::from(shard)).is_some_and(|shard| {
@@ -88,7 +87,7 @@ impl<D: Disk> Worker<D> {
         })
     }
 
-    /// Touches what the next items will need, so that their cache misses overlap.
+    /// Prefetches the data of the next items, so that their cache misses overlap.
     fn warm(&self, items: &[(u16, Item)]) {
         // Another core has written them.
         items.iter().skip(WARM_ITEMS).take(WARM_ITEMS).for_each(prefetch);
@@ -119,7 +118,7 @@ pub(super) fn no_room(waiter: Waiter) -> Reply {
     Reply::refusal(waiter, Code::StorageFull, STORAGE_RETRY_MS)
 }
 
-/// Who sent a request that a full disk has no room for. Evidence, events and operators'
+/// The waiter of a request that a full disk must refuse. Channel answers, events and operators'
 /// commands are never refused.
 fn needs_room(item: &Item) -> Option<Waiter> {
     match item {
@@ -129,8 +128,8 @@ fn needs_room(item: &Item) -> Option<Waiter> {
     }
 }
 
-/// Gives an item to its engine: requests only where it leads, and queries only
-/// once it is certain that it still does.
+/// Passes an item to its engine. Requests go only to a leader, and queries wait until its
+/// leadership is confirmed.
 fn route(shard: &mut Shard, item: &Item, arena: &[u8], alone: bool, now: Now) {
     if let Item::Admin(admin) = item
         && shard.begins()
@@ -160,7 +159,7 @@ fn transfer(shard: &mut Shard, ticket: u64, site: u16) {
     shard.out.admin.push((ticket, answer));
 }
 
-/// Gives an item to its engine. The payment that it is about is in memory, or there is none.
+/// Passes an item to its engine. The item's payment is in memory or does not exist.
 pub(super) fn handle(shard: &mut Shard, item: &Item, arena: &[u8], now: Now) {
     let input = match item {
         Item::Pay(pay, content) => {
@@ -191,7 +190,7 @@ pub(super) fn handle(shard: &mut Shard, item: &Item, arena: &[u8], now: Now) {
         Item::LinkLost(channel) => Input::LinkLost { channel: *channel },
         Item::Admin(admin) => Input::Admin((**admin).clone()),
         Item::Transfer(ticket, site) => return transfer(shard, *ticket, *site),
-        // The worker's own affair.
+        // The worker handles this itself.
         Item::RaiseLevel(..) => return,
         Item::Reach(reach) => {
             if let Some(reach) = reach.take() {

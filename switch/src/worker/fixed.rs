@@ -1,12 +1,12 @@
-//! What was decided when a log was made, held against the configuration.
+//! Checks the configuration against the settings that were fixed when the log was created.
 //!
-//! `shards` says where a merchant's payments are looked for. With another number they are
-//! unknown, and are taken again. `voter` of `[[sites]]` says who made the cluster. A site that
-//! made it alone would be outvoted by sites without a log, and a site that did not would go on
-//! without the others.
+//! `shards` decides which shard holds a merchant's payments. With another number, existing payments
+//! would not be found and would be accepted again. `voter` of `[[sites]]` names the founders of the
+//! cluster. If it changed, a sole founder could be outvoted by sites without a log, and one of
+//! several founders would carry on without the others.
 //!
-//! The log itself tells: merchants lie in their shards, and votes name other sites. A start is
-//! refused before anything in the log is changed. Tested with real processes in
+//! The log itself shows both: merchants are stored in their shards, and votes name other sites. The
+//! start is refused before anything in the log is changed. Tested with real processes in
 //! `tests/it/fixed.rs`.
 
 use std::collections::HashMap;
@@ -20,7 +20,7 @@ use crate::replica::{self, sites};
 /// More shards than that cannot be configured.
 const SHARDS_MAX: u16 = 900;
 
-/// What is not as the log needs it.
+/// A mismatch between the log and the configuration or the program.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
     /// The number of shards.
@@ -46,7 +46,7 @@ pub enum Unfit {
         /// As configured, a bit per number.
         voters: u64,
     },
-    /// This site would decide alone beside the others.
+    /// This site would commit alone, independently of the other founders.
     #[error(
         "by this configuration site {site} made the cluster alone, and by the log {}: both sides \
          would take payments. Put the [[sites]] and their `voter` back",
@@ -75,8 +75,8 @@ fn rivals(others: u64) -> String {
     }
 }
 
-/// Blocks of shards that the configuration does not have. Where they are about no merchant, the
-/// site was only started with too many shards for a while, and `shards` may be put back.
+/// Blocks of shards that the configuration does not have. If they concern no merchant, the site
+/// only ran with too many shards for a while, and `shards` may be set back.
 #[derive(Default)]
 pub(super) struct Surplus {
     /// The last block of each shard; `None`: one of its blocks is about merchants, or gone.
@@ -105,7 +105,7 @@ fn is_about_no_merchant(block: &[u8]) -> bool {
     Records::new(block).is_ok_and(|mut records| records.all(|record| record.is_ok_and(of_shard)))
 }
 
-/// Judges the number of shards by where merchants lie. `ends` are those of all shards in the log.
+/// Checks the shard count against where merchants are stored. `ends` covers every shard in the log.
 pub(super) fn judge_shards<'e>(
     engines: impl ExactSizeIterator<Item = &'e Engine> + Clone,
     ends: &[ShardEnd],
@@ -125,14 +125,14 @@ pub(super) fn judge_shards<'e>(
     let named = ends.iter().map(|end| end.shard + 1).max().unwrap_or(configured);
     match std::iter::once(named).chain(1..=SHARDS_MAX).find(|shards| fits(*shards)) {
         Some(made) => Err(Unfit::Shards { configured, made }),
-        // The log goes on with another number than it was made with, as version 0.1.0 allows:
-        // merchants lie in two places, and payments are taken by this one.
+        // The log was continued with another number than it was created with, as version 0.1.0
+        // allows. Merchants are in two places, and payments use the configured number.
         None if configured == named => Ok(()),
         None => Err(Unfit::Shards { configured, made: named }),
     }
 }
 
-/// Judges who made the cluster. `met`: the sites whose logs this one remembers, a bit per number.
+/// Checks the cluster's founders. `met`: the sites whose logs this site remembers, a bit per site.
 pub(super) fn judge_founders<'r>(
     (site, voters, met): (u64, u64, u64),
     replicas: impl Iterator<Item = &'r replica::Recovering> + Clone,
@@ -144,7 +144,7 @@ pub(super) fn judge_founders<'r>(
     }
     let known = replicas.fold(met, |all, replica| all | replica.acquainted());
     let strangers = voters & !(1 << site);
-    // One more voter alone decides nothing without this site.
+    // A single other voter has no majority without this site.
     if holds_blocks && strangers.count_ones() > 1 && strangers & known == 0 {
         return Err(Unfit::MadeAlone { site, voters });
     }
@@ -178,8 +178,8 @@ mod tests {
         }
     }
 
-    /// The blocks of each shard after starts with such numbers of shards, and whether
-    /// merchants were put then.
+    /// The blocks of each shard after a series of starts. Each start gives its number of shards,
+    /// and whether it stored merchants.
     fn written(starts: &[(u16, bool)]) -> BTreeMap<u16, Vec<Vec<u8>>> {
         let mut blocks = BTreeMap::<u16, Vec<_>>::new();
         for (shards, puts) in starts {
@@ -194,7 +194,7 @@ mod tests {
         blocks
     }
 
-    /// With how many shards it is to be started, if not with `configured`.
+    /// The number of shards that the log demands, if it differs from `configured`.
     fn judged(config: &EngineConfig, starts: &[(u16, bool)], configured: u16) -> Option<u16> {
         let engine = |shard| Engine::new(EngineConfig { shard, ..config.clone() });
         let mut engines: Vec<_> = (0..configured).map(engine).collect();
@@ -230,10 +230,10 @@ mod tests {
             [12, 24, 5, 13].map(|shards| judged(&made, shards)),
             [None, Some(12), Some(12), Some(12)]
         );
-        // Started with too many for a while: nothing was taken by them.
+        // The site ran with too many shards for a while, and the extra ones stored nothing.
         let tried = [(12, true), (24, false)];
         assert_eq!([12, 24].map(|shards| judged(&tried, shards)), [None, Some(12)]);
-        // Merchants were put anew, and payments were taken by the second number since.
+        // Merchants were stored again, and later payments used the second number.
         let moved = [(12, true), (24, true)];
         assert_eq!([12, 24, 48].map(|shards| judged(&moved, shards)), [Some(24), None, Some(24)]);
     }

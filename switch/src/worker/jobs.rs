@@ -1,6 +1,5 @@
-//! Work that waits for the disk, beside the worker: jobs go in, results come
-//! out, both bounded. A thread carries them out; in the simulation the harness
-//! does, one at a time and whenever the seed says so.
+//! Bounded job and result queues for disk work that must not block the worker. A thread runs the
+//! jobs. In the simulation the harness runs them, one at a time and when the seed says so.
 
 #[cfg(test)]
 use std::collections::VecDeque;
@@ -12,24 +11,24 @@ use crossbeam::queue::ArrayQueue;
 
 use crate::queues::exchange::Exchange;
 
-/// What a job is carried out by.
+/// Runs the jobs of a queue.
 pub(super) trait Runner {
-    /// Something to be done.
+    /// A unit of work.
     type Job;
-    /// What came of it.
+    /// The result of a job.
     type Done;
     /// Added to the nice value of its thread.
     const NICE: i32 = 0;
-    /// Does it.
+    /// Runs one job.
     fn run(&mut self, job: Self::Job) -> Option<Self::Done>;
 }
 
 /// Why a job was not taken.
 #[derive(Debug)]
 pub(super) enum NotTaken<O> {
-    /// Too many wait: here it is, to be offered again.
+    /// The queue is full. The caller gets the job back and can offer it again.
     Full(O),
-    /// Nobody carries anything out any more.
+    /// The runner's thread has ended.
     Ended,
 }
 
@@ -43,7 +42,7 @@ enum Way<L: Runner> {
     },
 }
 
-/// Where jobs are handed in and results taken out.
+/// A queue of jobs and a queue of their results.
 pub(super) struct JobQueue<L: Runner> {
     way: Way<L>,
     done: Arc<ArrayQueue<L::Done>>,
@@ -58,7 +57,7 @@ where
     /// Starts a thread that ends with the queue. At most `room` jobs wait.
     ///
     /// # Errors
-    /// No thread can be had.
+    /// A thread cannot be spawned.
     pub(super) fn thread(
         name: &str,
         mut runner: L,
@@ -66,16 +65,16 @@ where
         exchange: &Arc<Exchange>,
     ) -> std::io::Result<Self> {
         let (jobs, inbox) = mpsc::sync_channel(room);
-        // Those that wait, the one under way, and one to spare.
+        // Room for the waiting jobs, the running one, and one spare.
         let done = Arc::new(ArrayQueue::new(room + 2));
         let (results, exchange) = (Arc::clone(&done), Arc::clone(exchange));
         thread::Builder::new().name(name.into()).spawn(move || {
-            // Only a favour to other threads.
+            // Best effort: the lower priority only helps other threads.
             let _ = rustix::process::nice(L::NICE);
             while let Ok(job) = inbox.recv() {
                 let mut result = runner.run(job);
-                // The worker takes results before it hands in more: there is room
-                // soon, unless the worker has ended.
+                // The worker takes results before it submits more jobs, so there is room soon,
+                // unless the worker has ended.
                 while let Some(waits) = result.take() {
                     result = results.push(waits).err();
                     exchange.wake();
@@ -95,14 +94,14 @@ where
 }
 
 impl<L: Runner> JobQueue<L> {
-    /// Somebody has to call [`Self::work`].
+    /// A queue without a thread: the caller runs the jobs with [`Self::work`].
     #[cfg(test)]
     pub(super) fn here(runner: L, room: usize) -> Self {
         let done = Arc::new(ArrayQueue::new(room + 2));
         Self { way: Way::Here { runner, waiting: VecDeque::new(), room }, done }
     }
 
-    /// Hands a job in. Never waits.
+    /// Submits a job. Never blocks.
     ///
     /// # Errors
     /// [`NotTaken`].
@@ -127,7 +126,7 @@ impl<L: Runner> JobQueue<L> {
         self.done.pop()
     }
 
-    /// Carries one job out; `false` when none waits.
+    /// Runs one job; `false` if none is waiting.
     #[cfg(test)]
     pub(super) fn work(&mut self) -> bool {
         let Way::Here { runner, waiting, .. } = &mut self.way else { return false };
@@ -138,7 +137,7 @@ impl<L: Runner> JobQueue<L> {
         true
     }
 
-    /// Whether a job waits to be carried out by [`Self::work`].
+    /// Whether a job is waiting for [`Self::work`].
     #[cfg(test)]
     pub(super) fn waits(&self) -> bool {
         matches!(&self.way, Way::Here { waiting, .. } if !waiting.is_empty())

@@ -1,9 +1,9 @@
-//! Format levels of the running system: what every site can read, and when the
-//! shards' level rises (docs/LOG.md, Format levels). How a shard raises it is in `rise`.
+//! Tracks which format levels every site can read, and decides when the shards' level rises
+//! (docs/LOG.md, Format levels). `rise` carries out the change in a shard.
 //!
-//! Every site tells the others what it can read, and every site works out the same
-//! from what it has heard. The leader of shard 0 decides; the others follow what
-//! their own site has applied of shard 0.
+//! Every site announces the highest level that it can read, and all sites draw the same conclusion
+//! from the announcements. The leader of shard 0 decides. The other shards follow the level that
+//! shard 0 has applied at their own site.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,25 +20,25 @@ use crate::engine::{Done, Level, NotDone, Now};
 use crate::queues::cluster_view::{ClusterView, Route};
 use crate::replica::{Members, sites};
 
-/// Time between two words of what this site can read, microseconds.
+/// Time between two announcements of this site's readable level, microseconds.
 const TELL_EVERY_US: u64 = 10_000_000;
-/// What was heard longer ago says nothing, microseconds.
+/// Age at which an announcement expires, microseconds.
 const HEARD_MAX_US: u64 = 3 * TELL_EVERY_US;
-/// Who is told something answers, unless it has said so itself this shortly before.
+/// A site answers an announcement, unless it sent its own within this time.
 const ANSWER_AFTER_US: u64 = 1_000_000;
-/// Time between two looks, microseconds.
+/// Time between two checks, microseconds.
 const LOOK_EVERY_US: u64 = 50_000;
 
-/// What is known of the levels, for operators.
+/// The status of the format levels, for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outlook {
     /// The level of shard 0, which the others follow.
     pub in_force: Level,
     /// The highest one that every member can read.
     pub possible: Level,
-    /// When it rises by itself, seconds from now.
+    /// Seconds until the level rises automatically.
     pub rises_in_s: Option<u64>,
-    /// Members that have not said of late that they can read the newest.
+    /// Members that have not recently announced that they can read the newest level.
     pub held_up_by: Vec<u16>,
 }
 
@@ -74,17 +74,17 @@ impl fmt::Display for Outlook {
     }
 }
 
-/// What passes between this site and another one.
+/// The announcements exchanged with one other site.
 #[derive(Clone, Copy, Default)]
 struct Peer {
-    /// What it can read, when it said so, and how often the link had been lost by then:
-    /// behind a link that was lost another version may have been started.
+    /// The peer's readable level, when it was announced, and the link's loss count at that time.
+    /// After a lost link the peer may be running another version.
     heard: Option<(u16, u64, u64)>,
-    /// When it was told last, and how often the link had been lost by then.
+    /// When this site last announced to the peer, and the link's loss count at that time.
     told: Option<(u64, u64)>,
 }
 
-/// See the module.
+/// Tracks the sites' readable levels; see the module documentation.
 pub(super) struct Levels {
     settings: LevelSettings,
     cluster_view: Arc<ClusterView>,
@@ -120,7 +120,7 @@ impl Levels {
         &self.outlook
     }
 
-    /// Another site has said what it can read, and what its clock says.
+    /// Records another site's announcement of its readable level and its clock.
     pub(super) fn heard(&mut self, site: u8, able: Able, now: Now) {
         let Able { level, wall_ms } = able;
         let route = self.cluster_view.route(site);
@@ -131,12 +131,12 @@ impl Levels {
         let peer = usize::from(site).checked_sub(1).and_then(|at| self.peers.get_mut(at));
         let Some(peer) = peer else { return };
         peer.heard = Some((level, now.mono_us, losses));
-        // It tells when it was linked anew, and may have forgotten what it was told.
+        // A peer announces after a reconnect, and may have forgotten this site's announcement.
         peer.told = peer.told.filter(|(at_us, _)| now.mono_us < at_us + ANSWER_AFTER_US);
         self.look_due_us = 0;
     }
 
-    /// What a site can read, as far as it was heard of late.
+    /// The highest level that a site can read, if it has announced that recently.
     fn reads(&self, site: u64, now: Now) -> Option<Level> {
         if site == u64::from(self.cluster_view.site()) {
             return Some(Level::NEWEST);
@@ -145,7 +145,7 @@ impl Levels {
         let (level, at_us, losses) = peer.heard?;
         let fresh = now.mono_us.saturating_sub(at_us) <= HEARD_MAX_US
             && self.cluster_view.route(site as u8).map_or(0, Route::losses) == losses;
-        // A later program reads what this one does.
+        // A newer version can read every level that this one can.
         Level::known(level.min(Level::NEWEST.number())).filter(|_| fresh)
     }
 
@@ -159,7 +159,7 @@ impl Levels {
         sites.filter(reads).fold(0, |set, site| set | 1 << site)
     }
 
-    /// Tells the others what this site can read, and looks at what they said.
+    /// Announces this site's readable level, and evaluates the other sites' announcements.
     fn look(&mut self, shards: &[Shard], now: Now) {
         if now.mono_us < self.look_due_us {
             return;
@@ -168,7 +168,7 @@ impl Levels {
         self.tell(now);
         let Some(first) = shards.first() else { return };
         let in_force = first.engine.level();
-        // A change of members goes from shard to shard.
+        // A membership change reaches the shards one by one.
         let members = shards.iter().fold(0, |all, shard| all | everybody(&shard.replica.members()));
         let able: Vec<_> = sites(members).map(|site| (site, self.reads(site, now))).collect();
         let possible = able.iter().map(|(_, reads)| reads.unwrap_or(Level::FIRST)).min();
@@ -185,7 +185,7 @@ impl Levels {
         self.outlook = Outlook { in_force, possible, rises_in_s, held_up_by };
     }
 
-    /// When the level rises by itself.
+    /// When the level rises automatically.
     fn rises_at(&self) -> Option<u64> {
         let (_, since_us) = self.since?;
         (self.settings.after_us > 0).then(|| since_us.saturating_add(self.settings.after_us))
@@ -205,7 +205,7 @@ impl Levels {
         }
     }
 
-    /// The level that a shard with something in its log should have.
+    /// The target level of a shard whose log is not empty.
     fn wanted(&self, at: usize, now: Now) -> Level {
         let Outlook { in_force, possible, .. } = self.outlook;
         let is_due = !self.asked.is_empty() || self.rises_at().is_some_and(|at| at <= now.mono_us);
@@ -228,7 +228,7 @@ impl Levels {
         Err(if in_force == Level::NEWEST { Ok(text) } else { Err(NotDone::Refused(text)) })
     }
 
-    /// Answers operators when there is nothing more to wait for.
+    /// Answers waiting operators once the outcome is known.
     fn answer(&mut self, first: &mut Shard) {
         let Outlook { in_force, possible, .. } = self.outlook;
         let answer = match first.replica.leads() {
@@ -256,10 +256,10 @@ impl<D: Disk> Worker<D> {
         }
     }
 
-    /// Moves the levels on. Says whether one is rising: then nothing may reach the
-    /// engines that could make them propose.
+    /// Advances the level changes. Returns whether a level is rising: the engines must then get no
+    /// input that could make them propose.
     pub(super) fn raise_levels(&mut self, now: Now) -> bool {
-        // They name the channels as shard 0 does, which has to come first.
+        // The other shards copy shard 0's channel names, so shard 0 must go first.
         let is_guided = self.channel_names.iter().len() > 0;
         let Self { shards, levels, .. } = self;
         if !levels.asked.is_empty() {

@@ -1,37 +1,37 @@
-//! Limits that end service for everybody when they are reached: each is said at 80 %, and
-//! raises an alarm when nothing is left. OPERATIONS.md ("Limits and overload") says what to do.
+//! Watches the limits that stop service for all callers. Each logs a warning at 80 % and raises an
+//! alarm when it is reached. OPERATIONS.md ("Limits and overload") says what to do.
 //!
-//! Pure. A limit is said once, and again only after it went away.
+//! Pure. A limit is reported once, and again only after usage has dropped.
 
 use std::collections::BTreeMap;
 
-/// From this share on a limit is near, percent.
+/// Usage at which a limit counts as near, percent.
 const NEAR: u128 = 80;
-/// Below this share it went away, percent.
+/// Usage below which the warning is cleared, percent.
 const FAR: u128 = 75;
 
-/// What is limited.
+/// A limited resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Limit {
     /// The log's disk, without what is reserved, bytes.
     Disk,
     /// Payments of a shard.
     Orders(u16),
-    /// Events of a shard that nobody has taken over.
+    /// A shard's unacknowledged events.
     OutboxEvents(u16),
-    /// Operations without answer at a channel, of the shard that has most.
+    /// Unanswered operations at a channel, in the shard that has the most.
     ChannelInFlight(u16),
     /// Connections of gateways.
     Connections,
 }
 
 impl Limit {
-    /// Whether its end refuses payments.
+    /// Whether payments are refused when the limit is reached.
     pub(super) fn refuses(self) -> bool {
         !matches!(self, Self::OutboxEvents(_))
     }
 
-    /// What an operator looks up in OPERATIONS.md.
+    /// The name under which OPERATIONS.md lists the limit.
     pub(super) fn describe(self) -> String {
         match self {
             Self::Disk => "the disk".to_owned(),
@@ -54,7 +54,7 @@ impl Limit {
     }
 }
 
-/// What is to be said of a limit.
+/// A change in a limit's status that must be reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum News {
     /// Little is left.
@@ -65,12 +65,12 @@ pub(super) enum News {
     Over,
 }
 
-/// Limits that are near, and whether their end was said.
+/// The limits that are near, and whether each was reported as reached.
 #[derive(Default)]
 pub(super) struct Limits(BTreeMap<Limit, bool>);
 
 impl Limits {
-    /// Looks at a limit: `used` of `max`.
+    /// Checks a limit: `used` of `max`.
     pub(super) fn look(&mut self, limit: Limit, used: u64, max: u64) -> Option<News> {
         let reaches = |percent: u128| u128::from(used) * 100 >= u128::from(max) * percent;
         match self.0.get(&limit) {

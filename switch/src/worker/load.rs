@@ -1,24 +1,23 @@
 //! Load shedding: how many payments may wait for their first durable record.
 //!
-//! A payment that the site accepts waits for the worker and the log, goes to its channel,
-//! and waits for both again. The site can tell how long a new one would take, because it
-//! counts those that are ahead of it and how many the log takes per second. It refuses new
-//! ones once that is longer than callers wait.
+//! An accepted payment waits for the worker and the log, goes to its channel, and waits for both
+//! again. The site estimates a new payment's wait from the number of payments ahead of it and the
+//! log's throughput. It refuses new payments once that estimate exceeds the callers' wait.
 //!
-//! A burst may fill the whole wait, because it is soon over: a host that stood still for a
-//! moment refuses nothing. Where payments wait all the time, their outcomes wait as long again:
-//! each of the two records gets two fifths of the wait.
+//! A burst may use the whole wait, because it ends soon: a host that stalled for a moment refuses
+//! nothing. Under a standing queue a payment's outcome waits as long as its first record, so each
+//! of the two records gets two fifths of the wait.
 //!
 //! Pure: time and counts come from outside.
 
-/// Counts are judged over so long, microseconds.
+/// Length of one measuring span, microseconds.
 const SPAN_US: u64 = 100_000;
-/// Payments must wait through so many of them before that is overload: the queue behind a pause of
-/// the disk takes a busy site longer than one.
+/// A queue counts as overload once it has lasted this many spans. A busy site needs more than one
+/// span to drain the queue after a disk stall.
 const SPANS: u8 = 5;
-/// What the log takes per second until it was seen to be less.
+/// Initial estimate of the log's throughput, payments per second.
 const RATE_FIRST: u64 = 100_000;
-/// So many may always wait: a turn of the worker takes as many.
+/// This many payments may always wait: one turn of the worker handles as many.
 const ROOM_MIN: u64 = 256;
 
 /// The limit on waiting payments.
@@ -26,14 +25,14 @@ const ROOM_MIN: u64 = 256;
 pub(super) struct LoadLimit {
     /// How long callers wait, microseconds.
     wait_us: u64,
-    /// Payments that the log takes per second.
+    /// The log's estimated throughput, payments per second.
     rate: u64,
-    /// Recent spans in which payments waited all the time. At [`SPANS`] more come than it takes.
+    /// Recent spans with a standing queue. At [`SPANS`] the site is overloaded.
     queued: u8,
     from_us: u64,
-    /// Payments that became durable since then.
+    /// Payments that became durable in the current span.
     begun: u64,
-    /// The fewest and the most that waited since then.
+    /// The shortest and the longest queue in the current span.
     fewest: u64,
     most: u64,
 }
@@ -43,7 +42,7 @@ impl LoadLimit {
         Self { wait_us, rate: RATE_FIRST, queued: 0, from_us: 0, begun: 0, fewest: 0, most: 0 }
     }
 
-    /// The first records of so many payments have become durable.
+    /// Counts payments whose first record has become durable.
     pub(super) fn begun(&mut self, payments: u64) {
         self.begun += payments;
     }
@@ -53,7 +52,7 @@ impl LoadLimit {
         self.begun
     }
 
-    /// How many payments may wait, while so many do.
+    /// How many payments may wait, given that `waiting` are waiting.
     pub(super) fn room(&mut self, waiting: u64, now_us: u64) -> u64 {
         (self.fewest, self.most) = (self.fewest.min(waiting), self.most.max(waiting));
         let span_us = now_us.saturating_sub(self.from_us);
@@ -64,13 +63,13 @@ impl LoadLimit {
         if self.queued == SPANS { self.steady() } else { self.steady() * 5 / 2 }
     }
 
-    /// As many as the log takes in two fifths of the callers' wait.
+    /// The number of payments that the log writes in two fifths of the callers' wait.
     fn steady(&self) -> u64 {
         (self.rate.saturating_mul(self.wait_us) / 2_500_000).max(ROOM_MIN)
     }
 
     fn judge(&mut self, span_us: u64) {
-        // A log that stands still, while a leader changes for example, says nothing of its rate.
+        // A stalled log, during a leader change for example, gives no measure of throughput.
         if self.begun == 0 && self.fewest > 0 {
             return;
         }
@@ -85,11 +84,11 @@ impl LoadLimit {
             true => SPANS.min(self.queued + 1),
             false => self.queued.saturating_sub(1),
         };
-        // A log that is far slower than assumed would gather seconds of work meanwhile.
+        // Adapts at once to a far slower log, which would otherwise queue seconds of work.
         let is_slow = had_queue && rate < self.rate / 4;
         self.rate = match is_slow || self.queued == SPANS {
             true => self.rate.midpoint(rate),
-            // It may be able to take more than came.
+            // The log may have capacity beyond the offered load.
             false => self.rate.max(rate),
         };
     }
@@ -101,7 +100,7 @@ mod tests {
 
     const MS: u64 = 1_000;
 
-    /// A site that takes so many payments in a millisecond, and one that offers more.
+    /// A model site with a given capacity and offered load per millisecond.
     struct Site {
         limit: LoadLimit,
         now_us: u64,
@@ -114,7 +113,7 @@ mod tests {
             Self { limit: LoadLimit::new(100 * MS), now_us: 0, waiting: 0, most: 0 }
         }
 
-        /// So many milliseconds of load; returns how many payments were taken and refused.
+        /// Runs `ms` milliseconds of load; returns how many payments were taken and refused.
         fn run(&mut self, ms: u64, offered: u64, capacity: u64) -> (u64, u64) {
             let (mut taken, mut refused) = (0, 0);
             for _ in 0..ms {

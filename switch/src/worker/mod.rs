@@ -1,36 +1,35 @@
-//! The worker: one OS thread that owns shards, their engines and replicas, and
-//! one log. No lock is taken on the way of a payment.
+//! The worker: one OS thread that owns shards, their engines and replicas, and one log. A payment's
+//! path takes no lock.
 //!
-//! One turn: take what the log made durable and what other sites sent, apply
-//! what became committed, drain the inbox through the engines, run due timers,
-//! propose the open blocks when the log's last write is done, hand frames to
-//! the log and messages to the peer links, let everything leave that may leave.
-//! Network and clocks stay outside: the seeded simulation of whole clusters
-//! (`sim`) drives these very turns, the system tests drive real processes.
+//! In one turn the worker takes finished log writes and other sites' messages, applies committed
+//! blocks, feeds the inbox to the engines, and runs due timers. Once the last log write is done, it
+//! proposes the open blocks. It then passes frames to the log and messages to the peer links, and
+//! releases the outputs that are ready. Network and clocks stay outside: the seeded cluster
+//! simulation (`sim`) drives these same turns, and the system tests drive real processes.
 //!
 //! | file | what |
 //! |---|---|
 //! | `feed` | from the inbox to the engines |
-//! | `parking` | what waits for payments that have left memory |
+//! | `parking` | requests that wait for a payment to be loaded from the history |
 //! | `output` | from the engines to consensus, the log and the network thread |
-//! | `alarm` | what operators are told of a payment |
-//! | `report` | what the admin interface shows |
-//! | `limits` | what is nearly used up |
+//! | `alarm` | alarm messages about a payment |
+//! | `report` | status for the admin API |
+//! | `limits` | warnings about nearly exhausted resources |
 //! | `shard` | one shard: engine, replica, queries that wait for a read barrier |
 //! | `level`, `rise` | when the format level rises, and how a shard raises it |
 //! | `writer` | frames for the log, in order and paced |
 //! | `peer_outbox` | messages for other sites, gathered into packets |
-//! | `catchup` | old blocks, read back for sites that were away |
-//! | `checkpoint` | the shards' states, written down beside the work |
+//! | `catchup` | old blocks, read back for lagging followers |
+//! | `checkpoint` | checkpoints, written in the background |
 //! | `rows` | settled payments on their way into the site's store |
 //! | `backup` | a second history, made from the log by another process |
-//! | `snapshot` | those states, sent to sites that are too far behind for blocks |
-//! | `jobs` | work that waits for the disk, and who does it |
-//! | `release` | the oldest log, given up when checkpoints hold it |
-//! | `archive` | that log, compressed before it goes |
-//! | `restore` | the shards' states out of their checkpoints |
-//! | `fixed` | settings that the log has decided for ever |
-//! | `recover` | the shards while the log is read back |
+//! | `snapshot` | snapshots for sites that are too far behind for blocks |
+//! | `jobs` | job queues for disk work |
+//! | `release` | log compaction: deletes segments that checkpoints cover |
+//! | `archive` | compresses those segments first |
+//! | `restore` | loads the shards' states from their checkpoints |
+//! | `fixed` | settings that are fixed when the log is created |
+//! | `recover` | log replay at start-up |
 //! | `sim` | tests only: clusters in one thread, from a seed |
 
 mod alarm;
@@ -106,14 +105,14 @@ const RELEASED_PER_TURN: u32 = 256;
 /// Settings of a worker.
 #[derive(Clone, Debug)]
 pub struct WorkerSettings {
-    /// The site's configuration, which commands for operators name.
+    /// Path of the site's configuration, used in the commands suggested to operators.
     pub config: PathBuf,
     /// This site, 1-based.
     pub site: u64,
     /// A request is refused when it would wait longer than this for worker and log,
     /// microseconds.
     pub queue_delay_max_us: u64,
-    /// Least time between two log writes on the average, microseconds.
+    /// Minimum average time between two log writes, microseconds.
     pub commit_interval_us: u64,
     /// Bytes of blocks in one log write, so that it fits the log's buffer.
     pub blocks_bytes_max: usize,
@@ -125,17 +124,17 @@ pub struct WorkerSettings {
     pub sites: u64,
     /// Sites that hold replicas and voted when the cluster was made.
     pub voters: Vec<u64>,
-    /// Those that never lead.
+    /// Sites that never lead.
     pub witnesses: Vec<u64>,
     /// Identity of the cluster.
     pub cluster: u64,
-    /// Pace of the replicas.
+    /// Timing of the replicas.
     pub timing: Timing,
     /// Applied entries kept in memory per shard, bytes, unless alone.
     pub tail_bytes_max: usize,
-    /// Log after which the states are written down again, bytes; 0: never.
+    /// Log growth between two checkpoints, bytes; 0: no checkpoints.
     pub checkpoint_bytes: u64,
-    /// Log that stays although checkpoints hold it, bytes; 0: all of it.
+    /// Log that is kept although checkpoints cover it, bytes; 0: all of it.
     pub keep_bytes: u64,
     /// Compressed log that stays, bytes; 0: all of it; `None`: nothing is compressed.
     pub archive_bytes: Option<u64>,
@@ -146,7 +145,7 @@ pub struct WorkerSettings {
 }
 
 impl WorkerSettings {
-    /// Those of a site.
+    /// The settings for a site's configuration.
     pub fn of(config: &Config) -> Self {
         Self {
             config: std::path::absolute(&config.path).unwrap_or_else(|_| config.path.clone()),
@@ -193,16 +192,16 @@ impl WorkerSettings {
 /// Why a worker ended.
 #[derive(Debug, thiserror::Error)]
 pub enum WorkerError {
-    /// The log failed: nothing after this point was handed out.
+    /// The log failed. No output was released after the failure.
     #[error("the log failed: {0}")]
     Log(#[from] LogError),
-    /// The recovered log does not fit.
+    /// The recovered log is inconsistent.
     #[error("the log does not fit: {0}")]
     Replay(#[from] ReplayError),
-    /// Configuration or program are not those which the log needs.
+    /// The configuration or the program does not match the log.
     #[error(transparent)]
     Unfit(#[from] Unfit),
-    /// The log lacks what this site has confirmed to another.
+    /// The log lacks blocks that this site has acknowledged to a leader.
     #[error(
         "the log of shard {shard} ends with block {last}, but its leader was told that it holds \
          block {known}: the disk was wiped, or went back to an older state, and votes may be lost \
@@ -229,11 +228,11 @@ pub enum WorkerError {
 pub struct Shared {
     /// Queues.
     pub exchange: Arc<Exchange>,
-    /// What the threads share about the other sites.
+    /// The cluster view that the threads share.
     pub cluster_view: Arc<ClusterView>,
     /// Metrics.
     pub metrics: Arc<Metrics>,
-    /// Set to make the worker hand its shards to other sites.
+    /// Set to make the worker transfer leadership of its shards to other sites.
     pub leave: AtomicBool,
     /// Set to make the worker seal its log and end.
     pub stop: AtomicBool,
@@ -263,7 +262,7 @@ pub struct Worker<D: Disk = FileDisk> {
     releaser: Releaser,
     /// `None` where nothing is compressed.
     archiver: Option<Archiver<D>>,
-    /// Archives that made room for the log, as last said.
+    /// Archives deleted to make room for the log, as last logged.
     archives_removed: u64,
     levels: Levels,
     /// A format level is rising: nothing is fed to the engines.
@@ -276,11 +275,11 @@ pub struct Worker<D: Disk = FileDisk> {
     report_due_us: u64,
     /// Sites that shall not lead, as last told to the replicas.
     away: u64,
-    /// What shard 0 knows of the channels, as last told to the others.
+    /// Shard 0's channel names, as last passed to the other shards.
     channel_names: Arc<ChannelNames>,
-    /// Channels that are not what the log means, as last said.
+    /// Channels whose configuration contradicts the log, as last logged.
     misfits: Vec<(u16, Misfit)>,
-    /// Accounts without keys, by channel, as last said.
+    /// Accounts without keys, by channel, as last logged.
     missing_keys: BTreeSet<(u16, ShortText)>,
     limits: Limits,
 }
@@ -289,7 +288,7 @@ impl Worker {
     /// A worker over recovered shards and their open log.
     ///
     /// # Errors
-    /// No thread can be had for reading old blocks back or for checkpoints.
+    /// A thread for catch-up reads or for checkpoints cannot be spawned.
     pub fn new(
         recovering: Recovering,
         log: Log,
@@ -330,7 +329,7 @@ impl Worker {
         Ok(worker)
     }
 
-    /// Runs until stopped or failed. On failure nothing more is handed out.
+    /// Runs until stopped or failed. After a failure no more output is released.
     ///
     /// # Errors
     /// [`WorkerError`]; the caller ends the process.
@@ -344,7 +343,7 @@ impl Worker {
                 return Ok(());
             }
             if !busy {
-                // The turn took time, and what is due is due all the same.
+                // Reads the clock again: the turn took time, and deadlines have not moved.
                 self.sleep(clock.now());
             }
         }
@@ -389,8 +388,8 @@ impl<D: Disk> Worker<D> {
         }
     }
 
-    /// Gives up log that checkpoints hold, when there is too much of it: first it is
-    /// compressed, if it shall be.
+    /// Compacts the log when it is too long: deletes segments that checkpoints cover, after
+    /// archiving them if that is configured.
     fn release_log(&mut self, now: Now) -> Result<(), WorkerError> {
         let Some(checkpoints) = self.checkpoints.as_mut().filter(|all| all.may_release()) else {
             return Ok(());
@@ -414,7 +413,7 @@ impl<D: Disk> Worker<D> {
         Ok(())
     }
 
-    /// One turn; says whether there was anything to do.
+    /// Runs one turn. Returns whether there was any work.
     fn turn(&mut self, now: Now) -> Result<bool, WorkerError> {
         self.take_durable(now)?;
         let mut taken = 0;
@@ -514,7 +513,7 @@ impl<D: Disk> Worker<D> {
         taken
     }
 
-    /// Ends a site whose log lacks what others count on, before it promises anything.
+    /// Stops a site whose log lacks acknowledged blocks, before it promises anything more.
     fn look_for_forgotten(&self) -> Result<(), WorkerError> {
         for Shard { replica, .. } in &self.shards {
             if let Some(known) = replica.forgotten() {
@@ -525,8 +524,8 @@ impl<D: Disk> Worker<D> {
         Ok(())
     }
 
-    /// Lets the replicas' time pass. Time that this process did not get is not
-    /// made up for: a stopped process must not wake up into many time-outs.
+    /// Ticks the replicas. Missed ticks are not made up: a paused process must not wake up to many
+    /// time-outs.
     fn run_ticks(&mut self, now: Now) {
         let tick_us = self.settings.timing.tick_us;
         if now.mono_us < self.next_tick_us {
@@ -534,7 +533,7 @@ impl<D: Disk> Worker<D> {
         }
         self.next_tick_us = (self.next_tick_us + tick_us).max(now.mono_us + tick_us / 2);
         self.set_away();
-        // They share a disk: what one has found holds for all.
+        // The shards share a disk, so a stall that one detects applies to all.
         let stalled = self.shards.iter().any(|shard| shard.replica.is_stalled());
         let bad_disk = self.shared.metrics.history_damaged.value() > 0
             || self.shared.storage_full.load(Ordering::Relaxed);
@@ -549,7 +548,7 @@ impl<D: Disk> Worker<D> {
         }
     }
 
-    /// Tells the other shards what shard 0 knows of the channels.
+    /// Passes shard 0's channel names to the other shards.
     fn share_channel_names(&mut self, now: Now) {
         let Some((first, others)) = self.shards.split_first_mut() else { return };
         let names = first.engine.channel_names();
@@ -576,8 +575,8 @@ impl<D: Disk> Worker<D> {
         }
     }
 
-    /// Carries out what the replicas want: frames to the writer, messages to
-    /// the outbox, steps to the engines.
+    /// Dispatches the replicas' outputs: frames to the writer, messages to the outbox, steps to the
+    /// engines.
     fn advance(&mut self, now: Now) -> Result<(), WorkerError> {
         for (at, shard) in self.shards.iter_mut().enumerate() {
             if !shard.has_outputs() {
@@ -593,7 +592,7 @@ impl<D: Disk> Worker<D> {
             let leader = shard.replica.leader() as u8;
             let news = self.shared.cluster_view.publish_leader(number, term, leader);
             if news && leader == self.shared.cluster_view.site() {
-                // Goes with the merchants, not ahead of them as the leader does.
+                // Sent in the batch with the merchants. The published leader is ahead of them.
                 self.out.led.push((number, term));
                 shard.begin(self.levels.first(), now);
             }
@@ -636,8 +635,7 @@ impl<D: Disk> Worker<D> {
         }
     }
 
-    /// How long there is nothing to do, microseconds, and what of that which is
-    /// handed in meanwhile should be looked at sooner.
+    /// How long the worker may sleep, microseconds, and which kinds of input should wake it sooner.
     fn rest(&self, now: Now) -> (u64, Listen) {
         let due = self.shards.iter().filter_map(|shard| shard.due_us).min();
         let mut timeout = due.map_or(50_000, |due| due.saturating_sub(now.mono_us)).min(50_000);
@@ -650,7 +648,7 @@ impl<D: Disk> Worker<D> {
         // Other sites are not kept waiting for our next write.
         let mut listen = Listen::All;
         let in_flight = self.log.in_flight();
-        // While the log waits for a segment only its wake-up helps, not haste.
+        // While the log waits for a segment, polling does not help: the log wakes the worker.
         let may_write = !in_flight && !self.log.unsubmitted();
         let blocks = self.proposable_bytes() > 0;
         if self.alone {
@@ -665,7 +663,7 @@ impl<D: Disk> Worker<D> {
             if blocks && self.has_room_for_blocks() {
                 timeout = timeout.min(self.proposals.due_us.saturating_sub(now.mono_us));
                 if self.proposals.busy {
-                    // What comes meanwhile goes with them.
+                    // Requests that arrive meanwhile join these blocks.
                     listen = Listen::Packets;
                 }
             }
@@ -677,7 +675,7 @@ impl<D: Disk> Worker<D> {
             timeout = timeout.min(200);
         }
         if self.rising {
-            // What is handed in has to wait; what it waits for is a matter of milliseconds.
+            // New requests must wait for the level change, which takes milliseconds.
             (timeout, listen) = (timeout.min(1_000), listen.min(Listen::Packets));
         }
         (timeout, listen)

@@ -1,5 +1,5 @@
-//! From the engines outwards: blocks to consensus, frames to the log, messages
-//! to the other sites, and what may leave to the network thread.
+//! Routes the engines' output: blocks to consensus, frames to the log, messages to the other sites,
+//! and released results to the network thread.
 
 use std::sync::atomic::Ordering;
 
@@ -12,13 +12,13 @@ use crate::clock;
 use crate::engine::output::Stage;
 use crate::engine::{Now, record};
 
-/// Room below which no part of a block is worth a write: any record fits.
+/// A block is split only if this much room is left in the write. Any record fits into it.
 const PART_BYTES_MIN: usize = 16 << 10;
 
 impl<D: Disk> Worker<D> {
-    /// Proposes the open blocks, hands frames to the log and messages to the
-    /// links. Alone, a block is proposed when the log can write it; with other
-    /// sites it travels to them while the own disk still works on the one before.
+    /// Proposes the open blocks, and passes frames to the log and messages to the links. A single
+    /// site proposes a block when the log can write it. In a cluster the block travels to the other
+    /// sites while the local disk still writes the previous one.
     pub(super) fn write(&mut self, now: Now) -> Result<bool, WorkerError> {
         for shard in &mut self.shards {
             shard.start_reads();
@@ -26,7 +26,7 @@ impl<D: Disk> Worker<D> {
         let ready = !self.log.in_flight() && !self.log.unsubmitted();
         let blocks = self.proposable_bytes();
         if ready && self.writer.is_due(now) {
-            // A block that misses this write would wait a whole interval for the own disk.
+            // A block that misses this write would wait a whole interval for the local disk.
             self.proposals.due_us = self.proposals.due_us.min(now.mono_us);
         }
         let propose = blocks > 0
@@ -44,7 +44,7 @@ impl<D: Disk> Worker<D> {
             return Ok(propose);
         }
         if self.log.unsubmitted() {
-            // Handed over when no segment was ready: nothing may follow before it.
+            // This batch was submitted when no segment was ready. It must be written first.
             return self.submit(now);
         }
         if self.writer.is_empty() {
@@ -60,7 +60,7 @@ impl<D: Disk> Worker<D> {
             // The next blocks go with the next write: one wake-up serves both.
             self.proposals.due_us = self.writer.pace.due_us;
         }
-        // From here on it may say what this site promised.
+        // From here on the log may hold this site's promises.
         self.shared.log_is_empty.store(false, Ordering::Release);
         let taken = self.writer.append(&mut self.shards, &mut self.log)?;
         if !self.alone {
@@ -72,7 +72,7 @@ impl<D: Disk> Worker<D> {
         self.shared.storage_full.store(full, Ordering::Relaxed);
         let written = self.submit(now)?;
         if !written && !self.log.unsubmitted() {
-            // No frames: what stood behind earlier writes may leave already.
+            // No frames were written, so outputs that waited only for earlier writes can leave.
             self.advance(now)?;
             self.peer_outbox.send(&mut self.shards);
         }
@@ -131,7 +131,7 @@ impl<D: Disk> Worker<D> {
         self.shared.metrics.batch_records.record(records);
     }
 
-    /// Collects what the engines let go and hands it to the network thread.
+    /// Collects the engines' released outputs and passes them to the network thread.
     pub(super) fn release(&mut self, now: Now) {
         let mut begun = 0;
         for shard in &mut self.shards {

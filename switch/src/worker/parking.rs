@@ -1,10 +1,10 @@
-//! Requests about payments that have left memory: they wait until the site's store was looked
-//! into and the payment is back (docs/STATES.md, C17).
+//! Parks requests about payments that have left memory until the payment is loaded from the site's
+//! history (docs/STATES.md, C17).
 //!
-//! Threads of their own look. What they found counts only if the store has not changed since: the
-//! payment may have come back, changed and left again meanwhile. When the store cannot be read,
-//! requests are answered INTERNAL, for nothing was started; what channels said is kept, and the
-//! look is repeated.
+//! Separate threads do the lookups. A result is valid only if the store has not changed since: the
+//! payment may have been loaded, changed and evicted again meanwhile. If the store cannot be read,
+//! requests get INTERNAL, because nothing was started. Channel answers are kept, and their lookup
+//! is retried.
 //!
 //! Tested in `sim/history` and, where every site forgets early, under every seed of the simulation.
 
@@ -29,28 +29,28 @@ use crate::queues::exchange::{Exchange, Item};
 
 /// Requests of a shard that may wait; more are refused.
 const PARKED_MAX: usize = 256;
-/// Those of one merchant, who may be asking for all payments of last year.
+/// The same limit for one merchant, who may be querying all of last year's payments.
 const OF_MERCHANT_MAX: usize = 64;
-/// Wait advised then, milliseconds: most looks take less than one.
+/// Retry delay advised with that refusal, milliseconds. Most lookups take less than one.
 const RETRY_MS: u32 = 20;
-/// Threads that look: each waits for the disk most of its time.
+/// Lookup threads. Each waits for the disk most of the time.
 const READERS: usize = 4;
-/// Looks that may wait for one of them.
+/// Lookups that may be queued for one thread.
 const LOOKS_MAX: usize = 64;
-/// After a look that failed the next one waits for this long, microseconds.
+/// Delay before a failed lookup is retried, microseconds.
 const AGAIN_US: u64 = 1_000_000;
 
 /// An item, and the content if it is a pay.
 type Parked = (Item, Vec<u8>);
 
-/// What a shard's requests wait for.
+/// A shard's parked items, by the payment that they wait for.
 pub(super) struct Parking {
     pub(super) history: Arc<dyn History>,
     parked: BTreeMap<Wanted, Vec<Parked>>,
-    /// Those of gateways.
+    /// Number of parked gateway requests.
     requests: usize,
     of_merchant: HashMap<MchId, usize>,
-    /// Not handed to the thread yet.
+    /// Lookups not yet passed to a thread.
     fresh: VecDeque<Wanted>,
 }
 
@@ -93,7 +93,7 @@ impl Shard {
     /// Gives an item to the engine once the payment that it is about is in memory.
     pub(super) fn ask(&mut self, item: &Item, arena: &[u8], now: Now) {
         if self.gap.is_some() && matches!(item, Item::InspectPayment(..)) {
-            // Dropped, it says that the history cannot tell.
+            // Dropping the item tells the caller that the history cannot answer.
             return;
         }
         match self.wants(item) {
@@ -113,7 +113,7 @@ impl Shard {
             Item::InspectPayment(wanted @ Wanted::Number(digest), _) => {
                 perhaps(digest).then_some(*wanted)
             }
-            // Where it does not lead the engine refuses or ignores the others.
+            // On a follower the engine refuses or ignores all other items.
             _ if !self.replica.leads() => None,
             Item::Pay(pay, _) => {
                 let number = (&pay.out_trade_no, &pay.digest);
@@ -157,8 +157,8 @@ impl Shard {
         waiting.extend(keep(item, arena));
     }
 
-    /// Goes on with what waited for this payment, or for no payment to be there; `false` when
-    /// its row cannot be read.
+    /// Resumes the items that waited for this lookup, whether or not it found a payment. Returns
+    /// `false` if the row cannot be decoded.
     fn go_on(&mut self, wanted: Wanted, row: Row, disk_full: bool, now: Now) -> bool {
         let leads = self.replica.leads();
         let (sequence, state) = row.unwrap_or_default();
@@ -173,7 +173,7 @@ impl Shard {
                     }
                 }
                 (_, Some(waiter)) if !leads => self.refuse(waiter),
-                // It came so far because it might have been sent again.
+                // The pay passed the full-disk check only because it might be a resend.
                 (Item::Pay(pay, _), Some(waiter)) if disk_full && !self.engine.knows(pay) => {
                     self.out.replies.push(feed::no_room(waiter));
                 }
@@ -183,7 +183,7 @@ impl Shard {
         true
     }
 
-    /// Sends gateways to the next leader: a disk that hangs must not keep their requests.
+    /// Redirects parked requests to the next leader, so that a hung disk does not hold them.
     pub(super) fn refuse_parked(&mut self) {
         for wanted in self.parking.parked.keys().copied().collect::<Vec<_>>() {
             let mut parked = self.parking.take(&wanted);
@@ -192,8 +192,8 @@ impl Shard {
         }
     }
 
-    /// The store could not be read: nothing is known of the payment, and nothing was started.
-    /// Says whether something waits on.
+    /// Handles a failed lookup: the payment's state is unknown, and nothing was started. Returns
+    /// whether any item stays parked.
     fn fail(&mut self, wanted: Wanted) -> bool {
         let mut kept = Vec::new();
         for (item, content) in self.parking.take(&wanted) {
@@ -217,7 +217,7 @@ impl Shard {
     }
 }
 
-/// Whose request an item is.
+/// The origin of a gateway's request.
 fn origin(item: &Item) -> Option<&Origin> {
     match item {
         Item::Pay(pay, _) => Some(&pay.origin),
@@ -228,7 +228,7 @@ fn origin(item: &Item) -> Option<&Origin> {
     }
 }
 
-/// An item that outlives its batch. A query has paid its rate by then.
+/// Copies an item out of its batch. A query has already been counted against its rate limit.
 fn keep(item: &Item, arena: &[u8]) -> Option<Parked> {
     let kept = match item {
         Item::Pay(pay, range) => {
@@ -248,16 +248,16 @@ fn keep(item: &Item, arena: &[u8]) -> Option<Parked> {
     Some((kept, Vec::new()))
 }
 
-/// A look into the store.
+/// A lookup in the store.
 pub(super) struct Look {
     at: usize,
     shard: u16,
     wanted: Wanted,
-    /// As of the engine when it was asked for.
+    /// The engine's `stored_edition` when the lookup was requested.
     edition: u64,
 }
 
-/// What a look finds: the payment's sequence, and its state, empty if the store has none.
+/// A lookup's result: the payment's sequence, and its state, empty if the store has none.
 type Row = Option<(u64, Vec<u8>)>;
 
 /// Reads the store.
@@ -271,7 +271,7 @@ impl Reading {
             Wanted::Number(digest) => {
                 let Some((shard, sequence)) = self.0.find(&digest)? else { return Ok(None) };
                 let state = state(sequence)?;
-                // The log that had this payment was lost, and another one has its place.
+                // The log with this payment was lost, and another payment has its sequence.
                 let is_other = digest_of(&state).is_some_and(|of| of != digest);
                 Ok((shard == look.shard && !is_other).then_some((sequence, state)))
             }
@@ -289,15 +289,15 @@ impl Runner for Reading {
     }
 }
 
-/// The looks of a worker's shards.
+/// The lookups of a worker's shards.
 pub(super) struct Looks {
     readers: Vec<JobQueue<Reading>>,
     /// The reader and the shard whose turn it is.
     turn: (usize, usize),
-    /// Those that failed and are repeated, and when.
+    /// Failed lookups, and when they are retried.
     again: Vec<(usize, Wanted)>,
     again_us: u64,
-    /// The last one failed, which was said.
+    /// The last lookup failed, and the failure was logged.
     fails: bool,
 }
 
@@ -305,7 +305,7 @@ impl Looks {
     /// Starts the reading threads. They end with the worker.
     ///
     /// # Errors
-    /// No thread can be had.
+    /// A thread cannot be spawned.
     pub(super) fn start(
         history: &Arc<dyn History>,
         exchange: &Arc<Exchange>,
@@ -315,7 +315,7 @@ impl Looks {
         (0..READERS).map(reader).collect::<Result<_, _>>().map(Self::over)
     }
 
-    /// Looks that the harness carries out.
+    /// Lookups without threads: the test harness runs them.
     #[cfg(test)]
     pub(super) fn here(history: &Arc<dyn History>) -> Self {
         Self::over(vec![JobQueue::here(Reading(Arc::clone(history)), LOOKS_MAX)])
@@ -325,13 +325,13 @@ impl Looks {
         Self { readers, turn: (0, 0), again: Vec::new(), again_us: 0, fails: false }
     }
 
-    /// What the harness works off.
+    /// The job queue, for the test harness.
     #[cfg(test)]
     pub(super) fn jobs(&mut self) -> &mut JobQueue<Reading> {
         &mut self.readers[0]
     }
 
-    /// Takes what was found, and has the thread look for what is wanted since.
+    /// Handles finished lookups and submits new ones.
     pub(super) fn run(&mut self, shards: &mut [Shard], shared: &Shared, now: Now) {
         let (metrics, full) = (&shared.metrics, shared.storage_full.load(Ordering::Relaxed));
         while let Some((look, row)) = self.readers.iter_mut().find_map(JobQueue::take) {
@@ -364,7 +364,7 @@ impl Looks {
         self.hand_in(shards);
     }
 
-    /// One look of each shard after the other, so that a slow disk starves none of them.
+    /// Submits the shards' lookups round-robin, so that a slow disk starves no shard.
     fn hand_in(&mut self, shards: &mut [Shard]) {
         let ((reader, at), mut idle) = (&mut self.turn, 0);
         while idle < shards.len() {
@@ -383,7 +383,7 @@ impl Looks {
         }
     }
 
-    /// Says that looks fail, or do not any more.
+    /// Logs when lookups start or stop failing.
     fn say(&mut self, gone_on: Result<(), HistoryError>) {
         let failed = std::mem::replace(&mut self.fails, gone_on.is_err());
         match gone_on {

@@ -17,14 +17,14 @@ pub(super) struct PeerOutbox {
     open: Vec<Open>,
 }
 
-/// What goes to one site.
+/// The open packets for one site.
 #[derive(Default)]
 struct Open {
     /// Urgent and bulk.
     packets: [Vec<u8>; 2],
-    /// Blocks of this turn found no room.
+    /// Blocks were dropped in this turn.
     dropped: bool,
-    /// How often the link had been lost when it was last looked at.
+    /// The link's loss count at the last check.
     losses: u64,
 }
 
@@ -51,9 +51,9 @@ impl PeerOutbox {
         }
     }
 
-    /// Sends what was gathered. Blocks for a site that does not keep up are
-    /// dropped, and a lost link takes what was on it along: the replicas are told
-    /// to probe before they send more.
+    /// Sends the open packets. Blocks for a site that does not keep up are dropped, and a lost link
+    /// loses the packets in flight. In both cases the replicas are told to probe before they send
+    /// more.
     pub(super) fn send(&mut self, shards: &mut [Shard]) {
         for site in self.send_packets() {
             for shard in &mut *shards {
@@ -114,7 +114,7 @@ mod tests {
         assert_eq!(sent(&mut peer_outbox), [0; 0], "told once");
         peer_outbox.take(0, &mut blocks(2, 100));
         assert_eq!(sent(&mut peer_outbox), [2], "there is no link");
-        // More than leaves at the end of the turn: the first part is lost at once.
+        // Too large to wait for the end of the turn, so the first part is lost at once.
         peer_outbox.take(0, &mut blocks(2, PACKET_BYTES + 1));
         cluster_view.route(2).unwrap().set_up(true);
         assert_eq!(sent(&mut peer_outbox), [2]);

@@ -1,9 +1,8 @@
-//! Gives up the oldest log when the checkpoints hold what it held.
+//! Log compaction: deletes the oldest segments once checkpoints cover them.
 //!
-//! Only up to the older of a shard's two checkpoints, so that the newest one may
-//! turn out damaged; and only what goes beyond the configured size. Decided on
-//! the worker's thread from memory, done by the thread that writes checkpoints, after
-//! `archive` has compressed the segments.
+//! Compaction stops at the older of a shard's two checkpoints, because the newest may turn out to
+//! be damaged. It deletes only log beyond the configured size. The worker plans it from memory. The
+//! checkpoint thread runs it, after `archive` has compressed the segments.
 
 use storage::disk::Disk;
 use storage::{Log, LogRelease};
@@ -14,21 +13,20 @@ use super::shard::Shard;
 use super::writer::Writer;
 use crate::engine::Now;
 
-/// Segments released at once, so that much log that is to go gives space back early.
+/// Segments deleted per release, so that a large backlog frees space early.
 const AT_ONCE: u64 = 16;
-/// Pause between two looks at the log's size, microseconds.
+/// Time between two checks of the log's size, microseconds.
 const LOOK_US: u64 = 1_000_000;
 
-/// When the log is released.
+/// Decides when to compact the log.
 pub(super) struct Releaser {
-    /// Segments that stay whatever the checkpoints hold; `None`: all.
+    /// Segments that are kept even if checkpoints cover them; `None`: all.
     keep: Option<u64>,
     look_us: u64,
-    /// The segments in which the shards last repeated their hard states and
-    /// moved on by a block.
+    /// For each shard, the segment in which it last rewrote its hard state and advanced by a block.
     repeated: Vec<u64>,
     segment_bytes: u64,
-    /// Each shard's last checkpoint, and the segment since which it is that.
+    /// Each shard's last checkpoint index, and the segment in which it was first seen.
     checkpoints: Vec<(u64, u64)>,
 }
 
@@ -40,8 +38,8 @@ impl Releaser {
         Self { keep, look_us: 0, repeated: Vec::new(), segment_bytes, checkpoints: Vec::new() }
     }
 
-    /// Has the states written down again when the log has grown by half of what is kept, or of
-    /// what the states take: at low rates nearly all of it is padding, which shards do not count.
+    /// Requests checkpoints when the log has grown by half of the kept size, or of the checkpoints'
+    /// size. At low rates nearly all of the log is padding, which the shards do not count.
     fn call_for_checkpoints(
         &mut self,
         shards: &mut [Shard],
@@ -63,7 +61,7 @@ impl Releaser {
         }
     }
 
-    /// Looks now and then what can go.
+    /// Checks periodically which segments can be deleted.
     pub(super) fn run<D: Disk>(
         &mut self,
         shards: &mut [Shard],
@@ -84,15 +82,15 @@ impl Releaser {
         }
         self.repeated.resize(shards.len(), 0);
         for (at, (shard, repeated)) in shards.iter_mut().zip(&mut self.repeated).enumerate() {
-            // Or a quiet shard's would hold its segment for ever. One that cannot say
-            // now is asked again at the next look.
+            // Otherwise a quiet shard's hard state would pin its segment for ever. A shard that
+            // cannot rewrite it yet is asked again at the next check.
             if *repeated >= stats.segment || !writer.repeat_state(at, shard) {
                 continue;
             }
             *repeated = stats.segment;
             if shard.out.block.is_empty() {
-                // An empty block lets it have a second checkpoint. Not taken
-                // now, it is tried again with the next segment.
+                // An empty block allows a second checkpoint. If the proposal is refused, it is
+                // retried with the next segment.
                 drop(shard.replica.propose(Vec::new()));
             }
         }
@@ -158,8 +156,8 @@ mod tests {
         assert!(!look(9, 2 << 30, 40) && !look(9, 2 << 30, 55) && look(9, 2 << 30, 56));
     }
 
-    /// A replica that has something newer on its way is asked again at the next look,
-    /// not with the next segment: by then a quiet site's log may have grown no more.
+    /// A replica with a newer hard state pending is asked again at the next check, not with the
+    /// next segment: a quiet site's log may never reach another segment.
     #[test]
     fn a_state_that_could_not_be_repeated_is_repeated_later() {
         let config = &Cluster::new(1).configs[0];
@@ -193,7 +191,7 @@ mod tests {
             assert!(release.is_none(), "there is no checkpoint");
             writer.queued_bytes()
         };
-        // It stands for election, which is not written yet.
+        // The replica has started an election, and its vote is not written yet.
         assert!(shards[0].has_outputs());
         assert_eq!(look(&mut shards, &mut log, &mut writer), 0);
         while shards[0].has_outputs() || !writer.is_empty() {

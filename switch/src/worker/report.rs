@@ -1,4 +1,4 @@
-//! What the admin interface shows of a worker: its shards and its log.
+//! The worker's status for the admin API: its shards and its log.
 
 use std::sync::atomic::Ordering;
 
@@ -16,10 +16,10 @@ use crate::metrics::Metrics;
 use crate::metrics::alarms::Alarm;
 use crate::replica;
 
-/// Time between two looks, microseconds.
+/// Time between two refreshes, microseconds.
 const REPORT_US: u64 = 200_000;
 
-/// What the admin interface shows of a worker.
+/// The worker's status for the admin API.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     /// When the worker made it, monotonic microseconds.
@@ -28,7 +28,7 @@ pub struct Report {
     pub shards: Vec<ShardReport>,
     /// Sites that shall not lead, a bit per site number.
     pub drained: u64,
-    /// What is known of the format levels.
+    /// The status of the format levels.
     pub levels: Outlook,
     /// Log figures.
     pub log: Option<LogStats>,
@@ -47,7 +47,7 @@ pub struct ShardReport {
     pub leader: u16,
     /// Term.
     pub term: u64,
-    /// Who holds it.
+    /// The shard's members.
     pub members: replica::Members,
     /// Format level.
     pub level: u16,
@@ -68,7 +68,7 @@ pub struct ShardReport {
 }
 
 impl<D: Disk> Worker<D> {
-    /// Refreshes what is shown, now and then.
+    /// Refreshes the report periodically.
     pub(super) fn refresh_report(&mut self, now: Now) {
         if now.mono_us < self.report_due_us {
             return;
@@ -122,7 +122,7 @@ impl<D: Disk> Worker<D> {
         self.say_archives_removed();
     }
 
-    /// Says which accounts have no keys, once for each.
+    /// Logs each account without keys once.
     fn say_missing_keys(&mut self, now: Now) {
         let missing = self.shards.iter_mut().flat_map(|shard| shard.engine.missing_keys(now));
         let known = std::mem::replace(&mut self.missing_keys, missing.collect());
@@ -147,7 +147,7 @@ impl<D: Disk> Worker<D> {
         }
     }
 
-    /// Says that a nearly full disk has taken archives.
+    /// Logs that archives were deleted because the disk is nearly full.
     fn say_archives_removed(&mut self) {
         let removed = self.log.stats().room.map_or(0, |room| room.archives_removed);
         let more = removed - self.archives_removed;
@@ -160,7 +160,7 @@ impl<D: Disk> Worker<D> {
         }
     }
 
-    /// Says which limits are near or reached, when that changes.
+    /// Logs which limits are near or reached, when that changes.
     fn say_limits(&mut self, all: Vec<(Limit, u64, u64)>) {
         let reached = all.iter().filter(|(limit, used, max)| limit.refuses() && used >= max);
         if let Some((limit, ..)) = reached.clone().next()
@@ -174,7 +174,7 @@ impl<D: Disk> Worker<D> {
             let (refuses, (limit, shard, channel)) = (limit.refuses(), limit.labels());
             match news {
                 News::Near => warn!(%limit, shard, channel, used, max, "nearly used up"),
-                // What is given up for it raises an alarm of its own, which wakes nobody.
+                // Dropped events raise their own alarm, which does not page an operator.
                 News::Reached if !refuses => error!(%limit, shard, used, max, "used up"),
                 News::Reached => {
                     let kind = AlarmKind::LimitReached;
@@ -187,7 +187,7 @@ impl<D: Disk> Worker<D> {
         }
     }
 
-    /// Says which channels are not what the log means, when that changes.
+    /// Logs which channels' configuration contradicts the log, when that changes.
     fn say_misfits(&mut self, misfits: Vec<(u16, Misfit)>) {
         if misfits == self.misfits {
             return;
@@ -203,7 +203,7 @@ impl<D: Disk> Worker<D> {
     }
 }
 
-/// What is used of each limit, and how much there may be.
+/// The usage and the maximum of each limit.
 fn used(report: &Report, engines: &[EngineConfig], metrics: &Metrics) -> Vec<(Limit, u64, u64)> {
     let mut all = Vec::with_capacity(2 * engines.len() + 8);
     for (ShardReport { shard, engine, .. }, config) in report.shards.iter().zip(engines) {
@@ -228,7 +228,7 @@ fn used(report: &Report, engines: &[EngineConfig], metrics: &Metrics) -> Vec<(Li
     all
 }
 
-/// Each channel that is not what some shard's log means.
+/// The channels whose configuration contradicts some shard's log.
 fn misfits(report: &Report) -> Vec<(u16, Misfit)> {
     let channels = report.shards.iter().flat_map(|shard| &shard.engine.channels);
     let found = channels.filter_map(|channel| Some((channel.number, channel.misfit?)));

@@ -1,5 +1,5 @@
-//! The shards' states out of their newest sound checkpoints, before the log is
-//! read back. Several shards at a time: this is most of a start's work.
+//! Loads the shards' states from their newest intact checkpoints, before the log is replayed.
+//! Several shards load in parallel, because this is most of the start-up work.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,7 +12,7 @@ use tracing::error;
 use crate::engine::{ApplyError, Engine, EngineConfig, Restore, RestoreError};
 use crate::replica::Base;
 
-/// A shard as its checkpoint says.
+/// A shard restored from its checkpoint.
 pub(super) struct Restored {
     pub(super) engine: Engine,
     pub(super) base: Base,
@@ -20,7 +20,7 @@ pub(super) struct Restored {
     pub(super) bytes: u64,
 }
 
-/// Why a checkpoint is passed over.
+/// Why a checkpoint is skipped.
 #[derive(Debug, thiserror::Error)]
 enum Refused {
     #[error(transparent)]
@@ -34,7 +34,7 @@ enum Refused {
 }
 
 impl Refused {
-    /// Whether the bytes are at fault: not a newer program's, not the disk's.
+    /// Whether the file is corrupt, as opposed to a newer format or an I/O error.
     fn is_damage(&self) -> bool {
         match self {
             Self::File(CheckpointError::Bad { fault, .. }) => {
@@ -88,11 +88,11 @@ fn take<'e>(next: &AtomicUsize, engines: &'e [EngineConfig]) -> Option<(usize, &
     engines.get(at).map(|config| (at, config))
 }
 
-/// The newest checkpoint that is sound; says which ones are not.
+/// Loads the newest intact checkpoint, and logs those that it skips.
 ///
 /// # Errors
-/// [`ApplyError::UnknownLevel`]: a later program wrote it, so that the log behind it cannot be
-/// read either.
+/// [`ApplyError::UnknownLevel`]: a newer version wrote the checkpoint, so the log after it cannot
+/// be read either.
 fn restore<F: Files>(
     checkpoints: &mut Checkpoints<F>,
     config: &EngineConfig,

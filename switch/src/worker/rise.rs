@@ -1,9 +1,9 @@
-//! A shard on its way to a higher format level (`level` says when).
+//! Raises one shard's format level (`level` decides when).
 //!
-//! What was decided by the rules of one level must not be applied by those of
-//! another: first everything proposed is committed and applied, then the record of
-//! the new level travels alone. Meanwhile the worker feeds no engine, so that
-//! requests, evidence and commands wait in its inbox, in order and bounded.
+//! A record decided under one level must not be applied under another. So the shard first commits
+//! and applies all its proposals, and then proposes the level record on its own. Meanwhile the
+//! worker feeds no engine: requests, channel answers and commands wait in its bounded inbox, in
+//! order.
 
 use tracing::info;
 
@@ -11,23 +11,23 @@ use super::shard::Shard;
 use crate::engine::input::AdminInput;
 use crate::engine::{Input, Level, Now};
 
-/// A new log waits this long for all its sites to be heard, microseconds.
+/// How long a new log waits for the announcements of all its sites, microseconds.
 const BEGIN_MAX_US: u64 = 10_000_000;
-/// What is proposed has this long to be applied: requests wait meanwhile, microseconds.
+/// Time limit for applying the open proposals while requests wait, microseconds.
 const DRAIN_MAX_US: u64 = 100_000;
-/// Time until it is tried again, microseconds.
+/// Delay before the next attempt, microseconds.
 const AGAIN_US: u64 = 1_000_000;
 
-/// How far it is.
+/// The progress of a level change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rise {
-    /// It is not under way, and not tried before this moment.
+    /// No change is in progress, and none starts before `until_us`.
     Rests { until_us: u64 },
-    /// The log is empty. Commands wait until it is known at which level it begins.
+    /// The log is empty. Commands wait until its first level is known.
     Begins { until_us: u64 },
-    /// What is proposed comes first.
+    /// The shard waits until its proposals are applied.
     Drains { until_us: u64 },
-    /// The record is on its way.
+    /// The level record is proposed.
     Proposed { to: Level },
 }
 
@@ -40,25 +40,25 @@ impl Rise {
 }
 
 impl Shard {
-    /// It leads from now on: an empty log begins at the level `first`, if it can.
+    /// Called when the shard becomes leader. An empty log starts at level `first`, if possible.
     pub(super) fn begin(&mut self, first: Level, now: Now) {
         if self.engine.is_blank() && self.engine.level() < first {
             self.rise = Rise::Begins { until_us: now.mono_us + BEGIN_MAX_US };
         }
     }
 
-    /// Whether it is not known yet at which level its log begins.
+    /// Whether the log's first level is still undecided.
     pub(super) fn begins(&self) -> bool {
         matches!(self.rise, Rise::Begins { .. })
     }
 
-    /// Whether the engine must not be given what could make it propose.
+    /// Whether the engine must get no input that could make it propose.
     pub(super) fn is_rising(&self) -> bool {
         matches!(self.rise, Rise::Drains { .. } | Rise::Proposed { .. })
     }
 
-    /// Whether the record of a new level is under way: nothing may stand behind it
-    /// that was decided before it is applied.
+    /// Whether a level record is proposed and not yet applied. Until it is applied, the engine must
+    /// decide nothing that would follow it in the log.
     pub(super) fn awaits_level(&self) -> bool {
         matches!(self.rise, Rise::Proposed { to } if self.engine.level() < to)
     }
@@ -104,7 +104,7 @@ impl Shard {
                 Rise::NONE
             }
             Rise::Proposed { .. } if !may_propose && !self.out.block.is_empty() => {
-                // It hands over, and the record was not handed to consensus.
+                // Leadership is being transferred, and the record never reached consensus.
                 self.out.block.clear();
                 self.out.block_records = 0;
                 Rise::again(now)
@@ -113,7 +113,7 @@ impl Shard {
         }
     }
 
-    /// Whether everything that was proposed is applied, with what followed from it.
+    /// Whether all proposals are applied, including those that they triggered.
     fn is_drained(&self) -> bool {
         self.out.block.is_empty() && self.replica.applied() == self.replica.last()
     }

@@ -1,7 +1,7 @@
-//! Settled payments on their way into the site's history, and from there to other sites.
+//! Writes settled payments to the site's history, and reads them for other sites.
 //!
-//! A chunk of rows is `rows`, a block that none of them is newer than (u64), and the rows as
-//! [`rows`] reads them.
+//! A chunk of rows consists of the magic `rows`, a block index that no row is newer than (u64), and
+//! the rows in the format that [`rows`] reads.
 
 use std::sync::Arc;
 
@@ -12,14 +12,14 @@ use crate::engine::{CHUNK_BYTES_MAX, digest_of, put_row, rows};
 
 /// Bytes that are written at once: few large writes cost the store least.
 const WRITE_BYTES: usize = 32 << 20;
-/// What a chunk begins with; those of checkpoints begin otherwise.
+/// The prefix of a chunk of rows. Checkpoint chunks start differently.
 const MAGIC: &[u8; 4] = b"rows";
 const HEAD: usize = MAGIC.len() + 8;
 /// Tests have few payments, and need several chunks of them.
 const CHUNK_BYTES: usize = if cfg!(test) { 512 } else { CHUNK_BYTES_MAX };
 
-/// What a site's history lacks of a shard: the payments that settled behind the block `since`,
-/// up to the block `through`.
+/// A gap in a shard's history at this site: the payments that settled after block `since`, up to
+/// block `through`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Gap {
     pub(super) since: u64,
@@ -27,7 +27,7 @@ pub(super) struct Gap {
 }
 
 impl Gap {
-    /// That beside the checkpoint at block `through`, if `left` payments are not in memory.
+    /// The gap, if any, for the checkpoint at block `through` with `left` evicted payments.
     pub(super) fn of(extent: Extent, through: u64, left: u64) -> Option<Self> {
         if extent.covered < through {
             return Some(Self { since: extent.covered, through });
@@ -41,8 +41,8 @@ pub(super) fn is_rows(chunk: &[u8]) -> bool {
     chunk.starts_with(MAGIC)
 }
 
-/// A chunk of the rows from a sequence on that are newer than `since`, empty if there are none;
-/// and where the next one begins.
+/// Reads a chunk of the rows newer than `since`, starting at sequence `from`. Returns the chunk,
+/// empty if there are no rows, and the sequence at which the next chunk starts.
 pub(super) fn read_chunk(
     history: &dyn History,
     shard: u16,
@@ -68,7 +68,7 @@ pub(super) struct Rows {
     history: Arc<dyn History>,
     shard: u16,
     through: u64,
-    /// Rows of another site may be ahead: what changed them stands in the log.
+    /// Rows from another site may be newer than `through`. The log holds their changes.
     newest: u64,
     /// Not written yet.
     parts: Vec<Vec<u8>>,
@@ -88,7 +88,7 @@ impl Rows {
         if self.bytes < WRITE_BYTES { Ok(()) } else { self.write() }
     }
 
-    /// Takes a chunk of [`read_chunk`]. What the history has already would take its space twice.
+    /// Adds a chunk from [`read_chunk`]. Skips rows already stored, which would take space twice.
     pub(super) fn add_chunk(&mut self, chunk: &[u8]) -> Result<(), HistoryError> {
         if chunk.is_empty() {
             return Ok(());
@@ -110,7 +110,7 @@ impl Rows {
         if std::mem::take(&mut self.bytes) == 0 {
             return Ok(());
         }
-        // A later state came and was not used. These rows may take the place of its newer ones.
+        // A later snapshot arrived and was not installed. These rows may overwrite its newer ones.
         if self.history.extent(self.shard).covered > self.through {
             self.history.cover(self.shard, self.through)?;
         }
@@ -126,7 +126,7 @@ impl Rows {
         self.history.put(self.shard, self.newest, &mut all.iter().map(row))
     }
 
-    /// That was all.
+    /// Writes the remaining rows and marks the history as covered up to `through`.
     pub(super) fn finish(mut self) -> Result<(), HistoryError> {
         self.write()?;
         self.history.cover(self.shard, self.through)

@@ -1,4 +1,4 @@
-//! One shard at this site: its engine, its replica, and what waits between them.
+//! One shard at this site: its engine, its replica, and the queues between them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,39 +19,39 @@ use crate::engine::{Engine, Input, Now};
 use crate::queues::exchange::Item;
 use crate::replica::{self, Base, Fitness, Replica, Step};
 
-/// Read barriers under way at once: one per round trip is enough, more only
-/// shorten the wait of those that just missed one.
+/// Maximum number of read barriers in flight. One per round trip is enough; more only shorten the
+/// wait of queries that just missed one.
 const BARRIERS_MAX: usize = 4;
 
-/// Without a lease for this long an operator should know, microseconds.
+/// Time without a lease after which the leader logs an error, microseconds.
 const NO_LEASE_US: u64 = 1_000_000;
 
 /// A shard.
 pub(super) struct Shard {
     pub(super) engine: Engine,
     pub(super) replica: Replica,
-    /// What the engine wants.
+    /// The engine's pending outputs.
     pub(super) out: Outputs,
-    /// What the replica wants.
+    /// The replica's pending outputs.
     pub(super) wants: replica::Outputs,
     pub(super) due_us: Option<u64>,
     /// Consensus did not take the last block: too much is uncommitted.
     pub(super) refused: bool,
     /// Bytes of log applied since the state of the last checkpoint.
     pub(super) grown: u64,
-    /// Sites that need blocks which the log no longer holds, as last said.
+    /// Sites that need blocks which the log no longer holds, as last logged.
     beyond_log: u64,
     reads: Reads,
-    /// What waits for payments that have left memory.
+    /// Items that wait for payments to be loaded from the history.
     pub(super) parking: Parking,
-    /// What the site's history lacks. Meanwhile it does not lead: it could take a used number
-    /// for a new one.
+    /// The gap in the site's history. While it exists the site does not lead: it could mistake a
+    /// used order number for a new one.
     pub(super) gap: Option<Gap>,
-    /// How far it is on its way to a higher format level.
+    /// The progress of a format level change.
     pub(super) rise: Rise,
     /// Commands that wait for the log to begin.
     pub(super) early: Vec<AdminInput>,
-    /// Since when it leads without a lease, and whether that was said.
+    /// Since when the shard has led without a lease, and whether that was logged.
     no_lease: Option<(u64, bool)>,
     /// Blocks applied, for the checker: index, term, bytes.
     #[cfg(test)]
@@ -100,7 +100,7 @@ impl Shard {
         self.replica.set_incomplete(gap.is_some());
     }
 
-    /// Its state is to be written down next.
+    /// Makes the shard's checkpoint due at once.
     pub(super) fn call_for_checkpoint(&mut self) {
         self.grown = u64::MAX / 2;
     }
@@ -115,25 +115,25 @@ impl Shard {
             false => Fitness::Partial,
             true => Fitness::Full,
         });
-        // Only leaders refuse payments. Beyond their bound, so that what is open can still end
-        // where all sites have this trouble.
+        // Only leaders refuse payments. The follower's bound is above theirs, so that open payments
+        // can still finish when all sites have this problem.
         self.replica.set_full(fills && held > max + max / 4);
     }
 
-    /// Whether consensus takes no block now: handing over, or too much of it is
+    /// Whether consensus accepts no block: leadership is being transferred, or too much is
     /// uncommitted.
     pub(super) fn is_held(&self) -> bool {
         self.refused || !self.replica.may_propose()
     }
 
-    /// Whether its block has grown to `bytes_max` and cannot leave: requests are
-    /// refused, so that it stays bounded and nobody else waits for it.
+    /// Whether the open block has reached `bytes_max` and cannot be proposed. Requests are then
+    /// refused, so that the block stays bounded and does not hold up other shards.
     pub(super) fn is_blocked(&self, bytes_max: usize) -> bool {
         self.out.block.len() >= bytes_max && self.is_held()
     }
 
-    /// How many sites need blocks which the log no longer holds; said when it
-    /// changes: the state is on its way to them.
+    /// How many sites need blocks that the log no longer holds, and so get a snapshot. Logs the
+    /// number when it changes.
     pub(super) fn look_beyond(&mut self) -> u64 {
         let sites = self.replica.beyond_log();
         if sites != self.beyond_log {
@@ -156,8 +156,8 @@ impl Shard {
         }
     }
 
-    /// Says when the shard leads and may not send for long: round trips to a
-    /// majority that take longer than a lease, or a machine without time.
+    /// Logs an error when the leader has had no lease for long. Either round trips to a majority
+    /// take longer than a lease, or the machine is starved of CPU time.
     pub(super) fn look_at_lease(&mut self, now_us: u64) {
         if !self.replica.leads() || now_us < self.may_send_until() {
             self.no_lease = None;
@@ -194,23 +194,23 @@ impl Shard {
         }
     }
 
-    /// Does what the replica wants of the engine: applies committed blocks,
-    /// begins and ends leading, answers queries whose barrier was reached.
-    /// Frames and messages stay in `wants`.
+    /// Runs the replica's steps on the engine: applies committed blocks, starts and ends
+    /// leadership, and answers queries whose barrier was reached. Frames and messages stay in
+    /// `wants`.
     pub(super) fn advance(&mut self, now: Now) -> Result<(), WorkerError> {
         self.replica.advance(&mut self.wants);
         self.carry_out(None, now).map(drop)
     }
 
-    /// Whether there is something to be carried out or handed on.
+    /// Whether the shard has outputs to process or pass on.
     pub(super) fn has_outputs(&self) -> bool {
         let wants = &self.wants;
         let waits = !wants.appends.is_empty() || !wants.messages.is_empty();
         waits || !wants.sendings.is_empty() || self.replica.has_outputs()
     }
 
-    /// Takes over the state of another site, whose checkpoint is durable here.
-    /// Gives the old one back; none when the replica has moved on meanwhile.
+    /// Installs another site's snapshot, which is already durable here. Returns the old engine, or
+    /// `None` if the replica has moved on meanwhile.
     pub(super) fn install(
         &mut self,
         from: u64,
@@ -223,8 +223,7 @@ impl Shard {
         self.carry_out(Some(engine), now)
     }
 
-    /// Carries out the replica's steps. Gives back the engine whose place
-    /// `arrived` took, if it did.
+    /// Runs the replica's steps. Returns the old engine if `arrived` replaced it.
     fn carry_out(
         &mut self,
         arrived: Option<Engine>,
@@ -243,7 +242,7 @@ impl Shard {
                     let forgot = self.engine.level().forgets();
                     self.handle(input, now)?;
                     if !forgot && self.engine.level().forgets() && self.engine.held() > 0 {
-                        // It takes the payments of earlier levels to the history.
+                        // The checkpoint moves the payments of earlier levels to the history.
                         self.call_for_checkpoint();
                     }
                 }
@@ -253,7 +252,7 @@ impl Shard {
                         return Err(WorkerError::Apply(format!("no state of block {index}")));
                     };
                     engine.inherit(&mut self.engine);
-                    // As applying their records would have done.
+                    // Publishes the merchants, as applying their records would have done.
                     self.out.merchants.extend(engine.merchants().cloned());
                     old = Some(std::mem::replace(&mut self.engine, engine));
                     self.grown = 0;
@@ -266,7 +265,7 @@ impl Shard {
         self.replica.trim();
         let reached = self.wants.reads.drain(..).max();
         self.reads.reached = self.reads.reached.max(reached.unwrap_or(0));
-        // A query may have the engine ask a channel, or give an attempt up.
+        // A query may make the engine query a channel or abandon an attempt.
         if !self.awaits_level() {
             self.answer_reads(now);
         }
@@ -280,7 +279,7 @@ impl Shard {
 
     fn step_down(&mut self, now: Now) -> Result<(), WorkerError> {
         self.handle(Input::StepDown, now)?;
-        // Proposed and never handed to consensus: nobody was promised anything.
+        // These records never reached consensus, so no caller was promised anything.
         if !self.engine.mutated(Mutation::StepDownKeepsProposals) {
             self.out.block.clear();
             self.out.block_records = 0;
@@ -309,13 +308,13 @@ impl Shard {
             .extend(items.iter().filter_map(Item::waiter).map(|waiter| not_leader(waiter, leader)));
     }
 
-    /// The answer to a request that came to a site which does not lead.
+    /// Answers a request with `NOT_LEADER`.
     pub(super) fn refuse(&mut self, waiter: Waiter) {
         let leader = self.leader_hint();
         self.out.replies.push(not_leader(waiter, leader));
     }
 
-    /// The leading site as the wire says it; 0: not known, or this one.
+    /// The leader hint for the wire; 0: unknown, or this site.
     fn leader_hint(&self) -> u8 {
         if self.replica.leads() { 0 } else { self.replica.leader() as u8 }
     }

@@ -1,4 +1,4 @@
-//! What goes to the log, when: the frames of all shards in order, paced.
+//! Queues the frames of all shards for the log, in order, and paces the writes.
 
 use std::collections::VecDeque;
 
@@ -12,35 +12,34 @@ use crate::replica::{self, Append};
 
 /// A batch of this size is written without waiting for more, bytes.
 const WRITE_AT_ONCE_BYTES: usize = 64 * 1024;
-/// How many may follow each other without pause after a quiet time.
+/// Writes that may follow each other without a pause after a quiet period.
 const BURST: u64 = 4;
-/// A write that costs more than usual (a disk that is shared, say) is asked for less
-/// often: at most once per this many halves of what writes take.
+/// Minimum interval between writes, in halves of the measured write time. So a slow disk (a shared
+/// one, say) gets fewer writes.
 const WRITE_HALVES: u64 = 3;
-/// With other sites every payment waits for several disks twice.
+/// The same in a cluster, where every payment waits for several disks twice.
 const WRITE_HALVES_AMONG: u64 = 8;
 /// A handful of records, bytes.
 const BUSY_BYTES: usize = 4096;
-/// But never less often than this, microseconds.
+/// Upper bound of the interval, microseconds.
 const INTERVAL_MAX_US: u64 = 2_500;
 
-/// A pace that is kept on the average: something may be done once per interval,
-/// and a few times in a row after a pause, so that a lone payment is never held
-/// back.
+/// A rate limiter that allows one action per interval on average, and a short burst after a pause,
+/// so that a lone payment is never delayed.
 pub(super) struct Pace {
     interval_us: u64,
-    /// What `interval_us` never falls below.
+    /// Lower bound of `interval_us`.
     least_us: u64,
-    /// Moving average of what a write takes, microseconds.
+    /// Moving average of the write time, microseconds.
     write_us: u64,
-    /// How many halves of it pass between two writes.
+    /// The interval between two writes, in halves of `write_us`.
     halves: u64,
-    /// When the next small one is due.
+    /// When the next small write is due.
     pub(super) due_us: u64,
     last_us: u64,
     /// More than a handful of records per interval.
     pub(super) busy: bool,
-    /// From how many bytes on it is more, of which the simulation has none.
+    /// The threshold for `busy`, bytes. The simulation may set it to 0.
     pub(super) busy_bytes: usize,
 }
 
@@ -58,7 +57,7 @@ impl Pace {
         }
     }
 
-    /// A write took this long: adapts the interval, if there is to be one.
+    /// Adapts the interval to a measured write time, unless pacing is off.
     pub(super) fn took(&mut self, write_us: u64) {
         if self.least_us == 0 {
             return;
@@ -90,7 +89,7 @@ impl Pace {
 
 /// Frames on their way to the log, in order.
 pub(super) struct Writer {
-    /// Shard (place in the worker's list) and what is to be appended, in order.
+    /// The shard's position in the worker's list and the item to append, in order.
     queue: VecDeque<(usize, Append)>,
     /// Payload bytes in `queue`.
     queued_bytes: usize,
@@ -100,7 +99,7 @@ pub(super) struct Writer {
     urgent: bool,
     /// When the last write was started.
     pub(super) submitted_us: u64,
-    /// Writes cost the same whatever they carry: not more often than this.
+    /// Limits the write rate, because a write costs the same regardless of its size.
     pub(super) pace: Pace,
 }
 
@@ -116,7 +115,7 @@ impl Writer {
         }
     }
 
-    /// Takes what a replica wants written.
+    /// Queues a replica's pending appends.
     pub(super) fn take(&mut self, at: usize, wants: &mut replica::Outputs) {
         self.urgent |= std::mem::take(&mut wants.urgent);
         for append in wants.appends.drain(..) {
@@ -125,8 +124,8 @@ impl Writer {
         }
     }
 
-    /// Writes down once more what the hard state of the shard at this place is; `false`
-    /// when the replica has a newer one to be written first.
+    /// Queues the hard state of the shard at position `at` again. Returns `false` if the replica
+    /// has a newer one to write first.
     pub(super) fn repeat_state(&mut self, at: usize, shard: &mut Shard) -> bool {
         let Some(state) = shard.replica.state_again() else { return false };
         self.queued_bytes += crate::replica::HardState::LEN;
@@ -134,18 +133,18 @@ impl Writer {
         true
     }
 
-    /// Whether it is too early for what waits. Elections never wait: every one of
-    /// their steps would, one after the other, while the shard has no leader.
+    /// Whether it is too early to write the queue. Elections never wait: each of their steps would
+    /// be delayed in turn, while the shard has no leader.
     pub(super) fn holds(&mut self, now: Now) -> bool {
         !self.urgent && self.pace.holds(now, self.queued_bytes)
     }
 
-    /// Whether something waits that [`Self::holds`] would let go.
+    /// Whether the queue has frames that [`Self::holds`] would let through.
     pub(super) fn is_due(&self, now: Now) -> bool {
         !self.is_empty() && (self.urgent || !self.pace.is_early(now, self.queued_bytes))
     }
 
-    /// How long it is too early, microseconds.
+    /// Time until the next write is due, microseconds.
     pub(super) fn wait_us(&self, now: Now) -> u64 {
         if self.urgent { 0 } else { self.pace.due_us.saturating_sub(now.mono_us) }
     }
@@ -165,8 +164,8 @@ impl Writer {
         self.queued_bytes
     }
 
-    /// Appends what the log's open batch has room for, and tells the replicas
-    /// where their frames lie. Returns the payload bytes appended.
+    /// Appends as many frames as fit into the log's open batch, and tells the replicas their
+    /// positions. Returns the payload bytes appended.
     pub(super) fn append<D: Disk>(
         &mut self,
         shards: &mut [Shard],
@@ -176,8 +175,8 @@ impl Writer {
         while let Some((at, append)) = self.queue.front() {
             let bytes = payload_bytes(append);
             let is_ticket = matches!(append, Append::Ticket(_));
-            // The last bytes are kept for the commit indexes that ride along. What an empty
-            // batch has no room for will never have any: the log says so, and it ends here.
+            // The last bytes are reserved for piggybacked commit indexes. A frame too large for an
+            // empty batch will never fit: the log returns an error, which ends the worker.
             let waits = log.unsubmitted() && bytes + 2 * FRAME_HEADER_BYTES > log.room();
             if !is_ticket && waits {
                 break;
@@ -193,13 +192,13 @@ impl Writer {
         Ok(taken)
     }
 
-    /// Writes down how far the shards are committed, beside other frames.
+    /// Adds the shards' commit indexes to a batch of other frames.
     pub(super) fn append_commits<D: Disk>(
         &mut self,
         shards: &mut [Shard],
         log: &mut Log<D>,
     ) -> Result<(), WorkerError> {
-        // Behind frames that wait, a commit index could speak of what is not there.
+        // While frames are queued, a commit index could refer to a block not yet in the log.
         if !self.queue.is_empty() {
             return Ok(());
         }
@@ -314,7 +313,7 @@ mod tests {
         writer
     }
 
-    /// Appends what there is room for and writes it; the bytes.
+    /// Appends and writes one batch. Returns its payload bytes.
     fn step(writer: &mut Writer, log: &mut Log<SimDisk>) -> Result<usize, WorkerError> {
         let taken = writer.append(&mut [shard()], log)?;
         assert!(log.submit()?);
@@ -337,8 +336,8 @@ mod tests {
         assert!(writer.is_empty());
     }
 
-    /// Another site's batches may be larger than this one's: it would wait for ever, and
-    /// every shard behind it.
+    /// Another site's batches may be larger than this site's. Such a block would wait for ever, and
+    /// block every shard behind it.
     #[test]
     fn a_block_that_no_batch_can_hold_ends_the_worker() {
         let mut log = log();

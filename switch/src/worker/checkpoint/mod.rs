@@ -1,11 +1,10 @@
-//! Checkpoints of the shards, one after the other, beside the work.
+//! Writes the shards' checkpoints in the background, one at a time.
 //!
-//! The engine writes a few payments now and then ([`PAYMENTS_PER_SLICE`],
-//! [`SLICE_EVERY_US`]); the chunks go through a short queue to a thread of its own,
-//! which alone waits for the disk. When the queue is full the next slice waits for
-//! a later turn. What
-//! goes wrong is said and counted and does not stop the work: the checkpoint is
-//! given up and tried again later, the log keeps what it would have covered.
+//! The engine serializes a slice of payments at intervals ([`PAYMENTS_PER_SLICE`],
+//! [`SLICE_EVERY_US`]). The chunks go through a short queue to a writer thread, and only that
+//! thread waits for the disk. When the queue is full, the next slice waits for a later turn. A
+//! failure is logged and counted and does not stop the worker: the checkpoint is abandoned and
+//! retried later, and the log keeps the blocks that it would have covered.
 
 #[cfg(test)]
 mod tests;
@@ -31,43 +30,42 @@ use crate::replica::Base;
 
 /// Payments written at once: about 0.1 ms of the worker's time.
 const PAYMENTS_PER_SLICE: u64 = 256;
-/// A busy worker has few turns. A slice then has so many payments for each that began since the
-/// last one, or new payments would fill memory faster than settled ones leave it.
+/// A busy worker has few turns. A slice then holds this many payments for each payment begun since
+/// the last slice, or new payments would fill memory faster than settled ones leave it.
 const CATCH_UP: u64 = 3;
 const PAYMENTS_PER_SLICE_MAX: u64 = 4096;
-/// Time from one slice to the next, microseconds: a tenth of the worker's time, and
-/// some 50 MB/s of the disk's. Written as fast as it goes, a state takes both from the
-/// payments of its time. There is no pause when a state is waited for: by another
-/// site, or by a log that has grown by more than a checkpoint's share since.
+/// Time between two slices, microseconds: a tenth of the worker's time, and some 50 MB/s of disk
+/// bandwidth. At full speed a checkpoint would take both from live payments. There is no pause when
+/// a checkpoint is urgent: another site waits for it, or the log has grown by more than the
+/// checkpoint interval since it began.
 const SLICE_EVERY_US: u64 = 1_000;
 /// Chunks (of at most 256 KiB) on their way to the writing thread.
 const ORDERS_MAX: usize = 16;
-/// After a failure, or when it left its shard crowded, the next checkpoint waits for this long,
-/// microseconds.
+/// Delay before the next checkpoint after one that failed or left its shard crowded, microseconds.
 const RETRY_US: u64 = 10_000_000;
-/// A state is written when the log has grown by this part of its last
-/// checkpoint, so that large states do not cost more writing than the log.
+/// A checkpoint is due only when the log has grown by the last checkpoint's size divided by this,
+/// so that large states do not cost more writing than the log.
 const SIZE_PART: u64 = 2;
 
-/// One thing for the writing thread.
+/// A job for the writer thread.
 pub(super) enum Job<D: Disk> {
     Begin(u16, Base, Level),
     Chunk(Vec<u8>),
     /// Settled payments, for the site's store.
     Rows(Vec<u8>),
     Commit,
-    /// Deletes log segments: never while a checkpoint is begun that it could rest on.
+    /// Deletes log segments. Never relies on a checkpoint that is still being written.
     Release(Box<LogRelease<D>>),
 }
 
-/// What came of an order.
+/// The result of a job.
 pub(super) enum Done<D: Disk> {
     Checkpoint(Ended),
-    /// Segments were deleted; or not all of them, and it is to be done again.
+    /// Segments were deleted. `Some`: not all of them, and the release must be retried.
     Release(Option<Box<LogRelease<D>>>),
 }
 
-/// How a checkpoint ended; one for each that was begun and not given up.
+/// The result of a checkpoint. Each one that was begun and not abandoned has one.
 pub(super) struct Ended {
     shard: u16,
     index: u64,
@@ -84,7 +82,7 @@ enum NotWritten {
     History(#[from] HistoryError),
 }
 
-/// What the worker knows of a shard's last checkpoint.
+/// Facts about a shard's last checkpoint.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Last {
     /// Last block that it covers; 0: there is none.
@@ -96,25 +94,25 @@ pub struct Last {
     /// Bytes of its file.
     pub(super) bytes: u64,
     pub(super) base: Option<Base>,
-    /// It came from another site, and nothing before it leads anywhere any more: were
-    /// it damaged, the shard's state could not be had from this disk.
+    /// The checkpoint is a snapshot from another site, and older data does not lead up to it. If it
+    /// were damaged, the shard's state could not be recovered from this disk.
     pub(super) is_only: bool,
 }
 
 impl Last {
-    /// One that the start began from.
+    /// A checkpoint that was loaded at start-up.
     pub(super) fn found(base: Base, bytes: u64) -> Self {
         let (at_us, took_us, is_only) = (0, 0, base.received);
         Self { index: base.index, at_us, took_us, bytes, base: Some(base), is_only }
     }
 
-    /// The state of another site.
+    /// A snapshot received from another site.
     fn installed(base: Base, bytes: u64) -> Self {
         Self { is_only: true, ..Self::found(base, bytes) }
     }
 }
 
-/// The one that is being written.
+/// The checkpoint that is being written.
 struct Active<D: Disk> {
     at: usize,
     shard: u16,
@@ -122,9 +120,9 @@ struct Active<D: Disk> {
     /// Format level of the state.
     level: Level,
     begun_us: u64,
-    /// What the queue had no room for yet.
+    /// Jobs that did not fit into the queue yet.
     waiting: VecDeque<Job<D>>,
-    /// The engine has written all of it.
+    /// The engine has serialized the whole state.
     whole: bool,
 }
 
@@ -132,7 +130,7 @@ struct Active<D: Disk> {
 pub(super) struct Checkpointer<D: Disk = FileDisk> {
     jobs: JobQueue<Writing<D>>,
     metrics: Arc<Metrics>,
-    /// Growth of a shard's log after which it is due, bytes; `None`: never.
+    /// Growth of a shard's log after which its checkpoint is due, bytes; `None`: never.
     every: Option<u64>,
     /// Growth of the whole log after which a shard that has grown at all is due.
     every_whole: u64,
@@ -140,18 +138,18 @@ pub(super) struct Checkpointer<D: Disk = FileDisk> {
     appended: Vec<u64>,
     active: Option<Active<D>>,
     last: Vec<Last>,
-    /// The one before the last of each shard, which the log may be released on:
-    /// the last may turn out damaged.
+    /// Each shard's second newest checkpoint. Log compaction relies on this one, because the newest
+    /// may turn out to be damaged.
     before: Vec<Option<Checkpoint>>,
     release: Option<Box<LogRelease<D>>>,
-    /// The thread has one.
+    /// The writer thread is running a release.
     releases: bool,
     /// `release` has failed before.
     release_failed: bool,
-    /// One that failed is not tried again before.
+    /// Earliest time at which a failed release is retried.
     release_not_before_us: u64,
-    /// Shards whose checkpoint is on its way to another site: it stays the
-    /// newest, and the log behind it stays, until it is there.
+    /// Shards whose checkpoint is being sent to another site. It stays the newest, and the log
+    /// after it is kept, until it has arrived.
     held: Vec<usize>,
     /// The last checkpoint has failed.
     fails: bool,
@@ -159,7 +157,7 @@ pub(super) struct Checkpointer<D: Disk = FileDisk> {
     next_slice_us: u64,
     /// Payments of all shards at the last slice.
     payments: u64,
-    /// Bytes appended to the log when the active one began.
+    /// Bytes appended to the log when the active checkpoint began.
     begun_at: u64,
 }
 
@@ -167,7 +165,7 @@ impl Checkpointer {
     /// Starts the writing thread. It ends with the worker.
     ///
     /// # Errors
-    /// No thread can be had.
+    /// A thread cannot be spawned.
     pub(super) fn start(
         log: &Log,
         history: &Arc<dyn History>,
@@ -183,7 +181,7 @@ impl Checkpointer {
 }
 
 impl<D: Disk> Checkpointer<D> {
-    /// One whose orders the harness carries out.
+    /// A checkpointer without a thread: the test harness runs its jobs.
     #[cfg(test)]
     pub(super) fn here(
         log: &Log<D>,
@@ -224,13 +222,13 @@ impl<D: Disk> Checkpointer<D> {
         }
     }
 
-    /// What the harness works off.
+    /// The job queue, for the test harness.
     #[cfg(test)]
     pub(super) fn jobs(&mut self) -> &mut JobQueue<Writing<D>> {
         &mut self.jobs
     }
 
-    /// Whether the shard's state is being written.
+    /// Whether the shard's checkpoint is being written.
     pub(super) fn writes(&self, at: usize) -> bool {
         self.active.as_ref().is_some_and(|active| active.at == at)
     }
@@ -240,13 +238,13 @@ impl<D: Disk> Checkpointer<D> {
         self.fails
     }
 
-    /// These shards' newest checkpoints are on their way to other sites, or other states here.
+    /// Suspends checkpoints of these shards while they send or receive a snapshot.
     pub(super) fn hold(&mut self, shards: impl Iterator<Item = usize>) {
         self.held.clear();
         self.held.extend(shards);
     }
 
-    /// The state of another site has taken the place of the shard's own.
+    /// Records that a snapshot from another site has replaced the shard's state.
     pub(super) fn installed(&mut self, at: usize, base: Base, bytes: u64) {
         if self.active.as_ref().is_some_and(|active| active.at == at) {
             self.active = None;
@@ -256,19 +254,18 @@ impl<D: Disk> Checkpointer<D> {
         }
     }
 
-    /// The last checkpoint of the shard at this place.
+    /// The last checkpoint of the shard at position `at`.
     pub(super) fn last(&self, at: usize) -> Last {
         self.last.get(at).copied().unwrap_or_default()
     }
 
-    /// What the log may be released on, shard by shard.
+    /// The checkpoints that log compaction may rely on, at most one per shard.
     pub(super) fn covered(&self) -> Vec<Checkpoint> {
         self.before.iter().flatten().copied().collect()
     }
 
-    /// Has segments deleted, once the thread gets to it. One at a time. Takes the place of
-    /// one that has failed: a later one deletes what that should have, and may get by
-    /// what it stumbled over.
+    /// Queues a deletion of segments for the writer thread, one at a time. It replaces a failed
+    /// release: the later one deletes the same segments, and may avoid the cause of the failure.
     pub(super) fn release(&mut self, release: LogRelease<D>) {
         debug_assert!(self.may_release(), "asked for only when it may");
         self.release = Some(Box::new(release));
@@ -286,7 +283,7 @@ impl<D: Disk> Checkpointer<D> {
         (active.waiting.is_empty() && !active.whole).then_some(self.next_slice_us)
     }
 
-    /// One turn's share.
+    /// Does one turn's work.
     pub(super) fn run(&mut self, shards: &mut [Shard], log: (u64, Space), now: Now) {
         let (appended, space) = log;
         while let Some(done) = self.jobs.take() {
@@ -313,8 +310,8 @@ impl<D: Disk> Checkpointer<D> {
             let new = payments.saturating_sub(std::mem::replace(&mut self.payments, payments));
             let Some(shard) = shards.get_mut(active.at) else { return };
             if shard.engine.level() != active.level {
-                // The engine has given it up: the state is written in the form of the new
-                // level, from the beginning. The thread drops the old one then.
+                // The engine abandoned the checkpoint. It restarts in the format of the new level,
+                // and the writer thread then drops the old file.
                 shard.call_for_checkpoint();
                 self.active = None;
                 return;
@@ -341,16 +338,16 @@ impl<D: Disk> Checkpointer<D> {
         }
     }
 
-    /// Whether somebody waits for checkpoints.
+    /// Whether another site or a fast-growing log is waiting for checkpoints.
     fn is_urgent(&self, shards: &[Shard], appended: u64) -> bool {
         let grown = appended.saturating_sub(self.begun_at);
         grown > self.every_whole || shards.iter().any(|shard| shard.replica.wants_checkpoint())
     }
 
-    /// Begins the checkpoint of the shard whose log has grown most, if due. A
-    /// quiet one's turn comes with the growth of the others, so that its old
-    /// blocks do not hold the log. First comes one that another site waits for. A state
-    /// that came from another site gets a second beside it with the next block.
+    /// Begins a checkpoint of the shard whose log has grown most, if one is due. A quiet shard
+    /// becomes due as the others grow, so that its old blocks do not block log compaction. A shard
+    /// that another site waits for goes first. A shard that has only a received snapshot gets a
+    /// second checkpoint with its next block.
     fn begin(&mut self, shards: &mut [Shard], appended: u64, now: Now) {
         let (last, begun, held) = (&self.last, &self.appended, &self.held);
         let (every, whole) = (self.every, self.every_whole);
@@ -365,7 +362,7 @@ impl<D: Disk> Checkpointer<D> {
             let is_due = has_grown || shard.grown > 0 && (is_old || frees_memory);
             let is_wanted = shard.grown > 0 && shard.replica.wants_checkpoint();
             let is_only = shard.grown > 0 && last.get(*at).is_some_and(|last| last.is_only);
-            // With a gap it would say that the history is whole.
+            // A checkpoint written during a gap would mark the history as complete.
             (is_due || is_wanted || is_only) && !held.contains(at) && shard.gap.is_none()
         };
         let due = shards.iter_mut().enumerate().filter(due);
@@ -388,7 +385,7 @@ impl<D: Disk> Checkpointer<D> {
         self.active = Some(Active { at, shard, base, level, begun_us, waiting, whole: false });
     }
 
-    /// Hands over what the queue has room for.
+    /// Passes waiting jobs to the writer thread until its queue is full.
     fn send(&mut self, shards: &mut [Shard], now: Now) {
         let Some(active) = &mut self.active else { return };
         while let Some(order) = active.waiting.pop_front() {
@@ -429,12 +426,12 @@ impl<D: Disk> Checkpointer<D> {
         }
     }
 
-    /// Gives the one under way up.
+    /// Abandons the active checkpoint.
     fn fail(&mut self, why: &str, shards: &mut [Shard], now: Now) {
         let Some(active) = self.active.take() else { return };
         if let Some(shard) = shards.get_mut(active.at) {
             shard.engine.abandon_checkpoint();
-            // Due again at once, after the pause.
+            // The checkpoint is due again as soon as the retry delay ends.
             shard.call_for_checkpoint();
         }
         (self.fails, self.not_before_us) = (true, now.mono_us + RETRY_US);
@@ -461,7 +458,7 @@ impl<D: Disk> Active<D> {
     }
 }
 
-/// What the writing thread does.
+/// The job runner of the writer thread.
 pub(super) struct Writing<D: Disk> {
     checkpoints: Checkpoints<D::Files>,
     current: Option<(u16, u64, CheckpointWriter<D::Files>)>,
@@ -490,15 +487,15 @@ impl<D: Disk> Writing<D> {
         Ok(())
     }
 
-    /// Adds to the checkpoint that is being written, if one is. Gives back what came of it when
-    /// that fails.
+    /// Adds to the checkpoint that is being written, if there is one. Returns an outcome only on
+    /// failure.
     fn go_on(
         &mut self,
         add: impl FnOnce(&mut CheckpointWriter<D::Files>, &mut Option<Rows>) -> Result<(), NotWritten>,
     ) -> Option<Outcome> {
         let (shard, index, mut writer) = self.current.take()?;
         if let Err(error) = add(&mut writer, &mut self.rows) {
-            // Gives back the space, of which there may be none.
+            // Frees the file's space: the disk may be full.
             writer.abandon();
             return Some((shard, index, Err(error)));
         }
@@ -510,10 +507,10 @@ impl<D: Disk> Writing<D> {
 impl<D: Disk> Runner for Writing<D> {
     type Job = Job<D>;
     type Done = Done<D>;
-    /// Payments go first on busy cores. A third of their share still keeps up with them.
+    /// Payments have priority on busy cores. A third of their CPU share still keeps up with them.
     const NICE: i32 = 5;
 
-    /// What follows a failure is passed over until the next begins.
+    /// After a failure, the checkpoint's remaining jobs are skipped until the next `Begin`.
     fn run(&mut self, order: Job<D>) -> Option<Done<D>> {
         let (shard, index, result) = match order {
             Job::Begin(shard, base, level) => {
@@ -541,15 +538,15 @@ impl<D: Disk> Runner for Writing<D> {
     }
 }
 
-/// How the checkpoint of a shard at a block ended.
+/// A checkpoint's shard, block index and result.
 type Outcome = (u16, u64, Result<u64, NotWritten>);
 
 fn ended<D: Disk>((shard, index, result): Outcome) -> Done<D> {
     Done::Checkpoint(Ended { shard, index, result })
 }
 
-/// Gives the release back when it failed: nobody else plans for those segments again
-/// before the next start.
+/// Returns the release if it failed, because the log does not plan the deletion of those segments
+/// again before the next start.
 fn run_release<D: Disk>(mut release: Box<LogRelease<D>>) -> Option<Box<LogRelease<D>>> {
     let first = release.first();
     match release.run() {

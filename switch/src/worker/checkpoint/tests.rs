@@ -104,7 +104,7 @@ fn a_state_of_which_the_level_rises_is_written_anew() {
     scene.shards[0].grown = 2 << 20;
     scene.checkpointer.begin(&mut scene.shards, 0, scene.now);
     let active = scene.checkpointer.active.as_mut().unwrap();
-    // As if the engine had been at another level then, and had given it up.
+    // Pretends that the engine began at another level and abandoned the checkpoint.
     active.level = Level::NEWEST;
     scene.shards[0].engine.abandon_checkpoint();
     scene.run_until("it is written", |metrics| metrics.checkpoints.value() == 1);
@@ -142,8 +142,8 @@ fn a_quiet_shard_is_written_when_the_others_have_grown() {
     assert_eq!(run(&mut scene, 10 << 20), None, "nothing came since");
 }
 
-/// Nobody plans again for segments that were to go: a release that failed is done
-/// again, after a pause. A later one may take its place.
+/// The log plans the deletion of a segment only once, so a failed release is retried after a pause.
+/// A later release may replace it.
 #[test]
 fn a_release_that_failed_is_tried_again() {
     use storage::disk::SimDisk;

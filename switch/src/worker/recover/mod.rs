@@ -1,4 +1,4 @@
-//! The shards' state while the worker's log is read back.
+//! Rebuilds the shards' state by replaying the worker's log.
 
 #[cfg(test)]
 mod tests;
@@ -25,8 +25,8 @@ use crate::replica;
 pub struct Recovering {
     shards: Vec<RecoveringShard>,
     surplus: Surplus,
-    /// This site, those that made the cluster by the configuration, and those whose logs it
-    /// remembers; the sets with a bit per number.
+    /// This site, the configured founders of the cluster, and the sites whose logs this one
+    /// remembers. The two sets have a bit per site.
     sites: (u64, u64, u64),
 }
 
@@ -37,16 +37,16 @@ struct RecoveringShard {
     checkpoint: Last,
     /// The checkpoint leaves payments to the history.
     has_settled: bool,
-    /// Bytes of log applied behind the checkpoint.
+    /// Bytes of log applied after the checkpoint.
     grown: u64,
 }
 
 impl Recovering {
-    /// Engines and replicas as their newest sound checkpoints say, empty where
-    /// there are none.
+    /// Loads engines and replicas from their newest intact checkpoints. A shard without one starts
+    /// empty.
     ///
     /// # Errors
-    /// [`WorkerError::Unfit`]: a later program wrote them.
+    /// [`WorkerError::Unfit`]: a newer version wrote the checkpoints.
     pub fn new<F: Files + Sync>(
         settings: &WorkerSettings,
         checkpoints: Option<&Checkpoints<F>>,
@@ -65,8 +65,8 @@ impl Recovering {
         Ok(Self { shards: shards.collect(), surplus: Surplus::default(), sites })
     }
 
-    /// Says whose logs this site remembers, a bit per number: without that nothing is
-    /// concluded from never having met another site.
+    /// Sets the sites whose logs this site remembers, a bit per site. Without this call, recovery
+    /// assumes that it has met every site.
     #[must_use]
     pub fn having_met(mut self, sites: u64) -> Self {
         self.sites.2 = sites;
@@ -95,7 +95,7 @@ impl Recovering {
     /// [`WorkerError`] when the frame does not follow or cannot be applied.
     pub fn frame(&mut self, frame: &Frame<'_>) -> Result<(), WorkerError> {
         let Some(shard) = self.shards.get_mut(usize::from(frame.shard)) else {
-            // Judged once the whole log was read.
+            // Checked once the whole log has been read.
             self.surplus.note(frame);
             return Ok(());
         };
@@ -121,7 +121,7 @@ impl Recovering {
         Ok(())
     }
 
-    /// Whether the site's history has all that the checkpoints leave to it.
+    /// Whether the site's history holds every payment that the checkpoints omit.
     pub fn has_whole(&self, history: &dyn History) -> bool {
         self.shards.iter().all(|shard| shard.gap(history).is_none())
     }
@@ -136,7 +136,7 @@ impl Recovering {
         self.shards.iter().map(|shard| &shard.engine)
     }
 
-    /// Whether log, configuration and checkpoints belong together; `ends` as the log says.
+    /// Checks that log, configuration and checkpoints match. `ends` comes from the log.
     ///
     /// # Errors
     /// [`WorkerError::Unfit`], [`WorkerError::Replay`].
@@ -151,7 +151,7 @@ impl Recovering {
         Ok(())
     }
 
-    /// Everything was read.
+    /// Ends the replay and returns the shards with their last checkpoints.
     pub(super) fn finish(self, history: &Arc<dyn History>) -> (Vec<Shard>, Vec<Last>) {
         let finished = self.shards.into_iter().map(|recovering| {
             let gap = recovering.gap(&**history);
@@ -165,8 +165,8 @@ impl Recovering {
     }
 }
 
-/// The log is held against the checkpoints before anything in it is changed: what
-/// looks like a torn tail may be a batch that a checkpoint proves durable.
+/// The log is checked against the checkpoints before anything in it is changed: an apparent torn
+/// tail may be a batch that a checkpoint proves durable.
 impl Replay for Recovering {
     fn frame(&mut self, frame: Frame<'_>) -> Result<(), ReplayError> {
         Self::frame(self, &frame).map_err(|error| ReplayError::new(error.to_string()))
@@ -192,7 +192,7 @@ impl RecoveringShard {
     fn restored(settings: &WorkerSettings, restored: Restored) -> Self {
         let Restored { engine, base, bytes } = restored;
         let mut out = Outputs::default();
-        // As applying their records would have done.
+        // Publishes the merchants, as applying their records would have done.
         out.merchants.extend(engine.merchants().cloned());
         Self {
             replica: replica::Recovering::from_base(settings.replica(engine.shard()), base),

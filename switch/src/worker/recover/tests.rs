@@ -78,8 +78,8 @@ fn start(disk: &SimDisk, settings: &WorkerSettings) -> Result<u64, LogError> {
     Ok(recovering.finish(&history()).0[0].engine.applied())
 }
 
-/// The last batch is damaged, which without its seal looks like a torn tail. The
-/// checkpoint knows better, and the bytes stay for whoever looks at them.
+/// The last batch is damaged, and without its seal it looks like a torn tail. The checkpoint proves
+/// that it was durable, so the bytes are kept for inspection.
 #[test]
 fn a_damaged_batch_under_a_checkpoint_is_refused_and_left_as_it_is() {
     let settings = settings(Cluster::new(1).configs[0].engine(0));

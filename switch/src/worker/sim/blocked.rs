@@ -1,5 +1,5 @@
-//! What waits in a worker and what it refuses: a shard that cannot propose, the pace of
-//! proposals, and the limit on load.
+//! Tests of waiting and refusing in a worker: a shard that cannot propose, the pace of proposals,
+//! and the load limit.
 
 use protocol::code::Code;
 
@@ -31,8 +31,8 @@ fn a_shard_that_cannot_propose_holds_up_no_other() {
         sites.until(|sites| sites.process(0).worker.shards[shard].engine.applied() > last);
     }
 
-    // Shard 0 hands over to a site that does not answer, and gathers more than
-    // may be open.
+    // Shard 0 transfers leadership to a site that does not answer, and its open block grows past
+    // the limit.
     assert!(sites.process(0).worker.shards[0].replica.transfer(2));
     let many = sites.records(0, 600);
     sites.push(0, many);

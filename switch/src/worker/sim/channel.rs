@@ -1,5 +1,5 @@
-//! Honest payment channels with a ledger: they act on what arrives, whatever
-//! was lost, repeated or late on the way.
+//! Honest payment channels with a ledger. They act on every request that arrives, even a repeated
+//! or late one.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::setup::{SECOND, Setup};
 use crate::engine::input::{Evidence, Operation};
 use crate::engine::output::Send;
 
-/// What a channel did about one charge number.
+/// A channel's ledger entry for one charge number.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Charge {
     pub(super) state: Option<ChannelStatus>,
@@ -19,7 +19,7 @@ pub(super) struct Charge {
     /// Money movements; more than one is a double charge.
     pub(super) charged: u32,
     pub(super) refunds: BTreeMap<String, (i64, ChannelStatus)>,
-    /// An operator had the number blocked: whatever still comes is refused.
+    /// An operator had the number blocked, so later requests are refused.
     blocked: bool,
 }
 
@@ -39,7 +39,7 @@ impl Charge {
     }
 }
 
-/// What came of a request.
+/// The outcome of a request.
 pub(super) struct Acted {
     pub(super) evidence: Evidence,
     /// The payer is asked, and acts after this time.
@@ -129,8 +129,8 @@ impl Channels {
         Acted { evidence, payer_after_us }
     }
 
-    /// What an operator finds out about a charge: whether money moved. If not,
-    /// the number is blocked for good.
+    /// An operator's inquiry about a charge: returns whether money moved. If not, the number is
+    /// blocked permanently.
     pub(super) fn decide_charge(&mut self, channel: u16, number: &str) -> bool {
         let charge = self.ledgers[usize::from(channel) - 1].entry(number.to_owned()).or_default();
         let success = charge.charged == 1;

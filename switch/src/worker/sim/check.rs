@@ -1,6 +1,5 @@
-//! What must be true at every moment, whatever happens: the invariants of the
-//! rule book, held against the channels' ledgers, the committed logs of all
-//! sites and everything that was ever answered.
+//! Checks the rule book's invariants at every moment of a run, against the channels' ledgers, the
+//! committed logs of all sites and every answer given.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,14 +40,14 @@ const HASH_EVERY: u64 = 4;
 
 pub(super) struct Checker {
     shards: Vec<Shard>,
-    /// Who was elected, by shard and term, and when that was seen.
+    /// The elected site by shard and term, and when the election was seen.
     leaders: BTreeMap<(u16, u64), (u8, u64)>,
     /// Charge numbers whose BEGIN is committed.
     began: BTreeSet<String>,
     /// Final answers by key.
     answered: BTreeMap<usize, OrderState>,
-    /// Keys that were told to be closed before their payment came. The clients sign
-    /// nothing, so that none comes any more.
+    /// Keys that were reported closed before their payment arrived. The clients sign nothing, so no
+    /// payment is accepted for them later.
     overtaken: BTreeSet<usize>,
     answered_refunds: BTreeMap<(usize, u8), RefundState>,
     /// Event numbers that were delivered, by key.
@@ -82,7 +81,7 @@ impl Checker {
         }
     }
 
-    /// Terms in which somebody was elected.
+    /// Terms in which a leader was elected.
     pub(super) fn terms(&self) -> usize {
         self.leaders.len()
     }
@@ -193,7 +192,7 @@ impl Checker {
         }
     }
 
-    /// Invariants 7 and 13 on the log; what began.
+    /// Checks invariants 7 and 13 on the log, and records the charges that began.
     fn scan(&mut self, at: usize, block: &[u8], setup: &Setup) {
         // Attempts that end earlier in this very block.
         let mut ended = BTreeSet::new();
@@ -323,8 +322,8 @@ impl Checker {
         check_refunds(key, &view, channels, prefix);
     }
 
-    /// At the end: everything ended, every site says the same, the books agree,
-    /// and whatever was acknowledged is there (invariants 6, 14, 16 to 20).
+    /// Final check: everything has ended, all sites agree, the books balance, and everything
+    /// acknowledged is present (invariants 6, 14, 16 to 20).
     pub(super) fn end(&self, channels: &Channels, setup: &Setup) {
         for key in 0..setup.keys.len() {
             self.books(key, channels, setup);

@@ -1,5 +1,5 @@
-//! Gateways: they ask any site, follow hints, send again elsewhere what was not
-//! answered, and remember every acknowledgement.
+//! Simulated gateways: they ask any site, follow hints, resend unanswered requests elsewhere, and
+//! remember every acknowledgement.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub(super) const CONNECTION: u64 = 7;
 const TRIES_MAX: u32 = 12;
 pub(super) const REFUNDS: u8 = 3;
 
-/// What is asked about a payment.
+/// The kind of request about a payment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ask {
     Pay { minor: i64 },
@@ -32,7 +32,7 @@ pub(super) enum Ask {
     QueryRefund { refund: u8 },
 }
 
-/// What has been acknowledged about a payment.
+/// The acknowledged facts about a payment.
 #[derive(Clone, Copy, Default)]
 struct Known {
     exists: bool,
@@ -41,12 +41,12 @@ struct Known {
     refunds: [Option<RefundState>; REFUNDS as usize],
 }
 
-/// One thing that a merchant wants.
+/// One merchant operation, which may take several requests.
 pub(super) struct Call {
     pub(super) key: usize,
     pub(super) ask: Ask,
     tries: u32,
-    /// Must be answered, however often it takes.
+    /// The call is retried until it is answered.
     stubborn: bool,
     pub(super) done: bool,
 }
@@ -55,11 +55,11 @@ pub(super) struct Call {
 struct Request {
     call: usize,
     open: bool,
-    /// What was acknowledged before it was sent.
+    /// The facts acknowledged before the request was sent.
     known: Known,
 }
 
-/// What a client does next.
+/// A client's next step.
 pub(super) enum Next {
     Nothing,
     /// Ask this site (0: any) after a while.
@@ -73,7 +73,7 @@ pub(super) struct Clients {
     /// Per shard: the site that is thought to lead; 0: unknown.
     hints: Vec<u8>,
     pub(super) answers: u64,
-    /// Payments whose outcome somebody has just heard first.
+    /// Payments whose outcome a client has just heard for the first time.
     pub(super) fresh: Vec<usize>,
 }
 
@@ -121,7 +121,7 @@ impl Clients {
         self.known[key].outcome == Some(OrderState::Paid)
     }
 
-    /// Refunds that somebody was told of.
+    /// Refunds that were acknowledged to a client.
     pub(super) fn known_refunds(&self, key: usize) -> impl Iterator<Item = u8> + '_ {
         (0..REFUNDS).filter(move |refund| self.known[key].refunds[usize::from(*refund)].is_some())
     }
@@ -213,8 +213,7 @@ impl Clients {
         }
     }
 
-    /// What an answer says must not be less than what was acknowledged before
-    /// its request was sent.
+    /// Checks that an answer includes everything acknowledged before its request was sent.
     fn learn(&mut self, call: usize, known: &Known, reply: &OrderReply) {
         let Call { key, ask, .. } = self.calls[call];
         if let Ask::Query { .. } = ask {

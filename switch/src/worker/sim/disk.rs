@@ -1,8 +1,7 @@
 //! The simulated disk in virtual time: a write takes as long as the pace says.
 //!
-//! What a crash leaves of it is the business of [`SimDisk`]. A lying disk
-//! confirms writes long before they are durable, as a switch without fsync
-//! would.
+//! [`SimDisk`] decides how much of a write survives a crash. A lying disk confirms writes long
+//! before they are durable, as a switch without fsync would.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -17,7 +16,7 @@ use storage::{Position, SimDisk};
 
 use super::random::Random;
 
-/// How fast a disk is, shared with whoever slows it down.
+/// A disk's speed, shared with the fault that slows it down.
 pub(super) struct Pace {
     pub(super) random: Random,
     /// Most microseconds of a write.

@@ -1,5 +1,4 @@
-//! What goes wrong, and when: drawn at the start of a run, carried out by the
-//! cluster.
+//! The faults of a run and their times: drawn at the start, injected by the cluster.
 
 use storage::disk::Tear;
 
@@ -19,11 +18,11 @@ pub(super) enum Moment {
     After,
 }
 
-/// Whom it hits.
+/// The site that a fault hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Victim {
     Site(u8),
-    /// Whoever leads this shard then.
+    /// The shard's leader at that time.
     Leader(u16),
 }
 
@@ -46,7 +45,7 @@ pub(super) enum Fault {
     Storm { loss: u64, for_us: u64 },
     /// A process does not run for a while.
     Pause { victim: Victim, for_us: u64 },
-    /// A process ends in good order: hands its shards over, seals its log.
+    /// A process stops gracefully: it transfers leadership and seals its log.
     Stop { site: u8, down_us: u64 },
     /// Sites hear of each other's end all the time, and one dies and is back at
     /// once, in the middle of the elections.
@@ -56,7 +55,7 @@ pub(super) enum Fault {
     Contest { loss: u64, for_us: u64 },
     /// A site hears that another has ended, which is not true.
     FalseHint { at: u8, about: u8 },
-    /// An operator hands a shard over.
+    /// An operator transfers a shard's leadership.
     Transfer { shard: u16, to: u8 },
     /// An operator drains a site for a while.
     Drain { site: u8, for_us: u64 },

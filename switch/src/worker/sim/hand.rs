@@ -1,4 +1,4 @@
-//! Sites whose turns a test gives: without faults, and without a seed's choices.
+//! Sites whose turns a test drives by hand, without faults or random choices.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -94,7 +94,7 @@ impl Sites {
         }
     }
 
-    /// Everybody takes turns, and everything arrives, until it is so.
+    /// Runs turns at all sites and delivers all messages until `done` returns true.
     pub(super) fn until(&mut self, mut done: impl FnMut(&mut Self) -> bool) {
         while !done(self) {
             assert!(self.clock.get() < 40 * SECOND, "it never comes");
@@ -130,7 +130,7 @@ impl Sites {
         (shard, item(key, Ask::Pay { minor: 100 }, correlation, &self.setup))
     }
 
-    /// Records without anybody who waits for them, as evidence is.
+    /// Records that no caller waits for, like channel answers.
     pub(super) fn records(&self, shard: u16, count: usize) -> Vec<(u16, Item)> {
         let merchant = self.setup.merchants[usize::from(shard)].clone();
         let record = |_| {

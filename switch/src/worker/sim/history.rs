@@ -130,7 +130,7 @@ fn sent(sites: &mut Sites, work: impl Fn(&mut Sites)) -> Send {
     sent.remove(0)
 }
 
-/// A pay of which nobody wants events, up to its charge.
+/// Sends a pay without events, and returns its charge.
 fn charge(sites: &mut Sites, key: usize) -> Send {
     let Item::Pay(pay, content) = item(key, Ask::Pay { minor: 100 }, 1, &sites.setup) else {
         panic!("a pay")
@@ -192,7 +192,7 @@ impl Scene {
         keys
     }
 
-    /// Sends these pays again: all are paid, and nobody is charged.
+    /// Resends these pays: all are paid, and no new charge is sent.
     fn pay_again(&mut self, keys: &[usize]) {
         for key in keys {
             self.key = *key;
@@ -222,12 +222,12 @@ impl Scene {
         self.asked
     }
 
-    /// The answers after a while. Nobody is charged.
+    /// The answers after a while. Asserts that no charge is sent.
     fn answers(&mut self) -> Vec<Answer> {
         self.answers_beside(|sites| sites.work(0))
     }
 
-    /// The same, while no look and no checkpoint gets anywhere.
+    /// The same, while lookups and checkpoints are stalled.
     fn answers_without_store(&mut self) -> Vec<Answer> {
         self.answers_beside(|_| {})
     }
@@ -259,7 +259,7 @@ fn a_payment_that_cannot_be_read_is_never_taken_for_a_new_one() {
     let asked = [Ask::Pay { minor: 100 }, Ask::Query { refresh: false }].map(|ask| scene.ask(ask));
     let internal = |asked| (asked, Code::Internal, OrderState::None);
     assert_eq!(scene.answers(), asked.map(internal));
-    // What a channel says is kept until the payment can be read.
+    // A channel's answer is kept until the payment can be read.
     scene.says(ChannelStatus::Declined);
     assert_eq!(scene.answers(), []);
     let held = |scene: &mut Scene| scene.sites.process(0).worker.shards[0].engine.held();

@@ -1,4 +1,4 @@
-//! Format levels: how a log begins, and what waits while one rises.
+//! Format levels: how a log begins, and how requests wait during a level change.
 
 use protocol::id::ShortText;
 
@@ -33,8 +33,8 @@ pub(super) fn lead(sites: &mut Sites) {
     sites.push(0, vec![(0, Item::ChannelUp(1, true)), (0, Item::ChannelUp(2, true))]);
 }
 
-/// What a shard's log says at the first site, block by block: L for a level, M for
-/// a merchant, P for a payment, o for anything else.
+/// A shard's log at the first site, block by block: L for a level, M for a merchant, P for a
+/// payment, o for anything else.
 fn story(sites: &mut Sites, shard: usize) -> Vec<String> {
     // The names of the channels come by themselves.
     let letter = |record: &Record<'_>| match record {
@@ -61,7 +61,7 @@ pub(super) fn with_merchants(sites: &mut Sites) {
     });
 }
 
-/// What operators were told by the first site.
+/// The first site's answers to operators.
 fn told(sites: &mut Sites) -> Vec<Done> {
     let mut all = Vec::new();
     while let Some(out) = sites.process(0).shared.exchange.pop_out() {

@@ -1,18 +1,15 @@
 //! The seeded simulation of whole clusters.
 //!
-//! Sites with their real workers, engines, replicas and logs on simulated disks
-//! run in one thread in virtual time; one seed decides everything: what clients
-//! want, what the network loses, delays, repeats and cuts, when disks are slow,
-//! fail or lose power, when processes die in the middle of a turn, what the
-//! channels answer. All the while the checker holds the invariants of the rule
-//! book against the channels' ledgers, the committed logs and everything that
-//! was answered. Then all faults end, and everything has to end within bounded
-//! time.
+//! Sites with their real workers, engines, replicas and logs on simulated disks run in one thread
+//! in virtual time. One seed decides everything: client requests, network loss, delay, duplication
+//! and partitions, slow or failing disks, power loss, process deaths in the middle of a turn, and
+//! the channels' answers. Throughout, the checker tests the rule book's invariants against the
+//! channels' ledgers, the committed logs and every answer given. Then all faults end, and all work
+//! must finish within bounded time.
 //!
-//! It drives the very turns of [`super::Worker`]; what is replaced is the network
-//! thread, the disk and the clock. It lies inside the crate because it breaks
-//! rules on purpose, and no build that could be shipped may hold the switches
-//! for that: a cargo feature would be turned on for the product too whenever
+//! It drives the real turns of [`super::Worker`] and replaces only the network thread, the disk and
+//! the clock. It is inside the crate because it breaks rules on purpose, and no shippable build may
+//! contain the switches for that: a cargo feature would be turned on for the product too whenever
 //! both are built together.
 //!
 //! A violated invariant prints its seed and how to replay it.
@@ -21,9 +18,9 @@
 //! |---|---|
 //! | `cluster` | the agenda; `sites` and the network, `members`, what is `outside`, and `trouble` |
 //! | `faults` | which faults, when |
-//! | `setup` | what a seed decides at the start |
-//! | `site`, `disk` | a site over lives, its disk in virtual time |
-//! | `client`, `channel` | who asks, and who moves money |
+//! | `setup` | the parameters that a seed picks at the start |
+//! | `site`, `disk` | a site across restarts, its disk in virtual time |
+//! | `client`, `channel` | simulated gateways and payment services |
 //! | `check` | the invariants |
 //! | `random` | the seed |
 //! | `hand` | by hand: sites whose turns a test gives |

@@ -8,7 +8,7 @@ impl Random {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5157_1c4e)
     }
 
-    /// Another source, which takes nothing of this one.
+    /// A second generator that does not advance this one.
     pub(super) fn fork(&self) -> Self {
         Self::new(self.0)
     }
@@ -38,7 +38,7 @@ impl Random {
     }
 }
 
-/// What happened so far, as one number: equal for equal runs.
+/// A hash of all events so far: equal for equal runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Trace(u64);
 

@@ -1,5 +1,5 @@
-//! What a seed decides before anything runs: sites, shards, channels'
-//! contracts, merchants, payments.
+//! The parameters that a seed picks before a run: sites, shards, channels' contracts, merchants,
+//! payments.
 
 use protocol::channel::{charge_number, order_digest};
 use protocol::id::{MchId, OutTradeNo, ShortText};
@@ -20,26 +20,26 @@ pub(super) const SECOND: u64 = 1_000_000;
 pub(super) const START_WALL: u64 = 1_764_000_000 * SECOND;
 /// Faults happen before this.
 pub(super) const HEAL_US: u64 = 7 * SECOND;
-/// What the channels guarantee as the longest life of a message.
+/// The longest message lifetime that the channels guarantee.
 pub(super) const WANDER_US: u64 = 1_400 * MS;
 
-/// What a run is like, apart from its seed.
+/// The parameters of a run, apart from its seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Shape {
     pub(super) sites: u8,
-    /// Those that the cluster is made of: the first so many. The others come later.
+    /// The number of founding voters. The other sites join later.
     pub(super) voters: u8,
     /// The last of the voters never leads.
     pub(super) witness: bool,
-    /// What is broken on purpose.
+    /// The deliberately injected bug, if any.
     pub(super) flaw: Option<Flaw>,
     /// The sites are this far apart, one way, microseconds.
     pub(super) far_us: u64,
-    /// For this their time-outs are made.
+    /// The sites' configured time-outs.
     pub(super) timing: Timing,
     /// Nothing goes wrong.
     pub(super) calm: bool,
-    /// Clients want nothing.
+    /// Clients send no requests.
     pub(super) quiet: bool,
 }
 
@@ -58,8 +58,8 @@ impl Shape {
         }
     }
 
-    /// The last site comes while the others serve and hold no whole log any more, and
-    /// now and then one of those goes.
+    /// The last site joins while the others serve with compacted logs. Sometimes one of those
+    /// leaves.
     pub(super) fn joined_by_one(self) -> Self {
         Self { sites: self.sites + 1, ..self }
     }
@@ -72,7 +72,7 @@ impl Shape {
         Self { flaw: Some(flaw), ..self }
     }
 
-    /// Sites whose messages go and come in `round_trip_us`, and that know it.
+    /// Sites with a round trip of `round_trip_us`, and time-outs configured for it.
     pub(super) fn apart(self, round_trip_us: u64) -> Self {
         let timing = Timing::of_round_trip(round_trip_us);
         Self { far_us: round_trip_us / 2, timing, ..self }
@@ -83,7 +83,7 @@ impl Shape {
 pub(super) const LIMITED_BURST: u32 = 5;
 pub(super) const LIMITED_INTERVAL_US: u64 = 500 * MS;
 
-/// What is broken on purpose.
+/// A deliberately injected bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flaw {
     /// A rule of the engine or the worker.
@@ -92,9 +92,9 @@ pub(super) enum Flaw {
     ForgetVote,
     /// Writes are confirmed before they are durable.
     SkipSync,
-    /// That, and a site that is told of it is merely started again.
+    /// As `SkipSync`, and a site that detects the loss is simply restarted.
     SkipSyncStartAgain,
-    /// The state of another site counts before its file is durable.
+    /// A snapshot is installed before its file is durable.
     HastyState,
 }
 
@@ -107,7 +107,7 @@ pub(super) struct Key {
     pub(super) time_expire_ms: u64,
     /// Whether its outcomes are told as events.
     pub(super) notify: bool,
-    /// What all of its charge numbers begin with.
+    /// The common prefix of its charge numbers.
     pub(super) prefix: String,
 }
 
@@ -126,17 +126,17 @@ pub(super) struct Setup {
     pub(super) keys: Vec<Key>,
     /// An answer is waited for this long before another site is asked.
     pub(super) patience_us: u64,
-    /// Nothing comes in front of an operator.
+    /// No payment is handed to an operator.
     pub(super) patient: bool,
     /// Applied entries that a replica keeps in memory, bytes.
     pub(super) tail_bytes_max: usize,
     /// How far a site's wall clock may be off, microseconds.
     pub(super) skew_us: u64,
-    /// Log after which the states are written down, bytes; 0: never.
+    /// Log growth between two checkpoints, bytes; 0: no checkpoints.
     pub(super) checkpoint_bytes: u64,
     /// Log that stays, bytes; 0: all of it.
     pub(super) keep_bytes: u64,
-    /// That log is compressed before it goes.
+    /// Segments are archived before they are deleted.
     pub(super) archives: bool,
     pub(super) segment_bytes: u64,
     pub(super) levels: LevelSettings,

@@ -41,7 +41,7 @@ pub(super) struct Process {
     /// The turn that is planned, and whether what arrives may bring it forward.
     pub(super) next_turn: (u64, u64),
     pub(super) listens: Listen,
-    /// It does not run before.
+    /// The process is paused until this time.
     pub(super) paused_until_us: u64,
     /// Requests to channels that wait for a lease.
     pub(super) held: LeaseGate,
@@ -119,8 +119,8 @@ impl Site {
         self.pace.borrow_mut().write_us = WRITE_US * times;
     }
 
-    /// Starts a process over what the disk holds; `false` when the disk failed
-    /// meanwhile. What it holds must always be sound.
+    /// Starts a process from the disk's contents, which must always be valid. Returns `false` if
+    /// the disk failed meanwhile.
     pub(super) fn boot(&mut self, clock: &Rc<Cell<u64>>, setup: &Setup, skew_us: u64) -> bool {
         let disk = TimedDisk::new(
             self.disk.clone(),
@@ -174,7 +174,7 @@ impl Site {
         worker.archiver = archiver;
         worker.looks = Some(Looks::here(&history));
         if (u32::from(self.number) + self.life) % 2 == 1 {
-            // As under load: what comes waits for the next proposal, if one is prepared.
+            // As under load: new input waits for the next proposal, if one is prepared.
             worker.proposals.busy_bytes = 0;
         }
         (worker.checkpoints, worker.snapshots) = (Some(checkpoints), Some(snapshots));
@@ -196,8 +196,7 @@ impl Site {
         true
     }
 
-    /// Carries out one order that waits for the disk beside the log: an archive's, a
-    /// checkpoint's, or of a state on its way.
+    /// Runs one waiting background job: an archive's, a lookup's, a checkpoint's or a snapshot's.
     pub(super) fn work(&mut self, first_checkpoints: bool) {
         let Some(process) = &mut self.process else { return };
         process.works = false;
@@ -224,7 +223,7 @@ impl Site {
         read.expect("a sound log").gaps.is_empty()
     }
 
-    /// States of other sites that its processes went on from.
+    /// Snapshots that its processes installed.
     pub(super) fn installed(&self) -> u64 {
         let runs = self.process.as_ref();
         self.installed + runs.map_or(0, |it| it.shared.metrics.snapshots_installed.value())
@@ -236,7 +235,7 @@ impl Site {
         self.recalled + runs.map_or(0, |it| it.shared.metrics.history_reads.value())
     }
 
-    /// The process ends, and with the power what was not durable.
+    /// Ends the process and cuts the power, which loses data that was not durable.
     pub(super) fn crash(&mut self, tear: Tear) {
         (self.installed, self.recalled) = (self.installed(), self.recalled());
         self.process = None;

@@ -20,7 +20,7 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// What a seed does: a summary, or what it violates.
+/// Runs a seed. Returns its summary, or the violated invariant.
 fn outcome(seed: u64, shape: Shape) -> Result<Summary, String> {
     let verbose = number("SIM_SEED").is_some();
     let run = || Cluster::new(seed, shape, verbose).run();
@@ -99,7 +99,7 @@ fn two_sites_and_a_witness_hold_under_every_seed() {
     hold("two_sites_and_a_witness_hold_under_every_seed", shape, SEEDS_WITH_WITNESS);
 }
 
-/// A fourth site is brought up by a state, while others crash and go.
+/// A fourth site catches up by a snapshot, while others crash and leave.
 #[test]
 fn members_that_change_while_states_travel_hold_under_every_seed() {
     let shape = Shape::of(3).joined_by_one();
@@ -107,8 +107,8 @@ fn members_that_change_while_states_travel_hold_under_every_seed() {
     hold(name, shape, SEEDS_OF_CHANGES);
 }
 
-/// Without faults the sites elect once, and take each shard home once, and whatever
-/// goes to a channel leaves at once.
+/// Without faults the sites elect once, move each shard to its preferred site once, and send every
+/// channel request at once.
 #[test]
 fn sites_far_apart_keep_their_leaders_and_their_lease() {
     let calm = |seed, shape: Shape| outcome(seed, Shape { calm: true, ..shape }).unwrap();
@@ -120,7 +120,7 @@ fn sites_far_apart_keep_their_leaders_and_their_lease() {
             assert!(far.terms <= near.terms, "seed {seed}: {} {}", near.terms, far.terms);
         }
     }
-    // Which the time-outs of sites that are near would not do.
+    // The time-outs for nearby sites would not achieve that.
     let unaware = Shape { far_us: 30 * MS, ..Shape::of(3) };
     let held_back: u64 = (0..8).map(|seed| calm(seed, unaware).held_back).sum();
     assert!(held_back > 0);
@@ -153,8 +153,7 @@ fn a_seed_replays_identically() {
     }
 }
 
-/// Some seed finds the flaw, by what follows from it: one of `by` begins the
-/// text of the violation.
+/// Asserts that some seed detects the flaw, with a violation text that starts with one of `by`.
 fn found(flaw: Flaw, by: &[&str]) {
     let follows = |violated: &String| {
         let text = violated.trim_start_matches("assertion `left == right` failed: ");
@@ -189,7 +188,7 @@ fn a_missing_fsync_is_found() {
     found(Flaw::SkipSync, &["logs of shard", "forgotten", "to_commit", "4:", "6:", "two leaders"]);
 }
 
-/// Also where the site is let in again that ended because of it: by what comes of that.
+/// The flaw is also found by its consequences if the site that it stopped is restarted.
 #[test]
 fn a_missing_fsync_is_found_by_its_consequences() {
     let by = ["logs of shard", "to_commit", "4:", "6:", "two leaders"];

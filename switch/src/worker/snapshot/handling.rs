@@ -1,5 +1,5 @@
-//! What the thread does for states on their way: reads checkpoints that are sent,
-//! writes and builds those that come. Never more than one each way and site.
+//! The snapshot thread's jobs: it reads outgoing checkpoints, and writes and restores incoming
+//! ones. There is at most one transfer per site and direction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,54 +14,54 @@ use crate::replica::Base;
 use crate::worker::jobs::Runner;
 use crate::worker::rows::{Rows, is_rows, read_chunk};
 
-/// Whose transfer: the other site, and its number.
+/// Identifies a transfer: the other site and the transfer's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::worker) struct Which {
     pub(super) site: u8,
     pub(super) id: u64,
 }
 
-/// Something to be done.
+/// A job for the snapshot thread.
 pub(in crate::worker) enum Job {
-    /// A checkpoint is going to be sent, in place of what was sent there before.
+    /// Opens a checkpoint for sending. Replaces any earlier transfer to that site.
     Open { to: Which, shard: u16, index: u64 },
-    /// Its next chunk, please. Rows that are no newer than `since` are not needed.
+    /// Reads the next chunk. Rows that are no newer than `since` are skipped.
     Read { to: Which, since: u64 },
-    /// No more of it.
+    /// Ends an outgoing transfer.
     Close { to: Which },
-    /// A state comes, in place of what came from there before.
+    /// Starts receiving a snapshot. Replaces any earlier transfer from that site.
     Receive { from: Which, shard: u16, base: Base },
-    /// A chunk of it.
+    /// Stores a received chunk.
     Take { from: Which, chunk: Bytes },
-    /// That was all.
+    /// Completes a received snapshot.
     Finish { from: Which },
-    /// It is not wanted any more.
+    /// Discards an incoming snapshot.
     Drop { from: Which },
-    /// Rows for the gap in another site's history.
+    /// Reads rows for a gap in another site's history.
     ReadRows { to: Which, shard: u16, since: u64, from: u64 },
-    /// A chunk for a gap in this one.
+    /// Writes a chunk of rows for a gap in this site's history.
     WriteRows { id: u64, rows: Rows, chunk: Bytes, is_last: bool },
-    /// Gives an old state's memory back, which takes its time.
+    /// Frees an old engine's memory, which is slow.
     Forget { engine: Box<Engine> },
 }
 
-/// What came of it.
+/// The result of a job.
 pub(in crate::worker) enum Done {
     /// A chunk to be sent; an empty one: there are no more.
     Chunk { to: Which, chunk: Bytes },
-    /// It cannot be read.
+    /// The checkpoint cannot be read.
     NotRead { to: Which, why: String },
-    /// A chunk was taken.
+    /// A received chunk was stored.
     Taken { from: Which },
-    /// All of it is durable.
+    /// The whole snapshot is durable.
     Received { from: Which, engine: Box<Engine>, bytes: u64 },
-    /// It cannot be used, or not be written.
+    /// The snapshot is invalid or cannot be written.
     NotTaken { from: Which, why: String },
-    /// It is dropped, and nothing of it is written any more.
+    /// The snapshot was discarded, and no more of it will be written.
     Dropped { from: Which },
     /// Rows for a gap, and where the next ones begin.
     RowsRead { to: Which, shard: u16, from: u64, read: Result<(Bytes, Option<u64>), HistoryError> },
-    /// What takes the next chunk for a gap; `None` behind the last.
+    /// The writer for the gap's next chunk; `None` after the last chunk.
     RowsWritten { id: u64, rows: Result<Option<Rows>, HistoryError> },
 }
 
@@ -69,7 +69,7 @@ struct Sent<F: Files> {
     id: u64,
     shard: u16,
     reader: CheckpointReader<F>,
-    /// Behind the checkpoint come the settled payments, from this one on; `None`: no more.
+    /// Sequence of the next settled payment to send after the checkpoint; `None`: no more.
     next: Option<u64>,
 }
 
@@ -81,14 +81,14 @@ struct Coming<F: Files> {
     rows: Rows,
 }
 
-/// See the module.
+/// The job runner of the snapshot thread.
 pub(in crate::worker) struct Handling<F: Files> {
     checkpoints: Checkpoints<F>,
     engines: Vec<EngineConfig>,
     history: Arc<dyn History>,
     sent: BTreeMap<u8, Sent<F>>,
     coming: BTreeMap<u8, Coming<F>>,
-    /// Says that a state is durable before it is.
+    /// Reports a snapshot as durable before it is.
     #[cfg(test)]
     pub(in crate::worker) hasty: bool,
     #[cfg(test)]
@@ -141,7 +141,7 @@ impl<F: Files> Handling<F> {
         self.abandon(from.site);
         let engine = self.engines.iter().find(|engine| engine.shard == shard);
         let engine = engine.ok_or("a shard that is not served here")?.clone();
-        // Its log need not lead there.
+        // The local log need not lead up to this snapshot.
         let base = Base { received: true, ..base };
         // This site may be writing its own checkpoint of the same block.
         let created = self.checkpoints.create_beside(base.checkpoint(shard), &base.note());
@@ -167,7 +167,7 @@ impl<F: Files> Handling<F> {
         Some(coming.take(chunk))
     }
 
-    /// Makes the state durable: from here on it is what this site has.
+    /// Makes the snapshot durable. From here on it is this site's state.
     fn finish(&mut self, from: Which) -> Option<Result<(Box<Engine>, u64), String>> {
         self.coming(from)?;
         let Coming { base, writer, restore, rows, .. } = self.coming.remove(&from.site)?;
@@ -190,8 +190,8 @@ impl<F: Files> Handling<F> {
 }
 
 impl<F: Files> Sent<F> {
-    /// The next settled payments, which this site's store has for the checkpoint, or for a later
-    /// one: what changed them since stands in the log. An empty chunk: that was all.
+    /// Reads the next chunk of settled payments; an empty chunk is the last. The rows may belong to
+    /// a later checkpoint: the log holds the changes in between.
     fn chunk_of_rows(&mut self, history: &dyn History, since: u64) -> Result<Bytes, HistoryError> {
         let Some(from) = self.next else { return Ok(Bytes::new()) };
         let (chunk, next) = read_chunk(history, self.shard, since, from)?;
@@ -210,7 +210,7 @@ impl<F: Files> Coming<F> {
     }
 }
 
-/// The engine of a state that came whole, and with all its settled payments.
+/// Builds the engine, and checks that the snapshot and its settled payments are complete.
 fn whole(
     base: &Base,
     restore: Restore,
@@ -259,7 +259,7 @@ impl<F: Files> Runner for Handling<F> {
             Job::Take { from, chunk } => match self.take(from, &chunk)? {
                 Ok(()) => Some(Done::Taken { from }),
                 Err(why) => {
-                    // Gives back the space, of which there may be none.
+                    // Frees the file's space: the disk may be full.
                     self.abandon(from.site);
                     Some(Done::NotTaken { from, why })
                 }

@@ -1,18 +1,18 @@
-//! States on their way between sites: for a site whose log ends before its
-//! leader's begins, which has been away for long or has just been added.
+//! Snapshot transfer, for a follower whose log ends before the leader's begins because it was away
+//! for long or has just been added.
 //!
-//! The leader's newest checkpoint travels in bounded chunks on a stream of its own
-//! at the lowest priority, so that neither blocks nor other sites wait for it. The
-//! other side writes it to a checkpoint file of its own and builds the engine
-//! meanwhile, both on a thread; when the file is durable the consensus library
-//! is told, the log begins anew, and the engine takes the place of the old one.
+//! The leader sends its newest checkpoint in bounded chunks on a separate stream at the lowest
+//! priority, so that it delays neither blocks nor other sites. A thread at the receiver writes the
+//! chunks to a checkpoint file and builds the engine from them. When the file is durable, the
+//! worker tells the consensus library, the log restarts at the snapshot, and the new engine
+//! replaces the old one.
 //!
 //! | file | what |
 //! |---|---|
-//! | `packet` | what travels, as bytes |
+//! | `packet` | the wire format |
 //! | `sender`, `receiver` | both ends |
 //! | `repair` | settled payments alone, for a site that has lost them |
-//! | `handling` | what the thread does: files and engines |
+//! | `handling` | the thread's jobs: files and engines |
 
 mod handling;
 mod packet;
@@ -46,29 +46,29 @@ use receiver::{Arrived, Receiver};
 use repair::{Repair, can_fill};
 use sender::Sender;
 
-/// Orders that may wait for the thread: 256 KiB each at most.
+/// Jobs that may wait for the thread: 256 KiB each at most.
 const ORDERS_MAX: usize = 32;
 /// Shards that may wait for their turn to be sent to a site.
 const QUEUED_PER_SITE: usize = 4096;
 
-/// The thread, the way to the other sites, and the figures.
+/// The job queue, the routes to the other sites, and the metrics.
 pub(super) struct Clerk<F: Files> {
     jobs: JobQueue<Handling<F>>,
-    /// Orders that must not be forgotten, few and small.
+    /// Jobs that must not be dropped and wait for room in the queue. They are few and small.
     owed: VecDeque<Job>,
     cluster_view: Arc<ClusterView>,
     metrics: Arc<Metrics>,
-    /// Numbers of snapshots begin here: those of another life are below.
+    /// The first transfer number. Earlier runs of the process used lower ones.
     first_id: u64,
 }
 
 impl<F: Files> Clerk<F> {
-    /// Hands an order in; `false` when there is no room.
+    /// Submits a job; `false` if the queue is full.
     fn order(&mut self, order: Job) -> bool {
         self.owed.is_empty() && self.jobs.offer(order).is_ok()
     }
 
-    /// Hands an order in, later if there is no room now.
+    /// Submits a job, or keeps it until the queue has room.
     fn must(&mut self, order: Job) {
         self.owed.push_back(order);
         self.pay();
@@ -82,7 +82,7 @@ impl<F: Files> Clerk<F> {
         }
     }
 
-    /// Sends a packet. What is lost is sent again.
+    /// Sends a packet. The transfer resends lost packets.
     fn post(&self, site: u8, packet: &SnapshotPacket) {
         if let Some(route) = self.cluster_view.route(site) {
             route.offer_state(packet.encode());
@@ -96,7 +96,7 @@ pub(super) struct Snapshots<F: Files = DirFiles> {
     sender: Sender,
     receiver: Receiver,
     repair: Repair,
-    /// What has come and was not looked at yet.
+    /// Received packets that are not processed yet.
     packets: VecDeque<(u8, SnapshotPacket)>,
 }
 
@@ -104,7 +104,7 @@ impl Snapshots {
     /// Starts the thread. It ends with the worker.
     ///
     /// # Errors
-    /// No thread can be had.
+    /// A thread cannot be spawned.
     pub(super) fn start(
         log: &Log,
         exchange: &Arc<Exchange>,
@@ -138,8 +138,8 @@ impl<F: Files> Snapshots<F> {
         }
     }
 
-    /// Snapshots whose orders the harness carries out; `hasty` ones count before
-    /// they are durable.
+    /// Snapshots without a thread: the test harness runs the jobs. With `hasty`, a snapshot is
+    /// reported as durable before it is.
     #[cfg(test)]
     pub(super) fn here<D: Disk<Files = F>>(
         log: &Log<D>,
@@ -154,21 +154,20 @@ impl<F: Files> Snapshots<F> {
         Self::over(JobQueue::here(handling, ORDERS_MAX), cluster_view, metrics, history)
     }
 
-    /// What the harness works off.
+    /// The job queue, for the test harness.
     #[cfg(test)]
     pub(super) fn jobs(&mut self) -> &mut JobQueue<Handling<F>> {
         &mut self.clerk.jobs
     }
 
-    /// Followers of a shard need its state.
+    /// Queues snapshots for the shard's followers that need one.
     pub(super) fn wanted(&mut self, at: usize, shard: &mut Shard) {
         for sending in std::mem::take(&mut shard.wants.sendings) {
             self.sender.wanted(at, sending, shard);
         }
     }
 
-    /// A packet has come. Gives back what the other site tells of itself, if
-    /// that is in it.
+    /// Takes a received packet. Returns the other site's announcement, if the packet is one.
     ///
     /// # Errors
     /// [`Unreadable`].
@@ -180,10 +179,10 @@ impl<F: Files> Snapshots<F> {
         Ok(None)
     }
 
-    /// One turn's share.
+    /// Does one turn's work.
     ///
     /// # Errors
-    /// [`WorkerError`] where an engine cannot go on with what consensus hands out.
+    /// [`WorkerError`] if an engine cannot apply a step from consensus.
     pub(super) fn run<D: Disk<Files = F>>(
         &mut self,
         shards: &mut [Shard],
@@ -202,15 +201,15 @@ impl<F: Files> Snapshots<F> {
             }
         }
         self.receiver.run(shards, space, &mut self.clerk, now.mono_us);
-        // A state that comes fills the gap itself.
+        // An incoming snapshot fills the gap itself.
         let waits = |at| space != Space::Ok || self.receiver.held().any(|held| held == at);
         self.repair.run(shards, waits, &self.clerk, now.mono_us);
         let last = |at| checkpoints.last(at);
         self.sender.run(shards, last, &mut self.clerk, now.mono_us);
-        // A long transfer must not keep new payments in memory: the next one brings only the rest.
+        // A long transfer must not pin new payments in memory. A retry sends only the rest.
         let sent = self.sender.held(now.mono_us);
         let sent = sent.filter(|at| !shards[*at].engine.has_many_unstored());
-        // A state that comes brings newer settled payments than this site would write itself.
+        // An incoming snapshot has newer settled payments than a local checkpoint would write.
         checkpoints.hold(sent.chain(self.receiver.held()));
         Ok(())
     }
@@ -226,7 +225,7 @@ impl<F: Files> Snapshots<F> {
         for (site, SnapshotPacket { shard, id, body }) in self.packets.drain(..) {
             let (which, at) = (Which { site, id }, usize::from(shard));
             match body {
-                // Announced again, when the shard's own state is written.
+                // Ignored while the shard's own checkpoint is being written. The sender repeats it.
                 Body::Begin { .. } if checkpoints.writes(at) => {}
                 Body::Begin { term, base, bytes } => {
                     let index = checkpoints.last(at).index;
@@ -247,7 +246,7 @@ impl<F: Files> Snapshots<F> {
                     self.repair.came(which, (from, next), chunk, clerk)
                 }
                 Body::Refused => self.sender.refused(which, shards, clerk, now_us),
-                // Taken out before.
+                // Handled in `receive`.
                 Body::Able(_) => {}
             }
         }

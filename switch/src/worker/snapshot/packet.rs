@@ -1,5 +1,5 @@
-//! What travels between sites beside the replica messages: a state that is sent, and
-//! what a site can read. One message for each packet, little endian, fixed layout.
+//! The wire format of snapshot transfers and format level announcements between sites. One message
+//! per packet, little endian, fixed layout.
 //!
 //! | at | field | type |
 //! |---|---|---|
@@ -50,31 +50,31 @@ pub(super) struct SnapshotPacket {
     pub(super) body: Body,
 }
 
-/// What it says.
+/// The message in a packet.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Body {
-    /// A state comes, of this many bytes.
+    /// Announces a snapshot of this many bytes.
     Begin { term: u64, base: Base, bytes: u64 },
-    /// A part of it; empty: that was all.
+    /// A snapshot chunk. An empty one is the last.
     Chunk { number: u32, bytes: Bytes },
-    /// So many chunks were taken. Payments that were settled at block `since` need not come.
+    /// Acknowledges `chunks` chunks. Payments that were settled at block `since` need not be sent.
     Taken { chunks: u32, since: u64 },
-    /// The sender's history lacks this, from a sequence on.
+    /// Asks for the rows of a gap in the sender's history, starting at sequence `from`.
     Want { gap: Gap, from: u64 },
-    /// A part of it.
+    /// A chunk of those rows.
     Rows { from: u64, next: Option<u64>, chunk: Bytes },
-    /// Not this one, or not any more.
+    /// The receiver refuses or has dropped the transfer.
     Refused,
-    /// What the sender can do.
+    /// The sender's readable level and clock.
     Able(Able),
 }
 
-/// What a site tells of itself.
+/// A site's announcement about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::worker) struct Able {
     /// The highest format level that it can read.
     pub(in crate::worker) level: u16,
-    /// What its clock says, Unix milliseconds; 0: it does not tell.
+    /// The site's clock, Unix milliseconds; 0: not given.
     pub(in crate::worker) wall_ms: u64,
 }
 
@@ -82,13 +82,13 @@ pub(in crate::worker) struct Able {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::worker) struct Unreadable;
 
-/// Whether a packet of another site is one of these.
+/// Whether a packet from another site is a [`SnapshotPacket`].
 pub(in crate::worker) fn is_snapshot(packet: &[u8]) -> bool {
     packet.get(KIND_AT).is_some_and(|kind| *kind >= BEGIN)
 }
 
 impl Able {
-    /// As a packet.
+    /// Encodes the announcement as a packet.
     pub(in crate::worker) fn packet(self) -> Vec<u8> {
         SnapshotPacket { shard: 0, id: 0, body: Body::Able(self) }.encode()
     }

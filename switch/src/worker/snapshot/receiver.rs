@@ -1,9 +1,9 @@
-//! States that come from the leaders of shards whose log begins behind ours.
+//! Receives snapshots from leaders whose log begins after this site's log ends.
 //!
-//! One at a time and site. A chunk is taken in its turn and acknowledged when it
-//! was carried out, so that what waits is bounded by the sender's window, and in
-//! any case by the job queue. A state that a newer one of the same site replaces, that
-//! nobody goes on with or that does not check out is dropped.
+//! There is one transfer per site at a time. Chunks are accepted in order and acknowledged once
+//! stored, so the sender's window bounds the backlog, and the job queue does in any case. A
+//! snapshot is dropped if a newer one from the same site replaces it, if it stalls, or if it is
+//! invalid.
 
 use bytes::Bytes;
 use storage::Space;
@@ -18,36 +18,36 @@ use crate::replica::Base;
 use crate::worker::rows::is_rows;
 use crate::worker::shard::Shard;
 
-/// Longest state that is taken, bytes.
+/// Largest accepted snapshot, bytes.
 const STATE_BYTES_MAX: u64 = 1 << 40;
-/// Nothing came for this long: it is dropped, microseconds.
+/// A transfer is dropped after this long without a packet, microseconds.
 const STALE_US: u64 = 30_000_000;
 
-/// A state that comes.
+/// An incoming snapshot.
 struct Incoming {
     id: u64,
     at: usize,
     shard: u16,
     term: u64,
     base: Base,
-    /// What it may still bring, bytes.
+    /// Announced bytes that have not arrived yet.
     left: u64,
-    /// Chunks handed to the job queue, and carried out.
+    /// Chunks passed to the job queue, and chunks stored.
     ordered: u32,
     taken: u32,
     heard_us: u64,
 }
 
-/// What a site sends.
+/// The transfers from one site.
 #[derive(Default)]
 struct Lane {
     active: Option<Incoming>,
-    /// The last one that was taken whole, and its chunks: its sender may not have
-    /// heard of it.
+    /// The number and chunk count of the last completed transfer. The sender may have missed the
+    /// acknowledgement.
     whole: Option<(u64, u32)>,
 }
 
-/// A state that is durable here.
+/// A received snapshot that is durable at this site.
 pub(super) struct Arrived {
     pub(super) at: usize,
     pub(super) from: u64,
@@ -57,11 +57,11 @@ pub(super) struct Arrived {
     pub(super) bytes: u64,
 }
 
-/// See the module.
+/// The receiving end of snapshot transfers.
 pub(super) struct Receiver {
     /// By site - 1.
     lanes: Vec<Lane>,
-    /// Transfers that the thread may write something of yet, and the places of their shards.
+    /// Transfers that the thread may still write to, and the positions of their shards.
     written: Vec<(Which, usize)>,
 }
 
@@ -70,12 +70,12 @@ impl Receiver {
         Self { lanes: (0..sites).map(|_| Lane::default()).collect(), written: Vec::new() }
     }
 
-    /// Places of the shards that states come for.
+    /// Positions of the shards that are receiving a snapshot.
     pub(super) fn held(&self) -> impl Iterator<Item = usize> + '_ {
         self.written.iter().map(|(_, at)| *at)
     }
 
-    /// Nothing of a transfer is written any more.
+    /// Notes that the thread has stopped writing for a transfer.
     pub(super) fn ended(&mut self, from: Which) {
         self.written.retain(|(which, _)| *which != from);
     }
@@ -88,8 +88,8 @@ impl Receiver {
         self.lane(which.site)?.active.as_mut().filter(|coming| coming.id == which.id)
     }
 
-    /// Drops what nobody goes on with, what another leader will send again, and
-    /// everything when the disk has no room but for the log.
+    /// Drops stalled transfers and those of an earlier term. Drops all transfers when the disk has
+    /// room only for the log.
     pub(super) fn run<F: Files>(
         &mut self,
         shards: &[Shard],
@@ -110,7 +110,7 @@ impl Receiver {
         }
     }
 
-    /// A state is announced. The history is whole up to the block `since`.
+    /// Handles the announcement of a snapshot. The local history is complete up to block `since`.
     #[expect(clippy::too_many_arguments, reason = "an announcement, and who judges it")]
     pub(super) fn begin<F: Files>(
         &mut self,
@@ -125,7 +125,7 @@ impl Receiver {
         let answer =
             |chunks| SnapshotPacket { shard, id: from.id, body: Body::Taken { chunks, since } };
         if let Some(coming) = self.active(from) {
-            // Sent again: its answer was lost.
+            // A repeated announcement: the answer was lost.
             coming.heard_us = now_us;
             let taken = coming.taken;
             return clerk.post(from.site, &answer(taken));
@@ -143,12 +143,12 @@ impl Receiver {
             }
             return clerk.post(from.site, &refused(shard, from));
         };
-        // A newer one of the same site takes its place.
+        // A newer snapshot from the same site replaces the active one.
         if let Some(coming) = self.lane(from.site).and_then(|lane| lane.active.take()) {
             clerk.must(Job::Drop { from: Which { id: coming.id, ..from } });
         }
         if !clerk.order(Job::Receive { from, shard, base }) {
-            // It will be announced again.
+            // The sender will announce it again.
             return;
         }
         self.written.push((from, at));
@@ -164,13 +164,13 @@ impl Receiver {
         clerk.post(from.site, &answer(0));
     }
 
-    /// Whether another site already sends a state of the shard.
+    /// Whether another site is already sending a snapshot of the shard.
     fn is_coming(&self, at: usize, site: u8) -> bool {
         let mut lanes = (1..).zip(&self.lanes).filter(|(other, _)| *other != site);
         lanes.any(|(_, lane)| lane.active.as_ref().is_some_and(|coming| coming.at == at))
     }
 
-    /// A chunk has come.
+    /// Handles a received chunk.
     pub(super) fn chunk<F: Files>(
         &mut self,
         from: Which,
@@ -185,7 +185,7 @@ impl Receiver {
         let Some(coming) = self.active(from) else {
             return match whole.filter(|(id, _)| *id == from.id) {
                 Some((_, chunks)) => clerk.post(from.site, &taken(chunks)),
-                // Of another life of this process, or dropped.
+                // The transfer was dropped, or belongs to an earlier run of this process.
                 None => clerk.post(from.site, &refused(shard, from)),
             };
         };
@@ -195,10 +195,10 @@ impl Receiver {
             return clerk.post(from.site, &taken(chunks));
         }
         if number > coming.ordered {
-            // The one before was lost, and is sent again.
+            // An earlier chunk was lost, and the sender will resend it.
             return;
         }
-        // Settled payments come on top of the state.
+        // Settled payments do not count towards the announced size.
         let bytes = if is_rows(&chunk) { 0 } else { chunk.len() as u64 };
         let Some(left) = coming.left.checked_sub(bytes) else {
             return self.give_up(from, "it is longer than announced", clerk);
@@ -211,7 +211,7 @@ impl Receiver {
         }
     }
 
-    /// A chunk was carried out.
+    /// Acknowledges a stored chunk.
     pub(super) fn taken<F: Files>(&mut self, from: Which, clerk: &mut Clerk<F>) {
         let Some(coming) = self.active(from) else { return };
         coming.taken += 1;
@@ -222,7 +222,7 @@ impl Receiver {
         );
     }
 
-    /// All of it is durable.
+    /// Completes a transfer whose snapshot is durable.
     pub(super) fn received<F: Files>(
         &mut self,
         from: Which,
@@ -238,7 +238,7 @@ impl Receiver {
         Some(Arrived { at, from: u64::from(from.site), term, base, engine, bytes })
     }
 
-    /// It cannot be used.
+    /// Drops an unusable snapshot and tells the sender.
     pub(super) fn give_up<F: Files>(&mut self, from: Which, why: &str, clerk: &mut Clerk<F>) {
         if self.active(from).is_none() {
             return;

@@ -1,9 +1,9 @@
 //! A history that is gone, or older than the checkpoints, is copied from the other sites.
 //!
-//! The site asks for one chunk of a shard after the other. Any site answers whose history is whole
-//! up to the gap's end, and remembers nothing of it. So a site that is silent, or cannot read a
-//! part, is passed over in the middle of a shard. Rows that are ahead of this site do no harm: it
-//! leads only once it has applied the records that changed them.
+//! The site requests a shard's chunks one by one. Any site whose history is complete up to the
+//! gap's end can answer, and keeps no state for the transfer. So the requester can switch sites in
+//! the middle of a shard when one is silent or cannot read a part. Rows that are ahead of this site
+//! do no harm: it leads only once it has applied the records that changed them.
 //!
 //! Tested under the seeds of the simulation, and by `tests/it/snapshot.rs`.
 
@@ -38,19 +38,19 @@ struct Transfer {
     /// The sequence to ask for.
     from: u64,
     stage: Stage,
-    /// When the stage has taken too long.
+    /// Deadline of the current stage.
     due_us: u64,
 }
 
 enum Stage {
     Asking(Rows),
     Writing,
-    /// All rows have come. A payment that was open again at the other site comes with the log.
+    /// All rows have arrived. A payment that was reopened at the other site arrives with the log.
     Counting,
     Failed,
 }
 
-/// See the module.
+/// Fills the gaps in this site's history from other sites.
 pub(super) struct Repair {
     history: Arc<dyn History>,
     transfers: Vec<Transfer>,
@@ -62,13 +62,13 @@ impl Repair {
         Self { history: Arc::clone(history), transfers: Vec::new(), last_id: 0 }
     }
 
-    /// The block up to which the history has a shard's payments, beside its newest checkpoint.
+    /// The block up to which the shard's history is complete, at most its newest checkpoint.
     pub(super) fn whole_until(&self, shard: &Shard, checkpoint: u64) -> u64 {
         let covered = self.history.extent(shard.replica.shard()).covered.min(checkpoint);
         shard.gap.map_or(covered, |gap| gap.since.min(covered))
     }
 
-    /// Moves the copies on, but for those of shards that `waits`.
+    /// Advances the copies, except for shards for which `waits` is true.
     pub(super) fn run<F: Files>(
         &mut self,
         shards: &mut [Shard],
@@ -112,7 +112,7 @@ impl Repair {
         }
     }
 
-    /// The thread has taken a chunk.
+    /// Continues after the thread has stored a chunk.
     pub(super) fn written<F: Files>(
         &mut self,
         id: u64,
@@ -137,7 +137,7 @@ impl Repair {
 }
 
 impl Transfer {
-    /// `false` when it is over.
+    /// Advances the copy; `false` when it has ended.
     fn go_on<F: Files>(
         &mut self,
         shard: &mut Shard,
@@ -179,7 +179,7 @@ impl Transfer {
     }
 }
 
-/// Whether this site has what another one lacks. If it has that in memory, it writes it down.
+/// Whether this site can fill another's gap. Requests a checkpoint if the rows are only in memory.
 pub(super) fn can_fill<D: Disk>(
     gap: Gap,
     shard: &mut Shard,

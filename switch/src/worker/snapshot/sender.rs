@@ -1,9 +1,9 @@
-//! States on their way to sites whose log ends before ours begins.
+//! Sends snapshots to sites whose log ends before this site's log begins.
 //!
-//! One at a time and site, in chunks, of which [`WINDOW`] at most are on their way:
-//! they are kept until they are taken, and sent again when nothing is heard. The
-//! library is told of a state that does not get through, probes the follower
-//! and asks for the newest state if it is still needed.
+//! There is one transfer per site at a time, with at most [`WINDOW`] chunks in flight. Chunks are
+//! kept until they are acknowledged, and resent after a time-out. If a transfer fails, the
+//! consensus library is told. It probes the follower and asks for the newest snapshot if one is
+//! still needed.
 
 use std::collections::VecDeque;
 
@@ -18,16 +18,16 @@ use crate::worker::checkpoint::Last;
 use crate::worker::shard::Shard;
 use storage::disk::Files;
 
-/// Slices on their way.
+/// Maximum number of chunks in flight.
 const WINDOW: u32 = 4;
-/// What was not taken after this long is sent again, microseconds.
+/// Unacknowledged chunks are resent after this long, microseconds.
 const RESEND_US: u64 = 300_000;
-/// After this long without a sign the transfer is given up, microseconds.
+/// A transfer is abandoned after this long without an answer, microseconds.
 const STALE_US: u64 = 5_000_000;
 /// Wait after a refusal, microseconds.
 const REFUSED_US: u64 = 1_000_000;
-/// A checkpoint on its way is not replaced, nor the log behind it given up,
-/// for this long at most, microseconds.
+/// Longest time for which a transfer keeps its checkpoint from being replaced and the log after it
+/// from being compacted, microseconds.
 const HOLD_MAX_US: u64 = 600_000_000;
 
 /// A transfer under way.
@@ -37,16 +37,16 @@ struct Outgoing {
     sending: Sending,
     id: u64,
     bytes: u64,
-    /// Not taken yet, oldest first.
+    /// Unacknowledged chunks, oldest first.
     kept: VecDeque<(u32, Bytes)>,
     /// The other side has answered.
     heard: bool,
-    /// Its history is whole up to this block.
+    /// The receiver's history is complete up to this block.
     since: u64,
-    /// Slices asked of the reader, and got from it.
+    /// Chunks requested from the reader, and chunks read.
     asked: u32,
     read: u32,
-    /// Slices taken by the other side.
+    /// Chunks acknowledged by the receiver.
     taken: u32,
     /// The last chunk was read.
     whole: bool,
@@ -56,16 +56,16 @@ struct Outgoing {
     heard_us: u64,
 }
 
-/// The way to one site.
+/// The transfers to one site.
 #[derive(Default)]
 struct Lane {
     active: Option<Outgoing>,
     waiting: VecDeque<(usize, Sending)>,
-    /// After a refusal: the reason, a full disk say, may last.
+    /// End of the pause after a refusal, whose cause (a full disk, say) may last.
     rests_until_us: u64,
 }
 
-/// See the module.
+/// The sending end of snapshot transfers.
 pub(super) struct Sender {
     /// By site - 1.
     lanes: Vec<Lane>,
@@ -81,7 +81,7 @@ impl Sender {
         self.lanes.get_mut(usize::from(site).checked_sub(1)?)
     }
 
-    /// A follower of this shard needs a state.
+    /// Queues a snapshot for a follower of this shard.
     pub(super) fn wanted(&mut self, at: usize, sending: Sending, shard: &mut Shard) {
         let lane = u8::try_from(sending.site).ok().and_then(|site| self.lane(site));
         let Some(lane) = lane else { return };
@@ -92,14 +92,14 @@ impl Sender {
         lane.waiting.push_back((at, sending));
     }
 
-    /// Places of the shards whose checkpoints must stay.
+    /// Positions of the shards whose checkpoints must be kept.
     pub(super) fn held(&self, now_us: u64) -> impl Iterator<Item = usize> + '_ {
         let active = self.lanes.iter().filter_map(|lane| lane.active.as_ref());
         let held = active.filter(move |out| now_us.saturating_sub(out.begun_us) < HOLD_MAX_US);
         held.map(|out| out.at)
     }
 
-    /// Moves every transfer on; `last` tells the newest checkpoint of a shard.
+    /// Advances every transfer. `last` returns a shard's newest checkpoint.
     pub(super) fn run<F: Files>(
         &mut self,
         shards: &mut [Shard],
@@ -144,7 +144,7 @@ impl Sender {
         let is_newest = found.index == index;
         if !is_newest || shard.gap.is_some() || !clerk.order(Job::Open { to, shard: number, index })
         {
-            // It was replaced while it waited, its settled payments are missing, or the thread is busy.
+            // The checkpoint was replaced, its settled payments are missing, or the thread is busy.
             return shard.replica.not_sent(&sending);
         }
         info!(shard = number, "shard {number}: the state at block {index} goes to site {site}");
@@ -201,12 +201,12 @@ impl Sender {
         clerk: &mut Clerk<F>,
         now_us: u64,
     ) {
-        // Asked for ahead, before the end was known.
+        // Ignores read-ahead past the last chunk.
         let Some(out) = self.active(to).filter(|out| !out.whole) else { return };
         let number = out.read;
         out.read += 1;
         out.whole = chunk.is_empty();
-        // While our own disk was read nothing could be heard.
+        // Time spent reading the local disk does not count as the receiver's silence.
         (out.sent_us, out.heard_us) = (now_us, now_us);
         clerk.post(to.site, &out.chunk(number, chunk.clone()));
         out.kept.push_back((number, chunk));
@@ -229,14 +229,14 @@ impl Sender {
         self.end(to.site, shards, clerk, why);
     }
 
-    /// The other side has taken so many chunks.
+    /// Handles the receiver's acknowledgement of `chunks` chunks.
     pub(super) fn taken(&mut self, to: Which, chunks: u32, since: u64, now_us: u64) {
         let Some(out) = self.active(to) else { return };
         if !out.heard {
             (out.heard, out.since) = (true, since);
         }
-        // With all of it there only the library's own answer counts as a sign: should
-        // that be lost, the state is offered once more.
+        // After the last chunk only the consensus library's own answer counts as progress. If that
+        // answer is lost, the snapshot is offered again.
         if !out.is_taken() {
             out.heard_us = now_us;
         }
@@ -247,7 +247,7 @@ impl Sender {
         }
     }
 
-    /// The other side does not want it, or does not know of it.
+    /// The receiver refuses the transfer or does not know it.
     pub(super) fn refused<F: Files>(
         &mut self,
         to: Which,
@@ -282,7 +282,7 @@ impl Outgoing {
         self.whole && self.taken == self.read
     }
 
-    /// Reads ahead, and sends again what got lost.
+    /// Reads ahead, and resends lost packets.
     fn go_on<F: Files>(
         &mut self,
         site: u8,
@@ -314,7 +314,7 @@ impl Outgoing {
         }
     }
 
-    /// It is there, or not needed any more, or lost.
+    /// Whether the snapshot has arrived, is no longer needed, or has timed out.
     fn is_over(&self, shards: &[Shard], now_us: u64) -> bool {
         let awaited = shards.get(self.at).is_some_and(|it| it.replica.awaits(&self.sending));
         let reads = self.asked > self.read && !self.whole;

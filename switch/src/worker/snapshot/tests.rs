@@ -14,7 +14,7 @@ use storage::{Closed, Frame, FrameKind, Settings, SimDisk};
 
 const INDEX: u64 = 5;
 
-/// Site 2, a follower with an empty log, and what it sends to site 1.
+/// Site 2, a follower with an empty log, and its packets to site 1.
 struct Scene {
     disk: SimDisk,
     log: Log<SimDisk>,
@@ -83,7 +83,7 @@ impl Scene {
         Body::Begin { term: 1, base, bytes }
     }
 
-    /// Site 1 sends this; everything is carried out; what is answered.
+    /// Delivers a packet from site 1, runs all jobs, and returns the answers.
     fn send(&mut self, id: u64, body: Body) -> Vec<Body> {
         let packet = Bytes::from(SnapshotPacket { shard: 0, id, body }.encode());
         assert_eq!(self.snapshots.receive(1, &packet), Ok(None));
@@ -118,8 +118,8 @@ fn log_settings() -> Settings {
     }
 }
 
-/// A site whose log begins anew behind a state of another one starts over: what it
-/// starts from, or why it does not.
+/// Restarts a site that has installed a snapshot. Returns the block that it starts from, or why the
+/// start fails.
 fn restarted(disk: &SimDisk, engine: &EngineConfig) -> Result<u64, String> {
     let settings = WorkerSettings {
         config: Default::default(),
@@ -198,7 +198,7 @@ fn what_does_not_fit_is_refused_and_leaves_nothing() {
     assert_eq!(scene.send(3, Scene::begin(1 << 20)), taken(0));
     assert_eq!(scene.chunk(3, 0, &state[0]), taken(1));
     assert_eq!(scene.chunk(3, 1, b""), [Body::Refused], "ends too early");
-    // A newer one takes the place of one that was not finished.
+    // A newer snapshot replaces an unfinished one.
     assert_eq!(scene.send(4, Scene::begin(1 << 20)), taken(0));
     assert_eq!(scene.send(5, Scene::begin(1 << 20)), taken(0));
     assert_eq!(scene.chunk(4, 0, &state[0]), [Body::Refused]);
@@ -209,9 +209,9 @@ fn what_does_not_fit_is_refused_and_leaves_nothing() {
     assert!(state.iter().all(|chunk| chunk.len() <= CHUNK_BYTES_MAX));
 }
 
-/// Until the site has written a checkpoint of its own, the received one is all there
-/// is: it gets a second with the next block, and when it is damaged before that the
-/// start says what to do instead of beginning from nothing.
+/// A received snapshot is the site's only checkpoint until it writes its own, which it does with
+/// the next block. If the snapshot is damaged before that, the start fails with instructions
+/// instead of beginning with an empty state.
 #[test]
 fn a_received_state_gets_a_second_soon_and_is_missed_loudly() {
     let mut scene = Scene::new();

@@ -6,8 +6,8 @@ use crate::queues::exchange::Listen;
 use crate::replica::{By, Stage};
 
 impl Cluster {
-    /// A site joins once the others have given up log that it would need, and now and then
-    /// one of them goes at about the same time.
+    /// A site joins after the others have compacted the log that it would need. Sometimes one of
+    /// them leaves at about the same time.
     pub(super) fn plan_changes(&mut self, joins: u8) {
         let at = self.random.between(2 * SECOND, 4 * SECOND);
         self.seeking += 1;
@@ -20,7 +20,7 @@ impl Cluster {
         }
     }
 
-    /// Asks the leader of every shard for the next step, until all say that it is so.
+    /// Asks every shard's leader for the next step, until all report the change as done.
     pub(super) fn seek(&mut self, site: u8, member: bool) {
         let mut all = true;
         for shard in 0..usize::from(self.setup.shards) {
@@ -46,8 +46,8 @@ impl Cluster {
         }
     }
 
-    /// Who leads a shard, at this place in the sites' lists; of several who think so, the
-    /// one of the latest term.
+    /// The leader of the shard at this position. If several sites claim to lead, the one with the
+    /// latest term.
     pub(super) fn leader_of(&self, shard: usize) -> Option<u8> {
         let leads = self.sites.iter().filter_map(|site| {
             let replica = &site.process.as_ref()?.worker.shards[shard].replica;

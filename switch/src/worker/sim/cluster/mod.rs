@@ -32,7 +32,7 @@ use crate::replica::Wanted;
 const PATIENCE_FOR_ALL_US: u64 = 40 * SECOND;
 const CALLS: u64 = 90;
 
-/// What happens next.
+/// An event on the agenda.
 enum Event {
     /// A site's turn, if it is still the one that is planned.
     Turn(u8, u64),
@@ -60,7 +60,7 @@ enum Event {
         correlation: u64,
         body: Box<ReplyBody>,
     },
-    /// A subscriber takes an event over.
+    /// A subscriber acknowledges an event.
     Taken {
         site: u8,
         life: u32,
@@ -105,13 +105,13 @@ enum Event {
         wanted: Wanted,
         entries: Vec<Entry>,
     },
-    /// One order beside the log is carried out.
+    /// One background job runs.
     Work {
         site: u8,
         life: u32,
     },
     Boot(u8),
-    /// An operator wants a site to be a member, or none; again and again until it is so.
+    /// An operator adds or removes a member, and retries until that is done.
     Seek {
         site: u8,
         member: bool,
@@ -147,7 +147,7 @@ pub(super) struct Cluster {
     channels: Channels,
     down: BTreeMap<(u8, u16), u32>,
     clients: Clients,
-    /// Since when the operator has seen a payment in front of him.
+    /// Since when each payment has waited for the operator's decision.
     manual_since: BTreeMap<usize, u64>,
     checker: Checker,
     trace: Trace,
@@ -160,7 +160,7 @@ pub(super) struct Cluster {
     held_back: u64,
 }
 
-/// What a run was like.
+/// The statistics of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Summary {
     pub(super) trace: Trace,
@@ -170,9 +170,9 @@ pub(super) struct Summary {
     pub(super) terms: usize,
     pub(super) blocks: usize,
     pub(super) answers: u64,
-    /// States of other sites that a site went on from.
+    /// Snapshots that sites installed.
     pub(super) installed: u64,
-    /// Looks for payments that had left memory, perhaps.
+    /// History lookups for payments that may have left memory.
     pub(super) recalled: u64,
     /// Histories of shards that had to be copied.
     pub(super) gaps: usize,
@@ -240,8 +240,7 @@ impl Cluster {
         self.events.insert(self.made, event);
     }
 
-    /// Faults, then healing, then an end of everything; panics with what is
-    /// violated.
+    /// Runs faults, healing and the final settlement. Panics with any violated invariant.
     pub(super) fn run(mut self) -> Summary {
         self.run_until(HEAL_US);
         self.heal();
@@ -349,7 +348,7 @@ impl Cluster {
         }
     }
 
-    /// Whether everything has ended; else what has not.
+    /// `Ok` if everything has ended; otherwise names the unfinished work.
     fn settled(&self) -> Result<(), String> {
         for (shard, number) in (0..self.setup.shards).map(|shard| (usize::from(shard), shard)) {
             let last = self.checker.applied(number);
@@ -462,7 +461,7 @@ impl Cluster {
     }
 }
 
-/// Whether nothing is left to do for a leading engine; else what.
+/// `Ok` if a leading engine has no work left; otherwise its statistics.
 fn at_rest(stats: &Stats) -> Result<(), String> {
     let left = [stats.open, stats.proposed, stats.manual, stats.in_doubt, stats.outbox];
     let in_flight = stats.channels.iter().any(|channel| channel.in_flight > 0);

@@ -87,8 +87,7 @@ impl Cluster {
         }
     }
 
-    /// What clients do once an outcome is known: look at it from everywhere,
-    /// and want their money back.
+    /// Once an outcome is known, clients query it at every site and ask for refunds.
     pub(super) fn follow_up(&mut self, key: usize) {
         if !self.faults {
             return;
@@ -146,7 +145,7 @@ impl Cluster {
         out.admin.clear();
     }
 
-    /// What the network thread does with requests: they leave under the lease.
+    /// Sends channel requests only under the lease, as the network thread does.
     pub(super) fn let_go(&mut self, site: u8, sends: &[Send]) {
         let now_us = self.now();
         let at = &mut self.sites[usize::from(site) - 1];
@@ -232,8 +231,8 @@ impl Cluster {
         }
     }
 
-    /// An operator decides what is in front of him by the channel's ledger, once
-    /// nothing about it can be on its way any more.
+    /// An operator decides manual cases by the channel's ledger, once no message about them can
+    /// still be in flight.
     pub(super) fn operate(&mut self) {
         if self.setup.patient {
             return;

@@ -29,7 +29,7 @@ impl Cluster {
         if site.process.is_some() {
             return;
         }
-        // Always the same site: nothing brings back what a majority has lost.
+        // Always the same site, because data that a majority has lost cannot be recovered.
         let may_lose = number == 1 && self.setup.flaw.is_none() && self.faults;
         if may_lose && self.random.fork().percent(30) {
             site.history = crate::serve::testing::history();
@@ -59,8 +59,8 @@ impl Cluster {
         taken
     }
 
-    /// Something was handed in: the turn comes sooner, if the worker listens to that much at
-    /// least.
+    /// Brings the worker's next turn forward after new input, if its listen level is at least
+    /// `least`.
     pub(super) fn nudge(&mut self, site: u8, least: Listen) {
         let process = &self.sites[usize::from(site) - 1].process;
         if process.as_ref().is_some_and(|process| process.listens >= least) {
@@ -163,7 +163,7 @@ impl Cluster {
         }
     }
 
-    /// What the threads beside the worker have to do is done some time later.
+    /// Schedules the jobs of the worker's background threads for later.
     fn plan_work(&mut self, number: u8) {
         let site = &mut self.sites[usize::from(number) - 1];
         let life = site.life;
@@ -173,7 +173,7 @@ impl Cluster {
         }
     }
 
-    /// One order is carried out, or the process dies at some step of it.
+    /// Runs one job, or kills the process at some step of it.
     pub(super) fn work(&mut self, number: u8, life: u32) {
         let dies = self.faults && self.random.percent(1);
         let first_checkpoints = self.random.percent(50);
