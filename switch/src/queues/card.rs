@@ -57,7 +57,7 @@ mod tests {
             // Twelve digits and twenty, each with the right check digit.
             "411111111117",
             "41111111111111111115",
-            // Right, but no card begins so.
+            // The check digit is right, but no card starts with this digit.
             "1111111111111117",
             "9111111111111110",
             "tok_4111111111111111",

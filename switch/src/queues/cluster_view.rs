@@ -115,7 +115,7 @@ impl Queue {
     }
 }
 
-/// The way to one other site. "Our link" is the connection that this site dialled.
+/// The queues and link state for one other site. "Our link" is the connection this site dialled.
 pub struct Route {
     queues: [Queue; 5],
     dropped: AtomicU64,
@@ -194,12 +194,12 @@ impl Route {
         self.up.load(Ordering::Acquire)
     }
 
-    /// The site has told its clock.
+    /// Records how far the site's clock is ahead.
     pub fn set_clock(&self, ahead_ms: i64) {
         self.clock_ahead_ms.store(ahead_ms, Ordering::Relaxed);
     }
 
-    /// `None`: the site has not told its clock.
+    /// `None`: the site has not announced its clock.
     pub fn clock_ahead_ms(&self) -> Option<i64> {
         let ahead_ms = self.clock_ahead_ms.load(Ordering::Relaxed);
         (ahead_ms != NO_CLOCK && self.is_up()).then_some(ahead_ms)
@@ -242,7 +242,7 @@ pub struct ClusterView {
     leases: Vec<AtomicU64>,
     pub leaders_changed: Notify,
     changes: AtomicU64,
-    /// Sites whose process has ended since the last question, a bit each.
+    /// Sites whose process has ended since the last `take_gone`, a bit each.
     gone: AtomicU64,
 }
 
@@ -276,7 +276,7 @@ impl ClusterView {
         (1..=self.sites()).filter(|site| *site != self.site)
     }
 
-    /// `site` 0: none leads as far as this replica knows. Returns whether that is news.
+    /// `site` 0: this replica knows no leader. Returns whether the value changed.
     pub fn publish_leader(&self, shard: u16, term: u64, site: u8) -> bool {
         let Some(slot) = self.leaders.get(usize::from(shard)) else { return false };
         let value = term << 8 | u64::from(site);

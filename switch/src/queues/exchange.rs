@@ -53,7 +53,7 @@ pub enum Item {
     RaiseLevel(u64, ShortText),
     /// A command to the replica, which answers by itself; taken once.
     Reach(std::cell::Cell<Option<Reach>>),
-    /// A look at the engine for the admin API; taken once.
+    /// A closure that reads the engine for the admin API; taken once.
     Inspect(std::cell::Cell<Option<Look>>),
     /// The same, with this payment in memory. It is dropped when the payment cannot be read.
     InspectPayment(Wanted, std::cell::Cell<Option<Look>>),
@@ -202,7 +202,7 @@ impl Exchange {
 
     /// Hands a batch to the worker, or gives it back when the queue is full.
     pub fn push(&self, batch: Box<Batch>) -> Result<(), Box<Batch>> {
-        // Counted first: the worker must not take off what was not put on yet.
+        // Counted first, so that the worker never subtracts items before they were added.
         let items = batch.load();
         self.items.fetch_add(items, Ordering::Relaxed);
         if let Err(batch) = self.inbox.push(batch) {
@@ -235,7 +235,7 @@ impl Exchange {
         Some(packet)
     }
 
-    /// Wakes the worker if it sleeps and listens to that much at least.
+    /// Wakes the worker if it sleeps with a listen level of at least `least`.
     fn nudge(&self, least: Listen) {
         // Pairs with the fence in `park`: the worker sees the new item, or this thread sees that it
         // sleeps.
@@ -277,7 +277,7 @@ impl Exchange {
         }
     }
 
-    /// `false`: there is something already.
+    /// `false`: input is already waiting.
     fn falls_asleep(&self, listen: Listen) -> bool {
         if listen == Listen::Nothing {
             return true;
@@ -312,7 +312,7 @@ impl Exchange {
         drop(self.outbox_pool.push(out));
     }
 
-    /// Wakes the worker whatever it waits for.
+    /// Wakes the worker regardless of its listen level.
     pub fn wake(&self) {
         self.notify.wake();
     }

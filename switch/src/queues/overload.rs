@@ -21,16 +21,16 @@ pub struct LoadSettings {
     pub queue_delay_max_ms: u64,
 }
 
-/// Refusals are judged over so long, microseconds.
+/// Length of one span over which refusals are counted, microseconds.
 const SPAN_US: u64 = 100_000;
-/// So many spans in a row with many refusals are overload, not a burst.
+/// This many consecutive spans with many refusals count as overload, not as a burst.
 const SPANS: u8 = 3;
-/// One request in so many is many. A busy host keeps some waiting for a tenth of their time in
-/// every span: if any refusal counted, overload would never be over.
+/// "Many" means more than one request in this number. A busy host delays a few requests by a tenth
+/// of their time in every span: if any refusal counted, overload would never end.
 const MANY: u32 = 4;
 
-/// How long a request may wait for the network thread. In a burst that is all of its time but the
-/// quarter that log and channel need. In overload a queue gains nothing: a tenth keeps them busy.
+/// How long a request may wait for the network thread. In a burst: the callers' wait, less the
+/// quarter that log and channel need. In overload a queue gains nothing: a tenth keeps both busy.
 #[derive(Default)]
 struct Patience {
     /// How long callers wait, microseconds.
@@ -90,7 +90,7 @@ impl Load {
         self.outstanding.set(self.outstanding.get() + 1);
     }
 
-    /// So many requests were answered, or nobody waits for them any more.
+    /// Counts off requests that were answered or are no longer awaited.
     pub fn done(&self, requests: usize) {
         self.outstanding.set(self.outstanding.get().saturating_sub(requests));
     }
@@ -105,7 +105,7 @@ impl Load {
         self.outstanding.get() >= self.settings.outstanding_max
     }
 
-    /// Whether requests that were read so long ago are going to be refused.
+    /// Whether requests that were read `waited_us` ago will be refused.
     pub fn is_late(&self, waited_us: u64) -> bool {
         waited_us > self.patience.limit_us()
     }
@@ -114,7 +114,7 @@ impl Load {
     /// gateway: one with less than half an equal share gets a little more room, so that a busy
     /// gateway cannot starve the others.
     pub fn is_congested(&self, shard: u16, own: usize) -> bool {
-        // Another site's worker has room of its own.
+        // Another site's worker has its own limit.
         if self.cluster_view.sites() > 1
             && self.cluster_view.leader(shard) != self.cluster_view.site()
         {

@@ -10,16 +10,16 @@ use tokio::sync::Notify;
 const ARRIVALS_MAX: usize = 64;
 
 pub enum Arrival {
-    /// Requests for this site to carry out.
+    /// Requests for this site to execute.
     Forwards {
         from: u8,
-        /// Which of its connections. An earlier one's answers are worthless.
+        /// The sender's connection. Answers for an earlier connection are useless.
         link: u32,
         packet: Bytes,
     },
     /// Answers to requests of this site.
     Answers { from: u8, packet: Bytes },
-    /// A site's connection ended, and nobody waits for its answers.
+    /// A site's connection ended, so its requests need no answers.
     Closed { from: u8, link: u32 },
 }
 

@@ -181,7 +181,7 @@ fn is_forbidden(pay: &Pay<'_>, taken: bool, count: &Counter) -> bool {
     !taken
 }
 
-/// The caller's timestamp; 0: the request is unsigned, and anybody could have written it.
+/// The caller's timestamp; 0: the request is unsigned, so its timestamp is not trusted.
 fn signed_ms(auth: &Auth<'_>) -> u64 {
     if auth.signature.is_empty() { 0 } else { auth.timestamp_ms }
 }

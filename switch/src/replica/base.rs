@@ -1,4 +1,4 @@
-//! Where a state stands in its shard's log, as checkpoint files and other sites are told.
+//! The position of a snapshot in its shard's log, as stored in checkpoints and sent to other sites.
 
 use bytes::Bytes;
 use raft::eraftpb::Snapshot;
@@ -14,8 +14,8 @@ pub struct Base {
     pub term: u64,
     pub chain: [u8; 32],
     pub members: Members,
-    /// The state came from another site. This site's log need not lead to it and begins anew behind
-    /// it.
+    /// The snapshot came from another site. This site's log need not lead up to it, and restarts
+    /// after it.
     pub received: bool,
 }
 
@@ -31,8 +31,8 @@ impl Base {
         Checkpoint { shard, index: self.index, term: self.term, chain: self.chain }
     }
 
-    /// A file without a note is older than any change of members: `first` are its members. `None`:
-    /// no program writes such a note.
+    /// A file without a note predates any membership change, so `first` are its members. `None`:
+    /// the note is invalid.
     pub fn of(of: Checkpoint, note: Option<CheckpointNote>, first: &[u64]) -> Option<Self> {
         let Checkpoint { index, term, chain, .. } = of;
         let base = Self { index, term, chain, members: Members::new(first), received: false };

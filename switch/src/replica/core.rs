@@ -59,7 +59,7 @@ pub struct ReplicaConfig {
 pub enum Append {
     /// With its chain value. A change of members comes as its block.
     Block(Entry, [u8; 32]),
-    /// The shard's log begins anew behind a state.
+    /// The shard's log restarts after a snapshot.
     Base(Base),
     HardState(HardState),
     /// Ends the frames of a ticket: tell [`Replica::appended`] the position of the last one.
@@ -127,7 +127,7 @@ pub struct Replica {
     /// Bytes of the blocks in `tickets`.
     pub(super) undurable: usize,
     pub(super) durable: u64,
-    /// Messages that wait for nothing any more.
+    /// Messages that are ready to be sent.
     pub(super) released: Vec<Message>,
     pub(super) applied: u64,
     pub(super) applied_term: u64,
@@ -146,13 +146,13 @@ pub struct Replica {
     /// for the time-out.
     pub(super) eager_until: u64,
     spare: Vec<Vec<u8>>,
-    /// The log must be told this before anything else.
+    /// A base that must be appended to the log before any other frame.
     pub(super) anew: Option<Base>,
     /// A leader counts on blocks up to here that this log does not hold.
     forgotten: Option<u64>,
     pub(super) stall: Stall,
     pub(super) fitness: Fitness,
-    /// It takes no further blocks.
+    /// The replica accepts no further blocks.
     pub(super) is_full: bool,
     /// The site lacks part of the state.
     pub(super) incomplete: bool,
@@ -269,8 +269,8 @@ impl Replica {
     /// The leading site as far as this replica knows; 0: none.
     pub fn leader(&self) -> u64 {
         if self.is_leader() && !self.leads() || !self.members.contains(self.config.site) {
-            // Elected, but entries of earlier terms are not applied yet; or this is no member, and
-            // nobody would tell it of a new leader.
+            // Either this site is elected and has not yet applied the entries of earlier terms, or
+            // it is not a member and would not hear of a new leader.
             return 0;
         }
         self.node.raft.leader_id
@@ -285,7 +285,7 @@ impl Replica {
         self.applied
     }
 
-    /// Where the engine's state stands once all steps are carried out.
+    /// The position of the engine's state once all steps have run.
     pub fn base(&self) -> Option<Base> {
         let chain = self.node.store().chain_at(self.applied)?;
         let (index, term, members) = (self.applied, self.applied_term, self.members);
@@ -325,7 +325,7 @@ impl Replica {
         }
         let (first, site) = (self.first_served(), self.config.site);
         let others = self.node.raft.prs().iter().filter(|(id, _)| **id != site);
-        // A site that has not answered in this term tells nothing.
+        // The progress of a site that has not answered in this term is unknown.
         let beyond = others.filter(|(_, progress)| {
             let known = progress.matched > 0 && progress.matched + 1 < first;
             progress.state == ProgressState::Snapshot || known
@@ -336,8 +336,8 @@ impl Replica {
     pub fn may_propose(&self) -> bool {
         self.leads()
             && self.node.raft.lead_transferee.is_none()
-            // A leader on its way out only ends the change. A disk that belongs to no member would
-            // confirm any further block.
+            // A leader that is being removed only finishes the membership change. Otherwise a
+            // non-member's disk would confirm further blocks.
             && members::has(self.members.voters, self.config.site)
     }
 
@@ -422,7 +422,7 @@ impl Replica {
         }
     }
 
-    /// The follower has answered a probe without entries: what was sent before was lost.
+    /// Resends entries when a follower answers an empty probe, because the earlier ones were lost.
     fn send_after_question(&mut self, from: u64) {
         let last = self.last();
         let answers = self.is_leader() && members::has(self.asked, from);
@@ -436,9 +436,9 @@ impl Replica {
         }
     }
 
-    /// Whether a leader counts on more than this log holds. A leader names a site no commit index
-    /// that the site has not confirmed as durable in the same term. So the disk was set back, and
-    /// this log may have lost votes too.
+    /// Whether a leader counts on more than this log holds. A leader never sends a commit index
+    /// beyond the one that the follower confirmed as durable in the same term. So the disk was
+    /// rolled back, and this log may have lost votes too.
     fn forgets(&mut self, message: &Message) -> bool {
         let raft = &self.node.raft;
         if message.get_msg_type() == MessageType::MsgHeartbeat
@@ -447,7 +447,7 @@ impl Replica {
         {
             self.forgotten = Some(message.commit);
         }
-        // From then on the replica hears and promises nothing.
+        // From then on the replica ignores all messages and promises nothing.
         self.forgotten.is_some()
     }
 
@@ -495,7 +495,7 @@ impl Replica {
         }
         let (last, site) = (self.last(), self.config.site);
         for (id, progress) in self.node.raft.mut_prs().iter_mut() {
-            // A site that has not answered in this term tells nothing.
+            // The progress of a site that has not answered in this term is unknown.
             let behind =
                 progress.matched > 0 && progress.matched + placement::LAG_ENTRIES_MAX < last;
             // A window that holds more than the new bound would pass nothing until it is empty. If
@@ -528,7 +528,7 @@ impl Replica {
         self.node.mut_store().take_wanted()
     }
 
-    /// An empty list says that they cannot be read. The follower's next heartbeat asks again.
+    /// Takes entries read from disk. Empty: the read failed, and the next heartbeat retries it.
     pub fn fetched(&mut self, wanted: Wanted, entries: Vec<Entry>) {
         let some = !entries.is_empty();
         self.node.mut_store().put_fetched(wanted.from, entries);
@@ -537,10 +537,10 @@ impl Replica {
         }
     }
 
-    /// The log begins behind `index`, or with it.
+    /// Notes log compaction: the log starts at or after `index`.
     pub fn released(&mut self, index: u64) {
-        // Entries that are not applied yet are still needed here: a log that began anew behind a
-        // snapshot begins with one.
+        // Unapplied entries are still needed here, and a log that restarted after a snapshot begins
+        // with one.
         self.node.mut_store().compact(index.min(self.applied));
     }
 

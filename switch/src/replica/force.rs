@@ -1,7 +1,7 @@
 //! Forces new members when a majority is lost for good.
 //!
-//! The log of a survivor gets ordinary changes of members, committed by decree. Every reader of
-//! this log comes to the same members. Blocks whose commit was unknown become committed with them.
+//! A survivor's log gets ordinary membership changes, marked as committed without a vote. Every
+//! reader of this log derives the same members. Blocks of unknown status are committed with them.
 
 use raft::eraftpb::ConfChangeV2;
 
@@ -20,7 +20,7 @@ pub enum ForceError {
 }
 
 impl Recovering {
-    /// The frames after which this replica decides alone; none when it does already. They must be
+    /// The frames that make this replica the only voter; none if it already is. They must be
     /// durable before the replica starts again.
     pub fn force_alone(mut self, at_us: u64) -> Result<Vec<Append>, ForceError> {
         let (shard, site) = (self.config.shard, self.config.site);

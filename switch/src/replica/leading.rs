@@ -127,7 +127,7 @@ impl Replica {
         }
     }
 
-    /// Unwilling sites come after all others, and before a leader that cannot or must not lead.
+    /// Prefers willing sites. Picks an unwilling one only if this site cannot or must not lead.
     fn successor(&mut self, stuck: bool) -> Option<u64> {
         let (last, candidates) = (self.last(), self.candidates());
         let (site, tick) = (self.config.site, self.tick);

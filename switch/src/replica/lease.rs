@@ -15,7 +15,7 @@ use super::members::{Members, has, sites};
 
 pub(super) struct Lease {
     length_us: u64,
-    /// The latest mark given out. No mark that comes back can be younger.
+    /// The latest mark sent. No returned mark can be newer.
     given: u64,
     term: u64,
     /// The latest mark that each site gave back.
@@ -29,7 +29,7 @@ impl Lease {
         Self { length_us, given: 0, term: 0, back: [0; 64], heard: (0, 0, 0) }
     }
 
-    /// A message came in; `leader` leads in `term` after it.
+    /// Notes a received message. `leader` and `term` are the replica's values after it.
     pub(super) fn received(&mut self, head: &Head, site: u64, leader: u64, term: u64) {
         if head.term != term {
             return;
@@ -98,7 +98,7 @@ impl Lease {
     }
 }
 
-/// The parts of a message that outlive it: the library takes it over.
+/// The fields of a message that are needed after the library has consumed it.
 pub(super) struct Head {
     kind: MessageType,
     from: u64,

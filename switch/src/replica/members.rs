@@ -91,8 +91,8 @@ impl Members {
         Self { removed: (self.removed | gone) & !next.all(), ..next }
     }
 
-    /// The members after a change, by the library's rules. A change that does not fit changes
-    /// nothing, at every site alike.
+    /// The members after a change, by the library's rules. An invalid change has no effect, at
+    /// every site alike.
     #[must_use]
     pub fn after(&self, change: &ConfChangeV2) -> Self {
         let Some(tracker) = self.tracker() else { return *self };
@@ -136,7 +136,7 @@ impl Members {
         Some(tracker)
     }
 
-    /// `None`: they are so already.
+    /// The change that leads to these sets; `None`: they are already in force.
     pub(super) fn change_to(&self, voters: u64, learners: u64, by: By) -> Option<ConfChangeV2> {
         let steps = [
             (voters & !self.voters, ConfChangeType::AddNode),
@@ -151,8 +151,8 @@ impl Members {
             return None;
         }
         let mut change = ConfChangeV2::default();
-        // Only learners may change in one step. Voters always change through a joint majority, so
-        // that there is one way.
+        // Only learners may change in one step. Voters always change through joint consensus, so
+        // that there is a single code path.
         if voters != self.voters {
             change.set_transition(ConfChangeTransition::Implicit);
         }
@@ -171,7 +171,7 @@ impl Members {
         out
     }
 
-    /// `None`: the length is wrong, or the library would not have these sets.
+    /// `None`: the length is wrong, or the library would reject these sets.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; Self::LEN] = bytes.try_into().ok()?;
         let (words, [leave]) = bytes.as_chunks::<8>() else { return None };
@@ -230,7 +230,7 @@ pub(super) fn parse(data: &[u8]) -> Option<ConfChangeV2> {
     let whole = change.get_changes().len() <= SITES_MAX
         && change.get_changes().iter().all(legal)
         && By::decode(&change.context).is_some();
-    // Every site must keep the same, so only what the log can hold passes.
+    // Every site must store the same change, so it must survive the log's encoding.
     (whole && of_block(&block(&change)).as_ref() == Some(&change)).then_some(change)
 }
 

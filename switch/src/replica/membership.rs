@@ -34,12 +34,12 @@ pub enum ChangeError {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// The site is what it should be, and the change has ended.
+    /// The change is complete, and the site has the requested role.
     Done,
     Changing,
     /// The site has not confirmed that it can read the log's format level, and would stop there.
     CannotRead,
-    /// The site lacks so many blocks.
+    /// The site lacks this many blocks.
     Behind(u64),
     /// The site leads, and transfers leadership first.
     HandsOver,
@@ -164,7 +164,7 @@ impl Replica {
         has(self.witnesses(), self.config.site)
     }
 
-    /// Those of the configuration, and this site while it is incomplete.
+    /// The configured witnesses, and this site while it is incomplete.
     pub(super) fn witnesses(&self) -> u64 {
         mask(&self.config.witnesses) | if self.incomplete { mask(&[self.config.site]) } else { 0 }
     }
@@ -186,7 +186,7 @@ impl Replica {
         let held: Vec<_> = sites(before.voters | before.outgoing | before.learners)
             .filter_map(|site| Some((site, self.node.raft.prs().get(site)?.matched)))
             .collect();
-        // A change that does not fit changes nothing, at every site alike.
+        // An invalid change has no effect, at every site alike.
         if let Ok(state) = self.node.apply_conf_change(&change) {
             self.members = before.become_state(&state);
             self.node.mut_store().set_members(state);
@@ -221,7 +221,7 @@ impl Replica {
         }
     }
 
-    /// Nobody tells a former member of the next term, so it stops leading after its leadership
+    /// A former member does not hear of the next term, so it steps down after its leadership
     /// transfer.
     pub(super) fn retire(&mut self) {
         let has_transferred = self.node.raft.lead_transferee.is_some();

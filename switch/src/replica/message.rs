@@ -16,7 +16,7 @@ const ENTRY_HEAD: usize = 24;
 const ENTRIES_MAX: usize = 1 << 16;
 const CONTEXT_MAX: usize = 64;
 
-/// The link closes.
+/// A malformed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     #[error("a replica message is cut short")]

@@ -16,8 +16,8 @@
 //! | `store` | the entries that consensus may still ask for |
 //! | `recover` | a replica while its log is read back |
 //! | `members`, `membership` | the sites that hold the log; how they change |
-//! | `force` | new members without a majority, by an operator's decree |
-//! | `base`, `snapshot` | where a state stands; sites that catch up by a snapshot |
+//! | `force` | an operator's forced membership change without a majority |
+//! | `base`, `snapshot` | a snapshot's log position; sites that catch up by a snapshot |
 //! | `message` | messages between sites, as bytes |
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
@@ -79,7 +79,7 @@ impl HardState {
     }
 }
 
-/// Why a recovered log does not fit.
+/// Why a recovered log is inconsistent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
     #[error("block {found} of shard {shard} follows block {last}")]

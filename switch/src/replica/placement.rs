@@ -9,7 +9,7 @@ use super::timing::Timing;
 
 /// Longest election time-out, as a multiple of the shortest.
 pub(super) const TIMEOUT_SPREAD: u32 = 4;
-/// A site this many entries behind the leader has caught up: so many are on their way under load.
+/// A site at most this many entries behind is caught up: under load as many are in flight.
 pub(super) const LAG_ENTRIES_MAX: u64 = 256;
 /// A preferred site must have caught up for this long before it takes over.
 const HOLD_TICKS: u64 = 200;
@@ -102,7 +102,7 @@ impl Placement {
         if is_last { place + self.order.len() as u32 } else { place }
     }
 
-    /// Whether `site` is the preferred one without `gone`.
+    /// Whether `site` is the preferred leader once `gone` is excluded.
     pub(super) fn is_next(&self, site: u64, gone: u64) -> bool {
         let rest = self.order.iter().filter(|other| **other != gone);
         rest.min_by_key(|other| self.rank(**other)) == Some(&site)
@@ -118,7 +118,7 @@ impl Placement {
         (base + step * self.rank(site).min(6) + jitter as u32).min(most)
     }
 
-    /// This site does not lead.
+    /// Restarts the wait for a preferred site, because this site does not lead.
     pub(super) fn rest(&mut self) {
         self.better_since = None;
     }
@@ -226,7 +226,7 @@ impl Stall {
 pub(super) struct Health {
     heard: Vec<(u64, u64)>,
     unwilling: u64,
-    /// Those of them that can do a part of the work.
+    /// The unwilling sites that can do part of a leader's work.
     partial: u64,
 }
 
@@ -248,7 +248,7 @@ impl Health {
         self.partial = if partial { self.partial | bit } else { self.partial & !bit };
     }
 
-    /// Only leaders hear who is willing, so a new one knows of nobody.
+    /// Only leaders hear which sites are willing, so a new leader assumes that none is.
     pub(super) fn forget_willing(&mut self) {
         (self.unwilling, self.partial) = (u64::MAX, 0);
     }

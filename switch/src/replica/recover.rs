@@ -1,10 +1,10 @@
-//! A replica while its log is read back.
+//! Rebuilds a replica by replaying its log.
 //!
-//! Blocks known committed are handed out at once, so that memory never holds a long history. The
-//! others wait for a leader.
+//! Blocks known to be committed are returned at once, so that memory never holds a long history.
+//! The others wait for a leader.
 //!
-//! After a checkpoint it begins from that state ([`Recovering::from_base`]). The log must lead to
-//! it. Of older blocks, also of a stale end that was replaced later, it keeps only the terms.
+//! Replay can start from a checkpoint ([`Recovering::from_base`]), which the log must lead up to.
+//! Of older blocks, including a stale suffix that was replaced later, only the terms are kept.
 
 use bytes::Bytes;
 use storage::{CHAIN_START, chain_next};
@@ -32,9 +32,9 @@ pub struct Recovering {
     /// The log and the state agree about the block at the base. A stale block may disagree until it
     /// is replaced.
     meets: bool,
-    /// The block behind the base follows from the state. A stale one need not.
+    /// The block after the base follows from the state. A stale one need not.
     follows: bool,
-    /// The log does not lead to the base, and begins anew behind it.
+    /// The log does not lead up to the base, and restarts after it.
     anew: bool,
     /// Sites that this one has voted for, a bit each.
     voted: u64,
@@ -82,8 +82,8 @@ impl Recovering {
         self.members
     }
 
-    /// Sites that decided beside this one, though it is alone and none of them ever was a member.
-    /// A bit each; `Some(0)`: the log does not name them. A site that is alone votes for itself in
+    /// Sites that took part in elections although this site is alone and none of them ever was a
+    /// member. A bit each; `Some(0)`: the log does not name them. A lone site votes for itself in
     /// every term, so a term without that vote was begun by others.
     pub fn rivals(&self) -> Option<u64> {
         let known = self.members.ever();
@@ -92,7 +92,7 @@ impl Recovering {
         (self.alone() && (named != 0 || had_nobody && self.followed)).then_some(named)
     }
 
-    /// Sites that the log mentions, a bit each, whatever the configuration says.
+    /// Sites that the log mentions, a bit each, regardless of the configuration.
     pub fn acquainted(&self) -> u64 {
         let noted = if self.base.index > 0 { self.base.members.ever() } else { 0 };
         self.voted | noted
@@ -111,8 +111,8 @@ impl Recovering {
         self.members.is_alone(self.config.site)
     }
 
-    /// Whether a durable block is a committed one. That is not so behind the state of a site that
-    /// once had others: blocks before the base may be a stale end from that time.
+    /// Whether every durable block is committed. This does not hold after the checkpoint of a site
+    /// that once had peers: blocks before the base may be a stale suffix from that time.
     fn decides(&self) -> bool {
         let was_alone = self.base.members == Members::new(&self.config.voters);
         self.alone() && (self.base.index == 0 || was_alone)
@@ -199,7 +199,7 @@ impl Recovering {
         Some(found)
     }
 
-    /// The log began anew here, behind an installed snapshot. The state must not be older.
+    /// The log restarted here, after an installed snapshot. The checkpoint must not be older.
     pub fn rebased(&mut self, index: u64, term: u64, chain: [u8; 32]) -> Result<(), ReplayError> {
         let (shard, base) = (self.config.shard, self.base);
         if index > base.index || self.applied > base.index {
@@ -212,9 +212,9 @@ impl Recovering {
         Ok(())
     }
 
-    /// Whether the log leads to the base and on from there. If the state came from another site and
-    /// the log does not lead to it, the log begins anew: the process ended between the two writes.
-    /// `end` is where the log says that it ends.
+    /// Checks that the log leads up to the base and continues from it. If the base is a received
+    /// snapshot that the log does not reach, the log restarts: the process ended between the two
+    /// writes. `end` is the last index that the log reports.
     pub fn check(&mut self, end: Option<u64>) -> Result<(), ReplayError> {
         let (shard, base) = (self.config.shard, self.base.index);
         let last = self.seen.or(end).unwrap_or(0);
@@ -237,12 +237,12 @@ impl Recovering {
         Ok(())
     }
 
-    /// The log must be told this before anything else.
+    /// The base that must be appended to the log before any other frame, if any.
     pub(super) fn begins_anew(&self) -> Option<Base> {
         self.anew.then_some(self.base)
     }
 
-    /// All is read: the replica starts as a follower. A lone one stands for election at once.
+    /// Ends the replay and starts as a follower. A lone replica stands for election at once.
     pub fn start(mut self) -> Replica {
         let last = self.store.last();
         let last_term = self.store.term_of(last);
@@ -256,7 +256,7 @@ impl Recovering {
         }
         let mut state = raft::eraftpb::HardState::default();
         (state.term, state.vote) = (self.state.term, self.state.vote);
-        // A lone site has committed all that it applied, whatever the log says.
+        // A lone site has committed all that it applied, regardless of the logged commit index.
         state.commit = self.state.commit.max(self.applied).min(last);
         self.store.set_hard_state(state);
         self.store.set_members(self.members.conf_state());

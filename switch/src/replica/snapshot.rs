@@ -1,8 +1,8 @@
-//! Sites that catch up by a snapshot, because the leader's log begins behind the end of theirs.
+//! Snapshots for followers whose log ends before the leader's log begins.
 //!
-//! The library decides when a follower needs a snapshot. The state travels beside it, in chunks
+//! The library decides when a follower needs a snapshot. The data travels separately, in chunks
 //! (`worker/snapshot`). A snapshot is installed when its checkpoint file is durable: the next start
-//! goes on from that file, whatever the log says ([`super::Recovering::check`]). So the library
+//! continues from that file, regardless of the log ([`super::Recovering::check`]). So the library
 //! learns at once that the snapshot is persisted. The answer to the leader still waits for the log.
 
 use raft::eraftpb::{Message, MessageType, Snapshot};
@@ -15,7 +15,7 @@ use super::core::{Append, Outputs, Replica, Step};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sending {
     pub site: u64,
-    /// This replica leads in it.
+    /// The term in which this replica leads.
     pub term: u64,
     pub base: Base,
 }
@@ -69,8 +69,8 @@ impl Replica {
         term > 0 && term >= self.term() && !self.is_leader() && from != self.config.site
     }
 
-    /// Answers a leader that offers what this site has, since it would offer the snapshot again and
-    /// again. `false`: this site does not have it.
+    /// Answers a leader that offers a snapshot which this site already has, or the leader would
+    /// keep offering it. `false`: this site does not have it.
     pub fn has_already(&mut self, from: u64, term: u64, base: &Base) -> bool {
         let has = base.index <= self.committed() && self.hears(from, term);
         if has {
@@ -111,7 +111,7 @@ impl Replica {
         }
     }
 
-    /// The library has accepted a snapshot: the log begins anew behind it.
+    /// Restarts the log after a snapshot that the library has accepted.
     pub(super) fn begin_at(&mut self, snapshot: &Snapshot, out: &mut Outputs) -> Option<Base> {
         let base = Base { received: true, ..Base::of_snapshot(snapshot)? };
         self.node.mut_store().rebase(&base);

@@ -80,14 +80,14 @@ impl Store {
         }
     }
 
-    /// A log that begins behind a state.
+    /// A log that starts after a snapshot.
     pub fn based(base: &Base) -> Self {
         let mut store = Self::new(&[]);
         store.rebase(base);
         store
     }
 
-    /// The log begins anew behind a state.
+    /// Restarts the log after a snapshot.
     pub fn rebase(&mut self, base: &Base) {
         self.tail.clear();
         self.bytes = 0;
@@ -118,8 +118,7 @@ impl Store {
     }
 
     /// Notes the term of an entry at or below the base. The state holds its contents, but followers
-    /// may ask for it. It replaces what stood at its index and behind it. `first`: the log begins
-    /// with it.
+    /// may ask for it. It replaces the entries from its index on. `first`: the log begins with it.
     pub fn note_below(&mut self, index: u64, term: u64, first: bool) {
         debug_assert!(index < self.first, "at or below the base");
         self.truncate_tail(self.first);
@@ -169,8 +168,8 @@ impl Store {
         self.bytes
     }
 
-    /// Appends an entry, replaces what stood at its index and behind it, and returns the chain
-    /// value after it.
+    /// Appends an entry, which replaces the entries from its index on. Returns the chain value
+    /// after it.
     pub fn append(&mut self, entry: Entry) -> [u8; 32] {
         self.truncate(entry.index);
         let chain = chain_next(&self.chain_end(), &payload(&entry));
@@ -184,7 +183,7 @@ impl Store {
         self.push(entry, chain);
     }
 
-    /// Notes an applied entry whose payload nobody will ask for.
+    /// Notes an applied entry whose payload will not be requested.
     pub fn skip(&mut self, index: u64, term: u64, chain: [u8; 32]) {
         debug_assert!(self.tail.is_empty() && index == self.first);
         self.note_term(index, term);
@@ -278,7 +277,7 @@ impl Store {
     }
 }
 
-/// Reuses a payload's memory unless somebody else holds it.
+/// Reuses a payload's memory unless it is still shared.
 fn reclaim(data: Bytes, spare: &mut Vec<Vec<u8>>) {
     const SPARE_MAX: usize = 8;
     if spare.len() < SPARE_MAX
@@ -311,7 +310,7 @@ pub fn entry(index: u64, term: u64, block: Bytes) -> Entry {
 pub(super) fn payload(entry: &Entry) -> Bytes {
     match entry.get_entry_type() {
         EntryType::EntryNormal => entry.data.clone(),
-        // A change that cannot be read was refused where it came from.
+        // An unreadable change was already rejected on arrival.
         _ => members::block(&members::parse(&entry.data).unwrap_or_default()),
     }
 }
@@ -378,7 +377,7 @@ impl Storage for Store {
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        // The log must go on behind the snapshot, and the follower must be one of its members.
+        // The log must continue after the snapshot, and the follower must be one of its members.
         let fits = |base: &&Base| {
             base.index >= request_index && base.index >= self.known && base.is_for(to)
         };

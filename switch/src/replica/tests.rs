@@ -1,5 +1,5 @@
-//! The replica in scenes: three of them joined by hand, disks that confirm when told to. The
-//! seeded simulation of whole clusters is in `worker/sim`.
+//! Replica scenarios: three replicas wired by hand, with disks that confirm on command. The seeded
+//! simulation of whole clusters is in `worker/sim`.
 
 mod laggards;
 mod leading;
@@ -50,13 +50,13 @@ fn base(index: u64, term: u64, chain: [u8; 32]) -> Base {
     Base { index, term, chain, members: Members::new(&[1, 2, 3]), received: false }
 }
 
-/// Where a log begins that is whole.
+/// The base of an uncompacted log.
 fn beginning(config: &ReplicaConfig) -> Base {
     Base { members: Members::new(&config.voters), ..base(0, 0, CHAIN_START) }
 }
 
-/// Reads a log behind a state: the blocks that recovery applies, and the replica before its start.
-/// `end` is where the log says that it ends.
+/// Replays a log after a checkpoint. Returns the applied blocks and the replica before its start.
+/// `end` is the last index that the log reports.
 fn read_back(
     config: ReplicaConfig,
     base: Base,
@@ -284,8 +284,8 @@ fn a_block_is_committed_on_a_majority_and_never_before() {
     assert_eq!((cluster.blocks(2), cluster.blocks(3)), (vec![&b"pay"[..]], vec![&b"pay"[..]]));
 }
 
-/// A disk that lost what it confirmed: the library would end the process at the first
-/// heartbeat that speaks of it.
+/// A disk has lost entries that it confirmed. The library would end the process at the first
+/// heartbeat that refers to them.
 #[test]
 fn a_log_that_lacks_what_was_confirmed_takes_no_part() {
     let mut cluster = Cluster::led(3);
@@ -295,7 +295,7 @@ fn a_log_that_lacks_what_was_confirmed_takes_no_part() {
     cluster.ticks(5);
     for kept in [0, 2] {
         let whole = cluster.site(2).log.clone();
-        // Back to what it was once, in the middle of the leader's term.
+        // Rolls the disk back to the middle of the leader's term.
         let site = cluster.site(2);
         site.log.truncate(kept);
         site.durable = kept;

@@ -15,7 +15,7 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// Only the length of a tick changes, so that what holds together in ticks holds at every
+    /// Only the length of a tick changes, so that relations between tick counts hold at every
     /// distance. The time that a disk may hang does not depend on distance. A tick is rounded up,
     /// so that whole milliseconds come out as they were given.
     pub fn of_election(election_us: u64) -> Self {

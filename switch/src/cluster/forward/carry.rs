@@ -1,4 +1,4 @@
-//! Requests that other sites forward to this one, which leads their shard, and the answers.
+//! The leader's side of forwarding: takes other sites' requests and sends back the answers.
 
 use bytes::Bytes;
 use protocol::code::Code;
@@ -17,7 +17,7 @@ impl Forwarder {
         let (number, link) =
             (reply.waiter.connection as u8, (reply.waiter.connection >> 32) as u32);
         let Some(site) = self.site(number) else { return };
-        // The request's connection has ended. Nobody waits, and the request counts no more.
+        // The request's connection has ended, so the request is no longer awaited or counted.
         if site.link.get() != link || !site.linked.get() || site.taken.get() == 0 {
             return;
         }
@@ -36,7 +36,7 @@ impl Forwarder {
         self.begun.notify_one();
     }
 
-    /// Forwarded requests.
+    /// Handles a packet of forwarded requests.
     pub(super) fn requests(&self, from: u8, link: u32, packet: &Bytes) {
         let Some(site) = self.site(from) else { return };
         if !self.is_newest(site, from, link) {

@@ -12,7 +12,7 @@ use protocol::frame::BODY_MAX;
 
 const SECOND: u8 = 1;
 
-/// The asking site has decoded and authorised it.
+/// A forwarded request. The forwarding site has decoded and authorised it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Request<'a> {
     /// Echoed in the answer.
@@ -35,7 +35,7 @@ pub struct Answer<'a> {
     pub body: &'a [u8],
 }
 
-/// The packet breaks off or announces too much. What came before is good.
+/// The packet is truncated or a length is too large. The entries before that are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
 
@@ -144,7 +144,7 @@ mod tests {
                 prop_assert_eq!((got.second, got.body), (*second, body.as_slice()));
             }
             prop_assert_eq!(Request::take(&mut rest), Ok(None));
-            // Cut short, only whole requests come out, and the rest is refused.
+            // A truncated packet yields only whole requests, and the rest is refused.
             let kept = packet.len().saturating_sub(cut);
             let mut rest = &packet[..kept];
             let mut whole = 0;

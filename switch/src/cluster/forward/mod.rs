@@ -1,13 +1,13 @@
-//! Requests for shards that other sites lead.
+//! Forwards requests to the sites that lead their shards.
 //!
 //! Leadership may move at any time. So the network thread holds every unanswered request, and gives
 //! it to the next leader if the last one did not answer. That is safe, because requests are
 //! idempotent by their number. If an earlier leader may have executed a request, no site answers
 //! that no money moved.
 //!
-//! A request makes one hop. A site that gets one and does not lead says so, and the asking site
-//! decides. The leader trusts the asking site's check of merchant and signature only where both
-//! know the same of the merchant. A deployment of one site has no `Forwarder`.
+//! A request makes one hop. A site that receives one and does not lead says so, and the forwarding
+//! site decides. The leader trusts the forwarding site's check of merchant and signature only if
+//! both have the same merchant data. A single-site deployment has no `Forwarder`.
 
 mod carry;
 mod envelope;
@@ -69,7 +69,7 @@ pub struct Incoming {
 }
 
 pub enum Placed {
-    /// This site's worker carries it out, with this waiter.
+    /// This site's worker executes the request, with this waiter.
     Here(Waiter),
     /// It was forwarded, or waits.
     Elsewhere,
@@ -102,7 +102,7 @@ struct Site {
     answers: RefCell<Outgoing>,
     /// Requests of this site that it has not answered.
     asked: Cell<usize>,
-    /// Losses of our link that were dealt with.
+    /// The loss count of our link, as last handled.
     losses: Cell<u64>,
     /// Its newest connection that brought requests. Numbers count up.
     link: Cell<u32>,
@@ -122,7 +122,7 @@ pub struct Around {
     pub metrics: Arc<Metrics>,
 }
 
-/// An answer for a gateway, and the parts that another site put behind it.
+/// An answer for a gateway, and the parts that another site appended to it.
 struct Answered {
     reply: Reply,
     parts: Vec<u8>,
@@ -138,13 +138,13 @@ pub struct Forwarder {
     waiting: RefCell<VecDeque<u64>>,
     /// By number - 1; this site's own entry stays idle.
     sites: Vec<Site>,
-    /// A first request waits.
+    /// Notified when a request starts waiting for a leader.
     waits: Notify,
-    /// This site knows all that it needs to lead a shard.
+    /// Notified when this site has all the merchants that it needs to lead a shard.
     heard: Notify,
     /// Answers for gateways that [`Self::hand_out`] has not handed out.
     answered: RefCell<Vec<Answered>>,
-    /// A packet for another site is begun.
+    /// Notified when a packet for another site is started.
     begun: Notify,
 }
 
@@ -179,8 +179,8 @@ impl Forwarder {
         self.sites.get(usize::from(site).checked_sub(1)?)
     }
 
-    /// A new leader gets requests of its own site only once it knows every committed merchant, so
-    /// that no request passes by a revoked key.
+    /// A new leader gets its own site's requests only once it knows every committed merchant, so
+    /// that no request is accepted with a revoked key.
     fn target(&self, shard: u16) -> Target {
         match self.cluster_view().leader(shard) {
             0 => Target::Nobody,
@@ -334,7 +334,7 @@ impl Forwarder {
         done
     }
 
-    /// Takes what came over the peer links. Returns whether there was anything.
+    /// Handles arrivals from the peer links. Returns whether there were any.
     pub fn arrivals(&self) -> bool {
         let mut any = false;
         while let Some(arrival) = self.around.peer_inbox.pop() {
@@ -424,7 +424,7 @@ impl Forwarder {
         }
     }
 
-    /// A gateway's connection ended: nobody waits for its requests.
+    /// Drops the pending requests of a gateway connection that has ended.
     pub fn forget(&self, connection: u64) {
         let tickets =
             self.held.borrow().tickets(|held| held.incoming.waiter.connection == connection);

@@ -1,8 +1,7 @@
-//! What a payment service tells a site that does not lead the payment: passed on to the
-//! site that does.
+//! Forwards a payment service's notice to the site that leads the payment's shard.
 //!
-//! It travels among the forwarded requests, as one of a kind that no gateway sends, and has
-//! no answer: whoever waits looks at the log. Charges at payment services exist from format
+//! A notice travels among the forwarded requests, with a kind that no gateway sends. It has no
+//! answer: the caller watches the log for the result. Charges at payment services exist from format
 //! level 3 on, so every site knows the kind.
 
 use protocol::channel::{ChannelReply, kind};
@@ -12,11 +11,11 @@ use super::{Forwarder, SEALED_MAX};
 use crate::engine::input::{Evidence, OperationId};
 use crate::queues::exchange::Item;
 
-/// Of such a request. Its ticket names the operation.
+/// The request kind of a notice. Its ticket names the operation.
 pub(super) const KIND: u8 = kind::CHARGE | kind::REPLY;
 
 impl Forwarder {
-    /// Gives what a service has said of a charge to whoever leads the payment, if anybody does.
+    /// Passes a service's notice about a charge to the shard's leader, if there is one.
     pub fn tell_leader(&self, operation: OperationId, evidence: Evidence) {
         let leader = self.cluster_view().leader(operation.shard);
         if leader == self.cluster_view().site() {
@@ -36,7 +35,7 @@ impl Forwarder {
         self.begun.notify_one();
     }
 
-    /// The other end.
+    /// Handles a notice that another site forwarded.
     pub(super) fn told(&self, request: &Request<'_>) -> Result<(), Malformed> {
         let operation = OperationId::unpack(request.ticket).ok_or(Malformed)?;
         let said = ChannelReply::decode(KIND, request.body).map_err(|_| Malformed)?;
@@ -48,7 +47,7 @@ impl Forwarder {
             currency: said.currency,
             channel_ref: said.channel_ref,
         };
-        // It goes no further; the service repeats what nobody took over.
+        // A notice is not forwarded twice. The service repeats unacknowledged notices.
         if self.cluster_view().leader(operation.shard) == self.cluster_view().site() {
             self.around.inbox.push(operation.shard, Item::Evidence(operation, evidence));
         }

@@ -14,9 +14,9 @@ const ROOM_KEPT: usize = 1 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// No leader can be reached and takes it.
+    /// No reachable leader has accepted the request.
     Waiting {
-        /// This site refused it; 0: none was asked.
+        /// The site that refused it; 0: none was asked.
         refused_by: u8,
         /// When to ask that site again.
         again_us: u64,
@@ -32,7 +32,7 @@ impl Place {
 /// An unanswered request.
 pub struct PendingRequest {
     pub incoming: Incoming,
-    /// Another site had it and may have carried it out.
+    /// Another site had the request and may have executed it.
     pub tried: bool,
     /// When its gateway stops waiting.
     pub until_us: u64,
@@ -43,10 +43,10 @@ pub struct PendingRequest {
 }
 
 impl PendingRequest {
-    /// Whether an answer ends the request. "I do not lead" never does. If an earlier leader had the
+    /// Whether an answer ends the request. `NOT_LEADER` never does. If an earlier leader had the
     /// request, neither does a temporary refusal (load, limits, room): "no money moved" would hold
-    /// for the last attempt only. What an engine says of the number itself holds for all attempts,
-    /// because it has applied all that was committed before its term.
+    /// for the last attempt only. An engine's answer about the number itself holds for all
+    /// attempts, because the engine has applied everything committed before its term.
     pub fn is_ended_by(&self, body: &ReplyBody) -> bool {
         let (code, nothing) = match &body.fields {
             Fields::Order(fields) => (fields.code, fields.state == OrderState::None),
@@ -204,7 +204,7 @@ mod tests {
             }
             // A query changes nothing, so there is nothing to deny.
             assert_eq!(ends(true, kind::QUERY, code, nothing), leads, "{code:?}");
-            // The answer tells of the payment.
+            // The answer reports the payment's state.
             assert_eq!(ends(true, kind::PAY, code, OrderState::Processing), leads, "{code:?}");
         }
     }

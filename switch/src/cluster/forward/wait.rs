@@ -1,4 +1,4 @@
-//! Requests that wait for a leader that takes them, and those that find none in time.
+//! Retries requests that wait for a leader, and refuses those that find none in time.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ pub struct Refusal {
 impl Refusal {
     pub const NONE: Self = Self { by: 0, pause_us: 0 };
 
-    /// A site that does not lead may do so any moment. One that has no room says how long to wait.
+    /// Chooses the pause: short for a non-leader, which may lead soon, otherwise the advised delay.
     pub fn by(by: u8, body: &ReplyBody) -> Self {
         let (code, retry_ms) = match &body.fields {
             Fields::Order(fields) => (fields.code, fields.retry_after_ms),
@@ -52,7 +52,7 @@ impl Forwarder {
         let Some(ticket) = held.renew(ticket) else { return };
         let Some(request) = held.get(ticket) else { return };
         self.left(request.place);
-        // The last site may have carried the request out, whatever was heard of it.
+        // The last site may have executed the request, regardless of its answer.
         request.tried |= !matches!(request.place, Place::Waiting { .. });
         if request.patience_us == 0 {
             request.patience_us = (now_us + self.patience_us.get()).min(request.until_us);
@@ -72,13 +72,13 @@ impl Forwarder {
         }
     }
 
-    /// This site knows all that it needs to lead some shard.
+    /// Signals that this site has all the merchants that it needs to lead some shard.
     pub fn has_heard(&self) {
         self.heard.notify_one();
     }
 
-    /// Gives waiting requests to their leaders as soon as there are any, and ends those whose time
-    /// is over.
+    /// Passes waiting requests to their leaders as soon as there are any, and refuses those that
+    /// time out.
     pub async fn run(&self) {
         let (mut changes, mut sweep_us) = (0, 0);
         loop {

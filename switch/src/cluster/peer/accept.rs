@@ -14,9 +14,9 @@ use crate::queues::cluster_view::Traffic;
 use crate::queues::peer_inbox::Arrival;
 use crate::tls;
 
-/// Every site has one, and some are being replaced.
+/// One per site, plus room for connections that are being replaced.
 const HANDSHAKES_MAX: usize = 32;
-/// How long a connection may take to show who it is.
+/// Time limit for a connection to identify itself.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(2);
 
 struct Accepted {
@@ -35,7 +35,7 @@ impl Core {
                 incoming.refuse();
                 continue;
             }
-            // Half the budget is in use: addresses have to prove themselves.
+            // Half the budget is in use: callers must pass address validation first.
             if self.handshakes.get() * 2 >= HANDSHAKES_MAX && !incoming.remote_address_validated() {
                 // Retry only fails for validated addresses, which this one is not.
                 drop(incoming.retry());
@@ -53,9 +53,9 @@ impl Core {
         }
     }
 
-    /// `None`: the caller is no other site, and was told so.
+    /// Authenticates a caller. `None`: it is not another site, and was refused.
     async fn judge(&self, incoming: quinn::Incoming) -> Option<(quinn::Connection, Accepted)> {
-        // Anybody can fail a handshake, so it is not worth a line.
+        // Any host can cause a failed handshake, so it is not logged.
         let quic = incoming.await.ok()?;
         let site = match tls::peer_site(&quic, self.names()) {
             Ok(site) if site != self.settings.hello.site => site,
@@ -78,7 +78,7 @@ impl Core {
         }
     }
 
-    /// Refuses a caller whose certificate is ours but no site's. Tells the operator, once in a row.
+    /// Refuses a caller whose certificate is ours but no site's. Does not log repeats.
     fn turn_away<T>(&self, quic: &quinn::Connection, code: CloseCode, reason: &str) -> Option<T> {
         let what = format!("{} is refused: {reason}", quic.remote_address().ip());
         let mut said = self.stranger.borrow_mut();
@@ -100,7 +100,7 @@ impl Core {
         Ok(accepted)
     }
 
-    /// The streams, and the log that they speak for.
+    /// Accepts the streams, and returns them with the log number from their greetings.
     async fn greetings(
         &self,
         site: u8,
@@ -150,12 +150,12 @@ impl Core {
         if let Some(older) = peer.inbound.replace(Some(quic.clone())) {
             older.close(CloseCode::Normal.wire().into(), b"replaced by a newer connection");
         }
-        // Nobody waits for answers on an earlier connection.
+        // Answers queued for an earlier connection are no longer awaited.
         while route.queue(Traffic::Answers).take().is_some() {}
         if let Some(metrics) = self.metrics(site) {
             metrics.inbound.set(1);
         }
-        // The site is there, so our own connection to it need not wait.
+        // The site is up, so this site can redial it at once.
         peer.redial.notify_one();
         let (code, reason) = tokio::select! {
             _ = quic.closed() => (CloseCode::Normal, "ended".into()),

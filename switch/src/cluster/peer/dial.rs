@@ -113,7 +113,7 @@ impl Core {
             .connect_with(client, address, &self.settings.sites[at].server_name)
             .map_err(|error| error.to_string())?;
         let quic = connecting.await.map_err(|error| match error {
-            // As when the attempt's own time is over: one cause has one name.
+            // The same text as for the attempt's own time-out, because the cause is the same.
             quinn::ConnectionError::TimedOut => "it does not answer".to_owned(),
             error => error.to_string(),
         })?;
@@ -127,8 +127,8 @@ impl Core {
         }
     }
 
-    /// Checks who answers, opens the streams and waits for the greeting. Only then has the other
-    /// side accepted this one.
+    /// Checks the peer's identity, opens the streams and waits for the greeting. Only then has the
+    /// other side accepted this site.
     async fn greet(&self, site: u8, quic: quinn::Connection) -> Result<Dialled, (u32, String)> {
         match tls::peer_site(&quic, self.names()) {
             Ok(number) if number == site => {}
@@ -160,7 +160,7 @@ impl Core {
         drop(states.set_priority(-1));
         let mut greeting = [0; HELLO_LEN];
         if let Err(error) = answers.read_exact(&mut greeting).await {
-            // The connection's end says more than the stream's.
+            // The connection's close reason is more informative than the stream's error.
             let reason = quic.close_reason().map_or(error.to_string(), |end| end.to_string());
             return Err(lost(reason));
         }
@@ -212,7 +212,7 @@ impl Core {
         self.say(Whose::Ours, site, format!("link down: {reason}"));
     }
 
-    /// Writes all that the queue holds. With `beats`, something leaves every tick at least.
+    /// Writes the queue's packets. With `beats`, sends a heartbeat after each idle tick.
     pub(super) async fn write(&self, site: u8, queue: &Queue, mut send: SendStream, beats: bool) {
         let mut chunks = Vec::new();
         loop {

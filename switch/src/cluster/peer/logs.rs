@@ -1,10 +1,10 @@
-//! Which log each site has.
+//! Remembers each site's log, to detect a wiped or replaced disk.
 //!
 //! A site's votes and acknowledgements are in its log. If its disk is wiped or exchanged, it has
 //! forgotten them, and could vote twice under its old number. So every log has a random number
-//! (docs/LOG.md), and greetings carry it. A site durably remembers the log of every other site at
-//! their first meeting, before it believes that site anything. Another log under a known number is
-//! refused for good: the site must come back under a new number.
+//! (docs/LOG.md), and greetings carry it. A site durably records every other site's log number at
+//! their first contact, before it accepts any message. Another log under a known site number is
+//! refused permanently: the site must come back under a new number.
 //!
 //! The file is text with a checksum in its last line, and is always rewritten as a whole.
 
@@ -29,12 +29,12 @@ pub struct OwnLog {
     /// The log is empty, so this site has promised nothing by it.
     pub is_empty: Arc<AtomicBool>,
     /// Called once, on the peer thread, when another site knows a different log of this site and
-    /// this one is empty: the site has lost its past.
+    /// this one is empty: the site has lost its data.
     pub disowned: Box<dyn Fn(u8) + Send>,
 }
 
-/// The sites that this one has met, a bit each. A start asks before it writes anything, because the
-/// file also tells whose data this is.
+/// The sites that this one has met, a bit each. Start-up calls this before it writes anything,
+/// because the file also shows which site owns the data.
 pub fn met(config: &Config) -> Result<u64, ServeError> {
     if config.sites.len() < 2 {
         return Ok(0);
@@ -100,8 +100,8 @@ impl KnownLogs {
         Ok(Self { path, cluster, logs })
     }
 
-    /// Remembers a site's first log and refuses any other. After an error the site must not be
-    /// heard.
+    /// Records a site's first log and refuses any other. After an error the site's messages must be
+    /// ignored.
     pub(super) fn meet(&mut self, site: u8, found: u64) -> Result<(), LogError> {
         match self.logs.get(&site).copied() {
             Some(known) if known == found => return Ok(()),

@@ -69,7 +69,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Binds both ports and starts the threads. Without `tls` this site accepts and dials nobody.
+    /// Binds both ports and starts the threads. Without `tls` no link is accepted or dialled.
     pub fn start(
         config: &Config,
         keys: &EndpointKeys,
@@ -277,7 +277,7 @@ impl Start {
 /// One other site, on the peer thread.
 #[derive(Default)]
 struct Peer {
-    /// The site has just shown that it is there: dial it now.
+    /// Notified when the site was just seen alive, to dial it at once.
     redial: tokio::sync::Notify,
     /// Its connection to us.
     inbound: RefCell<Option<quinn::Connection>>,
@@ -306,7 +306,7 @@ struct Core {
     peers: Vec<Peer>,
     log: OwnLog,
     known: Arc<Mutex<KnownLogs>>,
-    /// The site knows that it has another log than it had.
+    /// Another site has reported that this site's log was replaced.
     is_disowned: Cell<bool>,
     /// The last message about a caller that is no other site.
     stranger: RefCell<String>,
@@ -384,10 +384,10 @@ impl Core {
         Hello { site, ..self.settings.hello }
     }
 
-    /// Tells the operator something about a site's link, once in a row.
+    /// Logs a message about a site's link, unless it repeats the last one.
     fn say(&self, whose: Whose, site: u8, what: String) {
         let mut said = self.peer(site).said[whose as usize].borrow_mut();
-        // Links end when this site stops: that is no news.
+        // Links always end when this site stops, so that is not logged.
         if *said != what && !*self.stopped.borrow() {
             match whose {
                 Whose::Ours => warn!(peer = site, "peer site {site}: {what}"),

@@ -311,7 +311,7 @@ fn another_log_under_a_known_number_is_refused_for_good() {
     nodes.iter().for_each(Node::linked);
     let wiped = |id, is_empty: &Arc<AtomicBool>| {
         let (config, told) = (cluster.config(3), Arc::new(Mutex::new(Vec::new())));
-        // Its memory of the others went with the rest.
+        // Its record of the other sites' logs was wiped too.
         std::fs::remove_file(config.data_dir.join("peers")).unwrap();
         let keys = EndpointKeys::load_or_create(&config.data_dir).unwrap();
         let tls = PeerTls::load(&config.gateway, &keys).unwrap().fit();
@@ -330,11 +330,11 @@ fn another_log_under_a_known_number_is_refused_for_good() {
     let is_empty = Arc::new(AtomicBool::new(true));
     let (peers, shared, told) = wiped(77, &is_empty);
     eventually("it is told", || !told.lock().unwrap().is_empty());
-    // Those that knew it restart: they know it still.
+    // The sites that knew the old log still know it after a restart.
     nodes.pop().unwrap().peers.kill();
     nodes.push(cluster.start(2));
     eventually("the others are linked", || nodes[0].is_up(2) && nodes[1].is_up(1));
-    // Not a packet passes: it hears of no vote, and nobody hears of its.
+    // No packet passes in either direction, so no votes are exchanged.
     for node in &nodes {
         assert!(!node.is_up(3));
         assert_eq!(inbound(node), 0);
@@ -344,7 +344,7 @@ fn another_log_under_a_known_number_is_refused_for_good() {
     assert!(shared.exchange.pop_packet().is_none());
     assert_eq!(told.lock().unwrap().len(), 1, "told once");
     peers.kill();
-    // One that holds something is refused as well, but not told to go.
+    // A site with a non-empty log is refused as well, but is not told to stop.
     is_empty.store(false, Ordering::Release);
     let (peers, shared, told) = wiped(78, &is_empty);
     eventually("its process was reached", || {
@@ -416,7 +416,7 @@ impl Relay {
         thread::spawn(move || {
             let mut buffer = [0; 65_536];
             loop {
-                // Refused while nobody listens there.
+                // Fails while no process listens there.
                 let Ok(length) = back_2.recv(&mut buffer) else { continue };
                 thread::sleep(hold);
                 let client = *client_2.lock().unwrap();
@@ -474,7 +474,7 @@ fn certificates_can_be_replaced_while_links_stand() {
     let (one, two) = (cluster.start(1), cluster.start(2));
     one.linked();
     two.linked();
-    // A gateway's certificate serves nobody: only a new connection sees it.
+    // A gateway's certificate is useless for a site, but only new connections see it.
     one.peers.replace(Some(tls_of(&cluster, "gw-1")));
     let tls = tls_of(&cluster, "site-2");
     let address = cluster.peer(1);
@@ -484,6 +484,6 @@ fn certificates_can_be_replaced_while_links_stand() {
         let refused = endpoint.connect_with(tls.client, address, name).unwrap().await;
         assert!(matches!(refused, Err(ConnectionError::TransportError(_))), "{refused:?}");
     });
-    // Connections that stand live on: site 2 could not dial anew.
+    // Established connections survive, although site 2 could not redial.
     assert!(two.is_up(1));
 }

@@ -17,7 +17,7 @@ fn a_dead_leader_is_followed_by_the_next_in_order_with_everything_committed() {
     cluster.site(2).replica.propose(b"after".to_vec()).unwrap();
     cluster.ticks(10);
     assert_eq!(cluster.blocks(1), [&b"acknowledged"[..], b"after"]);
-    // It goes home once its site has been caught up for a while.
+    // Leadership returns to the preferred site once that has been caught up for a while.
     cluster.ticks(300);
     assert_eq!(cluster.leader(), Some(1));
     assert_eq!(cluster.sites.iter().filter(|site| site.leads.is_some()).count(), 1);
@@ -205,8 +205,8 @@ fn a_leader_whose_disk_hangs_on_the_first_entry_of_its_term_is_replaced() {
     assert_eq!(cluster.leader(), Some(2));
 }
 
-/// Writes that hang, between them some that do not, and a shard with nothing to do while it
-/// is led elsewhere: it looks as if all were well. How often site 1 is elected meanwhile.
+/// How often site 1 is elected while its disk hangs intermittently. The shard is idle while another
+/// site leads it, so the disk looks healthy to it.
 fn elected_while_the_disk_hangs(told: bool) -> u64 {
     let mut cluster = Cluster::led(3);
     for _ in 0..40 {

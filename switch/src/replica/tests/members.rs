@@ -19,7 +19,7 @@ impl Cluster {
         self.sites[site as usize - 1].replica.members()
     }
 
-    /// Asks the leader until the site is what it shall be.
+    /// Asks the leader until the site has the requested role.
     fn seek(&mut self, site: u64, member: bool) {
         for _ in 0..400 {
             let stage = match self.leader() {
@@ -102,9 +102,9 @@ fn a_site_joins_gets_the_whole_log_and_counts() {
     cluster.goes_on(&[1, 2, 3, 4]);
 }
 
-/// Two of three voters are replaced at once. The old ones confirm the end of the change
-/// and lose everything that was written down after that: they must not elect one of
-/// theirs, of which the new majority would know nothing.
+/// Two of three voters are replaced at once. The old ones confirm the end of the change and lose
+/// all later writes. They must not elect one of themselves, because the new majority would not know
+/// of it.
 #[test]
 fn replaced_voters_that_lost_what_they_did_not_confirm_elect_nobody() {
     let mut cluster = Cluster::with_more(2);
@@ -133,8 +133,8 @@ fn replaced_voters_that_lost_what_they_did_not_confirm_elect_nobody() {
     cluster.goes_on(&[1, 4, 5]);
 }
 
-/// Also where it heard of that before the beginning was durable here, with a message that
-/// brought nothing else.
+/// This also holds if the site learned of the commit before the change's beginning was durable
+/// there, from a message without entries.
 #[test]
 fn whoever_confirms_the_end_of_a_change_knows_that_its_beginning_is_committed() {
     let mut cluster = Cluster::with_more(2);
@@ -253,7 +253,7 @@ fn a_site_is_replaced() {
         cluster.restart(site, cluster.sites[site as usize - 1].log.len());
     }
     cluster.goes_on(&[1, 2, 4]);
-    // The shards are spread over who is there.
+    // The shards are spread over the current members.
     cluster.cut = vec![1];
     cluster.ticks(100);
     assert_eq!(cluster.leader_of(&[2, 4]), Some(2));
@@ -358,7 +358,7 @@ fn crashes_at_every_point_of_a_change_leave_one_of_the_two_memberships() {
     assert!(ended[0] > 0 && ended[1] > 0, "both sides of the change were met: {ended:?}");
 }
 
-/// Whether the change had come so far that it stands.
+/// Whether the change had progressed far enough to survive.
 fn crashed(at: usize, lost: usize, old_leader_returns: bool) -> bool {
     let mut cluster = Cluster::with_learner();
     cluster.site(1).replica.change_members(&[1, 2, 4], &[], BY).unwrap();
@@ -516,8 +516,8 @@ impl Site {
     }
 }
 
-/// A site that is removed has the end of the change, which the leader lost, and is elected
-/// with it. The others are sooner to write its first entry down.
+/// A site that is being removed has the change's last entry, which the leader lost, and so wins the
+/// election. The others make its first entry durable before it does.
 #[test]
 fn a_removed_site_that_was_elected_within_the_change_steps_down() {
     let mut cluster = Cluster::with_more(0);

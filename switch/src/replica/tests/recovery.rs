@@ -1,4 +1,4 @@
-//! Logs that are read back, whole or behind a state.
+//! Log replay, from the start or from a checkpoint.
 
 use super::super::members::{block, mask};
 use super::*;
@@ -108,9 +108,8 @@ fn hard_state_survives_encoding() {
 }
 
 proptest! {
-    /// From whatever state of whatever log, released or not: the same blocks
-    /// are applied behind it as by the whole log, and the replica stands where
-    /// it would stand.
+    /// For any checkpoint of any log, compacted or not: replay from the checkpoint applies the same
+    /// later blocks as a full replay, and leaves the replica in the same state.
     #[test]
     fn a_state_and_the_rest_of_the_log_are_as_good_as_the_whole(
         steps in prop::collection::vec(any::<(u8, u8)>(), 1..60),

@@ -1,5 +1,4 @@
-//! Sites brought up by a state instead of blocks, and what a process that ends on
-//! the way leaves.
+//! Followers that catch up by a snapshot instead of blocks, and crashes during the installation.
 
 use super::super::members::mask;
 use super::recovery::{History, recovered};
@@ -7,7 +6,7 @@ use super::*;
 use protocol::id::ShortText;
 
 impl Site {
-    /// Its state is written down, and can be sent from now on.
+    /// Takes a checkpoint and offers it to followers.
     fn write_down(&mut self) -> Base {
         let base = self.replica.base().expect("a chain value");
         self.replica.offer(base);
@@ -29,8 +28,8 @@ impl Site {
     }
 }
 
-/// Site 3 was away while the others committed ten blocks, wrote their states down
-/// and deleted the log up to there; two more blocks came since.
+/// Site 3 was away while the others committed ten blocks, wrote checkpoints and compacted the log.
+/// Two more blocks followed.
 fn left_behind() -> (Cluster, Sending) {
     let mut cluster = Cluster::led(3);
     cluster.cut = vec![3];
@@ -147,7 +146,7 @@ fn a_state_that_does_not_get_through_is_asked_for_again_in_its_newest_form() {
     cluster.ticks(10);
     let base = cluster.site(1).replica.base();
     assert_eq!(cluster.site(3).replica.base(), base);
-    // One of a leader that is none any more is not taken over.
+    // A snapshot from a deposed leader is not installed.
     cluster.cut = vec![1];
     cluster.ticks(100);
     let late = Base { index: 1_000, ..newer };
@@ -192,8 +191,8 @@ fn a_new_site_gets_a_state_that_knows_it() {
     assert_eq!(again.unwrap().members().learners, mask(&[4]));
 }
 
-/// A site that is alone takes what its log holds for committed, but not a stale
-/// end from the time with others that stands before what replaced it.
+/// A lone site treats its log as committed, except for a stale suffix from its time with peers that
+/// precedes the blocks which replaced it.
 #[test]
 fn a_stale_end_is_not_taken_for_committed_by_a_site_that_was_left_alone() {
     let mut history = History::of(8);

@@ -29,7 +29,7 @@ fn a_request_is_answered_through_its_leader_with_a_hint() {
             assert!((1..=20_000_000).contains(&wait_us));
         }
         assert!(sites[0].worker().seen.is_empty());
-        // Asked where it is led, the answer needs no hint.
+        // A request sent to the leader gets an answer without a hint.
         let mut other = Gateway::connect(&cluster, &sites[1]).await;
         other.query(9, 0).await;
         assert_eq!(other.answer().await, (9, Code::Ok, 0, 2, 0));
@@ -104,8 +104,8 @@ fn a_gateway_that_does_not_read_is_told_the_newest_later() {
     });
 }
 
-/// A site may know an outdated merchant, unless it leads the merchant's shard and has taken over
-/// all that was committed before.
+/// A site's merchant data may be outdated, unless it leads the merchant's shard and has applied
+/// everything committed before its term.
 #[test]
 fn only_the_leader_refuses_for_good_by_what_it_knows_of_the_merchant() {
     with_sites(2, 1_000, |_cluster, sites, mut gateway| async move {
@@ -131,7 +131,7 @@ fn only_the_leader_refuses_for_good_by_what_it_knows_of_the_merchant() {
         sites[0].cluster_view.publish_leader(shard(), 4, 1);
         assert_eq!(refused(5).await, (Code::NotLeader, 0));
         sites[0].knows(&merchant());
-        // Nor does it carry anything out before.
+        // Nor does the site execute a request until then.
         let seen = || sites[0].worker().seen.len();
         let before = seen();
         sites[0].is_patient();
@@ -306,8 +306,8 @@ fn however_many_wait_the_new_leader_s_worker_gets_them_all() {
     });
 }
 
-/// The leader knows a new record of the merchant, the asking site does not yet. The leader refuses
-/// what the old record authorised.
+/// The leader has a new record of the merchant, and the forwarding site does not yet. The leader
+/// refuses a request that the old record authorised.
 #[test]
 fn a_key_that_was_revoked_opens_nothing_through_a_site_that_is_behind() {
     with_sites(2, 1_000, |_cluster, sites, mut gateway| async move {

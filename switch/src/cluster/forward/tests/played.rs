@@ -1,4 +1,4 @@
-//! Sites for the tests of forwarding: real links and gateway fronts; a thread plays each worker.
+//! Test sites for forwarding: real links and gateway fronts, and a mock thread for each worker.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,11 +28,11 @@ pub enum Mode {
     Answer,
     /// Says that it does not lead.
     Refuse,
-    /// Keeps them.
+    /// Keeps requests unanswered.
     Keep,
     /// Answers while its site leads, else says that it does not.
     Honest,
-    /// Refuses for now.
+    /// Answers with a retryable refusal.
     Shed,
 }
 
@@ -45,7 +45,7 @@ pub struct State {
     pub told: Vec<(OperationId, String)>,
 }
 
-/// A played worker: a thread at the other end of an exchange.
+/// A mock worker: a thread at the other end of an exchange.
 pub struct Worker {
     pub state: Arc<Mutex<State>>,
     pub stop: Arc<AtomicBool>,

@@ -1,5 +1,5 @@
-//! Tells at once that another site's process has ended. The kernel closes a TCP connection when its
-//! process dies. QUIC, in user space, would only notice the silence.
+//! Detects at once that another site's process has ended. The kernel closes a TCP connection when
+//! its process dies. QUIC, in user space, would only notice the silence.
 //!
 //! The connection carries a greeting each way, a heartbeat every second, and a goodbye when the
 //! site stops in order. It is not authenticated, so an attacker between the sites can fake an end.
@@ -32,8 +32,8 @@ use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
 use watch::Watch;
 
-/// The site stops in order: say goodbye and end. Any other byte is the number of a site that has
-/// just shown that it lives.
+/// Graceful stop: the thread says goodbye and ends. Any other byte is the number of a site that was
+/// just seen alive.
 const STOP: u8 = 0;
 
 /// Nothing in it may hold a descriptor.
@@ -95,9 +95,9 @@ impl Core {
         }
     }
 
-    /// A site has just shown that it lives: watch it at once, it may die again soon.
+    /// Watches a site that was just seen alive without delay, because it may die again soon.
     pub(super) fn watch_at_once(&self, site: u8) {
-        // A full pair holds more than enough to wake the thread.
+        // If the socket pair is full, the thread wakes anyway.
         drop(self.liveness.try_write(&[site]));
     }
 

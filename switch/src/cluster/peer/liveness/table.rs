@@ -7,9 +7,9 @@ use std::{mem, ptr};
 
 use libc::{c_int, c_uint};
 
-/// Behind standard input, output and error.
+/// The first descriptor after standard input, output and error.
 const FIRST: c_uint = 3;
-/// Signals that tell of this thread's own faults.
+/// Signals raised by this thread's own faults.
 const FAULTS: [c_int; 5] = [libc::SIGSEGV, libc::SIGBUS, libc::SIGFPE, libc::SIGILL, libc::SIGTRAP];
 
 /// Gives the calling thread its own descriptor table, with the standard descriptors and `kept`
@@ -51,7 +51,7 @@ fn block_signals() -> io::Result<()> {
 
 /// Closes the copy of a descriptor that [`have_own`] kept for another thread.
 pub(super) fn close_copy(kept: RawFd) {
-    // SAFETY: the number's owner lives on the other thread and closes it in its own table, so
-    // nobody else closes this one.
+    // SAFETY: the descriptor's owner lives on the other thread and closes it in its own table, so
+    // no other code closes this copy.
     drop(unsafe { OwnedFd::from_raw_fd(kept) });
 }

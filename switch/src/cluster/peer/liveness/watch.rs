@@ -17,17 +17,17 @@ const GREETING_LEN: usize = 16;
 const GOODBYE: u8 = b'G';
 const BEAT: u8 = 0;
 const BEAT_EVERY: Duration = Duration::from_secs(1);
-/// Connecting and greeting take no longer.
+/// Time limit for connecting and greeting.
 const GREET_MAX: Duration = Duration::from_secs(1);
 /// An accepted connection closes after so long without a heartbeat.
 const SILENT_MAX: Duration = Duration::from_secs(5);
 const REDIAL_MIN: Duration = Duration::from_millis(20);
 const REDIAL_MAX: Duration = Duration::from_millis(500);
-/// One, and some that linger.
+/// One live connection, plus some that linger.
 const ACCEPTED_PER_SITE: usize = 4;
 /// Connections accepted in a row, so that a flood holds nothing else up.
 const ACCEPTS: usize = 16;
-/// Heartbeats of an hour in which this process stood still. A sender of more is no site.
+/// The heartbeats that pile up while this process is paused for an hour. No site sends more.
 const BEATS_MAX: usize = 4096;
 /// Reads in a row that find something.
 const READS: usize = 16;
@@ -97,15 +97,15 @@ enum Link {
 
 struct Dialled {
     link: Link,
-    /// Before the next try.
+    /// Delay before the next attempt.
     pause: Duration,
 }
 
 struct Accepted {
     stream: TcpStream,
-    /// It closes then, unless another byte comes.
+    /// The connection closes at this time, unless another byte arrives.
     until: Instant,
-    /// `None`: it has come.
+    /// `None`: the greeting has arrived.
     greeting: Option<Incoming>,
 }
 
@@ -113,7 +113,7 @@ pub(super) struct Watch {
     of: Liveness,
     poll: Poll,
     listener: TcpListener,
-    /// Accepting failed. Descriptors will be free again.
+    /// When to retry a failed accept. Descriptors may be free again by then.
     accept_again: Option<Instant>,
     back: UnixStream,
     /// By site - 1; this site's own stays empty.
@@ -181,7 +181,7 @@ impl Watch {
         }
         for slot in 0..self.accepted.len() {
             if self.is_silent(slot, now) {
-                // After a pause of this process, unread heartbeats have come.
+                // After a pause of this process, unread heartbeats may be waiting.
                 self.hold(slot, now);
             }
             if self.is_silent(slot, now)
@@ -332,7 +332,7 @@ impl Watch {
         if end == End::Gone {
             metrics.inspect(|metrics| metrics.gone.add(1));
             self.of.cluster_view.report_gone(site);
-            // A full pair holds enough to wake the other thread.
+            // If the socket pair is full, the other thread wakes anyway.
             drop(self.back.write(&[site]));
         }
     }
@@ -371,7 +371,7 @@ impl Watch {
 }
 
 impl Accepted {
-    /// Says goodbye to a site, not to a caller that has not said who it is.
+    /// Says goodbye, but only to a caller that has identified itself as a site.
     fn say_goodbye(mut self) {
         if self.greeting.is_none() {
             drop(self.stream.write(&[GOODBYE]));
@@ -470,7 +470,7 @@ mod tests {
         let later = Instant::now() + SILENT_MAX * 2;
         watch.catch_up(later);
         assert_eq!(held(&watch), 1);
-        // And from there the silence counts, whose end is no death.
+        // Silence counts from there on. A connection closed for silence gets a goodbye.
         watch.catch_up(later + SILENT_MAX);
         assert_eq!(held(&watch), 0);
         peer.set_nonblocking(false).unwrap();
