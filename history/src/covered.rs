@@ -1,7 +1,7 @@
-//! The file that says whose a store is, and up to which block it has each shard's payments.
-//! It tells an older
-//! copy of a store from the one that a log needs, which the number of rows cannot: a refund
-//! changes a row and adds none. Tested by `tests/model.rs` and `tests/damage.rs`.
+//! The file that records a store's cluster, and the block up to which the store has each shard's
+//! payments. It distinguishes an older copy of a store from the one that a log needs. The number of
+//! rows cannot: a refund changes a row and adds none. Tested by `tests/model.rs` and
+//! `tests/damage.rs`.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -30,7 +30,7 @@ pub(crate) fn read(store: &Path, cluster: u64) -> Result<Vec<(u16, u64)>, Histor
     Ok(body.as_chunks().0.iter().map(entry).collect())
 }
 
-/// Replaces the file, durably and at once.
+/// Replaces the file, durably and atomically.
 pub(crate) fn write(
     store: &Path,
     cluster: u64,

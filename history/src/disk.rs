@@ -1,4 +1,4 @@
-//! A store in a directory, which opens itself anew when something went wrong.
+//! A store in a directory, which reopens itself after a failure.
 //!
 //! Tested by `tests/model.rs` against a map, by `tests/kill.rs` with a process that is killed,
 //! and by `tests/damage.rs` with damaged files.
@@ -13,27 +13,27 @@ use crate::filter::Filter;
 use crate::store::{EPOCH_BYTES, Scrub, Store};
 use crate::{Extent, History, HistoryError, Row, covered, files};
 
-/// The store's directory in the one that was given, and its name until it is whole.
+/// The store's subdirectory, and its temporary name during creation.
 const NAMES: [&str; 2] = ["store", "store.new"];
-/// To be free before a store is opened anew: without space to open it, nothing could be read.
+/// Free space required before a store is reopened: after a failed reopen nothing could be read.
 const SPACE: usize = 16 << 20;
 
 /// A store in a directory.
 ///
-/// Puts of some hundred thousand rows cost least for each; small ones are merged more often. When
-/// a put fails, put the rows again after a while: that opens the store anew, so that merging goes
-/// on after a full disk. Closing waits for the merge that is under way.
+/// Puts of some hundred thousand rows cost least per row; small ones are merged more often. When a
+/// put fails, put the rows again after a while: that reopens the store, so that merging resumes
+/// after a full disk. Closing waits for the running merge.
 pub struct DiskHistory {
     dir: PathBuf,
     cluster: u64,
     epoch_bytes: u64,
     damaged: AtomicBool,
-    /// Beside the store, because the payment path waits for nobody.
+    /// Outside the store's lock, because the payment path must not block.
     filter: Filter,
-    /// `None` while it could not be opened again.
+    /// `None` after a failed reopen.
     store: RwLock<Option<Store>>,
     extents: Mutex<HashMap<u16, Extent>>,
-    /// Held by the one that puts. `false`: the last put failed.
+    /// Held during a put. `false`: the last put failed.
     sound: Mutex<bool>,
 }
 
@@ -72,7 +72,7 @@ impl DiskHistory {
         })
     }
 
-    /// Reads on through all tables, whose checksums find damage. Returns the bytes that it has
+    /// Reads the next part of the tables, so that their checksums reveal damage. Returns the bytes
     /// read; `None` at the end.
     ///
     /// # Errors
@@ -102,7 +102,7 @@ impl DiskHistory {
         self.damaged.fetch_or(error.is_damage(), Ordering::Relaxed);
     }
 
-    /// Opening removes what a failed put left, and merges tables again.
+    /// Reopens the store, which removes a failed put's leftovers and restarts merging.
     fn open_again(&self) -> Result<(), HistoryError> {
         let probe = self.dir.join("space");
         let space = fs::write(&probe, vec![0; SPACE]);
@@ -110,7 +110,7 @@ impl DiskHistory {
         let _ = fs::remove_file(&probe);
         space?;
         let mut store = self.store.write().unwrap_or_else(PoisonError::into_inner);
-        // Two cannot be open.
+        // The old instance must close before the new one opens.
         drop(store.take());
         *store = Some(open(&self.dir.join(NAMES[0]), self.epoch_bytes)?);
         Ok(())
@@ -122,7 +122,7 @@ fn open(dir: &Path, epoch_bytes: u64) -> Result<Store, HistoryError> {
     Store::open(dir, epoch_bytes)
 }
 
-/// Creates an empty store. It has its name when it is whole, so what is missing later was lost.
+/// Creates an empty store. It is renamed once complete, so a file missing later was lost.
 fn create(new: &Path, name: &Path, cluster: u64, epoch_bytes: u64) -> Result<(), HistoryError> {
     if new.try_exists()? {
         fs::remove_dir_all(new)?;
@@ -146,7 +146,7 @@ impl History for DiskHistory {
             self.open_again().inspect_err(|error| self.note(error))?;
         }
         *sound = false;
-        // Before anybody can read the rows.
+        // Updated before any reader can see the rows.
         self.change(shard, |extent| extent.newest = extent.newest.max(block));
         let count = self.ask(|store| {
             store.put(shard, block, rows, &self.filter)?;

@@ -1,12 +1,12 @@
-//! Tables whose keys begin with an epoch: what is written goes into the newest one, and an
-//! epoch ends when it is large enough. Tables are merged within their epoch only, so that
-//! writing a payment costs the same however many there are.
+//! Tables whose keys begin with an epoch. Writes go into the newest epoch, which ends when it is
+//! large enough. Tables are merged within their epoch only, so that the cost of writing a payment
+//! does not depend on how many are stored.
 //!
-//! Each put ends with a row behind all others of the epoch, which says what its shard has now.
-//! It becomes durable with the put's rows. And because it is there, any two tables of an epoch
-//! overlap: tables that do not overlap are never merged by the library, and many small puts
-//! would leave as many files behind. A large put has an epoch of its own for the same reason: its
-//! table is worth a file, and is never written again.
+//! Each put ends with an end row, which sorts after all other rows of the epoch and holds the
+//! shard's totals. It becomes durable with the put's rows. It also makes any two tables of an epoch
+//! overlap: the library never merges tables that do not overlap, so many small puts would leave as
+//! many files. A large put gets its own epoch for the same reason: its table is worth a file, and
+//! is never rewritten.
 
 use std::collections::HashMap;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
@@ -15,20 +15,20 @@ use fjall::{Database, Guard, Keyspace, KeyspaceCreateOptions, Slice};
 
 use crate::error::{Damage, HistoryError};
 
-/// Behind the key of any row, before the shard.
+/// The end row's key, followed by the shard. It sorts after the key of any row.
 const END: [u8; 16] = [0xff; 16];
 const EPOCH_BYTES: usize = 4;
 
-/// What a shard has once a put has ended.
+/// A shard's totals at the end of a put.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct End {
-    /// Highest sequence; what it means is up to who writes.
+    /// Highest sequence; the writer defines its meaning.
     pub(crate) last: u64,
     /// Payments that have their first row here, in all epochs.
     pub(crate) payments: u64,
     /// No row of this epoch or an earlier one is newer.
     pub(crate) block: u64,
-    /// Of all shards in this epoch.
+    /// Bytes of all shards in this epoch.
     bytes: u64,
 }
 
@@ -54,7 +54,7 @@ impl End {
 struct Ends {
     /// The newest epoch and its size.
     newest: (u32, u64),
-    /// Of each shard, in the epochs in which it has rows.
+    /// Each shard's totals, for the epochs in which it has rows.
     shards: HashMap<u16, Vec<(u32, End)>>,
 }
 
@@ -193,12 +193,12 @@ fn epoch_of(key: &[u8]) -> Result<u32, Damage> {
     key.first_chunk::<EPOCH_BYTES>().map(|epoch| u32::from_be_bytes(*epoch)).ok_or(Damage::Row)
 }
 
-/// What a key says behind its epoch.
+/// The part of a key after its epoch.
 pub(crate) fn row_key(key: &[u8]) -> &[u8] {
     key.get(EPOCH_BYTES..).unwrap_or_default()
 }
 
-/// Takes rows in ascending order; `None` makes them durable and found, all at once.
+/// Takes rows in ascending order; `None` makes them durable and visible, atomically.
 type Sink<'a> = Box<dyn FnMut(Option<(&[u8], &[u8])>) -> fjall::Result<()> + 'a>;
 
 /// A closure, because the type of the library's ingestion has no name outside of it. It starts
@@ -215,18 +215,18 @@ pub(crate) fn sink(keyspace: &Keyspace) -> Sink<'_> {
     })
 }
 
-/// A put on its way into the tables. Dropped before it is finished, nothing of it is there.
+/// A put in progress. If it is dropped before it is finished, none of its rows are stored.
 pub(crate) struct Writer<'a> {
     epochs: &'a Epochs,
     shard: u16,
     sink: Sink<'a>,
     epoch: u32,
-    /// What the shard has with the rows so far. Who writes a row changes it before.
+    /// The shard's totals so far. The caller updates them before it writes a row.
     pub(crate) end: End,
     /// Epochs that ended with this put.
     ended: Vec<(u32, End)>,
     apart: bool,
-    /// There are some in this epoch.
+    /// This put has written rows in this epoch.
     rows: bool,
     key: Vec<u8>,
 }
@@ -262,7 +262,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// When this returns `Ok`, the rows are durable and found.
+    /// When this returns `Ok`, the rows are durable and visible.
     pub(crate) fn finish(mut self) -> fjall::Result<()> {
         if self.apart {
             self.end.bytes = self.epochs.bytes_max;

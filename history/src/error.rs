@@ -1,4 +1,4 @@
-//! What can go wrong with a store, said to the people who run a site.
+//! A store's errors, worded for operators.
 
 use std::error::Error;
 use std::io;
@@ -15,19 +15,19 @@ pub enum HistoryError {
         /// Sequence.
         sequence: u64,
     },
-    /// What is stored can still be read.
+    /// The disk is full. Stored payments can still be read.
     #[error("the history's disk is full: free some space, and it goes on by itself")]
     Full,
     /// Two processes, or one twice, opened the same directory.
     #[error("the history is open already: stop the process that uses it")]
     Locked,
-    /// It would take the numbers of this cluster for new ones.
+    /// The store is another cluster's. It would treat this cluster's order numbers as new.
     #[error("the history is that of cluster {0:016x}")]
     Foreign(u64),
-    /// Never taken for a payment that is not there.
+    /// Stored data is damaged. Damage is never reported as a missing payment.
     #[error("the history is damaged: {0}")]
     Damaged(Damage),
-    /// The disk refused, for another reason than space.
+    /// The disk failed for a reason other than space.
     #[error("the history's disk failed: {0}")]
     Disk(#[source] io::Error),
     /// Merging tables failed in the background; the next put starts it again.
@@ -36,7 +36,7 @@ pub enum HistoryError {
 }
 
 impl HistoryError {
-    /// Whether something that was stored is lost, so that trying again is of no use.
+    /// Whether stored data is lost, so that a retry cannot help.
     pub fn is_damage(&self) -> bool {
         const EIO: i32 = 5;
         match self {
@@ -46,19 +46,19 @@ impl HistoryError {
     }
 }
 
-/// What is damaged.
+/// The kind of damage.
 #[derive(Debug, thiserror::Error)]
 pub enum Damage {
-    /// A file that has to be there is not.
+    /// A required file is missing.
     #[error("{} is missing", .0.display())]
     Missing(PathBuf),
     /// A file does not match its checksum.
     #[error("{} does not match its checksum", .0.display())]
     Checksum(PathBuf),
-    /// A table does not check out.
+    /// A table is corrupt.
     #[error("{0}")]
     Table(#[source] fjall::Error),
-    /// A row checks out and is not what was written.
+    /// A row passes its checksum but has invalid content.
     #[error("a row is missing or has a wrong form")]
     Row,
 }
@@ -91,7 +91,7 @@ impl From<fjall::Error> for HistoryError {
     }
 }
 
-/// What the disk said, if it was the disk: a file that is missing or too short is damage.
+/// The underlying disk error, if any. A missing or truncated file counts as damage instead.
 fn disk_error(error: &fjall::Error) -> Option<io::Error> {
     let mut source = error.source();
     while let Some(cause) = source {

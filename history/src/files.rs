@@ -1,8 +1,8 @@
-//! Looks at a store's files before the library opens them.
+//! Checks a store's files before the library opens them.
 //!
-//! The library takes a directory without its list of tables for a new one, deletes what the
-//! list does not name, and does not compare the list with the checksum that it wrote. A lost
-//! or damaged list would so end as payments that are not there. Tested by `tests/damage.rs`.
+//! The library treats a directory without a table list as new, deletes the tables that the list
+//! does not name, and does not verify the list's checksum. So a lost or damaged list would silently
+//! lose payments. Tested by `tests/damage.rs`.
 
 use std::fs;
 use std::io;
@@ -13,7 +13,7 @@ use crate::error::{Damage, HistoryError};
 /// Numbers of the library's own list of keyspaces, and of those that `store` opens.
 const KEYSPACES: std::ops::RangeInclusive<u32> = 0..=4;
 
-/// All lists of tables are there and are what was written.
+/// Checks that every table list exists and matches its checksum.
 pub(crate) fn check(store: &Path) -> Result<(), HistoryError> {
     // The journal is empty. Without it the library forgets which of two rows is the newer one.
     for name in ["version", "0.jnl"] {

@@ -1,4 +1,4 @@
-//! Which digests were perhaps stored: bits in memory, so that a new payment asks no disk.
+//! An in-memory Bloom filter of the stored digests, so that a new payment needs no disk read.
 //!
 //! The filter grows by parts, each for four times as many digests as the one before, up to a
 //! size at which further growth would come in too large steps. A digest chooses a cache line by
@@ -16,9 +16,9 @@ use crate::hints;
 const FIRST: u64 = 1 << 21;
 /// Digests of the largest parts: 288 MiB each.
 const LARGEST: u64 = 1 << 27;
-/// Enough for 34 thousand million digests; beyond that the last part says "perhaps" more often.
+/// Enough for 34 thousand million digests. Beyond that the last part has more false positives.
 const PARTS: usize = 260;
-/// Bits of a digest. A full part takes one new digest in 2,000 for a stored one.
+/// Bits per digest. A full part has one false positive in 2,000.
 const BITS: u64 = 18;
 const LINE_BYTES: usize = size_of::<Line>();
 /// Lines that are saved as one row.
@@ -38,7 +38,7 @@ struct Part {
     digests: AtomicU64,
 }
 
-/// Digests that the part is for.
+/// The number of digests that a part is sized for.
 fn capacity(part: usize) -> u64 {
     FIRST << (2 * part).min((LARGEST / FIRST).ilog2() as usize)
 }
@@ -62,8 +62,8 @@ impl Part {
         self.line(digest).0.iter().zip(digest[8..].iter().map(|byte| 1 << (byte % 64)))
     }
 
-    // No order between these and other memory is needed: who asks for a payment that was
-    // stored learned from the writer, later, that it left memory.
+    // Relaxed ordering is enough: a thread asks for a stored payment only after the writer has told
+    // it that the payment left memory.
     fn contains(&self, digest: &[u8; 16]) -> bool {
         // A branch on each word could not be predicted.
         self.bits(digest).fold(0, |missing, (word, bit)| missing | bit & !word.load(Relaxed)) == 0
@@ -103,7 +103,7 @@ impl Filter {
             let (there, room) = (self.digests(*part), capacity(*part));
             there + digests <= room || there == 0 && room == LARGEST
         };
-        // To look at a part makes it.
+        // Accessing a part creates it.
         let _ = (self.newest()..PARTS).find(fits);
     }
 
@@ -148,7 +148,7 @@ impl Filter {
         self.part(part).lines.chunks(CHUNK_LINES).map(words)
     }
 
-    /// Takes a part's saved chunks over, in their order. `false`: they are not what was saved.
+    /// Loads a part's saved chunks, in order. `false`: they are missing or malformed.
     pub(crate) fn restore<E>(
         &self,
         part: usize,

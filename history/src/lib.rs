@@ -1,13 +1,13 @@
-//! A site's store of settled payments: rows in by shard and sequence, found again by
+//! A site's store of settled payments. Rows are written by shard and sequence, and looked up by
 //! sequence or by the digest of merchant and number.
 //!
-//! Payments that are settled leave memory through [`History::put`]. Each site writes its
-//! own store and decides itself when; nothing about it is agreed upon.
+//! Settled payments leave memory through [`History::put`]. Each site writes its own store on its
+//! own schedule, without consensus.
 //!
 //! This crate never knows what a state means: no payments, no log, no network.
 //!
-//! Tested by `tests/model.rs`, which runs both implementations against a plain map, and where
-//! each module says.
+//! Tested by `tests/model.rs`, which runs both implementations against a plain map, and by the
+//! tests that each module names.
 
 mod covered;
 mod disk;
@@ -33,21 +33,21 @@ pub const STATE_BYTES_MAX: usize = u16::MAX as usize;
 /// A settled payment on its way to the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
-    /// Its place in its shard.
+    /// The payment's position in its shard.
     pub sequence: u64,
-    /// Of its merchant and number, as good as random: the filter relies on that.
+    /// The digest of merchant and number. The filter relies on it being uniformly random.
     pub digest: [u8; 16],
-    /// The payment, packed: 1 to [`STATE_BYTES_MAX`] bytes, not looked at.
+    /// The packed payment: 1 to [`STATE_BYTES_MAX`] opaque bytes.
     pub state: Vec<u8>,
 }
 
-/// What a store has of a shard. Blocks are those of the shard's log; here they are only numbers
-/// that grow.
+/// How much of a shard a store holds. Blocks are those of the shard's log; here they are only
+/// increasing numbers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Extent {
     /// Payments that have a row.
     pub payments: u64,
-    /// What [`History::cover`] said last.
+    /// The block last passed to [`History::cover`].
     pub covered: u64,
     /// No row is newer than this block.
     pub newest: u64,
@@ -59,8 +59,8 @@ pub struct Extent {
 /// new row of a payment.
 pub trait History: Send + Sync {
     /// Writes rows of one shard, in ascending order of their sequences, none of them newer than
-    /// `block`. A row takes the place of an earlier one. When this returns `Ok`,
-    /// all of them are durable and are found.
+    /// `block`. A row replaces an earlier one. When this returns `Ok`, all of them are durable and
+    /// visible.
     ///
     /// # Errors
     /// [`HistoryError`]. Some rows may be there then, as after a crash: put all of them again.
@@ -90,19 +90,19 @@ pub trait History: Send + Sync {
     /// [`HistoryError`] when the store cannot tell.
     fn find(&self, digest: &[u8; 16]) -> Result<Option<(u16, u64)>, HistoryError>;
 
-    /// `false`: nothing was ever stored under this digest. Asks no disk and waits for nobody:
-    /// the payment path calls it for every new payment.
+    /// `false`: nothing was ever stored under this digest. Never reads the disk or blocks: the
+    /// payment path calls it for every new payment.
     fn perhaps(&self, digest: &[u8; 16]) -> bool;
 
-    /// Asks for the memory that [`Self::perhaps`] will read, without waiting for it.
+    /// Prefetches the memory that [`Self::perhaps`] will read.
     fn warm(&self, _digest: &[u8; 16]) {}
 
-    /// Whether anybody has met damage in it.
+    /// Whether any operation has found damage in the store.
     fn is_damaged(&self) -> bool {
         false
     }
 
-    /// What the store has of a shard. Asks no disk.
+    /// How much of a shard the store holds. Does not read the disk.
     fn extent(&self, shard: u16) -> Extent;
 
     /// The shard's rows from a sequence on, in ascending order, until `take` says `false`.
@@ -110,7 +110,7 @@ pub trait History: Send + Sync {
     /// written meanwhile. `take` must not use the store.
     ///
     /// # Errors
-    /// [`HistoryError`]; what `take` was given until then is right.
+    /// [`HistoryError`]; the rows passed to `take` before the error are valid.
     fn rows(
         &self,
         shard: u16,
@@ -120,7 +120,7 @@ pub trait History: Send + Sync {
     ) -> Result<(), HistoryError>;
 }
 
-/// Refuses a row that is not behind the last one of its put, or whose state has a wrong size.
+/// Refuses a row that is out of order in its put, or whose state has an invalid size.
 fn check(shard: u16, last: Option<u64>, row: &Row) -> Result<(), HistoryError> {
     let sized = (1..=STATE_BYTES_MAX).contains(&row.state.len());
     if sized && last.is_none_or(|last| last < row.sequence) {

@@ -60,8 +60,8 @@ impl History for MemoryHistory {
         Ok(self.maps().places.get(digest).copied())
     }
 
-    /// Also `true` for one new digest in 16, always the same ones: whoever is tested on this
-    /// store meets payments that were perhaps stored and are not found.
+    /// Also `true` for one new digest in 16, always the same ones, so that tests on this store meet
+    /// false positives.
     fn perhaps(&self, digest: &[u8; 16]) -> bool {
         digest[15].is_multiple_of(16) || self.maps().places.contains_key(digest)
     }
@@ -70,7 +70,7 @@ impl History for MemoryHistory {
         self.maps().extents.get(&shard).copied().unwrap_or_default()
     }
 
-    /// Leaves out all that it may.
+    /// Omits every row that the trait allows it to omit.
     fn rows(
         &self,
         shard: u16,

@@ -1,7 +1,7 @@
-//! A page: the states of up to 64 payments of one shard that follow each other, in one value.
+//! A page: the states of up to 64 consecutive payments of one shard, in one value.
 //!
-//! Eight bytes say which of them are there, then each state follows its length: one byte, or
-//! 255 and two more. Tested by `tests/parts.rs`.
+//! An eight-byte bitmap says which of them are present. Each state then follows its length: one
+//! byte, or 255 and two more. Tested by `tests/parts.rs`.
 
 use crate::error::Damage;
 

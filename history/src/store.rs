@@ -1,4 +1,4 @@
-//! The tables of a store, and how payments lie in them.
+//! The tables of a store, and the layout of payments in them.
 //!
 //! | keyspace | key behind the epoch | value |
 //! |---|---|---|
@@ -7,13 +7,13 @@
 //! | `keys` | digest | shard, sequence |
 //! | `saved` | (no epoch) | the filter, and which keys it holds |
 //!
-//! A shard's border is the highest sequence in its pages. Rows up to it are late, rows behind
-//! it go into pages: a page that is complete is never written again. The newest late row of a
-//! payment takes the place of all others, and any late row that of the page.
+//! A shard's border is the highest sequence in its pages. Rows up to it are late, and rows above it
+//! go into pages, so a complete page is never rewritten. A payment's newest late row overrides its
+//! other late rows, and any late row overrides the page.
 //!
-//! A put makes keys durable before states. So a state that is there has its digest in the
-//! filter, also after a crash in between, and a digest that the filter does not know belongs
-//! to a payment that has no row yet: counting payments asks no disk for most of them.
+//! A put makes keys durable before states. So every stored state has its digest in the filter, even
+//! after a crash in between. A digest that the filter does not know belongs to a payment without a
+//! row, so counting payments needs no disk read for most of them.
 
 use std::collections::HashMap;
 use std::iter::Peekable;
@@ -38,25 +38,25 @@ const CACHE_BYTES: u64 = 64 << 20;
 const FILES_MAX: usize = 256;
 /// Added to the nice value of the thread that merges: it gets a tenth of what others get.
 const MERGE_NICE: i32 = 10;
-/// Tables of a keyspace that wait to be merged: with this many they are. Each merge writes all of
-/// its epoch again, so few merges of many tables cost least.
+/// Number of waiting tables at which a keyspace is merged. Each merge rewrites its whole epoch, so
+/// few merges of many tables cost least.
 const MERGED_AT: u8 = 64;
-/// With this many a put waits. The library does not, and its format ends at 255.
+/// Waiting tables at which a put blocks. The library never blocks, and its format ends at 255.
 const WAITING_MAX: usize = 160;
 /// Size at which an epoch ends: 6 million keys. Smaller ones cost less to merge; larger ones are
 /// fewer to search.
 pub(crate) const EPOCH_BYTES: u64 = 128 << 20;
-/// Pages of a put that says that it has so many rows are not merged with others.
+/// A put that announces this many rows gets pages that are not merged with others.
 const LARGE_ROWS: usize = if cfg!(test) { 150 } else { 1 << 15 };
-/// Late rows have larger ones, because each look at a state searches them.
+/// Epochs of late rows are this many times larger, because every state lookup searches them.
 const LATE: u64 = 2;
-/// Epochs of keys that a large filter is behind when it is saved; a start adds their keys.
+/// Epochs of keys by which a large saved filter may lag. Start-up adds their keys.
 const UNSAVED_MAX: u64 = 2;
 
-/// Of a row in `keys`, about: digest, shard, and a sequence without its zeros.
+/// Approximate size of a row in `keys`: digest, shard, and a sequence without leading zeros.
 const KEY_BYTES: u64 = 21;
 
-/// Key in `saved` of the note that says what the saved filter holds.
+/// Key in `saved` of the note that describes the saved filter.
 const NOTE: [u8; 1] = [0];
 
 /// Bytes that a scrub reads at once.
@@ -125,7 +125,7 @@ fn decode_found(bytes: &[u8]) -> Result<(u16, u64), Damage> {
 /// the priority of the one that opens the database.
 fn open_database(dir: &Path) -> Result<Database, HistoryError> {
     let open = || {
-        // Only a favour to other threads.
+        // Best effort: the lower priority only helps other threads.
         let _ = rustix::process::nice(MERGE_NICE);
         // With more threads than one, the first spins while another one merges.
         let db = Database::builder(dir).worker_threads(1).cache_size(CACHE_BYTES);
@@ -149,7 +149,7 @@ impl Store {
         })
     }
 
-    /// Merging goes on. `Err`: it ended, and starts again when the store is opened anew.
+    /// Checks that merging runs. `Err`: it has stopped, and restarts when the store is reopened.
     pub(crate) fn merges(&self) -> Result<(), HistoryError> {
         Ok(self.db.persist(PersistMode::Buffer)?)
     }
@@ -245,7 +245,7 @@ impl Store {
         self.save(filter)
     }
 
-    /// A late row is the payment's first one.
+    /// Whether a late row is the payment's first row.
     fn is_new(&self, shard: u16, row: &Row, filter: &Filter) -> Result<bool, HistoryError> {
         Ok(!filter.contains(&row.digest) || self.state(shard, row.sequence)?.is_none())
     }
@@ -273,7 +273,7 @@ impl Store {
         Ok(writer.finish()?)
     }
 
-    /// Saves the filter when as many bytes of keys were written since the last time.
+    /// Saves the filter once the unsaved keys reach about its size, or `UNSAVED_MAX` epochs.
     fn save(&self, filter: &Filter) -> Result<(), HistoryError> {
         let newest = self.keys.newest();
         let note = self.note()?;
@@ -329,7 +329,7 @@ impl Store {
         let changed = old_pages_end.filter(|end| from <= *end);
         let changed = changed.map(|end| Rows(self.late_rows(shard, new_epoch, from..=end)));
         let first = old_pages_end.map_or(Some(from), |end| Some(end.checked_add(1)?.max(from)));
-        // A row of a new page may have given way to one of an old epoch.
+        // A late row of an old epoch may override a row of a new page.
         let new = first.into_iter().flat_map(move |first| {
             let mut sources = self.late_rows(shard, 0, first..=u64::MAX);
             sources.push(self.paged_rows(shard, first).peekable());
@@ -365,7 +365,7 @@ impl Store {
     }
 }
 
-/// A put's way into pages.
+/// Packs a put's rows into pages.
 struct Pages<'a> {
     writer: Writer<'a>,
     shard: u16,
@@ -411,10 +411,10 @@ impl<'a> Pages<'a> {
     }
 }
 
-/// What the saved filter holds.
+/// Describes the saved filter.
 #[derive(Default)]
 struct Note {
-    /// All keys of the epochs before this one.
+    /// The filter holds all keys of the epochs before this one.
     epoch: u32,
     parts: u32,
     /// Digests of its last part.

@@ -1,4 +1,4 @@
-//! Payments that the tests store: all about one follows from its shard and sequence.
+//! Test payments. Each is fully determined by its shard and sequence.
 
 mod damage;
 mod full;

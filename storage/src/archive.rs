@@ -1,9 +1,9 @@
-//! Segments that were given up, kept compressed.
+//! Compressed archives of deleted segments.
 //!
-//! `NNNN.wal.zst` is what the segment `NNNN.wal` was, byte for byte: `unzstd` gives it back. It
-//! has this name only when it is whole and durable, and the segment goes only after that, so
-//! that a crash at any moment leaves at least one of them. Recovery never looks at archives.
-//! Tested by `tests/archive.rs`.
+//! `NNNN.wal.zst` holds the segment `NNNN.wal` byte for byte: `unzstd` restores it. The archive
+//! gets this name only when it is complete and durable, and the segment is deleted only after that,
+//! so a crash at any moment leaves at least one of them. Recovery never reads archives. Tested by
+//! `tests/archive.rs`.
 
 use std::io::{self, Write};
 
@@ -16,14 +16,14 @@ use crate::release::{Release, segment_name, segment_of};
 use crate::scan::Position;
 
 const SUFFIX: &str = ".zst";
-/// The file that names the first archive which somebody still needs.
+/// The file that names the first archive that must be kept.
 pub(crate) const KEPT_FROM: &str = "keep-archives-from";
-/// The fastest: nearly all of a segment is padding, and what is not hardly gets any smaller.
+/// The fastest level: nearly all of a segment is padding, and the rest hardly compresses.
 const LEVEL: i32 = 1;
-/// A record resembles those just before it. So a table of 1,024 places finds as much as the
-/// level's own, stays in the processor's first cache, and saves two fifths of the time.
+/// A record resembles those just before it. So a hash table of 1,024 entries finds as many matches
+/// as the level's default, fits in the L1 cache, and saves two fifths of the time.
 const HASH_LOG: u32 = 10;
-/// Bytes read from a segment at once: what a write of the log may have to wait for.
+/// Bytes read from a segment at once. A log write may have to wait for one such read.
 const READ_BYTES: usize = 256 << 10;
 
 /// The name of a segment's archive.
@@ -40,8 +40,8 @@ pub(crate) fn archives<F: Files>(files: &mut F) -> Result<Vec<u64>, DiskError> {
     Ok(all)
 }
 
-/// Removes the oldest archives until they have had `bytes`, or none is left. Returns how many
-/// went, and their bytes.
+/// Removes the oldest archives until `bytes` are freed or none is left. Returns their number and
+/// their bytes.
 pub(crate) fn make_room<F: Files>(files: &mut F, bytes: u64) -> Result<(u64, u64), DiskError> {
     let (mut removed, mut freed, mut last) = (0, 0, 0);
     for segment in archives(files)? {
@@ -59,14 +59,14 @@ pub(crate) fn make_room<F: Files>(files: &mut F, bytes: u64) -> Result<(u64, u64
     Ok((removed, freed))
 }
 
-/// What [`KEPT_FROM`] says.
+/// The segment number in [`KEPT_FROM`].
 pub(crate) fn kept_from<F: Files>(files: &mut F) -> Result<Option<u64>, DiskError> {
     let mut text = [0; 32];
     let length = files.read(KEPT_FROM, 0, &mut text)?.unwrap_or(0);
     Ok(String::from_utf8_lossy(&text[..length]).trim().parse().ok())
 }
 
-/// Removes the oldest archives until the others have at most `max_bytes`, or are needed.
+/// Removes the oldest archives until the rest fit in `max_bytes`, except those that must be kept.
 fn trim<F: Files>(files: &mut F, max_bytes: u64) -> Result<(), DiskError> {
     // A note that cannot be read must not keep the log from being released.
     let kept = kept_from(files).map_or(0, |kept| kept.unwrap_or(u64::MAX));
@@ -96,7 +96,7 @@ impl<F: Files, P: Pages> Release<F, P> {
         segments.sort_unstable();
         let mut unreadable = Vec::new();
         for segment in segments {
-            // A clone for each: what one has open keeps its space, also when it is removed.
+            // A clone for each segment, because a removed file keeps its space while it is open.
             if !compress(&mut self.files.clone(), &mut self.pages, segment, rest)? {
                 unreadable.push(segment);
             }
@@ -117,7 +117,7 @@ fn compress<F: Files, P: Pages>(
     rest: &mut dyn FnMut(),
 ) -> Result<bool, DiskError> {
     let name = archive_name(segment);
-    // What a crash leaves of it goes at the next start.
+    // The next start removes a temporary file that a crash left.
     let temporary = format!("{name}.tmp");
     files.create(&temporary)?;
     let written = write(files, pages, segment, rest).and_then(|whole| {

@@ -20,15 +20,15 @@ pub(crate) enum ChainFault {
     Value,
 }
 
-/// What is known of the chain value before a block.
+/// The chain value before a block, as far as it is known.
 #[derive(Debug, Clone, Copy)]
 enum Before {
     Known([u8; 32]),
-    /// The last released block's, unless what stands here was replaced later:
-    /// then the predecessor was another one, which is gone.
+    /// The value of the last released block. If the block here was replaced later, its real
+    /// predecessor was another one, which is gone.
     Anchored([u8; 32]),
-    /// Gone: the block's own value is taken, and proven by the anchor that a
-    /// later block must meet.
+    /// The predecessor is gone. The block's own value is accepted, and a later block must match the
+    /// anchor to prove it.
     Gone,
 }
 
@@ -38,11 +38,11 @@ struct ShardChain {
     first: u64,
     values: VecDeque<[u8; 32]>,
     seen: bool,
-    /// `values[0]` stands for a value that is gone.
+    /// `values[0]` is a placeholder for a value that is gone.
     loose: bool,
-    /// The value that must stand at this index.
+    /// An index, and the chain value that the log must have there.
     anchor: Option<(u64, [u8; 32])>,
-    /// Without an anchor: it begins anywhere, behind blocks that nothing is known of.
+    /// Without an anchor the chain may begin at any index, after unknown blocks.
     detached: bool,
 }
 
@@ -90,14 +90,14 @@ impl ShardChain {
         sound
     }
 
-    /// Whether the value at `index` is not the anchor's business, or equal to it.
+    /// Whether the anchor is at another index, or matches the value at `index`.
     fn meets_anchor(&self, index: u64) -> bool {
         let Some((at, chain)) = self.anchor else { return true };
         let value = index.checked_sub(self.first).and_then(|nth| self.values.get(nth as usize));
         at != index || value == Some(&chain)
     }
 
-    /// The index of the anchor, when the log says something else there.
+    /// The index of the anchor, if the log has a different value there.
     fn misses_anchor(&self) -> Option<u64> {
         let (at, _) = self.anchor.filter(|(at, _)| self.seen && *at >= self.first)?;
         (!self.meets_anchor(at)).then_some(at)
@@ -128,12 +128,12 @@ pub(crate) struct Chains {
 }
 
 impl Chains {
-    /// The chains of a part of a log, of which nothing is known before it.
+    /// The chains of a part of a log whose earlier blocks are unknown.
     pub(crate) fn detached() -> Chains {
         Chains { shards: Vec::new(), detached: true }
     }
 
-    /// The chains of a log that begins behind these.
+    /// The chains of a log that begins after these anchors.
     pub(crate) fn anchored(anchors: &[Anchor]) -> Chains {
         let mut chains = Chains::default();
         for anchor in anchors {
@@ -202,8 +202,8 @@ struct Span {
     last: u64,
 }
 
-/// The same rule as [`Chains`] without the hashes: what appending refuses so
-/// that recovery never has to.
+/// The same rule as [`Chains`] without the hashes. Appending refuses every frame whose index
+/// recovery would refuse.
 #[derive(Debug)]
 pub(crate) struct Spans {
     shards: Vec<Option<Span>>,
@@ -286,8 +286,8 @@ mod tests {
         assert_eq!(chains.check(&block(500, &[9; 32], b"x")), Err(ChainFault::Gap));
     }
 
-    /// Up to index 5 everything is released. Of what was replaced, a stale end may
-    /// still stand at the beginning.
+    /// Everything up to index 5 is released. The log may still begin with a stale suffix that was
+    /// replaced later.
     #[test]
     fn a_released_log_must_meet_its_anchor() {
         let five = block(5, &[1; 32], b"five");

@@ -1,9 +1,9 @@
 //! Checkpoint files: a shard's state at an index, as opaque chunks.
 //!
-//! Written off the worker's thread to a temporary file, synced, named, the name
-//! synced; the last two of each shard are kept. A file that has its name is whole;
-//! one that does not check out is damage and named by file and offset. The
-//! bytes are described in `docs/LOG.md`. Tested by `tests/checkpoint.rs`.
+//! A thread other than the worker writes a temporary file, syncs it, renames it and syncs the
+//! directory. The last two checkpoints of each shard are kept. A file with its final name is
+//! complete, so a failed check means damage, reported with file and offset. The format is described
+//! in `docs/LOG.md`. Tested by `tests/wal/checkpoint.rs`.
 
 use std::path::PathBuf;
 
@@ -22,7 +22,7 @@ const HEADER_BYTES: usize = 128;
 /// Before each chunk: its length and checksum. A length of zero is the footer's.
 const PREFIX_BYTES: usize = 8;
 
-/// What a checkpoint is of.
+/// The shard and log position that a checkpoint represents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Checkpoint {
     /// Shard.
@@ -35,18 +35,18 @@ pub struct Checkpoint {
     pub chain: [u8; 32],
 }
 
-/// What the caller wants to be told of a checkpoint before its chunks; kept in
-/// the header, not looked at.
+/// The caller's metadata, readable before the chunks. It is stored in the header and not
+/// interpreted.
 pub type CheckpointNote = [u8; CHECKPOINT_NOTE_BYTES];
 
-/// What is wrong with a checkpoint file.
+/// The defect of a checkpoint file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CheckpointFault {
     /// Header, footer or a chunk does not match its checksum, or the file ends
     /// early or late.
     #[error("does not match its checksum")]
     Damaged,
-    /// Another log's, cluster's, worker's, shard's or index's.
+    /// The file belongs to another log, cluster, worker, shard or index.
     #[error("belongs to another log, shard or index")]
     Foreign,
     /// Written in a version this program does not know.
@@ -71,20 +71,20 @@ pub enum CheckpointError {
         /// Index.
         index: u64,
     },
-    /// The file is not what its name says.
+    /// The file is damaged, foreign or of an unknown version.
     #[error("{} offset {offset}: {fault}", file.display())]
     Bad {
         /// The file.
         file: PathBuf,
         /// Byte offset.
         offset: u64,
-        /// What is wrong.
+        /// The defect.
         fault: CheckpointFault,
     },
 }
 
-/// The checkpoints of one log. Send it, or a clone, to whatever thread may wait
-/// for the disk; only one may write a shard's at a time, and one beside it.
+/// The checkpoints of one log. It can be sent or cloned to any thread that may block on the disk. A
+/// shard has at most one writer at a time, plus one from [`Self::create_beside`].
 #[derive(Debug, Clone)]
 pub struct Checkpoints<F: Files = DirFiles> {
     files: F,
@@ -155,9 +155,8 @@ impl<F: Files> Checkpoints<F> {
         self.create_as(of, note, format!("{:04x}-{:016x}.tmp", of.shard, of.index))
     }
 
-    /// As [`Self::create`], for somebody else who may write the same checkpoint at the
-    /// same time: each has a temporary file of its own, and what is committed last
-    /// has the name.
+    /// As [`Self::create`], for a second writer that may write the same checkpoint at the same
+    /// time. Each has its own temporary file, and the last commit wins.
     ///
     /// # Errors
     /// [`CheckpointError::Disk`].
@@ -191,8 +190,8 @@ impl<F: Files> Checkpoints<F> {
         }
     }
 
-    /// Reads a checkpoint and hands its chunks to `each`, in order, each after
-    /// its checksum held. Only `Ok` says that all of them were the whole.
+    /// Reads a checkpoint and passes its chunks to `each`, in order, each after its checksum is
+    /// verified. Only `Ok` means that the checkpoint was complete.
     ///
     /// # Errors
     /// [`CheckpointError`].
@@ -240,8 +239,8 @@ impl<F: Files> Checkpoints<F> {
         Ok(reader)
     }
 
-    /// Takes a checkpoint that does not check out out of the list; its bytes stay
-    /// for whoever wants to know, under a name that ends in `.damaged`.
+    /// Removes a damaged checkpoint from the list. The file is kept for inspection, under a name
+    /// that ends in `.damaged`.
     ///
     /// # Errors
     /// [`DiskError`].
@@ -263,7 +262,7 @@ impl<F: Files> Checkpoints<F> {
 /// A checkpoint being written.
 pub struct CheckpointWriter<F: Files = DirFiles> {
     store: Checkpoints<F>,
-    /// Its name until it is whole.
+    /// The file's name until it is complete.
     temporary: String,
     of: Checkpoint,
     chunks: u64,
@@ -305,8 +304,8 @@ impl<F: Files> CheckpointWriter<F> {
             self.abandon();
             return Err(error.into());
         }
-        // It is durable, whatever becomes of the older ones: the next one that is
-        // written removes what stays now.
+        // The checkpoint is durable even if pruning fails. The next checkpoint removes any older
+        // files that remain.
         let _ = self.store.prune(self.of.shard);
         Ok(self.of)
     }
@@ -324,8 +323,8 @@ impl<F: Files> CheckpointWriter<F> {
         files.sync_dir()
     }
 
-    /// Gives the checkpoint up and its space back. What the disk does not remove
-    /// now goes at the next start.
+    /// Abandons the checkpoint and frees its space. If the removal fails, the next start removes
+    /// the file.
     pub fn abandon(mut self) {
         let _ = self.store.files.remove(&self.temporary);
     }
@@ -350,18 +349,18 @@ pub struct CheckpointReader<F: Files = DirFiles> {
 }
 
 impl<F: Files> CheckpointReader<F> {
-    /// What it is of.
+    /// The shard and log position of the checkpoint.
     pub fn of(&self) -> Checkpoint {
         self.of
     }
 
-    /// What its writer noted; `None` in files from before there were notes.
+    /// The writer's note; `None` in files of version 1.
     pub fn note(&self) -> Option<CheckpointNote> {
         self.note
     }
 
-    /// Reads the next chunk, whose checksum holds. `false` at the end, when all
-    /// of them were the whole.
+    /// Reads and verifies the next chunk. Returns `false` at the end, once the footer has proved
+    /// the checkpoint complete.
     ///
     /// # Errors
     /// [`CheckpointError`].

@@ -1,7 +1,7 @@
-//! What the writer of a log decides: where, whose, how big.
+//! The configuration of a log: its directory, its owner and its sizes.
 //!
 //! Never reads a file or an environment variable; a configuration is refused
-//! as a whole before anything is touched. Tested through `tests/files.rs`.
+//! as a whole before anything is touched. Tested through `tests/wal/files.rs`.
 
 use std::path::PathBuf;
 
@@ -11,9 +11,9 @@ use crate::format::{BATCH_HEADER_BYTES, BLOCK_BYTES, FRAME_HEADER_BYTES};
 /// How batches reach the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Backend {
-    /// [`Backend::Blocking`], whose latency is the better one on busy cores; else the ring,
-    /// which needs 8 % less of the switch's processor time. Which and why is told in
-    /// [`crate::Recovery`] and [`crate::LogStats`].
+    /// [`Backend::Blocking`], which has the better latency on busy cores; otherwise the ring, which
+    /// needs 8 % less of the switch's processor time. [`crate::Recovery`] and [`crate::LogStats`]
+    /// report the choice and its reason.
     #[default]
     Auto,
     /// io_uring on the worker's own thread; refused when the kernel has none.
@@ -41,7 +41,7 @@ pub struct LogConfig {
     pub reserve_bytes: u64,
     /// Quiet time in microseconds after which [`crate::Log::idle`] seals.
     pub idle_seal_us: u64,
-    /// The oldest archives go when the file system would be too full for the log.
+    /// Deletes the oldest archives when the file system would be too full for the log.
     pub archives_make_room: bool,
 }
 
@@ -74,8 +74,7 @@ impl LogConfig {
     }
 }
 
-/// What the log itself needs to know, whatever disk it stands on. Fields as in
-/// [`LogConfig`].
+/// The settings that the log needs on any disk. Fields as in [`LogConfig`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
     /// Cluster the log belongs to.

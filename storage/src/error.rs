@@ -1,4 +1,4 @@
-//! Errors by what the caller can do about them.
+//! The log's errors, grouped by how the caller can respond.
 //!
 //! Three kinds matter: the configuration is wrong (fix it), the log is damaged
 //! or foreign (an operator decides; never repaired silently), the disk failed
@@ -23,7 +23,7 @@ pub enum ConfigFault {
     SegmentBytes,
 }
 
-/// The replaying side could not use a frame.
+/// The replay callback could not use a frame.
 #[derive(Debug, Error)]
 #[error("{0}")]
 pub struct ReplayError(#[source] Box<dyn Error + Send + Sync>);
@@ -122,7 +122,7 @@ pub struct Damage {
     pub batch: u64,
     /// The record at fault, when it can be told.
     pub record: Option<Lsn>,
-    /// What is wrong there.
+    /// The kind of damage.
     pub cause: DamageCause,
     /// A batch that was provably durable, at or after the damaged one.
     pub durable: Option<u64>,
@@ -154,21 +154,21 @@ pub enum LogError {
     /// The log is damaged or foreign: not opened, not changed.
     #[error("log refused: {0}")]
     Damage(#[from] Box<Damage>),
-    /// The replaying side refused a frame.
+    /// The replay callback refused a frame.
     #[error("record {lsn} cannot be replayed: {source}")]
     Replay {
         /// Ordinal of the frame.
         lsn: Lsn,
-        /// What the replaying side said.
+        /// The callback's error.
         source: ReplayError,
     },
-    /// The replaying side refused the log as a whole: not opened, not changed.
+    /// The replay callback refused the log as a whole: not opened, not changed.
     #[error("log refused: {0}")]
     Refused(ReplayError),
     /// The disk failed while opening or closing.
     #[error(transparent)]
     Disk(DiskError),
-    /// A write failed. The log is finished: this error comes for ever.
+    /// A write failed. The log is unusable and returns this error from then on.
     #[error("log stopped: {0}")]
     Poisoned(DiskError),
     /// The frame does not fit into the open batch; submit first.

@@ -45,7 +45,7 @@ pub(crate) enum HeaderFault {
     Version(u16),
 }
 
-/// Who a log belongs to. Stored in the identity file and checked everywhere.
+/// The owner of a log. Stored in the identity file and checked everywhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) log: u64,

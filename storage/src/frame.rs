@@ -1,4 +1,4 @@
-//! What the log stores: frames of opaque payload, and the per-shard hash chain.
+//! The log's content: frames of opaque payload, and the per-shard hash chain.
 //!
 //! Never knows what a payload means. Tested here and through `format.rs`.
 
@@ -14,8 +14,8 @@ impl std::fmt::Display for Lsn {
     }
 }
 
-/// What a frame is to the log. The log gives meaning only to the chain rule of
-/// each kind; the payload belongs to the writer.
+/// The kind of a frame. The log interprets only the chain rule of each kind; the payload belongs to
+/// the writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[repr(u8)]
@@ -48,7 +48,7 @@ impl FrameKind {
 /// One frame, borrowed from the writer or from the log's read buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Frame<'a> {
-    /// What the frame is.
+    /// The frame's kind.
     pub kind: FrameKind,
     /// Shard the frame belongs to.
     pub shard: u16,

@@ -36,7 +36,7 @@ const BODY_START: usize = BATCH_START + BATCH_HEADER_BYTES;
 const WAIT_ROUNDS: u32 = 1_000;
 const WAIT_US: u64 = 20_000;
 
-/// What opening found.
+/// The result of opening a log.
 #[derive(Debug, Clone)]
 pub struct Recovery {
     /// The log's number: random, made with it, and never another one's.
@@ -53,11 +53,11 @@ pub struct Recovery {
     pub end: Position,
     /// Whether the last batch was a seal: an orderly or idle end.
     pub sealed: bool,
-    /// What was torn and removed.
+    /// The torn tail that was removed, if any.
     pub cut: Option<Cut>,
     /// Last block of each shard.
     pub shards: Vec<ShardEnd>,
-    /// How the log writes from now on, and why not better.
+    /// The disk setup in use, and the reason for any fallback.
     pub disk: DiskFacts,
 }
 
@@ -92,7 +92,7 @@ pub struct LogStats {
     pub space: Space,
     /// How full the file system is, as last seen; `None` when unknown.
     pub room: Option<Room>,
-    /// How the log writes, and why not better.
+    /// The disk setup in use, and the reason for any fallback.
     pub disk: DiskFacts,
 }
 
@@ -119,7 +119,7 @@ struct Counters {
 /// The log of one worker. Not shared: one thread appends, submits and polls.
 #[derive(Debug)]
 pub struct Log<D: Disk = FileDisk> {
-    // First, so that an unfinished write is waited for before buffers go.
+    // Declared first, so that its drop waits for an unfinished write before the buffers are freed.
     disk: D,
     settings: Settings,
     identity: Identity,
@@ -134,7 +134,7 @@ pub struct Log<D: Disk = FileDisk> {
     next_batch: u64,
     next_lsn: u64,
     durable: u64,
-    /// Where what is durable ends.
+    /// The end of the durable data.
     durable_end: Position,
     /// The segment with which the log begins.
     first_segment: u64,
@@ -204,7 +204,7 @@ impl<D: Disk> Log<D> {
             (None, Err(ScanError::Disk(error))) => return Err(LogError::Disk(error)),
             (None, _) => return Err(identity_damage(&disk, DamageCause::MissingIdentity)),
         };
-        // The last one to refuse: from here on the log is changed.
+        // The last check that can refuse the log. From here on the log is changed.
         replay.end(&shard_ends(&verified)).map_err(LogError::Refused)?;
         if let Some(cut) = &cut {
             let to = cut.offset + cut.bytes;
@@ -490,7 +490,7 @@ impl<D: Disk> Log<D> {
         self.waiting_for_segment = false;
         assert_eq!(segment.id, self.segment.id + 1, "segments are used in order");
         if BLOCK_BYTES as u64 + bytes > segment.bytes {
-            // Written behind its end, the batch would be refused at the next start.
+            // A batch written past the segment's end would be refused at the next start.
             return Err(self.stop(DiskError::short(DiskOp::Prepare)));
         }
         self.segment = segment;

@@ -1,8 +1,7 @@
-//! What a worker sleeps on: an eventfd with coalesced wakes.
+//! The eventfd that a worker sleeps on, with coalesced wakes.
 //!
-//! Anyone who hands something to the worker publishes it first and wakes then;
-//! the worker looks at its queues after every return of `wait`. Both log
-//! backends wake it when a batch completes.
+//! A producer publishes its work first and then wakes the worker. The worker checks its queues
+//! after every return of `wait`. Both log backends wake it when a batch completes.
 
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::Arc;

@@ -1,9 +1,9 @@
-//! Blocks of another site in the place of lost archives.
+//! Replaces lost archives with blocks from another site.
 //!
-//! Sites cut their logs into batches and segments in their own ways, so no site can use another's
-//! archive. Their blocks are the same, and the hash chains prove it: what is taken must lead from
-//! this log's blocks before the gap to those behind it. `NNNN.blocks.zst` holds such frames, one
-//! after the other. The first segment of a gap gets them all. Tested by `tests/archive.rs`.
+//! Each site cuts its log into batches and segments differently, so no site can use another's
+//! archive. Their blocks are the same, and the hash chains prove it: the copied blocks must link
+//! this log's blocks before the gap to those after it. `NNNN.blocks.zst` holds such frames in
+//! sequence. The first segment of a gap gets them all. Tested by `tests/archive.rs`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{ControlFlow, RangeInclusive};
@@ -21,7 +21,7 @@ const SUFFIX: &str = ".blocks.zst";
 /// Segments of one gap: their blocks are held in memory.
 const GAP_MAX: u64 = 16;
 
-/// Why a gap stays.
+/// Why a gap could not be filled.
 #[derive(Debug, thiserror::Error)]
 pub enum FillError {
     /// The other log has lost them too, never had them, or is another cluster's.
@@ -85,11 +85,11 @@ struct Taken {
 /// A shard around a gap.
 #[derive(Default)]
 struct Edges {
-    /// Indexes and chain values of its last blocks before the gap. Some may never have counted.
+    /// Indexes and chain values of its last blocks before the gap. Some may be uncommitted.
     before: VecDeque<(u64, [u8; 32])>,
     /// Index, chain value and payload of its first block behind the gap.
     behind: Option<(u64, [u8; 32], Vec<u8>)>,
-    /// The shard begins anew from a snapshot behind the gap: nothing proves what was in it.
+    /// The shard restarts from a snapshot after the gap, so the gap's blocks cannot be verified.
     begins_anew: bool,
     taken: Vec<Taken>,
     is_closed: bool,

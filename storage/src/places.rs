@@ -1,11 +1,10 @@
-//! Where in the log the blocks of each shard lie, sparsely and in bounded memory.
+//! A sparse index, in bounded memory, of where each shard's blocks are in the log.
 //!
-//! An entry says: from this batch on, the blocks of the shard count from this
-//! index. Between two entries lie the blocks of the indexes between them, in
-//! order and once. That holds because every index that goes back makes an entry
-//! of its own and drops the entries it replaces: who reads up to the next
-//! entry's index and goes on at the next entry's place never meets a block that
-//! was replaced. Knows no file. Tested through `reader.rs` against a model.
+//! An entry gives a batch and the index at which the shard's blocks start there. Between two
+//! entries the log holds the blocks of the indexes between them, in order and once. That holds
+//! because every index that goes back creates its own entry and drops the entries it replaces. So a
+//! reader that reads up to the next entry's index and continues at that entry's position never
+//! meets a replaced block. Knows no file. Tested through `reader.rs` against a model.
 
 use std::collections::VecDeque;
 
@@ -27,8 +26,8 @@ struct Entry {
     index: u64,
     segment: u64,
     block: u32,
-    /// Replaces what stood at its index, or is the shard's first in its
-    /// segment: never thinned out.
+    /// The entry replaces earlier blocks, or is the shard's first in its segment. It is never
+    /// thinned out.
     fixed: bool,
 }
 
@@ -38,7 +37,7 @@ impl Entry {
     }
 }
 
-/// What the batch being filled holds of a shard.
+/// A shard's frames in the batch being filled.
 #[derive(Debug, Clone, Copy)]
 struct Open {
     /// Lowest index, and the one after the newest; `None` before the first block.
@@ -209,7 +208,7 @@ impl Places {
         Ok(Route { shard, from, to: to.max(from), legs, end, before: None })
     }
 
-    /// Forgets what lies before `segment`, which is about to be deleted.
+    /// Drops the entries before `segment`, whose segments are about to be deleted.
     pub(crate) fn release(&mut self, segment: u64) {
         for shard in &mut self.shards {
             while shard.entries.front().is_some_and(|entry| entry.segment < segment) {
@@ -278,7 +277,7 @@ impl ShardPlaces {
         }
     }
 
-    /// Halves what may be left out. If that is not enough, forgets the oldest.
+    /// Drops every second optional entry. If that is not enough, drops the oldest entries.
     fn thin(&mut self) {
         let mut odd = false;
         self.entries.retain(|entry| {

@@ -2,7 +2,7 @@
 //!
 //! A reader works off the worker's thread, from the files, and only up to what
 //! was durable when the log gave it a [`Route`]. Every batch header, body, segment
-//! header and chain value on the way is verified. Tested by `tests/reader.rs`
+//! header and chain value on the way is verified. Tested by `tests/wal/reader.rs`
 //! against a model, on the simulated disk and on files while the log is written.
 
 use crate::config::BATCH_BYTES_LIMIT;
@@ -26,7 +26,7 @@ pub enum BlockReadError {
     /// Never there, replaced by a checkpoint, or released meanwhile.
     #[error(transparent)]
     Gone(#[from] NotInLog),
-    /// What was durable does not check out any more.
+    /// Durable data fails verification.
     #[error("log is damaged: {0}")]
     Damage(Box<Damage>),
     /// A segment cannot be opened.
@@ -34,8 +34,7 @@ pub enum BlockReadError {
     Disk(DiskError),
 }
 
-/// Reads blocks of one log. Send it, or a clone, to whatever thread may wait
-/// for the disk.
+/// Reads blocks of one log. It can be sent or cloned to any thread that may block on the disk.
 #[derive(Debug)]
 pub struct BlockReader<P: Pages = FilePages> {
     pages: P,
@@ -76,7 +75,7 @@ struct Previous {
     hash: [u8; 32],
 }
 
-/// What stands at a place.
+/// The content found at a position.
 enum Stands {
     Batch(BatchHeader),
     SegmentEnd,
@@ -94,7 +93,7 @@ impl<P: Pages> BlockReader<P> {
     /// durable end came first.
     ///
     /// # Errors
-    /// [`BlockReadError`]; what was handed out before is sound.
+    /// [`BlockReadError`]; the blocks passed to `each` before the error are valid.
     pub fn blocks(
         &mut self,
         route: &Route,
@@ -226,7 +225,7 @@ impl<P: Pages> BlockReader<P> {
         Err(damage(&self.pages, at, header.batch, cause))
     }
 
-    /// Hands out what is wanted of the batch in the window; says whether to go on.
+    /// Passes the wanted blocks of the buffered batch to `each`. Returns whether to continue.
     fn hand_out(
         &mut self,
         walk: &mut Walk<'_>,

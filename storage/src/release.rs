@@ -1,12 +1,11 @@
-//! Giving up the oldest segments.
+//! Log compaction: deletes the oldest segments.
 //!
-//! The log knows what each segment holds. [`crate::Log::plan_release`] decides on
-//! the worker's thread, from memory, which segments nobody needs any more;
-//! [`Release::run`] does it on any other thread: first the new beginning is
-//! recorded durably, in the file `released`, then the segments go, oldest first.
-//! A crash anywhere leaves the old beginning, or the new one with segments that
-//! are ignored and removed at the next start. A segment that is missing behind
-//! the recorded beginning is damage as before. Tested by `tests/release.rs`.
+//! The log tracks each segment's contents. [`crate::Log::plan_release`] decides on the worker's
+//! thread, from memory, which segments are no longer needed. [`Release::run`] deletes them on any
+//! other thread: it first records the new beginning durably in the file `released`, then removes
+//! the segments, oldest first. A crash at any point leaves either the old beginning, or the new one
+//! with leftover segments that the next start ignores and removes. A segment that is missing after
+//! the recorded beginning is still damage. Tested by `tests/wal/release.rs`.
 
 use std::collections::VecDeque;
 
@@ -22,7 +21,7 @@ use crate::scan::Position;
 pub(crate) const RELEASED_FILE: &str = "released";
 const RELEASED_TEMPORARY: &str = "released.tmp";
 
-/// What a batch or a segment holds of a shard.
+/// A summary of one shard's frames in a batch or a segment.
 #[derive(Debug, Clone, Copy, Default)]
 struct RetainedSegments {
     /// Highest index of a block or base; 0 for none.
@@ -45,11 +44,11 @@ struct Newest {
     note: u64,
 }
 
-/// What each segment holds.
+/// Tracks the contents of each segment.
 #[derive(Debug, Default)]
 pub(crate) struct Holdings {
     segments: VecDeque<RetainedSegment>,
-    /// Of what is durable, by shard.
+    /// Among the durable frames, by shard.
     newest: Vec<Newest>,
     /// Of the batch in flight, likewise; 0 for none.
     flying: Vec<Newest>,
@@ -76,8 +75,8 @@ impl Holdings {
         }
     }
 
-    /// The batch being filled lies in `segment`, and is not durable yet: a crash may
-    /// leave nothing of it, and then what was the newest before it still is.
+    /// Assigns the batch being filled to `segment`. It is not durable yet and a crash may lose it,
+    /// so the earlier frames still count as the newest.
     pub(crate) fn close_batch(&mut self, segment: u64) {
         if !std::mem::take(&mut self.touched) {
             return;
@@ -149,8 +148,8 @@ pub(crate) fn merge(anchors: &mut Vec<Anchor>, checkpoints: &[Checkpoint]) {
     }
 }
 
-/// Segments that nobody needs, to be deleted on any thread; one at a time. [`Self::archive`]
-/// compresses them first.
+/// Segments that are no longer needed. Any thread can delete them, one release at a time.
+/// [`Self::archive`] compresses them first.
 #[derive(Debug)]
 #[must_use = "nothing is deleted before it runs"]
 pub struct Release<F: Files, P: Pages> {
@@ -167,7 +166,7 @@ impl<F: Files, P: Pages> Release<F, P> {
         self.first
     }
 
-    /// Records the new beginning and deletes what lies before it.
+    /// Records the new beginning and deletes the segments before it.
     ///
     /// # Errors
     /// [`DiskError`]: the old or the new beginning holds, and nothing that

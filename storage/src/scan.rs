@@ -1,12 +1,11 @@
-//! Reading a log from its first byte: verify, hand over, and judge its end.
+//! Scans a log from its first byte: verifies it, delivers its frames, and classifies its end.
 //!
-//! The scanner sees every block of every segment once, in order. While batches
-//! check out it hands their frames over. From the first block that does not,
-//! it looks at every following block for proof that something later was
-//! durable. Proof means damage and the log is refused; no proof means a torn
-//! tail, which was never acknowledged. A block that cannot be read is neither: a
-//! crash does not leave one, and what stands in it is not known, so behind the
-//! first bad place it always refuses. Never changes a file. Tested by `tests/wal`.
+//! The scanner sees every block of every segment once, in order. It delivers the frames of valid
+//! batches. From the first invalid block on, it searches every following block for proof that
+//! something later was durable. Proof means damage, and the log is refused. No proof means a torn
+//! tail, which was never acknowledged. An unreadable block is neither: a crash does not leave one,
+//! and its content is unknown, so after the first bad place it always refuses the log. Never
+//! changes a file. Tested by `tests/wal`.
 
 mod tail;
 
@@ -78,7 +77,7 @@ pub(crate) enum ScanError {
 
 type Visit<'v> = dyn FnMut(Found, Frame<'_>) -> Result<(), ReplayError> + 'v;
 
-/// What has been verified so far.
+/// The scan's verified state so far.
 #[derive(Debug)]
 pub(crate) struct Verified {
     /// Behind the last good batch.
@@ -118,12 +117,12 @@ pub(crate) enum Begin<'a> {
     Log,
     /// Behind released segments.
     Released(&'a Released),
-    /// With this segment, of whose past nothing is known.
+    /// With this segment, without knowledge of earlier ones.
     Segment(&'a SegmentHeader),
 }
 
 impl<'a> Begin<'a> {
-    /// With what is left of a log.
+    /// The beginning of a log, after any released segments.
     pub(crate) fn of(released: Option<&'a Released>) -> Begin<'a> {
         released.map_or(Begin::Log, Begin::Released)
     }
@@ -219,7 +218,7 @@ impl<'a> Scanner<'a> {
     ) -> Result<Option<Cut>, ScanError> {
         let prepared = source.load_prepared().map_err(ScanError::Disk)?;
         let mut segments = source.segments().map_err(ScanError::Disk)?;
-        // What lies before the recorded beginning is on its way out.
+        // Segments before the recorded beginning are about to be deleted.
         segments.retain(|segment| segment.id >= self.verified.first_segment);
         self.check_files(&segments, prepared.as_deref(), &source.dir())?;
         self.tail = None;
@@ -392,9 +391,9 @@ impl<'a> Scanner<'a> {
         Ok(Step::Used(batch.len()))
     }
 
-    /// A header with a matching checksum was written by us. It stands where and
-    /// when it must, or something moved it: torn writes cannot do that, because
-    /// a cut region is erased before it is used again.
+    /// A header with a matching checksum was written by us. If its position or order is wrong,
+    /// something moved it. Torn writes cannot do that, because a cut region is erased before it is
+    /// used again.
     fn check_order(&self, header: &BatchHeader) -> Result<(), ScanError> {
         if header.log != self.identity.log {
             return Err(self.damage(self.pos, DamageCause::Foreign, None));

@@ -1,9 +1,8 @@
 //! Checking and reading a log offline: read-only, without the lock, also while
 //! its node runs.
 //!
-//! `payswitch log verify` stands on these. A node that gives up its
-//! oldest segments meanwhile is followed to the log's new beginning. Tested here and
-//! in `tests/files.rs`.
+//! `payswitch log verify` uses these functions. If the node deletes its oldest segments meanwhile,
+//! the reader continues at the log's new beginning. Tested here and in `tests/wal/files.rs`.
 
 use std::path::Path;
 
@@ -14,7 +13,7 @@ use crate::format::{HeaderFault, Identity, Released};
 use crate::frame::{Frame, Lsn};
 use crate::scan::{Begin, Cut, Position, ScanError, ShardEnd, scan};
 
-/// What a sound log holds.
+/// A summary of an intact log.
 #[derive(Debug, Clone)]
 pub struct VerifyReport {
     /// Cluster in the identity.
@@ -100,8 +99,8 @@ fn read_from<S: Source>(
             Ok((verified, torn)) => break (verified, torn, blocks),
             Err(error) => error,
         };
-        // The running node may have given up its oldest segments meanwhile: what was not
-        // read yet may be gone, and the log is one that begins later.
+        // The running node may have deleted its oldest segments meanwhile. Unread segments may be
+        // gone, and the log then begins later.
         let now = beginning(source, &identity)?;
         if now == released {
             return Err(scan_error(error));
@@ -232,8 +231,8 @@ mod tests {
         }
     }
 
-    /// The log of a running node that gives segments up when a scan has come to
-    /// the n-th piece: the next segment cannot be opened then.
+    /// The log of a running node that deletes segments when a scan reaches the n-th piece, so that
+    /// the next segment cannot be opened.
     struct Running {
         disk: SimDisk,
         pieces: usize,

@@ -1,8 +1,8 @@
 //! A log and its archives, read as one: offline, or beside its running node.
 //!
-//! What lies before the log's own beginning may have gaps, where archives were given up or
-//! never made. From the beginning on everything must be there. A segment that becomes an
-//! archive under the reader is read on as one. Tested by `tests/archive.rs`.
+//! The part before the log's own beginning may have gaps, where archives were deleted or never
+//! made. From the beginning on, nothing may be missing. If a segment is archived during a read, the
+//! reader continues in the archive. Tested by `tests/archive.rs`.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -30,7 +30,7 @@ const FRAME_HEADER_MAX: usize = 18;
 /// An archive cannot be unpacked.
 const DAMAGED: DiskError = DiskError { op: DiskOp::Read, errno: Some(libc::EBADMSG) };
 
-/// What was read.
+/// A summary of a read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WholeReport {
     /// Segments with data.
@@ -51,7 +51,7 @@ impl WholeLog {
     /// The log in `dir`.
     ///
     /// # Errors
-    /// [`VerifyError`]: there is none, or it cannot be told whose it is.
+    /// [`VerifyError`]: there is no log, or its identity cannot be read.
     pub fn open(dir: impl AsRef<Path>) -> Result<WholeLog, VerifyError> {
         let dir = dir.as_ref();
         WholeLog::over(Directory::new(dir), DirFiles::new(dir.to_path_buf()))
@@ -119,7 +119,7 @@ impl<S: Source, F: Files> WholeLog<S, F> {
         Ok(bytes)
     }
 
-    /// Lets the archives from this segment on stay beyond their bound, unless the disk is full.
+    /// Keeps the archives from this segment on even beyond the size limit, unless the disk is full.
     ///
     /// # Errors
     /// [`DiskError`].
@@ -127,7 +127,7 @@ impl<S: Source, F: Files> WholeLog<S, F> {
         self.put(KEPT_FROM, format!("{segment}\n").as_bytes())
     }
 
-    /// What [`Self::keep_archives_from`] was told last.
+    /// The segment last passed to [`Self::keep_archives_from`].
     ///
     /// # Errors
     /// [`DiskError`].
@@ -149,7 +149,7 @@ impl<S: Source, F: Files> WholeLog<S, F> {
     /// it breaks.
     ///
     /// # Errors
-    /// [`VerifyError`]. What is gone before the log's beginning is none: see
+    /// [`VerifyError`]. Segments missing before the log's beginning are not an error: see
     /// [`WholeReport::gaps`].
     pub fn read(
         &mut self,
@@ -174,7 +174,7 @@ impl<S: Source, F: Files> WholeLog<S, F> {
         Ok(report)
     }
 
-    /// Hands over what other sites have given for these segments, and notes the rest.
+    /// Delivers the blocks that other sites supplied for these segments, and reports the rest.
     fn read_gap(
         &mut self,
         gap: RangeInclusive<u64>,
@@ -195,7 +195,7 @@ impl<S: Source, F: Files> WholeLog<S, F> {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// What is there from `next` on, at most up to `to`.
+    /// The next run of existing segments from `next` on, at most up to `to`.
     fn plan(&mut self, next: u64, to: u64) -> Result<Option<Part>, VerifyError> {
         let segments = self.own_segments()?;
         let released = beginning(&mut self.source, &self.identity)?;
@@ -211,7 +211,7 @@ impl<S: Source, F: Files> WholeLog<S, F> {
         Ok(Some(Part { first, last: (last < end).then_some(last), begins, released }))
     }
 
-    /// Returns where to go on; `None` at the end, or when `each` has had enough.
+    /// Returns the next segment to read; `None` at the end, or when `each` breaks.
     fn read_part(
         &mut self,
         part: &Part,
@@ -244,7 +244,7 @@ impl<S: Source, F: Files> WholeLog<S, F> {
         let scanned = scan(&mut run, self.identity, begin, true, &mut visit);
         let at = run.at;
         match scanned {
-            // Its log went on behind it: that was no torn write.
+            // The log continued after this segment, so this is not a torn write.
             Ok((_, Some(_))) if last.is_some_and(|last| last < begins) => {
                 Err(self.damage(at, DamageCause::BatchBody))
             }
@@ -254,7 +254,7 @@ impl<S: Source, F: Files> WholeLog<S, F> {
             }
             Err(ScanError::Replay(..)) => Ok(None),
             Err(ScanError::Disk(DAMAGED)) => Err(self.damage(at, DamageCause::Archive)),
-            // Given up under the reader, which goes on behind it.
+            // The segment was deleted during the read, which continues after it.
             Err(_) if self.is_given_up(at)? => Ok(Some(at)),
             Err(error) => Err(self.named(scan_error(error))),
         }
@@ -355,7 +355,7 @@ impl<S: Source, F: Files> Source for Run<'_, S, F> {
         self.source.load_released()
     }
 
-    /// What was read already may be gone: it stays in the list.
+    /// Segments that were already read stay in the list, even if they are gone.
     fn segments(&mut self) -> Result<Vec<SegmentFile>, DiskError> {
         let (at, last) = (self.at, self.last.unwrap_or(u64::MAX));
         let mut files = self.files.clone();

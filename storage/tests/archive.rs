@@ -112,7 +112,7 @@ fn a_crash_at_every_moment_of_compressing_loses_nothing() {
             if node.below(3) > 0 {
                 node.disk.fail_files_after(node.below(24));
             }
-            // As the switch does: what is not compressed is not given up.
+            // As in the switch, a segment is deleted only after it is compressed.
             let is_done = release.archive(0, &mut || ()).is_ok() && release.run().is_ok();
             (done, cut_short) = (done + u64::from(is_done), cut_short + u64::from(!is_done));
             if node.below(2) == 0 || !is_done {
@@ -219,8 +219,8 @@ fn archives_in(dir: &Path) -> Vec<std::path::PathBuf> {
     archives
 }
 
-/// On files: an archive unpacks to the segment, and a reader goes on while the log is
-/// compressed and given up under it.
+/// On files: an archive unpacks to its segment, and a reader continues while the log is compressed
+/// and compacted.
 #[test]
 fn a_reader_follows_a_running_node_into_its_archives() {
     let dir = tempfile::tempdir().unwrap();

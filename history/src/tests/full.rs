@@ -1,5 +1,5 @@
-//! A disk that is full: puts say so, what was stored is found, and when there is space again
-//! puts go on. The test runs itself again where it can mount a small disk that nobody else sees.
+//! A full disk: puts report it, stored payments stay readable, and puts resume when there is space.
+//! The test reruns itself where it can mount a small private disk.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! A process is killed in the middle of puts; what it was told to be durable is there.
+//! A process is killed in the middle of puts. Every put that was reported durable survives.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;

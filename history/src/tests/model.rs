@@ -1,5 +1,4 @@
-//! Both stores say what a plain map says, whatever is put and however often the one on disk is
-//! opened anew.
+//! Both stores behave like a plain map, for any puts and any number of reopens of the one on disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -138,7 +137,7 @@ proptest! {
     }
 }
 
-/// Who asks while rows are replaced finds the old or the new one of each payment.
+/// A reader that runs while rows are replaced sees the old or the new row of each payment.
 #[test]
 fn readers_see_old_or_new_rows() {
     let dir = dir();

@@ -23,7 +23,7 @@ const PIECE_BYTES: usize = 1 << 20;
 const PIECES: usize = 4;
 /// Segments open while scanning.
 const SEGMENTS_OPEN: usize = 16;
-/// Who the log belongs to.
+/// The file that names the log's owner.
 const IDENTITY_FILE: &str = "identity";
 /// How many segments were prepared.
 const PREPARED_FILE: &str = "prepared";
@@ -69,8 +69,7 @@ impl Directory {
         self.sync()
     }
 
-    /// The file, but not more of it than it can rightly have and a byte: a longer
-    /// one is none of ours and may be of any length.
+    /// Reads at most `max` + 1 bytes of a file. A longer file is not ours and may be of any length.
     fn load(&self, name: &str, max: usize) -> Result<Option<Vec<u8>>, DiskError> {
         let read = || -> io::Result<Vec<u8>> {
             let mut bytes = Vec::new();
@@ -86,8 +85,8 @@ impl Directory {
     }
 }
 
-/// Makes a directory and what is missing above it, and their names durable: what a
-/// log acknowledges is only as durable as the way to it.
+/// Creates a directory and its missing parents, and makes their names durable: a log's data is only
+/// as durable as its path.
 ///
 /// # Errors
 /// One of them cannot be made, or its name not be made durable.
@@ -96,8 +95,8 @@ pub fn make_dir(dir: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
     std::fs::create_dir_all(dir)?;
     if missing.is_empty() {
-        // Made by an earlier start, which may have ended before the next line. Not to
-        // be had where the one above may only be passed through.
+        // An earlier start created the directory and may have ended before the sync. Errors are
+        // ignored, because the parent may be traversable but not readable.
         let _ = sync_above(dir);
     }
     missing.into_iter().try_for_each(sync_above)
@@ -112,8 +111,8 @@ fn sync_above(path: &Path) -> io::Result<()> {
     }
 }
 
-/// A segment opened for reading: with direct I/O, or without where the file system
-/// has none. Some say so only when the first byte is read.
+/// A segment opened for reading, with direct I/O if the file system supports it. Some report the
+/// lack only at the first read.
 #[derive(Debug)]
 pub(super) struct SegmentReader {
     path: PathBuf,
@@ -156,8 +155,8 @@ fn has_no_direct(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EINVAL)
 }
 
-/// Whether the device says that it cannot read these blocks (any more). Anything
-/// else says nothing about them.
+/// Whether the device reports that it cannot read these blocks. Other errors say nothing about the
+/// blocks.
 pub(crate) fn is_bad_block(error: &io::Error) -> bool {
     const MEDIUM: [i32; 6] =
         [libc::EIO, libc::ENODATA, libc::EILSEQ, libc::EBADMSG, libc::EUCLEAN, libc::EREMOTEIO];
@@ -252,8 +251,8 @@ fn list(dir: &Path) -> io::Result<Vec<SegmentFile>> {
     Ok(segments)
 }
 
-/// Opens segments some way ahead of their reading: a running node that gives up its
-/// oldest ones meanwhile takes nothing away from who has them open.
+/// Opens segments ahead of reading them, so that they stay readable if a running node deletes its
+/// oldest segments meanwhile.
 fn open_ahead<'s>(
     dir: &Path,
     segments: &mut impl Iterator<Item = &'s SegmentFile>,
@@ -268,8 +267,7 @@ fn open_ahead<'s>(
     Ok(())
 }
 
-/// Reads everything and ends with an empty load. A receiver that went away has
-/// seen enough.
+/// Reads everything and ends with an empty load. Stops early if the receiver is dropped.
 fn read_ahead(
     dir: &Path,
     from: Position,
@@ -338,8 +336,8 @@ fn read_by_block(
 mod tests {
     use super::*;
 
-    /// A buffer that direct I/O refuses stands for a file system that has none and
-    /// says so only then.
+    /// A misaligned buffer imitates a file system that reports its lack of direct I/O only at the
+    /// first read.
     #[test]
     fn where_direct_reads_are_refused_the_page_cache_is_read() {
         let dir = tempfile::tempdir().unwrap();
@@ -365,8 +363,8 @@ mod tests {
         assert!(!others.into_iter().any(is_bad));
     }
 
-    /// What the process cannot do is not told as zeros: the file ends before its
-    /// listed length, or cannot be read at all.
+    /// Failures other than bad blocks are not reported as zeros: the file ends before its listed
+    /// length, or cannot be read at all.
     #[test]
     fn a_read_that_fails_for_another_reason_ends_the_scan() {
         let dir = tempfile::tempdir().unwrap();

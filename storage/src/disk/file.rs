@@ -1,7 +1,7 @@
 //! A log directory on a real file system.
 //!
 //! Holds the lock, the current segment and the background thread, and writes
-//! through one of two backends. Tested by `tests/files.rs` with both.
+//! through one of two backends. Tested by `tests/wal/files.rs` with both.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions, TryLockError};
@@ -88,9 +88,8 @@ impl FileDisk {
         })
     }
 
-    /// Spares of an earlier run that are smaller than segments are to be now (the
-    /// configured size was raised, or the file system cut them short) would not hold a
-    /// batch as large as it may be.
+    /// Extends an earlier run's spares that are smaller than the segment size (the configured size
+    /// was raised, or the file system truncated them). They might not hold the largest batch.
     fn fill_up_spares(&mut self) -> Result<(), DiskError> {
         for spare in self.existing.iter_mut().filter(|spare| spare.bytes < self.segment_bytes) {
             let path = segment_path(self.directory.path(), spare.id);
@@ -151,8 +150,8 @@ fn remove_leftovers_and_probe(dir: &std::path::Path) -> std::io::Result<bool> {
     }
 }
 
-/// The writer thread is the better one when the cores are busy; the ring steps
-/// in when no thread can be had, and the other way round.
+/// The writer thread is preferred, because it is better on busy cores. The ring is the fallback
+/// when no thread can be spawned.
 fn start_writer(
     backend: Backend,
     notify: &Notify,
@@ -247,8 +246,8 @@ impl Disk for FileDisk {
     ) -> Result<(), DiskError> {
         if let Some(segment) = current {
             let file = self.open_segment(segment.id)?;
-            // What was just read may have been in a cache only: never decide on
-            // data that is not durable.
+            // The data just read may have been in a cache only. Never decide on data that is not
+            // durable.
             file.sync_all().map_err(|error| DiskError::io(DiskOp::Sync, &error))?;
             self.current = Some(Arc::new(file));
         }

@@ -2,7 +2,7 @@
 //!
 //! For checkpoints and archives: none of this is on the worker's path. A file is durable
 //! after [`Files::sync`], its name after [`Files::sync_dir`]. Tested through
-//! `tests/checkpoint.rs`, on directories and on the simulated disk.
+//! `tests/wal/checkpoint.rs`, on directories and on the simulated disk.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -29,9 +29,9 @@ pub trait Files: Clone + Send {
     fn append(&mut self, bytes: &[u8]) -> Result<(), DiskError>;
     /// Makes the content of the file started last durable.
     fn sync(&mut self) -> Result<(), DiskError>;
-    /// Gives a file another name, replacing what had it.
+    /// Renames a file, replacing any file of that name.
     fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError>;
-    /// Removes a file; one that is not there is removed.
+    /// Removes a file. A missing file is not an error.
     fn remove(&mut self, name: &str) -> Result<(), DiskError>;
     /// Makes names and removals durable.
     fn sync_dir(&mut self) -> Result<(), DiskError>;
@@ -116,7 +116,7 @@ impl Files for DirFiles {
         if waiting >= WRITE_OUT_BYTES
             && let Some(file) = &self.writing
         {
-            // A favour: what goes wrong with the writing is told by the sync.
+            // Only a hint: the sync reports any write error.
             sys::write_out(file, self.written_out, waiting);
             self.written_out = self.written;
         }
@@ -149,7 +149,7 @@ impl Files for DirFiles {
         buffer: &mut [u8],
     ) -> Result<Option<usize>, DiskError> {
         let file = match self.reading.take() {
-            // The beginning is read anew: the name may stand for another file now.
+            // A read at offset 0 reopens the file, because the name may refer to another file.
             Some((known, file)) if known == name && offset > 0 => file,
             _ => match File::open(self.dir.join(name)) {
                 Ok(file) => file,

@@ -1,10 +1,9 @@
-//! What the log needs from a disk, and three of them.
+//! The log's interface to a disk, and its implementations.
 //!
-//! [`FileDisk`] stands on a directory and writes through io_uring or a writer
-//! thread; [`SimDisk`] stands in memory, obeys a seed, and tears, loses,
-//! misdirects, rots, delays, fails and fills up. The log is generic over
-//! [`Disk`] and cannot tell them apart. Any error of `write` or of a completed
-//! write means the medium can no longer be trusted: the log stops for ever.
+//! [`FileDisk`] uses a directory and writes through io_uring or a writer thread. [`SimDisk`] is in
+//! memory, follows a seed, and tears, loses, misdirects, rots, delays, fails and fills up. The log
+//! is generic over [`Disk`] and cannot tell them apart. Any error of `write` or of a completed
+//! write means that the medium can no longer be trusted: the log stops permanently.
 
 mod blocking;
 mod buffer;
@@ -35,7 +34,7 @@ pub use sys::{available_bytes, become_background};
 use crate::release::segment_name;
 use crate::scan::Position;
 
-/// What was being done when the disk failed.
+/// The kind of disk operation that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskOp {
     /// Opening, listing or syncing the directory or the identity file.
@@ -57,7 +56,7 @@ pub enum DiskOp {
 /// A failed disk operation. A missing `errno` means a short transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub struct DiskError {
-    /// What was being done.
+    /// The operation that failed.
     pub op: DiskOp,
     /// The system's error number.
     pub errno: Option<i32>,
@@ -89,18 +88,18 @@ impl std::fmt::Display for DiskError {
 pub enum Space {
     /// New segments can be prepared.
     Ok,
-    /// Only what was reserved is left: take no new payments, finish the rest.
+    /// Only the reserve is left: take no new payments, finish the rest.
     Reserve,
 }
 
 /// How full the file system is, as last seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Room {
-    /// Bytes free for anybody.
+    /// Bytes available to an unprivileged process.
     pub free_bytes: u64,
-    /// Bytes that would be on an empty file system.
+    /// Bytes that would be available on an empty file system.
     pub total_bytes: u64,
-    /// With fewer free bytes only what was reserved is left ([`Space::Reserve`]).
+    /// With fewer free bytes, only the reserve is left ([`Space::Reserve`]).
     pub needed_bytes: u64,
     /// Archives that were removed since the start, so that the log has room.
     pub archives_removed: u64,
@@ -189,7 +188,7 @@ pub enum BackendKind {
     Sim,
 }
 
-/// Why something less than asked for is in use.
+/// Why a fallback is in use instead of the requested setup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Fallback {
     /// The preferred backend could not start.
@@ -220,11 +219,11 @@ pub struct DiskFacts {
 
 /// A disk that one log writes to. Exactly one write is in flight at a time.
 pub trait Disk: Source {
-    /// How its segments are read at any place, by other threads too.
+    /// Random access to the segments, from other threads too.
     type Pages: Pages;
     /// See [`Pages`].
     fn pages(&self) -> Self::Pages;
-    /// How whole files beside the segments are kept, by other threads too.
+    /// Access to the whole files beside the segments, from other threads too.
     type Files: Files;
     /// See [`Files`].
     fn files(&self) -> Self::Files;
@@ -234,8 +233,8 @@ pub trait Disk: Source {
     fn store_identity(&mut self, block: &[u8]) -> Result<(), DiskError>;
     /// Overwrites a range with zeros, durably.
     fn erase(&mut self, segment: u64, from: u64, to: u64) -> Result<(), DiskError>;
-    /// Goes over to writing: `current` continues, `spares` are empty and follow,
-    /// each filled up to the size of new ones where it is smaller.
+    /// Switches to writing. `current` continues. `spares` are empty and follow it; each is extended
+    /// to the configured segment size if it is smaller.
     fn begin(
         &mut self,
         current: Option<SegmentFile>,
@@ -248,7 +247,7 @@ pub trait Disk: Source {
     fn buffer(&mut self, bytes: usize) -> Buffer {
         Buffer::new(bytes)
     }
-    /// Told once, before the first write: the buffers that will be used.
+    /// Called once, before the first write, with the buffers that will be used.
     fn register(&mut self, _buffers: [&Buffer; 2]) {}
     /// Starts a write. Must not be called while one is in flight.
     fn write(&mut self, write: Write) -> Result<(), DiskError>;
@@ -257,14 +256,13 @@ pub trait Disk: Source {
     /// Sleeps until a write completes or a segment becomes ready, at most
     /// `timeout_us` microseconds.
     fn wait(&mut self, timeout_us: u64);
-    /// Why no segment will become ready any more, when that is so.
+    /// The error that has stopped segment preparation, if any.
     fn failure(&self) -> Option<DiskError> {
         None
     }
     /// Room on the file system.
     fn space(&self) -> Space;
-    /// How full the file system is; `None` when this disk has none, or nobody has
-    /// looked yet.
+    /// How full the file system is; `None` if this disk has none, or it was not measured yet.
     fn room(&self) -> Option<Room>;
     /// How the disk is set up.
     fn facts(&self) -> DiskFacts;

@@ -2,7 +2,7 @@
 //!
 //! The caller asks for durable blocks only; those are never written again, so
 //! that no lock is needed. A segment that was deleted meanwhile is "gone", not
-//! an error. Tested through `tests/reader.rs`.
+//! an error. Tested through `tests/wal/reader.rs`.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ pub enum PageFault {
     Gone,
     /// The device cannot read it.
     Unreadable,
-    /// The segment could not be opened, or not be read for a reason of the process.
+    /// The segment could not be opened, or the read failed for a reason other than the medium.
     Failed(DiskError),
 }
 

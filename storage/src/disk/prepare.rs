@@ -1,10 +1,9 @@
 //! The background thread that keeps zero-filled segments ready.
 //!
-//! Zero-filling happens here and never on the worker's path: writing into
-//! blocks that already hold zeros makes a flush twice as fast as extending a
-//! file. The thread also watches the free space: before the file system is
-//! full it lets the oldest archives go; when there are none it says so, and feeds
-//! the log from what was reserved.
+//! Zero-filling happens here and never on the worker's path: writing into blocks that already hold
+//! zeros makes a flush twice as fast as extending a file. The thread also watches the free space.
+//! Before the file system is full it deletes the oldest archives. When there are none, it reports
+//! that and feeds the log from the reserve.
 
 use std::cell::Cell;
 use std::fs::{File, OpenOptions};
@@ -24,21 +23,21 @@ use crate::notify::Notify;
 
 /// Prepared segments kept ready.
 pub(super) const SPARES: usize = 2;
-/// One write of zeros: what a write of the log may have to wait for, and flush with its own.
+/// Size of one write of zeros. A log write may have to wait for it and flush it too.
 const FILL_BYTES: usize = 128 << 10;
-/// The same where there is no time for so many of them.
+/// The larger size, used when there is no time for many small writes.
 const FILL_BYTES_MAX: usize = 512 << 10;
 /// Least pause between two small ones while a spare is ready: at most 262 MB/s.
 const FILL_PAUSE_MIN: Duration = Duration::from_micros(500);
-/// Slowest filling while a spare is ready, bytes per microsecond: a load that comes of a sudden
-/// finds the next spare ready, and the disk's free space is looked at between two segments.
+/// Slowest filling while a spare is ready, bytes per microsecond. A sudden load then finds the next
+/// spare ready, and the free space is checked between two segments.
 const FILL_RATE_MIN: u64 = 64;
 /// How often free space is looked at when nothing happens.
 const WATCH: Duration = Duration::from_millis(250);
 /// Free bytes left to others on the file system.
 const MARGIN_BYTES: u64 = 1 << 20;
 
-/// What the thread is to keep ready.
+/// The settings of the preparing thread.
 #[derive(Debug, Clone)]
 pub(super) struct Plan {
     pub(super) dir: PathBuf,
@@ -48,9 +47,9 @@ pub(super) struct Plan {
     pub(super) next_id: u64,
     /// Spares that already exist.
     pub(super) existing: usize,
-    /// Archives go before the log has no room.
+    /// Deletes archives before the log runs out of room.
     pub(super) archives_make_room: bool,
-    /// How space is taken without writing it; not every file system can.
+    /// Allocates space without writing it. Not every file system can.
     pub(super) allocate: fn(&File, u64) -> io::Result<()>,
     /// How many bytes the file system has free, and how many it would have when empty.
     pub(super) available: fn(&Path) -> io::Result<(u64, u64)>,
@@ -131,7 +130,7 @@ impl Preparer {
         self.failure().map_or(Ok(None), Err)
     }
 
-    /// What ended the thread, when something did.
+    /// The error that ended the thread, if any.
     pub(super) fn failure(&self) -> Option<DiskError> {
         match self.shared.failed.load(Ordering::Acquire) {
             0 => None,
@@ -141,7 +140,7 @@ impl Preparer {
 
     /// Tells the thread that one spare less is ready.
     pub(super) fn taken(&self) {
-        // Of the first one nothing is known: the log may have been near the end of one.
+        // The first interval is unknown: the log may have started near the end of a segment.
         if let Some(before) = self.taken.replace(Some(Instant::now())) {
             let lasted_us = before.elapsed().as_micros() as u64;
             self.shared.lasted_us.store(lasted_us.max(1), Ordering::Relaxed);
@@ -284,8 +283,8 @@ impl Work {
         Ok(())
     }
 
-    /// Lets the oldest archives go; whether they have had so many bytes. Some file systems
-    /// give these back only a little later.
+    /// Deletes the oldest archives. Returns whether that freed `missing` bytes. Some file systems
+    /// return the space only a little later.
     fn is_given_by_archives(&self, missing: u64) -> bool {
         if !self.plan.archives_make_room {
             return false;
@@ -297,8 +296,8 @@ impl Work {
         bytes >= missing
     }
 
-    /// Takes the reserve's space, of which there is `kept`; by writing it where the
-    /// file system cannot do so otherwise.
+    /// Grows the reserve file from `kept` bytes to its full size. Writes zeros if the file system
+    /// cannot allocate without writing.
     fn fill_reserve(&self, kept: u64) -> io::Result<()> {
         let mut options = OpenOptions::new();
         let file = options.create(true).truncate(false).write(true).open(self.reserve_path())?;
@@ -327,7 +326,7 @@ impl Work {
         std::fs::metadata(self.reserve_path()).map_or(0, |metadata| metadata.len())
     }
 
-    /// Gives back from the reserve what one more segment needs.
+    /// Shrinks the reserve by the space that one more segment needs.
     fn release_reserve(&self) -> io::Result<bool> {
         let kept = self.reserve_kept();
         if kept == 0 {
@@ -352,7 +351,7 @@ impl Work {
         let file = create(&temporary, self.plan.direct)?;
         self.is_allocated(&file, bytes)?;
         let whole = write_zeros(&file, 0, bytes, &mut || {
-            // In a hurry when nothing is ready any more.
+            // Fills at full speed when no spare is ready.
             let hurry = ready == 0 || self.shared.ready.load(Ordering::Acquire) == 0;
             let (part, pause) = match hurry {
                 true => (FILL_BYTES_MAX, Duration::ZERO),
@@ -383,8 +382,8 @@ fn is_full(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT))
 }
 
-/// Zeros from `at` to `end`, as many at once as `next` says, until it says none; whether all
-/// were written.
+/// Writes zeros from `at` to `end`, in pieces of the size that `next` returns. Stops when it
+/// returns `None`. Returns whether all were written.
 fn write_zeros(
     file: &File,
     mut at: u64,
@@ -401,9 +400,9 @@ fn write_zeros(
     Ok(true)
 }
 
-/// Makes a spare segment of `from` bytes one of `to` bytes, durably, and returns what it
-/// has become: where the disk is full it stays what it was. It grows with what is
-/// written, and is a spare of some size, without holes, at every moment.
+/// Durably extends a spare segment from `from` to `to` bytes, and returns its new size. On a full
+/// disk it keeps its old size. The file grows only by writes, so it is a valid spare without holes
+/// at every moment.
 pub(super) fn fill_up(path: &Path, from: u64, to: u64, direct: bool) -> io::Result<u64> {
     let flags = if direct { libc::O_DIRECT } else { 0 };
     let file = OpenOptions::new().write(true).custom_flags(flags).open(path)?;
@@ -470,7 +469,7 @@ mod tests {
         dir
     }
 
-    /// The reserve is real space there too: written, where it cannot be had otherwise.
+    /// The reserve occupies real space there too: it is written if it cannot be allocated.
     #[test]
     fn file_systems_that_take_no_space_ahead_hold_a_log_too() {
         let refuse: Allocate = |_, _| Err(io::Error::from_raw_os_error(libc::EOPNOTSUPP));

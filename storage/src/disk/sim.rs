@@ -63,7 +63,7 @@ pub enum Fault {
     },
 }
 
-/// What a crash leaves of the write in flight.
+/// The part of the write in flight that survives a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tear {
     /// Nothing.
@@ -184,7 +184,7 @@ impl SimDisk {
         self.state().small.done
     }
 
-    /// Changes a whole file behind everybody's back.
+    /// Changes a whole file directly, without counting an operation.
     pub fn edit_file(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
         if let Some(bytes) = self.state().small.edit(name) {
             change(bytes);

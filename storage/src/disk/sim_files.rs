@@ -1,7 +1,6 @@
-//! Whole files on the simulated disk, with what a power cut does to them:
-//! unsynced content is kept in part or as zeros, unsynced names and removals up
-//! to a random one. Operations can be made to fail from the n-th on, which is how
-//! a process dies between any two of them.
+//! Whole files on the simulated disk, and the effects of a power cut. Unsynced content survives in
+//! part or as zeros, and unsynced names and removals survive up to a random one. Operations can be
+//! made to fail from the n-th on, which simulates a process that dies between any two of them.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The past of a log: reading blocks back, checkpoints, giving up segments.
+//! A log's older data: reading blocks back, checkpoints, and log compaction.
 
 use super::Log;
 use crate::checkpoint::{Checkpoint, Checkpoints};
@@ -12,10 +12,9 @@ use crate::release::{Release, merge};
 pub type LogRelease<D> = Release<<D as Disk>::Files, <D as Disk>::Pages>;
 
 impl<D: Disk> Log<D> {
-    /// Where the durable blocks `from..to` of a shard can be read. The route
-    /// may end earlier: where the durable part ends, where a block that is not
-    /// written yet replaces them, or because the way is too winding; ask again
-    /// from there.
+    /// Where the durable blocks `from..to` of a shard can be read. The route may end earlier: where
+    /// the durable part ends, where an unwritten block replaces them, or because it has too many
+    /// legs. Ask again from there.
     ///
     /// # Errors
     /// [`NotInLog`] when the log does not reach back that far.
@@ -33,12 +32,11 @@ impl<D: Disk> Log<D> {
         BlockReader::new(self.disk.pages(), self.identity)
     }
 
-    /// Which segments can go when these checkpoints, committed and durable, hold
-    /// what they held; `None` when none can. A segment stays while it holds a
-    /// block above its shard's checkpoint (a shard that is not named keeps all of
-    /// its blocks), or the newest hard state or note of any shard: the caller
-    /// appends those of quiet shards again now and then. From now on no block
-    /// at or below a named index is accepted or read back from those segments.
+    /// Plans which segments can be deleted, given these committed and durable checkpoints; `None`
+    /// if none can. A segment is kept while it holds a block above its shard's checkpoint (a shard
+    /// that is not named keeps all of its blocks), or the newest hard state or note of any shard.
+    /// The caller periodically appends those of quiet shards again. After this call no block at or
+    /// below a named index is accepted or read back from those segments.
     ///
     /// # Errors
     /// [`LogError::IndexGap`] for a checkpoint beyond the shard's last block.

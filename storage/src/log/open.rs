@@ -1,5 +1,5 @@
-//! What opening a log needs besides the scan: whose it is, where it begins,
-//! where it goes on.
+//! The steps of opening a log besides the scan: its owner, its beginning, and where writing
+//! continues.
 
 use crate::checkpoint::Checkpoints;
 use crate::config::{LogConfig, Settings};
@@ -62,7 +62,7 @@ impl<D: Disk> Closed<D> {
         Log::recover(self, &mut Frames(replay))
     }
 
-    /// As [`Closed::open`], for somebody who also judges the whole.
+    /// As [`Closed::open`], for a caller that also checks the log as a whole.
     ///
     /// # Errors
     /// As [`Log::open`], and [`LogError::Refused`].
@@ -71,7 +71,7 @@ impl<D: Disk> Closed<D> {
     }
 }
 
-/// What a log is read back by.
+/// Receives the frames of a log during recovery.
 pub trait Replay {
     /// Takes the next frame.
     ///
@@ -79,15 +79,15 @@ pub trait Replay {
     /// [`ReplayError`]: the log is refused.
     fn frame(&mut self, frame: Frame<'_>) -> Result<(), ReplayError>;
 
-    /// Everything was read that will count: the last block of each shard. Nothing in
-    /// the log was changed yet, a torn tail was not cut.
+    /// Called after the last valid frame, with the last block of each shard. The log is still
+    /// unchanged, and a torn tail is not cut yet.
     ///
     /// # Errors
     /// [`ReplayError`]: the log is refused as it is.
     fn end(&mut self, ends: &[ShardEnd]) -> Result<(), ReplayError>;
 }
 
-/// Takes frames and any end.
+/// A [`Replay`] that passes frames to a closure and accepts any end.
 struct Frames<'f>(&'f mut dyn FnMut(Frame<'_>) -> Result<(), ReplayError>);
 
 impl Replay for Frames<'_> {
@@ -113,7 +113,7 @@ pub(super) fn open_error(error: ScanError) -> LogError {
     }
 }
 
-/// Splits the files into the one that continues and the empty ones behind it.
+/// Splits the segments into the current one and the empty spares after it.
 pub(super) fn start_writing<D: Disk>(
     disk: &mut D,
     verified: &Verified,

@@ -1,5 +1,5 @@
-//! What stands behind the first place that does not check out: zeros, the one write
-//! that can have been in flight, or proof that something later was durable.
+//! Classifies the data after the first invalid block: zeros, the one write that may have been in
+//! flight, or proof that something later was durable.
 
 use super::{BLOCK, Cut, Position, ScanError, Scanner};
 use crate::error::DamageCause;
@@ -47,8 +47,8 @@ impl Scanner<'_> {
                 Err(HeaderFault::Damaged) => {}
             }
         }
-        // Within reach of the one write it may be a payload that looks like a header:
-        // whoever writes payloads does not know our log id, but may try the rest.
+        // Within reach of the write in flight, this may be a payload that imitates a header. A
+        // payload's author does not know our log id, but can forge the rest.
         let may_be_torn = self.within_reach();
         match BatchHeader::decode(block) {
             Ok(header) if may_be_torn && header.log != self.identity.log => {}
@@ -118,8 +118,8 @@ impl Scanner<'_> {
         }
     }
 
-    /// Nothing later was proven durable: is what stands behind the end within
-    /// reach of the one write that can have been in flight?
+    /// Decides the case where nothing later was proven durable. The data after the end must be
+    /// within reach of the one write that may have been in flight.
     pub(super) fn judge(&mut self) -> Result<Option<Cut>, ScanError> {
         // A beginning is recorded only when its first batch is durable.
         if self.verified.first_segment > 1 && self.verified.batches == 0 {
@@ -134,7 +134,7 @@ impl Scanner<'_> {
         let opened = Position { segment: end.segment + 1, offset: BLOCK };
         let header_alone = tail.at == opened && tail.written.is_empty();
         let header = [(opened.segment, 0, BLOCK)];
-        // A header whose batch never came must go: the log may go on before it.
+        // A header without its batch must be erased: the log may continue in the segment before.
         let written = if header_alone { &header[..] } else { &tail.written[..] };
         let Some(&(segment, from, to)) = written.first() else { return Ok(None) };
         let Some(start) = self.write_start(segment) else {

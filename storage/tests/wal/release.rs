@@ -1,6 +1,6 @@
-//! Releasing the oldest segments: a crash at every step loses nothing that is needed and never
-//! refuses a sound log. What is missing or altered behind the recorded beginning is refused.
-//! `RELEASE_TRIALS` sets the seeds (default 100).
+//! Log compaction: a crash at any step loses nothing that is needed and never makes an intact log
+//! fail to open. Missing or altered data after the recorded beginning is refused. `RELEASE_TRIALS`
+//! sets the seeds (default 100).
 
 use storage::disk::{Files, SimDisk, Tear};
 use storage::{
