@@ -1,9 +1,9 @@
 //! The command line: arguments, dispatch, and how a failure ends the process.
 //!
-//! Every failure is one line (a list for configurations) that says what and
-//! what to do, and an exit code that scripts may rely on. Knows nothing of a
-//! running node: `serve` is handed in by the binary. Tested through its parser
-//! and its commands on temporary deployments.
+//! A failure prints one line (a list for configurations) that says what is wrong and what to do,
+//! and ends with an exit code that scripts may rely on. The module knows nothing of a running node:
+//! the binary passes `serve` in. The tests run the parser and the commands on temporary
+//! deployments.
 
 mod admin;
 mod check;
@@ -92,12 +92,12 @@ pub enum Exit {
 pub struct Failure {
     /// Exit code.
     pub exit: Exit,
-    /// What, and what to do; empty when that was told.
+    /// The problem and its remedy. Empty if the failure has already been reported.
     pub message: String,
 }
 
 impl Failure {
-    /// This failure, of which somebody has told.
+    /// This failure without its message, because it has already been reported.
     pub fn told(self) -> Self {
         Self { message: String::new(), ..self }
     }
@@ -163,9 +163,9 @@ impl Cli {
     }
 }
 
-/// Names the configuration where no option does.
+/// The environment variable that names the configuration if `--config` is absent.
 const CONFIG_VARIABLE: &str = "PAYSWITCH_CONFIG";
-/// Where it is when nobody names it.
+/// The default path of the configuration.
 const CONFIG_FILE: &str = "/etc/payswitch/site.toml";
 
 fn config_file(named: Option<PathBuf>, variable: Option<OsString>) -> Result<PathBuf, Failure> {
@@ -204,7 +204,7 @@ fn print(out: &mut impl std::io::Write, text: fmt::Arguments<'_>) -> Result<(), 
     written(out.write_fmt(text))
 }
 
-/// Writes a line to the standard error; who closed it does not want to know.
+/// Writes a line to the standard error, and ignores errors such as a closed pipe.
 fn tell(text: fmt::Arguments<'_>) {
     drop(writeln!(std::io::stderr(), "{text}"));
 }

@@ -1,5 +1,5 @@
-//! Which alarms are raised at a site. Their table is in [`crate::metrics::alarms`], whose
-//! conditions Prometheus judges from the metrics; here they are judged from the same figures.
+//! Evaluates the alarms of a site. [`crate::metrics::alarms`] defines them. Prometheus evaluates
+//! their conditions from the metrics, and this module evaluates them from the same figures.
 
 use super::api::{SiteState, Status};
 use crate::clock;
@@ -9,14 +9,14 @@ use crate::metrics::{Metrics, Reading};
 use protocol::code::Code;
 use std::fmt::Display;
 
-/// A certificate that ends so soon is to be replaced.
+/// A certificate that expires within this time must be replaced.
 const CERTIFICATE_MS: i64 = 14 * 24 * 3600 * 1000;
-/// Seconds that a clock may be off.
+/// The largest tolerated clock offset, seconds.
 const CLOCK_OFF_S: u64 = 2;
-/// Fewer attempts say nothing about a channel.
+/// The fewest attempts from which a channel's approval rate is meaningful.
 const ATTEMPTS_MIN: u64 = 50;
 
-/// The counters of now and of earlier moments.
+/// The current counters and earlier readings of them.
 pub(super) struct Past<'a> {
     pub(super) now: &'a Reading,
     pub(super) minute_ago: &'a Reading,
@@ -25,12 +25,12 @@ pub(super) struct Past<'a> {
     pub(super) hour_before: &'a Reading,
 }
 
-/// What is wrong, in words.
+/// A raised alarm and its text.
 pub(super) struct Raised {
     pub(super) alarm: Alarm,
-    /// The table's sentence about this case: it stays while the case lasts.
+    /// The alarm table's sentence for this case. It stays the same while the alarm is raised.
     pub(super) sentence: String,
-    /// What may change meanwhile: a reason, a count.
+    /// Text that may change while the alarm is raised: a reason or a count.
     pub(super) detail: String,
 }
 
@@ -154,7 +154,7 @@ fn payments_stopped(past: &Past<'_>) -> bool {
     payments == past.five_minutes_ago.payments && (1..payments).contains(&past.hour_before.payments)
 }
 
-/// Whether a channel approves at most half of what it approved in the hour before.
+/// Whether a channel's approval rate is at most half of its rate in the hour before.
 fn approvals_fell(channel: usize, past: &Past<'_>) -> bool {
     let (approved, ended) = past.now.approved(channel, past.five_minutes_ago);
     let (approved_before, ended_before) = past.five_minutes_ago.approved(channel, past.hour_before);

@@ -1,5 +1,5 @@
-//! The command line's way to the admin server: one HTTPS request at a time
-//! with the operator's certificate.
+//! The command line's client of the admin API. It sends one HTTPS request at a time, with the
+//! operator's certificate.
 
 use super::api::{ErrorBody, ErrorDetail};
 use crate::config::{Address, Config};
@@ -25,16 +25,16 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// Why a request has no usable answer.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The configuration lacks what the client needs.
+    /// The configuration lacks a setting that the client needs.
     #[error("{0} is not set in the configuration: the admin commands need it")]
     NotConfigured(&'static str),
-    /// Certificates or keys.
+    /// A certificate or key is unusable.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The operator's certificate, which the site would refuse without a word.
+    /// The operator's certificate is not valid. The site would refuse it without giving a reason.
     #[error("{0}")]
     Unfit(Box<Certificate>),
-    /// The site is not there.
+    /// The site cannot be reached.
     #[error(
         "cannot reach {address}: {source}; is the site running? If there are other sites, give \
          the same command at one of them"
@@ -42,7 +42,7 @@ pub enum ClientError {
     Unreachable {
         /// Its admin address.
         address: Address,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
     /// The connection broke or spoke no HTTP.
@@ -50,7 +50,7 @@ pub enum ClientError {
     Broken {
         /// Its admin address.
         address: Address,
-        /// Why.
+        /// The cause.
         message: String,
     },
     /// No answer in time.
@@ -66,18 +66,18 @@ pub enum ClientError {
         status: u16,
         /// Code to branch on.
         code: String,
-        /// Why.
+        /// The reason, for people.
         message: String,
         /// The site to ask instead.
         leader: Option<u16>,
     },
-    /// An answer that is not of this version's form.
+    /// The answer does not have the format that this version expects.
     #[error("the answer cannot be read: {0}")]
     Answer(#[from] serde_json::Error),
 }
 
 impl ClientError {
-    /// Whether the site has said nothing: what it was asked for may be done all the same.
+    /// Whether the site gave no answer. It may still have executed the request.
     pub fn is_silence(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::Broken { .. } | Self::Timeout { .. })
     }
@@ -87,13 +87,13 @@ impl ClientError {
     }
 }
 
-/// Times that a request is sent on to the site that leads.
+/// The most redirects to a leader that one request follows.
 const REDIRECTS_MAX: u32 = 3;
 /// How long a request waits for a shard to get a leader: sites far apart take 1.6 s to notice.
 const ELECTION_MAX: Duration = Duration::from_secs(3);
 const ELECTION_POLL: Duration = Duration::from_millis(100);
 
-/// A client of one site, which follows it to the leading ones.
+/// A client of one site. It follows redirects to the sites that lead.
 pub struct Client {
     site: Endpoint,
     /// The sites by number.
@@ -101,7 +101,7 @@ pub struct Client {
     tls: Arc<rustls::ClientConfig>,
 }
 
-/// Where a site's operators ask.
+/// The address and TLS name of a site's admin server.
 #[derive(Clone, Debug)]
 pub(super) struct Endpoint {
     pub(super) address: Address,
@@ -117,7 +117,7 @@ impl Endpoint {
 }
 
 impl Client {
-    /// For the site of `config`.
+    /// Creates a client for the site of `config`.
     ///
     /// # Errors
     /// [`ClientError::NotConfigured`], [`ClientError::Tls`].
@@ -142,7 +142,7 @@ impl Client {
         Ok(client)
     }
 
-    /// For an address, with explicit credentials.
+    /// Creates a client for an address, with explicit credentials.
     ///
     /// # Errors
     /// [`ClientError::NotConfigured`] when `server_name` is no DNS name,
@@ -156,8 +156,8 @@ impl Client {
         Ok(Self { site: Endpoint::new(address.into(), server_name)?, sites: Vec::new(), tls })
     }
 
-    /// As this one, asking another site first; `None`: the configuration does not say where
-    /// it is.
+    /// A copy of this client that asks `site` first. `None` if the configuration has no admin
+    /// address for that site.
     pub fn at(&self, site: u16) -> Option<Self> {
         let (_, there) = self.sites.iter().find(|(number, _)| *number == site)?;
         Some(Self { site: there.clone(), sites: self.sites.clone(), tls: Arc::clone(&self.tls) })
@@ -183,7 +183,7 @@ impl Client {
         self.request(Method::POST, path, Bytes::from(serde_json::to_vec(body)?))
     }
 
-    /// Asks the site that leads, and waits for an election to end.
+    /// Sends the request to the leader. Retries during an election, for up to `ELECTION_MAX`.
     fn request<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -201,7 +201,7 @@ impl Client {
         }
     }
 
-    /// Asks the site, and where it says that another one leads, that one.
+    /// Sends the request to the site and follows its redirects to the leader.
     fn follow<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -242,7 +242,7 @@ impl Client {
             let timed = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
             timed.unwrap_or(Err(ClientError::Timeout { address: address() }))
         });
-        // A name server that is away is not waited for.
+        // Do not wait for a name server that is down.
         runtime.shutdown_background();
         answered.and_then(read)
     }
@@ -258,7 +258,7 @@ impl Client {
     }
 }
 
-/// What an answer says, or the refusal in it.
+/// Decodes an answer into its value or its refusal.
 pub(super) fn read<T: DeserializeOwned>(
     (status, body): (StatusCode, Bytes),
 ) -> Result<T, ClientError> {
@@ -285,7 +285,7 @@ impl Line {
         let broken = |message: String| ClientError::Broken { address: address(), message };
         let found = look_up(&site.address).await.map_err(unreachable)?;
         let stream = tokio::net::TcpStream::connect(&found[..]).await.map_err(unreachable)?;
-        // Else each step of the handshake waits for the acknowledgement of the one before.
+        // With Nagle's algorithm, each handshake step would wait for the previous step's ACK.
         stream.set_nodelay(true).map_err(unreachable)?;
         let stream = TlsConnector::from(tls).connect(site.server_name.clone(), stream).await;
         let stream = stream.map_err(|error| broken(error.to_string()))?;

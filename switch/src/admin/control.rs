@@ -1,5 +1,5 @@
-//! What the admin server asks the running node for. The runtime implements
-//! [`Control`]; tests make one up.
+//! The admin server's interface to the running node. The runtime implements [`Control`], and tests
+//! use a fake.
 
 use super::api::{Explain, GivenUpEvent, InDoubt, KnownChannel, MemberProgress, Status};
 use crate::engine::NotDone;
@@ -9,7 +9,7 @@ use crate::metrics::Metrics;
 use protocol::id::{MchId, OutTradeNo, ShortText};
 use tokio::sync::oneshot;
 
-/// What a site may be ready for.
+/// A kind of work that a site may be ready for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
     /// New payments are taken here, or by the site that leads.
@@ -18,19 +18,19 @@ pub enum Work {
     Queries,
 }
 
-/// The running node, as operators see it. No method may block: the server has
-/// one thread. What needs a worker is answered through an [`Answer`].
+/// The running node, as operators see it. No method may block, because the server has one thread.
+/// Methods that need a worker return an [`Answer`].
 pub trait Control: Send + Sync + 'static {
-    /// Whether the site does this work; if not, why, in one line.
+    /// Checks that the site is ready for this work.
     ///
     /// # Errors
-    /// The reason, for people.
+    /// The reason why it is not, in one line for people.
     fn ready(&self, work: Work) -> Result<(), String>;
 
     /// The site's state.
     fn status(&self) -> Status;
 
-    /// What the site counts.
+    /// The site's metrics.
     fn metrics(&self) -> &Metrics;
 
     /// Appends the metrics as Prometheus text.
@@ -39,28 +39,28 @@ pub trait Control: Send + Sync + 'static {
     /// A merchant as this site knows it.
     fn merchant(&self, mch_id: MchId) -> Answer<Merchant>;
 
-    /// Carries out a command through the log; the answer comes when its record
-    /// is durable and says what was done.
+    /// Executes a command through the log. The answer describes the effect and comes when the
+    /// command's record is durable.
     fn command(&self, operator: ShortText, command: AdminCommand) -> Answer<String>;
 
-    /// Why what concerns this merchant must be asked elsewhere, if it must.
+    /// The error to answer with if the request belongs to the site that leads the merchant's shard.
     fn led_elsewhere(&self, mch_id: MchId) -> Option<ControlError>;
 
-    /// Hands a shard's leadership to another site; the answer comes when that
-    /// has been started.
+    /// Transfers a shard's leadership to another site. The answer comes when the transfer has
+    /// started.
     fn transfer(&self, shard: u16, site: u16) -> Answer<String>;
 
     /// Keeps a site from leading any shard, or lets it lead again.
     fn drain(&self, operator: ShortText, site: u8, drained: bool) -> Answer<String>;
 
-    /// Raises the format level; the answer comes when shard 0 has it, or says why it
-    /// cannot be.
+    /// Raises the format level. The answer comes when shard 0 has the new level, or says why the
+    /// level cannot be raised.
     fn raise_level(&self, operator: ShortText) -> Answer<String>;
 
     /// Asks a channel about everything that is open there in the shards led here.
     fn ask_channel(&self, operator: ShortText, channel: u16) -> Answer<String>;
 
-    /// Takes the next step towards a site being a member of a shard, or none.
+    /// Takes the next step towards adding a site to a shard's members, or removing it.
     fn seek_member(
         &self,
         operator: ShortText,
@@ -69,12 +69,12 @@ pub trait Control: Send + Sync + 'static {
         member: bool,
     ) -> Answer<MemberProgress>;
 
-    /// Payments in doubt or in front of an operator, oldest first, at most `limit`. Of
-    /// shards that are led elsewhere as far as this site has heard.
+    /// Payments that are in doubt or wait for an operator, oldest first, at most `limit`. For
+    /// shards led elsewhere, the list shows this site's possibly stale state.
     fn in_doubt(&self, limit: usize) -> Answer<Vec<InDoubt>>;
 
-    /// Events that were given up, the last one first, at most `limit`; of one merchant or
-    /// of all. Of shards that are led elsewhere as far as this site has heard.
+    /// Events whose delivery was given up, newest first, at most `limit`, of one merchant or of
+    /// all. For shards led elsewhere, the list shows this site's possibly stale state.
     fn given_up_events(&self, mch_id: Option<MchId>, limit: usize) -> Answer<Vec<GivenUpEvent>>;
 
     /// The channels that the log knows or this site has, by number, and what is open there.
@@ -87,7 +87,7 @@ pub trait Control: Send + Sync + 'static {
 /// An answer that comes later. A dropped sender means that the node stops.
 pub type Answer<T> = oneshot::Receiver<Result<T, ControlError>>;
 
-/// Why the node does not do what it was asked.
+/// Why the node did not execute a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControlError {
     /// No such merchant or payment.
@@ -99,7 +99,7 @@ pub enum ControlError {
         /// The site.
         leader: u16,
     },
-    /// The shard has no leader at present, or has another one than a moment ago.
+    /// The shard has no leader at present, or its leader has just changed.
     #[error("the shard has no leader at present: ask again while most sites run")]
     NoLeader,
     /// The worker's inbox is full.

@@ -1,5 +1,5 @@
-//! Decisions about money on their way from two operators to the log, and what waits
-//! for them.
+//! Handlers that take two operators' decision about money to the log, and that list the payments in
+//! doubt.
 
 use super::api::{DecideRequest, Done, InDoubt, Proposed};
 use super::decisions::{Matter, PROPOSAL_LIFE, Proposals, Verdict};
@@ -17,8 +17,8 @@ use protocol::money::Amount;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// Judges an operator's word, the first one too: nobody is asked for a second word that
-/// would be refused.
+/// Handles one operator's decision. The first decision is validated too, so that no second operator
+/// is asked to confirm a decision that would be refused.
 pub(super) async fn decide(
     State(site): Site,
     Extension(operator): Operator,
@@ -30,7 +30,7 @@ pub(super) async fn decide(
         out_refund_no: request.out_refund_no.as_deref().map(out_refund_no).transpose()?,
     };
     let (word, note) = (word(&request)?, text("note", &request.note)?);
-    // The words of both operators must meet, so they all go where the decision is carried out.
+    // Proposals are local to a site, so both operators must send theirs to the shard's leader.
     if let Some(elsewhere) = site.control.led_elsewhere(matter.mch_id) {
         return Err(elsewhere.into());
     }
@@ -61,7 +61,7 @@ pub(super) async fn decide(
     }
 }
 
-/// A panic while it was held cannot have left half a proposal.
+/// Ignores poisoning: a panic under the lock cannot leave a partial proposal.
 fn proposals(context: &Context) -> MutexGuard<'_, Proposals> {
     context.proposals.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -90,13 +90,13 @@ fn word(request: &DecideRequest) -> Result<Word, Refusal> {
     }
 }
 
-/// What is in doubt, with what is proposed about it.
+/// Lists the payments and refunds in doubt, each with its open proposal.
 pub(super) async fn in_doubt(State(site): Site, query: Query) -> Routed {
     let mut list = wait(site.control.in_doubt(query.limit()?)).await?;
     let (proposals, now) = (proposals(&site), Instant::now());
     for item in &mut list {
         item.proposed = matter_of(item).and_then(|matter| {
-            // Without its number, too, a refund is decided that undoes the payment.
+            // A proposal without a refund number also decides a refund that undoes the payment.
             let payment = Matter { out_refund_no: None, ..matter };
             let proposal =
                 proposals.about(&matter, now).or_else(|| proposals.about(&payment, now))?;

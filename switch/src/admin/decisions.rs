@@ -1,8 +1,8 @@
-//! Four eyes: a decision about money counts when two operators, each with a
-//! certificate of their own, have sent the same one.
+//! The four-eyes rule: a decision about money takes effect when two operators, each with their own
+//! certificate, have sent the same decision.
 //!
-//! Pure: time is handed in. Proposals live in this process only; one that is
-//! lost with it is simply made again.
+//! The module is pure: the caller passes the time. Proposals live in this process only. If a
+//! restart loses one, the operator proposes it again.
 
 use crate::engine::input::Word;
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
@@ -17,23 +17,23 @@ pub(super) struct Matter {
     pub(super) out_refund_no: Option<OutRefundNo>,
 }
 
-/// What became of an operator's word.
+/// The result of submitting an operator's decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Kept; another operator must say the same.
+    /// Stored as a proposal. Another operator must send the same decision.
     Proposed,
-    /// The second word: carry it out, with the first operator and their note.
+    /// The decision confirms another operator's proposal, so the caller executes it.
     Agreed {
-        /// Who proposed.
+        /// The operator who proposed it.
         first: ShortText,
         /// Their evidence.
         note: ShortText,
     },
     /// The other operator proposed something else.
     Contradicted {
-        /// Who.
+        /// The operator who made the proposal.
         first: ShortText,
-        /// What.
+        /// The proposed decision.
         word: Word,
     },
     /// Too many open proposals.
@@ -43,7 +43,7 @@ pub(super) enum Verdict {
 /// A decision that one operator has made.
 pub(super) struct Proposal {
     pub(super) word: Word,
-    /// What the operator was told that it would do.
+    /// The predicted effect that the operator was shown.
     outlook: String,
     pub(super) operator: ShortText,
     pub(super) note: ShortText,
@@ -60,13 +60,13 @@ pub(super) const PROPOSAL_LIFE: Duration = Duration::from_secs(15 * 60);
 const PROPOSALS_MAX: usize = 10_000;
 
 impl Proposals {
-    /// What is proposed about a matter.
+    /// The unexpired proposal for a payment or refund.
     pub(super) fn about(&self, matter: &Matter, now: Instant) -> Option<&Proposal> {
         self.0.get(matter).filter(|proposal| proposal.expires > now)
     }
 
-    /// Takes an operator's word. Two agree only on what both were told: when the channel
-    /// has named another amount meanwhile, the second word is a new proposal.
+    /// Submits an operator's decision. Two decisions agree only if both operators were shown the
+    /// same effect. If the channel has since reported another amount, the second is a new proposal.
     pub(super) fn say(
         &mut self,
         (matter, word): (Matter, Word),

@@ -1,6 +1,6 @@
-//! What the page shows beside `/status`: the last quarter of an hour, since when something is
-//! wrong, and what happened. It looks once a second, whether somebody watches or not, so that a
-//! page that is opened after an incident shows it.
+//! Data that the page shows beside `/status`: the last 15 minutes, the start time of each alarm,
+//! and recent events. The site samples once a second even when no page is open, so a page that is
+//! opened after an incident still shows it.
 
 use super::alarms::{self, Past, Raised};
 use super::api::{RaisedAlarm, SiteState, Status};
@@ -17,26 +17,26 @@ use std::time::Duration;
 /// Seconds between two readings that are kept.
 const STEP_S: u64 = 5;
 const MINUTE: usize = 60 / STEP_S as usize;
-/// What the charts span.
+/// The time span of the charts, in readings.
 const CHART: usize = 15 * MINUTE;
-/// What approvals are compared over: five minutes, and the hour before.
+/// The approval rate of the last five minutes is compared with that of the hour before.
 const RECENT: usize = 5 * MINUTE;
 const READINGS: usize = RECENT + 60 * MINUTE;
 const EVENTS_MAX: usize = 20;
 
-/// The eye of a site.
+/// Samples a site's state and keeps its recent history.
 pub(super) struct Live {
     control: Arc<dyn Control>,
-    /// Where the page is.
+    /// The address that serves the page.
     listen: SocketAddr,
     seen: Mutex<Seen>,
 }
 
 #[derive(Default)]
 struct Seen {
-    /// With the second, the newest last.
+    /// Readings with their Unix second, the newest last.
     readings: VecDeque<(u64, Reading)>,
-    /// Since when each alarm is raised, and whether the log has it.
+    /// When each alarm was raised, and whether it has been logged.
     raised: BTreeMap<(Alarm, String), (u64, bool)>,
     /// The newest last.
     events: VecDeque<Event>,
@@ -46,25 +46,25 @@ struct Seen {
     reloads: u64,
 }
 
-/// Something that happened.
+/// An entry in the page's list of recent events.
 #[derive(Clone, Serialize)]
 struct Event {
     at_ms: u64,
     text: String,
 }
 
-/// What happened between two readings.
+/// The change in the counters between two readings.
 #[derive(Serialize)]
 struct Step {
     at_s: u64,
     seconds: u64,
     answers: u64,
     refusals: u64,
-    /// Pairs: up to so many microseconds, so many pays.
+    /// Latency histogram, as pairs of an upper bound in microseconds and a count of pays.
     times: Vec<u64>,
 }
 
-/// Attempts at a channel that ended: approved ones, and all.
+/// Finished attempts at a channel, as pairs of approved and total.
 #[derive(Serialize)]
 struct Approvals {
     channel: String,
@@ -92,7 +92,7 @@ impl Live {
         Arc::new(live)
     }
 
-    /// Looks for ever.
+    /// Samples once a second, forever.
     pub(super) async fn watch(self: Arc<Self>) {
         loop {
             drop(self.status());
@@ -101,7 +101,7 @@ impl Live {
         }
     }
 
-    /// The site's state, with what is wrong.
+    /// The site's status, with its raised alarms.
     pub(super) fn status(&self) -> Status {
         let mut status = self.control.status();
         let (metrics, now) = (self.control.metrics(), self.control.metrics().read());
@@ -133,7 +133,7 @@ impl Live {
         status
     }
 
-    /// What happened after the second `since`, as far as it is kept.
+    /// The site's sample, with the retained steps after the Unix second `since`.
     pub(super) fn sample(&self, since: u64) -> Sample {
         let status = self.status();
         let seen = self.seen();
@@ -166,7 +166,7 @@ impl Live {
         }
     }
 
-    /// Something happened now.
+    /// Records an event with the current time.
     pub(super) fn note(&self, text: &str) {
         self.note_at(now_ms(), text.to_owned());
     }
@@ -175,14 +175,14 @@ impl Live {
         self.seen().note(at_ms, text);
     }
 
-    /// A panic while it was held leaves at worst a figure too few.
+    /// Ignores poisoning: a panic under the lock loses at most one figure.
     fn seen(&self) -> MutexGuard<'_, Seen> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Seen {
-    /// The counters of so many steps ago, or the oldest ones.
+    /// The reading from `steps` steps ago, or else the oldest one.
     fn ago(&self, steps: usize) -> &Reading {
         let at = self.readings.len().saturating_sub(1 + steps);
         &self.readings[at].1
@@ -204,8 +204,8 @@ impl Seen {
         self.events.push_back(Event { at_ms, text });
     }
 
-    /// Notes what has changed at this site, and who went away. What other sites did, they
-    /// tell themselves.
+    /// Records events for changes at this site, and for sites that went away or came back. Other
+    /// sites report their own changes.
     fn compare(&mut self, status: &Status, reloads: u64) {
         let (site, now_ms) = (status.site, now_ms());
         let leaders: Vec<_> = status.shards.iter().map(|shard| shard.leader).collect();
@@ -226,7 +226,7 @@ impl Seen {
             self.note(now_ms, "certificates and keys read again".to_owned());
         }
         let away = status.sites.iter().filter(|other| other.state == SiteState::Away);
-        // Those not seen since the start may never have been there.
+        // Skip sites not seen since this one started: they may never have run.
         let away = away.filter(|other| other.away_since_ms.is_some());
         let away: Vec<_> = away.map(|other| other.site).collect();
         let before = std::mem::replace(&mut self.away, away.clone());

@@ -1,4 +1,4 @@
-//! Merchants' entries, one or many at once, and suspended merchants.
+//! Handlers that put one or many merchants, and that suspend merchants.
 
 use super::api::{
     EntryAnswer, ErrorDetail, LimitRequest, MerchantView, MerchantsRequest, SuspendRequest,
@@ -16,13 +16,13 @@ use axum::http::StatusCode;
 use protocol::id::ShortText;
 use std::collections::VecDeque;
 
-/// Entries of one request that are under way at once: payments wait for a handful of
-/// them only.
+/// The most entries of one request that are in flight at once. This bounds how many entries a
+/// payment waits behind.
 const AT_ONCE: usize = 128;
 /// Largest body with many merchants.
 const BODY_MAX: usize = 4 << 20;
 
-/// What becomes of merchants that exist.
+/// How a request treats merchants that already exist.
 #[derive(Clone, Copy)]
 struct Wish {
     keep: bool,
@@ -30,7 +30,7 @@ struct Wish {
 }
 
 impl Wish {
-    /// Who says nothing replaces whole entries.
+    /// By default, a request replaces whole entries.
     fn of(query: &Query) -> Result<Self, Refusal> {
         let keep = query.flag("only_if_absent")?.unwrap_or(false);
         Ok(Self { keep, replace: query.flag("replace")?.unwrap_or(true) })
@@ -65,7 +65,7 @@ fn sealed(context: &Context, wish: Wish, spec: &MerchantSpec) -> Result<AdminCom
     Ok(AdminCommand::PutMerchant { merchant, existing: wish.about(spec) })
 }
 
-/// Each entry is carried out or refused by itself.
+/// Puts many merchants. Each entry succeeds or is refused independently.
 pub(super) async fn put_many(
     State(site): Site,
     Extension(operator): Operator,

@@ -1,11 +1,10 @@
-//! The admin HTTP API: a small server, its client for the command line,
-//! and what both exchange.
+//! The admin HTTP API: a small server, its client for the command line, and the types they
+//! exchange.
 //!
-//! Plain HTTP on loopback answers `/ready`, `/status` and `/metrics` and has a page that shows
-//! the same; all else needs TLS with a client certificate of the role admin. The server runs on
-//! its own thread and knows the running node only through [`control::Control`],
-//! so that a busy or stuck operator never costs a payment. Tested over loopback
-//! with a node that is made up.
+//! Plain HTTP on loopback serves `/ready`, `/status`, `/metrics` and a page that shows the same
+//! data. Everything else needs TLS with a client certificate of the role admin. The server runs on
+//! its own thread and reaches the running node only through [`control::Control`], so a busy or
+//! stuck operator never holds up a payment. The tests run it over loopback against a fake node.
 
 mod alarms;
 pub mod api;

@@ -1,5 +1,5 @@
-//! The other sites, whose figures the page shows beside this one's. They are asked only while
-//! somebody looks, with the site's own certificate, which may read and nothing else.
+//! Fetches the other sites' figures, which the page shows beside this site's. It asks only on
+//! demand, and uses the site's own certificate, which has read-only access.
 
 use super::client::{ClientError, Endpoint, Line, read};
 use super::page::Other;
@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// The page waits for it.
+/// The time-out for another site's answer. The page waits for that answer.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 
 /// All other sites whose admin server the configuration names.
@@ -25,7 +25,7 @@ struct Neighbour {
     endpoint: Endpoint,
     /// Certificate, key and authorities: read again for each connection.
     files: [PathBuf; 3],
-    /// The connection, unless somebody uses it.
+    /// The idle connection. A request takes it out while using it.
     line: Mutex<Option<Line>>,
 }
 
@@ -42,7 +42,7 @@ impl Neighbours {
         Self(others.collect())
     }
 
-    /// What all of them say to `GET path`, by number.
+    /// Sends `GET path` to all other sites and returns their answers, sorted by site number.
     pub(super) async fn ask(&self, path: &str) -> Vec<Other> {
         let mut asked = JoinSet::new();
         for neighbour in &self.0 {

@@ -1,4 +1,4 @@
-//! The page for browsers. Its files are part of the program: it asks nobody else for anything.
+//! The status page for browsers. Its files are embedded, and it loads nothing from other hosts.
 
 use super::live::Sample;
 use super::request::{Query, Routed, TEXT, json};
@@ -33,14 +33,14 @@ pub(super) const FILES: [(&str, &str, &str); 8] = [
 ];
 pub(super) const INDEX: &str = include_str!("page/index.html");
 
-/// What `GET /` tells programs.
+/// The answer to `GET /` for clients that do not ask for HTML.
 const PATHS: &str = "/ready\n/status\n/metrics\n/v1/live\n";
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
      connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
      frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types lit-html";
 
-/// The page, its files, and what it asks for.
+/// The routes of the page, its files and its data.
 pub(super) fn routes() -> Router<Arc<Context>> {
     let page = Router::new()
         .route("/", get(index))
@@ -68,7 +68,7 @@ async fn index(headers: HeaderMap) -> Response {
     (headers, content).into_response()
 }
 
-/// All sites, as the asked one sees them.
+/// All sites, as seen from the site that answers.
 #[derive(Serialize)]
 struct Live {
     own: Sample,
@@ -79,12 +79,12 @@ struct Live {
 #[derive(Serialize)]
 pub(super) struct Other {
     pub(super) site: u16,
-    /// Where it runs.
+    /// The site's host name or IP address.
     pub(super) machine: String,
-    /// What it said to `GET /v1/sample`.
+    /// The site's answer to `GET /v1/sample`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) sample: Option<Value>,
-    /// Why it said nothing.
+    /// Why there is no answer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) why: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! What the handlers take and give: operators, queries, bodies, refusals.
+//! Extractors and responses of the handlers: operators, queries, bodies and refusals.
 
 use super::api::{ErrorBody, ErrorDetail};
 use super::control::{Answer, ControlError};
@@ -24,13 +24,13 @@ use std::time::Duration;
 pub(super) const BODY_MAX: usize = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Lines of a list, unless the request says how many.
+/// The default length of a list, if the request gives no limit.
 const LINES_DEFAULT: usize = 100;
 const LINES_MAX: usize = 10_000;
 
 pub(super) type Routed = Result<Response, Refusal>;
 
-/// A refusal on its way to JSON.
+/// An error response, sent as JSON.
 #[derive(Debug)]
 pub(super) struct Refusal {
     pub(super) status: StatusCode,
@@ -79,8 +79,8 @@ impl IntoResponse for Refusal {
     }
 }
 
-/// Lets operators through, whose name the handlers find as an extension, and viewers who only
-/// read.
+/// Admits operators, and viewers for `GET` requests only. Handlers get the operator's name as a
+/// request extension.
 pub(super) async fn operators_only(mut request: Request, next: Next) -> Routed {
     let peer = request.extensions().get();
     if !(request.method() == Method::GET && is_viewer(peer)) {
@@ -152,7 +152,7 @@ pub(super) fn invalid(problems: &[Problem]) -> Refusal {
     Refusal::bad_request(all.join("; "))
 }
 
-/// A body of JSON. It may hold merchants' keys, and is kept where it is zeroed afterwards.
+/// A JSON body. It may hold merchants' keys, so it is parsed from a buffer that is then zeroed.
 pub(super) struct Json<T, const BYTES_MAX: usize = BODY_MAX>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Sync, const BYTES_MAX: usize> FromRequest<S> for Json<T, BYTES_MAX> {
@@ -179,8 +179,8 @@ impl<T: DeserializeOwned, S: Sync, const BYTES_MAX: usize> FromRequest<S> for Js
     }
 }
 
-/// serde's messages name fields and positions. They may quote a value of the
-/// wrong type, which could be a misplaced secret: only its place is told.
+/// serde's messages name fields and positions. They may also quote a value of the wrong type, which
+/// could be a misplaced secret. In that case the refusal gives only the position.
 fn parse<T: DeserializeOwned>(body: &Secret) -> Result<T, Refusal> {
     serde_json::from_slice(body.expose()).map_err(|error| {
         let message = error.to_string();
@@ -239,7 +239,7 @@ impl Query {
         }
     }
 
-    /// A second, or the beginning.
+    /// The `since` parameter in Unix seconds, or 0 if it is absent.
     pub(super) fn since(&self) -> Result<u64, Refusal> {
         let since = self.optional("since")?.map_or(Ok(0), |since| since.parse());
         since.map_err(|_| Refusal::bad_request("since: Unix seconds"))

@@ -1,4 +1,4 @@
-//! The paths of the admin API, and what each asks of the running site.
+//! The routes of the admin API, and the handlers that pass requests to the running site.
 
 use super::api::{
     AccountRequest, AskRequest, ChannelRequest, Done, DrainRequest, MemberRequest, MemberStep,
@@ -29,7 +29,7 @@ use std::sync::{Arc, Mutex};
 
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// What requests need.
+/// The state that the handlers share.
 pub(super) struct Context {
     pub(super) control: Arc<dyn Control>,
     pub(super) live: Arc<Live>,
@@ -39,7 +39,7 @@ pub(super) struct Context {
 }
 
 pub(super) type Site = State<Arc<Context>>;
-/// The name in the certificate.
+/// The operator's name, from the client certificate.
 pub(super) type Operator = Extension<ShortText>;
 
 /// The API as one service.
@@ -95,7 +95,7 @@ async fn ready(State(site): Site, query: Query) -> Routed {
     Ok((status, [(CONTENT_TYPE, TEXT)], text).into_response())
 }
 
-/// What is wrong at this site, then at the others that answer.
+/// Lists this site's alarms, then those of the other sites that answer.
 async fn alarms(State(site): Site) -> Response {
     let mut all = site.live.status().alarms.unwrap_or_default();
     let others = site.neighbours.ask("/status").await.into_iter();
@@ -175,7 +175,7 @@ pub(super) trait Command {
     fn command(self) -> Result<AdminCommand, Refusal>;
 }
 
-/// Answers it.
+/// Handles a request that is a single [`Command`].
 async fn carry_out<T>(
     State(site): Site,
     Extension(operator): Operator,
@@ -187,7 +187,7 @@ where
     command(&site, operator, request.command()?).await
 }
 
-/// Carries out a command for the log. The page tells of merchants that were changed.
+/// Executes a command through the log. Changes to merchants appear as events on the page.
 pub(super) async fn command(site: &Context, operator: ShortText, command: AdminCommand) -> Routed {
     let event = match &command {
         AdminCommand::PutMerchant { merchant, .. } => {

@@ -14,7 +14,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Of each port: a flood on the plain one must not lock operators out.
+/// Each port has its own limits, so a flood on the plain port cannot lock operators out.
 const BOUNDS: Bounds = Bounds {
     connections_max: 64,
     handshake: Duration::from_secs(5),
@@ -35,7 +35,7 @@ impl AdminServer {
     /// Opens the ports and serves on a thread of its own.
     ///
     /// # Errors
-    /// As the system says, with the port's setting; no port stays open then.
+    /// The system's error, with the name of the port's setting. No port stays open then.
     pub fn start(
         config: &Config,
         tls: ServerTls,
@@ -55,7 +55,7 @@ impl AdminServer {
         let app = routes::app(Context { control, live, neighbours, kek, proposals });
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let ports = {
-            // Sockets belong to it.
+            // The sockets must be registered with this runtime.
             let _entered = runtime.enter();
             let secure = secure.map(|listener| Port::new(listener, Some(tls), BOUNDS));
             [Some(Port::new(plain, None, BOUNDS)?), secure.transpose()?]

@@ -26,7 +26,7 @@ struct MadeUp {
     commands: Mutex<Vec<(ShortText, AdminCommand)>>,
     merchant: Mutex<Option<Merchant>>,
     not_ready: Mutex<Option<String>>,
-    /// So many commands find no leader.
+    /// The number of commands that will still fail with `NoLeader`.
     leaderless: Mutex<u32>,
     metrics: OnceLock<Metrics>,
 }
@@ -435,7 +435,7 @@ fn operators_change_merchants_and_limits() {
     assert!(["daily_cap", "CNX", "utc_offset"].iter().all(|at| message.contains(at)), "{message}");
 }
 
-/// One request, an answer for each: a wrong entry holds up none.
+/// Each entry of a request gets its own answer, and an invalid entry does not block the others.
 #[test]
 fn operators_put_many_merchants_at_once() {
     let site = site();
@@ -609,14 +609,14 @@ fn decisions_about_money_need_two_operators() {
     assert_eq!(notes.map(|note| note.to_string()), ["ticket 5", "I looked"]);
     drop(commands);
 
-    // Nobody is asked for a second word that would be refused.
+    // A decision that would be refused is refused at once, without waiting for a second operator.
     request.out_trade_no = "404".to_owned();
     for operator in [&ann, &lee] {
         assert_eq!(refusal(operator.post::<Done>("/v1/decide", &request)).2, "no such payment");
     }
     request.out_trade_no = "1".to_owned();
 
-    // The node has the last word.
+    // The node can still refuse a decision that both operators agree on.
     request.success = false;
     let _: Done = ann.post("/v1/decide", &request).unwrap();
     let refused = refusal(lee.post::<Done>("/v1/decide", &request));

@@ -223,7 +223,7 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
     match args.command {
         AdminCommand::Status => {
             let mut status: Status = client.get("/status")?;
-            // An earlier version has neither.
+            // An earlier version has neither the `alarms` field nor `/alarms`.
             if status.alarms.is_some() {
                 status.alarms = Some(client.get("/alarms")?);
             }
@@ -267,8 +267,8 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
     }
 }
 
-/// Once a channel is renamed only sites that have its new name use it: one must, or its
-/// payments stand still until one does.
+/// Checks that this site already has the new name. Only sites with that name use a renamed channel,
+/// so its payments would stall until one has it.
 fn is_used(status: &Status, number: u16, name: &str) -> Result<(), Failure> {
     let channel = status.channels.iter().find(|channel| channel.number == number);
     let found = channel.map_or("no channel", |channel| &channel.name);

@@ -1,4 +1,4 @@
-//! `payswitch check`: everything `serve` would read, judged without starting.
+//! `payswitch check`: validates everything that `serve` would read, without starting the site.
 
 mod channels;
 mod files;
@@ -18,7 +18,7 @@ use std::fmt::Write;
 use std::io::ErrorKind;
 use std::path::Path;
 
-/// Judges the file at `path` and prints what it resolves to.
+/// Validates the file at `path` and prints the resolved configuration.
 pub(super) fn check(out: &mut impl std::io::Write, path: &Path) -> Result<(), Failure> {
     if HttpConfig::is_meant(path) {
         return check_front(out, path);
@@ -36,7 +36,7 @@ pub(super) fn check(out: &mut impl std::io::Write, path: &Path) -> Result<(), Fa
     print(out, format_args!("{}", summary(&config, merchants.len(), &certificates, &warnings)))
 }
 
-/// The same of `payswitch http`'s own file.
+/// Validates and prints the configuration file of `payswitch http`.
 fn check_front(out: &mut impl std::io::Write, path: &Path) -> Result<(), Failure> {
     let ((config, certificates), unjudged) = files::front(path)?;
     all_fit(&certificates)?;
@@ -59,7 +59,7 @@ fn all_fit(certificates: &[Certificate]) -> Result<(), Failure> {
     if refused.is_empty() { Ok(()) } else { Err(Failure::new(Exit::Usage, refused.join("\n"))) }
 }
 
-/// What a file resolves to, for people.
+/// The resolved configuration, as lines of text.
 #[derive(Default)]
 struct Lines(String);
 
@@ -74,7 +74,7 @@ impl Lines {
         self.line("payments", format_args!("{} ({scheme}), {callers} callers", http.listen));
     }
 
-    /// Without the paths of their addresses, which may be secrets.
+    /// Prints the webhooks without their URL paths, which may be secret.
     fn webhooks(&mut self, webhooks: &[WebhookSection]) {
         for WebhookSection { name, url, merchants, .. } in webhooks {
             let host = url.0.authority().map_or("", |authority| authority.as_str());
@@ -95,7 +95,7 @@ impl Lines {
     }
 }
 
-/// Merchants that a first start would not record.
+/// Warns of merchants that a first start would refuse because they name an unknown gateway.
 fn unknown_gateways(config: &Config, merchants: &[Merchant]) -> Option<String> {
     let exists = |name: &ShortText| config.gateways.iter().any(|of| of.name == name.as_str());
     let unknown =
@@ -110,7 +110,7 @@ fn unknown_gateways(config: &Config, merchants: &[Merchant]) -> Option<String> {
     ))
 }
 
-/// The operator's own certificate. The site runs without it, and its user cannot read the key.
+/// The operator's certificate. The site does not need it, and the site's user cannot read the key.
 fn operator(config: &Config) -> Result<Option<Certificate>, TlsError> {
     let admin = &config.admin;
     let (Some(cert), Some(key)) = (&admin.admin_cert, &admin.admin_key) else { return Ok(None) };
@@ -145,7 +145,7 @@ fn summary(
     };
     let (segment, reserve) = (config.log.segment_mib, config.log.reserve_mib);
     text.line("log", format_args!("{backend}, segments of {segment} MiB, reserve {reserve} MiB"));
-    // A site that never ran has none, and what is wrong with one is told by `log verify`.
+    // A site that never ran has no log. Errors in a log are left to `log verify`.
     if let Ok(Some(growth)) = growth::growth(config) {
         text.line("log", format_args!("{growth}"));
     }

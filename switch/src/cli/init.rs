@@ -1,4 +1,4 @@
-//! `payswitch init` and `payswitch certificate`: what they ask for, and what to do next.
+//! `payswitch init` and `payswitch certificate`: their options, prompts and printed next steps.
 
 use super::{Exit, Failure, finish, print};
 use crate::config::Config;
@@ -71,7 +71,7 @@ struct SiteArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct CertificateArgs {
-    /// Who it is for: NAME.ROLE.payswitch with the role gateway, admin, viewer, site or channel.
+    /// Its owner: NAME.ROLE.payswitch with the role gateway, admin, viewer, site or channel.
     #[arg(value_parser = identity)]
     name: Identity,
     /// Directory with ca.pem and ca.key.
@@ -191,7 +191,7 @@ fn production(
     print(out, format_args!("{}", next_steps(&options.dir, &config)))
 }
 
-/// What an option says, or else the person at the terminal.
+/// Returns the option's value, or else prompts for it on the terminal.
 fn ask(
     out: &mut impl Write,
     input: &mut impl BufRead,

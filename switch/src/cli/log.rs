@@ -18,7 +18,7 @@ use std::ops::{ControlFlow, RangeInclusive};
 use std::path::{Path, PathBuf};
 use storage::{FillError, Frame, FrameAt, FrameKind, VerifyError, VerifyReport, WholeLog};
 
-/// How often a log is read whose checkpoints a running site replaces meanwhile.
+/// The most times that a log is read if a running site keeps replacing its checkpoints.
 const ROUNDS_MAX: u32 = 5;
 
 #[derive(Subcommand, Debug)]
@@ -103,7 +103,7 @@ fn logs(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(workers)
 }
 
-/// What was found in one log.
+/// The result of checking one log.
 struct Checked {
     report: VerifyReport,
     records: u64,
@@ -112,8 +112,8 @@ struct Checked {
     refused: Option<String>,
 }
 
-/// Checks the log and what a start would make of it. A running site writes
-/// checkpoints and gives up log meanwhile: no verdict is out of two times.
+/// Checks the log, and whether a start would accept it. A running site may write checkpoints and
+/// delete segments meanwhile, so a failure counts only if the checkpoints did not change.
 fn check(dir: &Path) -> Result<Checked, Failure> {
     for _ in 0..ROUNDS_MAX {
         let mut start = Start::load(dir)?;
@@ -179,7 +179,7 @@ fn verify(out: &mut impl Write, dir: &Path) -> Result<(), Failure> {
     }
 }
 
-/// What was compressed is no part of a start, and checked by itself.
+/// Checks the archives separately, because a start does not read them.
 fn verify_archives(out: &mut impl Write, dir: &Path) -> Result<(), Failure> {
     let mut log = WholeLog::open(dir)?;
     let begins = log.first_segment()?;
@@ -205,7 +205,7 @@ fn repair(out: &mut impl Write, dir: &Path, from: &Path) -> Result<(), Failure> 
         match log.fill(gap.clone(), &mut other) {
             Ok(blocks) => print(out, format_args!("{segments}: {blocks} blocks are back\n"))?,
             Err(FillError::Log(error)) => return Err(error.into()),
-            // The oldest ones are given up on purpose.
+            // The oldest segments are deleted on purpose.
             Err(_) if *gap.start() == 1 => print(out, format_args!("{}\n", gone(&gap)))?,
             Err(why) => left.push(format!("{segments} stay lost: {why}")),
         }
@@ -226,7 +226,7 @@ fn gone(gap: &RangeInclusive<u64>) -> String {
     format!("segments {first} to {last} are gone ({why})")
 }
 
-/// How the log ends.
+/// Prints whether the log is sealed and whether it has a torn tail.
 fn print_end(out: &mut impl Write, report: &VerifyReport) -> Result<(), Failure> {
     let end = match report.sealed {
         true => "sealed: a damaged last batch would be noticed",
@@ -261,7 +261,7 @@ fn at_block(at: &FrameAt<'_>, error: impl std::fmt::Display) -> Failure {
     )
 }
 
-/// What `log dump` shows.
+/// Selects the frames that `log dump` prints.
 struct Filter {
     shard: Option<u16>,
     from: u64,
@@ -308,7 +308,7 @@ fn dump_frame(
     })
 }
 
-/// The block's records, each as one object that begins with its place.
+/// The block's records as JSON lines. Each object begins with the record's position.
 fn records(at: &FrameAt<'_>) -> Result<String, Failure> {
     let Frame { shard, term, index, payload, .. } = at.frame;
     let mut lines = String::new();
@@ -462,8 +462,8 @@ mod tests {
         }
     }
 
-    /// Checkpoints of both shards at their last blocks, and nothing in the log that
-    /// they hold, as a site leaves it that gives log up.
+    /// Writes checkpoints of both shards at their last blocks and deletes the log that they cover,
+    /// as a site's log compaction does.
     fn released(data: &Path) -> PathBuf {
         let dir = data.join("worker-0");
         write_log(&dir, 300);
@@ -517,7 +517,7 @@ mod tests {
         verify().unwrap();
     }
 
-    /// A start would do without it; whoever asks is told all the same.
+    /// A start would skip the damaged checkpoint, but `log verify` still reports it.
     #[test]
     fn a_damaged_checkpoint_is_named_with_file_and_offset() {
         let data = tempfile::tempdir().unwrap();

@@ -1,7 +1,7 @@
-//! `payswitch recover --force-quorum`: on a survivor, after a majority of the
-//! sites was lost for good. Shows what this site has and what may be missing,
-//! demands a typed confirmation, and writes into the log that this site alone
-//! decides. Never on a running site: the log is locked by its process.
+//! `payswitch recover --force-quorum`: runs on a surviving site after a majority of the sites was
+//! lost for good. It shows what this site has and what may be missing, requires a typed
+//! confirmation, and writes into the log that this site is the only voter. It cannot run beside the
+//! site's process, which locks the log.
 
 mod survivor;
 
@@ -23,7 +23,7 @@ use storage::{
 
 /// Longest confirmation that is read, bytes.
 const PHRASE_MAX: u64 = 256;
-/// Pause between two looks at a write, microseconds.
+/// The pause between two polls of a write, microseconds.
 const WAIT_US: u64 = 10_000;
 
 impl From<LogError> for Failure {
@@ -51,7 +51,7 @@ pub(super) fn run(
         let text = format!("no log in {}: nothing to recover", log_config.dir.display());
         return Err(Failure::new(Exit::Usage, text));
     }
-    // It writes into the log: what a start refuses must be refused here, too.
+    // Recovery writes to the log, so it must refuse everything that a start refuses.
     let replayed = serve::replay(&config);
     if let Err(NotRead::Unfit(reason)) = replayed {
         return Err(Failure::new(Exit::Usage, reason));
@@ -106,8 +106,8 @@ fn replica(config: &Config, shard: u16) -> ReplicaConfig {
     }
 }
 
-/// The shards as a start would begin with them: behind their newest sound
-/// checkpoints, of which the states are not needed here.
+/// The shards as a start would begin them, from their newest sound checkpoints. The engine state in
+/// the checkpoints is not needed here.
 fn begin(
     out: &mut impl Write,
     config: &Config,
@@ -128,7 +128,7 @@ fn begin(
     Ok(shards)
 }
 
-/// Where the newest sound checkpoint of a shard stands.
+/// The base of a shard's newest sound checkpoint.
 fn newest(
     out: &mut impl Write,
     config: &Config,
@@ -183,7 +183,7 @@ fn take(shards: &mut [Recovering], frame: &Frame<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// What this site has, and what may be missing.
+/// Prints the blocks that this site has, and warns of those that may be missing.
 fn tell(out: &mut impl Write, config: &Config, shards: &[Recovering]) -> Result<(), Failure> {
     let site = config.site;
     print(out, format_args!("site {site} of cluster {:016x}\n", config.cluster))?;
@@ -266,7 +266,7 @@ fn put(log: &mut Log, notify: &Notify, shard: u16, append: &Append) -> Result<()
     Ok(())
 }
 
-/// Makes durable what was appended.
+/// Makes the appended frames durable.
 fn flush(log: &mut Log, notify: &Notify) -> Result<(), Failure> {
     while log.unsubmitted() || log.in_flight() {
         if !log.in_flight() {
@@ -341,7 +341,7 @@ mod tests {
         let state = HardState { term: 4, vote: 2, commit: 2 };
         put(&mut log, &notify, 5, &Append::HardState(state)).unwrap();
         flush(&mut log, &notify).unwrap();
-        // While somebody has the log open, nothing is done.
+        // Recovery fails while the log is open elsewhere.
         let (result, _) = recover(&config, "");
         assert_eq!(result.unwrap_err().exit, Exit::Environment);
         log.close().unwrap();

@@ -117,7 +117,7 @@ fn failures_name_what_is_wrong_and_their_exit_code() {
     let missing = run(&["serve", "--config", "/nonexistent.toml"]).unwrap_err();
     assert_eq!(missing.exit, Exit::Usage);
     assert!(missing.message.contains("/nonexistent.toml"), "{}", missing.message);
-    // Port 1 on loopback: nobody listens there.
+    // Nothing listens on loopback port 1.
     let text = std::fs::read_to_string(&config).unwrap();
     let text = text.replace("tls_listen = \"127.0.0.1:7413\"", "tls_listen = \"127.0.0.1:1\"");
     std::fs::write(&config, text).unwrap();
@@ -227,7 +227,7 @@ fn operators_work_from_the_command_line() {
     let second = ["--cert", &file("admin-2.pem"), "--key", &file("admin-2.key")];
     assert_eq!(admin(&[&decide[..], &second].concat()).unwrap(), "done so\n");
 
-    // The same of a table: what one of its lines comes to holds up none.
+    // The same with a table: a refused line does not block the others.
     let table = site.dir.path().join("decisions.csv");
     let lines = "\u{feff}Merchant;out_trade_no;decision\r\nM1;404;moved\r\nM1;2;moved\r\n";
     std::fs::write(&table, lines).unwrap();

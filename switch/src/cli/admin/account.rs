@@ -1,4 +1,4 @@
-//! `payswitch admin account`: whose account a payment service charges.
+//! `payswitch admin account`: sets the account that a payment service charges for a merchant.
 
 use super::Screen;
 use crate::admin::api::{AccountRequest, Status};
@@ -17,7 +17,7 @@ pub(super) struct AccountArgs {
     account: String,
 }
 
-/// Each shard keeps the account of all merchants by itself: all are told, one after the other.
+/// Each shard keeps its own copy of the default account, so `*` is sent to every shard in turn.
 pub(super) fn run<W: Write>(
     screen: &mut Screen<'_, W>,
     client: &Client,
@@ -34,6 +34,6 @@ pub(super) fn run<W: Write>(
         let request = AccountRequest { mch, shard, service, account: account.clone() };
         done = Some(client.post("/v1/account", &request)?);
     }
-    // All shards say the same.
+    // All shards give the same answer, so show only the last.
     done.map_or(Ok(()), |done| screen.done(&done))
 }

@@ -1,4 +1,4 @@
-//! The certificates that a site shows, as a table: when they end, and which are refused.
+//! A table of the certificates that a site presents: when they expire, and which are refused.
 
 use super::show::table;
 use crate::admin::api::CertificateStatus;
@@ -8,7 +8,7 @@ use std::fmt::Write;
 
 const DAY_S: i64 = 86_400;
 
-/// Empty for a site of a version that does not tell.
+/// Empty if the site's version does not report its certificates.
 pub(super) fn certificates(list: &[CertificateStatus]) -> String {
     if list.is_empty() {
         return String::new();
@@ -32,7 +32,7 @@ pub(super) fn certificates(list: &[CertificateStatus]) -> String {
     text
 }
 
-/// The day, and how many days are left until then.
+/// The expiry date, and the number of days left.
 fn end(at_ms: Option<i64>, now: i64) -> (String, String) {
     let Some(at_ms) = at_ms else { return ("-".into(), "-".into()) };
     let at = at_ms / 1_000;

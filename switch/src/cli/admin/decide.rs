@@ -1,5 +1,5 @@
-//! `payswitch admin decide`: an operator's word about one payment, or about all that a
-//! table lists.
+//! `payswitch admin decide`: sends an operator's decision about one payment, or about every payment
+//! in a table.
 
 mod sheet;
 
@@ -55,12 +55,12 @@ struct Word {
 impl DecideArgs {
     fn request(self) -> DecideRequest {
         DecideRequest {
-            // The parser demands the three where there is no file.
+            // The parser requires these three unless `--file` is given.
             mch: self.mch.unwrap_or_default(),
             out_trade_no: self.out_trade_no.unwrap_or_default(),
             note: self.note.unwrap_or_default(),
             out_refund_no: self.refund,
-            // The parser demands exactly one word.
+            // The parser requires exactly one decision flag.
             success: !self.word.not_moved,
             amount: self.amount,
             give_back: self.word.give_back,

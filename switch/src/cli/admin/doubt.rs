@@ -1,5 +1,5 @@
-//! `payswitch admin in-doubt`: what waits for an answer, for the payer or for people, at
-//! all sites.
+//! `payswitch admin in-doubt`: lists the payments, at all sites, that wait for an answer, for the
+//! payer or for an operator.
 
 use super::Failure;
 use super::show::{Screen, amount, now_ms, table, time};
@@ -9,10 +9,10 @@ use crate::cli::tell;
 use std::collections::BTreeSet;
 use std::io::Write;
 
-/// Most lines that a site gives.
+/// The most lines that a site returns.
 const LINES_MAX: usize = 10_000;
 
-/// What is in doubt, and what its reader has to know of the list.
+/// The payments in doubt, with remarks on how complete the list is.
 #[derive(Debug, Default, PartialEq)]
 struct List {
     items: Vec<InDoubt>,
@@ -32,10 +32,10 @@ pub(super) fn run<W: Write>(
     Ok(())
 }
 
-/// Each shard's part comes from the site that leads it: only that one knows what was
-/// proposed and what the channel is being asked.
+/// Fetches each shard's entries from its leader. Only the leader knows the open proposals and the
+/// pending requests to the channel.
 fn gather(client: &Client, limit: usize) -> Result<List, Failure> {
-    // One more than is shown tells whether there are more.
+    // Fetch one extra line to learn whether there are more.
     let path = format!("/v1/in-doubt?limit={}", (limit + 1).min(LINES_MAX));
     let status: Status = client.get("/status")?;
     let mut items: Vec<InDoubt> = client.get(&path)?;
@@ -119,7 +119,7 @@ fn rows(items: &[InDoubt], now_ms: u64) -> String {
     table(&head, &items.iter().map(row).collect::<Vec<_>>())
 }
 
-/// How much moved; a dash: nothing, or the log does not know.
+/// The amount that moved, or a dash if nothing moved or the log does not have the amount.
 pub(super) fn moved(said: &Said, currency: &str) -> String {
     said.moved.map_or("-".to_owned(), |moved| amount(moved, currency))
 }

@@ -21,8 +21,8 @@ pub(super) fn run<W: Write>(
     wait_drained(client, site)
 }
 
-/// Refuses to move shards from a site that takes payments to full disks only. A site that does not
-/// answer is not known to be full.
+/// Refuses to drain a site that takes payments if all other serving sites have full disks. A site
+/// that does not answer does not count as full.
 fn others_have_room(client: &Client, site: u16) -> Result<(), Failure> {
     let is_full = |site: u16| {
         let status = client.at(site).and_then(|there| there.get::<Status>("/status").ok());

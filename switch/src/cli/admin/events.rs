@@ -53,7 +53,7 @@ pub(super) fn run<W: Write>(
     screen.show(&list, |list| events_table(list))
 }
 
-/// Each shard has a list of its own: those with events are asked, one after the other.
+/// Each shard has its own list, so `--all` sends a request to each shard with events, in turn.
 fn resend<W: Write>(
     screen: &mut Screen<'_, W>,
     client: &Client,

@@ -4,7 +4,7 @@ use super::doubt::moved;
 use super::show::{amount, table, time};
 use crate::admin::api::{Explain, Said};
 
-/// A payment for people.
+/// Formats a payment and its time line as text.
 pub(super) fn text(explain: &Explain) -> String {
     let money = |minor| amount(minor, &explain.currency);
     let asked = if explain.said.is_some() { "asked for " } else { "" };

@@ -18,7 +18,7 @@ pub(super) fn raise<W: Write>(screen: &mut Screen<'_, W>, client: &Client) -> Re
     let started = Instant::now();
     loop {
         let status: Status = client.get("/status")?;
-        // Shard 0 goes ahead.
+        // Shard 0 gets the new level first.
         let level = status.shards.iter().map(|shard| shard.level).max();
         let behind = status.shards.iter().filter(|shard| Some(shard.level) < level);
         let behind: Vec<_> = behind.map(|shard| shard.shard.to_string()).collect();

@@ -1,6 +1,6 @@
-//! `payswitch admin member`: one command over all shards, each at its leader,
-//! until the last change has ended. A repeated command goes on where the last
-//! one stopped: every step says what is already so.
+//! `payswitch admin member`: adds or removes a site in every shard, at each shard's leader, and
+//! waits until the last change has finished. A repeated command resumes where the previous one
+//! stopped, because every step reports the progress already made.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -11,7 +11,7 @@ use super::{Exit, Failure, Screen};
 use crate::admin::api::{Done, MemberProgress, MemberRequest, MemberStep, Status};
 use crate::admin::client::{Client, ClientError};
 
-/// How long nothing may move before the command gives up.
+/// How long the command waits without progress before it gives up.
 const STUCK_MAX: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 
@@ -53,7 +53,7 @@ pub(super) fn change<W: Write>(
     screen.done(&Done { done: format!("site {site} is {what} of all {all} shards") })
 }
 
-/// One shard's next step. What passes by itself is only another state of it.
+/// Takes one shard's next step. A transient error is reported as unfinished progress.
 fn step(client: &Client, step: MemberStep) -> Result<MemberProgress, Failure> {
     match client.post("/v1/member/step", &step) {
         Ok(progress) => Ok(progress),
@@ -69,7 +69,7 @@ fn step(client: &Client, step: MemberStep) -> Result<MemberProgress, Failure> {
     }
 }
 
-/// Elections, leadership transfers, and sites that are just being restarted.
+/// Whether the error is transient: an election, a leadership transfer, or a restarting site.
 fn passes(error: &ClientError) -> bool {
     match error {
         ClientError::Refused { code, leader, .. } => {

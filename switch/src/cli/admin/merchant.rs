@@ -72,7 +72,7 @@ pub(super) fn run<W: Write>(
     }
 }
 
-/// A merchant for people.
+/// Formats a merchant as text.
 fn text(merchant: &MerchantView) -> String {
     let list = |values: &[String], none: &str| match values {
         [] => none.to_owned(),
@@ -114,7 +114,7 @@ fn text(merchant: &MerchantView) -> String {
     rows.iter().fold(String::new(), |text, (key, value)| text + &format!("{key:<26} {value}\n"))
 }
 
-/// As the site has them: what it sends is valid.
+/// Parses limits that a site sent. They are valid, so problems are ignored.
 fn limits(spec: &LimitsSpec) -> Limits {
     spec.parse(&mut Vec::new())
 }

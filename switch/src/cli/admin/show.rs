@@ -1,5 +1,5 @@
-//! How answers are shown: as JSON, or for people as tables, with amounts in their
-//! currency's decimals and times as the clock on the wall says them.
+//! Prints answers as JSON or as tables. Tables show amounts with their currency's decimals, and
+//! times in the local time zone.
 
 use super::Failure;
 use super::print;
@@ -68,7 +68,7 @@ pub(super) fn amount(minor: i64, code: &str) -> String {
     currency.map_or_else(|| minor.to_string(), |currency| currency.decimal(minor).to_string())
 }
 
-/// A moment in Unix milliseconds by this machine's clock, with its zone.
+/// Formats Unix milliseconds in this machine's time zone, with the offset from UTC.
 pub(super) fn time(unix_ms: u64) -> String {
     time_in(unix_ms, TimeZone::system())
 }
@@ -88,7 +88,7 @@ pub(super) fn now_ms() -> u64 {
     Timestamp::now().as_millisecond().unsigned_abs()
 }
 
-/// Query values as the server decodes them.
+/// Percent-encodes a query value for the admin server.
 pub(super) fn percent_encode(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     text.bytes().fold(String::new(), |mut encoded, byte| {

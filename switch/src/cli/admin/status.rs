@@ -1,11 +1,11 @@
-//! `payswitch admin status`: who serves, what waits for people, then the figures.
+//! `payswitch admin status`: the state of each site, the alarms, then the figures.
 
 use super::certificate::certificates;
 use super::show::{table, time};
 use crate::admin::api::{RaisedAlarm, ShardStatus, SiteState, SiteStatus, Status};
 use std::fmt::Write as _;
 
-/// A site's status for people.
+/// Formats a site's status as text.
 pub(super) fn text(status: &Status) -> String {
     let mut text: String = status.sites.iter().map(site_line).collect();
     let waits = for_people(status);
@@ -35,7 +35,7 @@ fn site_line(site: &SiteStatus) -> String {
     format!("site {}: {state}{leads}\n", site.site)
 }
 
-/// What does not end by itself.
+/// One line for each alarm that needs an operator.
 fn for_people(status: &Status) -> Vec<String> {
     let Some(alarms) = &status.alarms else {
         return vec![format!("site {} has an earlier version, which does not say", status.site)];

@@ -1,9 +1,9 @@
-//! What a configuration would make of the payments that a site has: whether a start would be
-//! refused, whether numbers of `[[channels]]` come to mean another service, and what would be
-//! left without one.
+//! Compares a configuration with the payments that a site already has. It reports whether a start
+//! would be refused, whether a number in `[[channels]]` would come to mean another service, and
+//! which payments would be left without a service.
 //!
-//! A running site is asked, because its log may be larger than the memory that is left.
-//! The log of one that does not run is read as a start would read it; nothing is written.
+//! If the site runs, the check asks it, because its log may be larger than the free memory.
+//! Otherwise the check reads the log as a start would, and writes nothing.
 
 use super::{Exit, Failure};
 use crate::admin::api::{KnownChannel, Status};
@@ -15,10 +15,10 @@ use crate::secret::Kek;
 use crate::serve::{self, FromLog, NotRead, Unfit};
 use protocol::id::ShortText;
 
-/// What speaks against `config`, a line each.
+/// The warnings about `config`, one line each.
 ///
 /// # Errors
-/// A start would be refused, and why.
+/// The reason why a start would be refused.
 pub(super) fn warnings(config: &Config, kek: &Kek) -> Result<Vec<String>, Failure> {
     match known(config) {
         Ok(FromLog { channels, merchants }) => {
@@ -42,7 +42,7 @@ pub(super) fn warnings(config: &Config, kek: &Kek) -> Result<Vec<String>, Failur
 
 fn known(config: &Config) -> Result<FromLog, NotRead> {
     if !serve::has_log(config) {
-        // Nothing that could be mistaken, and nobody to be asked.
+        // Without a log there is nothing to compare, and no running site to ask.
         return Ok(FromLog::default());
     }
     let asked = Client::new(config).and_then(|client| {
@@ -140,7 +140,7 @@ mod tests {
         assert!(removed[0].contains("(7)"), "{removed:?}");
     }
 
-    /// Nobody is asked: without a log there is nothing to compare, whoever listens.
+    /// Without a log there is nothing to compare, so the check does not contact the admin port.
     #[test]
     fn a_new_site_has_nothing_to_compare() {
         let config = config(&["wallet"]);

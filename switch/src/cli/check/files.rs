@@ -1,5 +1,5 @@
-//! The files that a site or an HTTP front reads, judged with the rights of the user that it
-//! runs as: root can read what that user cannot.
+//! Validates the files that a site or an HTTP front reads, with the permissions of the service's
+//! user. Root can read files that this user cannot.
 
 use super::{Exit, Failure};
 use crate::config::http::HttpConfig;
@@ -13,7 +13,7 @@ use rustls::pki_types::pem;
 use std::io::ErrorKind;
 use std::path::Path;
 
-/// What a site reads.
+/// The contents of a site's files.
 pub(super) struct SiteFiles {
     pub(super) config: Config,
     pub(super) kek: Kek,
@@ -21,7 +21,7 @@ pub(super) struct SiteFiles {
     pub(super) certificates: Vec<Certificate>,
 }
 
-/// What was read, and a warning if that was not done with the service's rights.
+/// The result of reading, and a warning if the service's permissions could not be used.
 type Judged<T> = (T, Option<String>);
 
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +38,7 @@ enum Refused {
 
 /// Reads a site's configuration and all that it names.
 pub(super) fn site(path: &Path) -> Result<Judged<SiteFiles>, Failure> {
-    // Whoever owns the data runs the site.
+    // The owner of the data directory is taken as the user that runs the site.
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let config = Config::parse(path, &text).ok();
     let service = config.and_then(|config| User::owning(&config.data_dir));
@@ -93,12 +93,12 @@ fn as_service<T: Send>(
 }
 
 impl Refused {
-    /// With what to do, if the user that runs the site may not read a file.
+    /// The error's text, with a remedy if the site's user lacks permission to read a file.
     fn told_to(&self, service: &User) -> String {
         let is_service = rustix::process::geteuid().as_raw() == service.id;
         let name = &service.name;
         match self.denied().filter(|_| is_service) {
-            // In a closed folder the file itself cannot be looked at.
+            // If the folder is not searchable, even the file's metadata cannot be read.
             Some(path) if path.metadata().is_err() => {
                 format!("{self}. The site runs as {name}, which may not look into the folder")
             }
@@ -109,7 +109,7 @@ impl Refused {
         }
     }
 
-    /// The file that may not be read.
+    /// The file for which permission was denied.
     fn denied(&self) -> Option<&Path> {
         let (path, source) = match self {
             Self::Config(
@@ -141,7 +141,7 @@ mod tests {
 
     const SERVICE: u32 = 54_321;
 
-    /// Only root can be both the service and the one who renews its keys.
+    /// Needs root, which alone can act both as the service and as the user who renews its keys.
     #[test]
     fn root_judges_keys_as_the_service_reads_them() {
         if !rustix::process::geteuid().is_root() {

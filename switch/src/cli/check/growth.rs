@@ -1,4 +1,4 @@
-//! How fast a site's log grows, as the segments tell that are there, and what it has given up.
+//! Estimates the growth of a site's log from its segments, and warns about retention and space.
 
 use storage::disk::available_bytes;
 use storage::{VerifyError, WholeLog};
@@ -8,7 +8,7 @@ use crate::serve::stamp_from;
 
 const HOUR_US: u64 = 3_600_000_000;
 
-/// What the log and its archives grow by in a day; `None` while too little was written to tell.
+/// The daily growth of the log and its archives. `None` if too little was written to estimate it.
 pub(super) fn growth(config: &Config) -> Result<Option<String>, VerifyError> {
     let mut log = WholeLog::open(config.worker_log().dir)?;
     let (begins, segments) = (log.first_segment()?, log.segments()?);
@@ -40,7 +40,7 @@ pub(super) fn growth(config: &Config) -> Result<Option<String>, VerifyError> {
     Ok(Some(text))
 }
 
-/// Warns when a site that is alone could not get a damaged history back, or will not for long.
+/// Warns when a single site cannot restore a damaged history, or soon will not be able to.
 pub(super) fn without_copy(config: &Config) -> Option<String> {
     let mut log = WholeLog::open(config.worker_log().dir).ok()?;
     if config.sites.len() > 1 || log.first_segment().ok()? == 1 {
@@ -56,12 +56,12 @@ pub(super) fn without_copy(config: &Config) -> Option<String> {
     Some(format!("{why}: see `payswitch history copy` in docs/HISTORY.md"))
 }
 
-/// Warns when the log fills its disk before it gives any segment up.
+/// Warns when the log would fill its disk before it deletes any segment.
 pub(super) fn disk_too_small(config: &Config) -> Option<String> {
     // A site that never ran has no folder yet.
     let (_, bytes) = config.data_dir.ancestors().find_map(|dir| available_bytes(dir).ok())?;
     let log = &config.log;
-    // The segment that is written, and two that are ready.
+    // The current segment and two preallocated ones.
     let segments = 3 * u64::from(log.segment_mib);
     let (needed, has) =
         (u64::from(log.keep_mib) + u64::from(log.reserve_mib) + segments, bytes >> 20);
@@ -73,7 +73,7 @@ pub(super) fn disk_too_small(config: &Config) -> Option<String> {
     })
 }
 
-/// Bytes written between two stamps, for a day.
+/// Scales the bytes written between two timestamps to bytes per day.
 fn a_day(bytes: u64, from_us: u64, to_us: u64) -> Option<u64> {
     let took_us = to_us.checked_sub(from_us).filter(|took| *took > 0)?;
     let a_day = u128::from(bytes) * u128::from(24 * HOUR_US) / u128::from(took_us);

@@ -1,8 +1,8 @@
-//! Whether a start would find what it needs beside a sound log: checkpoints that are
-//! whole, and a log that leads to the newest one of each shard and on from there.
+//! Checks what a start needs beyond a sound log: intact checkpoints, and a log that leads up to
+//! each shard's newest checkpoint and continues from it.
 //!
-//! The rules are those of `replica::Recovering`, without configuration and without
-//! keeping blocks: a log is checked wherever it lies.
+//! The rules are those of `replica::Recovering`, but this check needs no configuration and keeps no
+//! blocks, so it works on a log in any directory.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,27 +12,27 @@ use storage::{CheckpointError, Frame, FrameKind, ShardEnd, chain_next};
 use crate::cli::{Exit, Failure};
 use crate::replica::{Base, Members};
 
-/// What a start would begin from.
+/// The checkpoints that a start would begin from.
 pub(super) struct Start {
     shards: BTreeMap<u16, Shard>,
-    /// As they were listed, to see whether a running site has written others since.
+    /// The checkpoints at load time, to detect whether a running site has written others since.
     listed: Vec<(u16, u64)>,
-    /// Whole checkpoints.
+    /// The number of intact checkpoints.
     pub(super) sound: u64,
-    /// What is wrong with the others.
+    /// One error message for each of the other checkpoints.
     pub(super) unsound: Vec<String>,
 }
 
 struct Shard {
-    /// Of its newest whole checkpoint; index 0 without one.
+    /// The base of the shard's newest intact checkpoint. Its index is 0 if there is none.
     base: Base,
     /// The last block found.
     seen: Option<u64>,
-    /// Whether the log says of the block at the base what the checkpoint says.
+    /// Whether the log's block at the base has the checkpoint's term and chain value.
     meets: bool,
-    /// Whether the one behind it follows from it.
+    /// Whether the block after the base continues the checkpoint's term and hash chain.
     follows: bool,
-    /// What it begins behind, when that is too far on.
+    /// The index after which the log begins, if that leaves a gap after the base.
     late: Option<u64>,
 }
 
@@ -64,7 +64,7 @@ impl Shard {
         }
     }
 
-    /// What a start would say.
+    /// The reason why a start would refuse this shard, if any.
     fn refused(&self, number: u16, end: Option<u64>) -> Option<String> {
         let base = self.base.index;
         let last = self.seen.or(end).unwrap_or(0);
@@ -78,7 +78,7 @@ impl Shard {
         }
         let leads_there = last >= base && self.meets;
         if self.base.received && !leads_there {
-            // The log begins anew behind it.
+            // The log restarts after a checkpoint that was received from another site.
             return None;
         }
         if last < base {
@@ -135,7 +135,7 @@ impl Start {
         }
     }
 
-    /// Why a start would be refused, once the log was read that ends so.
+    /// The reason why a start would be refused, if any. Call it after the last frame.
     pub(super) fn refused(&mut self, ends: &[ShardEnd]) -> Option<String> {
         for end in ends {
             self.shards.entry(end.shard).or_insert_with(Shard::none);

@@ -1,5 +1,5 @@
-//! The history of a site that is to go on alone: it must have all that the log leaves to it, and
-//! no payment that the log does not know.
+//! Prepares the history of a site that will continue alone. The history must hold every payment
+//! that the log relies on it for, and no payment that the log does not know.
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +15,7 @@ use crate::worker::Recovering;
 /// Rows that are written at once.
 const ROWS: usize = 200_000;
 
-/// Opens it. With a gap the site would never lead, for nobody is left to fill that.
+/// Opens the history. Fails on a gap: no other site could fill it, so this one would never lead.
 pub(super) fn whole_history(config: &Config, log: &Recovering) -> Result<DiskHistory, Failure> {
     let why = match DiskHistory::open(&config.data_dir.join(HISTORY), config.cluster) {
         Ok(history) if log.has_whole(&history) => return Ok(history),
@@ -27,8 +27,8 @@ pub(super) fn whole_history(config: &Config, log: &Recovering) -> Result<DiskHis
     Err(Failure::new(Exit::Usage, format_args!("this site cannot go on alone: {why}. {next}")))
 }
 
-/// Takes out what a transfer brought beyond the payments that have `begun` in each shard. New
-/// payments get their sequences, and one that is sent again would be found at the wrong one.
+/// Removes rows that a transfer brought beyond the payments that have `begun` in each shard. New
+/// payments reuse those sequences, so a resent payment would be found at the wrong sequence.
 pub(super) fn cut(
     old: DiskHistory,
     dir: &Path,
@@ -61,7 +61,7 @@ pub(super) fn cut(
     Ok(fs::remove_dir_all(beside)?)
 }
 
-/// The first rows between two sequences.
+/// Reads up to `ROWS` rows from sequence `first` to `last`.
 fn read(
     history: &DiskHistory,
     shard: u16,

@@ -1,5 +1,5 @@
-//! Tables of decisions as people save them: with commas, semicolons or tabs, quotes, any
-//! line ends, in UTF-8 or UTF-16. Judged as a whole before anything is sent.
+//! Reads tables of decisions as spreadsheets save them: commas, semicolons or tabs, quotes, any
+//! line ends, UTF-8 or UTF-16. The whole table is validated before anything is sent.
 
 use crate::admin::api::DecideRequest;
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
@@ -7,15 +7,15 @@ use protocol::money::Amount;
 use std::collections::HashSet;
 
 const COLUMNS: [&str; 6] = ["merchant", "out_trade_no", "decision", "refund", "amount", "note"];
-/// Most problems that are told.
+/// The most problems that are reported.
 const PROBLEMS_MAX: usize = 20;
 
-/// The decisions of a table. `note`: for lines without one.
+/// Parses the decisions of a table. `note` is the default for lines without a note.
 ///
 /// # Errors
 /// Everything that is wrong, by line.
 pub(super) fn read(bytes: &[u8], note: Option<&str>) -> Result<Vec<DecideRequest>, String> {
-    // The reader counts a line too few where lines end in two characters.
+    // With CRLF line ends, the CSV reader's line numbers are one too low.
     let text = text(bytes)?.replace("\r\n", "\n");
     let head = text.lines().next().unwrap_or_default();
     let count = |delimiter: &u8| head.bytes().filter(|byte| byte == delimiter).count();
@@ -28,7 +28,7 @@ pub(super) fn read(bytes: &[u8], note: Option<&str>) -> Result<Vec<DecideRequest
     let (mut requests, mut problems, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
     for record in reader.records() {
         let record = record.map_err(|error| error.to_string())?;
-        // Programs save empty lines of a table as well.
+        // Spreadsheet programs also save a table's empty rows.
         if record.iter().all(str::is_empty) {
             continue;
         }

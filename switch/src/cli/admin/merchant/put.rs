@@ -1,5 +1,5 @@
-//! `payswitch admin merchant put`: the entries of a file, many in a request, each at the
-//! site that leads its merchant.
+//! `payswitch admin merchant put`: sends a file's entries in batches, each entry to the leader of
+//! its merchant's shard.
 
 use super::{Client, Exit, Failure, Screen};
 use crate::admin::api::{Done, EntryAnswer, ErrorDetail, MerchantsRequest, Status};
@@ -10,11 +10,11 @@ use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Entries of a request: far less than its bytes allow.
+/// The most entries in one request. The limit on the body's size would allow far more.
 const ENTRIES_MAX: usize = 500;
-/// So many are told one by one.
+/// Up to this many entries are reported one by one.
 const LINES_MAX: usize = 20;
-/// How long nothing may move before the command gives up.
+/// How long the command waits without progress before it gives up.
 const STUCK_MAX: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -51,8 +51,8 @@ pub(super) fn run<W: Write>(
     }
 }
 
-/// Sends every entry once; returns those that are to be sent again, because a shard has no
-/// leader, or another one than before.
+/// Sends every entry once. Returns the entries to retry because their shard has no leader or its
+/// leader has changed.
 fn round<W: Write>(
     screen: &mut Screen<'_, W>,
     client: &Client,
@@ -67,7 +67,7 @@ fn round<W: Write>(
     }
     let (path, mut again) = (format!("/v1/merchants?{query}"), Vec::new());
     for (site, entries) in by_leader {
-        // The asked site is reached as it was just now.
+        // For the site that gave the status, keep the address that has just worked.
         let there = if site == status.site { None } else { client.at(site) };
         let reached = site == status.site || there.is_some();
         let client = there.as_ref().unwrap_or(client);
@@ -76,7 +76,7 @@ fn round<W: Write>(
             let request =
                 MerchantsRequest { merchants: entries.by_ref().take(ENTRIES_MAX).collect() };
             let answers: Vec<EntryAnswer> = match client.post(&path, &request) {
-                // Its shards will have another leader.
+                // The site does not answer, so its shards will get another leader.
                 Err(error) if error.is_silence() => {
                     again.extend(request.merchants.into_iter().chain(entries));
                     break;
@@ -96,22 +96,22 @@ fn round<W: Write>(
 
 fn leader(status: &Status, spec: &MerchantSpec) -> u16 {
     let shards = status.shards.len() as u16;
-    // What is no id is refused by whoever is asked.
+    // An invalid id has no shard. Any site will refuse it.
     let shard = MchId::parse(spec.id.as_bytes()).ok().filter(|_| shards > 0);
     let shard = shard.map(|mch_id| mch_id.shard(shards));
     status.shards.iter().find(|of| Some(of.shard) == shard).map_or(0, |of| of.leader)
 }
 
-/// `reached`: the asked site is the one that was thought to lead.
+/// Whether the error is transient. `reached`: the request went to the presumed leader.
 fn passes(error: &ErrorDetail, reached: bool) -> bool {
     error.code == "no_leader" || error.code == "busy" || error.code == "not_leader" && reached
 }
 
-/// What became of the entries.
+/// The results of the entries.
 #[derive(Default)]
 struct Outcome {
     one_by_one: bool,
-    /// What was done, and how often.
+    /// Each success message, with its count.
     done: BTreeMap<String, usize>,
     refused: Vec<String>,
 }
