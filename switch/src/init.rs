@@ -23,7 +23,7 @@ use aws_lc_rs::{digest, rand};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-/// What `init` is asked for.
+/// The options of `init`.
 #[derive(Clone, Debug)]
 pub struct InitOptions {
     /// Directory of the deployment; created when absent.
@@ -56,7 +56,7 @@ pub enum InitError {
     Range {
         /// Name of the option.
         option: &'static str,
-        /// What was given.
+        /// The given value.
         value: u64,
         /// Smallest.
         min: u64,
@@ -83,13 +83,13 @@ pub enum InitError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
     /// A key cannot be read.
     #[error(transparent)]
     Key(#[from] SecretError),
-    /// What was asked for makes no valid configuration.
+    /// The options do not produce a valid configuration.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// No certificate can have this name.
@@ -98,7 +98,7 @@ pub enum InitError {
         /// The name.
         name: String,
     },
-    /// The key of the authority is that of another one.
+    /// The authority's key matches none of its certificates.
     #[error("no certificate in {} belongs to the ca.key beside it", path.display())]
     NoAuthority {
         /// The certificates.
@@ -109,7 +109,7 @@ pub enum InitError {
     Write {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
     /// A certificate cannot be made.
@@ -177,8 +177,8 @@ const PORT_MAX: u16 = u16::MAX - 100;
 /// Writes a deployment and returns the paths of its files.
 ///
 /// # Errors
-/// [`InitError`]. Everything is made in memory and checked against what is
-/// there before the first file is written.
+/// [`InitError`]. All files are generated in memory and checked against existing files before the
+/// first one is written.
 pub fn init(options: &InitOptions) -> Result<Vec<PathBuf>, InitError> {
     range("sites", options.sites, 1, SITES_MAX)?;
     range("merchants", options.merchants, 1, MERCHANTS_MAX)?;
@@ -242,7 +242,7 @@ fn configuration(options: &InitOptions, token: &str) -> Result<Vec<NewFile>, Ini
             if options.sites > 1 {
                 return NewFile::public(path, text);
             }
-            // Webhooks' secrets will stand in it.
+            // Private, because webhook secrets will be added to it.
             text += &http::of_site(ports, &token);
             NewFile::private(path, text)
         })
@@ -275,7 +275,7 @@ fn read(path: &Path) -> Result<String, InitError> {
         .map_err(|source| InitError::Read { path: path.to_owned(), source })
 }
 
-/// `refuse_existing` has judged: what is still there may be replaced.
+/// Writes a file, replacing any existing one. `refuse_existing` has already allowed that.
 fn write(dir: &Path, file: &NewFile) -> Result<PathBuf, InitError> {
     let path = dir.join(&file.path);
     let made = path.parent().map_or(Ok(()), make_folder);
@@ -295,16 +295,15 @@ fn random_hex<const N: usize>() -> Result<String, InitError> {
     random::<N>().map(|bytes| hex::encode(&bytes))
 }
 
-/// The two sides of the demo merchants: what the switch verifies with, and
-/// what their gateway signs with.
+/// The two key files of the demo merchants: the switch's verification keys, and their gateway's
+/// signing keys.
 struct DemoMerchants {
     switch: String,
     gateway: String,
 }
 
-/// Merchants from this one on (counted from the end) sign with Ed25519. They
-/// are the last ones because load is skewed towards the first: Ed25519 costs
-/// some twenty times an HMAC.
+/// The number of demo merchants that sign with Ed25519. They are the last ones, because load is
+/// skewed towards the first and Ed25519 costs about twenty times as much as an HMAC.
 const ED25519_MERCHANTS: u32 = 5;
 
 fn demo_merchants(count: u32) -> Result<DemoMerchants, InitError> {

@@ -1,4 +1,4 @@
-//! Where something is reached: `IP:PORT`, or `NAME:PORT` where it may move.
+//! Network addresses: `IP:PORT`, or `NAME:PORT` for a host whose IP address may change.
 
 use rustls_pki_types::DnsName;
 use serde::Deserialize;
@@ -11,9 +11,9 @@ use std::str::FromStr;
 #[derive(Clone, PartialEq, Eq, Hash, Deserialize)]
 #[serde(try_from = "String")]
 pub enum Address {
-    /// It stays there.
+    /// A fixed IP address and port.
     Ip(SocketAddr),
-    /// A name of the DNS, or of the machine's own table.
+    /// A host name, resolved by DNS or the machine's hosts file.
     Name {
         /// The name.
         name: String,
@@ -25,7 +25,7 @@ pub enum Address {
 /// One of a service's addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Access {
-    /// Name, also of its certificate.
+    /// The host name, which its certificate must also carry.
     pub host: String,
     /// Port.
     pub port: u16,
@@ -44,7 +44,7 @@ impl Access {
     }
 }
 
-/// A port that can be connected to, in digits alone: numbers of Rust may have a sign.
+/// Parses a non-zero port. Only digits are allowed, because Rust's parser also accepts a sign.
 fn read_port(text: &str) -> Option<u16> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|port| is_plain && *port != 0)
@@ -66,7 +66,7 @@ impl FromStr for Address {
             return Ok(Self::Ip(address));
         }
         let named = text.rsplit_once(':').and_then(|(name, port)| {
-            // Refuses what only looks like an IP address, 10.0.0.256 for example.
+            // Refuses malformed IP addresses such as 10.0.0.256.
             DnsName::try_from(name).ok()?;
             Some(Self::Name { name: name.to_owned(), port: read_port(port)? })
         });

@@ -1,4 +1,4 @@
-//! What the configuration may say: ranges and relations, checked all at once.
+//! Validates the configuration's ranges and cross-field rules, and reports all problems at once.
 
 use super::Access;
 use super::STREAMS_MAX;
@@ -11,10 +11,10 @@ use std::collections::HashSet;
 use std::fmt::{Debug, Display};
 use storage::BATCH_BYTES_LIMIT;
 
-/// Most sites, those that were removed included: their numbers are used up.
+/// The most sites, including removed ones, whose numbers are never reused.
 const SITES_MAX: usize = 32;
 
-/// Judges `config`, adding what is wrong to `problems`.
+/// Validates `config` and appends each problem to `problems`.
 pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
     let mut check = Check { problems };
     check.cluster(config);
@@ -415,8 +415,8 @@ impl Check<'_> {
         }
     }
 
-    /// A channel that can neither repeat, query nor reverse leaves nothing to
-    /// prove an attempt void with: no other channel may come after it.
+    /// A channel that supports neither retry, query nor reversal cannot prove that an attempt
+    /// failed, so it must be the last channel of a route.
     fn route_channels(&mut self, key: &str, numbers: &[u16], methods: &[String], config: &Config) {
         if numbers.is_empty() || numbers.len() > 8 {
             self.refuse(key, numbers, "1 to 8 channel numbers");

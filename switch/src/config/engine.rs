@@ -1,4 +1,4 @@
-//! From the file's units to the engine's: microseconds and parsed ids.
+//! Converts the file's settings to the engine's: microseconds and parsed ids.
 
 use super::{ChannelSection, Config, RouteSection};
 use crate::engine::config::{ChannelConfig, EngineConfig, RouteRule, ServiceConfig};
@@ -26,8 +26,8 @@ impl Config {
             refunds_per_order_max: engine.refunds_per_order_max,
             refund_window_us: engine.refund_window_h * HOUR,
             reverse_window_us: engine.reverse_window_h * HOUR,
-            // A cancel may be signed as far ahead of the clock as a pay is accepted late, and a
-            // pay that was accepted waits for its leader as long as its gateway may wait.
+            // A cancel's timestamp may be one window early and a pay's one window late. An accepted
+            // pay may also wait for its leader for as long as its gateway may wait.
             shut_us: 2 * self.gateway.timestamp_window_s * SECOND + engine.sync_wait_ms * MS,
             expire_max_us: engine.expire_max_h * HOUR,
             outbox_max: engine.outbox_max_per_shard as usize,
@@ -45,15 +45,15 @@ impl Config {
     }
 
     fn channel(&self, section: &ChannelSection) -> ChannelConfig {
-        // A leader that was replaced without knowing may send for so long, a request may
-        // wait on its way to the link, and then for the link's writer.
+        // A deposed leader may keep sending until its lease ends. A request may then wait on its
+        // way to the link, and again for the link's writer.
         let lease_us = if self.sites.len() > 1 { self.timing().lease_us() } else { 0 };
         let own_us = lease_us + HOLD_US + section.link_idle_ms() * MS;
         let life_us = section.max_msg_life_ms * MS;
         ChannelConfig {
             number: section.number,
             name: section.name.clone(),
-            // A repetition could not say who pays.
+            // A repeated charge could not carry the payer's details.
             idempotent_pay: section.idempotent_pay && !section.details,
             details: section.details,
             queryable: section.queryable,

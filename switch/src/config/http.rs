@@ -1,5 +1,5 @@
-//! What the HTTP front is told: `http.toml` of a process of its own, or the same tables in
-//! a site's file.
+//! The HTTP front's configuration: `http.toml` for a separate process, or the same tables in a
+//! site's file.
 //!
 //! Tested from files that `init` writes and from a table of bad values.
 
@@ -16,22 +16,22 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// Everything that a front is told. Paths are resolved against the file's directory.
+/// The configuration of a front. Paths are resolved against the file's directory.
 #[derive(Clone, Debug)]
 pub struct HttpConfig {
     /// The file.
     pub path: PathBuf,
     /// The server that callers see.
     pub http: HttpSection,
-    /// What the front shows to the sites.
+    /// The credentials that the front presents to the sites.
     pub gateway: GatewaySection,
     /// The sites.
     pub sites: Vec<GatewaySite>,
-    /// Who may ask without a merchant's signature.
+    /// The callers that may send requests without a merchant's signature.
     pub tokens: Vec<TokenSection>,
-    /// Who is told of outcomes.
+    /// The receivers of outcome events.
     pub webhooks: Vec<WebhookSection>,
-    /// What the front says of itself.
+    /// The format of the front's log messages.
     pub messages: MessagesConfig,
 }
 
@@ -88,7 +88,7 @@ pub struct GatewaySite {
     pub address: Address,
     /// Name in its certificate.
     pub server_name: String,
-    /// Its plain admin address. The front does not ask it.
+    /// Its plain admin address. The front does not use it.
     #[serde(default)]
     pub admin: Option<String>,
 }
@@ -99,24 +99,24 @@ pub struct GatewaySite {
 pub struct TokenSection {
     /// Name for people, and the one in a caller's certificate.
     pub name: String,
-    /// SHA-256 of the token, hex. Without it only a certificate opens the entry.
+    /// SHA-256 of the token, hex. Without it the caller can authenticate only by certificate.
     #[serde(default)]
     pub sha256: Option<TokenHash>,
     /// Merchants' ids, or `["*"]`.
     pub merchants: Merchants,
 }
 
-/// Which merchants an entry is about.
+/// The merchants that an entry applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Merchants {
     /// `["*"]`.
     All,
-    /// Those that it names.
+    /// The listed merchants.
     These(Vec<MchId>),
 }
 
 impl Merchants {
-    /// Whether the entry is about this merchant.
+    /// Whether the entry applies to this merchant.
     pub fn cover(&self, mch_id: &MchId) -> bool {
         match self {
             Self::All => true,
@@ -150,19 +150,19 @@ impl<'de> Deserialize<'de> for TokenHash {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         let hash = hex::decode(&text).and_then(|bytes| bytes.try_into().ok());
-        // Not repeated: it may be the token itself.
+        // The error omits the value, which may be the token itself.
         hash.map(Self).ok_or_else(|| D::Error::custom("sha256: expected 64 hex digits"))
     }
 }
 
 impl HttpConfig {
-    /// Whether a file is a front's own, and no site's.
+    /// Whether the file configures a separate front rather than a site.
     pub fn is_meant(path: &Path) -> bool {
         let table = super::read(path).ok().and_then(|text| text.parse::<toml::Table>().ok());
         table.is_some_and(|table| table.contains_key("http") && !table.contains_key("site"))
     }
 
-    /// Reads and judges `http.toml`.
+    /// Reads and validates `http.toml`.
     ///
     /// # Errors
     /// As [`Config::load`].
@@ -238,7 +238,7 @@ impl HttpConfig {
         resolve(&mut self.gateway.ca);
     }
 
-    /// What a site's file and `http.toml` have in common.
+    /// Validates the tables that a site's file and `http.toml` have in common.
     pub(super) fn check(&self, problems: &mut Vec<Problem>) {
         let HttpSection { listen, cert, key, ca, deadline_ms, .. } = &self.http;
         if cert.is_some() != key.is_some() {

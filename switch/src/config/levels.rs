@@ -13,7 +13,7 @@ pub struct LevelSettings {
 }
 
 impl Default for LevelSettings {
-    /// As a configuration that says nothing of levels.
+    /// The settings of a configuration that has no keys about levels.
     fn default() -> Self {
         Self { first: Level::FIRST, after_us: 24 * 3_600_000_000 }
     }

@@ -23,7 +23,7 @@ use std::path::Path;
 pub struct MerchantSpec {
     /// 1 to 32 of `0-9 A-Z a-z _ -`.
     pub id: String,
-    /// What it may do.
+    /// The status, which decides the operations that it may use.
     #[serde(default)]
     pub status: StatusSpec,
     /// One or two live keys.
@@ -45,7 +45,7 @@ pub struct MerchantSpec {
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
 pub enum StatusSpec {
-    /// Everything.
+    /// All operations are allowed.
     #[default]
     Active,
     /// Pays within the limited profile.
@@ -83,7 +83,7 @@ pub struct KeySpec {
     pub public_key: Option<String>,
 }
 
-/// Rates and caps; what is absent is the default profile.
+/// Rates and caps. Absent keys take the values of the default profile.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct LimitsSpec {
@@ -93,7 +93,7 @@ pub struct LimitsSpec {
     pub query_per_minute: u32,
     /// Refunds, closes and reverses per minute; 0 forbids.
     pub refund_per_minute: u32,
-    /// Operations at once before a rate bites.
+    /// Operations allowed in a burst before a rate limit applies.
     pub burst: u32,
     /// Sum of pays per day, in each currency by itself, minor units; 0: no cap.
     pub daily_cap: i64,
@@ -101,7 +101,7 @@ pub struct LimitsSpec {
     pub single_max: i64,
     /// A second signature is demanded from this amount on; 0: never.
     pub second_signature_from: i64,
-    /// How far the merchant's clocks are ahead of UTC, as `+08:00`: its day begins by them.
+    /// The merchant's offset from UTC, such as `+08:00`. It decides when the merchant's day begins.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub utc_offset: String,
     /// Amounts that hold for one currency in place of those above.
@@ -109,7 +109,7 @@ pub struct LimitsSpec {
     pub currency: BTreeMap<String, AmountsSpec>,
 }
 
-/// Amounts for one currency; what is absent is the amount for all.
+/// Amounts for one currency. Absent keys take the amounts for all currencies.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub struct AmountsSpec {
@@ -163,7 +163,7 @@ pub fn load(path: &Path, kek: &Kek) -> Result<Vec<Merchant>, ConfigError> {
     Err(ConfigError::Invalid { path: path.to_owned(), problems })
 }
 
-/// Reads a merchants file without judging its values.
+/// Reads a merchants file without validating its values.
 ///
 /// # Errors
 /// [`ConfigError`]: unreadable, not TOML, unknown keys, wrong types, an id twice.
@@ -298,7 +298,7 @@ impl MerchantSpec {
 }
 
 impl KeySpec {
-    /// The bytes to wrap, or the field at fault and what it may be.
+    /// The bytes to wrap, or the invalid field and its allowed values.
     fn material(&self) -> Result<Secret, (&'static str, &'static str)> {
         let (field, text, other, allowed, min, max) = match self.kind {
             KindSpec::HmacSha256 => {
@@ -318,7 +318,7 @@ impl KeySpec {
 }
 
 impl LimitsSpec {
-    /// The engine's limits; whatever is not allowed is added to the problems.
+    /// Converts to the engine's limits, and appends each invalid value to `problems`.
     pub fn parse(&self, problems: &mut Vec<Problem>) -> Limits {
         if self.burst == 0 {
             problems.push(problem("limits.burst", self.burst, "from 1"));
@@ -355,7 +355,7 @@ impl LimitsSpec {
 }
 
 impl AmountsSpec {
-    /// The engine's amounts; whatever is not allowed is added to the problems.
+    /// Converts to the engine's amounts, and appends each invalid value to `problems`.
     pub fn parse(&self, at: &str, problems: &mut Vec<Problem>) -> Amounts {
         let amounts = [
             ("daily_cap", self.daily_cap, i64::MAX),
@@ -479,8 +479,8 @@ impl From<KeyKind> for KindSpec {
     }
 }
 
-/// Reads `ADDRESS/BITS` or `ADDRESS`. `None` when it is neither, or when bits
-/// behind the prefix are set: a likely slip of the pen.
+/// Parses `ADDRESS/BITS` or `ADDRESS`. `None` if the text is neither, or if bits after the prefix
+/// are set, which is probably a typo.
 pub fn parse_range(text: &str) -> Option<AddressRange> {
     let (address, bits) = match text.split_once('/') {
         Some((address, bits)) => (address, Some(bits.parse::<u8>().ok()?)),
@@ -559,7 +559,7 @@ mod tests {
         assert!(load(format!("kind = \"ed25519\"\npublic_key = \"{hex}\"")).is_ok());
     }
 
-    /// Not even a part of one that was written wrongly.
+    /// Errors must not show even part of a malformed secret.
     #[test]
     fn no_secret_is_shown_of_a_file_that_cannot_be_read() {
         let key = |line: &str| {
@@ -571,13 +571,13 @@ mod tests {
         let digits = "7315".repeat(4);
         let wrong = "merchants[0]: a value of the wrong type in `keys.secret`";
         let cases = [
-            // The parser finds fault with the text.
+            // Syntax errors.
             ("secret = \"73157315\n".to_owned(), "not valid TOML", "line 6 column"),
             ("secret = 5ecre7".to_owned(), "not valid TOML", "line 6 column"),
             ("secret = 'a\" 73157315".to_owned(), "not valid TOML", "line 6 column"),
             (format!("secret = {}", digits.repeat(4)), "not valid TOML", "line 6 column"),
             ("secret = \"73157315\" \"5ecre7\"".to_owned(), "not valid TOML", "line 6 column"),
-            // It reads well, and is of the wrong type.
+            // Valid TOML with a value of the wrong type.
             (format!("secret = {digits}"), wrong, ""),
             (format!("secret = [\"{digits}\"]"), wrong, ""),
             (format!("secret = {digits}.5"), wrong, ""),
@@ -587,7 +587,7 @@ mod tests {
             assert!(error.contains(expected) && error.contains(place), "{line}: {error}");
             assert!(!error.contains("7315") && !error.contains("5ecre7"), "{error}");
         }
-        // Words for an enumeration are repeated; numbers in their place are not.
+        // Errors quote an unknown enum variant, but not a number in its place.
         let error = parse(&key("").replace("\"hmac-sha256\"", &digits)).unwrap_err();
         assert!(!error.contains("7315"), "{error}");
     }

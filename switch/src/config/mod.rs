@@ -1,6 +1,6 @@
-//! The configuration: one strict TOML file, read and judged as a whole before
-//! a port opens. Unknown keys, values out of range and contradictions are
-//! errors; nothing is clamped, and all problems are listed at once.
+//! The configuration: one strict TOML file, read and validated as a whole before a port opens.
+//! Unknown keys, values out of range and contradictions are errors. Nothing is clamped, and all
+//! problems are listed at once.
 //!
 //! Must never know a socket or a running part: it only turns a file into
 //! values. Tested from files that `init` writes and from a table of bad values.
@@ -35,11 +35,10 @@ use std::path::{Path, PathBuf};
 pub const STREAMS_MAX: u32 = 1 << 10;
 /// The directory of settled payments in `data_dir`.
 pub const HISTORY: &str = "history";
-/// What a settled payment takes in memory, about.
+/// The approximate memory that a settled payment takes, bytes.
 const PAYMENT_BYTES: u64 = 320;
 
-/// Everything one site's process is told at start. Paths are resolved against
-/// the file's directory.
+/// The configuration of one site's process. Paths are resolved against the file's directory.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The file.
@@ -78,19 +77,19 @@ pub struct Config {
     pub gateways: Vec<GatewayEntry>,
     /// Secrets.
     pub keys: KeysConfig,
-    /// First contents.
+    /// Data that is loaded into a new log.
     pub bootstrap: BootstrapConfig,
-    /// Keys of the file that mean nothing any more.
+    /// Retired keys that the file contains. They are ignored.
     pub retired: Vec<String>,
-    /// What the site says.
+    /// The format of the site's log messages.
     pub messages: MessagesConfig,
     /// The HTTP front, where the site runs one.
     pub http: Option<http::HttpSection>,
-    /// Who may ask the HTTP front.
+    /// The callers of the HTTP front.
     pub tokens: Vec<http::TokenSection>,
-    /// Whom the HTTP front tells of outcomes.
+    /// The webhooks to which the HTTP front sends outcomes.
     pub webhooks: Vec<webhooks::WebhookSection>,
-    /// Where payment services tell the site of payments.
+    /// The endpoint for payment services' notifications.
     pub notices: Option<notices::NoticesSection>,
 }
 
@@ -102,10 +101,10 @@ pub enum ConfigError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
-    /// The file is no text as TOML has it.
+    /// The file is not UTF-8 text, which TOML requires.
     #[error("{} is not saved as UTF-8 text: save it as UTF-8, not as UTF-16 (\"Unicode\")", path.display())]
     Encoding {
         /// The file.
@@ -116,15 +115,15 @@ pub enum ConfigError {
     Syntax {
         /// The file.
         path: PathBuf,
-        /// The parser's words, with line and column.
+        /// The parser's message, with line and column.
         message: String,
     },
-    /// Keys or values are wrong: all of them.
+    /// Keys or values are invalid. The error lists all of them.
     #[error("{}: {}", path.display(), Listed(problems))]
     Invalid {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The problems.
         problems: Vec<Problem>,
     },
     /// The file holds secrets that others can read.
@@ -137,7 +136,7 @@ pub enum ConfigError {
 pub struct Problem {
     /// Path of the key.
     pub key: String,
-    /// What it says and what would be allowed.
+    /// The value found, and the allowed values.
     pub message: String,
 }
 
@@ -162,7 +161,7 @@ impl fmt::Display for Listed<'_> {
 }
 
 impl Config {
-    /// Reads and judges `path`.
+    /// Reads and validates `path`.
     ///
     /// # Errors
     /// [`ConfigError`]: the file cannot be read, is not TOML, or says something
@@ -195,8 +194,8 @@ impl Config {
         Ok(config)
     }
 
-    /// `None` when a section could not be read; the document holds the reasons.
-    /// Every section is read before any is missed, so that all are reported.
+    /// `None` if a section could not be read; the document holds the reasons. All sections are read
+    /// before the first failure returns, so that all problems are reported.
     fn from_document(path: &Path, document: &mut Document) -> Option<Self> {
         let cluster = document.required::<String>("cluster");
         let cluster = cluster.and_then(|text| document.cluster(&text));
@@ -311,8 +310,8 @@ impl Config {
         }
     }
 
-    /// How long a payment may wait for the log. Distance is no queue: with less than two round
-    /// trips for each record, load shedding would leave far sites room for next to nothing.
+    /// How long a payment may wait for the log. Network delay is not queueing: with less than two
+    /// round trips for each record, load shedding would refuse almost everything at distant sites.
     pub fn queue_delay_max_us(&self) -> u64 {
         let distance_ms = if self.sites.len() > 1 { 5 * self.replication.round_trip_ms } else { 0 };
         self.worker.queue_delay_max_ms.max(distance_ms) * 1_000
@@ -360,18 +359,18 @@ fn text(path: &Path, bytes: Vec<u8>) -> Result<String, ConfigError> {
 /// section does not hide the problems of the next.
 pub(crate) struct Document {
     table: toml::Table,
-    /// Keys that may stand in it.
+    /// The keys that the file may contain.
     known: Vec<String>,
     problems: Vec<Problem>,
     quotes: Quotes,
 }
 
-/// Whether what is said of a file may repeat its text.
+/// Whether error messages may quote the file's text.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Quotes {
-    /// It tells the operator what to look for.
+    /// Errors quote the text, which shows the operator what to look for.
     Text,
-    /// A misplaced secret would be repeated: only places are told.
+    /// Errors give only positions, because a quote could reveal a misplaced secret.
     Nothing,
 }
 
@@ -462,10 +461,10 @@ impl Document {
         value
     }
 
-    /// The problems found, with the keys that nobody asked for.
+    /// Returns the problems found, plus one for each unknown key.
     pub(crate) fn finish(mut self) -> Vec<Problem> {
         let unknown: Vec<String> = self.table.keys().cloned().collect();
-        // Told once: a file of another kind is full of them.
+        // List the known keys only once: a file of another kind has many unknown keys.
         let mut known = format!("; expected one of {}", self.known.join(", "));
         for key in unknown {
             self.problem(&key, format!("unknown key{}", std::mem::take(&mut known)));
@@ -475,7 +474,7 @@ impl Document {
 }
 
 impl Quotes {
-    /// For a file in which webhooks' secrets may stand.
+    /// Chooses the mode for a file that may contain webhook secrets.
     pub(crate) fn of_site(text: &str) -> Self {
         if text.contains(webhooks::SECRET_PREFIX) { Self::Nothing } else { Self::Text }
     }
@@ -486,7 +485,7 @@ fn flatten(error: &toml::de::Error) -> String {
     error.to_string().lines().map(str::trim).filter(|l| !l.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
-/// What the parser says, and where, without the line that it shows.
+/// The parser's message with line and column, but without the quoted line.
 fn placed(error: &toml::de::Error, text: &str) -> String {
     let at = error.span().map_or(0, |span| span.start);
     let before = text.get(..at).unwrap_or(text);
@@ -495,7 +494,7 @@ fn placed(error: &toml::de::Error, text: &str) -> String {
     format!("{} at line {line} column {column}", error.message())
 }
 
-/// Whether serde's words repeat a value, which could be a misplaced secret.
+/// Whether serde's message quotes a value, which could be a misplaced secret.
 pub(crate) fn quotes_a_value(message: &str) -> bool {
     message.starts_with("invalid type") || message.starts_with("invalid value")
 }

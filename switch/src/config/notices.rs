@@ -1,4 +1,4 @@
-//! `[notices]`: where payment services tell the site of payments by themselves.
+//! `[notices]`: the endpoint that receives payment services' notifications about payments.
 //!
 //! Tested with the other sections.
 
@@ -10,7 +10,7 @@ use serde::Deserialize;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// See the module.
+/// The `[notices]` section.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NoticesSection {
@@ -24,11 +24,11 @@ pub struct NoticesSection {
     /// Private key, PEM.
     #[serde(default)]
     pub key: Option<PathBuf>,
-    /// What services are told: `https://HOST/PATH`, which leads to `listen` of any site.
+    /// The URL that services are given: `https://HOST/PATH`. It must lead to `listen` of any site.
     pub public: WebhookUrl,
 }
 
-/// Longest `public`: services take 255 characters, and channel and operation follow.
+/// The longest `public`. Services accept 255 characters, and channel and operation are appended.
 const PUBLIC_MAX: usize = 200;
 
 impl NoticesSection {
@@ -37,7 +37,7 @@ impl NoticesSection {
         format!("{}/{channel}", self.public.0.to_string().trim_end_matches('/'))
     }
 
-    /// Its port, as that of any server.
+    /// The listener's settings, in the form that the other HTTP servers use.
     pub fn port(&self) -> HttpSection {
         HttpSection {
             listen: self.listen,
@@ -56,7 +56,7 @@ impl NoticesSection {
     }
 }
 
-/// Tells channels where their notices go.
+/// Sets each channel's notification URL.
 pub(super) fn spread(config: &mut Config) {
     let Some(notices) = &config.notices else { return };
     for channel in &mut config.channels {

@@ -1,4 +1,4 @@
-//! Keys that earlier versions read: accepted in every file, without a meaning.
+//! Retired keys: earlier versions read them, and this one accepts and ignores them.
 
 /// Section and key.
 const RETIRED: [(&str, &str); 4] = [
@@ -8,7 +8,7 @@ const RETIRED: [(&str, &str); 4] = [
     ("worker", "delay_target_ms"),
 ];
 
-/// Takes them out of a file, whatever their values are; returns those that were there.
+/// Removes the retired keys from `table`, regardless of their values, and returns their names.
 pub(super) fn take(table: &mut toml::Table) -> Vec<String> {
     let mut found = Vec::new();
     for (section, key) in RETIRED {

@@ -1,6 +1,5 @@
-//! The sections of the configuration file, as they stand in it: every key with
-//! its unit in its name, its default, and what it is for. The allowed ranges
-//! are in `super::check`.
+//! The sections of the configuration file: every key with its unit in its name, its default and its
+//! purpose. The allowed ranges are in `super::check`.
 
 use super::Address;
 use crate::channel::Product;
@@ -40,9 +39,9 @@ pub struct SiteConfig {
     pub admin: Option<Address>,
     /// Name in its certificate, for example `site-1.site.payswitch`.
     pub server_name: String,
-    /// It is one of the sites that the cluster is made of. `false` for a site
-    /// that comes later, with `payswitch admin member add`. Never changed
-    /// afterwards: who is a member now stands in the log.
+    /// Whether the site is one of the cluster's founding members. `false` for a site that joins
+    /// later, with `payswitch admin member add`. Never changed afterwards: the log records the
+    /// current members.
     #[serde(default = "defaults::voter")]
     pub voter: bool,
     /// It votes and keeps the log, but never leads and serves no gateways.
@@ -75,8 +74,8 @@ pub struct GatewayConfig {
     /// Most unanswered requests of one connection.
     #[serde(default = "defaults::in_flight_max")]
     pub in_flight_max: u32,
-    /// Most handshakes under way: at it new connections are refused. From half of
-    /// it on addresses must be validated (Retry). One host has a quarter of it.
+    /// Most handshakes in progress. At the limit, new connections are refused. From half of it,
+    /// addresses must be validated (Retry). One host may use a quarter of it.
     #[serde(default = "defaults::handshakes_max")]
     pub handshakes_max: u32,
     /// Longest handshake.
@@ -153,8 +152,8 @@ pub struct AdminConfig {
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
 pub enum LogBackend {
-    /// A writer thread with blocking writes; io_uring when no thread can be had.
-    /// Said at start.
+    /// A writer thread with blocking writes, or io_uring if no thread can be started. The site
+    /// reports its choice at start.
     #[default]
     Auto,
     /// io_uring; its absence is an error.
@@ -177,17 +176,15 @@ pub struct LogConfig {
     pub reserve_mib: u32,
     /// Without traffic the last batch is sealed after this time.
     pub idle_seal_ms: u64,
-    /// Least time between two log writes on the average, microseconds; 0: none. It is
-    /// longer while writes take long: one and a half times what they take, with
-    /// several sites four times.
-    /// A few writes after a pause are not held back.
+    /// Minimum average time between two log writes, microseconds; 0: none. While writes are slow it
+    /// grows to 1.5 times their duration, or 4 times with several sites. The first few writes after
+    /// a pause are not delayed.
     pub commit_interval_us: u64,
-    /// The shards' states are written down so often that about this much log is
-    /// to be replayed at a start, MiB; 0: never. Less often for a state that is
-    /// larger than this.
+    /// Checkpoints are written so often that a start replays about this much log, MiB; 0: never.
+    /// They are written less often if the state is larger than this.
     pub checkpoint_mib: u32,
-    /// Log kept although checkpoints hold what it says, MiB; older segments are
-    /// compressed or deleted. 0: all of it is kept.
+    /// Log that is kept although checkpoints cover it, MiB. Older segments are compressed or
+    /// deleted. 0: all of it is kept.
     pub keep_mib: u32,
     /// Compressed log that is kept, MiB; the oldest goes first, also when the disk is full.
     /// 0: all of it stays. `None`: older segments are deleted, not compressed.
@@ -222,8 +219,8 @@ pub struct ReplicationConfig {
     /// Measured round trip between the two sites that are farthest apart, rounded
     /// up. Heartbeats, election time-outs and the lease for sending follow from it.
     pub round_trip_ms: u64,
-    /// A leader that was not heard of for this long is given up, at the earliest;
-    /// 0: eight round trips, at least 80.
+    /// Minimum time without a message from the leader before an election starts; 0: eight round
+    /// trips, at least 80.
     pub election_ms: u64,
     /// The format level rises when all sites have been able to read a higher one for this long
     /// without a break, hours; 0: only when an operator says so.
@@ -250,8 +247,8 @@ pub struct WorkerConfig {
     /// Unanswered requests of all connections before new ones are shed. Where there are
     /// several gateways, each has half of it at most.
     pub outstanding_max: u32,
-    /// Requests a second from which idle cores are kept awake; 0: never. A write of the log
-    /// counts as eight.
+    /// Requests per second from which idle cores are kept awake; 0: never. A log write counts as
+    /// eight requests.
     pub awake_from_rate: u32,
 }
 
@@ -340,7 +337,7 @@ pub struct ChannelSection {
     /// Of a payment service: its addresses, in order of preference.
     #[serde(default)]
     pub access: Vec<String>,
-    /// Of a payment service: where it tells of payments by itself, from `[notices]`.
+    /// Of a payment service: the URL for its notifications, derived from `[notices]`.
     #[serde(skip)]
     pub notices: String,
     /// Where it listens.
@@ -359,7 +356,7 @@ pub struct ChannelSection {
     /// Most operations without answer, per shard.
     #[serde(default = "defaults::channel_in_flight_max")]
     pub in_flight_max: u32,
-    /// Of a native channel: a charge says who pays, and is sent once.
+    /// Of a native channel: a charge carries the payer's details, and is sent only once.
     #[serde(default)]
     pub details: bool,
     /// A repeated charge with the same number does not charge twice.
@@ -370,7 +367,7 @@ pub struct ChannelSection {
     pub reversible: bool,
     /// After a confirmed reversal the number can never be charged.
     pub fence_on_cancel: bool,
-    /// Longest time a request may wander, what it may wait in the link included; 0: the
+    /// Longest time that a request may be in transit, including its wait in the link; 0: the
     /// channel guarantees nothing.
     #[serde(default)]
     pub max_msg_life_ms: u64,
@@ -421,9 +418,8 @@ impl ChannelSection {
         }
     }
 
-    /// A link on which nothing comes for this long is given up, and so is one that does
-    /// not take a request for this long. Until then a request may wait in it, and may
-    /// still arrive although its leader was replaced.
+    /// A link is dropped when it receives nothing, or accepts no request, for this long. Until then
+    /// a request may wait in it, and may still arrive after its leader was replaced.
     pub fn link_idle_ms(&self) -> u64 {
         self.reply_timeout_ms.clamp(1_000, 3_000)
     }
@@ -493,7 +489,7 @@ pub enum MessageFormat {
     Json,
 }
 
-/// `[messages]`: what the running site says on its standard output and error.
+/// `[messages]`: the log messages that the site writes to its standard output and error.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct MessagesConfig {
@@ -545,9 +541,9 @@ mod defaults {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HistorySection {
-    /// Memory for settled payments, because most questions and refunds come soon, MiB.
+    /// Memory for recently settled payments, MiB. Most queries and refunds concern those.
     pub recent_mib: u32,
-    /// How fast the history is read in search of damage, MiB a second; 0: never.
+    /// The rate at which the history is scrubbed for damage, MiB per second; 0: never.
     pub scrub_mib_s: u32,
 }
 

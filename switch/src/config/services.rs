@@ -1,7 +1,7 @@
 //! `[[channels]]` entries of payment services that are no native channels.
 //!
-//! Such an entry names a product, whose contract stands in the program, and a keys file.
-//! What only native channels have is filled in here, so that both are one kind of section.
+//! Such an entry names a product, whose contract is built into the program, and a keys file. This
+//! module fills in the keys of native channels, so that both kinds share one section type.
 
 use crate::channel::Product;
 use crate::channel::product;
@@ -26,14 +26,14 @@ const SERVICE: [&str; 3] = ["product", "keys", "access"];
 /// Completes the entry of a payment service; leaves others alone.
 ///
 /// # Errors
-/// What the entry must not say, or lacks.
+/// A key that the entry must not have, lacks, or has a wrong value for.
 pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
     let text = |key: &str| entry.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
     let (kind, name) = (text("kind"), text("product"));
     let of = |keys: &[&'static str]| keys.iter().copied().find(|key| entry.contains_key(*key));
     if !crate::channel::PRODUCTS.iter().any(|product| product.kind == kind) {
         if kind != "native" {
-            // Whoever reads the entry names the kinds that there are.
+            // An unknown kind: deserialisation fails later and lists the valid kinds.
             return Ok(());
         }
         return of(&SERVICE)
@@ -59,7 +59,7 @@ pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
 fn defaults(product: &Product) -> [(&'static str, Value); 15] {
     let contract = &product.contract;
     [
-        // It is reached by `access`.
+        // Placeholders: a payment service is reached through `access`.
         ("address", "0.0.0.0:443".into()),
         ("server_name", "-".into()),
         ("cert", "".into()),
@@ -71,8 +71,8 @@ fn defaults(product: &Product) -> [(&'static str, Value); 15] {
         ("reversible", contract.reversible.into()),
         ("fence_on_cancel", contract.fences.into()),
         ("max_msg_life_ms", (contract.max_msg_life_ms as i64).into()),
-        // A request holds one until it is answered, a lost one for all of `reply_timeout_ms`. They
-        // are opened as they are needed.
+        // A request holds a connection until it is answered, or for all of `reply_timeout_ms` if it
+        // is lost. Connections are opened on demand.
         ("connections", 256.into()),
         ("first_query_after_ms", 5_000.into()),
         ("query_plan_ms", Value::Array(vec![5_000.into()])),

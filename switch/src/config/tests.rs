@@ -47,8 +47,7 @@ fn resolves_paths_units_and_defaults() {
     assert_eq!(engine.channels[0].max_msg_life_us, 1_500_000 + own_us, "of several sites");
 }
 
-/// Card networks issue tokens that pass for card numbers: a file that says nothing of them
-/// goes on taking them.
+/// Card networks issue tokens that look like card numbers. A file without the key accepts them.
 #[test]
 fn files_without_a_word_on_card_like_tokens_take_them() {
     let good = good();
@@ -57,8 +56,8 @@ fn files_without_a_word_on_card_like_tokens_take_them() {
     assert!(parse(&silent).unwrap().gateway.card_like_tokens);
 }
 
-/// Whatever may be configured holds together: the lease ends before anybody stands
-/// for election, and outlasts a round trip with a heartbeat lost on the way.
+/// For every valid configuration, the lease ends before any site starts an election, and outlasts a
+/// round trip plus one lost heartbeat.
 #[test]
 fn time_outs_follow_from_the_round_trip() {
     let good = good();
@@ -109,7 +108,7 @@ fn the_lease_that_is_configured_lengthens_the_life_of_a_message() {
     assert_eq!(life_us, 60_000_000 + 432_000 + HOLD_US + 1_000_000);
 }
 
-/// What the comments say is what applies: uncommenting every default changes nothing.
+/// Setting each default that OPERATIONS.md documents must not change the configuration.
 #[test]
 fn documented_defaults_are_the_defaults() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/OPERATIONS.md");

@@ -1,4 +1,4 @@
-//! `[[webhooks]]`: who is told of outcomes, and where.
+//! `[[webhooks]]`: the receivers of outcome events.
 
 use super::ConfigError;
 use super::http::Merchants;
@@ -21,9 +21,9 @@ pub struct WebhookSection {
     pub name: String,
     /// Where events are posted to.
     pub url: WebhookUrl,
-    /// What they are signed with.
+    /// The key that signs the events.
     pub secret: WebhookSecret,
-    /// Whose events, or `["*"]`: of all that no other webhook names.
+    /// The merchants whose events it gets. `["*"]`: all that no other webhook names.
     pub merchants: Merchants,
 }
 
@@ -76,7 +76,7 @@ impl<'de> Deserialize<'de> for WebhookUrl {
             };
             allowed && !authority.as_str().contains('@')
         });
-        // Not repeated: a path may be a secret.
+        // The error omits the URL, whose path may be a secret.
         url.map(Self).ok_or_else(|| D::Error::custom(EXPECTED))
     }
 }

@@ -17,7 +17,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 const CA_DAYS: u32 = 3_650;
 const CERTIFICATE_DAYS: u32 = 730;
 
-/// Who signs certificates.
+/// A certificate authority.
 pub(super) type Authority = Issuer<'static, KeyPair>;
 
 /// The authority and the certificates of all parties on one machine, as files.
@@ -53,7 +53,7 @@ pub(super) fn authority(name: &str) -> Result<(Authority, [NewFile; 2]), InitErr
     Ok((Issuer::new(params, key), files))
 }
 
-/// The authority whose `ca.pem` and `ca.key` stand in a folder. The former may hold others, too.
+/// Loads the authority from `ca.pem` and `ca.key` in a folder. `ca.pem` may hold others too.
 pub(super) fn load(dir: &Path) -> Result<Authority, InitError> {
     let (path, key) = (dir.join("ca.pem"), read_private(&dir.join("ca.key"))?);
     let key = KeyPair::from_pem(&String::from_utf8_lossy(key.expose()))?;

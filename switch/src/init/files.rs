@@ -35,14 +35,14 @@ pub(super) const GATEWAY_MERCHANTS_HEAD: &str = "\
 # secret: the shared secret (hmac-sha256) or the private seed (ed25519), hex.
 ";
 
-/// How many sites there are; those behind `serving` are witnesses.
+/// The number of sites. Those numbered above `serving` are witnesses.
 #[derive(Clone, Copy)]
 pub(super) struct Sites {
     pub(super) serving: u16,
     pub(super) all: u16,
 }
 
-/// `site-N.toml`: what an operator decides. Everything else has a default.
+/// `site-N.toml`: the keys that an operator must decide. Everything else has a default.
 pub(super) fn site(site: u16, sites: Sites, cluster: &str, ports: Ports) -> String {
     let mut text = format!(
         r#"# payswitch, site {site}. Paths are relative to this file. docs/OPERATIONS.md, "Settings", has the

@@ -1,8 +1,8 @@
-//! `payswitch init --production`: the files of one site whose machine is its own.
+//! `payswitch init --production`: the files of one site that has its own machine.
 //!
 //! It writes no merchant, no token and no gateway that pays without signatures. The first site
-//! makes the cluster's authority and its key-encryption key; the files of the others are made
-//! from its own, and differ in the site's number and certificate alone.
+//! creates the cluster's authority and key-encryption key. The other sites' files are derived from
+//! the first site's, and differ only in the site's number and certificate.
 
 use super::certificates::{self, Authority};
 use super::files;
@@ -32,7 +32,7 @@ const MERCHANTS: &str = "\
 #
 ";
 
-/// What an operator decides about a new cluster.
+/// The operator's choices for a new cluster.
 #[derive(Clone, Debug)]
 pub struct NewCluster {
     /// IP addresses or names of its sites' machines, by site.
@@ -110,7 +110,7 @@ fn finish(
     let text = new.iter().find(|file| file.path == SITE).map_or("", |file| &file.content);
     let config = Config::parse(&dir.join(SITE), text)?;
     let name = format!("site-{site}");
-    // Whoever asks it over HTTPS knows it by its address.
+    // HTTPS clients reach the site by its address, so the certificate must name that too.
     let host = match &config.this_site().gateway {
         Address::Ip(at) => at.ip().to_string(),
         Address::Name { name, .. } => name.clone(),
@@ -138,8 +138,8 @@ fn make_dir(dir: &Path) -> io::Result<bool> {
     Ok(is_new)
 }
 
-/// As root: the service owns the files that it reads, and may look into a new directory. The
-/// keys of the authority and of operators remain root's.
+/// When run as root, gives the service's user the files that it reads, and access to a new
+/// directory. The keys of the authority and of operators remain root's.
 fn give_to_service(dir: &Path, is_new: bool) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
