@@ -1,8 +1,8 @@
-//! Whether the clocks around a site agree. Says when one is off, and when that is over.
+//! Compares the host's clock with the carried clock and other sites' clocks, and logs offsets.
 //!
-//! A clock that is off is by itself no reason not to serve: an operator may just have put it
-//! right. The site is not ready while requests are refused for nothing but its clocks, and
-//! none is answered: those that come are signed, or expire, by another clock that it knows of.
+//! A clock offset alone does not stop the site from serving: an operator may just have corrected
+//! the clock. The site is not ready only while it answers no request and refuses some solely
+//! because of its clocks, that is, requests that another clock it knows of would accept.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use crate::clock;
 use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
 
-/// Time between two looks.
+/// The interval between two checks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// From this difference on a clock is off, milliseconds. What travels between sites may be late.
+/// The offset from which a clock counts as off, milliseconds. It allows for delays between sites.
 const OFF_MS: u64 = 5_000;
-/// A refusal counts for so long, microseconds: nobody may come to show that others are served.
+/// How long a refusal counts, microseconds. It expires because no request may come to clear it.
 const REFUSAL_US: u64 = 60_000_000;
 
-/// When a request was refused for nothing but a clock.
+/// The moment at which a request was refused solely because of a clock.
 #[derive(Clone, Copy)]
 struct Refusal {
     at_us: u64,
@@ -36,7 +36,7 @@ struct Stale {
     refusal: Refusal,
     /// The other clock: that of a site, or this site's own time.
     site: Option<u8>,
-    /// How far the clock that signed it is ahead of the monotonic one, milliseconds.
+    /// How far the signer's clock is ahead of the monotonic clock, milliseconds.
     signer_ahead_ms: i64,
 }
 
@@ -44,11 +44,11 @@ struct Stale {
 #[derive(Clone, Copy)]
 struct Expired {
     refusal: Refusal,
-    /// What the host's clock left it, milliseconds.
+    /// The time that it had left by the host's clock, milliseconds.
     left_ms: u64,
 }
 
-/// What the network thread knows of it.
+/// The network thread's record of clock offsets and of the refusals that they caused.
 pub struct Clocks {
     /// Largest distance of a request's timestamp from the host's clock, milliseconds.
     window_ms: u64,
@@ -61,14 +61,14 @@ pub struct Clocks {
 }
 
 impl Clocks {
-    /// For this largest distance of a timestamp.
+    /// `window_ms` is the largest accepted distance of a timestamp from the host's clock.
     pub fn new(window_ms: u64, cluster_view: Arc<ClusterView>, metrics: Arc<Metrics>) -> Self {
         let (carried_ahead_ms, stale, expired) = Default::default();
         Self { window_ms, carried_ahead_ms, stale, expired, cluster_view, metrics }
     }
 
-    /// Clocks beside the host's, by how many milliseconds each is ahead of it: the carried one,
-    /// and those of the other sites with their numbers.
+    /// The other clocks, each with its lead over the host's in milliseconds: first the carried
+    /// clock, then those of the other sites, with their numbers.
     fn other_clocks(&self) -> impl Iterator<Item = (Option<u8>, i64)> + '_ {
         let own_ms = -clock::host_ahead_us() / 1_000;
         let cluster_view = &self.cluster_view;
@@ -77,7 +77,7 @@ impl Clocks {
         std::iter::once((None, own_ms)).chain(cluster_view.others().filter_map(of_site))
     }
 
-    /// A request was refused for its timestamp.
+    /// Records a refusal for a stale timestamp, if another known clock would have accepted it.
     #[cold]
     pub fn refused_stale(&self, timestamp_ms: u64, host_ms: u64) {
         let window_ms = self.window_ms;
@@ -92,7 +92,7 @@ impl Clocks {
         }
     }
 
-    /// A payment comes to the engine, which judges its expiry by the carried clock.
+    /// Records a payment that the engine will find expired only because the carried clock is ahead.
     #[inline]
     pub fn expires(&self, expires_ms: u64, host_ms: u64) {
         let ahead_ms = self.carried_ahead_ms.get();
@@ -107,13 +107,13 @@ impl Clocks {
         Refusal { at_us: clock::mono_us(), answered }
     }
 
-    /// Whether it was lately, and nobody was served since.
+    /// Whether the refusal is recent and no request has succeeded since.
     fn counts(&self, refusal: Refusal) -> bool {
         let now = self.refused_now();
         refusal.answered == now.answered && now.at_us < refusal.at_us + REFUSAL_US
     }
 
-    /// Why nobody is served, if that is the clocks' fault and goes on.
+    /// The reason why the site serves no requests, if its clocks are the cause and are still off.
     fn refuses_for_clocks(&self) -> Option<String> {
         let host = clock::host();
         let stale = self.stale.get().filter(|stale| self.counts(stale.refusal));
@@ -139,8 +139,8 @@ impl Clocks {
         })
     }
 
-    /// Looks at the clocks for as long as the site runs, and tells `hinder` whether they keep it
-    /// from being ready.
+    /// Checks the clocks for as long as the site runs. Passes `hinder` the reason, if any, why they
+    /// keep the site from being ready.
     pub async fn watch(&self, hinder: impl Fn(Option<String>)) {
         let mut said = vec![false; usize::from(self.cluster_view.sites()) + 1];
         loop {

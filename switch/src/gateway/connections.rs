@@ -1,5 +1,5 @@
-//! The gateways' connections: found by the waiters of answers and events, whose counts they
-//! keep.
+//! The registry of gateway connections. It routes answers and events to their connection by the
+//! waiter's id, and counts them.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -21,20 +21,20 @@ struct Slot {
     connection: Option<Rc<Connection>>,
 }
 
-/// See the module.
+/// The open connections of all gateways.
 pub struct Connections {
     slots: RefCell<Vec<Slot>>,
     free: RefCell<Vec<u32>>,
     /// Unanswered requests of each gateway, by its number.
     by_gateway: RefCell<Vec<Rc<Cell<usize>>>>,
-    /// Those with answers that wait for their writers.
+    /// Connections with buffered answers whose writers must be woken.
     dirty: RefCell<Vec<Rc<Connection>>>,
     load: Rc<Load>,
     metrics: Arc<Metrics>,
 }
 
 impl Connections {
-    /// None yet.
+    /// Creates an empty registry.
     pub fn new(load: Rc<Load>, metrics: Arc<Metrics>) -> Rc<Self> {
         Rc::new(Self {
             slots: RefCell::default(),
@@ -72,7 +72,7 @@ impl Connections {
         Rc::clone(&counts[at])
     }
 
-    /// Forgets a connection: nothing that is read of it later counts.
+    /// Removes a connection. Frames that are read from it later are ignored.
     pub fn remove(&self, connection: &Connection) {
         connection.gone.set(true);
         let slot = connection.id as u32;
@@ -112,14 +112,14 @@ impl Connections {
         }
     }
 
-    /// Answers a gateway's request. `parts`: what another site put behind the answer.
+    /// Answers a gateway's request. `parts`: the bytes that another site appended to the answer.
     pub fn answer(&self, reply: &Reply, parts: &[u8], now_us: u64) {
         let Some(connection) = self.find(reply.waiter.connection) else { return };
         self.count(&connection, reply, now_us);
         connection.reply(reply, parts, &mut self.dirty.borrow_mut());
     }
 
-    /// Tells a subscriber of an event, unless it has gone: then another one is told later.
+    /// Sends an event to a subscriber. If that one has gone, another gets the event later.
     pub fn tell(&self, waiter: &Waiter, event: &Event, moved: Option<Moved>) {
         if let Some(connection) = self.find(waiter.connection)
             && connection.event(waiter, event, moved, &mut self.dirty.borrow_mut())
@@ -135,11 +135,11 @@ impl Connections {
         }
     }
 
-    /// Tells every gateway whenever another site leads a shard.
+    /// Notifies every gateway whenever a shard's leader changes.
     pub async fn tell_leaders(self: Rc<Self>, cluster_view: Arc<ClusterView>) {
         let mut told = 0;
         loop {
-            // Asked for before looking, so that no change is missed.
+            // Register for the notification before checking, so that no change is missed.
             let mut changed = std::pin::pin!(cluster_view.leaders_changed.notified());
             changed.as_mut().enable();
             let changes = cluster_view.changes();

@@ -1,15 +1,15 @@
-//! Handshakes under way: how many there may be, in total and from one address.
+//! Limits the handshakes in progress, in total and per host.
 //!
-//! Whoever can send packets can begin a handshake, without any certificate. So one host
-//! gets a quarter of them at most, and has to prove its address early enough that
-//! somebody who only pretends to have it cannot use up its share.
+//! Any host that can send packets can begin a handshake without a certificate. So one host gets at
+//! most a quarter of the slots. It must also validate its address early enough that a sender who
+//! spoofs that address cannot use up its share.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::rc::Rc;
 
-/// What becomes of a connection that begins.
+/// The admission decision for a new connection.
 pub enum Admission {
     /// The handshake goes on.
     Taken(Handshake),
@@ -19,7 +19,7 @@ pub enum Admission {
     Refused,
 }
 
-/// See the module.
+/// Counts the handshakes in progress.
 pub struct Handshakes {
     max: u32,
     total: Cell<u32>,
@@ -38,7 +38,7 @@ impl Handshakes {
         self.total.get()
     }
 
-    /// Judges one more from an address; `proven`: it receives what is sent there.
+    /// Decides on a new handshake from `address`. `proven`: the address has been validated.
     pub fn admit(self: &Rc<Self>, address: IpAddr, proven: bool) -> Admission {
         let (host, share) = (host(address), (self.max / 4).max(1));
         let mut by_host = self.by_host.borrow_mut();
@@ -46,7 +46,7 @@ impl Handshakes {
         if total >= self.max || own >= share {
             return Admission::Refused;
         }
-        // From half of a budget on, whoever takes of it must be who it says.
+        // Once half of either budget is used, only validated addresses are admitted.
         if !proven && (total >= self.max.div_ceil(2) || own >= share.div_ceil(2)) {
             return Admission::Unproven;
         }
@@ -56,7 +56,7 @@ impl Handshakes {
     }
 }
 
-/// One handshake; it counts for as long as this lives.
+/// A handshake in progress. Dropping it frees its slot.
 pub struct Handshake {
     of: Rc<Handshakes>,
     host: IpAddr,
@@ -73,7 +73,7 @@ impl Drop for Handshake {
     }
 }
 
-/// What one host can choose freely does not count: of IPv6 addresses the last 64 bits.
+/// The key of a host. It ignores the last 64 bits of an IPv6 address, which a host chooses freely.
 fn host(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => {

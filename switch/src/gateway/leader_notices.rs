@@ -1,27 +1,26 @@
-//! What one gateway has been told about leaders, and what is news to it.
+//! Tracks the leaders that one gateway knows of, and encodes the changes for it.
 //!
-//! Holds the last state that was told instead of notices that wait: a gateway
-//! that does not read costs nothing, and hears the newest state once it does.
+//! It stores the last state sent instead of a queue of notices. A gateway that does not read
+//! therefore costs nothing, and gets the newest state when it reads again.
 
 use protocol::message::{LEADERS_MAX, Leader, Leaders};
 
 use crate::queues::cluster_view::ClusterView;
 
-/// What a gateway knows.
+/// The leaders that were last sent to a gateway.
 #[derive(Default)]
 pub struct LeaderNotices {
-    /// Count of the changes that were looked at.
+    /// The cluster view's change count at the last check.
     changes: Option<u64>,
     /// Per shard, term and site.
     shards: Vec<(u64, u8)>,
 }
 
 impl LeaderNotices {
-    /// Appends a notice of every leader that was not told yet; nothing when there
-    /// is none. Those are then taken for told. Shards that nobody leads are left
-    /// out: the next leader is news soon enough.
+    /// Appends notices for the leaders that were not sent yet, if any, and marks them as sent.
+    /// Shards without a leader are skipped: their next leader is announced soon enough.
     pub fn news(&mut self, cluster_view: &ClusterView, out: &mut Vec<u8>) {
-        // Counted after it is published: what is missed now changes the count.
+        // The count rises after publication, so the next call sees any change missed here.
         let changes = Some(cluster_view.changes());
         if self.changes == changes {
             return;
@@ -74,7 +73,7 @@ mod tests {
         cluster_view.publish_leader(3, 5, 1);
         assert_eq!(news(&cluster_view), [(0, 2, 4), (3, 1, 5)]);
         assert_eq!(news(&cluster_view), [], "told already");
-        // While the gateway did not read, one thing followed the other.
+        // Several changes happen while the gateway does not read.
         cluster_view.publish_leader(0, 5, 0);
         cluster_view.publish_leader(0, 6, 3);
         cluster_view.publish_leader(3, 6, 0);

@@ -1,5 +1,5 @@
-//! The gateway front: accepts connections, judges certificates, reads streams,
-//! writes answers. Decoding and authorisation of one frame is in `request`.
+//! The gateway front: accepts connections, checks certificates, reads streams and writes answers.
+//! `request` decodes and authorises each frame.
 //!
 //! Never executes a request: valid ones go to the open batch,
 //! invalid ones are answered here.
@@ -48,9 +48,9 @@ use crate::queues::overload::Load;
 use crate::queues::requests::Requests;
 use crate::tls::{self, Role};
 
-/// How long a gateway that was told to go may wait for answers, at most.
+/// The longest time that a gateway may wait for answers after it was told to go away.
 pub const GO_AWAY_MAX: Duration = Duration::from_secs(10);
-/// And how long it is given to stop sending.
+/// The time that such a gateway has to stop sending.
 const GO_AWAY_MIN: Duration = Duration::from_secs(2);
 /// Unread answers of one stream before its connection is closed, bytes.
 const UNREAD_MAX: usize = 1 << 20;
@@ -59,34 +59,34 @@ const UNREAD_MAX: usize = 1 << 20;
 pub struct Connection {
     /// Slot and generation.
     pub id: u64,
-    /// Who, for authorisation.
+    /// The gateway's identity and address, for authorisation.
     pub peer: Peer,
     /// Number of the gateway in the configuration.
     pub gateway: u16,
     /// Requests without answer.
     pub in_flight: Cell<u32>,
-    /// The same of all connections of its gateway.
+    /// Requests without answer on all connections of the same gateway.
     pub of_gateway: Rc<Cell<usize>>,
-    /// Most of those.
+    /// The limit for `of_gateway`.
     pub of_gateway_max: usize,
-    /// It is closed or forgotten: what is still read of it counts for nothing.
+    /// The connection is closed or removed. Frames that are still read from it are ignored.
     pub gone: Cell<bool>,
     /// Requests that were taken since the last [`Span`].
     taken: Cell<u64>,
-    /// To be said on the control stream.
+    /// The throttle that waits to be sent on the control stream.
     throttle: Cell<Option<Throttle>>,
     quic: quinn::Connection,
     streams: Streams,
     dirty: Cell<bool>,
-    /// There is something to say on the control stream.
+    /// Wakes the control stream's task when there is something to send.
     control: Notify,
-    /// That is good-bye: since then, monotonic microseconds; 0: not yet.
+    /// When the peer was told to go away, monotonic microseconds; 0: not yet.
     leaving_since_us: Cell<u64>,
     opened_us: u64,
 }
 
 impl Connection {
-    /// Encodes an answer into its stream's buffer. `parts`: what another site put behind it.
+    /// Encodes an answer into its stream's buffer. `parts`: the bytes that another site appended.
     pub fn reply(self: &Rc<Self>, reply: &Reply, parts: &[u8], dirty: &mut Vec<Rc<Connection>>) {
         let waiter = &reply.waiter;
         let Some(stream) = self.streams.get(stream_slot(waiter.stream)) else { return };
@@ -99,8 +99,8 @@ impl Connection {
         self.touch(&stream, dirty);
     }
 
-    /// Encodes an event into its subscriber's buffer, unless the subscription has ended
-    /// meanwhile: it comes again then, to another one. Returns whether it was encoded.
+    /// Encodes an event into its subscriber's buffer, and returns whether it did. If the
+    /// subscription has ended meanwhile, the event is redelivered to another subscriber.
     pub fn event(
         self: &Rc<Self>,
         waiter: &Waiter,
@@ -125,10 +125,10 @@ impl Connection {
         }
     }
 
-    /// Closes the connection when what waits to be written on the stream is too much.
+    /// Closes the connection if the stream's unwritten output exceeds `UNREAD_MAX`.
     fn bound_unread(&self, stream: &Stream) {
         if stream.closed.get() {
-            // The peer wants to hear nothing there.
+            // The stream's write side has ended, so discard its output.
             stream.buffer.take();
         } else if stream.buffer.borrow().len() > UNREAD_MAX {
             self.close(CloseCode::SlowPeer, "answers are not read");
@@ -171,20 +171,20 @@ impl Connection {
         }
     }
 
-    /// Tells the peer who leads which shard, as soon as it reads.
+    /// Sends the peer the shards' leaders, as soon as it reads.
     pub fn tell_leaders(&self) {
         self.control.notify_one();
     }
 }
 
-/// Whether a peer that was told to go so long ago has had its time: a moment in which
-/// to stop sending, and for what is unanswered until the deadline.
+/// Whether the grace period after a go-away has ended. It is `GO_AWAY_MIN` to stop sending, or
+/// `GO_AWAY_MAX` while requests are unanswered.
 fn has_had_its_time(told_us: u64, in_flight: u32) -> bool {
     let of = if in_flight == 0 { GO_AWAY_MIN } else { GO_AWAY_MAX };
     u128::from(told_us) > of.as_micros()
 }
 
-/// Appends the answer's frame. `parts`: what another site put behind it.
+/// Appends the answer's frame. `parts`: the bytes that another site appended to the answer.
 pub fn encode_reply(reply: &Reply, parts: &[u8], out: &mut Vec<u8>) {
     let waiter = &reply.waiter;
     let start = frame::begin(out, waiter.kind | kind::REPLY, waiter.correlation);
@@ -203,29 +203,29 @@ fn encode_event(correlation: u64, event: &Event, moved: Option<Moved>, out: &mut
     frame::end(out, start);
 }
 
-/// What the front works with.
+/// The state of the gateway front.
 pub struct Front {
     /// The configuration.
     pub config: Rc<Config>,
     /// Its connections.
     pub connections: Rc<Connections>,
-    /// What the site takes.
+    /// The site's load, for load shedding.
     pub load: Rc<Load>,
-    /// Whose bytes are taken next.
+    /// Schedules the reading of streams.
     pub turns: Turns,
-    /// How long they wait for that.
+    /// Measures how long requests wait for their turn.
     pub backlog: RefCell<Backlog>,
-    /// Who may speak for a merchant.
+    /// The directory that authorises requests for merchants.
     pub merchants: Rc<Merchants>,
-    /// The way of requests to the worker.
+    /// Passes requests to the worker.
     pub requests: Rc<Requests>,
-    /// The way of everything else.
+    /// Passes all other input to the worker.
     pub inbox: Rc<Inbox>,
-    /// The way to other sites; `None` in a deployment of one, where every shard is led here.
+    /// Forwards requests to other sites. `None` with a single site, which leads every shard.
     pub forward: Option<Rc<Forwarder>>,
-    /// What is known against this site's clocks.
+    /// Detects refusals that this site's clocks cause.
     pub clocks: Rc<Clocks>,
-    /// Who leads which shard.
+    /// The leader of each shard.
     pub cluster_view: Arc<ClusterView>,
     /// Metrics.
     pub metrics: Arc<Metrics>,
@@ -291,7 +291,7 @@ impl Front {
         while let Ok((send, recv)) = quic.accept_bi().await {
             self.open_stream(&connection, send, recv);
         }
-        // What had come with the end is handed out before it: readers may only now begin.
+        // Streams that arrived with the close are accepted before it: their readers may start late.
         self.forget(&connection);
         connection.streams.each(|stream| {
             stream.closed.set(true);
@@ -300,7 +300,7 @@ impl Front {
         connection.go_away();
     }
 
-    /// Nobody waits any more for what the connection had asked for.
+    /// Removes a connection, and drops the waiters of its requests.
     fn forget(&self, connection: &Connection) {
         let unanswered = connection.in_flight.get() > 0;
         self.connections.remove(connection);
@@ -373,7 +373,7 @@ impl Front {
             .ok_or((CloseCode::NotAuthorised, "the gateway is not configured"))?;
         let same =
             self.connections.all().iter().filter(|other| other.gateway == gateway.number).count();
-        // Handshakes that were under way at the same time have all found room.
+        // Check again: concurrent handshakes may all have passed the check at accept time.
         if self.connections.all().len() >= self.config.gateway.connections_max as usize {
             return Err((CloseCode::TooManyConnections, "too many connections"));
         }
@@ -391,12 +391,12 @@ impl Front {
         Ok((peer, gateway.number))
     }
 
-    /// Greets on the control stream, says who leads which shard and when to send less, and at last
-    /// good-bye. A gateway that does not read holds up this task and nothing else.
+    /// Runs the control stream: sends the hello, then leader notices and throttles, and finally the
+    /// go-away. A gateway that does not read blocks only this task.
     async fn run_control(&self, connection: &Connection) {
         let Ok(mut control) = connection.quic.open_uni().await else { return };
-        // Fails only when the stream is gone. Answers may be many, and news of a
-        // leader that died must not wait behind them.
+        // Fails only when the stream is gone. The priority keeps a notice about a dead leader from
+        // waiting behind many answers.
         drop(control.set_priority(1));
         let hello = Hello {
             in_flight_max: self.config.gateway.in_flight_max,
@@ -427,7 +427,7 @@ impl Front {
         }
         let deadline_ms = GO_AWAY_MAX.as_millis() as u32;
         GoAway { code: CloseCode::Draining, deadline_ms }.encode_frame(0, &mut frame);
-        // The peer may be gone already; then there is nobody to tell.
+        // The peer may already be gone, so ignore errors.
         drop(control.write_all(&frame).await);
         connection.quic.closed().await;
     }
@@ -497,7 +497,7 @@ impl Front {
             frames += 1;
             wrote |= request::frame(self, connection, stream, header, body, now);
         })?;
-        // Answers of the worker are bounded where they come in, these here.
+        // The worker's answers are bounded where they arrive. Bound the front's own answers here.
         if wrote {
             connection.bound_unread(stream);
             stream.wake.notify_one();
@@ -510,8 +510,8 @@ impl Front {
         Ok(())
     }
 
-    /// In overload, tells every connection how many unanswered requests to have. One that got less
-    /// than the mean may grow to it: a busy connection cannot starve the others.
+    /// In overload, sends every connection a limit on its unanswered requests. A connection that
+    /// got less than the mean may grow to it, so a busy connection cannot starve the others.
     fn throttle(&self, span: Span) {
         let connections = self.connections.all();
         let taken = connections.iter().map(|connection| connection.taken.get());
@@ -528,18 +528,18 @@ impl Front {
         }
     }
 
-    /// Acknowledgements have no answer that could refuse them: where they come faster than
-    /// the worker takes them, the stream that brings them is not read.
+    /// Applies backpressure. An acknowledgement has no answer that could refuse it, so a stream is
+    /// not read while acknowledgements arrive faster than the worker takes them.
     async fn have_room(&self, connection: &Connection, stream: &Stream) {
         while self.inbox.is_crowded() && !connection.gone.get() {
-            // It is not the peer that keeps us waiting.
+            // The site causes this wait, so it must not count towards the peer's frame time-out.
             stream.partial_since_us.set(0);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 
-    /// A subscription ends with either side of its stream: nobody could acknowledge, or
-    /// hear, what is told on it.
+    /// Ends a subscription when either side of its stream ends: the peer could then no longer
+    /// receive or acknowledge events.
     fn unsubscribe(&self, connection: &Connection, stream: &Stream) {
         if stream.subscribed.replace(false) && !connection.gone.get() {
             self.inbox.push_for_all(Item::Unsubscribe(connection.id, stream.name));

@@ -34,7 +34,7 @@ struct Context<'a> {
     connection: &'a Rc<Connection>,
     stream: &'a Rc<Stream>,
     waiter: Waiter,
-    /// Since it was read.
+    /// The time since the frame was read.
     waited_us: u64,
     /// By the host's clock.
     now: Now,
@@ -61,17 +61,17 @@ impl From<DecodeError> for Refusal {
     }
 }
 
-/// By what a request was authorised.
+/// The result of authorising a request.
 struct Authorised<'a> {
     mch_id: &'a MchId,
-    /// As [`Directory::authorise`](crate::merchants::directory::Directory::authorise) says.
+    /// The result of [`Directory::authorise`](crate::merchants::directory::Directory::authorise).
     authority: u64,
     /// A second signature was verified.
     second: bool,
 }
 
-/// Takes one frame. Returns whether an answer was put into the stream's buffer. What
-/// comes of a connection that is gone is not looked at: its end was told to everybody.
+/// Handles one frame. Returns whether an answer was put into the stream's buffer. Frames of a
+/// connection that is gone are ignored, because its close has already been announced.
 pub fn frame(
     front: &Rc<Front>,
     connection: &Rc<Connection>,
@@ -199,8 +199,8 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// Who carries the request out. `None`: not this site's worker, at least
-    /// not now. In a deployment of one site it always is.
+    /// Decides where the request runs. `None`: not on this site's worker, at least not now. With a
+    /// single site it always runs here.
     fn place(
         &self,
         shard: u16,
@@ -236,7 +236,7 @@ impl Context<'_> {
             return self.error(error.code(), "subscribe");
         }
         if self.stream.closed.get() {
-            // Nobody would hear the events.
+            // The stream could not deliver any events.
             return false;
         }
         if self.front.inbox.is_full() {
@@ -256,8 +256,8 @@ impl Context<'_> {
             Ok(ack) => {
                 // An event's id leads with its payment's transaction shard.
                 let shard = crate::engine::event_shard(ack.event_id);
-                // Only who was told of an event can have taken it over; the engine has the
-                // last word on that.
+                // Only a subscribed stream can acknowledge an event. The engine makes the final
+                // check.
                 if self.stream.subscribed.get()
                     && usize::from(shard) < self.front.cluster_view.shards()
                 {
@@ -301,13 +301,12 @@ impl Context<'_> {
         })
     }
 
-    /// What a refusal by the directory comes to. Only the leader of a merchant's shard has
-    /// the last word: another site, above all one that was away or has just joined, may
-    /// merely not have heard of the merchant yet, or of its newest keys, gateways and
-    /// addresses.
+    /// Turns the directory's refusal into an answer. Only the leader of the merchant's shard
+    /// refuses for good. Another site, especially one that was away or has just joined, may not yet
+    /// know the merchant or its newest keys, gateways and addresses.
     fn verdict(&self, mch_id: &MchId, code: Code) -> Refusal {
         let shard = self.front.requests.shard(mch_id);
-        // A clock that is wrong is wrong everywhere.
+        // A wrong timestamp is wrong at every site.
         if code == Code::StaleTimestamp || self.front.merchants.judges(shard) {
             return code.into();
         }

@@ -1,5 +1,5 @@
-//! The streams of a gateway's connection: their slots, what is to be written on each,
-//! and when a slot may be used again.
+//! The streams of a gateway's connection: their slots, their output buffers, and the rule for
+//! reusing a slot.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -12,8 +12,8 @@ use crate::config::STREAMS_MAX;
 pub struct Stream {
     /// Slot within the connection: answers find their stream by it.
     pub slot: u32,
-    /// Its own among all streams that the connection ever had: events find it by that, which
-    /// come whenever they like.
+    /// Unique among all streams of the connection, past ones included. Events find the stream by
+    /// it, because they can arrive at any time.
     pub name: u32,
     /// Frames to write.
     pub buffer: RefCell<Vec<u8>>,
@@ -25,7 +25,7 @@ pub struct Stream {
     pub closed: Cell<bool>,
     /// Events flow on it.
     pub subscribed: Cell<bool>,
-    /// When what is being taken was read, monotonic microseconds; 0: nothing was.
+    /// When the bytes being processed were read, monotonic microseconds; 0: nothing was read.
     pub read_us: Cell<u64>,
     /// When an unfinished frame began, monotonic microseconds; 0: none.
     pub partial_since_us: Cell<u64>,
@@ -58,9 +58,8 @@ impl Stream {
         if read_us == 0 { 0 } else { now_us.saturating_sub(read_us) }
     }
 
-    /// Takes note of what a read has brought: whether frames were completed, and whether one
-    /// is unfinished. The time of an unfinished frame counts from its own first bytes, not
-    /// from those of one before it.
+    /// Records the result of a read: whether it completed frames, and whether one is unfinished. An
+    /// unfinished frame's time-out runs from its own first bytes, not from an earlier frame's.
     pub fn has_read(&self, completed: bool, unfinished: bool, now_us: u64) {
         if !unfinished {
             self.partial_since_us.set(0);
@@ -170,7 +169,7 @@ mod tests {
         // (read at, completed, unfinished, stalled at 1000 when 500 are allowed)
         for (at, completed, unfinished, stalled) in [
             (100, false, true, true),
-            // More of the same frame: its beginning counts.
+            // More of the same frame: the time-out still runs from its first bytes.
             (900, false, true, true),
             // It ends, and the next has begun with the same read.
             (950, true, true, false),

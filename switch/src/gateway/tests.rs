@@ -1,4 +1,4 @@
-//! The front on loopback, without a worker: what it hands in is looked at in its place.
+//! Tests of the front on loopback, without a worker. They inspect the batches meant for the worker.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -115,7 +115,7 @@ impl Site {
         gateways.iter().map(register).collect()
     }
 
-    /// What was handed to the worker, whose batches are taken off.
+    /// Removes the queued batches and returns the items that the worker would get.
     fn handed_in(&self) -> Vec<Item> {
         let mut items = Vec::new();
         while let Some(mut batch) = self.exchange.pop() {
@@ -463,8 +463,8 @@ fn what_has_waited_too_long_behind_others_is_refused_unread() {
     });
 }
 
-/// What a gateway has sent ahead is taken in many turns of the thread, so that nobody else waits
-/// for all of it.
+/// A gateway's backlog is read over many turns of the thread, so that other streams do not wait for
+/// all of it.
 #[test]
 fn a_stream_has_its_turn_and_then_the_others_have_theirs() {
     const QUERIES: usize = 2_000;
@@ -476,7 +476,7 @@ fn a_stream_has_its_turn_and_then_the_others_have_theirs() {
             send.write_all(&query(number as u64)).await.unwrap();
         }
         send.finish().unwrap();
-        // All of it has arrived, and nobody has read any.
+        // All of it has arrived, and none has been read yet.
         send.stopped().await.unwrap();
         let (peer, gateway) = site.front.judge(&quic, quic.remote_address().ip()).unwrap();
         let register = |id| site.front.connection(id, peer, gateway, &quic);
@@ -490,7 +490,7 @@ fn a_stream_has_its_turn_and_then_the_others_have_theirs() {
     });
 }
 
-/// Nothing refuses an acknowledgement: the streams that bring too many are not read.
+/// An acknowledgement cannot be refused, so a stream that brings too many is not read.
 #[test]
 fn acknowledgements_wait_while_the_worker_does_not_take_them() {
     const ACKS: u64 = 100_000;
@@ -506,7 +506,7 @@ fn acknowledgements_wait_while_the_worker_does_not_take_them() {
             send.finish().unwrap();
         });
         eventually_async("the worker is behind", || site.front.inbox.is_crowded()).await;
-        // What would come all the same has time to.
+        // Leave time for excess items to arrive if backpressure fails.
         tokio::time::sleep(Duration::from_millis(500)).await;
         let (mut next, mut most) = (0, 0);
         eventually_async("all of them come", || {
@@ -529,7 +529,7 @@ fn acknowledgements_wait_while_the_worker_does_not_take_them() {
     });
 }
 
-/// What the front answers itself is bounded as answers of the worker are.
+/// The front's own answers are bounded like those of the worker.
 #[test]
 fn who_reads_no_answers_of_the_front_is_closed() {
     with_site(async |site| {
@@ -556,7 +556,7 @@ fn who_reads_no_answers_of_the_front_is_closed() {
             panic!("closed otherwise, {sent} bytes sent")
         };
         assert_eq!(close.error_code, CloseCode::SlowPeer.wire().into());
-        // Behind the bound comes what one piece of a stream asks for.
+        // The buffer may exceed the bound by the answers to one piece of a stream.
         assert!(highest <= 2 * UNREAD_MAX, "{highest} bytes unread");
         let (mut send, mut recv) = bystander.open_bi().await.unwrap();
         send.write_all(&asked).await.unwrap();

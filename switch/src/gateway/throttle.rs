@@ -1,39 +1,39 @@
 //! Tells gateways to send less when the network thread stays behind.
 //!
-//! A refusal costs that thread up to a fifth of a payment, so refusals alone cannot protect it. And
-//! a gateway with a full window queues where no site sees the age of its requests. So the site says
-//! how many unanswered requests it can use, and the gateway refuses the rest itself.
+//! A refusal costs that thread up to a fifth of a payment, so refusals alone cannot protect it.
+//! Also, a gateway with a full window queues requests where no site sees their age. So the site
+//! announces how many unanswered requests it can use, and the gateway refuses the rest itself.
 //!
-//! The first throttle leaves as long a queue as the site itself would accept. It gets shorter only
-//! while requests wait too long, and the throttle ends when it has grown back.
+//! The first throttle allows as long a queue as the site itself would accept. The queue shrinks
+//! only while requests wait too long, and the throttle ends when it has grown back.
 //!
 //! Pure: time and counts come from outside.
 
 use protocol::message::Throttle;
 
-/// Waits are judged over so long, microseconds.
+/// The span over which waits are averaged, microseconds.
 const SPAN_US: u64 = 100_000;
-/// So many spans with a queue are overload. A busy host is slow for a second or two, and then
+/// This many spans with a queue mean overload. A busy host is slow for a second or two and then
 /// catches up: a throttle would turn that delay into refusals.
 const SPANS: u8 = 50;
-/// A span with a queue counts so often when half as much again comes as usual: it is not the host.
+/// The weight of a span with a queue at over 1.5 times the usual rate: then load is the cause.
 const SURGE: u8 = 10;
-/// The usual rate is that of so long, microseconds.
+/// The usual rate is averaged over this time, microseconds.
 const USUAL_US: u64 = 50 * SPAN_US;
-/// Two more spans renew a throttle before it ends. A site that stands still renews nothing.
+/// A throttle lasts three spans, so two more can renew it. A stalled site renews nothing.
 const DURATION_US: u64 = 3 * SPAN_US;
-/// A mean wait above this part of the callers' wait is a queue.
+/// A mean wait above the longest accepted wait divided by this counts as a queue.
 const QUEUE: u64 = 50;
-/// Above this part it is too long. In overload an answer takes some four times that mean, because
-/// log and channel work in larger batches. The slowest answers take twice as long again.
+/// The divisor for a mean wait that is too long. In overload an answer takes about four times that
+/// mean, because log and channel work in larger batches. The slowest take twice as long again.
 const TOO_LONG: u64 = 12;
-/// A queue below this part makes batches small, which costs throughput.
+/// The divisor for the shortest queue. A shorter one makes batches small, which costs throughput.
 const SHORTEST: u64 = 8;
 
 /// How long requests wait for the network thread.
 #[derive(Debug, Default)]
 pub struct Backlog {
-    /// How long callers wait, microseconds.
+    /// The longest accepted wait (`worker.queue_delay_max_ms`), microseconds.
     wait_us: u64,
     from_us: u64,
     /// Frames since then, and the sum of their waits.
@@ -47,7 +47,7 @@ pub struct Backlog {
     queue_us: u64,
 }
 
-/// A span of an overload, or of what may become one.
+/// A measured span during overload, or during a possible start of one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     length_us: u64,
@@ -56,12 +56,12 @@ pub(super) struct Span {
 }
 
 impl Backlog {
-    /// For callers that wait so long.
+    /// `wait_us` is the longest wait that the site accepts for a request.
     pub fn new(wait_us: u64) -> Self {
         Self { wait_us, queue_us: wait_us * 3 / 4, ..Self::default() }
     }
 
-    /// So many frames were taken after this wait. Returns the span that ended, unless all is calm.
+    /// Records `frames` that waited `waited_us`. Returns the span that ended, unless all is calm.
     pub(super) fn taken(&mut self, frames: u64, waited_us: u64, now_us: u64) -> Option<Span> {
         let length_us = now_us.saturating_sub(self.from_us);
         let ended = (length_us >= SPAN_US).then(|| self.end_span(length_us)).flatten();
@@ -96,9 +96,9 @@ impl Backlog {
 }
 
 impl Span {
-    /// The throttle of a connection that has so many requests in work, and of which so many were
-    /// taken in this span: those in work, and the queue before them (Little's law). A slow payment
-    /// service or a long way to the gateway therefore costs it nothing.
+    /// The throttle for a connection with `in_work` requests in progress and `taken` requests in
+    /// this span. It allows those in progress plus the queue before them (Little's law), so a slow
+    /// payment service or a long round trip to the gateway does not reduce its throughput.
     pub(super) fn throttle(self, in_work: u32, taken: u64, round_trip_us: u64) -> Throttle {
         let queued = (taken * (self.queue_us + round_trip_us)).div_ceil(self.length_us).max(1);
         let in_flight_max = in_work.saturating_add(queued.try_into().unwrap_or(u32::MAX));

@@ -1,8 +1,8 @@
 //! Shares the network thread's turns among the gateways' streams.
 //!
 //! A payment needs seven turns of the thread on its way through the site. So a turn must not grow
-//! with what gateways have sent ahead, on however many streams. What has to wait does so here, in
-//! the order in which it came, where its age is known and refusing it is cheap.
+//! with the gateways' backlog, on however many streams. Excess requests wait here in arrival order,
+//! where their age is known and refusing them is cheap.
 
 use tokio::sync::{Notify, Semaphore};
 
@@ -11,7 +11,7 @@ pub(super) const BYTES_PER_TURN: usize = 64 << 10;
 /// The most that one stream gets before it is the next one's turn.
 const SHARE_MAX: usize = 4 << 10;
 
-/// See the module.
+/// The byte budget of the current turn.
 pub struct Turns {
     bytes: Semaphore,
     begun: Notify,
@@ -24,9 +24,9 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// Waits until a stream may go on, and says with how many of these bytes. Requests that are
-    /// late are only refused, and use nothing of a turn. In overload most of those that waited are
-    /// late: they would leave little for the others.
+    /// Waits for a stream's turn and returns how many of `bytes` it may process. Late requests are
+    /// only refused, so they use none of the budget. In overload most requests that waited are
+    /// late, and they would otherwise leave little for the others.
     pub(super) async fn share(&self, bytes: usize, is_late: impl Fn() -> bool) -> usize {
         if is_late() {
             return bytes;
@@ -48,15 +48,15 @@ impl Turns {
         if let Ok(share) = self.bytes.try_acquire_many(bytes as u32) {
             return share.forget();
         }
-        // It must stand in the queue by the time that `run` looks.
+        // The task must be in the semaphore's queue by the time that `run` checks.
         let queued = tokio::task::unconstrained(self.bytes.acquire_many(bytes as u32));
         if let Ok(share) = queued.await {
             share.forget();
         }
     }
 
-    /// Ends a turn when all other tasks have had theirs. The next one has all bytes again: a rest
-    /// would cut a small batch in two, and each half would cost a write of the log.
+    /// Ends a turn when all other tasks have run. Each turn starts with the full budget: a leftover
+    /// would split a small batch in two, and each half would cost a log write.
     pub(super) async fn run(&self) {
         loop {
             self.begun.notified().await;

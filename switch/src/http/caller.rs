@@ -1,5 +1,5 @@
-//! Who asks, and for whom: a token or a certificate that names its merchants, or the
-//! merchant's own signature, which the switch judges.
+//! Authenticates callers and authorises them for a merchant: by a token or certificate that names
+//! its merchants, or by the merchant's own signature, which the switch verifies.
 
 use super::problem::{Problem, UNAUTHORISED};
 use super::server::Peer;
@@ -13,10 +13,10 @@ use protocol::client::Signer;
 use protocol::code::Code;
 use protocol::id::MchId;
 
-/// Those who may ask without a merchant's signature.
+/// The callers that may send requests without a merchant's signature.
 pub(super) struct Callers(Vec<TokenSection>);
 
-/// What a request carries towards the sites.
+/// The credentials with which a request is sent to the sites.
 pub(super) struct Authority {
     pub(super) signer: Signer,
     /// When the merchant signed, by its clock; `None`: it did not.
@@ -28,8 +28,8 @@ impl Callers {
         Self(tokens)
     }
 
-    /// What the request is signed with towards the sites. A merchant's signature needs no
-    /// token beside it.
+    /// Chooses the credentials with which the request is sent to the sites. A request with a
+    /// merchant's signature needs no token.
     ///
     /// # Errors
     /// [`UNAUTHORISED`], a signature that cannot be read, or that the caller may not speak

@@ -1,4 +1,4 @@
-//! What the front counts, as Prometheus text.
+//! The front's request metrics, as Prometheus text.
 
 use axum::http::StatusCode;
 use std::fmt::Write;

@@ -1,4 +1,4 @@
-//! The types of fields: what JSON may hold, and what of it goes to the wire.
+//! The field types of the JSON API: their allowed values and their conversion to the wire format.
 
 use super::json::{Json, Read, Schema};
 use crate::hex;
@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use std::fmt::Write;
 use std::net::IpAddr;
 
-/// Times before this are seconds that were taken for milliseconds: 1973 in these, 5138 in those.
+/// Smaller times are seconds mistaken for milliseconds. This is 1973 in ms, and 5138 in seconds.
 const MILLIS_MIN: u64 = 100_000_000_000;
 
 type Refused = Cow<'static, str>;
@@ -56,7 +56,7 @@ impl Read for Currency {
     }
 }
 
-/// A table of the wire, whose values JSON names.
+/// An enum of the wire protocol, whose values appear by name in JSON.
 pub(super) trait Table: Copy + 'static {
     const ALL: &'static [Self];
     fn name(self) -> &'static str;
@@ -206,8 +206,8 @@ fn is_signable(byte: u8) -> bool {
     (0x20..0x7f).contains(&byte) && byte != b'&' && byte != b'='
 }
 
-/// Percent-encodes what the wire cannot carry, and the percent sign itself, so that the text
-/// can be told exactly.
+/// Percent-encodes bytes that the wire cannot carry, and the percent sign itself, so that the text
+/// can be decoded exactly.
 fn encode(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -274,7 +274,7 @@ impl Read for Tags {
         let Some(WireTags { count, .. }) = WireTags::build(&pairs, &mut encoded) else {
             return Err(format!("has {} names; at most {TAGS_MAX}", pairs.len()).into());
         };
-        // The count stands in front.
+        // The first byte is the count.
         encoded.remove(0);
         Ok(Self { encoded, count })
     }

@@ -1,4 +1,4 @@
-//! What the requests of a front share: the way to the sites, the callers, the counts.
+//! The state that a front's requests share: the client of the sites, the callers and the counters.
 
 use super::caller::Callers;
 use super::counts::Counts;
@@ -15,11 +15,11 @@ use std::time::Duration;
 pub(super) struct Front {
     pub(super) way: Way,
     pub(super) callers: Callers,
-    /// A request without an answer for this long is told so.
+    /// A request without an answer for this long gets a time-out error.
     pub(super) deadline: Duration,
     pub(super) counts: Counts,
     pub(super) webhooks: Webhooks,
-    /// What it shows to callers and sites.
+    /// The certificates that it presents to callers and sites.
     certificates: Mutex<Vec<Certificate>>,
     stopping: AtomicBool,
 }
@@ -39,7 +39,7 @@ impl Front {
         })
     }
 
-    /// These are shown from now on.
+    /// Records the certificates in use, for the metrics.
     pub(super) fn shows(&self, certificates: Vec<Certificate>) {
         *self.certificates.lock().unwrap_or_else(PoisonError::into_inner) = certificates;
     }

@@ -1,9 +1,8 @@
-//! JSON objects as tables: one list of fields gives a struct, the strict reading of a
-//! request, and the schema of the OpenAPI document.
+//! Declarative JSON objects: one list of fields generates a struct, a strict request parser, and
+//! the schema for the OpenAPI document.
 //!
-//! What could be misread is refused with the name of its field: unknown and repeated
-//! names, numbers in quotes, fractions. What stood in a field is never repeated, because it
-//! may be a payer's token.
+//! Ambiguous input is refused with the name of its field: unknown and repeated names, numbers in
+//! quotes, fractions. Errors never quote a field's value, because it may be a payer's token.
 
 use protocol::code::Code;
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
@@ -23,16 +22,16 @@ pub(super) trait Schema {
 
 /// A type of fields of requests.
 pub(super) trait Read: Schema + Sized {
-    /// What a refusal of the field is called.
+    /// The error code for an invalid value of the field.
     const CODE: Code = Code::InvalidField;
 
-    /// Takes a value over.
+    /// Converts a JSON value.
     ///
     /// # Errors
-    /// What is wrong with it, without its content.
+    /// The reason why the value is invalid, without its content.
     fn read(value: Json) -> Result<Self, Cow<'static, str>>;
 
-    /// What stands for a field that is not there; `None`: it is required.
+    /// The default for an absent field; `None`: the field is required.
     fn absent() -> Option<Self> {
         None
     }
@@ -74,7 +73,7 @@ const TOO_LARGE: &str = "a number of 2^53 or more";
 impl Json {
     pub(super) const WHOLE_MAX: u64 = (1 << 53) - 1;
 
-    /// What it is, for people.
+    /// The name of the value's type, for error messages.
     pub(super) fn kind(&self) -> &'static str {
         match self {
             Self::Text(_) => "a text",
@@ -147,7 +146,7 @@ impl<'de> Deserialize<'de> for Json {
     }
 }
 
-/// The fields of a request that nobody has taken yet.
+/// The fields of a request that have not been taken yet.
 pub(super) struct Fields(Vec<(String, Json)>);
 
 impl Fields {
@@ -183,7 +182,7 @@ impl Fields {
         }
     }
 
-    /// Refuses what is left over.
+    /// Refuses any field that was not taken.
     pub(super) fn end(self, known: &[&str]) -> Result<(), Problem> {
         match self.0.first() {
             None => Ok(()),
@@ -201,7 +200,7 @@ pub(super) trait Body: Sized {
     fn read(fields: Fields) -> Result<Self, Problem>;
 }
 
-/// The schema of an object out of its fields: name, type, what it is, whether it may lack.
+/// Builds an object's schema from its fields: name, type, description, and whether it is optional.
 pub(super) fn object_schema(about: &str, fields: Vec<(&str, Value, String, bool)>) -> Value {
     let required: Vec<_> =
         fields.iter().filter(|(.., optional)| !optional).map(|(name, ..)| *name).collect();

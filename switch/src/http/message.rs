@@ -1,4 +1,4 @@
-//! What a webhook is told of an outcome.
+//! The body of a webhook request.
 
 use super::fields::{Named, lower};
 use super::json::{Schema, object};

@@ -40,15 +40,15 @@ use way::Way;
 const BOUNDS: Bounds = Bounds {
     connections_max: 1_024,
     handshake: Duration::from_secs(5),
-    // Of it, an idle connection may use all.
+    // An idle connection may wait for all of this time.
     head: Duration::from_secs(60),
-    // What is above 16 KiB gets an answer of ours up to here.
+    // Up to this size, a head above 16 KiB gets the front's own error response.
     head_max: 64 << 10,
     age: Duration::MAX,
 };
 /// Longest time for which first callers wait for sites that have just started.
 const HELD_MAX: Duration = Duration::from_secs(10);
-/// Between two looks whether they are ready.
+/// The pause between two checks of the sites' readiness.
 const READY_PAUSE: Duration = Duration::from_millis(5);
 /// How long a stopping front waits for answers of the sites, and then for its callers to
 /// read them.
@@ -63,7 +63,7 @@ pub enum HttpError {
     Listen {
         /// The address.
         address: SocketAddr,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
     /// A certificate or key cannot be used.
@@ -84,7 +84,7 @@ impl HttpError {
     }
 }
 
-/// A front on a thread of its own. Dropped, it ends as soon as what is under way is answered.
+/// A front on its own thread. When dropped, it stops once the requests in flight are answered.
 pub struct HttpServer {
     config: HttpConfig,
     address: SocketAddr,
@@ -98,9 +98,9 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Opens the port, and serves once `is_ready` says that sites are: callers who connect
-    /// before wait, [`HELD_MAX`] at most. Without a certificate that callers believe the port
-    /// closes every connection.
+    /// Opens the port, and serves once `is_ready` reports that the sites are ready. Callers that
+    /// connect earlier wait, for [`HELD_MAX`] at most. Without a certificate that callers would
+    /// accept, the port closes every connection.
     ///
     /// # Errors
     /// [`HttpError`]; no port stays open then.
@@ -119,7 +119,7 @@ impl HttpServer {
         let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let open = || {
-            // Sockets and the client's tasks belong to it.
+            // The sockets and the client's tasks must be registered with this runtime.
             let _entered = handle.enter();
             let port = Port::new(listener, tls.clone(), BOUNDS)?;
             Ok((port, Arc::new(Front::new(&config, Way::open(client)?)?)))
@@ -127,7 +127,7 @@ impl HttpServer {
         let (port, front) = match open() {
             Ok(opened) => opened,
             Err(error) => {
-                // Whoever starts a front may do so on a runtime, which must not wait for another.
+                // The caller may be on a runtime, which must not block on another's shutdown.
                 runtime.shutdown_background();
                 return Err(error);
             }
@@ -164,7 +164,7 @@ impl HttpServer {
         self.front.way.replace(client(&self.config, tls.sites));
     }
 
-    /// Takes nothing new from now on; returns when what is under way is answered.
+    /// Stops taking new requests, and returns when those in flight are answered.
     pub async fn drain(&self) {
         self.stop.send_replace(true);
         // An error means that the thread has ended.
@@ -181,13 +181,13 @@ impl Drop for HttpServer {
     }
 }
 
-/// The gateway client's settings. What a site would refuse is left to the site.
+/// The gateway client's settings. An unfit certificate is used anyway, for the site to refuse.
 fn client(config: &HttpConfig, pem: Shown<[Vec<u8>; 3]>) -> ClientConfig {
     let [ca, cert, key] = pem.settings;
     ClientConfig::new(way::sites(&config.sites), ca, cert, key)
 }
 
-/// Serves until `stop` says so, then answers what is under way.
+/// Serves until `stop` is set, then answers the requests in flight.
 fn serve(
     runtime: &Runtime,
     port: Port,
@@ -252,7 +252,7 @@ fn reload(server: &HttpServer) {
     }
 }
 
-/// All or nothing, as with a site's.
+/// Rereads the certificates. As at a site, one unfit certificate fails the whole reload.
 fn read_again(config: &HttpConfig) -> Result<FrontTls, String> {
     let tls = FrontTls::read(&config.http, &config.gateway).map_err(|error| error.to_string())?;
     let refused = tls.certificates().find(|certificate| certificate.unfit.is_some());

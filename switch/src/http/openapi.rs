@@ -15,7 +15,7 @@ const ABOUT: &str = "Payments, refunds and their outcomes. The merchant's number
      idempotency key: send a request again until it is answered, with the same number and \
      the same content.";
 
-/// What a path does with a method.
+/// One method on one path.
 struct Operation {
     path: &'static str,
     method: &'static str,
@@ -137,7 +137,7 @@ fn parameters(path: &str) -> Value {
 
 fn schemas() -> Value {
     let request = |mut schema: Value| {
-        // What is sent is read strictly; answers may get fields.
+        // Requests are parsed strictly. Answers may gain fields.
         schema["additionalProperties"] = false.into();
         schema
     };
@@ -155,7 +155,7 @@ fn schemas() -> Value {
     })
 }
 
-/// What each status of a refusal may mean.
+/// The possible error codes of each HTTP status.
 fn problems() -> BTreeMap<u16, String> {
     let mut problems = BTreeMap::<_, String>::new();
     for Kind { code, status, title, .. } in Kind::all() {

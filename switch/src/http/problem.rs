@@ -1,7 +1,7 @@
 //! Errors as `application/problem+json` (RFC 9457): what happened, whether money may have
 //! moved, and what the caller does next.
 //!
-//! Every code of the wire has its row in [`judged`]; what only HTTP knows is in [`OWN`].
+//! [`judged`] has a row for every code of the wire protocol. [`OWN`] lists the HTTP-only codes.
 
 use super::json::{Schema, object};
 use super::reply::Payment;
@@ -14,7 +14,7 @@ use protocol::code::Code;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// What the caller does next.
+/// The caller's next step after an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub(super) enum Again {
     /// The same request may be sent again, after `Retry-After`.
@@ -26,7 +26,7 @@ pub(super) enum Again {
     /// The request is wrong or refused for good.
     #[serde(rename = "never")]
     Never,
-    /// A GET tells what became of it.
+    /// The caller sends a GET to learn the request's outcome.
     #[serde(rename = "ask first")]
     AskFirst,
 }
@@ -100,7 +100,7 @@ pub(super) const BODY_TOO_LARGE: Kind =
 pub(super) const HEAD_TOO_LARGE: Kind =
     Kind::own("HEAD_TOO_LARGE", 431, Again::Never, "path and headers are above 16 KiB");
 
-/// What the wire has no code for.
+/// The errors that have no code in the wire protocol.
 pub(super) const OWN: [Kind; 9] = [
     UNAUTHORISED,
     OUTCOME_UNKNOWN,
@@ -196,7 +196,7 @@ object! {
     }
 }
 
-/// What people should know of every case of a code.
+/// The standard detail text of a code, if it has one.
 fn advice(code: Code) -> Option<&'static str> {
     match code {
         Code::OrderNotFound | Code::RefundNotFound => {
@@ -217,7 +217,7 @@ fn advice(code: Code) -> Option<&'static str> {
     }
 }
 
-/// The pause that is named where the sites name none.
+/// The default retry delay, used when the sites give none.
 const RETRY_AFTER_MS: u64 = 1_000;
 
 const UNKNOWN: &str =
@@ -254,7 +254,7 @@ impl Problem {
         self.code == code.name()
     }
 
-    /// Adds what people should know of this case.
+    /// Sets the detail text for this case.
     pub(super) fn because(mut self, detail: impl Into<Box<str>>) -> Self {
         self.detail = Some(detail.into());
         self
@@ -274,7 +274,7 @@ impl Problem {
         self
     }
 
-    /// Of a request that changes nothing, whatever became of it.
+    /// Adjusts the problem for a read-only request, which cannot have moved money.
     pub(super) fn of_reading(mut self) -> Self {
         if self.money == Money::Possibly {
             (self.money, self.detail) = (Money::No, None);
@@ -295,7 +295,7 @@ impl From<ClientError> for Problem {
             ClientError::Invalid(error) => {
                 Self::of(error.code()).field(error.field(), "is not allowed")
             }
-            // Nothing that a request could meet: deadlines are checked at the start.
+            // A request cannot cause the other errors: deadlines are validated at start.
             _ => Self::of(Code::Internal),
         }
     }

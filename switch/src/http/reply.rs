@@ -146,7 +146,7 @@ fn text(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// The answer to what is about a payment.
+/// Converts a site's reply about a payment into an HTTP response.
 pub(super) fn payment(
     (mch_id, out_trade_no): (&MchId, &OutTradeNo),
     reply: &OrderReply,
@@ -166,7 +166,7 @@ pub(super) fn payment(
     Err(problem)
 }
 
-/// What only the switch knows of a field.
+/// The explanation for a field that the switch refused, rather than the front.
 fn refused_by_the_switch(field: &str) -> &'static str {
     match field {
         "time_expire" => {
@@ -178,7 +178,7 @@ fn refused_by_the_switch(field: &str) -> &'static str {
     }
 }
 
-/// The answer to what is about a refund.
+/// Converts a site's reply about a refund into an HTTP response.
 pub(super) fn refund(
     (mch_id, out_trade_no): (&MchId, &OutTradeNo),
     out_refund_no: &OutRefundNo,
@@ -207,7 +207,7 @@ pub(super) fn refund(
     Ok(json(is_final, reply.retry_after_ms, &refund))
 }
 
-/// 200 with what is final; 202 with what is to be asked for again.
+/// Status 200 for a final state; otherwise 202, and the caller asks again.
 fn json(is_final: bool, retry_after_ms: u32, body: &impl Serialize) -> Response {
     // Texts and numbers always serialise.
     let body = serde_json::to_vec(body).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The paths of the front, and what each asks of the sites.
+//! The routes of the front, and the handlers that pass requests to the sites.
 
 use super::caller::Authority;
 use super::fields::{ClientIp, Free, Millis, Named, Signable, Tags};
@@ -107,7 +107,7 @@ pub(super) fn app(front: Arc<Front>) -> Router {
     Router::new().fallback_service(NormalizePath::trim_trailing_slash(routes))
 }
 
-/// Bounds and headers of every answer.
+/// Middleware that limits the head's size, counts requests and sets the common response headers.
 async fn gate(State(front): State<Arc<Front>>, request: Request, next: Next) -> Response {
     let _under_way = front.counts.begin();
     let mut response = if head_bytes(&request) > HEAD_MAX {
@@ -131,7 +131,7 @@ fn head_bytes(request: &Request) -> usize {
     path + headers.map(|(name, value)| name.as_str().len() + value.len() + 4).sum::<usize>()
 }
 
-/// A request about a payment: by whom, about which one, and for how long its asker waits.
+/// A request about a payment: the payment, the caller's credentials, and how long the caller waits.
 struct Asked {
     mch_id: MchId,
     out_trade_no: OutTradeNo,
@@ -172,7 +172,7 @@ impl Asked {
         &self.authority.signer
     }
 
-    /// Adds to a refusal what only this front knows: how far the signer's clock is off.
+    /// Adds the signer's clock offset, which only this front knows, to a stale-timestamp refusal.
     fn told(&self, told: Result<Response, Problem>) -> Result<Response, Problem> {
         told.map_err(|problem| match self.authority.signed_at_ms {
             Some(signed_ms) if problem.is(Code::StaleTimestamp) => {
@@ -241,7 +241,7 @@ fn wait_ms(headers: &HeaderMap) -> u32 {
 async fn read<T: super::json::Body>(headers: &HeaderMap, body: Body) -> Result<T, Problem> {
     let announced =
         headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-    // Before a client that waits for 100 Continue sends it.
+    // Refuse before a client that waits for 100 Continue sends the body.
     if announced.is_some_and(|length: u64| length > BODY_MAX as u64) {
         return Err(BODY_TOO_LARGE.into());
     }

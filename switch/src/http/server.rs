@@ -1,6 +1,5 @@
-//! An HTTP/1.1 port: its connections, TLS, and a bound on everything that a peer can make
-//! it hold. What is served on it is the caller's [`Router`], which finds its [`Peer`] among
-//! the request's extensions.
+//! An HTTP/1.1 listener: its connections, TLS, and limits on every resource that a peer can hold.
+//! It serves the caller's [`Router`], whose handlers find the [`Peer`] in the request's extensions.
 
 use crate::tls::{Identity, IdentityError, identity};
 use axum::Router;
@@ -22,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt;
 
-/// What a port's peers may take.
+/// The resource limits of a port.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     /// Connections at once: one more is closed.
@@ -33,20 +32,20 @@ pub struct Bounds {
     pub head: Duration,
     /// Bytes of a head.
     pub head_max: usize,
-    /// A connection takes no request after it. Who does not read the last answer has as long
-    /// again.
+    /// A connection takes no request after this age. The peer then has the same time again to read
+    /// the last answer.
     pub age: Duration,
 }
 
 /// Pause after a failed accept (out of file descriptors), so as not to spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Who is at a connection's other end.
+/// The client of a connection.
 #[derive(Clone, Debug)]
 pub struct Peer {
     /// Its address.
     pub address: SocketAddr,
-    /// Whom its certificate names; `None`: it showed none.
+    /// The identity in its certificate; `None`: it presented none.
     pub identity: Option<Result<Identity, IdentityError>>,
 }
 
@@ -82,7 +81,7 @@ impl Port {
     /// Takes a bound socket over; with `tls` it speaks HTTPS. Needs a runtime.
     ///
     /// # Errors
-    /// As the system says.
+    /// The system's error.
     pub fn new(
         listener: std::net::TcpListener,
         tls: Option<ServerTls>,
@@ -98,7 +97,7 @@ impl Port {
         loop {
             let accepted = tokio::select! {
                 accepted = self.accept(&slots) => accepted,
-                // An error means that whoever could say so is gone.
+                // An error means that the sender is gone: stop as well.
                 _ = stop.wait_for(|stop| *stop) => break,
             };
             let (stream, address, slot) = accepted;

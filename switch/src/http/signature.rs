@@ -22,8 +22,8 @@ pub(super) struct Signed {
 /// Reads the signatures of a request; `None`: it has none.
 ///
 /// # Errors
-/// They cannot be read, or are none: towards the sites key 0 means unsigned, and this front
-/// is trusted with what is unsigned.
+/// The signatures are malformed or name key 0. To the sites key 0 means unsigned, and they trust
+/// this front's unsigned requests.
 pub(super) fn read(headers: &HeaderMap) -> Result<Option<Signed>, Problem> {
     let first = pairs(headers, FIRST, ["key_id", "timestamp", "nonce", "signature"])?;
     let second = pairs(headers, SECOND, ["key_id", "signature"])?;

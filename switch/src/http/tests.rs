@@ -8,7 +8,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// What `init` writes for one site.
+/// The front's configuration that `init` writes for one site.
 fn config() -> (tempfile::TempDir, HttpConfig) {
     let dir = tempfile::tempdir().unwrap();
     let options = InitOptions {

@@ -1,5 +1,5 @@
-//! The way to the sites: a gateway's client, replaced when certificates are read again or a
-//! site's name leads elsewhere. Requests that are under way end over the one before.
+//! The front's gateway client of the sites. It is replaced when certificates are reloaded or a
+//! site's name resolves to a new address. Requests in flight finish on the old client.
 
 use super::problem::{NO_SITE, Problem};
 use crate::config::Address;
@@ -16,11 +16,11 @@ use tracing::warn;
 const REACH_MAX: Duration = Duration::from_secs(5);
 /// How often names are looked up.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(10);
-/// Where a name leads that is not looked up yet: nothing is sent there.
+/// The placeholder for a name that is not resolved yet. Nothing is sent to it.
 const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
-/// The sites as the client takes them. Looking names up is left to [`Way::follow`]: whoever
-/// reads certificates again must not wait for it.
+/// The sites in the client's form. [`Way::follow`] resolves their names later, so that a
+/// certificate reload does not wait for DNS.
 pub(super) fn sites(sites: &[GatewaySite]) -> Vec<Site> {
     let site = |site: &GatewaySite| Site {
         address: match site.address {
@@ -52,7 +52,7 @@ impl Way {
     /// The client, once it reaches a site: one may just be starting.
     pub(super) async fn client(&self) -> Result<Client, Problem> {
         let client = self.client_now();
-        // The error says why; it is nothing that callers could mend.
+        // Drop the cause: callers could do nothing about it.
         client.greeted(REACH_MAX).await.map_err(|_| NO_SITE)?;
         Ok(client)
     }
@@ -74,13 +74,13 @@ impl Way {
         self.client_now().sites().iter().filter(|site| site.is_ok()).count()
     }
 
-    /// Follows sites whose names lead elsewhere; returns when none has a name.
+    /// Re-resolves the sites' names periodically. Returns at once if all have IP addresses.
     pub(super) async fn follow(&self, sites: &[GatewaySite]) {
         while sites.iter().any(|site| matches!(site.address, Address::Name { .. })) {
             let mut config = self.lock().0.clone();
             let mut has_moved = false;
             for (site, known) in sites.iter().zip(&mut config.sites) {
-                // What is not found stays where it was.
+                // If the lookup fails, keep the old address.
                 let Ok(found) = look_up(&site.address).await else { continue };
                 if let Some(first) = found.first().filter(|_| !found.contains(&known.address)) {
                     (known.address, has_moved) = (*first, true);

@@ -1,7 +1,7 @@
 //! Outcome events, sent to the merchants' webhooks as Standard Webhooks defines it.
 //!
-//! The switch's outbox is their only store: an event that a webhook takes with a 2xx is
-//! acknowledged, and any other comes again, with growing pauses. Nothing is kept here.
+//! The switch's outbox is the only store of events. An event is acknowledged when a webhook answers
+//! with a 2xx. Otherwise it is redelivered, with growing pauses.
 
 use super::front::Front;
 use super::message::Message;
@@ -32,13 +32,13 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-/// Requests under way to one webhook, and events that wait for their turn: a slow one holds
-/// up no other. What finds no room comes again.
+/// Limits per webhook on requests in flight and on waiting events, so that a slow webhook holds up
+/// no other. An event that finds no room is redelivered later.
 const REQUESTS_MAX: usize = 64;
 const WAITING_MAX: usize = 4_096;
 /// How long a webhook may take. The sites repeat an event later than that.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// An answer's body is read so far, and for so long, to use the connection again.
+/// Limits for reading an answer's body, which is read only so that the connection can be reused.
 const BODY_MAX: usize = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 const SUBSCRIBE_MAX: Duration = Duration::from_secs(60);
@@ -62,7 +62,7 @@ struct Webhook {
     turns: Semaphore,
     taken: AtomicU64,
     not_taken: AtomicU64,
-    /// Whether the last answer was none that counts: its change is told once.
+    /// Whether the last delivery failed. Only changes are logged.
     is_failing: AtomicBool,
 }
 
@@ -131,7 +131,7 @@ pub(super) async fn run(front: Arc<Front>) {
     loop {
         let client = front.way.client_now();
         let subscribed = client.subscribe(SUBSCRIBE_MAX).await;
-        // Whoever holds it would keep one alive that has been replaced.
+        // Holding the client would keep it alive after it has been replaced.
         drop(client);
         match subscribed {
             Ok(events) => pass_on(&front.webhooks, events).await,
@@ -149,10 +149,10 @@ async fn pass_on(webhooks: &Webhooks, mut events: Subscription) {
         tokio::select! {
             event = events.next() => match event {
                 Ok(event) => {
-                    // One of another front's merchants stays with the switch.
+                    // An event of another front's merchant stays in the switch's outbox.
                     let Some(webhook) = webhooks.of(&event.mch_id) else { continue };
                     let Ok(room) = Arc::clone(&webhook.room).try_acquire_owned() else { continue };
-                    // A repetition of what is still being sent adds nothing.
+                    // Skip a redelivery of an event that is still being sent.
                     if under_way.insert(event.event_id) {
                         let (webhook, http) = (Arc::clone(webhook), webhooks.http.clone());
                         sending.spawn(async move {
@@ -169,7 +169,7 @@ async fn pass_on(webhooks: &Webhooks, mut events: Subscription) {
             Some(Ok((event_id, is_taken))) = sending.join_next() => {
                 under_way.remove(&event_id);
                 if is_taken {
-                    // Not acknowledged it comes again, which receivers notice by its id.
+                    // If this fails, the event is redelivered, and receivers deduplicate by its id.
                     let _ = events.acknowledge(event_id).await;
                 }
             }
@@ -198,7 +198,7 @@ impl Webhook {
         let _turn = self.turns.acquire().await;
         let asking = async {
             let answer = http.request(self.request(event)).await.map_err(|error| {
-                // hyper's own words are general: what failed stands behind them.
+                // hyper's own message is generic. Its source names the actual failure.
                 let cause = std::error::Error::source(&error);
                 cause.map_or_else(|| error.to_string(), ToString::to_string)
             })?;
