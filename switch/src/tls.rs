@@ -1,5 +1,4 @@
-//! TLS and QUIC settings: who may speak, with which ciphers, over which
-//! transport parameters.
+//! TLS and QUIC settings: peer authentication, cipher suites and transport parameters.
 //!
 //! TLS 1.3 only, the aws-lc-rs provider named explicitly, client certificates
 //! always demanded, no tickets and no early data (a resumed session would
@@ -52,11 +51,11 @@ pub enum TlsError {
     /// A PEM file cannot be read or holds nothing of the kind.
     #[error("cannot read {what} from {}: {source}", path.display())]
     Pem {
-        /// What was looked for.
+        /// The kind of item that was expected.
         what: &'static str,
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: rustls::pki_types::pem::Error,
     },
     /// The file holds no certificate.
@@ -73,7 +72,7 @@ pub enum TlsError {
     Authority {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: rustls::Error,
     },
     /// The key is another certificate's.
@@ -87,7 +86,7 @@ pub enum TlsError {
     Certificate {
         /// The certificate's file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: rustls::Error,
     },
     /// A server's certificate that its clients would refuse.
@@ -109,7 +108,7 @@ pub enum TlsError {
     Verifier {
         /// The authorities' file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: rustls::server::VerifierBuilderError,
     },
     /// The settings would accept early data.
@@ -123,7 +122,7 @@ pub enum TlsError {
     EndpointKeys {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
     /// The endpoint's persistent keys are damaged.

@@ -18,10 +18,10 @@ pub(super) const DEVICE: &str = "/dev/cpu_dma_latency";
 const PERIOD_MS: u64 = 250;
 /// After so many periods below the rate the cores may sleep.
 const QUIET_PERIODS: u32 = 8;
-/// What a payment takes in the log, about. Other sites' payments show only there.
+/// The approximate log bytes of one payment. Other sites' payments show only in the log.
 const PAYMENT_BYTES: u64 = 175;
-/// A write of the log counts as so many requests: few clients that wait for each answer make few
-/// requests, and each of theirs wakes every thread on its way.
+/// A log write counts as this many requests. A few clients that wait for each answer send few
+/// requests, but each of those wakes every thread on its way.
 const WRITE_REQUESTS: u64 = 8;
 
 /// Holds the device while there are `from_rate` requests a second. Ends if it cannot.

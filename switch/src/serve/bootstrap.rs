@@ -1,6 +1,5 @@
-//! Merchants that the configuration brings along: proposed once the shards
-//! lead, kept only where a shard does not know the merchant yet. Later changes
-//! go through the admin interface.
+//! Loads the configured merchants into the log. They are proposed once the shards have leaders, and
+//! recorded only if a shard does not know the merchant yet. Later changes go through the admin API.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -21,14 +20,14 @@ use crate::queues::exchange::Item;
 use crate::queues::inbox::Inbox;
 use crate::secret::Kek;
 
-/// Merchants proposed at once, of all shards: what a payment waits for behind them stays
-/// below a millisecond.
+/// The merchants proposed at once, over all shards. A payment waits less than a millisecond behind
+/// them.
 const CHUNK: usize = 256;
 
 /// Merchants of a shard that are looked up in one go.
 const LOOKS: usize = 4096;
 
-/// Pause before looking again for what other sites have proposed.
+/// The pause before checking again for merchants that other sites have proposed.
 const ELSEWHERE: Duration = Duration::from_millis(5);
 
 /// Pause before refused merchants are proposed again: a higher format level may help.
@@ -42,7 +41,7 @@ pub struct Bootstrap {
 /// Reads the merchants file, if one is configured.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The problems of the file.
 pub fn load(config: &Config, kek: &Kek) -> Result<Bootstrap, String> {
     let merchants = match &config.bootstrap.merchants {
         Some(path) => merchants::load(path, kek).map_err(|error| error.to_string())?,
@@ -71,7 +70,7 @@ impl Bootstrap {
     }
 }
 
-/// How merchants get into the log.
+/// The handles needed to propose merchants.
 struct Way {
     inbox: Rc<Inbox>,
     known: Rc<Merchants>,
@@ -162,7 +161,7 @@ impl Open {
     }
 }
 
-/// Forgets those at the end that this site has heard of.
+/// Drops the merchants at the end of the list that this site already knows.
 fn drop_known(merchants: &mut Vec<Merchant>, directory: &Directory) {
     let looked_at = merchants.iter().rev().take(LOOKS);
     let known = looked_at.take_while(|m| directory.authority(&m.mch_id).is_some()).count();

@@ -1,5 +1,5 @@
-//! The certificates that this site shows, as operators see them: when they end, and what stays
-//! shut for want of one that would be believed.
+//! The certificates that this site presents, as operators see them: when they expire, and which
+//! ports and links stay closed for lack of a valid one.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -9,18 +9,18 @@ use crate::admin::api::CertificateStatus;
 use crate::metrics::CertificateEnds;
 use crate::tls::{Audience, Certificate};
 
-/// See the module. Empty until the node has read them.
+/// The site's current certificates. Empty until the node has read them.
 #[derive(Default)]
 pub struct Certificates(Mutex<Vec<Certificate>>);
 
 impl Certificates {
-    /// These are shown from now on, or refused.
+    /// Replaces the list, which includes refused certificates.
     pub fn replace(&self, certificates: Vec<Certificate>) {
         *self.lock() = certificates;
     }
 
-    /// One of `fresh` that would be refused where a good one is shown. What is shut already, or
-    /// has ended under the running site, loses nothing and holds up no other.
+    /// Finds a certificate of `fresh` that is unfit and would replace a good one. Where the current
+    /// one is already refused or has expired, nothing is lost, so the reload may go on.
     pub fn loses(&self, fresh: &[Certificate]) -> Option<Certificate> {
         let (shown, now) = (self.lock(), now());
         let is_good =
@@ -28,7 +28,7 @@ impl Certificates {
         fresh.iter().find(|of| !of.is_fit(now) && is_good(of)).cloned()
     }
 
-    /// What is shut.
+    /// The unfit certificates, whose ports or links stay closed.
     pub fn refused(&self) -> Vec<Certificate> {
         self.lock().iter().filter(|certificate| certificate.unfit.is_some()).cloned().collect()
     }
@@ -68,7 +68,7 @@ impl Certificates {
     }
 }
 
-/// The clock by which handshakes judge, Unix seconds.
+/// The clock that handshakes use to check validity, Unix seconds.
 fn now() -> i64 {
     UnixTime::now().as_secs() as i64
 }

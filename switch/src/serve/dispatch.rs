@@ -1,5 +1,5 @@
-//! Hands out what the worker and other sites bring to the network thread: requests to payment
-//! services, answers and events to gateways, news to merchants' directory and operators.
+//! Dispatches the output of the worker and of other sites on the network thread: requests to
+//! payment services, answers and events to gateways, updates to the directory and operators.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,27 +17,27 @@ use crate::link::links::Links;
 use crate::merchants::Merchants;
 use crate::queues::exchange::{Exchange, OutBatch};
 
-/// Between two looks at requests that wait for a lease.
+/// The pause between two checks of requests that wait for a lease.
 const GATE_PAUSE: Duration = Duration::from_millis(5);
 
-/// See the module.
+/// The network thread's task that routes output to its receivers.
 pub struct Dispatcher {
     /// The queues to the worker.
     pub exchange: Arc<Exchange>,
-    /// Whom answers go to.
+    /// The gateways' connections, which get the answers.
     pub connections: Rc<Connections>,
-    /// What requests to payment services go over.
+    /// The links that carry requests to payment services.
     pub links: Rc<Links>,
-    /// Who may speak for a merchant.
+    /// The directory that authorises requests for merchants.
     pub merchants: Rc<Merchants>,
-    /// The way to other sites; `None` in a deployment of one.
+    /// Forwards requests to other sites; `None` with a single site.
     pub forward: Option<Rc<Forwarder>>,
     /// Passes command results and changed merchants to the admin API.
     pub control: Arc<NodeControl>,
 }
 
 impl Dispatcher {
-    /// Goes on until the process ends; `wake` tells that something was brought.
+    /// Runs until the process ends. `wake` signals new output.
     pub async fn run(self, wake: Arc<Notify>) {
         loop {
             let mut taken = false;
@@ -58,7 +58,7 @@ impl Dispatcher {
                     wake.notified().await;
                     continue;
                 }
-                // A timer only wakes us: what is found then counts.
+                // The timer only wakes the task. The state found afterwards decides.
                 drop(tokio::time::timeout(GATE_PAUSE, wake.notified()).await);
             }
             self.links.settle();
@@ -68,7 +68,7 @@ impl Dispatcher {
         }
     }
 
-    /// With a wrong key-encryption key it is all of them: that is one message.
+    /// Updates the directory. A wrong key-encryption key fails all merchants, so it logs one line.
     fn put(&self, merchants: &[Merchant]) {
         let mut directory = self.merchants.directory.borrow_mut();
         let mut left_out = merchants.iter().filter(|merchant| directory.put(merchant) > 0);

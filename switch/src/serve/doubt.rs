@@ -1,4 +1,4 @@
-//! What is in doubt or in front of an operator, and why it waits.
+//! Lists the payments and refunds that are in doubt or wait for an operator, with the reasons.
 
 use protocol::code::{Reason, RefundState};
 use protocol::id::ShortText;
@@ -8,7 +8,7 @@ use crate::clock;
 use crate::engine::order::{AttemptState, Class};
 use crate::engine::{AttemptView, DoubtView, Engine, RefundView};
 
-/// What is in doubt or in front of an operator, oldest payment first.
+/// The payments and refunds that are in doubt or wait for an operator, oldest payment first.
 pub fn in_doubt(engine: &Engine, limit: usize) -> Vec<InDoubt> {
     let now = clock::now();
     let item = |doubt: DoubtView| {
@@ -78,7 +78,7 @@ fn asked(doubt: &DoubtView) -> &'static str {
     if doubt.channel_is_up { "; the channel is being asked" } else { "; the channel is down" }
 }
 
-/// The last word about a charge.
+/// The latest statement about a charge, by the channel or by operators.
 pub fn said_of_charge(attempt: &AttemptView) -> Option<Said> {
     said((attempt.class, attempt.reason), attempt.charged, &attempt.channel_ref)
 }
@@ -87,7 +87,7 @@ fn said_of_refund(refund: &RefundView) -> Option<Said> {
     said((refund.class, refund.reason), 0, &refund.channel_ref)
 }
 
-/// `None` while nothing was said that counted.
+/// `None` until there is a statement that counts.
 fn said((class, reason): (Class, Reason), moved: i64, channel_ref: &ShortText) -> Option<Said> {
     let statement = if reason == Reason::Operator { "OPERATORS" } else { class.name() };
     let silent = class == Class::Silent || class == Class::BudgetSpent && moved == 0;

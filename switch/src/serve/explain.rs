@@ -1,5 +1,5 @@
-//! The time line of a merchant's number: its state from the engine, its records from the log.
-//! And the events that were given up.
+//! Builds the time line of a merchant's number: its state from the engine and its records from the
+//! log. Also lists the events whose delivery was given up.
 
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, RangeInclusive};
@@ -17,17 +17,17 @@ use crate::clock;
 use crate::engine::record::{Record, Records, Stamped};
 use crate::engine::{Engine, OrderView};
 
-/// Log of at most so many segments is read as a whole.
+/// A log of at most this many segments is read in full.
 const WHOLE_MAX: usize = 16;
-/// Of a longer one, what was written so long before and after each of the payment's own
-/// times, milliseconds: sites' clocks may differ, and events are told after the end.
+/// In a longer log, the window read before and after each of the payment's own timestamps,
+/// milliseconds. Sites' clocks may differ, and events are delivered after the payment ends.
 const AROUND_MS: (u64, u64) = (1_000, 10_000);
 
-/// What a merchant's number stands for.
+/// The subject that a merchant's number refers to.
 pub enum Subject {
     /// A payment.
     Payment(Box<OrderView>),
-    /// None that the engine holds.
+    /// A number for which the engine holds no payment.
     Number {
         /// Merchant.
         mch_id: MchId,
@@ -40,7 +40,7 @@ pub enum Subject {
 }
 
 impl Subject {
-    /// As the engine holds it.
+    /// Looks the number up in the engine.
     pub fn find(engine: &Engine, mch_id: &MchId, out_trade_no: &OutTradeNo) -> Self {
         match engine.order_view(mch_id, out_trade_no) {
             Some(payment) => Self::Payment(Box::new(payment)),
@@ -91,7 +91,7 @@ fn places(log: &mut WholeLog, subject: &Subject) -> Result<Option<BTreeSet<u64>>
     if segments.len() <= WHOLE_MAX {
         return Ok(None);
     }
-    // What is open goes on in the newest segments; a number alone may have been cancelled there.
+    // The newest segments may hold records of an open payment, or the cancel of a bare number.
     let newest = segments.iter().copied().filter(|segment| *segment >= begins);
     let Subject::Payment(payment) = subject else { return Ok(Some(newest.collect())) };
     let mut ends = vec![payment.finished_at_ms];
@@ -110,11 +110,10 @@ fn places(log: &mut WholeLog, subject: &Subject) -> Result<Option<BTreeSet<u64>>
     Ok(Some(places))
 }
 
-/// Reads the log for everything that was written about a merchant's number; `None`: nothing
-/// ever was.
+/// Reads the log for every record about a merchant's number. `None`: no record of it was found.
 ///
 /// # Errors
-/// What is wrong with the log, for people.
+/// The log's error, as text for people.
 pub fn time_line(log_dir: &Path, shard: u16, subject: &Subject) -> Result<Option<Explain>, String> {
     let mut records: Vec<ExplainRecord> = Vec::new();
     let (mut starts_with_it, mut last_shut_ms) = (false, None);
@@ -149,7 +148,7 @@ pub fn time_line(log_dir: &Path, shard: u16, subject: &Subject) -> Result<Option
     let excerpt = read().map_err(|error| error.to_string())?;
     let explain = Explain {
         shard,
-        // Its segments were given up: the state is out of a checkpoint.
+        // The first records' segments were deleted, so the state comes from a checkpoint.
         beginning_gone: !starts_with_it,
         excerpt,
         records,
@@ -161,7 +160,7 @@ pub fn time_line(log_dir: &Path, shard: u16, subject: &Subject) -> Result<Option
             shut_until_ms.or(last_shut_ms).map(|until_ms| Explain {
                 mch_id: mch_id.to_string(),
                 out_trade_no: out_trade_no.to_string(),
-                // As gateways are told.
+                // The same values that gateways get.
                 transaction_id: "0".into(),
                 state: OrderState::Closed.name().into(),
                 reason: Reason::Cancelled.name().into(),

@@ -1,4 +1,4 @@
-//! What a site's log says, read without starting the site.
+//! Reads channels and merchants from a site's log without starting the site.
 
 use crate::admin::api::KnownChannel;
 use crate::config::Config;
@@ -14,7 +14,7 @@ pub fn has_log(config: &Config) -> bool {
     config.worker_log().dir.is_dir()
 }
 
-/// What the log of a site says that does not run.
+/// The contents of a stopped site's log.
 #[derive(Default)]
 pub struct FromLog {
     /// The channels that it knows.
@@ -23,7 +23,7 @@ pub struct FromLog {
     pub merchants: Vec<Merchant>,
 }
 
-/// Why a log says nothing.
+/// Why a log was not read.
 #[derive(Debug, thiserror::Error)]
 pub enum NotRead {
     /// A start would be refused: configuration or program are not those which the log needs.
@@ -34,7 +34,7 @@ pub enum NotRead {
     Unreadable(String),
 }
 
-/// What [`replay`] finds.
+/// The channels and merchants that [`replay`] finds.
 ///
 /// # Errors
 /// [`NotRead`].
@@ -46,8 +46,8 @@ pub fn read_log(config: &Config) -> Result<FromLog, NotRead> {
     })
 }
 
-/// Reads the log of a site that does not run as a start would, which takes as much memory,
-/// and judges the configuration by it. Writes nothing.
+/// Replays the log of a stopped site as a start would, with the same memory use, and checks the
+/// configuration against it. Writes nothing.
 ///
 /// # Errors
 /// [`NotRead`].
@@ -89,7 +89,7 @@ pub fn with_configured(mut known: Vec<KnownChannel>, metrics: &Metrics) -> Vec<K
     known
 }
 
-/// What several shards know, by number.
+/// Merges the channel lists of several shards by channel number.
 pub fn merge(shards: impl IntoIterator<Item = Vec<ChannelUse>>) -> Vec<KnownChannel> {
     let mut all: Vec<KnownChannel> = Vec::new();
     for ChannelUse { channel, name, open } in shards.into_iter().flatten() {
@@ -102,7 +102,7 @@ pub fn merge(shards: impl IntoIterator<Item = Vec<ChannelUse>>) -> Vec<KnownChan
     all
 }
 
-/// Where a number stands, added when it is new.
+/// The index of a channel in `known`. Inserts the channel if it is new.
 fn place(known: &mut Vec<KnownChannel>, channel: u16) -> usize {
     known.binary_search_by_key(&channel, |of| of.channel).unwrap_or_else(|at| {
         known.insert(at, KnownChannel { channel, ..KnownChannel::default() });

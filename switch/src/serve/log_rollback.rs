@@ -1,9 +1,9 @@
-//! A site whose log lacks what it had confirmed stays out, also over restarts.
+//! Keeps a site out of the cluster, even across restarts, if its log has lost acknowledged blocks.
 //!
-//! Only the leader that was told of the lost blocks can find that out, and only in the term
-//! in which it was told (`replica`): the next leader knows nothing of it. So the site
-//! writes down that it was found out, and does not start any more with this `data_dir`.
-//! The file's presence counts, whatever it says. Tested below, and with real processes.
+//! Only the leader that got the acknowledgements can detect the loss, and only in the same term
+//! (`replica`): the next leader knows nothing of them. So the site records the finding in a marker
+//! file, and refuses to start again with this `data_dir`. Only the file's presence counts, not its
+//! content. Tested below, and with real processes.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -15,10 +15,10 @@ use crate::failure::{ServeError, environment};
 /// In the site's `data_dir`.
 const FILE: &str = "forgotten";
 
-/// Refuses a start where it was found out before.
+/// Refuses a start if the marker file exists.
 ///
 /// # Errors
-/// [`ServeError::Damaged`], or that it cannot be told.
+/// [`ServeError::Damaged`], or an error from checking for the file.
 pub(super) fn refuse(data_dir: &Path, site: u16) -> Result<(), ServeError> {
     let path = data_dir.join(FILE);
     match fs::symlink_metadata(&path) {
@@ -34,7 +34,7 @@ pub(super) fn refuse(data_dir: &Path, site: u16) -> Result<(), ServeError> {
     }
 }
 
-/// Writes down durably what was found, and says it.
+/// Writes the marker file durably, and returns the error to report.
 pub(super) fn found(data_dir: &Path, error: &WorkerError) -> ServeError {
     match mark(data_dir, &error.to_string()) {
         Ok(()) => ServeError::Damaged(error.to_string()),

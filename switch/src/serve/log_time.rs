@@ -1,4 +1,4 @@
-//! Where in a log a time lies: records have stamps, segments have none.
+//! Finds the segments for a time in the log. Only records have timestamps, segments have none.
 
 use std::ops::{ControlFlow, RangeInclusive};
 
@@ -22,7 +22,7 @@ pub fn stamp_from(log: &mut WholeLog, segment: u64) -> Result<Option<u64>, Verif
     Ok(stamp)
 }
 
-/// The places in `segments` of what was written between two times.
+/// The indices in `segments` of the segments that were written between two times.
 pub(super) fn places_of(
     log: &mut WholeLog,
     segments: &[u64],

@@ -20,19 +20,19 @@ use crate::queues::overload::{Load, LoadSettings};
 use crate::queues::peer_inbox::PeerInbox;
 use crate::queues::requests::Requests;
 
-/// See the module. All of it lives on one thread.
+/// The network thread's components. All of them live on one thread.
 pub struct Net {
-    /// The gateway front, with what it works with.
+    /// The gateway front and its state.
     pub front: Rc<Front>,
     /// The links to payment services.
     pub links: Rc<Links>,
-    /// What operators ask.
+    /// The interface for operators' requests.
     pub control: Arc<NodeControl>,
 }
 
 impl Net {
-    /// `peer_inbox`: what comes from other sites; `None` in a deployment of one. `links` makes the
-    /// links to payment services, which tell the worker through the inbox.
+    /// `peer_inbox` holds input from other sites, and is `None` with a single site. `links` creates
+    /// the links to payment services, which report to the worker through the inbox.
     ///
     /// # Errors
     /// Those of `links`.
@@ -91,7 +91,7 @@ impl Net {
         Ok(Self { front: Rc::new(front), links, control: Arc::clone(control) })
     }
 
-    /// Starts the tasks that move whole batches; `wake` tells that something was brought.
+    /// Starts the tasks that move whole batches. `wake` signals new output to dispatch.
     pub fn start(&self, wake: Arc<tokio::sync::Notify>) {
         let front = &self.front;
         tokio::task::spawn_local(Rc::clone(&front.inbox).run());

@@ -1,4 +1,4 @@
-//! Notices of payment services, where the site hears them.
+//! Connects the server for payment services' notices to the running site.
 
 use std::rc::Rc;
 use std::sync::Arc;

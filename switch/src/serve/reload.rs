@@ -1,11 +1,10 @@
 //! Certificates, keys and authorities read again while the node runs, at
 //! SIGHUP.
 //!
-//! All or nothing: everything is read and judged first, and only then replaced. A certificate
-//! that nobody would believe is refused as long as a good one is shown in its place.
-//! New connections see the new ones; connections that stand live on. The
-//! configuration itself is not read again. Tested by the system tests with a
-//! whole new authority.
+//! A reload is all or nothing: everything is read and validated before anything is replaced. An
+//! unfit certificate is refused if it would replace a good one. New connections use the new
+//! certificates, and existing connections continue. The configuration itself is not read again.
+//! Tested by the system tests with a whole new authority.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -27,7 +26,7 @@ use crate::notices::NoticeServer;
 use crate::signals::Signals;
 use crate::tls::{EndpointKeys, Shown, SiteTls};
 
-/// What has settings to replace.
+/// The components whose TLS settings a reload replaces.
 pub struct Reload {
     /// Where the files are.
     pub config: Rc<Config>,
@@ -47,7 +46,7 @@ pub struct Reload {
     pub peers: Option<Arc<Peers>>,
     /// The HTTP front, if there is one.
     pub http: Option<Rc<HttpServer>>,
-    /// What hears notices of payment services, if anything does.
+    /// The server for payment services' notices, if there is one.
     pub notices: Option<Rc<NoticeServer>>,
 }
 
@@ -127,7 +126,7 @@ fn keys_of(channel: &ChannelSection) -> Option<Result<Box<dyn Http>, String>> {
     Some(service::load(channel, product).map_err(|error| error.to_string()))
 }
 
-/// Tells what stays shut for want of a certificate that would be believed.
+/// Logs each port or link that stays closed for lack of a valid certificate.
 pub fn say_refused(certificates: &Certificates) {
     for certificate in certificates.refused() {
         error!("shut: {certificate}; replace it and send SIGHUP");

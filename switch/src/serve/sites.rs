@@ -1,4 +1,4 @@
-//! The sites as operators see them: who serves, who is drained, who is away.
+//! The state of each site as operators see it, such as serving, drained or away.
 
 use crate::admin::api::{SiteState, SiteStatus};
 use crate::queues::cluster_view::ClusterView;

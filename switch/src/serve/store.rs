@@ -19,7 +19,7 @@ use crate::worker::Recovering;
 
 /// From the end of one scrub to the next.
 const SCRUB_PAUSE: Duration = Duration::from_secs(24 * 3600);
-/// What a site that is alone needs.
+/// The remedy for a single site with a damaged or incomplete history.
 const RESTORE: &str = "`payswitch history copy DIR` makes one from the log: see docs/HISTORY.md";
 
 /// Opens the history, and starts its scrub. With other sites it need not be whole.
@@ -56,7 +56,7 @@ pub(super) fn open(
     Ok(history)
 }
 
-/// The damaged one stays: nobody knows yet that the other sites' are sound.
+/// Starts an empty history. The damaged one is kept, as the other sites' may be damaged too.
 fn begin_anew(dir: &Path, cluster: u64, error: &HistoryError) -> Result<DiskHistory, HistoryError> {
     let aside = dir.with_extension(format!("damaged-{}", clock::now().wall_us / 1_000_000));
     fs::rename(dir, &aside)?;

@@ -1,8 +1,8 @@
-//! What systemd hears of a site: that it serves, why it takes no payments, and that it lives.
+//! Reports to systemd that the site has started, why it takes no payments, and that it is alive.
 //!
 //! The protocol is sd_notify's: datagrams to the socket that the environment names. The network
-//! thread reports, and says that the site lives only while the worker has its turns, too: the
-//! watchdog ends a site in which either stands still. Nothing waits for systemd meanwhile.
+//! thread sends them, and feeds the watchdog only while the worker also runs. So the watchdog ends
+//! a site in which either thread stalls. These reports never block on systemd.
 
 use std::env;
 use std::io;
@@ -18,8 +18,8 @@ use crate::admin::control::{Control, Work};
 /// Longest pause between two reports.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The log is read and the ports are open. Other sites may still be missing: else the first of
-/// several could never be started.
+/// Tells systemd that the log is read and the ports are open. It does not wait for other sites, or
+/// else the first site of a cluster could never start.
 ///
 /// # Errors
 /// The socket that the environment names cannot be reached.
@@ -28,7 +28,7 @@ pub fn started() -> io::Result<()> {
     socket.send(b"READY=1").map(drop)
 }
 
-/// Reports until the process ends, if somebody listens.
+/// Reports until the process ends, if the environment names a socket.
 pub async fn report(control: Arc<NodeControl>) {
     let Ok(Some(socket)) = socket() else { return };
     if socket.set_nonblocking(true).is_err() {
@@ -40,14 +40,14 @@ pub async fn report(control: Arc<NodeControl>) {
     loop {
         let news = news(control.ready(Work::Payments), control.worker_has_turns(), &mut told);
         if !news.is_empty() {
-            // Where its queue is full, it has heard enough of us.
+            // If systemd's queue is full, drop the report.
             drop(socket.send(news.as_bytes()));
         }
         tokio::time::sleep(pause.min(PAUSE_MAX)).await;
     }
 }
 
-/// What there is to say, after a status that was `told`.
+/// Builds the next report. `told` holds the status that was last sent.
 fn news(ready: Result<(), String>, lives: bool, told: &mut String) -> String {
     let mut news = String::new();
     let status = ready.map_or_else(|reason| format!("not ready: {reason}"), |()| "ready".into());

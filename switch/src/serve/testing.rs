@@ -100,7 +100,7 @@ impl Cluster {
         let mut configs: Vec<Config> = (1..=sites).map(load).collect();
         let base = free_ports(sites);
         for config in &mut configs {
-            // The HTTP front does not run here, and would have a share of the room.
+            // The HTTP front does not run here, and would take a share of the request limit.
             config.gateways.truncate(1);
             for (port, site) in (base..).zip(&mut config.sites) {
                 site.peer = SocketAddr::from(([127, 0, 0, 1], port)).into();
@@ -132,9 +132,9 @@ impl Cluster {
 pub struct Node {
     /// Its peer thread.
     pub peers: Peers,
-    /// What it shares.
+    /// The state that its threads share.
     pub shared: PeerShared,
-    /// What its network thread would wait for.
+    /// The signal that would wake its network thread.
     pub net_wake: Arc<tokio::sync::Notify>,
 }
 
@@ -170,12 +170,12 @@ impl Node {
         Peers::start(config, &keys, tls, shared.clone(), log).unwrap()
     }
 
-    /// The log of a site, which it had always.
+    /// The identity of a site's log, which is the same at every start.
     pub fn log(config: &Config, disowned: Box<dyn Fn(u8) + Send>) -> OwnLog {
         OwnLog { id: u64::from(config.site), is_empty: Arc::default(), disowned }
     }
 
-    /// Whether this site's link to `site` stands.
+    /// Whether this site's link to `site` is up.
     pub fn is_up(&self, site: u8) -> bool {
         self.shared.cluster_view.route(site).unwrap().is_up()
     }
@@ -210,7 +210,7 @@ pub fn net(
     Net::new(Rc::new(config), &control, directory, peer_inbox, links).unwrap()
 }
 
-/// What operators would ask of a site that has no worker.
+/// The operators' interface of a site that has no worker.
 fn control(config: &Config, shared: &PeerShared) -> NodeControl {
     let of_worker = Arc::new(Shared {
         exchange: Arc::clone(&shared.exchange),

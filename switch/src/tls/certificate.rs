@@ -1,7 +1,7 @@
-//! Whether those to whom a certificate is shown will believe it, and when it ends.
+//! Predicts whether a certificate's audience will accept it, and reports when it expires.
 //!
-//! One judgement for a start, a reload and `payswitch check`, and for whatever else shows a
-//! certificate. webpki judges, as it does in handshakes; x509-parser tells the ends.
+//! A start, a reload, `payswitch check` and every other user of a certificate share this check.
+//! webpki verifies, as it does in handshakes, and x509-parser reads the expiry dates.
 
 use super::Credentials;
 use super::crypto_provider;
@@ -18,11 +18,11 @@ pub enum Audience {
     Gateways,
     /// The other sites, to which each site is a server and a client.
     Sites,
-    /// Operators, whatever they ask with.
+    /// Operators, with any client.
     Operators,
     /// A site's admin server, by an operator.
     AdminServer,
-    /// Who pays over HTTP.
+    /// Callers of the HTTP front.
     Callers,
     /// The sites, by an HTTP front, which is a gateway to them.
     FrontSites,
@@ -45,8 +45,8 @@ impl Audience {
         }
     }
 
-    /// Whether it judges by the `ca` file that stands beside the certificate. All others have
-    /// authorities of their own for that.
+    /// Whether the audience verifies with the `ca` file that is configured beside the certificate.
+    /// All other audiences have their own authorities.
     fn has_our_authorities(&self) -> bool {
         matches!(self, Self::Sites | Self::AdminServer)
     }
@@ -70,25 +70,25 @@ impl fmt::Display for Audience {
 /// Why a certificate would be refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
-    /// Its time is over since this moment, Unix seconds.
+    /// It expired at this time, Unix seconds.
     #[error("it ended on {}", date(*.0))]
     Ended(i64),
-    /// Its time comes at this moment, Unix seconds.
+    /// It is not valid before this time, Unix seconds.
     #[error("it does not begin before {}", date(*.0))]
     NotYet(i64),
     /// It is for other purposes.
     #[error("it is not for {0}")]
     Purpose(&'static str),
-    /// Those who judge by this file do not know who signed it.
+    /// No authority in this file signed it, and the audience verifies with that file.
     #[error("no authority in {} signed it", .0.display())]
     Authority(PathBuf),
-    /// What stands behind it in its file belongs to another certificate, or has ended.
+    /// The rest of the chain in its file belongs to another certificate, or has expired.
     #[error("none of the valid certificates behind it in its file signed it")]
     Chain,
-    /// Nobody that is judged by this file would be believed.
+    /// This file holds no authority, so no peer could be verified with it.
     #[error("{} holds no authority's certificate", .0.display())]
     NoAuthority(PathBuf),
-    /// As webpki says.
+    /// Another error from webpki.
     #[error("it would be refused: {0}")]
     Other(Error),
 }
@@ -100,16 +100,16 @@ pub struct Certificate {
     pub audience: Audience,
     /// Its file.
     pub path: PathBuf,
-    /// Its end, Unix seconds; `None`: it cannot be read.
+    /// Its expiry, Unix seconds; `None`: it cannot be read.
     pub ends: Option<i64>,
-    /// The ends of the authorities by which the other side is judged.
+    /// The expiry times of the authorities that verify the other side.
     pub authorities: Vec<i64>,
     /// Why it cannot be used.
     pub unfit: Option<Unfit>,
 }
 
 impl Certificate {
-    /// Whether it is believed at a moment, Unix seconds.
+    /// Whether it is acceptable at `now`, Unix seconds.
     pub fn is_fit(&self, now: i64) -> bool {
         self.unfit.is_none() && self.ends.is_none_or(|ends| now <= ends)
     }
@@ -145,7 +145,7 @@ impl<T> Shown<T> {
 }
 
 impl Credentials {
-    /// Judges the certificate for those to whom `settings` show it.
+    /// Pairs `settings` with the result of checking the certificate for `audience`.
     pub fn shown<T>(&self, settings: T, audience: Audience) -> Shown<T> {
         let certificate = Certificate {
             path: self.path.clone(),
@@ -157,8 +157,8 @@ impl Credentials {
         Shown { settings, certificate }
     }
 
-    /// The certificate's time, purpose and authority, and whether there is an authority to
-    /// judge the other side by.
+    /// Checks the certificate's validity period, purpose and issuer, and that there is an authority
+    /// to verify the other side with.
     ///
     /// # Errors
     /// [`Unfit`].
@@ -184,8 +184,8 @@ impl Credentials {
         Ok(())
     }
 
-    /// What webpki's error means to an audience; `None`: nothing that can be said here. What is
-    /// wrong with the certificate itself comes before who signed it.
+    /// Maps webpki's error to a reason for this audience; `None`: it cannot be decided here. Faults
+    /// of the certificate itself take precedence over its issuer.
     fn refusal(&self, error: Error, audience: &Audience, usage: &'static str) -> Option<Unfit> {
         let is_foreign =
             matches!(error, Error::UnknownIssuer | Error::InvalidSignatureForPublicKey);
@@ -210,14 +210,14 @@ fn can_sign(certificate: &CertificateDer<'_>) -> bool {
     parsed.is_err() || parsed.is_ok_and(|(_, of)| of.is_ca() || of.issuer() == of.subject())
 }
 
-/// Whether its time is now. One that cannot be read is left to webpki.
+/// Whether it is valid at `now`. One that cannot be read is left to webpki.
 fn is_valid(certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
     let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return true };
     let now = ASN1Time::from_timestamp(now.as_secs() as i64);
     now.is_ok_and(|now| parsed.validity().is_valid_at(now))
 }
 
-/// A moment, Unix seconds, in the words of certificates.
+/// Formats Unix seconds as a certificate date.
 pub fn date(at: i64) -> String {
     ASN1Time::from_timestamp(at).map_or_else(|_| format!("{at} s"), |time| time.to_string())
 }

@@ -10,7 +10,7 @@ use rustls::server::WebPkiClientVerifier;
 use std::path::Path;
 use std::sync::Arc;
 
-/// What an HTTP front shows.
+/// The TLS credentials that an HTTP front presents.
 pub struct FrontTls {
     /// To its callers; `None`: the port is plain HTTP.
     pub callers: Option<Shown<Arc<ServerConfig>>>,
@@ -19,11 +19,11 @@ pub struct FrontTls {
 }
 
 impl FrontTls {
-    /// Reads and judges the files.
+    /// Reads and validates the files.
     ///
     /// # Errors
     /// [`TlsError`] naming the file at fault. As with a site, a certificate that would be refused
-    /// is none.
+    /// is not an error.
     pub fn read(http: &HttpSection, gateway: &GatewaySection) -> Result<Self, TlsError> {
         Ok(Self { callers: http_server(http, Audience::Callers)?, sites: gateway_pem(gateway)? })
     }
@@ -35,8 +35,8 @@ impl FrontTls {
     }
 }
 
-/// Settings of a port for strangers; `None`: it is plain HTTP. With TLS 1.2, because callers
-/// choose their libraries. With `ca` a caller may show a certificate, and need not.
+/// Settings of a public port; `None`: it is plain HTTP. TLS 1.2 is allowed, because callers choose
+/// their libraries. With `ca`, a client certificate is optional.
 ///
 /// # Errors
 /// [`TlsError`] naming the file at fault.
@@ -47,7 +47,7 @@ pub fn http_server(
     let (Some(cert), Some(key)) = (&http.cert, &http.key) else { return Ok(None) };
     let mut credentials = Credentials::load(cert, key, http.ca.as_ref().unwrap_or(cert))?;
     if http.ca.is_none() {
-        // Nobody is asked for a certificate.
+        // Clients are not asked for a certificate.
         credentials.authorities.clear();
     }
     let provider = Arc::new(default_provider());
@@ -75,11 +75,11 @@ pub fn http_server(
     Ok(Some(credentials.shown(Arc::new(server), audience)))
 }
 
-/// What the gateway client takes: authorities, certificate chain and key, PEM.
+/// The gateway client's input: authorities, certificate chain and key, PEM.
 fn gateway_pem(gateway: &GatewaySection) -> Result<Shown<[Vec<u8>; 3]>, TlsError> {
     let GatewaySection { cert, key, ca } = gateway;
     let credentials = Credentials::load(cert, key, ca)?;
-    // The gateway client makes its own settings. These tell whether the key fits.
+    // The gateway client builds its own settings. This call only checks that the key fits.
     credentials.client(ALPN_GATEWAY)?;
     let read = |what: &'static str, path: &Path| {
         std::fs::read(path).map_err(|error| TlsError::Pem {

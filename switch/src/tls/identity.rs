@@ -1,10 +1,10 @@
-//! Who a certificate belongs to, and what its owner may do.
+//! The identity and role of a certificate's owner.
 
 use rustls::pki_types::{CertificateDer, ServerName};
 use std::fmt;
 
-/// Who may do what: the role is in the certificate's DNS name,
-/// `NAME.ROLE.payswitch`.
+/// The role of a certificate's owner, which decides its permissions. It is part of the
+/// certificate's DNS name, `NAME.ROLE.payswitch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// A site of the cluster.
@@ -13,7 +13,7 @@ pub enum Role {
     Gateway,
     /// An operator.
     Admin,
-    /// Who looks at a site and changes nothing: monitoring.
+    /// A read-only client, for monitoring.
     Viewer,
     /// A payment service, or our client certificate towards one.
     Channel,
@@ -31,7 +31,7 @@ impl Role {
         }
     }
 
-    /// Who has this name in the role.
+    /// The identity with this role and `name`.
     pub fn of(self, name: &str) -> Identity {
         Identity { role: self, name: name.to_owned() }
     }
@@ -43,10 +43,10 @@ impl Role {
     }
 }
 
-/// Who a verified certificate belongs to.
+/// The owner of a verified certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// What it may be used for.
+    /// The owner's role.
     pub role: Role,
     /// Name within the role, at most 32 bytes.
     pub name: String,

@@ -7,8 +7,8 @@ use rustls::{ClientConfig, RootCertStore};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Settings that believe the authorities of a file, or public ones. With TLS 1.2, because
-/// services choose.
+/// Client settings that trust the authorities of a file, or else the public ones. TLS 1.2 is
+/// allowed, because the service chooses the version.
 ///
 /// # Errors
 /// [`TlsError`] naming the file at fault.

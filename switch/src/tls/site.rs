@@ -1,5 +1,5 @@
-//! Everything for which a site shows a certificate, read and judged together: at a start, at
-//! a reload and by `payswitch check`.
+//! All TLS settings of a site, read and validated together: at a start, at a reload and by
+//! `payswitch check`.
 
 use super::admin_server;
 use super::channel_client;
@@ -10,7 +10,7 @@ use super::{Audience, Certificate, EndpointKeys, FrontTls, PeerTls, Shown, TlsEr
 use crate::config::Config;
 use std::sync::Arc;
 
-/// See the module. What the site's configuration does not open is absent.
+/// The TLS settings of each port and link. Those that the configuration does not open are absent.
 pub struct SiteTls {
     /// For gateways.
     pub gateways: Option<Shown<quinn::ServerConfig>>,
@@ -27,11 +27,11 @@ pub struct SiteTls {
 }
 
 impl SiteTls {
-    /// Reads the files, those also that are not used.
+    /// Reads the files, including unused ones.
     ///
     /// # Errors
-    /// [`TlsError`] naming the file at fault. A certificate that would be refused for its time,
-    /// its purpose or its authority is none: each part tells about its own.
+    /// [`TlsError`] naming the file at fault. A certificate that would be refused for its dates,
+    /// purpose or authority is not an error: each part reports on its own certificate.
     pub fn read(config: &Config, keys: &EndpointKeys) -> Result<Self, TlsError> {
         require_site_name(config)?;
         require_site_role(config)?;

@@ -138,7 +138,7 @@ fn other_versions_and_strangers_do_not_get_in() {
                 assert!(matches!(error, ConnectionError::ConnectionClosed(_)), "{what}: {error}");
             }
         }
-        // A server of another deployment is not believed either.
+        // A server of another deployment is not trusted either.
         let client = theirs.client("gw-1", ALPN_GATEWAY);
         let (connection, seen) = tokio::join!(connect(address, client), accepted(&server));
         assert!(connection.is_err() && seen.is_err());
@@ -183,8 +183,7 @@ fn a_restart_is_told_at_once() {
     });
 }
 
-/// What a port that was restarted answers to a packet of a connection of before: the token
-/// with which that connection ends.
+/// The stateless reset token with which a restarted port answers a packet of an earlier connection.
 fn reset_token(port: &mut quinn_proto::Endpoint, now: std::time::Instant) -> Option<[u8; 16]> {
     const SHORT_HEADER: u8 = 0x40;
     let mut packet = [7; 60];

@@ -23,7 +23,7 @@ use std::time::Duration;
 /// # Errors
 /// [`TlsError::WrongName`], or the file cannot be read.
 pub fn require_site_name(config: &Config) -> Result<(), TlsError> {
-    // The configuration's check: this site is one of them.
+    // Validation of the configuration ensures that this site is listed.
     let own = config.sites.iter().find(|site| site.id == config.site);
     own.map_or(Ok(()), |site| require_name(&config.gateway.cert, &site.server_name))
 }
@@ -138,9 +138,9 @@ pub(super) const INITIAL_MTU: u16 = 1_200;
 /// grow: each burst would wait for a delayed acknowledgement.
 const INITIAL_WINDOW: u64 = 1 << 20;
 
-/// What all our links share: no unidirectional streams, no datagrams, first
-/// come first sent, and a first round-trip guess of a local network (quinn's
-/// 333 ms would make one lost first packet cost a second).
+/// The settings that all our links share: no unidirectional streams, no datagrams, first come first
+/// sent, and an initial round-trip estimate for a local network (with quinn's 333 ms, one lost
+/// first packet would cost a second).
 pub(super) fn base_transport(initial_mtu: u16) -> TransportConfig {
     let mut discovery = MtuDiscoveryConfig::default();
     discovery.upper_bound(initial_mtu.max(PAYLOAD_MAX));
@@ -186,8 +186,8 @@ pub enum Port {
     Sites,
 }
 
-/// Between two stateless resets of a port. After a restart each client needs one, and a hundred
-/// of them shall not have to wait for two seconds.
+/// The least time between two stateless resets of a port. After a restart each client needs one,
+/// and a hundred clients should not have to wait for two seconds.
 const RESET_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Keys of a QUIC endpoint that must outlive the process: with them a client
@@ -215,7 +215,7 @@ impl EndpointKeys {
         Self::parse(bytes.expose()).ok_or(TlsError::EndpointKeysDamaged { path })
     }
 
-    /// Keys that are kept nowhere, to judge what is made with them.
+    /// Temporary keys that are not stored, for validating settings that need keys.
     ///
     /// # Errors
     /// [`TlsError::Random`].
@@ -245,12 +245,12 @@ impl EndpointKeys {
         config
     }
 
-    /// A key for each port: one that answered for the connections of another would tell
-    /// whoever asks how to end them.
+    /// Each port has its own key. With a shared key, one port would give any sender the reset
+    /// tokens that end the other port's connections.
     fn reset_key(&self, port: Port) -> hmac::Key {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.reset);
         match port {
-            // The stored key itself, by which connections of released versions hear of a restart.
+            // The stored key itself, so that connections of released versions detect a restart.
             Port::Gateways => key,
             Port::Sites => {
                 hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&key, b"payswitch sites").as_ref())

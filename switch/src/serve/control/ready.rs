@@ -1,7 +1,7 @@
 //! Whether the site takes new payments, or answers queries at least.
 //!
-//! What a gateway is refused for a moment only, under overload or by its merchant's limits, says
-//! nothing of the site. Tested by the system tests.
+//! Brief refusals, from overload or a merchant's limits, do not affect the site's readiness. Tested
+//! by the system tests.
 
 use std::sync::atomic::Ordering;
 
@@ -12,11 +12,11 @@ use crate::admin::control::Work;
 use crate::clock;
 use crate::worker::Report;
 
-/// A worker that has not reported for so long has no turns, microseconds. It reports five times
-/// a second, whatever else it has to do.
+/// A worker that has not reported for this long counts as stalled, microseconds. It reports five
+/// times a second, however busy it is.
 const TURN_MAX_US: u64 = 1_000_000;
 
-/// What keeps a site from being ready that could serve otherwise.
+/// A reason why an otherwise healthy site is not ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Hindrance {
     /// Merchants' keys cannot be unwrapped.
@@ -26,7 +26,7 @@ pub enum Hindrance {
 }
 
 impl NodeControl {
-    /// Something keeps the site from being ready, or does no longer. Said when it changes.
+    /// Sets or clears a reason why the site is not ready, and logs the change.
     pub fn hinder(&self, by: Hindrance, reason: Option<String>) {
         let Ok(mut hindrances) = self.hindrances.lock() else { return };
         match (reason, hindrances.contains_key(&by)) {
@@ -58,7 +58,7 @@ impl NodeControl {
         })
     }
 
-    /// Whether the worker does its work.
+    /// Whether the worker has reported recently, and so is not stalled.
     pub fn worker_has_turns(&self) -> bool {
         self.shared.report.lock().is_ok_and(|report| has_turns(&report))
     }
@@ -92,7 +92,7 @@ impl NodeControl {
         Some(reason.into())
     }
 
-    /// What other sites lead is handed to them: only what is led here counts.
+    /// Only shards led here count: requests for the others are forwarded to their leaders.
     fn refuses_payments(&self, report: &Report) -> Option<String> {
         let mut led = report.shards.iter().filter(|shard| self.leads(shard.shard)).peekable();
         led.peek()?;
