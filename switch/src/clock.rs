@@ -6,8 +6,8 @@
 //! | the host's | timestamps of requests, the time that gateways are told |
 //! | carried | expiry, rates, caps, stamps of records |
 //!
-//! The carried clock begins as the host's and follows it slowly, never back: when somebody
-//! sets the host's clock, requests are judged by it at once, and no open payment ends for it.
+//! The carried clock starts at the host's time, slews towards it and never goes back. If the host's
+//! clock is set, request timestamps are checked against it at once, but no open payment expires.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -17,22 +17,22 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::engine::Now;
 
-/// The carried clock moves towards the host's by one second in so many.
+/// The carried clock slews towards the host's by at most one second in this many.
 const SLEW: u64 = 10;
 
-/// Both clocks when the process began to look at them, microseconds.
+/// The boot-time clock and the host's clock at the process's first reading, microseconds.
 static START: OnceLock<(u64, u64)> = OnceLock::new();
 
-/// How far the carried clock has moved towards the host's since, microseconds.
+/// The total slew of the carried clock since `START`, microseconds.
 static STEERED_US: AtomicI64 = AtomicI64::new(0);
 
-/// Monotonic microseconds since the process started, those included for which the
-/// machine was suspended: a lease must not outlive its time because its holder slept.
+/// Monotonic microseconds since the process started. Time in suspend counts, so that a lease also
+/// expires while its holder's machine sleeps.
 pub fn mono_us() -> u64 {
     since_boot_us().saturating_sub(start().0)
 }
 
-/// The monotonic and the carried clock, as the worker has steered it last.
+/// The monotonic clock, and the carried clock with the worker's latest correction.
 pub fn now() -> Now {
     let mono_us = mono_us();
     let wall_us = (start().1 + mono_us).saturating_add_signed(STEERED_US.load(Ordering::Relaxed));
@@ -49,11 +49,11 @@ pub fn host_ahead_us() -> i64 {
     system_us().wrapping_sub(now().wall_us) as i64
 }
 
-/// The carried clock, in the hands of who steers it: one worker.
+/// The handle through which one worker steers the carried clock.
 pub struct Carried(Now);
 
 impl Carried {
-    /// Goes on from what everybody reads.
+    /// Starts from the current value of the shared clock.
     pub fn start() -> Self {
         Self(now())
     }
@@ -98,7 +98,7 @@ mod tests {
     const HOUR_US: u64 = 3_600 * SECOND_US;
     const START: Now = Now { mono_us: 5, wall_us: 500_000 * HOUR_US };
 
-    /// The carried clock after some seconds in turns of 20 ms, with the host's off by so much.
+    /// Advances the carried clock by `seconds` in steps of 20 ms, with the host's off by `off_us`.
     fn carry(mut clock: Now, seconds: u64, off_us: i64) -> Now {
         for _ in 0..seconds * 50 {
             let mono_us = clock.mono_us + 20_000;
@@ -120,7 +120,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever the host's clock does.
+        /// Holds for any jump of the host's clock.
         #[test]
         fn it_never_goes_back_nor_faster_than_allowed(
             turns in prop::collection::vec((0_u64..10 * SECOND_US, any::<i64>()), 1..50),

@@ -1,4 +1,4 @@
-//! Why a site cannot start or has to stop, with what to do about it.
+//! Errors that prevent a site's start or stop it, with their remedies.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -23,7 +23,7 @@ pub enum ServeError {
     Worker(String),
 }
 
-/// What the system says against a file or directory.
+/// Wraps a system error about a file or directory.
 pub fn environment(path: &Path, error: &dyn Display) -> ServeError {
     ServeError::Environment(format!("{}: {error}", path.display()))
 }

@@ -1,6 +1,6 @@
 //! payswitch, the payment switch core: see docs/ARCHITECTURE.md for the map.
 #![deny(unsafe_code)]
-// What a running site says must wait for no reader: see `messages`.
+// A running site's logging must never block on a reader: see `messages`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 pub mod admin;
 pub mod channel;

@@ -1,10 +1,9 @@
-//! Names in place of addresses, looked up before every attempt to connect: what has moved is
-//! found, and nothing has to be restarted for it.
+//! Resolves host names before every connection attempt, so that a host that has moved is found
+//! without a restart.
 //!
-//! The system's resolver blocks, so it runs on a thread of tokio's for such calls. A name
-//! server that is away must not cut off what has not moved: the addresses found last are
-//! used until it answers. Knows nothing of what is connected to. Tested with names of the
-//! machine's own table.
+//! The system's resolver blocks, so it runs on tokio's blocking pool. While a name server is down,
+//! the addresses found last are used, so hosts that have not moved stay reachable. The module knows
+//! nothing about the connections. Tested with names from the machine's hosts file.
 
 use std::fmt;
 use std::io;
@@ -19,15 +18,15 @@ use crate::config::Address;
 const ADDRESSES_MAX: usize = 16;
 /// How long the first answer is waited for.
 const FIRST_MAX: Duration = Duration::from_secs(5);
-/// And a later one, when there are addresses already: an attempt to reach another site has
-/// 50 ms where that site is known to live.
+/// The wait for a later answer, when addresses are already known. It is short because an attempt to
+/// reach a site that is known to be alive has only 50 ms.
 const AGAIN_MAX: Duration = Duration::from_millis(20);
 
-/// The addresses behind `address`, in the resolver's order, those of IPv4 first: where a
-/// machine has both, it is the one that servers surely listen on.
+/// Resolves `address`, in the resolver's order but with IPv4 first: on a dual-stack machine,
+/// servers are sure to listen on IPv4.
 ///
 /// # Errors
-/// As the resolver says.
+/// The resolver's error.
 pub async fn look_up(address: &Address) -> io::Result<Vec<SocketAddr>> {
     match address {
         Address::Ip(address) => Ok(vec![*address]),
@@ -51,14 +50,14 @@ fn addresses(name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     }
 }
 
-/// One end that is connected to again and again.
+/// A remote endpoint that is connected to repeatedly.
 pub struct Target {
     address: Address,
-    /// What was found last.
+    /// The addresses from the last successful lookup.
     found: Vec<SocketAddr>,
-    /// Where the last attempt went, and whether it got there.
+    /// The address of the last attempt, and whether it connected.
     tried: Option<(SocketAddr, bool)>,
-    /// Goes on when nobody waits for it any more: one at a time, however long it takes.
+    /// The pending lookup. It survives a time-out, so at most one runs, however long it takes.
     under_way: Option<JoinHandle<io::Result<Vec<SocketAddr>>>>,
     /// Why the last lookup found nothing.
     trouble: Option<String>,
@@ -70,11 +69,11 @@ impl Target {
         Self { address, found: Vec::new(), tried: None, under_way: None, trouble: None }
     }
 
-    /// Where the next attempt goes: where the last one got to if the name still leads there,
-    /// otherwise to the next of its addresses. May be cancelled at any point.
+    /// The address for the next attempt: the last one if it connected and the name still resolves
+    /// to it, otherwise the name's next address. Cancel-safe.
     ///
     /// # Errors
-    /// The name has never been found; with the resolver's words.
+    /// The name has never resolved. The text includes the resolver's error.
     pub async fn next(&mut self) -> Result<SocketAddr, String> {
         if let Address::Ip(address) = &self.address {
             return Ok(*address);
@@ -88,9 +87,9 @@ impl Target {
         Ok(next)
     }
 
-    /// The last attempt got there.
+    /// Records that the last attempt connected.
     pub fn arrived(&mut self) {
-        // Its answer would be old at the next attempt.
+        // A pending lookup's answer would be stale by the next attempt.
         self.under_way = None;
         if let Some((_, arrived)) = &mut self.tried {
             *arrived = true;
@@ -110,7 +109,7 @@ impl Target {
     }
 }
 
-/// The address that was arrived at, or the one behind that which was not.
+/// The last address if it connected, or else the one after it.
 fn choose(found: &[SocketAddr], tried: Option<(SocketAddr, bool)>) -> Option<SocketAddr> {
     let at = tried.and_then(|(address, arrived)| {
         let at = found.iter().position(|found| *found == address)?;
@@ -119,7 +118,7 @@ fn choose(found: &[SocketAddr], tried: Option<(SocketAddr, bool)>) -> Option<Soc
     found.get(at.unwrap_or(0)).or(found.first()).copied()
 }
 
-/// What was connected to, for people.
+/// The address, the IP address last tried and any lookup error, for log messages.
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.address)?;

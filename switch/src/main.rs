@@ -16,14 +16,14 @@ use tracing::error;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
-    // Ahead of everything else, and only where signals shall not simply end the process.
+    // Install the signal handlers first, and only for `serve`: other commands may simply end.
     let serves = std::env::args_os().nth(1).is_some_and(|command| command == "serve");
     let signals = serves.then(Signals::listen);
     cli::run(|path| serve(path, signals.unwrap_or_else(Signals::listen)))
 }
 
-/// Runs a site. Why it ends it says as everything else: an output that nobody reads holds up
-/// no restart.
+/// Runs a site. The reason for its exit goes through the message queue like every other line, so a
+/// blocked output cannot delay a restart.
 fn serve(path: &Path, signals: io::Result<Signals>) -> Result<(), Failure> {
     let config = Config::load(path);
     let format = config.as_ref().map_or(MessageFormat::Text, |config| config.messages.format);

@@ -1,10 +1,10 @@
-//! What a running site says: one line at a time with its time, level and fields, as text or
-//! JSON. Warnings and errors go to the standard error, everything else to the standard output.
+//! The log messages of a running site: one line each with time, level and fields, as text or JSON.
+//! Warnings and errors go to the standard error, everything else to the standard output.
 //!
-//! Whoever says something waits for no reader: one thread writes all lines. A line that finds
-//! no room in its queue, or that cannot be written, is lost and counted. Commands that end by
-//! themselves print for themselves (`cli`). A message never holds a secret, a signature, a
-//! payer's token or a card's data. Tested on pipes that are read, full and closed.
+//! Logging never blocks on a reader, because one dedicated thread writes all lines. A line that
+//! finds the queue full, or that cannot be written, is lost and counted. Short-lived commands print
+//! directly (`cli`). A message never holds a secret, a signature, a payer's token or card data.
+//! Tested on pipes that are read, full and closed.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -25,14 +25,14 @@ use crate::config::MessageFormat;
 /// Lines that may wait to be written: a channel that is away raises many alarms at once.
 const WAITING_MAX: usize = 1 << 15;
 
-/// How long the end of the process waits for what is not written yet.
+/// How long the process waits at exit for unwritten lines.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
 
-/// The lines of this process, once it has begun to say something.
+/// The process's message queue, set by `start`.
 static LINES: OnceLock<Lines> = OnceLock::new();
 
-/// Lets everything that this program says through `tracing` be written from now on. What
-/// libraries say is left out: nobody has looked at what they may repeat.
+/// Starts writing this program's `tracing` events. Events of libraries are dropped, because they
+/// have not been reviewed for the data that they may reveal.
 ///
 /// # Errors
 /// No descriptor is left.
@@ -40,7 +40,7 @@ pub fn start(format: MessageFormat) -> io::Result<()> {
     let own = |stream: BorrowedFd<'_>| stream.try_clone_to_owned().map(File::from);
     let (output, errors) = (own(io::stdout().as_fd())?, own(io::stderr().as_fd())?);
     let lines = LINES.get_or_init(|| Lines::start(output, errors)).clone();
-    // Fails only where somebody has begun to listen already.
+    // Fails only if a global subscriber is already set.
     drop(subscriber(format, lines).try_init());
     Ok(())
 }
@@ -59,8 +59,8 @@ fn subscriber(format: MessageFormat, lines: Lines) -> impl Subscriber + Send + S
     tracing_subscriber::registry().with(ours).with(layer)
 }
 
-/// Ends the process with this code when any thread panics: a site without one of its threads
-/// would go on with half of what it does, and a supervisor can start it anew.
+/// Ends the process with this code when any thread panics. A site without one of its threads would
+/// only half work, whereas a supervisor can restart a site that has ended.
 pub fn end_at_panic(code: i32) {
     std::panic::set_hook(Box::new(move |panic| {
         let text = panic.payload_as_str().unwrap_or_default().replace('\n', " ");
@@ -77,7 +77,7 @@ pub fn lost() -> u64 {
     LINES.get().map_or(0, Lines::lost)
 }
 
-/// Waits until what was said is written, but not long for a reader that does not read.
+/// Waits until the queued lines are written, but only briefly if the reader is stalled.
 pub fn flush() {
     if let Some(lines) = LINES.get() {
         lines.flush(FLUSH_MAX);
@@ -89,7 +89,7 @@ pub fn flush() {
 struct Lines {
     queue: NonBlocking,
     counts: Arc<Counts>,
-    /// Never dropped while lines may come: it prints, and may wait for that.
+    /// Never dropped while lines may come: its drop prints, and may block on that.
     _thread: Arc<WorkerGuard>,
 }
 
@@ -97,7 +97,7 @@ struct Lines {
 struct Counts {
     /// Lines handed to the queue.
     told: AtomicU64,
-    /// Lines that the thread has done with.
+    /// Lines that the thread has processed.
     done: AtomicU64,
     /// Those of them that could not be written.
     failed: AtomicU64,
@@ -146,7 +146,7 @@ impl<'a> MakeWriter<'a> for Lines {
     }
 }
 
-/// First byte of what waits in the queue: where the line goes.
+/// The first byte of a queued line selects its stream.
 const OUTPUT: u8 = 0;
 const ERRORS: u8 = 1;
 
@@ -171,8 +171,8 @@ impl Write for Line<'_> {
     }
 }
 
-/// Adds a line. What somebody else put into it cannot pass for a line of its own: what
-/// follows a line break is indented.
+/// Appends a line. Text after a line break is indented, so that text from a peer cannot forge a
+/// line of its own.
 fn push_line(line: &[u8], to: &mut Vec<u8>) {
     let text = line.strip_suffix(b"\n").unwrap_or(line);
     for &byte in text {
@@ -185,7 +185,7 @@ fn push_line(line: &[u8], to: &mut Vec<u8>) {
     to.push(b'\n');
 }
 
-/// What the writing thread writes to.
+/// The writer thread's output streams.
 struct Streams {
     /// By the first byte of a line.
     streams: [Stream; 2],
@@ -193,7 +193,7 @@ struct Streams {
 }
 
 impl Write for Streams {
-    /// Has done with the whole line, written or not.
+    /// Always consumes the whole line, even if it cannot be written.
     fn write(&mut self, told: &[u8]) -> io::Result<usize> {
         if let Some((to, line)) = told.split_first()
             && self.streams[usize::from(*to)].put(line).is_err()
@@ -209,8 +209,8 @@ impl Write for Streams {
     }
 }
 
-/// A standard stream, without the buffer that `std` has before it: that one keeps what could
-/// not be written, and waits for it at the end of the process.
+/// A standard stream without `std`'s buffer. That buffer keeps unwritten bytes and blocks on them
+/// when the process exits.
 struct Stream {
     file: File,
     /// The last line was cut off in its middle.

@@ -1,8 +1,8 @@
 //! Counters, gauges and histograms of a site, and their Prometheus text.
 //!
-//! Lock-free and without allocation once made: recording is one relaxed add,
-//! so that workers and network threads may share it. Knows nothing of who
-//! counts. Tested by parsing its own output as Prometheus would.
+//! Lock-free and without allocation once created: recording is one relaxed add, so workers and
+//! network threads may share it. It knows nothing of its callers. Tested by parsing its own output
+//! as Prometheus would.
 
 pub mod alarms;
 mod histogram;
@@ -81,7 +81,7 @@ pub enum Op {
     Ping,
     /// Subscription to events.
     Subscribe,
-    /// Event taken over.
+    /// Acknowledgement of an event.
     Ack,
 }
 
@@ -142,12 +142,12 @@ impl<const N: usize> Default for Table<N> {
 }
 
 impl<const N: usize> Table<N> {
-    /// Of all values.
+    /// The sum of all counters.
     pub fn sum(&self) -> u64 {
         self.0.iter().map(Counter::value).sum()
     }
 
-    /// Each of them.
+    /// The value of each counter.
     pub fn values(&self) -> [u64; N] {
         self.0.each_ref().map(Counter::value)
     }
@@ -206,7 +206,7 @@ impl OutcomeCounters {
     }
 }
 
-/// What a shard looks like now; set by its worker.
+/// A shard's current state, set by its worker.
 #[derive(Default)]
 pub struct ShardMetrics {
     /// 1 when this site leads it.
@@ -227,21 +227,21 @@ pub struct ShardMetrics {
     pub orders: Gauge,
     /// Payments in memory.
     pub held: Gauge,
-    /// How many there may be.
+    /// The limit on payments in memory.
     pub orders_max: Gauge,
     /// Payments without a final state.
     pub open: Gauge,
     /// Payments in doubt.
     pub in_doubt: Gauge,
-    /// Payments and refunds in front of an operator.
+    /// Payments and refunds that wait for an operator.
     pub manual: Gauge,
     /// Requests waiting for an outcome.
     pub waiters: Gauge,
     /// Undelivered events.
     pub outbox: Gauge,
-    /// How many there may be.
+    /// The limit on undelivered events.
     pub outbox_max: Gauge,
-    /// Seconds since the oldest of them waits.
+    /// The age of the oldest undelivered event, seconds.
     pub outbox_age_s: Gauge,
     /// Events that were given up.
     pub events_given_up: Gauge,
@@ -264,11 +264,11 @@ pub struct ChannelMetrics {
     pub name: String,
     /// 1 when it can take requests.
     pub up: Gauge,
-    /// 1 while the log means another service by its number.
+    /// 1 while the log records another service under this channel's number.
     pub misfit: Gauge,
     /// Operations without answer.
     pub in_flight: Gauge,
-    /// How many there may be, over all shards.
+    /// The limit on those operations, over all shards.
     pub in_flight_max: Gauge,
     /// Requests sent.
     pub sent: Counter,
@@ -282,7 +282,7 @@ pub struct ChannelMetrics {
     pub not_sent: Counter,
     /// 1: an account that is needed has no keys.
     pub account_missing: Gauge,
-    /// 1: the service's answers fail for their time alone.
+    /// 1: the service's answers are rejected only because of their timestamps.
     pub clock_off: Gauge,
     /// Answers that could not be parsed or matched.
     pub unmatched: Counter,
@@ -290,25 +290,25 @@ pub struct ChannelMetrics {
     pub outcomes: Table<{ OUTCOMES.len() }>,
 }
 
-/// When a certificate ends that the site shows, Unix seconds.
+/// The expiry of a certificate that the site presents, Unix seconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateEnds {
     /// Label.
     pub shown_to: String,
-    /// Its own end.
+    /// The certificate's own expiry.
     pub certificate: Option<i64>,
-    /// The next end of an authority by which the other side is judged.
+    /// The next expiry of an authority that verifies the other side.
     pub authority: Option<i64>,
 }
 
-/// The link towards another site, and what comes on its link towards us.
+/// The links to and from another site.
 #[derive(Default)]
 pub struct PeerMetrics {
-    /// 1 while our connection to it stands.
+    /// 1 while our connection to it is up.
     pub up: Gauge,
-    /// 1 while its connection to us stands.
+    /// 1 while its connection to us is up.
     pub inbound: Gauge,
-    /// 1 while the connection stands that tells of its process' end.
+    /// 1 while the liveness connection, which detects the end of its process, is up.
     pub watched: Gauge,
     /// Smoothed round trip of our connection, microseconds.
     pub round_trip_us: Gauge,
@@ -336,7 +336,7 @@ pub struct PeerMetrics {
     pub forwarded_here: Counter,
     /// Packets of it that could not be read.
     pub malformed: Counter,
-    /// Signs of its process' end.
+    /// Indications that its process has ended.
     pub gone: Counter,
 }
 
@@ -357,7 +357,7 @@ pub struct Metrics {
     pub replies: Table<{ Op::ALL.len() }>,
     /// Replies by code other than OK.
     pub refusals: CodeCounters,
-    /// Business states told.
+    /// Payment and refund states sent in answers.
     pub outcomes: OutcomeCounters,
     /// Repeated requests answered from the log.
     pub replayed: Counter,
@@ -379,7 +379,7 @@ pub struct Metrics {
     pub checkpoints: Counter,
     /// Checkpoints given up.
     pub checkpoint_failures: Counter,
-    /// Looks for payments that have left memory.
+    /// Lookups of payments that are no longer in memory.
     pub history_reads: Counter,
     /// Those that failed.
     pub history_failures: Counter,
@@ -389,11 +389,11 @@ pub struct Metrics {
     pub history_damaged: Gauge,
     /// Shards of which it lacks payments.
     pub history_incomplete: Gauge,
-    /// States that reached another site.
+    /// Snapshots that reached another site.
     pub snapshots_sent: Counter,
-    /// States of other sites that this one goes on from.
+    /// Snapshots from other sites that this one installed.
     pub snapshots_installed: Counter,
-    /// States given up on their way, here or there.
+    /// Snapshot transfers that either side abandoned.
     pub snapshot_failures: Counter,
     /// Bytes of the log's segments on disk.
     pub log_bytes: Gauge,
@@ -407,7 +407,7 @@ pub struct Metrics {
     pub disk_full: Gauge,
     /// Gateway connections.
     pub connections: Gauge,
-    /// How many there may be.
+    /// The limit on gateway connections.
     pub connections_max: Gauge,
     /// Gateway connections refused.
     pub connections_refused: Counter,
@@ -415,7 +415,7 @@ pub struct Metrics {
     pub throttles: Counter,
     /// Certificates and keys read again.
     pub tls_reloads: Counter,
-    /// Certificates and keys that were to be read again and are not usable.
+    /// Reloads that were refused because the certificates or keys were not usable.
     pub tls_reloads_refused: Counter,
     /// The certificates that the site shows.
     pub certificates: Mutex<Vec<CertificateEnds>>,
@@ -428,7 +428,7 @@ pub struct Metrics {
     pub limit_reached_last: Mutex<String>,
     /// 1 while idle cores are kept awake.
     pub cores_awake: Gauge,
-    /// Packets of other sites that were not to be understood.
+    /// Packets from other sites that could not be understood.
     pub packets_refused: Counter,
     /// Messages that were lost. Only grows.
     pub messages_dropped: Gauge,
@@ -440,9 +440,9 @@ pub struct Metrics {
     pub in_flight: Gauge,
     /// Requests that wait for the worker or its log.
     pub waiting: Gauge,
-    /// How many may before new ones are refused.
+    /// The limit on waiting requests, above which new ones are refused.
     pub waiting_max: Gauge,
-    /// From reception to the worker's hand.
+    /// From a request's reception until the worker takes it.
     pub queue_delay: Histogram,
     /// From the decision to admit a pay to its durable BEGIN, one payment in 16.
     pub begin_durable: Histogram,
@@ -465,7 +465,7 @@ pub struct Metrics {
 impl Metrics {
     /// Zeros, for the shards and channels of a site's configuration.
     pub fn new(config: &Config) -> Self {
-        // A witness has no links to them.
+        // A witness has no links to channels.
         let linked = config.channels.iter().filter(|_| !config.this_site().witness);
         let channels = linked.map(|channel| channel.name.clone());
         let mut metrics = Self::sized(config.site, config.shards, channels);

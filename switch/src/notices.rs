@@ -1,11 +1,11 @@
-//! Notices: what payment services tell of payments without being asked.
+//! Receives notices: the notifications about payments that payment services send unasked.
 //!
-//! A notice is evidence, and never the only way to learn something: the switch asks, too. It
-//! counts once its signature is verified and it is about a charge that the log knows. Then it
-//! is taken over only when the log remembers that the payer paid; until then the service
-//! repeats it. A thread of its own hears them: strangers can connect here.
+//! A notice is evidence, but never the only source: the switch also queries the service. A notice
+//! counts once its signature is verified and it concerns a charge that the log knows. The site
+//! acknowledges it only when the log records that the payer paid; until then the service resends
+//! it. The server has its own thread, because untrusted clients can connect to it.
 //!
-//! Tested with a played link, and by the system tests with the simulated service.
+//! Tested with a fake link, and by the system tests with the simulated service.
 
 #[cfg(test)]
 mod tests;
@@ -47,11 +47,11 @@ const BOUNDS: Bounds = Bounds {
 /// Longest notice, and how long it may take to arrive.
 const BODY_MAX: usize = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the log may take to remember it. Services wait for an answer for 5 s.
+/// How long the log may take to record a notice. Services wait for an answer for 5 s.
 const REMEMBERED_MAX: Duration = Duration::from_secs(3);
-/// Shortest and longest pause between two looks at the log.
+/// The shortest and longest pause between two polls of the log.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(50));
-/// Between two messages about notices that prove nothing: anybody can send them.
+/// The least time between two warnings about unverified notices, which anyone can send.
 const COMPLAINT_PAUSE_US: u64 = 60_000_000;
 
 /// A channel whose service sends notices.
@@ -60,11 +60,11 @@ pub struct Service {
     pub number: u16,
     /// Its name, part of the address of its notices.
     pub name: String,
-    /// What knows the service's keys.
+    /// The link, which holds the service's keys.
     pub link: HttpLink,
 }
 
-/// Hears notices until it is stopped.
+/// Receives notices until it is stopped.
 pub struct NoticeServer {
     address: SocketAddr,
     tls: Option<ServerTls>,
@@ -73,7 +73,7 @@ pub struct NoticeServer {
 
 impl NoticeServer {
     /// Opens the port, with `tls` unless it is plain HTTP. `items` goes to the workers of this
-    /// site's `shards`; evidence in it goes to whoever leads the payment.
+    /// site's `shards`. Evidence in it goes on to the leader of the payment's shard.
     ///
     /// # Errors
     /// [`ServeError`]: certificate, port, or the system.
@@ -121,13 +121,13 @@ impl NoticeServer {
         }
     }
 
-    /// Hears nothing new from now on.
+    /// Stops accepting new notices.
     pub fn stop(&self) {
         self.stop.send_replace(true);
     }
 }
 
-/// Why a notice is not taken over.
+/// Why a notice is not acknowledged.
 struct Refusal(StatusCode, &'static str);
 
 const NO_SUCH_ADDRESS: Refusal = Refusal(StatusCode::NOT_FOUND, "no notice is expected here");
@@ -153,7 +153,7 @@ async fn answer(State(receiver): State<Arc<Receiver>>, request: Request) -> Resp
     }
 }
 
-/// What all notices need.
+/// The state that all notice requests share.
 struct Receiver {
     services: Vec<Service>,
     shards: u16,
@@ -180,8 +180,8 @@ impl Receiver {
         self.remember(service, charge, &notice).await
     }
 
-    /// Whose notice an address names, and about which charge. What a proxy left in front of
-    /// it does not matter.
+    /// Parses the service and the charge from the end of a path. A prefix that a proxy left in
+    /// place is ignored.
     fn addressed(&self, path: &str) -> Option<(&Service, OperationId)> {
         let mut parts = path.rsplit('/');
         let charge = channel::operation(parts.next()?)?;
@@ -191,7 +191,7 @@ impl Receiver {
         is_ours.then_some((service, charge))
     }
 
-    /// Returns once the log remembers what a verified notice says.
+    /// Returns once the log has recorded the content of a verified notice.
     async fn remember(
         &self,
         service: &Service,
@@ -220,11 +220,11 @@ impl Receiver {
         Err(NOT_YET)
     }
 
-    /// What this site's log says of a charge, whoever leads it.
+    /// The state of a charge in this site's log, whether or not this site leads its shard.
     async fn look(&self, charge: OperationId) -> Option<ChargeView> {
         let (tell, told) = oneshot::channel();
         let look = move |engine: &Engine| {
-            // Nobody waits any more for an answer that comes late.
+            // If the answer comes late, the receiver is gone.
             drop(tell.send(engine.charge_view(charge.sequence, charge.ordinal)));
         };
         let wanted = Wanted::Payment(charge.sequence);
@@ -242,8 +242,8 @@ impl Receiver {
     }
 }
 
-/// Whether a notice is about the charge that its address names: anybody could send a genuine
-/// one to another address.
+/// Whether a notice is about the charge that its URL names. An attacker could replay a genuine
+/// notice to another charge's URL.
 fn is_about(notice: &Notice, known: &ChargeView, service: &Service) -> bool {
     notice.refund_no.is_none()
         && notice.charge_no == known.charge_no

@@ -45,10 +45,10 @@ pub enum SecretError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
-    /// Others than those who may know the secret can read or change the file.
+    /// Users who must not know the secret can read or change the file.
     #[error(
         "{} is readable by others (mode {mode:o}); set it to 600, or to 440 with group root or \
          one of this process",
@@ -89,8 +89,8 @@ pub fn read_private(path: &Path) -> Result<Secret, SecretError> {
     Ok(Secret::new(bytes))
 }
 
-/// Makes sure that only its owner may read an open file, or beside it group root or a group
-/// of this process: so Kubernetes hands out secrets to processes that are not root.
+/// Checks that an open file is readable only by its owner, and at most by group root or a group of
+/// this process. Kubernetes gives secrets to non-root processes through such a group.
 ///
 /// # Errors
 /// [`SecretError::Read`], [`SecretError::Exposed`].
@@ -125,7 +125,7 @@ fn own_groups() -> std::io::Result<Vec<u32>> {
 /// an error.
 ///
 /// # Errors
-/// As the file system says.
+/// The file system's error.
 pub fn write_private(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     use std::io::Write;
     use std::os::unix::fs::OpenOptionsExt;
@@ -135,13 +135,13 @@ pub fn write_private(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     file.sync_all()
 }
 
-/// Writes a file in place of one that may be there, whole or not at all. Its owner and group stay,
-/// and a new file has those of its folder: so a service can read the key that root renews.
+/// Writes a file atomically, replacing any existing one. The owner and group are kept, and a new
+/// file gets those of its folder, so a service can read a key that root renews.
 ///
 /// Only its owner may read a `private` one, and its group if that could before.
 ///
 /// # Errors
-/// As the file system says; what was there is unchanged.
+/// The file system's error. An existing file is then unchanged.
 pub fn replace(path: &Path, bytes: &[u8], private: bool) -> std::io::Result<()> {
     use std::io::Write;
     use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
@@ -171,10 +171,10 @@ pub fn replace(path: &Path, bytes: &[u8], private: bool) -> std::io::Result<()> 
     Ok(())
 }
 
-/// Makes a folder, unless it is there. As root: for the owner of the one that it stands in.
+/// Creates a folder unless it exists. As root, gives it to the owner of its parent.
 ///
 /// # Errors
-/// As the file system says.
+/// The file system's error.
 pub fn make_folder(path: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::{MetadataExt, chown};
     if path.as_os_str().is_empty() || path.exists() {
@@ -188,7 +188,7 @@ pub fn make_folder(path: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Where a file stands.
+/// The folder that contains a file.
 fn folder(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
@@ -333,7 +333,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("kek.key");
         let write = |text: &str, mode| {
-            // One that may not be written may still be replaced.
+            // A read-only file cannot be overwritten, but it can be replaced.
             drop(std::fs::remove_file(&path));
             std::fs::write(&path, text).unwrap();
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();

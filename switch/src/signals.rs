@@ -1,9 +1,9 @@
-//! What SIGHUP, SIGTERM and Ctrl-C mean to a site or a front, from its first moment on: as process
-//! 1 of a container it has only the answers that it gives itself.
+//! Handles SIGHUP, SIGTERM and Ctrl-C from the first moment of a site or a front. As process 1 of a
+//! container, it gets no default signal actions.
 //!
-//! A thread of its own listens. Until the site serves, SIGTERM ends it at once: nobody waits for
-//! an answer. From then on it ends in order, which the network thread sees to. A SIGHUP that
-//! comes earlier is answered when the site serves. Tested by the system tests.
+//! A dedicated thread listens. Until the site serves, SIGTERM ends it at once, because no request
+//! is waiting. After that, the network thread shuts the site down gracefully. An earlier SIGHUP is
+//! handled once the site serves. Tested by the system tests.
 
 use std::{io, thread};
 
@@ -14,12 +14,12 @@ use tracing::info;
 
 use crate::messages;
 
-/// What has come so far.
+/// The signals received so far.
 #[derive(Clone, Copy, Default)]
 struct Heard {
     stop: bool,
     hangups: u64,
-    /// Whether somebody sees to an end in order.
+    /// Whether another thread is responsible for a graceful shutdown.
     serves: bool,
 }
 
@@ -27,7 +27,7 @@ struct Heard {
 #[derive(Clone)]
 pub struct Signals {
     heard: watch::Sender<Heard>,
-    /// SIGHUPs that were answered.
+    /// The number of SIGHUPs that were handled.
     answered: u64,
 }
 
@@ -53,18 +53,18 @@ impl Signals {
         Ok(signals)
     }
 
-    /// From now on whoever calls [`Self::stop`] sees to the end.
+    /// Makes the caller of [`Self::stop`] responsible for shutting down.
     pub fn serve(&self) {
         self.heard.send_modify(|heard| heard.serves = true);
     }
 
     /// Waits until the site shall end.
     pub async fn stop(&self) {
-        // Its other end is held here.
+        // Cannot fail: `self` holds the sender.
         drop(self.heard.subscribe().wait_for(|heard| heard.stop).await);
     }
 
-    /// Waits for a SIGHUP that was not answered yet, and answers all that came.
+    /// Waits for an unhandled SIGHUP, and marks all received ones as handled.
     pub async fn hangup(&mut self) {
         let (mut heard, answered) = (self.heard.subscribe(), self.answered);
         if let Ok(heard) = heard.wait_for(|heard| heard.hangups > answered).await {

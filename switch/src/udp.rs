@@ -33,10 +33,10 @@ pub fn bind_udp(
     Ok(socket)
 }
 
-/// The kernel clamps silently what is asked for. All sockets ask for the same, so one tells.
+/// Warns if the kernel silently clamped the buffers. All sockets ask for the same, so check one.
 ///
 /// # Errors
-/// As the system says.
+/// The system's error.
 pub fn say_granted(socket: &UdpSocket, buffer_kib: u32) -> std::io::Result<()> {
     let state = quinn::udp::UdpSocketState::new(socket.into())?;
     let granted = [
@@ -44,7 +44,7 @@ pub fn say_granted(socket: &UdpSocket, buffer_kib: u32) -> std::io::Result<()> {
         ("send", "wmem_max", state.send_buffer_size(socket.into())?),
     ];
     for (way, bound, told) in granted {
-        // Linux tells the double: it keeps room for notes of its own.
+        // Linux reports twice the size, because it includes its own bookkeeping.
         let granted_kib = told / 2 / 1024;
         if granted_kib < buffer_kib as usize {
             warn!(

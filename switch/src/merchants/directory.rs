@@ -1,5 +1,5 @@
-//! Keys in clear, and who may speak for a merchant from where. The engines feed it whenever a
-//! merchant's record commits.
+//! The merchants' unwrapped keys, and the gateways and addresses that each merchant allows. The
+//! engines update it whenever a merchant's record commits.
 
 use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
@@ -179,7 +179,7 @@ impl Directory {
     }
 }
 
-/// Limits and status are the engine's.
+/// Hashes keys, gateways and addresses. Limits and status are left out: the engine checks those.
 fn authority(merchant: &Merchant) -> u64 {
     let mut hash = Sha256::new();
     let mut part = |bytes: &[u8]| {
@@ -264,7 +264,7 @@ mod tests {
         ];
         let seen: std::collections::HashSet<u64> = changes.map(other).into();
         assert_eq!(seen.len(), changes.len());
-        // The engine judges these by its own record.
+        // The engine checks limits and status against its own record.
         let limited = |m: &mut Merchant| {
             m.limits.burst = 9;
             m.status = MerchantStatus::Limited;

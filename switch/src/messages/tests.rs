@@ -12,7 +12,7 @@ fn piped() -> (Lines, PipeReader, PipeReader) {
     (Lines::start(file(to_output), file(to_errors)), output, errors)
 }
 
-/// All that is said by `say`, on either stream.
+/// The output of `say` on both streams.
 fn said(format: MessageFormat, say: impl FnOnce()) -> (String, String) {
     let (lines, mut output, mut errors) = piped();
     with_default(subscriber(format, lines.clone()), say);
@@ -72,7 +72,7 @@ fn nobody_waits_for_a_reader_that_does_not_read() {
     assert!(lost > 0, "the reader has to be slower than this");
     lines.flush(Duration::ZERO);
 
-    // It reads again: all others are there.
+    // Once the reader resumes, it gets every line that was not counted as lost.
     let mut text = Vec::new();
     while text.iter().filter(|byte| **byte == b'\n').count() < told - lost as usize {
         let mut part = [0; 4096];

@@ -1,9 +1,8 @@
-//! What deserves a person: the one table behind the alert rules (`packaging/alerts.yml`), the
+//! The table of alarms. It is the single source of the alert rules (`packaging/alerts.yml`), the
 //! runbook, `payswitch admin status`, the log and the page of a site.
 //!
 //! `{site}`, `{peer}`, `{shard}`, `{channel}` and `{shown_to}` in a sentence are labels of the
-//! condition's metric. Tested by `switch/tests/alarms.rs`,
-//! which holds the files against the table.
+//! condition's metric. `switch/tests/alarms.rs` checks the files against the table.
 
 use crate::engine::output::AlarmKind;
 
@@ -17,7 +16,7 @@ pub enum Severity {
 }
 
 impl Severity {
-    /// As labels and JSON have it.
+    /// The name used in labels and JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Page => "page",
@@ -29,7 +28,7 @@ impl Severity {
 /// A row of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// Name of the alert rule, behind `Payswitch`.
+    /// Name of the alert rule, without the prefix `Payswitch`.
     pub name: &'static str,
     /// How soon a person must look.
     pub severity: Severity,
@@ -37,9 +36,9 @@ pub struct Row {
     pub for_s: u32,
     /// When it is raised, as PromQL.
     pub condition: &'static str,
-    /// What is wrong, without a full stop.
+    /// The description of the problem, without a full stop.
     pub sentence: &'static str,
-    /// What to run first.
+    /// The command that an operator runs first.
     pub command: &'static str,
 }
 
@@ -54,7 +53,7 @@ macro_rules! alarms {
             /// All, in their order.
             pub const ALL: &[Self] = &[$(Self::$alarm),*];
 
-            /// What the table says of it.
+            /// The alarm's row of the table.
             pub const fn row(self) -> Row {
                 match self {
                     $(Self::$alarm => Row {
@@ -195,7 +194,7 @@ impl Alarm {
         heading
     }
 
-    /// Its sentence about this case. Labels without a value stay as they are.
+    /// The alarm's sentence with `labels` filled in. Labels without a value stay as they are.
     pub fn say(self, labels: &[(&str, &dyn std::fmt::Display)]) -> String {
         let fill = |text: String, (label, value): &(&str, &dyn std::fmt::Display)| {
             text.replace(&format!("{{{label}}}"), &value.to_string())

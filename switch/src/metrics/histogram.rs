@@ -39,8 +39,8 @@ impl Histogram {
         self.buckets.chunks(4).map(sum).collect()
     }
 
-    /// What was counted between two [`Self::counts`]: pairs of a group's largest value and how
-    /// many it got.
+    /// The difference between two [`Self::counts`], as pairs of a group's largest value and its new
+    /// count.
     pub fn between(before: &[u64], after: &[u64]) -> Vec<u64> {
         let more = before.iter().zip(after).map(|(before, after)| after - before).enumerate();
         more.filter(|(_, n)| *n > 0).flat_map(|(at, n)| [upper(4 * at + 3), n]).collect()

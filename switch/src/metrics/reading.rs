@@ -1,4 +1,4 @@
-//! What the counters said at a moment. Two readings tell what happened in between.
+//! Readings of the counters at one moment. The difference of two covers the time between them.
 
 use super::{CODES, ChannelMetrics, Metrics, OUTCOMES, Op};
 use crate::engine::output::AlarmKind;

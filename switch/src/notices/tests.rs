@@ -1,4 +1,4 @@
-//! What is refused before the log is asked.
+//! Tests of the notices that are refused before the log is consulted.
 
 use super::*;
 use crate::config::Access;

@@ -1,4 +1,4 @@
-//! Users of this machine: whose a file is, and what they can read.
+//! Users of this machine: finds a file's owner, and runs code with a user's permissions.
 
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
@@ -9,7 +9,7 @@ use std::panic::resume_unwind;
 use std::path::Path;
 use std::thread;
 
-/// See the module.
+/// A user account of this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     /// The name, or the number of a user without one.
@@ -35,16 +35,16 @@ impl User {
         Some(known.unwrap_or_else(|| Self { name: id.to_string(), id, group }))
     }
 
-    /// Does something with this user's rights, which root takes on for it. Anybody else keeps
-    /// their own.
+    /// Runs `what` with this user's permissions if the process is root. Any other process keeps its
+    /// own permissions.
     ///
     /// # Errors
-    /// Root may not take them on here.
+    /// Root is not permitted to switch to the user here.
     pub fn run<T: Send>(&self, what: impl FnOnce() -> T + Send) -> io::Result<T> {
         if !geteuid().is_root() || self.id == 0 {
             return Ok(what());
         }
-        // Linux keeps rights by thread: the others stay root's.
+        // Linux keeps credentials per thread, so the other threads stay root.
         let limited = || {
             set_thread_groups(&self.groups())?;
             set_thread_gid(Gid::from_raw(self.group))?;
@@ -72,7 +72,7 @@ impl User {
     }
 }
 
-/// A machine without such a table has no names.
+/// Reads a user or group database. A missing file counts as empty.
 fn table(path: &str) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
