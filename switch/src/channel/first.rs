@@ -1,19 +1,18 @@
-//! What only the first request of a charge tells a payment service: who pays, for what
-//! and from where.
+//! The details that only the first request of a charge carries: payer, purpose and origin.
 //!
-//! The log keeps it as the remaining content of a payment, which the engine does not
-//! read. Tested by writing and reading.
+//! The log stores them as the payment's opaque content, which the engine does not read. Tested by
+//! round trips.
 
 use protocol::code::{Method, Scene};
 use protocol::message::{Pay, Tags};
 use std::net::Ipv6Addr;
 
-/// Who pays, for what and from where.
+/// The payer, purpose and origin of a charge.
 #[derive(Clone, Copy)]
 pub struct First<'a> {
     /// How the payer pays.
     pub method: Method,
-    /// Where.
+    /// Where the payment happens.
     pub scene: Scene,
     /// The payer's address, where it is known.
     pub client_ip: Option<Ipv6Addr>,
@@ -21,12 +20,12 @@ pub struct First<'a> {
     pub payer_token: &'a str,
     /// The paying device; may be empty.
     pub device_id: &'a str,
-    /// What else the merchant says.
+    /// The merchant's tags.
     pub tags: Tags<'a>,
 }
 
-/// Writes what the log keeps of a pay and the engine does not read: notify target, payer
-/// token, device id, tags, each length-prefixed.
+/// Writes the fields of a pay that the log stores and the engine does not read: notify target,
+/// payer token, device id and tags, each length-prefixed.
 pub fn encode_content(pay: &Pay<'_>, out: &mut Vec<u8>) {
     for field in [pay.notify, pay.payer_token, pay.device_id] {
         out.push(field.len() as u8);

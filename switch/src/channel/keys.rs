@@ -1,4 +1,4 @@
-//! RSA keys, certificates and sealed texts, as payment services use them.
+//! RSA keys, certificates and authenticated encryption, as payment services use them.
 //!
 //! Takes PEM texts and never prints a private key. Tested through the services.
 
@@ -12,7 +12,7 @@ use data_encoding::{BASE64, HEXUPPER};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer};
 
-/// What is wrong with a key or certificate.
+/// Why a key or certificate is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// No private key in PEM.
@@ -60,7 +60,7 @@ impl SigningKey {
     /// RSASSA-PKCS1-v1_5 with SHA-256, in Base64. The same text has the same signature.
     pub fn sign(&self, message: &[u8]) -> String {
         let mut signature = [0; MODULUS_LEN];
-        // The random source is an argument of the interface; this scheme draws nothing.
+        // The API requires a random source, but this scheme does not use it.
         let rng = SystemRandom::new();
         match self.0.sign(&RSA_PKCS1_SHA256, &rng, message, &mut signature) {
             Ok(()) => BASE64.encode(&signature),
@@ -68,13 +68,13 @@ impl SigningKey {
         }
     }
 
-    /// Whether the certificate is this key's.
+    /// Whether the certificate belongs to this key.
     pub fn fits(&self, certificate: &Certificate) -> bool {
         self.0.public_key().as_ref() == certificate.modulus
     }
 }
 
-/// A public key that verifies what a service says.
+/// A public key that verifies a service's signatures.
 #[derive(Clone)]
 pub struct VerifyingKey(ParsedPublicKey);
 
@@ -94,7 +94,7 @@ impl VerifyingKey {
         key.map(Self).map_err(|_| KeyError::NotRsa2048)
     }
 
-    /// Whether the signature in Base64 is this key's over the text.
+    /// Whether the Base64 signature of the message is valid under this key.
     pub fn verifies(&self, message: &[u8], signature: &str) -> bool {
         BASE64
             .decode(signature.as_bytes())
@@ -102,18 +102,18 @@ impl VerifyingKey {
     }
 }
 
-/// A certificate, as far as services need it.
+/// The fields of a certificate that the adapters need.
 #[derive(Clone)]
 pub struct Certificate {
     /// Serial number in upper-case hexadecimal digits.
     pub serial: String,
-    /// Begins to hold, Unix seconds.
+    /// Start of validity, Unix seconds.
     pub begins_s: i64,
-    /// Ends, Unix seconds.
+    /// End of validity, Unix seconds.
     pub ends_s: i64,
     /// Its key.
     pub key: VerifyingKey,
-    /// Its key as PKCS#1 has it.
+    /// The public key in PKCS#1 encoding.
     modulus: Vec<u8>,
 }
 
@@ -153,7 +153,7 @@ impl SealingKey {
         Ok(Self(LessSafeKey::new(key)))
     }
 
-    /// Opens a sealed text in Base64; `None` when anything of it was changed.
+    /// Decrypts a Base64 ciphertext; `None` if it fails authentication.
     pub fn open(&self, nonce: &str, associated: &str, sealed: &str) -> Option<Vec<u8>> {
         let nonce = Nonce::try_assume_unique_for_key(nonce.as_bytes()).ok()?;
         let mut text = BASE64.decode(sealed.as_bytes()).ok()?;

@@ -1,9 +1,8 @@
-//! Payment services that speak HTTP: how a request to each is written and signed, and
-//! what its answers mean.
+//! Adapters for HTTP payment services: they build and sign requests, and interpret answers.
 //!
-//! Pure: keys, time and nonces are arguments. Knows no socket, clock, file or
-//! random source, and nothing of payments but the question at hand. Each service has a
-//! folder, tested against vectors that third programs made.
+//! Pure: keys, time and nonces are arguments. An adapter uses no socket, clock, file or random
+//! source, and sees only the current request of a payment. Each service has a folder, tested
+//! against vectors from third-party programs.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 pub mod first;
@@ -20,15 +19,15 @@ use protocol::id::{ChannelNo, OutTradeNo, ShortText};
 use protocol::message::Offer;
 use protocol::money::{Amount, Currency};
 
-/// One way to charge at a payment service: what `kind` and `product` of a `[[channels]]`
-/// entry name.
+/// One way to charge at a payment service, selected by `kind` and `product` of a `[[channels]]`
+/// entry.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Product {
     /// `kind` of the entry.
     pub kind: &'static str,
     /// `product` of the entry.
     pub name: &'static str,
-    /// What the switch may rely on.
+    /// The guarantees that the switch may rely on.
     pub contract: Contract,
     /// The methods that it takes.
     pub methods: &'static [Method],
@@ -48,23 +47,22 @@ pub fn is_account(kind: &str, account: &str) -> bool {
     fits && kind == wechatpay::CODE.kind && wechatpay::Merchant::parse(account).is_some()
 }
 
-/// What a product promises (docs/STATES.md, C11). None may be charged twice under one
-/// number, and every one can be asked.
+/// A product's guarantees (docs/STATES.md, C11). No product may be charged twice under one number,
+/// and every product can be queried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contract {
     /// Charges can be undone.
     pub reversible: bool,
-    /// A number that was undone can never be charged.
+    /// A reversed number can never be charged.
     pub fences: bool,
-    /// Longest time for which a request may wander before the service acts on it,
-    /// milliseconds.
+    /// Longest time that a request may be in transit before the service acts on it, milliseconds.
     pub max_msg_life_ms: u64,
-    /// Who pays gets an [`Offer`] and acts on it; without one nobody can pay.
+    /// The payer needs an [`Offer`] and must act on it to pay.
     pub offers: bool,
 }
 
-/// The host's clock at this moment, Unix milliseconds. Never the engine's, which moves
-/// slowly after a step of the host's and would sign with a wrong time for an hour.
+/// The host's current time, Unix milliseconds. The engine's clock is unsuitable: it follows a step
+/// of the host's clock slowly, so signatures would carry a wrong time for an hour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HostTime(pub u64);
 
@@ -75,24 +73,24 @@ impl HostTime {
     }
 }
 
-/// A question to a payment service, whole.
+/// A request to a payment service, with all the data that an adapter needs.
 #[derive(Clone, Copy)]
 pub struct Asked<'a> {
     /// Names the operation.
     pub id: OperationId,
-    /// What is asked.
+    /// The engine's request.
     pub request: ChannelRequest,
-    /// Whose account at the service, as the payment's record names it.
+    /// The account at the service, as the payment's record names it.
     pub account: &'a str,
     /// Amount of the charge; `request` has the refund's.
     pub total: Amount,
     /// When the attempt or refund began, Unix milliseconds.
     pub begun_ms: u64,
-    /// What the merchant knows the payment by.
+    /// The merchant's number of the payment.
     pub out_trade_no: OutTradeNo,
-    /// Who pays, for what and from where: a charge only.
+    /// The payer's details; only for a charge.
     pub first: Option<First<'a>>,
-    /// It was sent before, or may have been: a refusal says nothing of the earlier one.
+    /// The request may have been sent before, so a refusal says nothing about the earlier copy.
     pub again: bool,
 }
 
@@ -102,13 +100,13 @@ pub struct HttpRequest {
     pub method: &'static str,
     /// Path and query as they go on the wire.
     pub path: String,
-    /// Headers, but for those that the connection needs.
+    /// Headers, except those that the connection adds.
     pub headers: Vec<(&'static str, String)>,
     /// The bytes that were signed.
     pub body: String,
 }
 
-/// An answer or a notice as it came.
+/// An answer or a notice as received.
 #[derive(Clone, Copy)]
 pub struct Heard<'a> {
     /// HTTP status; 200 for a notice.
@@ -126,13 +124,13 @@ impl<'a> Heard<'a> {
     }
 }
 
-/// Why a request cannot be written here: proof that it was not sent.
+/// Why a request cannot be built at this site. This proves that it was not sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsent {
     /// This site has no keys of the payment's account.
     #[error("no keys of this account")]
     NoKeys,
-    /// The product cannot take it.
+    /// The product does not support the request.
     #[error("the service cannot take it: {0}")]
     Unfit(&'static str),
 }
@@ -143,44 +141,44 @@ pub enum Unverified {
     /// Without a signature.
     #[error("it is not signed")]
     Unsigned,
-    /// By a key that is not at hand.
+    /// Signed by an unknown key.
     #[error("it is signed by an unknown key")]
     UnknownKey,
-    /// The signature does not fit.
+    /// The signature is invalid.
     #[error("its signature does not fit")]
     Forged,
-    /// The signature fits, and its time is too far from the host's.
+    /// The signature is valid, but its timestamp is too far from the host's time.
     #[error("its time differs from this host's by five minutes or more")]
     Clock,
-    /// Verified, but not what the service is known to say.
+    /// Verified, but the content is not in a known format.
     #[error("it cannot be read")]
     Unreadable,
 }
 
-/// What an answer amounts to.
+/// The interpretation of an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Said {
     /// Outcome. [`ChannelStatus::Unavailable`]: it settles nothing, ask again.
     pub status: ChannelStatus,
     /// Reason of a refusal, also of one that settles nothing; else 0.
     pub detail: u16,
-    /// What moved, minor units. 0 with a success: how much is unknown.
+    /// The amount moved, minor units. With a success, 0 means that the amount is unknown.
     pub amount: i64,
     /// Currency.
     pub currency: Currency,
-    /// The service's own number; of a refusal its code.
+    /// The service's own number, or the error code of a refusal.
     pub channel_ref: ShortText,
-    /// For the payer.
+    /// The offer that the payer must act on.
     pub offer: Option<Offer>,
-    /// The service turned the request away unread: it counts as not sent.
+    /// The service rejected the request without processing it, so it counts as not sent.
     pub turned_away: bool,
-    /// The service did not do its part: broken, unreadable or not verified.
+    /// The service failed: a server error, or an unreadable or unverified answer.
     pub failed: bool,
-    /// It asks for a pause.
+    /// The service asks the switch to back off.
     pub slow: bool,
     /// Why the answer proves nothing.
     pub unverified: Option<Unverified>,
-    /// What an operator must do so that it goes on.
+    /// The action that an operator must take to unblock the operation.
     pub advice: Option<&'static str>,
 }
 
@@ -202,19 +200,19 @@ impl Said {
         }
     }
 
-    /// An answer that is no proof of anything.
+    /// An unverified answer, which proves nothing.
     pub fn unverified(currency: Currency, why: Unverified) -> Self {
         Self { failed: true, unverified: Some(why), ..Self::nothing(currency) }
     }
 
-    /// Refused for good.
+    /// A final decline.
     pub fn declined(currency: Currency, reason: Reason) -> Self {
         let status = ChannelStatus::Declined;
         Self { status, detail: reason.wire(), ..Self::nothing(currency) }
     }
 }
 
-/// How the address of a notice names the operation: 13 characters of base32.
+/// Encodes an operation for the URL of its notices: 13 characters of base32.
 pub fn spelled(id: OperationId) -> String {
     BASE32_NOPAD.encode(&id.pack().to_be_bytes())
 }
@@ -225,16 +223,16 @@ pub fn operation(spelled: &str) -> Option<OperationId> {
     OperationId::unpack(u64::from_be_bytes(bytes.try_into().ok()?))
 }
 
-/// What a notice says, of which charge or refund.
+/// A verified notice about a charge or refund.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
-    /// Whose money it is about: an account, but for its third part.
+    /// The account that the notice concerns, without its third part.
     pub account: String,
     /// Number of the charge.
     pub charge_no: ChannelNo,
     /// Number of the refund, where it is about one.
     pub refund_no: Option<ChannelNo>,
-    /// What it amounts to.
+    /// The reported outcome.
     pub said: Said,
 }
 
@@ -246,9 +244,9 @@ impl Notice {
     }
 }
 
-/// A payment service over HTTP.
+/// The adapter for an HTTP payment service.
 pub trait Http: Send + Sync {
-    /// What it sells.
+    /// The product that this adapter serves.
     fn product(&self) -> &'static Product;
 
     /// Writes and signs a request.
@@ -262,21 +260,21 @@ pub trait Http: Send + Sync {
         nonce: &[u8; 16],
     ) -> Result<HttpRequest, Unsent>;
 
-    /// Reads an answer, its signature first. `nonce` is for what a payer's wallet gets.
+    /// Verifies an answer, then interprets it. `nonce` goes into the payer's wallet parameters.
     fn answer(&self, asked: &Asked<'_>, heard: &Heard<'_>, now: HostTime, nonce: &[u8; 16])
     -> Said;
 
-    /// The accounts that it has keys of.
+    /// The accounts that the adapter has keys for.
     fn accounts(&self) -> Vec<String>;
 
-    /// Asks for the keys with which the service signs; `None`: they are fixed.
+    /// Builds the request for the service's signing keys; `None` if those keys are fixed.
     fn keys_request(&self, account: &str, now: HostTime, nonce: &[u8; 16]) -> Option<HttpRequest>;
 
-    /// The same service with the keys in the answer to [`Self::keys_request`]; those that
-    /// still hold stay.
+    /// Returns a copy of the adapter with the keys from the answer to [`Self::keys_request`]. Old
+    /// keys that are still valid are kept.
     ///
     /// # Errors
-    /// What speaks against them.
+    /// The reason why the keys are rejected.
     fn with_keys(
         &self,
         account: &str,
@@ -284,7 +282,7 @@ pub trait Http: Send + Sync {
         now: HostTime,
     ) -> Result<Box<dyn Http>, String>;
 
-    /// Asks for a charge that does not exist.
+    /// Builds a query for a charge that does not exist.
     ///
     /// # Errors
     /// [`Unsent::NoKeys`].
@@ -293,10 +291,10 @@ pub trait Http: Send + Sync {
     /// Whether the answer to [`Self::probe`] proves that keys, number and clock are right.
     ///
     /// # Errors
-    /// What speaks against it.
+    /// The reason why the probe failed.
     fn proves(&self, account: &str, heard: &Heard<'_>, now: HostTime) -> Result<(), String>;
 
-    /// Reads a notice, its signature first.
+    /// Verifies a notice, then interprets it.
     ///
     /// # Errors
     /// [`Unverified`]: it proves nothing.

@@ -1,11 +1,10 @@
-//! Requests to channels that wait until their leader may send again.
+//! Holds requests to channels while their shard's leader has no lease.
 //!
-//! On a machine that is short of time a lease ends for a moment although nobody
-//! else leads. What the engine has let go then waits here, in order, instead of
-//! failing payments. It goes when the lease is there again, is forgotten when
-//! the term is over (whoever leads then asks the channel first), and counts as
-//! not sent [`HOLD_US`] after it was let go, wherever it has waited: what the
-//! engine concludes from silence counts from then.
+//! On an overloaded machine a lease can lapse briefly although no other site leads. The engine's
+//! requests then wait here, in order, instead of failing payments. A request is sent when the lease
+//! returns, and discarded when the term ends (the next leader queries the channel first). It counts
+//! as not sent [`HOLD_US`] after the engine released it, wherever it waited, because the engine's
+//! conclusions from silence are timed from the release.
 
 use std::collections::VecDeque;
 
@@ -13,22 +12,22 @@ use crate::config::HOLD_US;
 use crate::engine::output::Send;
 use crate::queues::cluster_view::ClusterView;
 
-/// What becomes of a request.
+/// The gate's decision about a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It may leave.
+    /// It may be sent.
     Sent,
-    /// It never leaves, and this site still leads.
+    /// It waited too long and is never sent. This site still leads.
     TooLate,
-    /// It never leaves, and is another term's affair.
+    /// It is never sent, because its term has ended.
     Forgotten,
 }
 
-/// See the module. Bounded by what the engines leave unanswered per channel.
+/// The requests that wait for a lease. Bounded by the engines' in-flight limits per channel.
 #[derive(Default)]
 pub struct LeaseGate {
     queue: VecDeque<Send>,
-    /// Shards whose requests wait on, while looking.
+    /// Scratch space for `settle`: the shards whose requests keep waiting.
     waits: Vec<u16>,
 }
 
@@ -38,13 +37,13 @@ impl LeaseGate {
         self.queue.is_empty()
     }
 
-    /// Takes a request in, behind those that wait.
+    /// Appends a request to the queue.
     pub fn push(&mut self, send: &Send) {
         self.queue.push_back(send.clone());
     }
 
-    /// Says what becomes of those that need not wait on. Requests of a shard
-    /// keep their order.
+    /// Removes the requests that need not wait any longer, and calls `each` for those of the
+    /// current term. Requests of a shard keep their order.
     pub fn settle(
         &mut self,
         cluster_view: &ClusterView,
@@ -73,7 +72,7 @@ impl LeaseGate {
     }
 }
 
-/// What becomes of a request now; `None`: it waits.
+/// Decides a request's fate; `None` if it must wait.
 pub fn fate(send: &Send, cluster_view: &ClusterView, now_us: u64) -> Option<Fate> {
     let shard = send.operation.shard;
     if cluster_view.leader_of(shard) != (send.term, cluster_view.site()) {
@@ -137,14 +136,14 @@ mod tests {
             cluster_view.publish_leader(shard, 5, 1);
             gate.push(&send(shard, u64::from(shard), 0));
         }
-        // Elsewhere; here again, but in another term; still here.
+        // Shard 0 has another leader, shard 1 a new term at this site, shard 2 is unchanged.
         cluster_view.publish_leader(0, 6, 2);
         cluster_view.publish_leader(1, 7, 1);
         cluster_view.publish_lease(1, u64::MAX);
         assert_eq!(settled(&mut gate, &cluster_view, HOLD_US), []);
         assert_eq!(settled(&mut gate, &cluster_view, HOLD_US + 1), [(2, Fate::TooLate)]);
         assert!(gate.is_empty());
-        // However long it was under way before it came here.
+        // Time spent before the request reached the gate counts too.
         cluster_view.publish_lease(2, u64::MAX);
         assert_eq!(fate(&send(2, 9, 0), &cluster_view, HOLD_US + 1), Some(Fate::TooLate));
         assert_eq!(fate(&send(2, 9, 1), &cluster_view, HOLD_US + 1), Some(Fate::Sent));

@@ -15,7 +15,7 @@ use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::Item;
 use crate::queues::inbox::Inbox;
 
-/// See the module.
+/// The links to all channels, behind the lease gate.
 pub struct Links {
     /// By channel number - 1.
     links: Vec<AnyLink>,
@@ -26,7 +26,7 @@ pub struct Links {
 }
 
 impl Links {
-    /// Over the links of all configured channels, in their order.
+    /// Takes the links of all configured channels, in channel order.
     pub fn new(
         links: Vec<AnyLink>,
         inbox: Rc<Inbox>,
@@ -54,7 +54,7 @@ impl Links {
         why
     }
 
-    /// Takes requests that the engines have let go.
+    /// Sends the engines' requests, or queues them at the lease gate.
     pub fn send_all(&self, sends: &[Send]) {
         let now_us = clock::mono_us();
         for send in sends {
@@ -73,7 +73,7 @@ impl Links {
         !self.gate.borrow().is_empty()
     }
 
-    /// Looks after the requests that wait for a lease.
+    /// Sends or drops the queued requests that need not wait any longer.
     pub fn settle(&self) {
         let mut gate = self.gate.borrow_mut();
         if gate.is_empty() {
@@ -86,7 +86,7 @@ impl Links {
         });
     }
 
-    /// Wakes the writers of all streams that got something.
+    /// Wakes the writers of all streams that have new data.
     pub fn wake_streams(&self) {
         self.links.iter().for_each(|link| link.wake_streams());
     }

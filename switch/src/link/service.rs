@@ -1,6 +1,6 @@
 //! The network thread's end of the link to a payment service over HTTPS.
 //!
-//! Requests go to the link's thread, and what becomes of them comes back as evidence.
+//! Requests go to the link's thread, and their outcomes come back as evidence.
 
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
@@ -25,11 +25,11 @@ use crate::queues::exchange::Item;
 use crate::queues::inbox::Inbox;
 use crate::tls;
 
-/// See the module.
+/// The network thread's handle to the link of one payment service.
 pub struct ServiceLink {
     number: u16,
     product: &'static Product,
-    /// The keys file, and whose keys it has.
+    /// The keys file, and the accounts in it.
     keys: PathBuf,
     accounts: RefCell<Vec<String>>,
     /// How long a request may wait before it is written.
@@ -42,7 +42,7 @@ pub struct ServiceLink {
 /// Reads the keys file of a channel that has one.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The file is unreadable or invalid.
 pub fn load(
     channel: &ChannelSection,
     product: &'static Product,
@@ -77,7 +77,7 @@ impl ServiceLink {
         };
         let (news, heard) = mpsc::unbounded_channel();
         let accounts = RefCell::new(service.accounts());
-        // The first verdicts may take several time-outs, and other sites shall lead meanwhile.
+        // The first verdicts may take several time-outs. Other sites should lead meanwhile.
         let open = accounts.borrow().iter().map(|account| signer(account)).collect();
         let unasked = Arc::new(Verdicts { open, ..Verdicts::default() });
         inbox.push_for_all(Item::ChannelKeys(channel.number, unasked));
@@ -107,12 +107,12 @@ impl ServiceLink {
         self.up.get() && self.http.send(send, self.hold.saturating_sub(waited))
     }
 
-    /// What hears the service's notices.
+    /// The link that verifies the service's notices.
     pub fn http(&self) -> &HttpLink {
         &self.http
     }
 
-    /// Waits until the service was reached, or was not.
+    /// Waits for the service's verdicts on the keys, even if it could not be reached.
     pub async fn tried(&self) {
         self.tried.notified().await;
     }
@@ -123,7 +123,7 @@ impl ServiceLink {
         self.http.replace(service);
     }
 
-    /// What it sells.
+    /// The product that this link serves.
     pub fn product(&self) -> &'static Product {
         self.product
     }
@@ -131,7 +131,7 @@ impl ServiceLink {
     /// Whether its keys file can sign for an account.
     ///
     /// # Errors
-    /// What the file lacks.
+    /// A message that names the missing account.
     pub fn can_sign(&self, account: &str) -> Result<(), String> {
         let signer = signer(account);
         match self.accounts.borrow().iter().any(|known| known == signer.as_str()) {
@@ -168,7 +168,7 @@ impl ServiceLink {
                     inbox.push_for_all(Item::ChannelUp(self.number, self.up.get()));
                     self.tried.notify_one();
                 }
-                // For operators only: it may be the one channel that can charge a payer.
+                // Only affects metrics: this may be the only channel that can charge a payer.
                 News::Reached(is) => is_reached = is,
                 News::ClockOff(is) => {
                     if let Some(metrics) = metrics {

@@ -1,7 +1,7 @@
-//! What WeChat Pay's answers mean. They are verified before they come here.
+//! Interprets WeChat Pay's answers. The caller has already verified them.
 //!
-//! Only a state settles something: that a close or reversal was taken does not say what
-//! became of the money.
+//! Only a reported state settles an operation. The acceptance of a close or reversal does not say
+//! whether money moved.
 
 use super::codes::{self, Meaning};
 use super::request::{Way, way};
@@ -19,11 +19,11 @@ use std::borrow::Cow;
 
 /// HTTP status of a service that asks for a pause.
 pub(super) const TOO_MANY: u16 = 429;
-/// An order's parameters and QR code work for two hours, its address for five minutes.
+/// An order's wallet parameters and QR code are valid for two hours, its URL for five minutes.
 const PREPAID_MS: u64 = 7_200_000;
 const LINK_MS: u64 = 300_000;
 
-/// A question and all that its answer is read with.
+/// A request, with the context needed to interpret its answer.
 pub(super) struct Question<'a> {
     pub(super) product: &'static Product,
     pub(super) shop: &'a Shop,
@@ -31,11 +31,11 @@ pub(super) struct Question<'a> {
     pub(super) merchant: Merchant<'a>,
     pub(super) asked: &'a Asked<'a>,
     pub(super) now: HostTime,
-    /// For what the payer's wallet gets.
+    /// The nonce for the payer's wallet parameters.
     pub(super) nonce: &'a [u8; 16],
 }
 
-/// What an order's answer brings: one of the three.
+/// The answer to an order; it has one of the three fields.
 #[derive(Deserialize)]
 struct Prepaid<'a> {
     #[serde(borrow, default)]
@@ -60,7 +60,7 @@ pub(super) struct Transaction<'a> {
     amount: Option<Paid>,
 }
 
-/// Whose it is: in partner mode the last two.
+/// The merchant of a charge or refund. Partner mode uses the last two fields.
 #[derive(Deserialize)]
 pub(super) struct Of {
     mchid: Option<String>,
@@ -68,7 +68,7 @@ pub(super) struct Of {
     sub_mchid: Option<String>,
 }
 
-/// `total` is what the order costs. What the payer paid of it, less coupons, is not ours.
+/// `total` is the order's amount. The amount that the payer paid after coupons is ignored.
 #[derive(Deserialize)]
 struct Paid {
     total: i64,
@@ -82,7 +82,7 @@ pub(super) struct Refund<'a> {
     pub(super) out_trade_no: Cow<'a, str>,
     #[serde(borrow)]
     pub(super) out_refund_no: Cow<'a, str>,
-    /// Notices call it another name.
+    /// Notices use another name for this field.
     #[serde(borrow, alias = "refund_status")]
     status: Cow<'a, str>,
     #[serde(borrow, default)]
@@ -110,19 +110,19 @@ pub(super) fn refusal(body: &[u8]) -> Option<String> {
 }
 
 impl Question<'_> {
-    /// What a verified answer amounts to.
+    /// Interprets a verified answer.
     pub(super) fn answer(&self, heard: &Heard<'_>) -> Result<Said, Unverified> {
         let taken = (200..300).contains(&heard.status);
         if let Some(said) = taken.then(|| self.taken(heard.body)).flatten() {
             return Ok(said);
         }
-        // Also of a success: 202 may come with a code that says that the payer is busy.
+        // A 2xx status can carry an error code too: 202 may say that the payer is still paying.
         let refusal: Refusal<'_> =
             serde_json::from_slice(heard.body).map_err(|_| Unverified::Unreadable)?;
         Ok(refused(self.asked, heard.status, &refusal.code))
     }
 
-    /// `None`: not what answers this question.
+    /// Interprets a 2xx body; `None` if it does not answer this request.
     fn taken(&self, body: &[u8]) -> Option<Said> {
         let request = &self.asked.request;
         match request.kind {
@@ -142,7 +142,7 @@ impl Question<'_> {
         }
     }
 
-    /// An order that the payer can pay with what the answer brings.
+    /// Turns the answer to an order into an offer for the payer.
     fn prepaid(&self, body: &[u8]) -> Option<Said> {
         let prepaid: Prepaid<'_> = serde_json::from_slice(body).ok()?;
         let (kind, text, life_ms) = match way(self.product, self.asked.first.as_ref()?)? {
@@ -159,7 +159,7 @@ impl Question<'_> {
         Some(Said { status: ChannelStatus::Pending, offer: Some(offer), ..nothing })
     }
 
-    /// What pages and mini programs inside WeChat call the wallet with. Empty without an order.
+    /// Wallet parameters for pages and mini programs inside WeChat. Empty without `prepay_id`.
     pub(super) fn jsapi(&self, prepay_id: &str) -> String {
         let package = format!("prepay_id={prepay_id}");
         let (time_stamp, nonce_str, pay_sign) = self.signed(&package);
@@ -167,7 +167,7 @@ impl Question<'_> {
         text(prepay_id, &Jsapi { app_id, time_stamp, nonce_str, package, sign_type, pay_sign })
     }
 
-    /// What a merchant's own application calls it with. Empty without an order.
+    /// Wallet parameters for a merchant's own app. Empty without `prepay_id`.
     pub(super) fn app(&self, prepay_id: &str) -> String {
         let (timestamp, noncestr, sign) = self.signed(prepay_id);
         let app = App {
@@ -224,7 +224,7 @@ fn text(prepay_id: &str, parameters: &impl Serialize) -> String {
 }
 
 impl Transaction<'_> {
-    /// What its state amounts to; `None` when that is not known.
+    /// Interprets the trade state; `None` if it is unknown.
     pub(super) fn said(&self, product: &Product) -> Option<Said> {
         let currency = currency(self.amount.as_ref().and_then(|paid| paid.currency.as_deref()))?;
         let nothing = Said::nothing(currency);
@@ -233,8 +233,8 @@ impl Transaction<'_> {
                 let amount = self.amount.as_ref()?.total;
                 Said { status: ChannelStatus::Success, amount, ..nothing }
             }
-            // Paid, and somebody gave it back, or a part of it, without us: nobody knows how
-            // much stands.
+            // Paid, then refunded in full or in part outside the switch. The amount that remains
+            // charged is unknown.
             "REFUND" => Said { status: ChannelStatus::Success, amount: 0, ..nothing },
             "NOTPAY" | "USERPAYING" | "ACCEPT" if product.contract.offers => {
                 Said { status: ChannelStatus::Pending, ..nothing }
@@ -273,12 +273,12 @@ const TOP_UP: &str = "the merchant's balance at WeChat Pay is too low for the re
     top it up, the switch repeats the refund";
 
 impl Of {
-    /// The account at this merchant number that it is about.
+    /// The account, under this merchant number, that the charge or refund belongs to.
     pub(super) fn account(&self, mchid: &str) -> String {
         self.sub_mchid.as_ref().map_or(mchid.to_owned(), |sub| format!("{mchid}/{sub}"))
     }
 
-    /// Whether it is this merchant's, as far as it says.
+    /// Whether the ids that are present match this merchant.
     pub(super) fn is(&self, merchant: &Merchant<'_>) -> bool {
         let same = |said: &Option<String>, known: Option<&str>| match (said, known) {
             (Some(said), Some(known)) => said == known,
@@ -291,7 +291,7 @@ impl Of {
     }
 }
 
-/// What a signed refusal amounts to.
+/// Interprets a signed refusal.
 fn refused(asked: &Asked<'_>, status: u16, code: &str) -> Said {
     let currency = asked.request.currency;
     let nothing = Said { failed: status >= 500, ..Said::nothing(currency) };
@@ -304,7 +304,7 @@ fn refused(asked: &Asked<'_>, status: u16, code: &str) -> Said {
     };
     let pending = Said { status: ChannelStatus::Pending, ..nothing.clone() };
     let said = match codes::meaning(table, code) {
-        // Of the earlier request it says nothing.
+        // Refusing a resent request says nothing about the earlier copy.
         Meaning::Declined(reason) if asked.again => Said { detail: reason.wire(), ..nothing },
         Meaning::Declined(reason) => Said::declined(currency, reason),
         Meaning::Absent => Said { status: ChannelStatus::NotFound, ..nothing },
@@ -316,12 +316,12 @@ fn refused(asked: &Asked<'_>, status: u16, code: &str) -> Said {
     Said { channel_ref: short(code), ..said }
 }
 
-/// WeChat Pay's currency where it names none is the yuan.
+/// Parses a currency; WeChat Pay's default is CNY.
 fn currency(named: Option<&str>) -> Option<Currency> {
     Currency::new(named.unwrap_or("CNY").as_bytes().try_into().ok()?)
 }
 
-/// A text as records keep it, cut where it is too long.
+/// Truncates a text to the length that records store.
 fn short(text: &str) -> ShortText {
     let bytes = text.as_bytes();
     ShortText::new(&bytes[..bytes.len().min(ShortText::MAX)]).unwrap_or_default()

@@ -1,23 +1,22 @@
-//! What WeChat Pay's refusals mean: one table for each question.
+//! The meaning of WeChat Pay's error codes: one table for each kind of request.
 //!
-//! Codes have no underscores here, because its documents spell them with and without.
-//! A code that is not listed settles nothing. A test holds the tables against the codes of
-//! the protocol reference.
+//! Codes have no underscores here, because WeChat Pay's documents spell them both ways. An unlisted
+//! code settles nothing. A test checks the tables against the protocol reference.
 
 use protocol::code::Reason;
 
-/// What a signed refusal amounts to.
+/// The meaning of a signed refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
-    /// Refused for good.
+    /// A final decline.
     Declined(Reason),
     /// There is no such number.
     Absent,
-    /// Too many requests: turned away unread.
+    /// Too many requests: rejected without being processed.
     Slow,
     /// The merchant's balance is too low for a refund.
     TopUp,
-    /// Settles nothing: ask.
+    /// The outcome is in doubt and must be queried.
     Doubt,
 }
 
@@ -27,7 +26,7 @@ use Reason::{ChannelDeclined, ChannelRisk, InsufficientFunds, PayerInvalid};
 /// Codes with their meaning.
 pub(super) type Table = &'static [(&'static str, Meaning)];
 
-/// To a charge or an order.
+/// Codes in answer to a charge or an order.
 pub(super) const CHARGE: Table = &[
     ("ACCOUNTERROR", Declined(ChannelRisk)),
     ("APPIDMCHIDNOTMATCH", Declined(ChannelDeclined)),
@@ -49,7 +48,7 @@ pub(super) const CHARGE: Table = &[
     ("NOTUTF8", Declined(ChannelDeclined)),
     ("OPENIDMISMATCH", Declined(PayerInvalid)),
     ("ORDERCLOSED", Declined(ChannelDeclined)),
-    // An earlier copy of the request counts: it may be paid.
+    // An earlier copy of the request may have been paid.
     ("ORDERPAID", Doubt),
     ("ORDERREVERSED", Declined(ChannelDeclined)),
     ("OUTTRADENOUSED", Doubt),
@@ -64,7 +63,7 @@ pub(super) const CHARGE: Table = &[
     ("XMLFORMATERROR", Declined(ChannelDeclined)),
 ];
 
-/// To a question about a charge.
+/// Codes in answer to a charge query.
 pub(super) const QUERY: Table = &[
     ("APPIDMCHIDNOTMATCH", Doubt),
     ("BANKERROR", Doubt),
@@ -78,7 +77,7 @@ pub(super) const QUERY: Table = &[
     ("USERPAYING", Doubt),
 ];
 
-/// To a refund.
+/// Codes in answer to a refund.
 pub(super) const REFUND: Table = &[
     ("ACCOUNTERROR", Declined(ChannelDeclined)),
     ("APPIDMCHIDNOTMATCH", Declined(ChannelDeclined)),
@@ -107,7 +106,7 @@ pub(super) const REFUND: Table = &[
     ("USERACCOUNTABNORMAL", Declined(ChannelDeclined)),
 ];
 
-/// To a question about a refund.
+/// Codes in answer to a refund query.
 pub(super) const QUERY_REFUND: Table = &[
     ("FREQUENCYLIMITED", Slow),
     ("ORDERNOTEXIST", Absent),
@@ -116,7 +115,7 @@ pub(super) const QUERY_REFUND: Table = &[
     ("SYSTEMERROR", Doubt),
 ];
 
-/// To a reversal or a close. None settles anything: only a state does.
+/// Codes in answer to a reversal or a close. None settles it: only a reported state does.
 pub(super) const REVERSE: Table = &[("FREQUENCYLIMITED", Slow)];
 
 /// The meaning of a code, however it is spelled.

@@ -1,7 +1,7 @@
 //! WeChat Pay, API v3.
 //!
-//! Two products: `code`, where the merchant scans the payer's code, and `order`, where
-//! the payer acts on what the answer brings. Tested against the vectors beside it.
+//! Two products: `code`, where the merchant scans the payer's code, and `order`, where the payer
+//! acts on an offer in the answer. Tested against the vectors in this folder.
 
 mod answer;
 mod codes;
@@ -31,7 +31,7 @@ pub static CODE: Product = Product {
     methods: &[Method::Micropay],
 };
 
-/// The payer scans, opens or confirms what the order's answer brings.
+/// The payer scans, opens or confirms the offer in the answer to the order.
 pub static ORDER: Product = Product {
     kind: "wechatpay",
     name: "order",
@@ -47,7 +47,7 @@ pub struct WechatPay {
     accounts: HashMap<String, Account>,
 }
 
-/// What the requests of every account have in common.
+/// The settings that all accounts share.
 #[derive(Clone, Debug)]
 pub struct Shop {
     /// The application that the accounts are bound to.
@@ -56,7 +56,7 @@ pub struct Shop {
     pub store: String,
     /// Text of payments without the tag `subject`; `{out_trade_no}` is the merchant's number.
     pub subject: String,
-    /// Notices go to this address and the operation behind it. Code payments have none.
+    /// Base URL for notices; the operation id is appended. Code payments have no notices.
     pub notices: String,
 }
 
@@ -68,15 +68,15 @@ pub struct Account {
     serial: String,
     key: Arc<SigningKey>,
     seal: Arc<SealingKey>,
-    /// What verifies answers; requests name the first.
+    /// The keys that verify answers. Requests name the first one.
     platform: Vec<PlatformKey>,
-    /// They are WeChat Pay's certificates, which it replaces from time to time.
+    /// The platform keys are WeChat Pay's certificates, which it rotates.
     is_certified: bool,
 }
 
 impl Account {
-    /// An account. `api_key` has the 32 characters of the API v3 key. Without `platform` keys
-    /// the merchant has none, and fetches WeChat Pay's certificates.
+    /// Creates an account. `api_key` is the 32-character API v3 key. If `platform` is empty, the
+    /// account uses WeChat Pay's certificates, which must be fetched.
     ///
     /// # Errors
     /// [`KeyError::NotSymmetric`].
@@ -92,10 +92,10 @@ impl Account {
         Ok(Self { mchid, serial, key, seal, platform, is_certified })
     }
 
-    /// The keys in an answer to [`certificates_request`]. An account needs none to read it.
+    /// Reads the keys in an answer to [`certificates_request`]. This needs no platform key.
     ///
     /// # Errors
-    /// [`Unverified`]: none of them counts.
+    /// [`Unverified`]: none of the keys can be trusted.
     pub fn certificates(
         &self,
         heard: &Heard<'_>,
@@ -105,19 +105,19 @@ impl Account {
     }
 }
 
-/// Whose money it is: `mchid`, or in partner mode `mchid/sub_mchid` and maybe `/sub_appid`.
+/// An account name: `mchid`, or in partner mode `mchid/sub_mchid` with an optional `/sub_appid`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Merchant<'a> {
-    /// Who signs.
+    /// The merchant number that signs requests.
     pub mchid: &'a str,
-    /// For whom, in partner mode.
+    /// The sub-merchant, in partner mode.
     pub sub_mchid: Option<&'a str>,
     /// That merchant's own application.
     pub sub_appid: Option<&'a str>,
 }
 
 impl<'a> Merchant<'a> {
-    /// Reads what a payment's record names; `None` when it is no account of WeChat Pay.
+    /// Parses the account in a payment's record; `None` if it is not a WeChat Pay account.
     pub fn parse(account: &'a str) -> Option<Self> {
         let mut parts = account.split('/');
         let (mchid, sub_mchid, sub_appid) = (parts.next()?, parts.next(), parts.next());
@@ -172,7 +172,7 @@ impl Http for WechatPay {
             return Said::unverified(asked.request.currency, Unverified::UnknownKey);
         };
         if let Err(why) = platform::verify(&account.platform, heard, now) {
-            // Also what is not signed may ask for a pause: it costs no more than time.
+            // Honour an unverified request to back off too: it only costs time.
             let slow = heard.status == answer::TOO_MANY;
             return Said { slow, ..Said::unverified(asked.request.currency, why) };
         }
@@ -206,7 +206,7 @@ impl Http for WechatPay {
         let mut renewed = self.clone();
         let known = renewed.accounts.get_mut(account).ok_or_else(|| Unsent::NoKeys.to_string())?;
         let mut keys = known.certificates(heard, now).map_err(|why| why.to_string())?;
-        // Requests name the one that holds longest.
+        // Requests name the key that expires last.
         keys.sort_by_key(|key| std::cmp::Reverse(key.ends_s));
         let mut old = std::mem::take(&mut known.platform);
         old.retain(|key| {
@@ -230,7 +230,7 @@ impl Http for WechatPay {
             (Ok(()), Some(code)) if codes::meaning(codes::QUERY, &code) == Meaning::Absent => {
                 Ok(())
             }
-            // What is not signed is a hint all the same.
+            // An unsigned answer still gives the operator a hint.
             (verified, said) => Err(format!(
                 "{}; HTTP status {}, code {:?}",
                 verified.err().map_or("the service refuses".to_owned(), |why| why.to_string()),

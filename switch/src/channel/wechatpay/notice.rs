@@ -1,4 +1,4 @@
-//! Notices: verified like answers, then opened with the merchant's symmetric key.
+//! Notices: verified like answers, then decrypted with the merchant's symmetric key.
 
 use super::answer::{Refund, Transaction};
 use super::platform::{Sealed, verify};
@@ -13,7 +13,7 @@ struct Event<'a> {
     resource: Sealed<'a>,
 }
 
-/// A notice does not name its account: whoever's keys verify and open it is meant.
+/// Reads a notice. It belongs to the account whose keys verify and decrypt it.
 pub(super) fn read<'a>(
     product: &'static Product,
     accounts: impl Iterator<Item = &'a Account>,

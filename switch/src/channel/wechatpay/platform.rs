@@ -1,22 +1,22 @@
-//! The keys with which WeChat Pay signs, and what they prove.
+//! WeChat Pay's signing keys, and the verification of its signatures.
 //!
-//! A merchant has WeChat's public key, or fetches platform certificates, of which an old
-//! and a new one hold at the same time. Both kinds may sign during a change.
+//! A merchant has WeChat's public key, or fetches platform certificates. An old and a new
+//! certificate can be valid at the same time. Both kinds of key may sign during a migration.
 
 use crate::channel::keys::{Certificate, KeyError, SealingKey, VerifyingKey};
 use crate::channel::{Heard, HostTime, Unverified};
 use serde::Deserialize;
 use std::borrow::Cow;
 
-/// How far the time of what is signed may be from the host's.
+/// Largest allowed skew between a signed timestamp and the host's clock.
 const WINDOW_S: u64 = 300;
 
 /// A key with which WeChat Pay signs.
 #[derive(Clone)]
 pub struct PlatformKey {
-    /// What `Wechatpay-Serial` calls it: `PUB_KEY_ID_...`, or a certificate's serial number.
+    /// Its id in `Wechatpay-Serial`: `PUB_KEY_ID_...`, or a certificate's serial number.
     pub id: String,
-    /// Ends, Unix seconds; public keys do not.
+    /// Expiry, Unix seconds. Public keys do not expire.
     pub ends_s: Option<i64>,
     key: VerifyingKey,
 }
@@ -40,8 +40,8 @@ impl PlatformKey {
     }
 }
 
-/// Whether WeChat Pay said this, and said it now. Over the raw bytes: JSON that is written
-/// anew has another signature.
+/// Checks that WeChat Pay signed this message, and did so recently. The check covers the raw bytes,
+/// because re-serialized JSON would not match the signature.
 pub(super) fn verify(
     known: &[PlatformKey],
     heard: &Heard<'_>,
@@ -66,7 +66,7 @@ pub(super) fn verify(
 /// A text that only the merchant can read.
 #[derive(Deserialize)]
 pub(super) struct Sealed<'a> {
-    /// What the text is about: only notices say it.
+    /// The type of the plaintext; only notices have it.
     #[serde(default)]
     pub(super) original_type: Option<String>,
     #[serde(borrow)]
@@ -80,7 +80,7 @@ pub(super) struct Sealed<'a> {
 }
 
 impl Sealed<'_> {
-    /// The text; `None` when the key is another one, or anything was changed.
+    /// Decrypts the text; `None` if the key is wrong or the data was altered.
     pub(super) fn open(&self, seal: &SealingKey) -> Option<Vec<u8>> {
         let associated = self.associated_data.as_deref().unwrap_or("");
         let known = self.algorithm == "AEAD_AES_256_GCM";
@@ -102,8 +102,8 @@ struct Entry<'a> {
     encrypt_certificate: Sealed<'a>,
 }
 
-/// The platform certificates in an answer. On first contact a certificate verifies the
-/// answer that brings it: nobody without the merchant's symmetric key can have sealed it.
+/// Reads the platform certificates in an answer. On first contact a certificate verifies the answer
+/// that carries it. That is safe because encrypting it takes the merchant's symmetric key.
 pub(super) fn certificates(
     seal: &SealingKey,
     known: &[PlatformKey],

@@ -1,7 +1,7 @@
-//! Requests to WeChat Pay: which call, what stands in it, and how it is signed.
+//! Builds and signs requests to WeChat Pay.
 //!
-//! A reversal, a refund and a question are the same bytes each time they are asked: they
-//! follow from the payment's record.
+//! A reversal, a refund or a query has the same bytes on every retry, because it is derived from
+//! the payment's record.
 
 use super::{Account, Merchant, Shop};
 use crate::channel::first::First;
@@ -21,7 +21,7 @@ const CURRENCY: &str = "CNY";
 const PAY: &str = "/v3/pay/transactions";
 const PAY_AS_PARTNER: &str = "/v3/pay/partner/transactions";
 const REFUNDS: &str = "/v3/refund/domestic/refunds";
-/// Longest text of an order. Counted in bytes: the documents do not say what they count.
+/// Longest order description, counted in bytes because WeChat Pay's documents give no unit.
 const SUBJECT_MAX: usize = 127;
 /// Longest name of a device or tag of an offer.
 const NAME_MAX: usize = 32;
@@ -53,7 +53,7 @@ impl Way {
     }
 }
 
-/// How a payment is made with this product; `None`: not at all.
+/// Chooses how this product makes the payment; `None` if it cannot.
 pub(super) fn way(product: &Product, first: &First<'_>) -> Option<Way> {
     if !product.contract.offers {
         return (first.method == Method::Micropay).then_some(Way::Codepay);
@@ -87,7 +87,7 @@ impl Call {
     }
 }
 
-/// Who asks: a merchant for itself, or a partner for one.
+/// The caller's ids: a direct merchant, or a partner acting for a sub-merchant.
 #[derive(Serialize, Default)]
 struct Who<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -195,7 +195,7 @@ struct Refunded<'a> {
     currency: &'a str,
 }
 
-/// Writes the call that a question needs.
+/// Builds the API call for a request.
 pub(super) fn call(
     product: &Product,
     shop: &Shop,
@@ -293,7 +293,7 @@ fn scene<'a>(way: Way, shop: &'a Shop, first: &First<'a>) -> Result<Option<Scene
     }
 }
 
-/// What the payer reads: the tags `subject` and `subject2`, or the shop's own text.
+/// The description that the payer sees: the tags `subject` and `subject2`, or the shop's default.
 fn subject(shop: &Shop, asked: &Asked<'_>, first: &First<'_>) -> String {
     let tagged = first
         .tag("subject")
@@ -310,7 +310,7 @@ fn plain(character: char) -> char {
     if character.len_utf8() > 3 || character.is_control() { '?' } else { character }
 }
 
-/// Percent-encoded UTF-8. What is no such code stands for itself.
+/// Decodes percent-encoded UTF-8. An invalid escape is kept as it is.
 fn unescaped(text: &str) -> String {
     let bytes = text.as_bytes();
     let (mut out, mut at) = (Vec::with_capacity(bytes.len()), 0);
@@ -324,7 +324,7 @@ fn unescaped(text: &str) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// A moment in whole seconds, rounded down, by the clock of the service's country.
+/// Formats a time as RFC 3339 in UTC+8, rounded down to whole seconds.
 fn moment(unix_ms: u64) -> Result<String, Unsent> {
     let unfit = Unsent::Unfit("its time to pay is out of range");
     let offset = UtcOffset::from_hms(8, 0, 0).map_err(|_| unfit)?;
@@ -332,12 +332,12 @@ fn moment(unix_ms: u64) -> Result<String, Unsent> {
     moment.ok().and_then(|at| at.to_offset(offset).format(&Rfc3339).ok()).ok_or(unfit)
 }
 
-/// A question about an order that no payment can have: numbers of charges are longer.
+/// A query for an order number that no payment can have, since charge numbers are longer.
 pub(super) fn absent(mchid: &str) -> Call {
     Call::get(format!("{PAY}/out-trade-no/PAYSWITCHPROBE?mchid={mchid}"))
 }
 
-/// The call that brings the platform certificates.
+/// Builds the request that fetches the platform certificates.
 pub fn certificates_request(account: &Account, now: HostTime, nonce: &[u8; 16]) -> HttpRequest {
     signed(account, Call::get("/v3/certificates".to_owned()), now, nonce)
 }
@@ -366,7 +366,7 @@ pub(super) fn signed(
     if !body.is_empty() {
         headers.push(("content-type", "application/json".to_owned()));
     }
-    // Chooses the key of the answer.
+    // This header selects the key that signs the answer.
     if let Some(key) = account.platform.first() {
         headers.push(("wechatpay-serial", key.id.clone()));
     }

@@ -1,6 +1,6 @@
-//! The adapter against vectors that third programs made, and against the protocol's codes.
+//! Tests the adapter against third-party vectors and the protocol's error codes.
 //!
-//! What the vectors lack is signed here with the platform's test key.
+//! Cases that the vectors lack are signed here with the platform's test key.
 
 mod answers;
 mod requests;
@@ -54,7 +54,7 @@ fn account(platform: Vec<PlatformKey>) -> Account {
     Account::new("1900000109".into(), certificate.serial, key, api_key, platform).unwrap()
 }
 
-/// WeChat's public key and its certificate: both hold while a merchant changes over.
+/// WeChat's public key and its certificate: both are valid while a merchant migrates.
 fn platform() -> Vec<PlatformKey> {
     let vectors = vectors();
     let id = text(&vectors, "platform_public_key_id").to_owned();
@@ -73,7 +73,7 @@ fn adapter(product: &'static Product) -> WechatPay {
     WechatPay::new(product, shop, vec![account(platform())])
 }
 
-/// A question of this kind about the charge and refund that the vectors speak of.
+/// A request of this kind for the charge and refund in the vectors.
 fn asked(kind: u8) -> Asked<'static> {
     let refund = matches!(kind, kind::REFUND | kind::QUERY_REFUND);
     let number = |text: &[u8]| ChannelNo::parse(text).unwrap();
@@ -96,7 +96,7 @@ fn asked(kind: u8) -> Asked<'static> {
     }
 }
 
-/// Who pays: a payer's code, an openid or nobody known.
+/// Payer details with a payer's code, an openid or no token.
 fn first(method: Method, scene: Scene, kept: &[u8]) -> First<'_> {
     let ip = Ipv4Addr::new(203, 0, 113, 9).to_ipv6_mapped().octets();
     First::read(method, scene, ip, kept).unwrap()

@@ -1,7 +1,7 @@
-//! The keys file of a payment service: whose accounts this site charges, and with which keys.
+//! The keys file of a payment service: the accounts that this site charges, and their keys.
 //!
-//! Everything in it is judged before any of it is used: `payswitch check`, a start and a
-//! reload refuse the same. Private keys must be their owner's alone to read.
+//! The whole file is validated before any of it is used, so `payswitch check`, a start and a reload
+//! reject the same files. Private keys must be readable by their owner only.
 
 use crate::channel::keys::{Certificate, KeyError, SigningKey};
 use crate::channel::wechatpay::{Account, PlatformKey, Shop, WechatPay};
@@ -16,20 +16,20 @@ pub enum AccountsError {
     /// A file that cannot be read, or that others can read.
     #[error(transparent)]
     Secret(#[from] SecretError),
-    /// Not what the file has to say.
+    /// The file's content is invalid.
     #[error("{}: {message}", path.display())]
     Invalid {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The problem.
         message: String,
     },
-    /// A key or certificate.
+    /// An unusable key or certificate.
     #[error("{} {source}", path.display())]
     Key {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The problem.
         source: KeyError,
     },
 }
@@ -51,7 +51,7 @@ struct WechatAccount {
     certificate: PathBuf,
     key: PathBuf,
     api_key: PathBuf,
-    /// Absent: WeChat Pay's certificates, which the link fetches.
+    /// If absent, the link fetches WeChat Pay's certificates.
     #[serde(default)]
     platform: Vec<WechatKey>,
 }
@@ -67,8 +67,8 @@ fn subject() -> String {
     "Order {out_trade_no}".into()
 }
 
-/// Reads the keys file of a product at this moment, Unix seconds. Services send their
-/// notices to `notices`.
+/// Reads a product's keys file and checks its certificates against `now_s` (Unix seconds). The
+/// service sends its notices to `notices`.
 ///
 /// # Errors
 /// [`AccountsError`] naming the file at fault.

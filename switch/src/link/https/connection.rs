@@ -15,43 +15,43 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// A connection without a request is closed after this: services close after a little
-/// more, and what is sent to a closed one has to be sent again.
+/// Idle timeout. Services close idle connections a little later, and a request that is sent on a
+/// closed connection has to be sent again.
 const IDLE: Duration = Duration::from_secs(6);
-/// How much earlier than the service says.
+/// How long before the service's keep-alive timeout the link closes a connection.
 const IDLE_MARGIN: Duration = Duration::from_secs(2);
 /// Longest answer.
 const BODY_MAX: usize = 256 << 10;
 
-/// What became of a request.
+/// The outcome of a request.
 pub(super) enum Exchange {
-    /// An answer, whatever it says.
+    /// An answer of any status.
     Answered(Answer),
-    /// Not one byte of it was written: the connection had ended before.
+    /// No byte was written: the connection had already ended.
     NotWritten,
-    /// It was written, or a part of it, and no whole answer came.
+    /// The request was written in full or in part, and no complete answer came.
     Lost,
 }
 
-/// An answer as it came.
+/// An answer as received.
 pub(super) struct Answer {
     pub(super) status: u16,
     pub(super) headers: Vec<(String, String)>,
     pub(super) body: Bytes,
 }
 
-/// A connection that stands, or stood a moment ago.
+/// A connection; the service may have just closed it.
 pub(super) struct Connection {
     sender: SendRequest<Full<Bytes>>,
     driver: JoinHandle<()>,
     host: String,
-    /// When it is closed for want of requests.
+    /// When the idle timeout closes it.
     pub(super) idle_until: Instant,
 }
 
 impl Drop for Connection {
-    /// The kernel forgets what it has not sent yet: nothing of a request that counts as
-    /// lost may reach the service later.
+    /// Makes the kernel discard unsent data: no part of a request that counts as lost may reach the
+    /// service later.
     fn drop(&mut self) {
         self.driver.abort();
     }
@@ -127,7 +127,7 @@ impl Connection {
     }
 }
 
-/// For how long a service keeps a connection without requests: `timeout=5, max=100`.
+/// Parses the service's idle timeout from a `Keep-Alive` header: `timeout=5, max=100`.
 fn keep_alive(value: &str) -> Option<Duration> {
     let seconds = value.split(',').find_map(|part| part.trim().strip_prefix("timeout="));
     seconds?.parse().ok().map(Duration::from_secs)

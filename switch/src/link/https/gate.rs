@@ -1,20 +1,20 @@
-//! Whether a service shall get an account's new charges before the other channels of a route.
+//! A health gate that makes a service the last choice of a route for an account's new charges.
 //!
-//! One that fails, lets charges wait or asks for a pause is the last choice for a while. Nothing is
-//! refused for it: only this service can charge its payers' codes. Questions, reversals and refunds
-//! know no gate. Pure.
+//! The gate closes for a while if the service fails, delays charges or asks for a pause. It refuses
+//! nothing, because only this service can charge its payers' codes. Queries, reversals and refunds
+//! bypass the gate. Pure.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Failures in a row that close it.
+/// Consecutive failures that close the gate.
 const FAILURES_MAX: u32 = 5;
-/// A new charge that waited longer for a connection closes it.
+/// The gate closes if a new charge waits longer than this for a connection.
 pub(super) const WAITED_MAX: Duration = Duration::from_millis(100);
 /// Shortest and longest pause; each that follows another is twice as long.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// What speaks for or against the service.
+/// An observation of the service's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sign {
     /// A verified answer.
@@ -23,11 +23,11 @@ pub(super) enum Sign {
     Failed,
     /// A new charge waited too long.
     Waited,
-    /// It asks for a pause.
+    /// The service asks for a pause.
     Slow,
 }
 
-/// See the module.
+/// The gate of one account. While it is closed, the service is the last choice.
 #[derive(Default, PartialEq)]
 pub(super) struct Gate {
     failures: u32,

@@ -1,13 +1,13 @@
-//! The link to a payment service: a thread of its own, because a signature takes a
-//! quarter of a millisecond.
+//! The link to a payment service. It has its own thread, because a signature takes a quarter of a
+//! millisecond.
 //!
-//! Its tasks have a connection each and carry out one request at a time: questions,
-//! reversals and refunds first. A quarter of the tasks takes no new charge, so that slow
-//! charges never keep a question waiting. What waits for too long is dropped and counts as
-//! not sent: the proof that a replaced leader sends nothing any more rests on that.
+//! Each task has one connection and runs one request at a time: queries, reversals and refunds
+//! first. A quarter of the tasks take no new charges, so slow charges never block a query. A
+//! request that waits too long is dropped and counts as not sent. The guarantee that a replaced
+//! leader stops sending depends on this.
 //!
-//! An account takes no new charge until the service has given a verified answer under its
-//! keys: a wrong key, number or clock is found before a payer is.
+//! An account takes no new charge until the service has given a verified answer under its keys. So
+//! a wrong key, merchant number or clock is detected before it affects a payer.
 
 pub(super) use super::connection::Answer;
 use super::connection::{Connection, Exchange};
@@ -42,23 +42,23 @@ pub struct Settings {
     pub connections: u16,
     /// How long an answer is waited for.
     pub reply_timeout: Duration,
-    /// How long the service may take to acknowledge what it is sent.
+    /// How long sent data may stay unacknowledged by the service.
     pub write_timeout: Duration,
-    /// Who is believed to be the service.
+    /// The TLS settings that authenticate the service.
     pub tls: Arc<rustls::ClientConfig>,
 }
 
-/// What a link tells the switch.
+/// A report from the link to the switch.
 pub enum News {
-    /// What became of a request.
+    /// The outcome of a request.
     Evidence(OperationId, Evidence),
-    /// What the service says of the keys: told once all were tried, and whenever it changes.
+    /// The service's verdicts on the keys: sent once all were tried, and on every change.
     Verdicts(Arc<Verdicts>),
     /// Whether the service answers at all.
     Reached(bool),
-    /// Whether an account's new charges shall go there before they go elsewhere.
+    /// Whether an account's gate is open, so that its new charges may go to this service first.
     Open(ShortText, bool),
-    /// Whether the service's answers fail for their time alone.
+    /// Whether the service's answers fail verification only because of their timestamps.
     ClockOff(bool),
 }
 
@@ -77,13 +77,13 @@ enum Order {
 struct Job {
     send: Send,
     since: Instant,
-    /// Until then it may be written.
+    /// The deadline for writing the request.
     until: Instant,
 }
 
-/// Failures in a row after which the next address is taken.
+/// Consecutive failures after which the link tries the next address.
 const FAILURES_MAX: u32 = 5;
-/// Stale answers in a row after which a clock is taken to be off: one may be a replay.
+/// Consecutive stale answers that indicate clock skew. A single one may be a replay.
 const STALE_MAX: u32 = 3;
 /// After this the first address is tried again.
 const FIRST_AGAIN: Duration = Duration::from_secs(300);
@@ -91,7 +91,7 @@ const FIRST_AGAIN: Duration = Duration::from_secs(300);
 /// Starts the link's thread, which ends with the process.
 ///
 /// # Errors
-/// As the system says of threads.
+/// The system cannot create the runtime or the thread.
 pub fn start(
     settings: Settings,
     service: Box<dyn Http>,
@@ -107,8 +107,8 @@ pub fn start(
 }
 
 impl HttpLink {
-    /// Hands a request over that may wait for so long before it is written. `false`: the
-    /// link is gone.
+    /// Queues a request, which may wait up to `hold` before it is written. Returns `false` if the
+    /// link has stopped.
     pub fn send(&self, send: &Send, hold: Duration) -> bool {
         let (send, since) = (send.clone(), Instant::now());
         let job = Job { send, since, until: since + hold };
@@ -117,11 +117,11 @@ impl HttpLink {
 
     /// Uses other keys, once the service has confirmed them.
     pub fn replace(&self, service: Box<dyn Http>) {
-        // A link that is gone needs none.
+        // A stopped link needs no keys.
         drop(self.orders.send(Order::Replace(service)));
     }
 
-    /// What the service tells by itself, read with the keys in use. `None`: the link is gone.
+    /// Verifies and reads a notice with the current keys. `None` if the link has stopped.
     pub async fn hear(
         &self,
         headers: Vec<(String, String)>,
@@ -138,20 +138,20 @@ pub(super) struct Link {
     pub(super) settings: Settings,
     pub(super) service: RefCell<Rc<dyn Http>>,
     news: mpsc::UnboundedSender<News>,
-    /// Questions, reversals and refunds; new charges.
+    /// Two queues: one for queries, reversals and refunds, and one for new charges.
     waiting: RefCell<(VecDeque<Job>, VecDeque<Job>)>,
-    /// For tasks that take no new charge, and for the others.
+    /// Wake-ups: index 0 for tasks that take no new charges, index 1 for the others.
     arrived: [Notify; 2],
     /// Accounts whose keys the service has confirmed.
     pub(super) proven: RefCell<BTreeSet<ShortText>>,
-    /// An answer was signed by a key that is not at hand.
+    /// Signals that an answer was signed by an unknown key.
     pub(super) unknown_key: Notify,
-    /// Which of the service's addresses is used, since when, and how often it failed in a row.
+    /// The index of the address in use, since when it is used, and its consecutive failures.
     access: Cell<(usize, Instant, u32)>,
-    /// Nothing has worked since it failed [`FAILURES_MAX`] times in a row.
+    /// No request has succeeded since [`FAILURES_MAX`] consecutive failures.
     pub(super) is_away: Cell<bool>,
     pub(super) went_away: Notify,
-    /// Of accounts with recent trouble.
+    /// The gates of accounts with recent trouble.
     gates: RefCell<BTreeMap<ShortText, Gate>>,
     gate_moved: Notify,
     /// Stale answers since the last verified one.
@@ -193,9 +193,9 @@ impl Link {
         while let Some(order) = orders.recv().await {
             match order {
                 Order::Request(job) => self.queue(*job),
-                // Whoever keeps the keys ends with the link.
+                // The key task runs as long as the link does.
                 Order::Replace(service) => drop(fresh.send(service.into())),
-                // Nobody waits any more for what comes late.
+                // The caller may have stopped waiting.
                 Order::Notice(notice, tell) => drop(tell.send(self.hear(&notice))),
             }
         }
@@ -209,7 +209,7 @@ impl Link {
         }
     }
 
-    /// Tells whenever a gate opens or closes.
+    /// Reports whenever a gate opens or closes.
     async fn tell_gates(self: Rc<Self>) {
         let mut told = BTreeSet::new();
         loop {
@@ -242,14 +242,14 @@ impl Link {
     }
 
     pub(super) fn tell(&self, news: News) {
-        // Without a listener the process ends.
+        // The receiver is gone only when the process is ending.
         drop(self.news.send(news));
     }
 
     fn queue(&self, job: Job) {
         let (questions, charges) = &mut *self.waiting.borrow_mut();
         let is_charge = job.send.operation.operation == Operation::Charge;
-        // The task that rested last has the connection that is most likely to stand.
+        // The most recently idle task is the most likely to have an open connection.
         self.arrived[usize::from(true)].notify_last();
         if is_charge {
             charges.push_back(job);
@@ -288,7 +288,7 @@ impl Link {
         }
     }
 
-    /// What is known of a request afterwards; `None`: nothing, and nothing will be.
+    /// Runs a request and returns the evidence; `None` if there is none and none will come.
     async fn carry_out(&self, job: &Job, line: &mut Line) -> Option<Evidence> {
         let Some(asked) = asked(&job.send) else { return Some(Evidence::NotSent) };
         let is_charge = job.send.operation.operation == Operation::Charge;
@@ -299,7 +299,7 @@ impl Link {
         if is_charge && job.since.elapsed() > WAITED_MAX {
             self.sees(signer, Sign::Waited);
         }
-        // Signing what is dropped would make those behind it late, too.
+        // Signing a request that will be dropped would delay those behind it too.
         if Instant::now() >= job.until {
             return Some(Evidence::NotSent);
         }
@@ -339,7 +339,7 @@ impl Link {
         Some(evidence(&asked, &said))
     }
 
-    /// Sends a request over the task's connection, or a new one as long as it may wait.
+    /// Sends a request on the task's connection, or on a new one if `until` allows.
     pub(super) async fn send(
         &self,
         request: &HttpRequest,
@@ -389,7 +389,7 @@ impl Link {
                         self.failed("a new connection took no request");
                         return Sent::Never;
                     }
-                    // The service had closed it: a new one may take the request.
+                    // The service had closed the old connection. Retry on a new one.
                 }
                 Ok(Exchange::Lost) => {
                     line.connection = None;
@@ -442,7 +442,7 @@ impl Link {
         }
     }
 
-    /// What operators have to know of an answer.
+    /// Logs an answer's problems for operators, and watches for unknown keys and clock skew.
     fn heed(&self, said: &Said, asked: &Asked<'_>) {
         let (name, number) = (&self.settings.name, asked.out_trade_no);
         if let Some(advice) = said.advice {
@@ -462,7 +462,7 @@ impl Link {
         let stale = match unverified {
             None => 0,
             Some(Unverified::Clock) => self.stale.get().saturating_add(1),
-            // Its time is not known.
+            // This answer says nothing about the clocks.
             Some(_) => return,
         };
         let (was_off, is_off) = (self.stale.replace(stale) >= STALE_MAX, stale >= STALE_MAX);
@@ -472,17 +472,17 @@ impl Link {
     }
 }
 
-/// How a request left.
+/// The outcome of sending a request.
 pub(super) enum Sent {
     Answered(Answer),
-    /// Not one byte.
+    /// No byte was written.
     Never,
     Lost,
-    /// Nobody knows, and nothing will be heard.
+    /// The reply timed out: the outcome is unknown, and no answer will come.
     Silence,
 }
 
-/// A task's connection, and where the next one goes.
+/// A task's connection, and the targets for its next one.
 pub(super) struct Line {
     targets: Vec<Target>,
     connection: Option<Connection>,
@@ -505,7 +505,7 @@ impl Answer {
     }
 }
 
-/// The question that a request of the engine is; `None`: it is none for a service.
+/// Converts an engine request for the adapter; `None` if it is not meant for a service.
 fn asked(send: &Send) -> Option<Asked<'_>> {
     let ServiceRequest { account, total, begun_ms, out_trade_no, again, payer, .. } =
         send.service.as_deref()?;
@@ -524,7 +524,7 @@ fn asked(send: &Send) -> Option<Asked<'_>> {
     })
 }
 
-/// What the engine is told of an answer.
+/// Converts an interpreted answer into evidence for the engine.
 fn evidence(asked: &Asked<'_>, said: &Said) -> Evidence {
     if said.turned_away {
         return Evidence::NotSent;

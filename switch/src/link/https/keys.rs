@@ -1,7 +1,7 @@
-//! The keys of a link: confirmed by the service before a payer depends on them, replaced at a
-//! reload, and renewed where the service changes its own.
+//! Manages a link's keys: has the service confirm them before a payer depends on them, replaces
+//! them on reload, and renews them when the service rotates its own.
 //!
-//! One task does all of it, so that no change of the keys meets another one.
+//! One task does all of this, so key changes never overlap.
 
 use super::http::{Answer, Line, Link, News, Sent, host_time, nonce};
 use crate::channel::{Http, HttpRequest};
@@ -18,7 +18,7 @@ use tracing::{info, warn};
 const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 /// The service's own keys are fetched again after this.
 const RENEWED_AFTER: Duration = Duration::from_secs(12 * 3_600);
-/// And once in this time at most when an answer is signed by an unknown one.
+/// Shortest interval between fetches that an unknown signing key triggers.
 const UNKNOWN_AFTER: Duration = Duration::from_secs(60);
 
 /// Why keys are not confirmed.
@@ -31,7 +31,7 @@ enum Unproven {
 }
 
 impl Link {
-    /// See the module. Ends with the link.
+    /// Confirms, replaces and renews the keys until the link stops.
     pub(super) async fn keep_keys(
         self: Rc<Self>,
         mut fresh: mpsc::UnboundedReceiver<Rc<dyn Http>>,
@@ -55,7 +55,7 @@ impl Link {
                 replaced = timeout_at(next, fresh.recv()) => match replaced {
                     Ok(Some(service)) => self.replace(service).await,
                     Ok(None) => return,
-                    // Accounts that are never confirmed keep no other from new keys.
+                    // An account that is never confirmed must not block key renewal for others.
                     Err(_) if Instant::now() < renewed + RENEWED_AFTER => {}
                     Err(_) => (self.renew().await, renewed = Instant::now()).0,
                 },
@@ -68,7 +68,7 @@ impl Link {
         }
     }
 
-    /// Has the keys of accounts confirmed that are not yet.
+    /// Asks the service to confirm the keys of all unconfirmed accounts.
     async fn prove_missing(&self, tells: bool) -> Verdicts {
         let (name, mut open) = (&self.settings.name, BTreeSet::new());
         let accounts = self.service.borrow().accounts();
@@ -93,7 +93,7 @@ impl Link {
         Verdicts { confirmed: self.proven.borrow().clone(), open }
     }
 
-    /// Asks a service that is away: where its payments go elsewhere, nobody else would.
+    /// Probes an unreachable service, which may get no other traffic. True if it is still down.
     async fn stays_away(&self) -> bool {
         let account = self.proven.borrow().first().copied();
         if let Some(account) = account.filter(|_| self.is_away.get()) {
@@ -136,7 +136,7 @@ impl Link {
         }
     }
 
-    /// Takes other keys once the service has confirmed all of them.
+    /// Switches to new keys once the service has confirmed all of them.
     async fn replace(&self, mut service: Rc<dyn Http>) {
         let name = &self.settings.name;
         let accounts = service.accounts();
@@ -153,7 +153,7 @@ impl Link {
         info!("channel {name}: uses the keys read now");
     }
 
-    /// Fetches the service's keys again. Those in use stay where that fails.
+    /// Fetches the service's keys again. If that fails, the current keys stay in use.
     async fn renew(&self) {
         let name = &self.settings.name;
         let accounts = self.service.borrow().accounts();

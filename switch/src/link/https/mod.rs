@@ -1,7 +1,7 @@
-//! From the switch to payment services over HTTPS and back.
+//! The HTTPS link between the switch and payment services.
 //!
-//! The adapters beside it know no socket, clock, file or random source: all of that is
-//! here. Nothing but the engine repeats a request.
+//! The adapters in `channel` use no socket, clock, file or random source; this module supplies
+//! those. Only the engine retries a request.
 
 pub mod accounts;
 mod connection;

@@ -1,4 +1,4 @@
-//! The link against a service that is played here, over TLS on loopback.
+//! Tests the link against a mock service, over TLS on loopback.
 
 use super::*;
 use crate::channel::wechatpay;
@@ -21,14 +21,14 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
 use tokio_rustls::TlsAcceptor;
 
-/// What the played service does with a question about the payment of this number.
+/// The payment's sequence number selects the mock service's behaviour.
 const ANSWERS: u64 = 1;
 const ANSWERS_AND_CLOSES: u64 = 2;
 const ENDS: u64 = 3;
 const WAITS: u64 = 4;
 /// No connection takes a request about this one.
 const UNWRITABLE: u64 = 5;
-/// It points to [`ANSWERS`].
+/// The service redirects to [`ANSWERS`].
 const REDIRECTS: u64 = 6;
 /// The answer about this one is too old.
 const STALE: u64 = 7;
@@ -36,13 +36,13 @@ const STALE: u64 = 7;
 const LATE: u64 = 8;
 static LATE_WAS_SIGNED: AtomicBool = AtomicBool::new(false);
 
-/// An adapter whose requests name the payment, and that believes every answer.
+/// An adapter whose requests name the payment, and that trusts every answer.
 pub(crate) struct Plain;
 
-/// The only notice that it believes.
+/// The only notice that [`Plain`] accepts.
 pub(crate) const GENUINE: &[u8] = b"genuine";
 
-/// What that one says.
+/// The content of the [`GENUINE`] notice.
 pub(crate) fn genuine() -> Notice {
     let said = Said::nothing(Currency::new(*b"CNY").unwrap());
     let said = Said { status: ChannelStatus::Success, amount: 1, ..said };
@@ -230,7 +230,7 @@ impl World {
         assert!(self.link.send(&send, hold));
     }
 
-    /// What is heard next: of which payment, and what.
+    /// The next evidence, with the sequence number of its payment.
     async fn heard(&mut self) -> (u64, Evidence) {
         loop {
             if let Some(News::Evidence(operation, evidence)) = self.news.recv().await {
@@ -269,7 +269,7 @@ fn a_request_that_met_a_closed_connection_takes_another_one() {
         for _ in 0..5 {
             world.ask(Operation::Query, ANSWERS_AND_CLOSES);
             let (_, evidence) = world.heard().await;
-            // It may have been written at the moment of the close: then nobody knows.
+            // If it was written just as the connection closed, its outcome is unknown.
             assert!(!matches!(evidence, Evidence::NotSent), "{evidence:?}");
         }
     });
@@ -324,7 +324,7 @@ fn a_redirect_is_not_followed() {
         let mut world = World::new(&played, vec![played.access.clone()], 1).await;
         world.ask(Operation::Charge, REDIRECTS);
         let (_, evidence) = world.heard().await;
-        // Where it points, the charge would succeed.
+        // At the redirect's target, the charge would succeed.
         let doubt =
             matches!(evidence, Evidence::Answered { status: ChannelStatus::Unavailable, .. });
         assert!(doubt, "{evidence:?}");
@@ -409,7 +409,7 @@ fn what_has_waited_too_long_costs_no_signature() {
 fn what_never_left_counts_as_not_sent_and_another_address_is_tried() {
     run(async {
         let played = play().await;
-        // Nobody listens there: the port was free a moment ago.
+        // Nothing listens on this port: it was free a moment ago.
         let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
         let away = Access { host: "localhost".into(), port: closed };
         let mut world = World::new(&played, vec![away, played.access.clone()], 1).await;

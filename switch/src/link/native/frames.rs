@@ -1,4 +1,4 @@
-//! From the engine's requests to a native channel's frames, and from its frames to evidence.
+//! Encodes the engine's requests as native channel frames, and decodes replies into evidence.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ fn details(send: &Send) -> Option<Details<'_>> {
     })
 }
 
-/// What a reply says. Only a channel with `details` is known to mean an offer by what follows it.
+/// Decodes a reply. Trailing bytes are read as an offer only if the channel has `details` set.
 pub(super) fn evidence(kind: u8, body: &[u8], details: bool) -> Evidence {
     let Ok((reply, parts)) = ChannelReply::decode_with_parts(kind, body) else {
         return Evidence::Lost;

@@ -1,11 +1,11 @@
 //! The link to a native channel: our frames over QUIC, one or more connections,
 //! a few long-lived streams each.
 //!
-//! Says of every request what it knows: handed over, provably not sent, or lost
-//! with its connection. Never retries; the engine decides what to ask next. Holds no
-//! request for longer than `link_idle_ms`: the connection ends instead.
+//! Reports each request as handed over, provably not sent, or lost with its connection. The link
+//! never retries; the engine decides what to send next. If a request waits longer than
+//! `link_idle_ms`, the link closes the connection.
 //!
-//! Tested with a played channel.
+//! Tested with a mock channel.
 
 mod frames;
 #[cfg(test)]
@@ -44,7 +44,7 @@ const RECONNECT_MAX: Duration = Duration::from_secs(2);
 /// One operation in this many is timed.
 const SAMPLE: u64 = 64;
 
-/// A channel's link, whatever it speaks.
+/// A channel's link, of either protocol.
 #[derive(Clone)]
 pub enum AnyLink {
     /// Our own frames.
@@ -62,14 +62,14 @@ impl AnyLink {
         }
     }
 
-    /// Wakes the writers of streams that got something.
+    /// Wakes the writers of streams that have new data.
     pub fn wake_streams(&self) {
         if let Self::Native(link) = self {
             link.wake_streams();
         }
     }
 
-    /// Waits until the channel was reached, or was not. For one who waits.
+    /// Waits until a connection attempt has succeeded or failed. Supports one waiter.
     pub async fn tried(&self) {
         match self {
             Self::Native(link) => link.tried().await,
@@ -78,7 +78,7 @@ impl AnyLink {
     }
 }
 
-/// What waits for a stream's writer.
+/// The bytes queued for a stream's writer.
 struct Outgoing {
     buffer: RefCell<Vec<u8>>,
     /// When its first byte came, monotonic microseconds.
@@ -99,12 +99,12 @@ struct Path {
 pub struct Link {
     number: u16,
     settings: ChannelSection,
-    /// What the next connection is opened with; none: our certificate would be refused.
+    /// Settings for the next connection; `None` if the channel would reject our certificate.
     client: RefCell<Option<quinn::ClientConfig>>,
     paths: Vec<Path>,
-    /// Sent moments of sampled operations, by sequence, a small ring.
+    /// Send times of sampled operations, in a small ring indexed by sequence.
     samples: RefCell<Vec<(u64, u64)>>,
-    /// A connection is up, or could not be had.
+    /// Signals that a connection attempt succeeded or failed.
     tried: Notify,
     inbox: Rc<Inbox>,
     metrics: Arc<Metrics>,
@@ -112,7 +112,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// A link that is down until `run` connects it. What the channel says goes to `inbox`.
+    /// Creates a link that is down until `run` connects it. Channel answers go to `inbox`.
     pub fn new(
         settings: ChannelSection,
         client: Option<quinn::ClientConfig>,
@@ -150,7 +150,7 @@ impl Link {
         self.paths.iter().any(|path| path.up.get())
     }
 
-    /// Waits until the channel was reached, or was not. For one who waits.
+    /// Waits until a connection attempt has succeeded or failed. Supports one waiter.
     pub async fn tried(&self) {
         self.tried.notified().await;
     }
@@ -194,7 +194,7 @@ impl Link {
         (sent == correlation).then(|| clock::mono_us().saturating_sub(at))
     }
 
-    /// Wakes the writers of streams that got something.
+    /// Wakes the writers of streams that have new data.
     pub fn wake_streams(&self) {
         for stream in self.paths.iter().flat_map(|path| &path.streams) {
             if stream.dirty.replace(false) {
@@ -291,7 +291,7 @@ impl Link {
         for stream in &path.streams {
             stream.wake.notify_one();
         }
-        // In this order: what was sent is in doubt before new sends are refused.
+        // Order matters: sent requests become in doubt before new ones are refused.
         self.inbox.push_for_all(Item::LinkLost(self.number));
         self.count(|channel| channel.lost.add(1));
         if !self.up() {
@@ -300,11 +300,10 @@ impl Link {
         }
     }
 
-    /// Writes what is buffered, as long as the channel takes it in time. A lease that
-    /// was there when a request was buffered says nothing of when it is written: behind a
-    /// channel that acknowledges and does not read it could wait for ever, and leave
-    /// when another leader has long ruled that it never will. So what has waited for
-    /// longer than the link may hold it ends the connection and is dropped.
+    /// Writes the buffer for as long as the channel reads it in time. The lease is checked when a
+    /// request is buffered, not when it is written. If a channel acknowledges but does not read, a
+    /// request could be sent long after another leader has concluded that it never will be. So if a
+    /// request waits longer than `link_idle_ms`, the link drops it and closes the connection.
     async fn write(
         self: Rc<Self>,
         index: usize,

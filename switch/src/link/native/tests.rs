@@ -15,7 +15,7 @@ use crate::engine::output::{Payer, ServiceRequest};
 use crate::serve::testing::{Cluster, Node, eventually_async};
 use crate::tls::{ALPN_CHANNEL, Credentials};
 
-/// More than the played channel's streams take unread.
+/// More requests than the mock channel's streams can buffer.
 const MANY: u64 = 4_000;
 
 fn charge(sequence: u64) -> Send {
@@ -75,7 +75,7 @@ fn what_a_channel_does_not_take_in_time_never_reaches_it() {
         let config = cluster.config(1);
         let mut settings = config.channels[0].clone();
         settings.address = channel.local_addr().unwrap().into();
-        // So long is the link's patience at most; the machine may stand still.
+        // Caps the link's patience, with room for a stalled machine.
         settings.reply_timeout_ms = 3_000;
         let shared = Node::shared(config);
         let inbox = Inbox::new(Arc::clone(&shared.exchange));
@@ -106,7 +106,7 @@ fn what_a_channel_does_not_take_in_time_never_reaches_it() {
         for _ in 0..STREAMS {
             assert!(first(&next).await > MANY, "a request of before reached it");
         }
-        // All of before is in doubt, not lost in silence.
+        // The engines must learn that all earlier requests are in doubt.
         tokio::task::spawn_local(inbox.run());
         let mut lost = 0;
         eventually_async("the engines are told", || {

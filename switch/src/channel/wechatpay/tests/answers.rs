@@ -1,4 +1,4 @@
-//! What answers and notices mean, and that what does not verify means nothing.
+//! Tests how answers and notices are interpreted, and that unverified ones settle nothing.
 
 use super::*;
 use protocol::channel::ChannelStatus;

@@ -1,4 +1,4 @@
-//! What is sent, and how it is signed.
+//! Tests the content and the signatures of requests.
 
 use super::*;
 
