@@ -1,5 +1,5 @@
-//! The engine alone: what one payment costs on the leader, and what replaying
-//! its records costs on a follower. No I/O, no codec of the wire.
+//! Measures the engine alone: the cost of one payment on the leader, and of replaying its records
+//! on a follower. No I/O and no wire codec.
 
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use protocol::channel::ChannelStatus;

@@ -1,5 +1,5 @@
-//! What a code payment at WeChat Pay costs the switch's processor, beside the one signature and
-//! the one verification in it alone. The engine's part stands in the bench `engine`.
+//! Measures the CPU cost of a WeChat Pay code payment, and separately that of its one signature and
+//! one verification. The bench `engine` measures the engine's share.
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use protocol::channel::{ChannelRequest, ChannelStatus, charge_number, kind};

@@ -1,11 +1,11 @@
-//! Gives a site years of paid payments in minutes, to measure what they cost it.
+//! Fills a site with years of paid payments in minutes, to measure their cost.
 //!
 //! `cargo run --release -p benches --example history_input -- site-1.toml 400000000`
 //!
-//! The site is the only one of a deployment of `payswitch init`. It is stopped, and has had enough
-//! load for a checkpoint of every shard. The switch's own engine applies the payments and its own
-//! store takes them; the site then finds what looks like another site's snapshot. No log has these
-//! payments and no channel knows them, so the deployment cannot be audited afterwards.
+//! The site must be the only one of a `payswitch init` deployment. It must be stopped and have a
+//! checkpoint of every shard. The switch's own engine applies the payments and its own history
+//! stores them. To the site, the result looks like a snapshot from another site. No log or channel
+//! has these payments, so the deployment cannot be audited afterwards.
 
 use std::error::Error;
 use std::ops::ControlFlow;
@@ -29,9 +29,9 @@ type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 const BLOCK: u64 = 256;
 /// Payments that a checkpoint looks at in one step.
 const SLICE: u64 = 4096;
-/// The first so many of the merchants that `init` makes.
+/// How many of the merchants from `init` are used, counted from the first.
 const MERCHANTS: u32 = 200;
-/// The byte of a checkpoint's note that says that the log does not lead to it.
+/// Offset of the flag in a checkpoint's note that says the log does not lead up to it.
 const RECEIVED_AT: usize = CHECKPOINT_NOTE_BYTES - 3;
 
 fn main() -> Result<()> {
@@ -63,7 +63,7 @@ struct Shard {
 }
 
 impl Shard {
-    /// As a start does it: the newest checkpoints, then the log.
+    /// Restores as at startup: loads the newest checkpoints, then replays the log.
     fn restore_all(config: &Config) -> Result<Vec<Self>> {
         let shards = (0..config.shards).map(|shard| Self::restore(config, shard));
         let mut shards = shards.collect::<Result<Vec<_>>>()?;

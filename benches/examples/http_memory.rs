@@ -1,5 +1,5 @@
-//! `axum` answering each payment from memory, on one thread like the switch's HTTP front: what
-//! `loadgen run --http` measures the front against (docs/BENCHMARKS.md).
+//! An `axum` server that answers each payment from memory, on one thread like the switch's HTTP
+//! front. It is the baseline for `loadgen run --http` (docs/BENCHMARKS.md).
 
 use axum::http::header::CONTENT_TYPE;
 use axum::routing::put;

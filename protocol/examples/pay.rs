@@ -8,8 +8,8 @@
 //!     127.0.0.1:7400 demo/certs MERCHANT KEY_ID SECRET_HEX ORDER_NUMBER
 //! ```
 //!
-//! The address is `gateway.listen` of `site-1.toml`; merchant, key id and
-//! secret stand in `gateway-merchants.toml`.
+//! The address is `gateway.listen` of `site-1.toml`. The merchant, key id and secret are in
+//! `gateway-merchants.toml`.
 
 use protocol::client::{Client, ClientConfig, Signer, Site};
 use protocol::code::{Method, Scene};
@@ -20,7 +20,7 @@ use protocol::sign::SigningKey;
 use std::error::Error;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Until then an answer is wanted; afterwards the outcome is unknown.
+/// How long to wait for an answer. After that the outcome is unknown.
 const WITHIN: Duration = Duration::from_secs(10);
 
 #[tokio::main(flavor = "current_thread")]
@@ -62,7 +62,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
                 println!("refused for its field {name}");
             }
         }
-        // Never a new number now: ask by query, or send the same content again.
+        // Never retry under a new number: query, or send the same content again.
         Err(error) if error.may_have_acted() => println!("pay: {error}"),
         Err(error) => return Err(error.into()),
     }

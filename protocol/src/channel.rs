@@ -52,13 +52,13 @@ pub struct ChannelRequest {
     pub time_expire_ms: u64,
 }
 
-/// Who pays, for what and from where: it follows the charge's last field at a channel with
+/// The payer, purpose and origin of a charge. They follow its last field at a channel with
 /// `details = true`. The fields are those of the gateway's [`Pay`](crate::message::Pay).
 #[derive(Clone, Copy)]
 pub struct Details<'a> {
     /// How the payer pays.
     pub method: Method,
-    /// Where.
+    /// Where the payment happens.
     pub scene: Scene,
     /// The payer's address, IPv4 mapped into IPv6; all zero when unknown.
     pub client_ip: [u8; 16],
@@ -70,12 +70,12 @@ pub struct Details<'a> {
     pub payer_token: &'a [u8],
     /// The paying device; may be empty.
     pub device_id: &'a [u8],
-    /// What else the merchant says.
+    /// The merchant's tags.
     pub tags: Tags<'a>,
 }
 
 crate::code::wire_enum! {
-    /// What the channel says happened.
+    /// The outcome that the channel reports.
     ChannelStatus: u8 {
         /// Charged, or refunded: money moved.
         Success = 1,
@@ -121,7 +121,7 @@ pub fn order_digest(mch_id: &MchId, out_trade_no: &OutTradeNo) -> [u8; 16] {
     hash::first_half(&hash::of(&text[..mch.len() + 1 + no.len()]))
 }
 
-/// What a channel number stands for: its 27th character.
+/// The kind of operation that a channel number names: its 27th character.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum NumberKind {
@@ -223,7 +223,7 @@ impl ChannelRequest {
 }
 
 impl<'a> Details<'a> {
-    /// Reads them off the body of a charge; `None` when it has none that can be read.
+    /// Reads the details from the body of a charge; `None` if they are absent or malformed.
     pub fn of(body: &'a [u8]) -> Option<Self> {
         let reader = &mut Reader::new(body);
         ChannelRequest::read(kind::CHARGE, reader).ok()?;
@@ -261,7 +261,7 @@ impl ChannelReply {
         Self::decode_with_parts(kind, body).map(|(reply, _)| reply)
     }
 
-    /// As [`Self::decode`], with what stands behind the last field: an offer, for example.
+    /// As [`Self::decode`], but also returns the parts after the last field, such as an offer.
     ///
     /// # Errors
     /// [`DecodeError`] naming the field at fault.

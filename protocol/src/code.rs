@@ -168,9 +168,9 @@ wire_enum! {
 }
 
 impl Code {
-    /// Whether this request, or an earlier copy of it that was forwarded, may
-    /// have moved money. `false` speaks of this request only: what became of an
-    /// earlier one with the same number is asked by query.
+    /// Whether this request, or an earlier forwarded copy of it, may have moved money. `false`
+    /// applies to this request only: use a query for the outcome of an earlier request with the
+    /// same number.
     pub fn may_have_acted(self) -> bool {
         matches!(self, Self::Ok | Self::NotLeader | Self::NoLeader)
     }
@@ -182,7 +182,7 @@ impl Code {
 }
 
 wire_enum! {
-    /// What the merchant sees of a payment; `docs/WIRE.md`, 6.1.
+    /// A payment's state as the merchant sees it; `docs/WIRE.md`, 6.1.
     OrderState: u8 {
         /// No order: the request was refused before one existed.
         None = 0,
@@ -196,7 +196,7 @@ wire_enum! {
         Failed = 4,
         /// Cancelled or expired, nothing stands charged. Final.
         Closed = 5,
-        /// In front of an operator.
+        /// Waits for an operator's decision.
         Manual = 6,
     }
 }
@@ -219,7 +219,7 @@ wire_enum! {
         Success = 2,
         /// Nothing went back; the reservation is released. Final.
         Failed = 3,
-        /// In front of an operator; the amount stays reserved.
+        /// Waits for an operator's decision; the amount stays reserved.
         Manual = 4,
     }
 }
@@ -227,7 +227,7 @@ wire_enum! {
 wire_enum! {
     /// Why a payment or refund ended as it did.
     Reason: u16 {
-        /// Nothing to say.
+        /// No reason applies.
         None = 0,
         /// The channel declined for the payer's balance.
         InsufficientFunds = 1,

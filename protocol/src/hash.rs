@@ -1,9 +1,8 @@
-//! SHA-256 of messages that lie in memory whole, from any saved state.
+//! SHA-256 of complete in-memory messages, starting from any saved state.
 //!
-//! The general hasher keeps a buffer of its own and copies every piece into it;
-//! here whole blocks are taken where they lie and only the rest is padded. A
-//! saved state is 32 bytes, so an expanded key fits into one cache line. Knows
-//! no key and no field. Tested against the general hasher at every length.
+//! The general hasher copies every piece into its own buffer. This one hashes whole blocks in place
+//! and pads only the rest. A saved state is 32 bytes, so an expanded key fits into one cache line.
+//! Knows no key and no field. Tested against the general hasher at every length.
 
 use sha2::compress256;
 use sha2::digest::generic_array::GenericArray;
@@ -55,8 +54,8 @@ pub(crate) fn finish(mut state: State, blocks: u64, message: &[u8]) -> [u8; 32] 
     bytes_of(state)
 }
 
-/// The last block of a message that is a hash, behind one block that is hashed already: what
-/// HMAC ends with.
+/// The padded final block for a 32-byte hash that follows one hashed block, as in HMAC's outer
+/// hash.
 fn last_of_hash(hash: &[u8; 32]) -> [u8; BLOCK] {
     let mut last = [0; BLOCK];
     last[..32].copy_from_slice(hash);

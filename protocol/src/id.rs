@@ -34,8 +34,8 @@ impl ShortText {
         (copy.count(|byte| byte.wrapping_sub(0x20) < 0x5f) == text.len()).then_some(copy)
     }
 
-    /// Copies a text of at most 32 bytes that its caller judges. Pieces of
-    /// constant size that overlap: no call to copy a handful of bytes.
+    /// Copies a text of at most 32 bytes, which the caller validates. Overlapping fixed-size copies
+    /// avoid a `memcpy` call for a handful of bytes.
     #[inline]
     fn copied(text: &[u8]) -> Self {
         let (mut bytes, len) = ([0; Self::MAX], text.len());
@@ -54,9 +54,8 @@ impl ShortText {
         Self { len: len as u8, bytes }
     }
 
-    /// How many of the 32 bytes are allowed, to be compared with the length: the
-    /// zeros behind the text never are. Without a branch, so that the compiler
-    /// judges many bytes at once.
+    /// Counts the allowed bytes among all 32, for comparison with the length; the zero padding is
+    /// never allowed. Branch-free, so that the compiler can vectorize it.
     #[inline]
     fn count(&self, allowed: impl Fn(u8) -> bool) -> usize {
         self.bytes.iter().map(|&byte| u8::from(allowed(byte))).sum::<u8>().into()
@@ -170,8 +169,8 @@ macro_rules! text_id {
                 checked(text, $allowed).map(Self)
             }
 
-            /// Parses an identifier that zeros follow up to 32 bytes: two words, where one
-            /// is made and read at once.
+            /// Parses an identifier that is zero-padded to 32 bytes. It is handled as two words,
+            /// for callers that build an identifier and read it at once.
             ///
             /// # Errors
             /// [`IdError`] when the length or a byte is not allowed.

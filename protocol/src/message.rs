@@ -24,7 +24,7 @@ pub mod kind {
     pub const GOAWAY: u8 = 0x02;
     /// Liveness and round trip.
     pub const PING: u8 = 0x03;
-    /// Server to client on the control stream: who leads which shard.
+    /// Server to client on the control stream: the leaders of shards.
     pub const LEADER: u8 = 0x04;
     /// Server to client on the control stream: the site is overloaded, send less.
     pub const THROTTLE: u8 = 0x05;
@@ -44,7 +44,7 @@ pub mod kind {
     pub const SUBSCRIBE: u8 = 0x20;
     /// Server to client: an outcome event.
     pub const EVENT: u8 = 0x21;
-    /// Client to server: an event was taken over.
+    /// Client to server: acknowledges an event.
     pub const ACK: u8 = 0x22;
     /// Top bit of every reply.
     pub const REPLY: u8 = 0x80;
@@ -62,7 +62,7 @@ pub mod part {
     pub const FIELD_AT_FAULT: u8 = 3;
 }
 
-/// What every signed request carries.
+/// The authentication fields of every signed request.
 #[derive(Clone, Copy, Debug)]
 pub struct Auth<'a> {
     /// Which of the merchant's keys signed; 0 when the deployment trusts the
@@ -89,7 +89,7 @@ pub struct Pay<'a> {
     pub currency: Currency,
     /// How the payer pays.
     pub method: Method,
-    /// Where.
+    /// Where the payment happens.
     pub scene: Scene,
     /// The payer as a token, never card data; at most 128 bytes.
     pub payer_token: &'a [u8],
@@ -181,21 +181,21 @@ pub struct QueryRefund<'a> {
 /// Reply to pay, query, close and reverse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OrderReply {
-    /// First level.
+    /// Whether the request was carried out, and if not, why.
     pub code: Code,
     /// When to come back, milliseconds; 0 when it does not apply.
     pub retry_after_ms: u32,
     /// Stored outcome of an earlier identical request.
     pub replayed: bool,
-    /// Second level.
+    /// The payment's state.
     pub state: OrderState,
-    /// Why.
+    /// The reason for the state.
     pub reason: Reason,
-    /// Our number; `None` when no payment is told.
+    /// Our number; `None` when the reply describes no payment.
     pub transaction_id: Option<TransactionId>,
-    /// Amount of the payment in minor units; 0 when none is told.
+    /// Amount of the payment in minor units; 0 when the reply describes no payment.
     pub amount: i64,
-    /// Currency of the payment; `None` when none is told.
+    /// Currency of the payment; `None` when the reply describes no payment.
     pub currency: Option<Currency>,
     /// Given back so far, minor units.
     pub refunded: i64,
@@ -207,7 +207,7 @@ pub struct OrderReply {
     pub finished_at_ms: u64,
     /// The site (1-based) that leads the shard; 0: unknown or this one.
     pub leader_hint: u8,
-    /// Merchant's number; empty when no payment is told.
+    /// Merchant's number; empty when the reply describes no payment.
     pub out_trade_no: ShortText,
     /// The channel's own number of the charge; may be empty.
     pub channel_ref: ShortText,
@@ -216,21 +216,21 @@ pub struct OrderReply {
 /// Reply to refund and query-refund.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefundReply {
-    /// First level.
+    /// Whether the request was carried out, and if not, why.
     pub code: Code,
     /// When to come back, milliseconds; 0 when it does not apply.
     pub retry_after_ms: u32,
     /// Stored outcome of an earlier identical request.
     pub replayed: bool,
-    /// Second level.
+    /// The refund's state.
     pub state: RefundState,
-    /// Why.
+    /// The reason for the state.
     pub reason: Reason,
     /// Our number of the payment.
     pub transaction_id: Option<TransactionId>,
     /// Amount of this refund, minor units; 0 when refused.
     pub amount: i64,
-    /// Currency of the payment; `None` when none is told.
+    /// Currency of the payment; `None` when the reply describes no payment.
     pub currency: Option<Currency>,
     /// Given back so far over all refunds, minor units.
     pub refunded: i64,
@@ -277,7 +277,7 @@ pub struct Event {
     pub transaction_id: TransactionId,
     /// The payment's state.
     pub state: OrderState,
-    /// Why.
+    /// The reason for the state.
     pub reason: Reason,
     /// Set when the event is about a refund: its number, else empty.
     pub out_refund_no: ShortText,
@@ -294,7 +294,7 @@ pub struct Event {
 /// Server's request to finish and reconnect elsewhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GoAway {
-    /// Why.
+    /// The reason for closing.
     pub code: CloseCode,
     /// How long the server waits for answers in flight, milliseconds.
     pub deadline_ms: u32,
@@ -310,7 +310,7 @@ pub struct Throttle {
     pub duration_ms: u32,
 }
 
-/// Who leads a shard, as one site knows it.
+/// The leader of a shard, as one site knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leader {
     /// The shard.
@@ -322,9 +322,9 @@ pub struct Leader {
     pub term: u64,
 }
 
-/// Server's notice on its control stream: the leaders that are new since the
-/// last notice, all that it knows after the HELLO. Still encoded; news that
-/// nobody needs to wait for, and advice only.
+/// Server's notice on its control stream: all known leaders after HELLO, and then those that
+/// changed since the last notice. Still encoded. It is only a hint, and a client need not wait for
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leaders<'a> {
     encoded: &'a [u8],
@@ -351,17 +351,17 @@ pub struct Pong {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Subscribe;
 
-/// An event was taken over and need not be delivered again.
+/// Acknowledges an event, so that it need not be delivered again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
-    /// Which.
+    /// The acknowledged event.
     pub event_id: u64,
 }
 
 /// Answer to a frame that cannot be attributed to a request kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ErrorFrame<'a> {
-    /// What is wrong.
+    /// The error code.
     pub code: Code,
     /// When to come back, milliseconds; 0 when it does not apply.
     pub retry_after_ms: u32,

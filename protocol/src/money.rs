@@ -37,7 +37,7 @@ impl Currency {
 
     /// Decimals between its minor and its major unit, by ISO 4217: 2 for CNY, 3 for KWD.
     /// `None`: no such currency, or no money that has minor units (gold, test codes).
-    /// Judges new requests and settings, never what is stored: the list changes.
+    /// Use it to validate new requests and settings, never stored data: the list changes.
     pub fn exponent(self) -> Option<u8> {
         DECIMALS[place(self.0)].checked_sub(b'0')
     }
@@ -104,7 +104,7 @@ impl std::fmt::Display for Decimal {
     }
 }
 
-/// The digit that [`ISO_4217`] gives each code, else 0. Every payment asks, so it is no search.
+/// The digit that [`ISO_4217`] gives each code, else 0. A direct table, as every payment reads it.
 static DECIMALS: [u8; 26 * 26 * 26] = {
     let (mut table, mut list) = ([0; _], ISO_4217);
     while let [a, b, c, decimals, _, rest @ ..] = list {

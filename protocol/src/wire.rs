@@ -52,7 +52,7 @@ impl<'a> Reader<'a> {
         Self { rest: body }
     }
 
-    /// What has not been read yet.
+    /// The unread bytes.
     #[inline]
     pub(crate) fn remaining(&self) -> &'a [u8] {
         self.rest
@@ -123,13 +123,12 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Longest text that its one length byte can tell. Every field's own limit is
-/// lower.
+/// Longest text that a one-byte length can describe. Every field's own limit is lower.
 const TEXT_MAX: usize = u8::MAX as usize;
 
-/// Appends a field with a one-byte length. A text that no length byte can tell
-/// is cut to [`TEXT_MAX`]: above the field's limit still, so every reader refuses
-/// it by name, and the fields behind it stay where they belong.
+/// Appends a field with a one-byte length. A longer text is cut to [`TEXT_MAX`]. That is still
+/// above the field's limit, so every reader refuses the field by name, and the following fields
+/// keep their positions.
 pub(crate) fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     let (text, len) = match u8::try_from(text.len()) {
         Ok(len) => (text, len),
@@ -146,8 +145,8 @@ pub(crate) fn put_short(out: &mut Vec<u8>, text: &ShortText) {
     text.append_to(out);
 }
 
-/// The fields of known size at the head of a body: room is asked for once, and
-/// each field is written where it belongs.
+/// The fixed-size fields at the start of a body: space is reserved once, and each field is written
+/// in place.
 pub(crate) struct Fields<'a> {
     rest: &'a mut [u8],
 }
@@ -160,7 +159,7 @@ pub(crate) fn fields<const N: usize>(out: &mut Vec<u8>) -> Fields<'_> {
 }
 
 impl Fields<'_> {
-    // Always inlined: only where the place is known is a field one store.
+    // Always inlined: a field compiles to one store only if its offset is known.
     #[inline(always)]
     pub(crate) fn put<const M: usize>(self, field: [u8; M]) -> Self {
         match self.rest.split_first_chunk_mut::<M>() {

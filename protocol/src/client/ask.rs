@@ -1,10 +1,9 @@
 //! One request from first send to answer or deadline.
 //!
-//! The same bytes are sent again when the connection is lost, when the site is
-//! silent, and when the answer is "not here". A refusal ends the request only
-//! when no copy can have been carried out: with a copy unaccounted for, a
-//! refusal of another copy says nothing, and at the deadline the outcome is
-//! unknown.
+//! The client resends the same bytes when the connection is lost, when the site is silent, and when
+//! the site is draining or does not lead. A refusal ends the request only if no copy can have been
+//! executed. While a copy is unaccounted for, the refusal of another copy proves nothing, and at
+//! the deadline the outcome is unknown.
 
 use super::error::ClientError;
 use super::link::Link;
@@ -22,7 +21,7 @@ use tokio::time::{Instant, sleep_until};
 /// refusal; a site's own `retry_after` may be longer.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 
-/// What to ask.
+/// A request's kind, routing and deadline.
 pub(super) struct Question<'a> {
     pub(super) kind: u8,
     /// Chooses the site; `None` for requests about no merchant.
@@ -51,7 +50,7 @@ pub(super) async fn ask(
         asking.notice_leader();
         let wake = asking.send_if_due(registered.correlation, &frame)?;
         tokio::select! {
-            // An answer that is here counts more than that it is late.
+            // An answer that has arrived takes priority over the deadline.
             biased;
             Some(answer) = answers.recv() => {
                 if let Some(end) = asking.judge(answer) {
@@ -82,9 +81,9 @@ struct Asking<'a> {
     sent: u64,
     /// A copy that will not be answered any more may have been carried out.
     doubt: bool,
-    /// When the last one was.
+    /// When the last copy was sent.
     sent_at: Instant,
-    /// Who led when it was, and the term of the last notice of that.
+    /// The leader at that time, and the term of the last leader notice.
     led: Led,
     /// When the next copy is due.
     next_send: Instant,
@@ -92,7 +91,7 @@ struct Asking<'a> {
     pause: Duration,
     /// Last refusal.
     refusal: Option<Reply>,
-    /// The connection it came on, to be asked last.
+    /// The connection that the refusal came on; it is tried last.
     refuser: Option<u64>,
 }
 
@@ -131,9 +130,9 @@ impl<'a> Asking<'a> {
         mch_id.map_or_else(Led::default, |mch_id| self.shared.leaders.of(mch_id))
     }
 
-    /// A new leader was told: what is open at the old one goes to it at once, and
-    /// so does what waits because nobody led. What is open at a third site stays
-    /// there: that one passes it on.
+    /// Resends at once to a newly announced leader if the request is pending at the old leader or
+    /// was refused for lack of a leader. A request pending at a third site stays there, because
+    /// that site forwards it.
     fn notice_leader(&mut self) {
         let now = self.led_now();
         if now.term <= self.led.term || self.sent == 0 {
@@ -199,7 +198,7 @@ impl<'a> Asking<'a> {
         links
     }
 
-    /// What an answer means: the end, or (`None`) go on.
+    /// Handles an answer. Returns the request's result, or `None` to keep going.
     fn judge(&mut self, answer: Answer) -> Option<Result<Reply, ClientError>> {
         let at = self.waiting.iter().position(|link| link.id == answer.link);
         let link = at.map(|at| self.waiting.swap_remove(at));
@@ -211,8 +210,8 @@ impl<'a> Asking<'a> {
         if code == Code::Ok {
             return Some(Ok(reply));
         }
-        // The copy was given up as lost before: that it was refused after all
-        // does not clear the doubt about others.
+        // This copy was already counted as lost. Its late refusal does not clear the doubt about
+        // other copies.
         link?;
         self.doubt |= code.may_have_acted();
         (self.refusal, self.refuser) = (Some(reply.clone()), Some(answer.link));
@@ -229,8 +228,8 @@ impl<'a> Asking<'a> {
         if self.waiting.is_empty() { Some(self.unanswered(ClientError::NotSent)) } else { None }
     }
 
-    /// The first hint is followed at once; refusals after it, which may go in a
-    /// circle while leaders change, ever more slowly.
+    /// The pause before the next copy. The first leader hint is followed at once. Later refusals
+    /// back off exponentially, because hints can form a cycle while leaders change.
     fn pause_after(&mut self, reply: &Reply) -> Duration {
         let pause = self.pause;
         self.pause = (pause * 2).clamp(PAUSE.0, PAUSE.1);
@@ -245,7 +244,7 @@ impl<'a> Asking<'a> {
         let leaders = &self.shared.leaders;
         match (reply.leader_hint(), reply.code()) {
             (0, Code::Ok) => {
-                // Others were silent meanwhile: ask this one first from now on.
+                // Other sites were silent meanwhile, so prefer this one.
                 if self.sent > 1 {
                     leaders.learn(mch_id, link.hello.site, self.sent_at);
                 }
@@ -260,7 +259,7 @@ impl<'a> Asking<'a> {
         }
     }
 
-    /// Any answer to a question that changes nothing is the answer.
+    /// Whether the request changes nothing, so that any copy's answer is conclusive.
     fn reads_only(&self) -> bool {
         matches!(self.question.kind, kind::QUERY | kind::QUERY_REFUND | kind::PING)
     }
@@ -270,7 +269,7 @@ impl<'a> Asking<'a> {
         let refusal = self.refusal.clone();
         let open = !self.waiting.is_empty();
         match refusal {
-            // What the sites said last is all there is to say.
+            // No copy is pending and none can have had an effect: the last refusal is final.
             Some(reply) if !open && (!self.doubt || self.reads_only()) => Ok(reply),
             None if !open && !self.doubt => Err(nothing_sent),
             _ if self.reads_only() => Err(ClientError::NoAnswer),

@@ -27,11 +27,11 @@ pub struct ClientConfig {
     pub key_pem: Vec<u8>,
     /// Long-lived streams per connection; fewer when the site allows fewer.
     pub streams: u32,
-    /// Most requests without answer, over all sites and at each; a site's own
-    /// bound, when it is lower, holds for that site.
+    /// Most unanswered requests, in total and per site. A site's own limit applies to that site if
+    /// it is lower.
     pub in_flight_max: u32,
-    /// A site silent for this long about a request is passed over: the same
-    /// bytes go to another one too.
+    /// If a site does not answer a request within this time, the client also sends the same bytes
+    /// to another site.
     pub resend_after: Duration,
     /// Longest time for a handshake and HELLO.
     pub connect_timeout: Duration,

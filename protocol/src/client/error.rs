@@ -1,15 +1,15 @@
-//! What can go wrong, by what the caller has to do about it. No error carries
-//! key material or bytes from the wire.
+//! The client's errors, classified by how the caller must react. No error carries key material or
+//! bytes from the wire.
 
 use super::tls::TlsError;
 use crate::code::{CloseCode, Code};
 use crate::message::DecodeError;
 
-/// Why a connection to a site is not there.
+/// Why there is no connection to a site.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LinkError {
-    /// Nobody answered yet, or the site fell silent.
+    /// The site has not answered yet, or has stopped answering.
     #[error("the site does not answer")]
     Silent,
     /// The address or server name cannot be used.
@@ -84,7 +84,7 @@ pub enum ConnectError {
     /// The UDP socket cannot be opened.
     #[error("the UDP socket cannot be opened")]
     Socket(#[source] std::io::Error),
-    /// No site greeted us in time; what the most talkative one said.
+    /// No site sent HELLO in time. Holds the most informative of the sites' errors.
     #[error("no site can be reached")]
     Unreachable(#[source] LinkError),
 }
@@ -100,8 +100,8 @@ pub enum ClientError {
     /// The deadline is above [`DEADLINE_MAX`](super::DEADLINE_MAX); nothing was sent.
     #[error("the deadline is above 240 s")]
     DeadlineTooLong,
-    /// As many requests are without answer as the client, or every site that it
-    /// is connected to, allows, or an overloaded site asks for fewer; nothing was sent. Try again after answers came.
+    /// The client or every connected site is at its limit of unanswered requests, or an overloaded
+    /// site throttles the client. Nothing was sent. Try again after answers arrive.
     #[error("too many requests are without answer")]
     Full,
     /// No site was connected before the deadline: nothing was sent.
@@ -118,8 +118,8 @@ pub enum ClientError {
     /// The deadline passed without an answer to a request that changes nothing.
     #[error("no answer before the deadline")]
     NoAnswer,
-    /// The answer is in words that this client does not know, as of a newer
-    /// switch. The request may have been carried out.
+    /// The client cannot decode the answer, perhaps because the switch is newer. The request may
+    /// have been carried out.
     #[error("the answer cannot be read: the outcome is unknown")]
     Unreadable,
     /// The switch answered with an error frame: it did not take the request.

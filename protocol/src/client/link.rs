@@ -20,12 +20,12 @@ use tokio::time::{Instant, timeout};
 const STREAM_WAIT: Duration = Duration::from_millis(50);
 /// Longest time that a leaving site may keep its connection, whatever it says.
 const LEAVE_MAX: Duration = Duration::from_secs(60);
-/// What a leaving site gets beyond its deadline, for the close to arrive.
+/// Grace period after a draining site's deadline, so that its close can arrive.
 const LEAVE_GRACE: Duration = Duration::from_secs(1);
 /// Chunks taken from a stream in one go.
 const CHUNKS: usize = 32;
 
-/// A greeted connection.
+/// A connection that has received HELLO.
 pub(super) struct Link {
     /// Unique within the client.
     pub(super) id: u64,
@@ -63,7 +63,7 @@ impl Link {
             .connect_with(shared.quic.clone(), target.address, &target.server_name)
             .map_err(|_| LinkError::Address)?;
         let quic = connecting.await.map_err(|error| LinkError::of(&error))?;
-        // Our certificate is judged when HELLO is here, not before.
+        // Only HELLO shows that the server has accepted our certificate.
         let mut control = quic.accept_uni().await.map_err(|error| LinkError::of(&error))?;
         let hello = read_hello(&mut control).await.ok_or_else(|| {
             quic.close_reason().map_or(LinkError::Protocol, |error| LinkError::of(&error))
@@ -75,7 +75,7 @@ impl Link {
             close(&quic, CloseCode::WrongSite, "another cluster");
             return Err(LinkError::OtherCluster);
         }
-        // Before the control stream is read: notices name shards.
+        // Must precede reading the control stream, because leader notices name shards.
         shared.leaders.set_shards(hello.shards);
         let opened = open_streams(&quic, shared.config.streams).await?;
         let (writers, readers): (Vec<_>, Vec<_>) = opened.into_iter().unzip();
@@ -109,7 +109,7 @@ impl Link {
         self.alive() && !self.draining.load(Ordering::Acquire)
     }
 
-    /// Whether the site is overloaded, and has as many requests of ours as it can use.
+    /// Whether the site's THROTTLE is in force and this link has reached its limit.
     pub(super) fn is_throttled(&self, now: Instant) -> bool {
         let throttle = *self.throttle();
         throttle.is_some_and(|(most, until)| now < until && self.unanswered().len() >= most)
@@ -119,8 +119,8 @@ impl Link {
         self.throttle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues a frame on the stream that `key` chooses; `false` when the site
-    /// has all the unanswered requests that it takes.
+    /// Queues a frame on the stream that `key` chooses; `false` if the link is at its limit of
+    /// unanswered requests.
     pub(super) fn send(&self, key: u64, correlation: u64, frame: &[u8]) -> bool {
         let at = key % self.streams.len().max(1) as u64;
         let Some(queue) = self.streams.get(at as usize) else { return false };
@@ -140,8 +140,7 @@ impl Link {
         true
     }
 
-    /// Hands an answer to its asker, once. What answers nothing that was asked
-    /// here is dropped.
+    /// Delivers an answer to its caller, once. Drops a frame that matches no request on this link.
     fn answer(&self, pending: &Pending, header: Header, body: &[u8]) {
         if header.kind & kind::REPLY != 0 && self.unanswered().remove(&header.correlation) {
             pending.deliver(header.correlation, self.id, header.kind, body);
@@ -213,8 +212,8 @@ async fn read(link: Arc<Link>, shared: Arc<Shared>, mut recv: quinn::RecvStream)
             }
         }
     }
-    // A server that stays never ends a stream that we keep open: nothing on it
-    // would be answered. One that leaves may.
+    // Only a draining server may end a stream that we keep open. Otherwise close the connection,
+    // because requests on this stream would never be answered.
     if link.usable() {
         close(&link.quic, CloseCode::ProtocolError, "a stream ended");
     }
@@ -243,7 +242,7 @@ async fn watch_control(link: Arc<Link>, shared: Arc<Shared>, mut control: quinn:
             break None;
         };
         if header.kind == kind::LEADER {
-            // What cannot be read is no news.
+            // Ignore a notice that cannot be decoded.
             let news = Leaders::decode(&body).is_ok_and(|told| shared.leaders.told(&told));
             if news {
                 shared.changed();
@@ -256,7 +255,7 @@ async fn watch_control(link: Arc<Link>, shared: Arc<Shared>, mut control: quinn:
             let until = Instant::now() + Duration::from_millis(duration_ms.into());
             *link.throttle() = Some((most, until));
         }
-        // Other kinds are a later version's news.
+        // Ignore other kinds: they belong to later protocol versions.
         if header.kind == kind::GOAWAY
             && let Ok(GoAway { deadline_ms, .. }) = GoAway::decode(&body)
         {
@@ -271,6 +270,6 @@ async fn watch_control(link: Arc<Link>, shared: Arc<Shared>, mut control: quinn:
             close(&link.quic, CloseCode::Normal, "");
         }
     }
-    // Whoever waits for an answer here waits in vain.
+    // Wake the requests that wait on this connection: no answer will come.
     shared.changed();
 }

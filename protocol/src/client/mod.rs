@@ -28,7 +28,7 @@
 //!
 //! `examples/pay.rs` is the whole program.
 //!
-//! What it promises:
+//! Guarantees:
 //!
 //! - The bytes of a request never change: copies of it, sent when a connection
 //!   is lost, a site is silent or another site leads, are one request to the
@@ -40,13 +40,11 @@
 //!   nothing new; its answers are still taken.
 //! - Everything is bounded: requests without answer ([`ClientError::Full`]
 //!   when there are too many), copies, connections, frames.
-//! - Nothing that a peer sends makes it panic: it closes the connection, or
-//!   waits on.
+//! - No input from a peer makes the client panic: it closes the connection or keeps waiting.
 //!
-//! Needs a tokio runtime with time and I/O; spawns its tasks on it. Knows
-//! nothing of payments beyond the codes. Tested against a server of the test's
-//! own that drops, delays, refuses and drains (`tests/client.rs`), and against
-//! the real switch by the system tests.
+//! Needs a tokio runtime with time and I/O, and spawns its tasks on it. Knows nothing of payments
+//! beyond the codes. Tested against a mock server that drops, delays, refuses and drains
+//! (`tests/client/`), and against the real switch by the system tests.
 
 mod ask;
 mod config;
@@ -105,8 +103,8 @@ impl Client {
     /// are connected in the background, and all are kept connected.
     ///
     /// # Errors
-    /// [`ConnectError`]: settings, or no site within the connect time-out, or
-    /// none that could ever be.
+    /// [`ConnectError`]: invalid settings, no site within the connect time-out, or a permanent
+    /// failure at every site.
     pub async fn connect(config: ClientConfig) -> Result<Self, ConnectError> {
         let within = config.connect_timeout;
         let client = Self::open(config)?;
@@ -141,7 +139,7 @@ impl Client {
     /// one has.
     ///
     /// # Errors
-    /// [`ConnectError::Unreachable`]: none within this time, or none that could ever be.
+    /// [`ConnectError::Unreachable`]: no site did so in time, or every site failed permanently.
     pub async fn greeted(&self, within: Duration) -> Result<(), ConnectError> {
         let shared = &self.0.shared;
         let mut changes = shared.changes.subscribe();
@@ -168,7 +166,7 @@ impl Client {
         links.iter().map(|link| link.as_ref().map(|link| link.hello.site).map_err(|e| *e)).collect()
     }
 
-    /// What a site said tells more than that another one is silent.
+    /// The most informative link error: any other error is preferred to silence.
     fn last_error(&self) -> LinkError {
         let mut errors = self.sites().into_iter().filter_map(Result::err);
         errors.find(|error| *error != LinkError::Silent).unwrap_or(LinkError::Silent)
@@ -189,8 +187,8 @@ impl Client {
         self.pay_with_parts(pay, signer, within).await.map(|told| told.reply)
     }
 
-    /// As [`pay`](Self::pay); also tells what stands behind the reply's fields: what the payer
-    /// must act on ([`Offer`](crate::message::Offer)), or the field for which the switch refused
+    /// As [`pay`](Self::pay), but also returns the parts after the reply's fields: the
+    /// [`Offer`](crate::message::Offer) for the payer, or the field for which the switch refused
     /// the request.
     ///
     /// # Errors
@@ -223,7 +221,7 @@ impl Client {
         self.query_with_parts(request, signer, within).await.map(|told| told.reply)
     }
 
-    /// As [`query`](Self::query); also tells what stands behind the reply's fields.
+    /// As [`query`](Self::query), but also returns the parts after the reply's fields.
     ///
     /// # Errors
     /// [`ClientError`]; a refusal by the switch is an `Ok` with its code.
@@ -367,7 +365,7 @@ fn question(
     Ok(Question { kind, mch_id, key, deadline: Instant::now() + within })
 }
 
-/// Refuses here what the switch would refuse, or would read as something else.
+/// Rejects a pay locally if the switch would refuse it or decode it differently.
 fn check_pay(pay: &Pay<'_>) -> Result<(), ClientError> {
     let mut body = Vec::with_capacity(512);
     pay.encode(&mut body);
@@ -393,8 +391,8 @@ fn refund_reply(reply: Reply) -> Result<RefundReply, ClientError> {
     }
 }
 
-/// An answer of another kind than its question's: an error frame, which never
-/// says that something was done.
+/// Converts the code of a reply whose kind differs from the request's. Such a reply is an error
+/// frame, which never reports that something was done.
 fn refused(code: Code) -> ClientError {
     if code.may_have_acted() { ClientError::Unreadable } else { ClientError::Refused(code) }
 }

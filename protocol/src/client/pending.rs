@@ -1,7 +1,7 @@
 //! Requests that wait for an answer, by correlation id.
 //!
-//! The id is the request's for life: copies of one request on several
-//! connections carry the same bytes, and any copy's answer finds the asker.
+//! A request keeps its id for life. Its copies on several connections carry the same bytes, so the
+//! answer to any copy reaches the caller.
 
 use super::reply::Reply;
 use std::collections::HashMap;
@@ -15,7 +15,7 @@ pub(super) const COPIES_MAX: usize = 8;
 /// An answer and the connection it came on.
 pub(super) struct Answer {
     pub(super) link: u64,
-    /// `None`: there was an answer, in words that we do not know.
+    /// `None`: an answer came but could not be decoded.
     pub(super) reply: Option<Reply>,
 }
 
@@ -47,7 +47,7 @@ impl Pending {
         (Registered { pending: self, correlation }, answers)
     }
 
-    /// Hands an answer to its asker; an answer to nobody is dropped.
+    /// Delivers an answer to its caller, or drops it if no caller waits.
     pub(super) fn deliver(&self, correlation: u64, link: u64, kind: u8, body: &[u8]) {
         if let Some(Waiting { asked, mailbox }) = self.lock().get(&correlation) {
             let reply = Reply::decode(*asked, kind, body);

@@ -1,10 +1,10 @@
-//! Any answer, as far as re-sending has to understand it.
+//! Replies of every kind, with the fields that the retry logic needs.
 
 use crate::code::Code;
 use crate::message::{DecodeError, ErrorFrame, OrderReply, Parts, Pong, RefundReply, kind};
 
-/// A reply and what stands behind its fields (`docs/WIRE.md`, 6.3): what the payer must act
-/// on, or the field at fault.
+/// A reply with the parts after its fields (`docs/WIRE.md`, 6.3): the offer for the payer, or the
+/// field at fault.
 ///
 /// ```
 /// # use protocol::{client::WithParts, message::{FieldAtFault, Offer, OrderReply}};
@@ -27,7 +27,7 @@ pub struct WithParts<R> {
 }
 
 impl<R> WithParts<R> {
-    /// The parts: each kind reads its own off them.
+    /// The encoded parts. Each part type reads itself from them with its `of` function.
     pub fn parts(&self) -> Parts<'_> {
         Parts::new(&self.parts)
     }

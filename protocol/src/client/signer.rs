@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub struct Signer {
     first: Option<(u32, SigningKey)>,
     second: Option<(u32, SigningKey)>,
-    /// What was signed elsewhere, in place of the keys.
+    /// Signatures made elsewhere, used instead of the keys.
     signed: Option<Signed>,
 }
 
@@ -25,9 +25,9 @@ impl Signer {
         Self { first: None, second: None, signed: None }
     }
 
-    /// Passes on what a merchant has signed itself, for one request. Of `second`
-    /// ([`Auth::NONE`]: there is none) only key and signature are sent. `None`: a signature
-    /// that is longer than any.
+    /// Forwards the signatures that a merchant made itself, for one request. Only the key id and
+    /// signature of `second` are sent; pass [`Auth::NONE`] if there is none. Returns `None` if a
+    /// signature is longer than 64 bytes.
     pub fn signed(first: &Auth<'_>, second: &Auth<'_>) -> Option<Self> {
         let Auth { timestamp_ms, nonce, .. } = *first;
         let (first, second) = (Signature::read(first)?, Signature::read(second)?);
@@ -129,8 +129,8 @@ fn since_epoch() -> std::time::Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Random; the clock's nanoseconds when the system gives nothing, for nonces
-/// and pauses only have to differ.
+/// A random number, or the clock's nanoseconds if the system's generator fails. Nonces and pauses
+/// only have to differ.
 pub(super) fn random() -> u64 {
     let mut bytes = [0; 8];
     match aws_lc_rs::rand::fill(&mut bytes) {

@@ -1,4 +1,4 @@
-//! What the client's tasks share, and the task per site that keeps it connected.
+//! The state that the client's tasks share, and the task per site that keeps it connected.
 
 use super::config::ClientConfig;
 use super::error::{ClientError, LinkError};
@@ -16,23 +16,23 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Shortest and longest pause before a site is connected to again.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-/// A connection that lived this long was a good one: the pauses start afresh.
+/// A connection that lived this long resets the back-off.
 const GOOD_AFTER: Duration = Duration::from_secs(5);
 
-/// What the client's tasks share.
+/// The state that the client's tasks share.
 pub(super) struct Shared {
     pub(super) config: ClientConfig,
     pub(super) endpoint: quinn::Endpoint,
     pub(super) quic: quinn::ClientConfig,
     pub(super) pending: Pending,
     pub(super) leaders: Leaders,
-    /// Bumped whenever a connection comes, goes or drains, a leader is told, and
-    /// at the end.
+    /// Bumped when a connection opens, closes or drains, when a leader is announced, and at
+    /// shutdown.
     pub(super) changes: watch::Sender<u64>,
     /// The current connection of each site, in the order of the settings.
     links: Mutex<Vec<Result<Arc<Link>, LinkError>>>,
     next_link: AtomicU64,
-    /// Told by the first site that greets; the others must say the same.
+    /// The cluster id from the first HELLO. All other sites must report the same.
     cluster: OnceLock<u64>,
     /// One per request that may be without answer.
     permits: Semaphore,
@@ -62,7 +62,7 @@ impl Shared {
         }
     }
 
-    /// The right to have one request without answer.
+    /// Acquires a permit for one unanswered request.
     pub(super) fn permit(&self) -> Result<SemaphorePermit<'_>, ClientError> {
         if self.closing.load(Ordering::Acquire) {
             return Err(ClientError::ShutDown);
@@ -81,7 +81,7 @@ impl Shared {
         *self.stop.borrow()
     }
 
-    /// Takes nothing new; tells whether all is answered within the time.
+    /// Stops taking requests, and returns whether all pending ones were answered in time.
     pub(super) async fn settle(&self, within: Duration) -> bool {
         self.closing.store(true, Ordering::Release);
         timeout(within, self.permits.acquire_many(self.config.in_flight_max)).await.is_ok()
@@ -111,7 +111,7 @@ impl Shared {
         link.usable().then(|| Arc::clone(link))
     }
 
-    /// Whether a site said this cluster's identity.
+    /// Whether this cluster id matches the first one seen.
     pub(super) fn same_cluster(&self, cluster: u64) -> bool {
         *self.cluster.get_or_init(|| cluster) == cluster
     }
@@ -173,19 +173,18 @@ async fn until_unusable(shared: &Shared, link: &Link) {
     }
 }
 
-/// Who leads a shard, as far as is known.
+/// The last known leader of a shard.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Led {
     /// 0: unknown.
     pub(super) site: u8,
-    /// Of the last notice; 0: there was none.
+    /// The term of the last notice; 0 if there was none.
     pub(super) term: u64,
-    /// When that came: answers to what was sent before say nothing newer.
+    /// When that notice came. Answers to requests sent before then cannot override it.
     told: Option<Instant>,
 }
 
-/// The site that leads each shard, as far as answers and notices told; advice
-/// only.
+/// The leader of each shard, learnt from answers and notices. Only a routing hint.
 #[derive(Default)]
 pub(super) struct Leaders {
     /// By shard.
@@ -193,15 +192,14 @@ pub(super) struct Leaders {
 }
 
 impl Leaders {
-    /// What is known of a merchant's shard.
+    /// The last known leader of a merchant's shard.
     pub(super) fn of(&self, mch_id: &MchId) -> Led {
         let shards = self.lock();
         let known = shard(mch_id, shards.len()).and_then(|shard| shards.get(shard));
         known.copied().unwrap_or_default()
     }
 
-    /// Remembers the site (0: forgets) that an answer to what was sent at `asked`
-    /// named.
+    /// Records the leader (0: unknown) named by the answer to a request sent at `asked`.
     pub(super) fn learn(&self, mch_id: &MchId, site: u8, asked: Instant) {
         let mut shards = self.lock();
         let shard = shard(mch_id, shards.len());
@@ -211,12 +209,12 @@ impl Leaders {
         }
     }
 
-    /// Remembers a notice; tells whether there was news in it.
+    /// Records a notice, and returns whether it had a newer term for any shard.
     pub(super) fn told(&self, notice: &message::Leaders<'_>) -> bool {
         let (mut shards, mut news) = (self.lock(), false);
         for leader in notice.iter() {
             let Some(led) = shards.get_mut(usize::from(leader.shard)) else { continue };
-            // From a site that is behind.
+            // An older term comes from a lagging site and is ignored.
             if leader.term > led.term {
                 let told = Some(Instant::now());
                 *led = Led { site: leader.site, term: leader.term, told };
@@ -268,7 +266,7 @@ mod tests {
         assert!(told(&leaders, &[leader(2, 5)]));
         assert!(!told(&leaders, &[leader(1, 4), leader(3, 5)]), "old, and no news");
         assert_eq!((leaders.of(&mch_id).site, leaders.of(&mch_id).term), (2, 5));
-        // An answer to what was sent before the notice is older than it.
+        // The answer to a request sent before the notice does not override it.
         leaders.learn(&mch_id, 1, before);
         assert_eq!(leaders.of(&mch_id).site, 2);
         leaders.learn(&mch_id, 3, Instant::now() + Duration::from_secs(1));

@@ -19,14 +19,13 @@ const BACK_OFF: (Duration, Duration) = (Duration::from_millis(50), Duration::fro
 /// acknowledged (it comes again).
 const UNACKNOWLEDGED_MAX: usize = 1 << 15;
 
-/// A subscription to outcome events at every site: each site tells those of the
-/// shards that it leads. Events come at least once: hold an event durably, then
-/// acknowledge it. A site whose connection is lost is subscribed to again; it all
-/// ends with the client.
+/// A subscription to outcome events at every site; each site sends the events of the shards that it
+/// leads. Events come at least once: store an event durably, then acknowledge it. After a lost
+/// connection the client subscribes again. The subscription ends with the client.
 pub struct Subscription {
     shared: Arc<Shared>,
     told: mpsc::Receiver<Told>,
-    /// What came while the first site was waited for, told by the next calls.
+    /// Messages received while waiting for the first site; later calls handle them.
     early: VecDeque<Told>,
     /// Where acknowledgements go, by site in the order of the settings.
     answers: Vec<Option<Answers>>,
@@ -35,7 +34,7 @@ pub struct Subscription {
     _readers: JoinSet<()>,
 }
 
-/// What the task of a site tells.
+/// A message from a site's task.
 enum Told {
     Opened(usize, Answers),
     Event(usize, Event),
@@ -73,9 +72,9 @@ impl Subscription {
     /// Cancel-safe.
     ///
     /// # Errors
-    /// [`ClientError::Refused`]: a site does not let this gateway subscribe; the others
-    /// are heard on, and it is asked again.
-    /// [`ClientError::ShutDown`]: the client is gone.
+    /// [`ClientError::Refused`]: a site does not let this gateway subscribe. The client keeps
+    /// listening to the other sites and retries that one. [`ClientError::ShutDown`]: the client is
+    /// gone.
     pub async fn next(&mut self) -> Result<Event, ClientError> {
         loop {
             let told = match self.early.pop_front() {
@@ -94,7 +93,7 @@ impl Subscription {
         }
     }
 
-    /// Tells the site that an event came from last that it is held durably. Cancel-safe.
+    /// Acknowledges a durably stored event to the site that last sent it. Cancel-safe.
     ///
     /// # Errors
     /// [`ClientError::ConnectionLost`]: the event will come again.
@@ -109,13 +108,13 @@ impl Subscription {
 
     async fn hear(&mut self) -> Result<Told, ClientError> {
         if self.shared.stopped() {
-            // What was read before may still be told.
+            // Messages that were already read can still be delivered.
             return self.told.try_recv().map_err(|_| ClientError::ShutDown);
         }
         self.told.recv().await.ok_or(ClientError::ShutDown)
     }
 
-    /// What came on a site's stream before cannot be acknowledged on its next one.
+    /// Replaces a site's stream. Events from the old one cannot be acknowledged on the new one.
     fn opened(&mut self, site: usize, answers: Option<Answers>) {
         self.came.forget(site);
         if let Some(slot) = self.answers.get_mut(site) {
@@ -124,7 +123,7 @@ impl Subscription {
     }
 }
 
-/// Where the events came from that are not acknowledged.
+/// The source site of each unacknowledged event.
 #[derive(Default)]
 struct Came {
     /// By event: site, and number of its arrival.
@@ -168,8 +167,8 @@ impl Came {
     }
 }
 
-/// Keeps a stream of events open at one site and tells what comes on it, for as long
-/// as somebody listens and the client lives.
+/// Keeps an event stream open at one site and forwards its events, until the subscription or the
+/// client ends.
 async fn follow(shared: Arc<Shared>, site: usize, tell: mpsc::Sender<Told>) {
     let mut changes = shared.changes.subscribe();
     let mut back_off = BACK_OFF.0;
@@ -208,7 +207,7 @@ async fn follow(shared: Arc<Shared>, site: usize, tell: mpsc::Sender<Told>) {
     }
 }
 
-/// Passes events on until their stream ends or nobody listens. Whether any came.
+/// Forwards events until the stream or the subscription ends. Returns whether any came.
 async fn pass_on(site: usize, mut events: Events, tell: &mpsc::Sender<Told>) -> bool {
     let mut any = false;
     while let Some(event) = events.next().await {
@@ -254,7 +253,7 @@ struct Answers {
 }
 
 impl Answers {
-    /// A backlog of acknowledgements is only what cancelled calls left behind.
+    /// Writes an acknowledgement, after any that a cancelled call left unsent.
     async fn acknowledge(&mut self, event_id: u64) -> Option<()> {
         self.flush().await?;
         Ack { event_id }.encode_frame(self.correlation, &mut self.unsent);
@@ -273,7 +272,7 @@ impl Answers {
 /// The site's side.
 struct Events {
     recv: quinn::RecvStream,
-    /// A frame under way: at most one and one chunk.
+    /// Buffered bytes: at most one frame and one chunk.
     partial: Vec<u8>,
 }
 
@@ -335,7 +334,7 @@ mod tests {
             came.from(9, 2);
         }
         assert!(came.order.len() <= 2 * UNACKNOWLEDGED_MAX);
-        // Of the others the oldest are given up.
+        // Beyond the limit, the oldest unacknowledged events are forgotten.
         let last = 1 << 40;
         for event_id in last - 4 * UNACKNOWLEDGED_MAX as u64..=last {
             came.from(event_id, 0);

@@ -1,4 +1,4 @@
-//! The notice of who leads which shard: a counted list of entries of one size.
+//! The notice of shard leaders: a counted list of fixed-size entries.
 
 use super::{DecodeError, Leader, Leaders, kind};
 use crate::frame;
@@ -30,7 +30,7 @@ impl Leader {
 }
 
 impl<'a> Leaders<'a> {
-    /// Reads a body; every entry is judged here.
+    /// Reads a body and validates every entry.
     ///
     /// # Errors
     /// [`DecodeError`] naming the field at fault.

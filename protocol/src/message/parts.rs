@@ -1,9 +1,8 @@
-//! What stands behind the last field of a reply's or an event's body: parts, each
-//! u8 kind, u16 length and as many bytes, in any order. They say what the released
-//! structs have no field for; a reader skips kinds that it does not know.
+//! Optional parts after the last field of a reply or event. Each is a u8 kind, a u16 length and
+//! that many bytes, in any order. They carry data that the released structs have no field for. A
+//! reader skips unknown kinds.
 //!
-//! A list that breaks off, or bytes that are none, end it: what stands behind a
-//! body never spoils the body.
+//! A truncated or malformed part ends the list. Trailing bytes never invalidate the body.
 
 use super::part;
 use crate::code::wire_enum;
@@ -26,21 +25,21 @@ pub struct Moved(pub i64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FieldAtFault(pub ShortText);
 
-/// What a payer must act on so that a payment is paid ([`part::OFFER`]). It stands in every
-/// reply while the payment is `WAIT_PAYER`.
+/// The QR code, link or wallet parameters that the payer needs to pay ([`part::OFFER`]). Every
+/// reply carries it while the payment is `WAIT_PAYER`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Offer {
-    /// What it is.
+    /// The kind of offer.
     pub kind: OfferKind,
-    /// Until when it works, Unix milliseconds.
+    /// Expiry, Unix milliseconds.
     pub until_ms: u64,
-    /// The text itself, at most [`Offer::TEXT_MAX`] bytes. Whoever has it can pay, or see who
-    /// pays: never log it.
+    /// The text itself, at most [`Offer::TEXT_MAX`] bytes. Never log it: anyone who has it can pay
+    /// or identify the payer.
     pub text: String,
 }
 
 wire_enum! {
-    /// What an [`Offer`] is.
+    /// The kind of an [`Offer`].
     #[non_exhaustive]
     OfferKind: u8 {
         /// Text of a QR code.
@@ -53,7 +52,7 @@ wire_enum! {
 }
 
 impl<'a> Parts<'a> {
-    /// Parts that were kept or passed on as [`encoded`](Self::encoded) gave them.
+    /// Wraps bytes that [`encoded`](Self::encoded) returned.
     pub fn new(encoded: &'a [u8]) -> Self {
         Self { encoded }
     }

@@ -67,7 +67,7 @@ impl OrderRef {
     }
 }
 
-/// What [`Pay::canonical_after`] takes. It holds nothing.
+/// The empty argument of [`Pay::canonical_after`].
 #[derive(Clone, Copy, Default)]
 pub struct TimeDigits(());
 

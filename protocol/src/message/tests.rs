@@ -408,8 +408,8 @@ fn fingerprint_covers_the_content_and_only_it() {
     assert_ne!(Pay { notify: b"d", ..pay }.fingerprint(), base);
 }
 
-/// Before, 256 bytes and more panicked in debug builds, and in release builds
-/// wrote a length of theirs modulo 256, which moved all the fields behind.
+/// A text of 256 bytes or more must neither panic nor wrap its length modulo 256, which would shift
+/// all following fields.
 #[test]
 fn a_field_beyond_its_limit_is_refused_by_every_reader() {
     let plain = Pay {

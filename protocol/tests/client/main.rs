@@ -1,7 +1,6 @@
-//! The gateway client against scripted sites. What the product's server never
-//! does on purpose (silence, lost connections, refusals at one site only,
-//! frames that are none) is done here. Built with the feature `client`, as in
-//! `cargo test --workspace`.
+//! Tests the gateway client against scripted sites. They do what the real server never does on
+//! purpose: stay silent, drop connections, refuse at one site only, and send invalid frames. Built
+//! with the feature `client`, as in `cargo test --workspace`.
 
 mod site;
 
@@ -165,7 +164,7 @@ async fn many_requests_share_the_streams() {
     assert!(replies.iter().all(|reply| *reply == Ok(paid(1))));
 }
 
-/// Nothing but the notice can cause it: silence is waited for far longer.
+/// Only the leader notice can cause the resend: the silence timeout is far longer.
 #[tokio::test]
 async fn what_is_open_at_an_old_leader_goes_to_the_one_that_is_told() {
     let dead = Arc::new(AtomicBool::new(false));
@@ -181,7 +180,7 @@ async fn what_is_open_at_an_old_leader_goes_to_the_one_that_is_told() {
         let (client, signer) = (&client, &signer);
         async move { client.pay(&pay, signer, WITHIN).await.unwrap() }
     };
-    // Without any news it is site 2's turn for this number.
+    // Find a number that goes to site 2 while no leader is known.
     let mut number = 0;
     while pay(number).await != paid(2) {
         number += 1;
@@ -198,7 +197,7 @@ async fn what_is_open_at_an_old_leader_goes_to_the_one_that_is_told() {
     assert_eq!(reply, paid(2));
     let copies = [first.requests().pop().unwrap(), second.requests().pop().unwrap()];
     assert_same_bytes(&copies);
-    // Site 1 is behind and still believes in itself.
+    // Site 1 lags and still announces itself as the leader.
     first.tell_leader(1, 4);
     for _ in 0..8 {
         assert_eq!(pay(number).await, paid(2));
@@ -250,7 +249,7 @@ async fn no_answer_by_the_deadline_is_an_unknown_outcome() {
     assert!(asked.unwrap_err().may_have_acted());
     // One connection, one copy: streams do not lose frames.
     assert_eq!(cluster.sites[0].requests().len(), 1);
-    // A question changes nothing.
+    // A query changes nothing.
     let asked = client.query(&order(by_no()), &signer(), SHORT).await;
     assert_eq!(asked, Err(ClientError::NoAnswer));
     assert!(!asked.unwrap_err().may_have_acted());
@@ -266,8 +265,7 @@ async fn a_leader_hint_is_followed_and_remembered() {
         let pay = Pay { out_trade_no, ..pay() };
         assert_eq!(client.pay(&pay, &signer(), WITHIN).await, Ok(paid(2)));
     }
-    // Only the first that went to the site that does not lead; the copy at the
-    // leader is the same.
+    // Only the first request went to the follower. Its copy at the leader is identical.
     let passed_on = cluster.sites[0].requests();
     assert_eq!(passed_on.len(), 1);
     assert!(cluster.sites[1].requests().contains(&passed_on[0]));
@@ -459,7 +457,7 @@ async fn an_overloaded_leader_gets_nothing_through_other_sites() {
     let sent = || cluster.sites.iter().map(|site| site.requests().len()).sum::<usize>();
     let before = sent();
     assert_eq!((ask().await, sent()), (Err(ClientError::Full), before));
-    // The newer one counts, and ends.
+    // The newer throttle replaces the older one, and expires.
     leader.throttle(0, 1);
     until_answered(&client, Ok(paid(1))).await;
 }
@@ -494,15 +492,15 @@ async fn events_come_and_are_acknowledged_across_lost_connections() {
     }
     assert_eq!(cluster.sites[0].acknowledged(), [77; 3]);
     drop(client);
-    // What was under way may still come.
+    // Events already in transit may still arrive.
     while let Ok(found) = subscription.next().await {
         assert_eq!(found, event());
     }
     assert_eq!(subscription.next().await, Err(ClientError::ShutDown));
 }
 
-/// Each site tells the events of the shards that it leads, and hears no acknowledgement of
-/// another one's.
+/// Each site sends the events of the shards that it leads, and gets acknowledgements only for its
+/// own events.
 #[tokio::test]
 async fn events_come_from_every_site_and_are_acknowledged_there() {
     let cluster = Cluster::start(vec![always(Act::Done), always(Act::Done)]);
@@ -523,7 +521,7 @@ async fn events_come_from_every_site_and_are_acknowledged_there() {
         assert!(heard(0).iter().all(|id| *id == 77) && heard(1).iter().all(|id| *id == 78));
         cluster.sites.iter().for_each(|site| site.cut());
     }
-    // A site that does not come back holds up nobody else's.
+    // A site that stays down does not block the events of the others.
     cluster.endpoints[0].close(CloseCode::Draining.wire().into(), b"gone");
     until(|| client.sites()[0].is_err()).await;
     let mut heard = 0;
@@ -562,7 +560,7 @@ async fn strangers_do_not_get_in_and_wrong_names_are_noticed() {
     // A greeting that makes no sense.
     cluster.sites[0].hello.lock().unwrap().shards = 0;
     assert_eq!(refused(cluster.config()).await, LinkError::Protocol);
-    // Nobody there.
+    // No server answers at this address.
     let mut config = cluster.config();
     let nobody = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     config.sites[0].address = nobody.local_addr().unwrap();

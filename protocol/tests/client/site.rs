@@ -1,4 +1,4 @@
-//! Sites of the test's own: real QUIC over loopback, answers by script.
+//! Mock sites: real QUIC over loopback, with scripted answers.
 
 use protocol::client::{Client, ClientConfig, Site, Transport};
 use protocol::code::{CloseCode, Code, OrderState, Reason, RefundState};
@@ -44,7 +44,7 @@ impl Authority {
     }
 }
 
-/// What a site does with the n-th request that it gets.
+/// A site's reaction to a request.
 #[derive(Clone, Copy)]
 pub enum Act {
     /// Carries it out.
@@ -76,19 +76,19 @@ pub fn always(act: Act) -> Script {
 
 /// A scripted site.
 pub struct FakeSite {
-    /// What it greets with.
+    /// Its HELLO.
     pub hello: Mutex<Hello>,
     script: Script,
     requests: Mutex<Vec<Vec<u8>>>,
     pub go_away: Notify,
-    /// Who leads, to be told on the control stream of the next or only connection.
+    /// Leaders to announce on the control stream of the next or only connection.
     leaders: Mutex<Vec<Leader>>,
     tell: Notify,
-    /// To be told there, too.
+    /// A throttle to announce on that stream.
     throttle: Mutex<Option<Throttle>>,
-    /// What it says with GOAWAY.
+    /// The deadline in its GOAWAY.
     pub deadline_ms: AtomicU32,
-    /// Lets the answers go that are held.
+    /// Releases the held answers.
     pub release: Notify,
     acknowledged: Mutex<Vec<u64>>,
     connections: Mutex<Vec<quinn::Connection>>,
@@ -218,7 +218,7 @@ impl Cluster {
     }
 }
 
-/// Waits for what other tasks do; fails when it does not come.
+/// Waits until other tasks make the condition true; panics on timeout.
 pub async fn until(mut condition: impl FnMut() -> bool) {
     let poll = async {
         while !condition() {
@@ -425,7 +425,7 @@ fn answer(asked: u8, reply: OrderReply, correlation: u64, out: &mut Vec<u8>) {
     }
 }
 
-/// Tells by its channel which site answered.
+/// A paid reply whose `channel` identifies the answering site.
 pub fn paid(site: u8) -> OrderReply {
     OrderReply {
         code: Code::Ok,
@@ -468,7 +468,7 @@ pub fn event() -> Event {
     event_of(1)
 }
 
-/// Tells by its number which site it is from.
+/// An event whose id identifies the sending site.
 pub fn event_of(site: u8) -> Event {
     Event {
         event_id: 76 + u64::from(site),

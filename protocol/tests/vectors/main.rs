@@ -24,8 +24,7 @@ fn path(file: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("vectors").join(format!("{file}.txt"))
 }
 
-/// What stands in a file for one sample: its twin, what belongs to a signed
-/// request, and the frame.
+/// The lines of one sample in a file: its twin, the data of a signed request, and the frame.
 fn lines(sample: &samples::Sample) -> Twin {
     let (mut twin, canonical) = read(&sample.frame);
     twin.0.insert(0, ("vector".to_owned(), sample.name.clone()));

@@ -89,7 +89,7 @@ fn signed(
     Sample { name: name.to_owned(), frame, keys }
 }
 
-/// Of `SEED`.
+/// The public key of `SEED`.
 fn public_key() -> String {
     let key = ed25519_dalek::SigningKey::from_bytes(&SEED);
     hex(key.verifying_key().as_bytes())
