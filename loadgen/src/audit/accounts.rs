@@ -1,4 +1,4 @@
-//! Whose account a payment service was asked about, held against the log.
+//! Checks that each request to a payment service used the account that the log names.
 //!
 //! Pure. Tested with the books.
 
@@ -6,7 +6,7 @@ use super::books::Books;
 use super::table::Attempt;
 use crate::channel::number::Number;
 
-/// Rule of questions that go to the wrong account.
+/// The rule that a request to the wrong account violates.
 const WRONG_ACCOUNT: u8 = 23;
 
 impl Books {
@@ -17,8 +17,8 @@ impl Books {
         }
     }
 
-    /// Whether the attempt was an order of which no payer was shown anything. The simulated
-    /// service cannot know that, and its payers may pay it all the same.
+    /// Whether the attempt was an order whose offer never reached a payer. The simulated service
+    /// cannot know that, so its payers may still pay it.
     pub(super) fn is_unseen(&self, at: u32, attempt: u8) -> bool {
         self.accounts.contains_key(&(at, attempt))
             && self.table.attempt(at, attempt) == Attempt::Void
@@ -28,7 +28,7 @@ impl Books {
     /// A service was asked about a charge or refund, in the name of this account: `mchid`, or
     /// `mchid/sub_mchid`.
     pub(crate) fn asked(&mut self, number: Number, account: &str) {
-        // What the log does not know is told of by the bookings.
+        // `bookings` reports payments that the log does not have.
         let Some(at) = self.table.find(&number.digest) else { return };
         let refund = self.refunds.get(&(at, number.ordinal)).filter(|_| number.kind != b'P');
         let attempt = refund.map_or(number.ordinal, |refund| refund.attempt);

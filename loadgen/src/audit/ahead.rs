@@ -1,4 +1,4 @@
-//! Reading on a thread of its own, a few batches ahead of what is done with it.
+//! Read-ahead: a reader thread runs a few batches ahead of the consumer.
 //!
 //! Bounded: the reader waits when it is too far ahead. Order is kept. Tested on
 //! order and on failures.
@@ -24,7 +24,7 @@ pub(super) fn ahead<T: Send>(
             let produced = produce(&mut |item| {
                 batch.push(item);
                 if batch.len() == BATCH {
-                    // Nobody takes it only when the other side has ended for good.
+                    // The send fails only if the consumer has ended.
                     let full = std::mem::replace(&mut batch, Vec::with_capacity(BATCH));
                     drop(sender.send(full));
                 }

@@ -1,4 +1,4 @@
-//! The channel's ledger, held against what the log says.
+//! Checks the channel's ledger against the log.
 //!
 //! Pure. Tested with the books.
 
@@ -12,7 +12,7 @@ use protocol::channel::{ChannelStatus, kind};
 const CLOCK_SLACK_MS: u64 = 1_000;
 
 impl Books {
-    /// Asks for the memory that a payment's look-up needs, ahead of it.
+    /// Prefetches the memory for a payment's look-up.
     pub(super) fn warm(&self, digest: &[u8; 16]) {
         self.table.warm(digest);
     }
@@ -35,7 +35,7 @@ impl Books {
         let payment = self.table.get(at);
         let later = if ordinal > 1 { self.later.get(&(at, ordinal)).copied() } else { None };
         let begun_ms = later.unwrap_or(payment.begun_ms);
-        // Who closes an order that nobody was shown cancels nothing.
+        // Closing an order whose offer never reached a payer is not a cancel.
         let is_cancel = entry.operation == kind::REVERSE && !self.is_unseen(at, ordinal);
         if is_cancel && payment.cancel == Cancel::None {
             let detail = format!("the channel has {} and the log no cancel", named(entry));
@@ -62,7 +62,7 @@ impl Books {
         let (amount, currency) = (self.due_of(at, number), payment.currency);
         let was = self.table.charge(at, number);
         let charged = entry.operation == kind::CHARGE && entry.status == ChannelStatus::Success;
-        // Operators have yet to say what this one counts with.
+        // Operators have not yet decided this attempt's amount.
         let undecided = self.table.attempt(at, number) == Attempt::Manual;
         if charged && !undecided && (entry.amount != amount || entry.currency != currency) {
             let detail = format!("charged {} and the payment is {amount}", entry.amount);

@@ -1,11 +1,10 @@
-//! The comparison: what the log, the channel's ledger and the acknowledgements
-//! say about every payment, against the rules of money.
+//! Checks every payment in the log, the channel's ledger and the acknowledgements against the rules
+//! of money.
 //!
-//! Pure: facts in, violations out. Independent of the switch's code: the
-//! states are derived here from the records by the rules' own tables. Feed the
-//! log first, then the ledger (`bookings`), then the acknowledgements (`told`),
-//! then judge what came of it (`closing`).
-//! Tested with doctored histories for every rule, and clean ones.
+//! Pure: facts in, violations out. Independent of the switch's code: states are derived here from
+//! the records by the rules' own tables. Feed the log first, then the ledger (`bookings`), then the
+//! acknowledgements (`told`), then check the final states (`closing`). Tested with doctored
+//! histories for every rule, and with clean ones.
 
 use super::events::Noticed;
 use super::late::Late;
@@ -31,7 +30,7 @@ const KEPT_MAX: usize = 1_000;
 pub(crate) struct Violation {
     /// Number of the invariant (docs/STATES.md, C13).
     pub(crate) invariant: u8,
-    /// What is wrong.
+    /// A description of the violation.
     pub(crate) detail: String,
     /// Digest of the payment, hex; empty when it is about none.
     pub(crate) payment: String,
@@ -52,7 +51,7 @@ pub(crate) struct Sums {
     pub(crate) channel_refunded: i64,
 }
 
-/// What was looked at.
+/// Counts of the items that were checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub(crate) struct Checked {
     /// Payments in the log.
@@ -99,24 +98,24 @@ pub(super) struct Totals {
     wished: bool,
 }
 
-/// What an attempt's end means for its payment.
+/// The effect of an attempt's end on its payment.
 #[derive(Clone, Copy)]
 struct After {
     /// Another attempt follows.
     goes_on: bool,
     /// A charge of a cancelled payment will be undone.
     undone: bool,
-    /// Nothing may start any more: what was never charged is closed.
+    /// The payment has expired: if it was never charged, it is closed.
     expired: bool,
-    /// What the payment becomes by the record's own word.
+    /// The payment's new state according to the record.
     said: State,
 }
 
-/// An operators' word.
+/// The effect of an operator's decision.
 const OF_OPERATORS: After =
     After { goes_on: false, undone: true, expired: false, said: State::None };
 
-/// Where a shard's log has got to.
+/// The position reached in a shard's log.
 #[derive(Clone, Copy, Default)]
 struct Place {
     index: u64,
@@ -131,7 +130,7 @@ pub(crate) struct Books {
     /// Refunds of a run, by the merchant's number.
     pub(super) refund_requests: HashMap<Vec<u8>, (u32, u8)>,
     pub(super) totals: HashMap<u32, Totals>,
-    /// Attempts whose amount operators have named: what was asked need not have moved.
+    /// Amounts that operators decided for attempts; they may differ from the requested ones.
     decided: HashMap<u32, (u8, i64)>,
     /// Events that gateways got.
     pub(super) events: Vec<Noticed>,
@@ -141,7 +140,7 @@ pub(crate) struct Books {
     last: HashMap<u16, Place>,
     /// When attempts behind the first began, Unix milliseconds.
     pub(super) later: HashMap<(u32, u8), u64>,
-    /// Whose money attempts charge, where the log says it.
+    /// The account that each attempt charges, if the log names one.
     pub(super) accounts: HashMap<(u32, u8), Box<str>>,
     pub(super) late: Late,
     pub(super) shut: Shut,
@@ -173,7 +172,7 @@ impl Books {
         }
     }
 
-    /// What was looked at.
+    /// Counts of the items that were checked.
     pub(crate) fn checked(&self) -> Checked {
         Checked { payments: self.table.len() as u64, ..self.checked }
     }
@@ -193,12 +192,12 @@ impl Books {
         }
     }
 
-    /// What a payment counts with: what operators said that moved, or what was asked.
+    /// A payment's effective amount: the one that operators decided, or else the requested one.
     pub(super) fn counted(&self, at: u32) -> i64 {
         self.decided.get(&at).map_or(self.table.get(at).amount, |(_, amount)| *amount)
     }
 
-    /// What an attempt is to charge.
+    /// The amount that an attempt should charge.
     pub(super) fn due_of(&self, at: u32, attempt: u8) -> i64 {
         let decided = self.decided.get(&at).filter(|(of, _)| *of == attempt);
         decided.map_or(self.table.get(at).amount, |(_, amount)| *amount)
@@ -273,8 +272,8 @@ impl Books {
                     (said == State::Processing, self.table.get(at).expired(line.at_us));
                 self.end(at, attempt, ending, After { goes_on, undone, expired, said });
             }
-            // Whoever says so: money that stands on a cancelled payment goes back. What did
-            // not move fails, expired or not.
+            // A charge on a cancelled payment goes back, even if operators decided it. If no money
+            // moved, the payment fails whether or not it has expired.
             Fact::Decided { attempt, moved, amount, gives_back } => {
                 let ending = if moved { Ending::Succeeded } else { Ending::Void };
                 if moved && amount > 0 {
@@ -465,7 +464,7 @@ impl Books {
         }
     }
 
-    /// The state that a record names is the one that it makes.
+    /// Checks that the state that a record names matches the state that the rules derive.
     fn judge_said(&mut self, at: u32, said: State, state: State) {
         if said != State::None && said != state {
             self.about(3, at, format!("the log says {said:?} where the rules make it {state:?}"));
@@ -549,8 +548,8 @@ impl Books {
             self.about(8, at, detail);
         }
         let payment = self.table.get(at);
-        // A reversal that the channel refused leaves the payment paid: what is left to the
-        // merchant is to refund it.
+        // If the channel refused the reversal, the payment stays paid, and the merchant may still
+        // refund it.
         let reversal = self.refunds.get(&(at, REVERSAL_ORDINAL)).map(|line| line.state);
         let cancelled = reversal.map_or(payment.cancelled(), |state| state != RefundState::Failed);
         if ordinal < REVERSAL_ORDINAL && cancelled {

@@ -524,8 +524,8 @@ fn rule_20_the_books_agree() {
     assert_eq!(sums.log_paid, sums.channel_charged);
 }
 
-/// Ends as the switch prints them, and what they are: a cancel that came too late
-/// for a charge, whose undoing the channel refused.
+/// A cancel comes too late for a charge, and the channel refuses to undo the charge. The end
+/// records are as the switch prints them.
 #[test]
 fn a_late_charge_that_cannot_be_undone_is_paid_and_clean() {
     let mut history = History::new();

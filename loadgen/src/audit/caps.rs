@@ -1,8 +1,8 @@
-//! Sums of a merchant's days, held against its daily caps.
+//! A merchant's daily sums, for checking its daily caps.
 //!
-//! From format level 2 on a cap holds for each currency by itself, on the merchant's
-//! own day, and what ends without money is free again. Where clocks were wrong this
-//! counts less than the switch does: it tells only what is certain. Pure.
+//! From format level 2 on, a cap applies per currency and on the merchant's local day, and a
+//! payment that ends unpaid frees its amount. Where clocks were wrong, this counts less than the
+//! switch does, so it reports only certain violations. Pure.
 
 use std::collections::HashMap;
 
@@ -24,7 +24,7 @@ pub(super) fn day_of(at_us: u64, utc_offset_min: i64) -> i64 {
 pub(super) struct Days(HashMap<(i64, Code), i64>);
 
 impl Days {
-    /// Adds a payment to a day; what the day comes to.
+    /// Adds a payment to a day and returns the day's sum.
     pub(super) fn add(&mut self, day: i64, currency: Code, amount: i64) -> i64 {
         let sum = self.0.entry((day, currency)).or_default();
         *sum = sum.saturating_add(amount);
@@ -38,7 +38,7 @@ impl Days {
         }
     }
 
-    /// The clock went back: days that are still to come were counted by a wrong one.
+    /// Forgets future days after the clock went back: a wrong clock counted them.
     pub(super) fn forget_after(&mut self, at_us: u64) {
         self.0.retain(|(day, _), _| *day <= at_us as i64 + HOUR_US);
     }

@@ -1,5 +1,4 @@
-//! Closing the books: what came of every payment and refund, once all witnesses
-//! were heard.
+//! Closes the books: checks the final state of every payment and refund, once all evidence is read.
 //!
 //! Pure. Tested with the books.
 
@@ -10,8 +9,8 @@ use protocol::channel::ChannelStatus;
 use protocol::code::RefundState;
 
 impl Books {
-    /// Judges every payment's end. `settled`: everything had time to end, so
-    /// nothing may be open or in front of an operator. `events`: which of them had.
+    /// Checks every payment's end. If `settled`, everything had time to end, so nothing may be open
+    /// or waiting for an operator. `events` says which events must have arrived.
     pub(crate) fn finish(&mut self, settled: bool, events: EventsDue) -> Sums {
         let mut sums = Sums::default();
         for at in 0..self.table.len() as u32 {

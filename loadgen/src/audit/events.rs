@@ -1,14 +1,13 @@
-//! Outcome events that gateways got, against what the log says.
+//! Checks the outcome events that gateways received against the log.
 //!
-//! Delivery is at least once and in no order that is promised, so a repetition
-//! is clean when it is the same. Some 16 bytes an event. Pure. Tested with the
-//! books.
+//! Delivery is at least once and unordered, so an identical repetition is no violation. Needs about
+//! 16 bytes per event. Pure. Tested with the books.
 //!
-//! What has an event: every final payment, and every final refund that a gateway
-//! asked for by a refund or by the reverse of a paid payment. The refund that
-//! undoes the charge of a cancelled payment has none, whatever its result: it is a
-//! step of the cancel, and the payment's event tells what that led to. Nor has an
-//! orphan's. What the log says was given up may be missing.
+//! Every final payment has an event. So does every final refund that a gateway requested, by a
+//! refund or by the reverse of a paid payment. The refund that undoes the charge of a cancelled
+//! payment has none, whatever its result: it is a step of the cancel, and the payment's event
+//! reports the outcome. An orphan's refund has none either. An event may be missing if the log says
+//! that the switch gave it up.
 
 use super::EventsDue;
 use super::books::{Books, refund_key};
@@ -32,13 +31,13 @@ pub(super) struct Noticed {
     at: u32,
     /// Within the payment, from 1.
     sequence: u16,
-    /// What it tells of: the payment, or the refund of this ordinal.
+    /// Its subject: the payment, or the refund with this ordinal.
     about: u8,
 }
 
 /// An event tells of the payment itself.
 const OF_PAYMENT: u8 = 0;
-/// It tells of a refund that nobody knows.
+/// The event is about a refund that the log does not have.
 const OF_NOTHING: u8 = u8::MAX;
 
 impl Books {
@@ -119,7 +118,7 @@ impl Books {
         }
     }
 
-    /// Holds all events against each other, and against the outcomes where they were due.
+    /// Checks the events against each other, and checks that all due events arrived.
     pub(super) fn finish_events(&mut self, due: EventsDue) {
         let mut events = std::mem::take(&mut self.events);
         let place = |event: &Noticed| (event.at, event.sequence);
@@ -164,8 +163,8 @@ impl Books {
         }
     }
 
-    /// Every final payment of a run that listened has an event, once it had time to come.
-    /// `events` is sorted by payment and what it tells of, as for the next.
+    /// Checks that every final payment of a subscribed run has its event, if that is due. `events`
+    /// must be sorted by payment and subject, as for `judge_missing_refunds`.
     fn judge_missing_payments(&mut self, events: &[Noticed], due: EventsDue) {
         let about_payments = events.iter().filter(|event| event.about == OF_PAYMENT);
         let mut came = about_payments.map(|event| event.at).peekable();
@@ -185,7 +184,7 @@ impl Books {
         }
     }
 
-    /// So has every final refund of a payment that is paid.
+    /// Checks that every final refund of a paid payment has its event.
     fn judge_missing_refunds(&mut self, events: &[Noticed]) {
         let mut missing = Vec::new();
         for ((at, ordinal), line) in &self.refunds {
@@ -200,8 +199,8 @@ impl Books {
             }
         }
         missing.sort_unstable();
-        // The log does not say of which refund an event that was given up told: as many may
-        // be missing.
+        // The log does not say which refund an abandoned event was about, so each such event
+        // excuses one missing refund event of its payment.
         let came: BTreeSet<_> = events.iter().map(|event| (event.at, event.sequence)).collect();
         let mut excused: Vec<u32> = self
             .given_up

@@ -1,5 +1,5 @@
-//! What takes its time: payers who must act, refunds that the service works on, and cancels
-//! that were confirmed before they were carried out.
+//! Checks slow operations: payers who must act, refunds pending at the service, and cancels that
+//! were confirmed before they were carried out.
 //!
 //! Pure. Tested with the books.
 
@@ -12,10 +12,10 @@ use protocol::channel::ChannelStatus;
 use protocol::code::RefundState;
 use std::collections::HashSet;
 
-/// What is kept of the few payments that it matters for.
+/// Extra state for the few payments with slow operations.
 #[derive(Default)]
 pub(super) struct Late {
-    /// The latest moment that a witness tells of, Unix milliseconds.
+    /// The latest time seen in the log or ledger, Unix milliseconds.
     now_ms: u64,
     /// By the log, the payer had to act.
     awaited: HashSet<u32>,
@@ -26,7 +26,7 @@ pub(super) struct Late {
 }
 
 impl Late {
-    /// A witness tells of this moment.
+    /// Advances the latest time seen.
     pub(super) fn passes(&mut self, at_ms: u64) {
         self.now_ms = self.now_ms.max(at_ms);
     }
@@ -44,7 +44,7 @@ impl Books {
         self.late.awaited.contains(&at)
     }
 
-    /// The channel answers again about what was in front of an operator: it is open.
+    /// Reopens an attempt that waited for an operator, because the channel has answered again.
     pub(super) fn reopen(&mut self, at: u32, attempt: u8) {
         if self.table.attempt(at, attempt) == Attempt::Manual {
             self.table.set_attempt(at, attempt, Attempt::Open);
@@ -52,7 +52,7 @@ impl Books {
         }
     }
 
-    /// The service charged: who was in time has paid.
+    /// Notes a charge at the service. A payer who acted before expiry counts as having paid.
     pub(super) fn charged(&mut self, at: u32, at_ms: u64) {
         let payment = self.table.get(at);
         if payment.state != State::Paid && !payment.expired(at_ms * 1_000) {
@@ -60,8 +60,8 @@ impl Books {
         }
     }
 
-    /// A close or reverse was answered. One that is confirmed while the payment is open, or of
-    /// a paid one, is a promise.
+    /// Notes the answer to a close or reverse. Confirming it for an open payment, or confirming the
+    /// reverse of a paid one, promises that no charge will remain.
     pub(super) fn confirm(&mut self, at: u32, op: Op, ack: &Ack, told: State) {
         let promises = match op {
             Op::Close => told == State::None,
@@ -73,8 +73,8 @@ impl Books {
         }
     }
 
-    /// Whether a payment that is open may be: its payer has time left, or what undoes it is
-    /// at the service, which works on it.
+    /// Whether a payment may still be open: its payer has time left, or its reversal is pending at
+    /// the service.
     pub(super) fn may_wait(&self, at: u32) -> bool {
         let payment = self.table.get(at);
         let wanted = !payment.cancelled() && !self.late.confirmed.contains(&at);
@@ -89,7 +89,7 @@ impl Books {
         refund.is_some_and(|line| line.channel == Some(ChannelStatus::Pending))
     }
 
-    /// Judges them once everything had time to end.
+    /// Checks the slow operations once everything had time to end.
     pub(super) fn finish_late(&mut self) {
         let late = std::mem::take(&mut self.late);
         let mut broken = Vec::new();
@@ -98,7 +98,7 @@ impl Books {
             let taken_away = match payment.cancel {
                 Cancel::Merchant | Cancel::Operators => false,
                 Cancel::Expired => payment.state.is_final(),
-                // Whoever waits for a payer knows that nothing is in doubt.
+                // A payment that waits for its payer is not in doubt, so must not be given up.
                 Cancel::GaveUp => payment.state.is_final() && late.awaited.contains(at),
                 Cancel::None => payment.state == State::Closed,
             };
@@ -110,7 +110,7 @@ impl Books {
         for at in &late.confirmed {
             let standing = self.standing(*at);
             let reversal = self.refunds.get(&(*at, REVERSAL_ORDINAL)).map(|line| line.state);
-            // What the channel refused to give back was told later; what is open is judged as that.
+            // A refused reversal was reported later. An open one is checked as an open refund.
             let undone = reversal.is_some_and(|state| state != RefundState::Success);
             if standing > 0 && !undone && self.table.get(*at).state.is_final() {
                 let detail = format!("a cancel was confirmed and {standing} of the payment stand");
@@ -121,7 +121,7 @@ impl Books {
         broken.into_iter().for_each(|(rule, at, detail)| self.about(rule, at, detail));
     }
 
-    /// What stands charged at the channel and was not given back, minor units.
+    /// The amount charged at the channel and not refunded, minor units.
     fn standing(&self, at: u32) -> i64 {
         let stands = self.table.attempts(at).filter(|(_, _, charge)| *charge == Charge::Stands);
         let charged: i64 = stands.map(|(attempt, ..)| self.due_of(at, attempt)).sum();

@@ -1,9 +1,9 @@
-//! Merchants' limits, held against the payments that the log accepted.
+//! Checks the payments that the log accepted against the merchants' limits.
 //!
-//! An allowance of its own, not the switch's: a bucket of `burst` payments that
-//! fills at the rate, and a sum per day, both by the stamps in the log. A changed
-//! rule is not held against what was under way when it came: for a while the old
-//! and the new one may both be in use. Pure. Tested beside the code.
+//! The model is independent of the switch's: a token bucket of `burst` payments that refills at the
+//! rate, and a sum per day, both driven by the log's timestamps. A changed rule does not apply to
+//! requests already in flight, so for a while the old and the new rule may both be in use. Pure.
+//! Tested beside the code.
 
 use super::caps::{Code, Days, day_of};
 use super::log::Status;
@@ -22,7 +22,7 @@ pub(crate) struct Limits {
     pub(crate) daily_cap: i64,
     /// Largest payment, minor units; 0: no bound.
     pub(crate) single_max: i64,
-    /// Amounts of single currencies, which go before the two above.
+    /// Limits per currency, which override the two above.
     #[serde(default)]
     pub(crate) own: BTreeMap<String, Amounts>,
     /// Minutes that the merchant's clocks are ahead of UTC.
@@ -37,7 +37,7 @@ pub(crate) struct Amounts {
     single_max: Option<i64>,
 }
 
-/// What a record changes of the limits.
+/// A partial update of the limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(crate) struct Change {
     pay_per_minute: Option<u32>,
@@ -46,7 +46,7 @@ pub(crate) struct Change {
     single_max: Option<i64>,
     /// The currency that the amounts are for.
     currency: Option<String>,
-    /// It first loses those that it has.
+    /// Clears the currency's existing amounts first.
     #[serde(default)]
     forget: bool,
     utc_offset_min: Option<i64>,
@@ -76,11 +76,11 @@ impl Limits {
     }
 }
 
-/// What a record makes of the limits.
+/// A record's edit of the limits.
 pub(super) enum Edit<'a> {
-    /// They become these.
+    /// Replaces all limits.
     Whole(&'a Limits),
-    /// This changes.
+    /// Changes some limits.
     Part(&'a Change),
 }
 
@@ -95,9 +95,9 @@ pub(super) struct Pay<'a> {
     pub(super) at_us: u64,
 }
 
-/// How long what was admitted under a previous rule may still come, microseconds.
+/// How long after a rule change payments admitted under the old rule may arrive, microseconds.
 const CHANGE_US: u64 = 10_000_000;
-/// Payments above the rate that stamps may pretend: they are whole microseconds.
+/// Tolerated payments above the rate, because timestamps are rounded to whole microseconds.
 const SLACK: f64 = 1.0;
 const MINUTE_US: f64 = 60e6;
 const DAY_US: u64 = 86_400_000_000;
@@ -105,12 +105,11 @@ const HOUR_US: u64 = 3_600_000_000;
 
 struct Merchant {
     status: Status,
-    /// By an operator, whatever its entry says.
+    /// Suspended by an operator, regardless of `status`.
     suspended: bool,
-    /// Limits in force when somebody last paid.
+    /// The limits in force at the last payment.
     limits: Limits,
-    /// Limits as they were put, and what was changed since, in order, with its end, Unix
-    /// microseconds.
+    /// The base limits, and the later changes in order, each with its expiry in Unix microseconds.
     put: Limits,
     changes: Vec<(Change, u64)>,
     changed_us: u64,
@@ -130,7 +129,7 @@ struct Counted {
     amount: i64,
 }
 
-/// What a shard's log has come to.
+/// A shard's format level and latest timestamp.
 #[derive(Default)]
 struct Shard {
     level: u16,
@@ -161,7 +160,7 @@ impl Merchants {
         at_us: u64,
     ) {
         let known = self.known.remove(&(shard, mch_id));
-        // A merchant's first record cannot come late for anybody.
+        // A merchant's first record needs no grace period: no earlier rule admitted payments.
         let changed_us = if known.is_some() { at_us } else { 0 };
         let suspended = known.as_ref().is_some_and(|known| known.suspended);
         let (day, sum, days) = known.map_or_else(Default::default, |m| (m.day, m.sum, m.days));
@@ -181,8 +180,8 @@ impl Merchants {
         self.known.insert((shard, mch_id), merchant);
     }
 
-    /// Operators suspended a merchant, or let it pay again. What its entry forbids is ended
-    /// by a word of its own.
+    /// Operators suspended or resumed a merchant. A ban in the merchant's own entry is lifted only
+    /// by a separate resume.
     pub(super) fn suspend(&mut self, shard: u16, mch_id: MchId, is: bool, at_us: u64) {
         let Some(merchant) = self.known.get_mut(&(shard, mch_id)) else { return };
         let was = std::mem::replace(&mut merchant.suspended, is);
@@ -216,7 +215,7 @@ impl Merchants {
         merchant.change(merchant.limits_at(at_us), at_us);
     }
 
-    /// A payment was accepted; what it breaks.
+    /// Takes an accepted payment and returns the violation, if any.
     pub(super) fn pay(&mut self, pay: Pay<'_>) -> Option<String> {
         let Pay { shard, mch_id, amount, at_us, .. } = pay;
         let by_currency = self.hear_clock(shard, at_us) >= 2;
@@ -296,7 +295,7 @@ impl From<&Limits> for Change {
 }
 
 impl Merchant {
-    /// Changes hold one above the other, each until its end.
+    /// The limits at a time: the base limits with all unexpired changes applied in order.
     fn limits_at(&self, at_us: u64) -> Limits {
         let last = self.changes.iter().filter(|(_, until)| at_us < *until);
         last.fold(self.put.clone(), |limits, (change, _)| limits.with(change))
@@ -309,7 +308,7 @@ impl Merchant {
         self.last_us = at_us;
     }
 
-    /// Previous limits come back when their time has come.
+    /// Drops expired changes, which restores the previous limits.
     fn expire(&mut self, at_us: u64) {
         let ends = self.changes.iter().map(|(_, until)| *until).filter(|until| *until <= at_us);
         if let Some(until_us) = ends.max() {
@@ -319,7 +318,7 @@ impl Merchant {
         }
     }
 
-    /// Takes one payment of the rate; whether there was none left.
+    /// Takes a token from the bucket, and returns whether the rate is exceeded.
     fn take(&mut self, at_us: u64) -> bool {
         let most = f64::from(self.limits.burst.max(1));
         if at_us < self.last_us {
@@ -332,7 +331,7 @@ impl Merchant {
         self.last_us = at_us;
         self.tokens = (self.tokens + filled).min(most) - 1.0;
         let over = self.tokens < -SLACK;
-        // What was let through is told once, not for ever after.
+        // Cap the deficit, so that an excess is reported only once.
         self.tokens = self.tokens.max(-SLACK);
         over
     }
@@ -382,7 +381,7 @@ mod tests {
         for second in 1..100 {
             assert!(!pay(second * SECOND_US));
         }
-        // One is forgiven to the stamps, the next is one too many.
+        // One extra payment is tolerated for timestamp rounding; the next is a violation.
         assert!(!pay(99 * SECOND_US) && pay(99 * SECOND_US));
         assert!(!pay(100 * SECOND_US), "told once");
     }

@@ -1,10 +1,8 @@
 //! The switch's log as `payswitch log dump` prints it: one JSON object a line.
 //!
-//! Reads lines into the few facts that the audit needs; unknown fields and
-//! kinds that say nothing about money are passed over. Never trusts a line's
-//! form: what cannot be read is an error that names the line. `quick` reads the
-//! usual lines, what it does not know goes to the full parser. Tested on lines
-//! as the switch prints them.
+//! Parses lines into the few facts that the audit needs, and skips unknown fields and kinds that do
+//! not concern money. An unreadable line is an error that names the line. `quick` reads the usual
+//! lines, and the full parser reads the rest. Tested on lines as the switch prints them.
 
 use super::limits::{Change, Limits};
 use super::quick;
@@ -31,11 +29,11 @@ pub(crate) enum Ending {
     Void,
     /// The channel confirmed the reversal.
     Reversed,
-    /// In front of an operator.
+    /// Waits for an operator's decision.
     Manual,
 }
 
-/// What a record says.
+/// The content of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fact<'a> {
     /// A payment and its first attempt.
@@ -52,7 +50,7 @@ pub(crate) enum Fact<'a> {
         currency: &'a str,
         /// When it expires, Unix milliseconds; 0: the line does not say.
         expire_ms: u64,
-        /// It was signed behind the cancel that had shut its number.
+        /// The pay was signed after the cancel that had shut its number.
         behind_cancel: bool,
     },
     /// A number was cancelled before its payment came.
@@ -76,10 +74,10 @@ pub(crate) enum Fact<'a> {
         ending: Ending,
         /// Another attempt follows.
         goes_on: bool,
-        /// What the payment becomes, as the record says; `None`: it does not.
+        /// The payment's new state according to the record; `None` if it names none.
         said: State,
     },
-    /// Operators have said what became of an attempt.
+    /// Operators decided an attempt's outcome.
     Decided {
         /// Which.
         attempt: u8,
@@ -92,7 +90,7 @@ pub(crate) enum Fact<'a> {
     },
     /// No further attempt follows after all.
     RouteEnd {
-        /// What the payment becomes, as the record says.
+        /// The payment's new state according to the record.
         said: State,
     },
     /// The payer must act.
@@ -148,7 +146,7 @@ pub(crate) enum Fact<'a> {
     LimitsChange {
         /// Which.
         mch_id: &'a str,
-        /// What.
+        /// The change.
         change: Change,
         /// When it ends, Unix milliseconds; 0: never.
         until_ms: u64,
@@ -159,7 +157,7 @@ pub(crate) enum Fact<'a> {
     Other,
 }
 
-/// What a merchant may do.
+/// Whether and how much a merchant may pay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Status {
     /// Pay.
@@ -185,11 +183,11 @@ pub(crate) struct Line<'a> {
     pub(crate) at_us: u64,
     /// Payment within the shard, from 1; 0 when it is about none.
     pub(crate) sequence: u64,
-    /// What it says.
+    /// The record's content.
     pub(crate) fact: Fact<'a>,
     /// A text in it looks like a card's number.
     pub(crate) card: bool,
-    /// Whose money an attempt charges; empty: the line does not say.
+    /// The account that an attempt charges; empty if the line names none.
     pub(crate) account: &'a str,
 }
 
@@ -340,8 +338,8 @@ pub(crate) fn parse(line: &str) -> Result<Line<'_>, String> {
         "level" => Fact::Level(raw.level),
         _ => Fact::Other,
     };
-    // What people wrote. Numbers of merchants and channels are numbers: one in ten
-    // looks like a card's by chance.
+    // Check only free text. One in ten merchant and channel numbers would look like a card number
+    // by chance.
     let texts = [&raw.operator, &raw.second, &raw.note, &raw.second_note];
     let card = texts.into_iter().any(|text| looks_like_card(text));
     let Raw { shard, index, term, record, at_us, sequence, account, .. } = raw;
@@ -393,7 +391,7 @@ fn is_card(digits: &[u8]) -> bool {
     sum > 0 && sum.is_multiple_of(10)
 }
 
-/// An operator's decision ends what it is about.
+/// An operator's decision ends the attempt or refund that it concerns.
 fn decided<'a>(raw: &Raw<'a>) -> Fact<'a> {
     let (ordinal, moved) = (raw.ordinal, raw.success);
     if raw.refund {
@@ -412,8 +410,8 @@ pub(crate) enum Source {
     File {
         /// Records.
         records: PathBuf,
-        /// Frames (`--frames`): what tells a block from the one that replaced it. Needed
-        /// when there are several sites.
+        /// Frames (`--frames`), which distinguish a block from its replacement. Needed when there
+        /// are several sites.
         frames: Option<PathBuf>,
     },
     /// A data directory, dumped by this binary.
@@ -498,7 +496,7 @@ fn check_whole(data: &Path) -> Result<(), Failure> {
         if !worker.join("released").exists() {
             continue;
         }
-        // What lies before the log's beginning is there in archives, or gone.
+        // Compacted segments are either archived or gone.
         let mut segments = BTreeSet::new();
         for entry in std::fs::read_dir(&worker).map_err(failed)? {
             let name = entry.map_err(failed)?.file_name().to_string_lossy().into_owned();

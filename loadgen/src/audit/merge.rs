@@ -1,18 +1,16 @@
-//! The logs of several sites made one: what most of them hold, and whether they
-//! may differ where they do.
+//! Merges the logs of several sites into the log that a majority holds, and checks that their
+//! differences are legal.
 //!
-//! Consensus replaces what was not committed: a block whose index comes again
-//! takes the place of the first and of everything behind it. Only the blocks
-//! that a majority holds are read for the books; a tail that one site holds
-//! alone was never committed and proves nothing. Chain values stand for what is
-//! in the blocks and before them: `payswitch log verify` holds them against the
-//! bytes. Pure. Tested on doctored logs.
+//! Consensus replaces uncommitted blocks: a block with a repeated index replaces the earlier one
+//! and all that follow it. The audit reads only blocks that a majority holds. A tail at a single
+//! site was never committed and proves nothing. A chain value stands for a block's content and all
+//! before it; `payswitch log verify` checks it against the bytes. Pure. Tested on doctored logs.
 
 use super::books::{Books, SITES_DIFFER};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// Rule of lost acknowledgements: what is committed is at most sites.
+/// The rule against lost acknowledgements: a majority of sites holds every committed block.
 const LOST: u8 = 6;
 /// First half of a chain value: enough to tell blocks apart.
 type Chain = [u8; 16];
@@ -130,8 +128,8 @@ pub(super) struct Merged<'a> {
 }
 
 impl<'a> Merged<'a> {
-    /// Compares the sites; what may not be goes to the books. `at_rest`: no site was
-    /// writing while it was read, so that what one knows as committed is there.
+    /// Compares the sites and reports violations to `books`. `at_rest`: no site was writing while
+    /// it was read, so a majority must hold every block that one knows as committed.
     pub(super) fn new(sites: &'a [SiteLog], at_rest: bool, books: &mut Books) -> Self {
         let shards: Vec<u16> = sites.iter().flat_map(|site| site.shards.keys().copied()).collect();
         let mut choices = BTreeMap::new();

@@ -1,8 +1,8 @@
-//! `loadgen audit`: what gateways were told, what the channel booked and what
-//! the switch logged, held against the rules of money.
+//! `loadgen audit`: checks the gateways' acknowledgements, the channel's ledger and the switch's
+//! log against the rules of money.
 //!
-//! Independent of the switch's code. `log` reads its dump, `books` compares,
-//! `timeline` tells the story of a payment at fault. Tested in `books`.
+//! Independent of the switch's code. `log` reads its dump, `books` compares, and `timeline` prints
+//! the history of a payment with a violation. Tested in `books`.
 
 mod accounts;
 mod ahead;
@@ -48,7 +48,7 @@ use told::Told;
 
 /// Time lines printed.
 const TIMELINES_MAX: usize = 5;
-/// What is said to have been stopped.
+/// The name of this step in the message when it is interrupted.
 const AUDIT: &str = "the audit";
 /// Violations printed.
 const PRINTED_MAX: usize = 20;
@@ -92,7 +92,7 @@ pub(crate) struct AuditArgs {
     pub(crate) json: Option<PathBuf>,
 }
 
-/// What the audit reads.
+/// The audit's inputs.
 #[derive(Clone, Debug)]
 pub(crate) struct Evidence {
     /// Directory of acknowledgement logs.
@@ -106,7 +106,7 @@ pub(crate) struct Evidence {
 /// The audit's result, as it stands in the JSON.
 #[derive(Default, serde::Serialize)]
 pub(crate) struct Audit {
-    /// What was looked at.
+    /// Counts of the items that were checked.
     pub(crate) checked: Checked,
     /// Money on both sides.
     pub(crate) sums: Sums,
@@ -272,8 +272,8 @@ pub(crate) async fn run(args: &AuditArgs, stop: &Stop) -> Result<(), Failure> {
 pub(crate) enum EventsDue {
     /// None for certain.
     None,
-    /// Those of payments whose end was told in their run: a gateway waits for these, and
-    /// what ends later may find nobody who listens.
+    /// Events of payments whose outcome was reported during their run. A gateway waits for these; a
+    /// later event may find no subscriber.
     Payments,
     /// Those of refunds, too: the sites hold none back.
     All,
@@ -286,7 +286,7 @@ pub(crate) struct Moment {
     pub(crate) settled: bool,
     /// Which events had time to come: none of those may be missing.
     pub(crate) events: EventsDue,
-    /// No site runs: what one knows as committed must be at the others.
+    /// No site runs, so a majority must hold every block that one knows as committed.
     pub(crate) at_rest: bool,
 }
 
@@ -294,7 +294,7 @@ pub(crate) struct Moment {
 pub(crate) fn audit(evidence: &Evidence, moment: Moment) -> Result<Audit, Failure> {
     let (mut books, watch) = (Books::new(), Watch::new());
     match evidence.logs.as_slice() {
-        // Nothing to tell replaced blocks by: a site that was always alone has none.
+        // Detecting replaced blocks needs frames. A site that was always alone replaces none.
         [only] if !only.has_frames() => {
             read_records(only, |_| true, &mut books, watch)?;
             books.compared(1, 0);
@@ -348,7 +348,7 @@ fn read_records(
     })
 }
 
-/// Reads what most sites hold.
+/// Reads the records that a majority of sites holds.
 fn read_several(
     sources: &[Source],
     moment: Moment,

@@ -1,14 +1,13 @@
 //! The usual lines of a log dump, read in one pass without allocation.
 //!
-//! Either the same as the full parser reads, or nothing: whatever is unusual
-//! (escapes, nesting, floats, a field twice, anything out of range) is left to
-//! it. Pure. Tested by holding the two against each other on lines that were
-//! damaged at every byte.
+//! Returns either the same result as the full parser or nothing. Unusual input (escapes, nesting,
+//! floats, a repeated field, a value out of range) is left to the full parser. Pure. Tested by
+//! comparing the two on lines damaged at every byte.
 
 use super::log::{Ending, Raw};
 use std::borrow::Cow;
 
-/// Fields without which no line is one: as the full parser demands.
+/// The mandatory fields, as the full parser demands them.
 const NEEDED: u64 = 0b1_1111;
 
 /// Reads a line; `None`: ask the full parser.

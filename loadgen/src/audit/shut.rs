@@ -31,8 +31,8 @@ impl Books {
         *shut = (if unsigned { 0 } else { shut.0.max(signed_ms) }, shut.1.max(until_ms));
     }
 
-    /// A payment begins: not under a number that is shut, unless it says that it was
-    /// signed behind the cancel, which only two signatures can tell.
+    /// Checks that a payment does not begin under a shut number, unless it was signed after the
+    /// cancel. That can be known only if both were signed.
     pub(super) fn judge_shut(&mut self, digest: &[u8; 16], at_ms: u64, behind_cancel: bool) {
         let Some((signed_ms, until_ms)) = self.shut.get(digest).copied() else { return };
         if at_ms < until_ms && (signed_ms == 0 || !behind_cancel) {

@@ -1,10 +1,10 @@
 //! All payments that the audit knows, some 60 bytes each, found by digest or
 //! by shard and sequence.
 //!
-//! Made for tens of millions: rows never move, so that growing needs no second
-//! copy of them; what few payments have lies in a table beside them. A look-up compares the whole digest, the same 128 bits that the
-//! channel's numbers carry: two payments that share a place in the index are told
-//! apart. Pure. Tested by growth and by digests made to meet.
+//! Built for tens of millions: rows never move, so growing needs no second copy of them. Rare data
+//! lives in a side table. A look-up compares the whole digest, the same 128 bits that the channel's
+//! numbers carry, so index collisions are harmless. Pure. Tested by growth and by colliding
+//! digests.
 
 use std::collections::HashMap;
 
@@ -25,7 +25,7 @@ pub(super) enum Attempt {
     Void,
     /// Undone.
     Reversed,
-    /// In front of an operator.
+    /// Waits for an operator's decision.
     Manual,
 }
 
@@ -62,7 +62,7 @@ pub(crate) enum State {
     /// Unknown.
     #[default]
     None,
-    /// Being obtained.
+    /// The outcome is not known yet.
     Processing,
     /// Paid.
     Paid,
@@ -70,7 +70,7 @@ pub(crate) enum State {
     Failed,
     /// Closed.
     Closed,
-    /// In front of an operator.
+    /// Waits for an operator's decision.
     Manual,
 }
 
@@ -133,7 +133,7 @@ pub(super) struct Payment {
     pub(super) shard: u16,
     /// Letters of the currency.
     pub(super) currency: [u8; 3],
-    /// The first attempts in the log; of all of them knows [`Table::attempts`].
+    /// The first attempts in the log; [`Table::attempts`] returns all of them.
     pub(super) attempts: [Attempt; NEAR],
     /// Their charges in the channel's ledger.
     pub(super) charges: [Charge; NEAR],
@@ -161,8 +161,8 @@ const CHUNK: usize = 1 << 16;
 pub(super) struct Table {
     chunks: Vec<Vec<Payment>>,
     count: usize,
-    /// Open addressing: a tag that spares most look-ups a foreign row, and place + 1;
-    /// 0 empty. At most half full.
+    /// Open addressing. An entry is a tag, which saves most reads of a wrong row, and the row's
+    /// index + 1; 0 is empty. At most half full.
     index: Vec<u64>,
     sequences: Vec<Vec<u32>>,
     /// Attempts that are not in their payment's row.
@@ -204,7 +204,7 @@ impl Table {
         self.both(at, number).1
     }
 
-    /// An attempt begins, or has come to this.
+    /// Sets an attempt's state, also when the attempt begins.
     pub(super) fn set_attempt(&mut self, at: u32, number: u8, state: Attempt) {
         let payment = self.get_mut(at);
         payment.begun = payment.begun.max(number);
@@ -214,7 +214,7 @@ impl Table {
         }
     }
 
-    /// An attempt's charge has come to this.
+    /// Sets the state of an attempt's charge.
     pub(super) fn set_charge(&mut self, at: u32, number: u8, state: Charge) {
         match near(number) {
             Some(index) => self.get_mut(at).charges[index] = state,
@@ -235,8 +235,8 @@ impl Table {
         })
     }
 
-    /// Asks for the memory that a look-up of this digest needs first: done for a
-    /// batch ahead of its look-ups, the cache misses overlap.
+    /// Prefetches the index slot of a digest. Doing this for a whole batch before its look-ups lets
+    /// the cache misses overlap.
     pub(super) fn warm(&self, digest: &[u8; 16]) {
         if let Some(mask) = self.index.len().checked_sub(1) {
             std::hint::black_box(self.index[spread(digest) as usize & mask]);
@@ -296,7 +296,7 @@ impl Table {
 
     fn grow(&mut self) {
         let size = (self.count * 4).next_power_of_two().max(1024);
-        // The old one goes before the new one comes.
+        // Free the old index before allocating the new one.
         self.index = Vec::new();
         self.index = vec![0; size];
         (0..self.count as u32).for_each(|at| self.link(at));

@@ -1,5 +1,5 @@
-//! The story of a payment at fault: everything that any witness says about
-//! it, in order of time.
+//! The history of a payment with a violation: its log records, ledger entries and acknowledgements,
+//! in order of time.
 
 use super::books::Violation;
 use super::log::{self, Fact};
@@ -104,8 +104,8 @@ fn from_acks(
     Ok(())
 }
 
-/// When a run started, Unix microseconds: as its id tells, or so long before its log was last
-/// written as its last record says.
+/// When a run started, Unix microseconds. Taken from its id, or else from its log's modification
+/// time minus the offset of its last record.
 fn started_us(path: &Path, log: &AckLog, run_id: u64) -> Result<u64, Failure> {
     if run_id >= SEEDED_BELOW {
         return Ok(run_id * 1_000);

@@ -1,7 +1,6 @@
-//! What gateways were told, against what the log and the channel say.
+//! Checks the answers that gateways received against the log and the channel's ledger.
 //!
-//! The plan tells what every request was; nothing of it is stored. Pure. Tested
-//! with the books.
+//! Each request is reconstructed from the plan; none is stored. Pure. Tested with the books.
 
 use super::books::{Books, refund_key};
 use super::table::State;
@@ -116,8 +115,8 @@ impl Books {
             let detail = "an acknowledged payment was not found later".to_owned();
             return self.violation(4, Some(digest), detail);
         }
-        // What a refusal tells of the payment is told, too: a close that comes too late, a
-        // reverse behind a refund.
+        // A refusal can report the payment's state too, and that is checked: a close that comes too
+        // late, or a reverse after a refund.
         let outcome = if op == Op::Refund { State::None } else { final_state(ack) };
         if !ack.is_ok() && outcome == State::None || self.is_of_shut(&digest, ack, outcome) {
             return;
@@ -141,7 +140,7 @@ impl Books {
         }
     }
 
-    /// What was accepted is what was asked for.
+    /// Checks that the logged amount and currency are the requested ones.
     fn judge_content(&mut self, at: u32, run: &Run, k: u64) {
         let payment = self.table.get(at);
         let (logged, planned) = (payment.amount, run.plan.amount(k).minor());
@@ -179,7 +178,7 @@ impl Books {
         payment.told_in_run |= ack.flags & flag::REQUERY == 0;
     }
 
-    /// What was said to be given back is in the log.
+    /// Checks that the log covers the acknowledged refunded amount.
     fn judge_refunded(&mut self, at: u32, ack: &Ack) {
         if ack.refunded == 0 {
             return;

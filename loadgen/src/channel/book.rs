@@ -1,10 +1,9 @@
-//! The channel's book: what became of every charge and refund.
+//! The channel's book: the state of every charge and refund.
 //!
-//! Pure and idempotent per number: a repeated charge gives the same result, a
-//! reversed number is fenced for ever, refunds never exceed their charge. A payer who
-//! must act and a reversal are ordered by time: the first of them counts.
-//! Changes come out as ledger entries, and applying the entries again builds
-//! the same book. Never knows faults or sockets. Tested on these rules.
+//! Pure and idempotent per number: a repeated charge gives the same result, a reversed number is
+//! fenced for ever, and refunds never exceed their charge. If a payer's action races with a
+//! reversal, the earlier one wins. Changes come out as ledger entries, and replaying the entries
+//! rebuilds the same book. Never knows faults or sockets. Tested on these rules.
 
 use super::charges::{Charge, Charges};
 use super::number::Number;
@@ -15,7 +14,7 @@ use protocol::money::Currency;
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// What the ledger keeps of one change.
+/// The ledger's record of one change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     /// Operation: charge, reverse or refund ([`kind`]).
@@ -26,9 +25,9 @@ pub(crate) struct Entry {
     pub(crate) refund: Option<Number>,
     /// Result: success, declined, reversed, or pending.
     pub(crate) status: ChannelStatus,
-    /// Decline class, a [`Reason`] number; 0 when none. Of what is pending: how it will end.
+    /// Decline class, a [`Reason`] number; 0 when none. If pending: the class it will end with.
     pub(crate) detail: u16,
-    /// Of what is pending: when it ends by itself, as [`Wait`] has it.
+    /// If pending: the steps until it completes by itself, as in [`Wait`].
     pub(crate) steps: u16,
     /// Amount, minor units.
     pub(crate) amount: i64,
@@ -101,20 +100,20 @@ type Table<V> = HashMap<Number, V, BuildHasherDefault<DigestHasher>>;
 pub(crate) struct Book {
     charges: Charges,
     refunds: Table<Refund>,
-    /// Requests about numbers without a charge, for the faults' count.
+    /// Request counts of numbers that have no charge, for the fault plan.
     strangers: Table<u16>,
-    /// What is pending.
+    /// Pending charges and refunds.
     waiting: Queue,
 }
 
-/// What the book needs to judge a request.
+/// The context in which the book decides a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Circumstances {
     /// Unix milliseconds.
     pub(crate) now_ms: u64,
     /// The plan declines this charge.
     pub(crate) declines: bool,
-    /// How a new charge or refund ends that is not done at once.
+    /// How a new charge or refund will end, if it does not complete at once.
     pub(crate) wait: Option<Wait>,
 }
 
@@ -145,8 +144,8 @@ impl Book {
         before.into()
     }
 
-    /// What has ended by itself until now: payers acted, refunds went through. Before every
-    /// request, so that each meets what was done before it.
+    /// Completes the pending charges and refunds that are due. Call it before handling a request,
+    /// so that the request sees everything that happened earlier.
     pub(crate) fn pass(&mut self, now_ms: u64, change: &mut impl FnMut(&Entry)) {
         while let Some(due) = self.waiting.pop(now_ms) {
             if let Some(entry) = self.ended(&due) {
@@ -156,7 +155,7 @@ impl Book {
         }
     }
 
-    /// The end of what was pending; `None` when it ended before: it was reversed.
+    /// The entry that completes a pending operation; `None` if it was already reversed.
     fn ended(&self, due: &Due) -> Option<Entry> {
         let charge = self.charges.get(&due.charge)?;
         let (operation, status, amount) = match due.refund {
@@ -234,8 +233,8 @@ impl Book {
             .map_or(Answer::of(ChannelStatus::NotFound), |charge| charge.answer())
     }
 
-    /// Asks for the memory of a charge without needing it yet: done for a whole
-    /// batch ahead of handling it, the cache misses overlap.
+    /// Prefetches a charge. Doing this for a whole batch before handling it lets the cache misses
+    /// overlap.
     pub(crate) fn warm(&self, number: &Number) {
         std::hint::black_box(self.charges.get(number).is_some());
     }
@@ -303,7 +302,7 @@ impl Book {
         if let Some(refund) = entry.refund {
             let (amount, status) = (entry.amount, entry.status);
             let before = self.refunds.insert(refund, Refund { amount, status });
-            // What is pending is taken into account: all refunds fit in their charge.
+            // Pending refunds count too, so that all refunds together fit in their charge.
             let taken = |status| match status {
                 ChannelStatus::Success | ChannelStatus::Pending => amount,
                 _ => 0,

@@ -1,15 +1,13 @@
-//! Where the charges are kept: rows in the order they came, and a table that
-//! leads to them.
+//! Storage for charges: rows in arrival order, with a hash index.
 //!
-//! Made for millions: a new number is looked up and put in its place on one line
-//! of memory, which is asked for ahead; rows never move, and growing stops the
-//! channel for microseconds only, for one table after the other. Never knows what
-//! a charge means. Tested beside the code.
+//! Built for millions of charges. Looking up and inserting a new number touches one cache line,
+//! which is prefetched. Rows never move. The index tables grow one at a time, so growth pauses the
+//! channel for microseconds only. Never knows what a charge means. Tested beside the code.
 
 use super::number::Number;
 use protocol::channel::ChannelStatus;
 
-/// What became of a charge number.
+/// The state of a charge.
 #[derive(Clone, Copy)]
 pub(super) struct Charge {
     /// Minor units.
@@ -34,8 +32,7 @@ struct Place {
     row: u32,
 }
 
-/// Places by tag, open addressing in steps of one: the next place is mostly on the
-/// same line of memory.
+/// A hash table by tag, with linear probing: the next slot is usually on the same cache line.
 struct Places {
     /// A power of two.
     places: Vec<Place>,
@@ -45,15 +42,15 @@ struct Places {
 }
 
 impl Places {
-    /// The table of this number. They fill alike: each has its own share at which it
-    /// grows, from a third to two thirds, so that they do not all do so at once.
+    /// Creates table `number`. All tables fill at the same rate, so each grows at its own load
+    /// factor, from a third to two thirds. That keeps them from all growing at once.
     fn new(number: usize) -> Self {
         let share = 2_f64.powf(number as f64 / TABLES as f64) / 3.0;
         let taken_max = (share * PLACES_MIN as f64) as usize;
         Self { places: vec![Place::default(); PLACES_MIN], taken: 0, taken_max }
     }
 
-    /// The row with this tag that `is_it`, from 0.
+    /// The zero-based row that has this tag and satisfies `is_it`.
     fn find(&self, tag: u32, is_it: impl Fn(usize) -> bool) -> Option<usize> {
         let mask = self.places.len() - 1;
         let mut at = home(tag) & mask;
@@ -78,7 +75,7 @@ impl Places {
         self.put(Place { tag, row: row + 1 });
     }
 
-    /// There is room.
+    /// Stores an entry. The table must have a free slot.
     fn put(&mut self, place: Place) {
         let mask = self.places.len() - 1;
         let mut at = home(place.tag) & mask;
@@ -103,12 +100,12 @@ pub(super) struct Charges {
 }
 
 impl Charges {
-    /// None.
+    /// An empty store.
     pub(super) fn new() -> Self {
         Self { tables: (0..TABLES).map(Places::new).collect(), rows: Vec::new() }
     }
 
-    /// How many.
+    /// The number of charges.
     pub(super) fn len(&self) -> usize {
         self.rows.last().map_or(0, |last| (self.rows.len() - 1) * ROWS + last.len())
     }
@@ -176,7 +173,7 @@ mod tests {
         }
     }
 
-    /// All at once they stopped a channel of millions for a tenth of a second.
+    /// If all tables grew at once, millions of charges would stall the channel for 0.1 s.
     #[test]
     fn tables_grow_one_after_the_other() {
         let number = |n: u64| {

@@ -1,5 +1,5 @@
-//! The faults of the simulated channel: by plan, chosen from a hash of the
-//! operation's number and how often it was asked, so that runs repeat.
+//! Fault injection for the simulated channel. A hash of the operation's number and its request
+//! count selects the faults, so runs are repeatable.
 //!
 //! Pure. Tested on parsing, shares and purity.
 
@@ -40,7 +40,7 @@ impl Law {
         }
     }
 
-    /// Nanoseconds that 64 random bits choose.
+    /// Draws a latency in nanoseconds from 64 random bits.
     pub(super) fn sample(self, bits: u64) -> u64 {
         match self {
             Self::None => 0,
@@ -107,7 +107,7 @@ pub(crate) struct Faults {
     pub(crate) decline: f64,
     /// Requests that are lost before anything happens.
     pub(crate) drop_request: f64,
-    /// Replies that are lost after it happened.
+    /// Replies that are lost after the request was carried out.
     pub(crate) drop_reply: f64,
     /// Replies that come late.
     pub(crate) late: Option<Late>,
@@ -119,11 +119,11 @@ pub(crate) struct Faults {
     pub(crate) outage: Option<Outage>,
     /// A span in which everything is refused as unavailable.
     pub(crate) unavailable: Option<Outage>,
-    /// Charges whose payer must act, and how long he takes.
+    /// Charges whose payer must act, and how long the payer takes.
     pub(crate) payers: Option<Slow>,
-    /// Of those, who acts just before `time_expire`.
+    /// The share of those payers who act just before `time_expire`.
     pub(crate) payers_last: f64,
-    /// Of those, who never acts.
+    /// The share of those payers who never act.
     pub(crate) payers_never: f64,
     /// Refunds that the service works on.
     pub(crate) slow_refunds: Option<Slow>,
@@ -180,7 +180,7 @@ impl Faults {
         self.outage.is_some_and(|span| span.holds(since_start))
     }
 
-    /// What happens to the `count`-th request about `number`.
+    /// The faults for the `count`-th request about `number`.
     pub(crate) fn fate(&self, number: u64, count: u32, since_start: Duration) -> Fate {
         let hit = |kind: u64, share: f64| {
             share > 0.0
@@ -204,7 +204,7 @@ impl Faults {
     }
 }
 
-/// Counts what comes within a second.
+/// Counts requests per second.
 #[derive(Default)]
 pub(super) struct Rate {
     second: u64,
@@ -212,7 +212,7 @@ pub(super) struct Rate {
 }
 
 impl Rate {
-    /// Counts one more: whether it is more than `limit`.
+    /// Counts a request and returns whether it exceeds `limit`.
     pub(super) fn is_over(&mut self, limit: Option<u64>, since_start: Duration) -> bool {
         let Some(limit) = limit else { return false };
         if since_start.as_secs() != self.second {
@@ -223,14 +223,14 @@ impl Rate {
     }
 }
 
-/// What happens to one request and its reply.
+/// The faults that hit one request and its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Fate {
-    /// Nothing happens at all.
+    /// The request is lost before it has any effect.
     pub(crate) request_lost: bool,
-    /// It happens and is not told.
+    /// The request is carried out, but its reply is lost.
     pub(crate) reply_lost: bool,
-    /// It is told twice.
+    /// The reply is sent twice.
     pub(crate) reply_twice: bool,
     /// The reply names another amount.
     pub(crate) wrong_amount: bool,

@@ -57,7 +57,7 @@ impl Ledger {
         encode(entry, self.0.buffer());
     }
 
-    /// Writes what was taken. Only now may the replies leave.
+    /// Writes the buffered entries. Their replies may be sent only after this.
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         self.0.flush()
     }
@@ -69,7 +69,7 @@ pub(crate) fn read(dir: &Path, mut apply: impl FnMut(&Entry)) -> Result<bool, Fa
     Ok(wechatpay::read(dir, apply)? || native)
 }
 
-/// Tells whose account a payment service was asked about which charge or refund.
+/// Calls `apply` with each charge or refund number sent to a payment service, and its account.
 pub(crate) fn asked(dir: &Path, apply: impl FnMut(Number, &str)) -> Result<(), Failure> {
     wechatpay::asked(dir, apply)
 }
@@ -130,7 +130,7 @@ fn encode(entry: &Entry, out: &mut Vec<u8>) {
         entry.status as u8,
     ]);
     record[22..24].copy_from_slice(&entry.detail.to_le_bytes());
-    // Their places were left over.
+    // `steps` is split over the record's two spare bytes.
     [record[21], record[43]] = entry.steps.to_le_bytes();
     record[24..32].copy_from_slice(&entry.amount.to_le_bytes());
     record[32..40].copy_from_slice(&entry.at_ms.to_le_bytes());

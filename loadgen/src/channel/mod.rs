@@ -1,9 +1,9 @@
 //! `loadgen channel`: the simulated payment service, a process of its own.
 //!
-//! A QUIC server that speaks the native channel protocol to sites, keeps a
-//! book that survives its restart, and misbehaves by plan. `book` decides,
-//! `ledger` remembers, `faults` spoils, this moves bytes. Never knows orders
-//! or merchants. `wechatpay` is a service of another kind. Tested over loopback.
+//! A QUIC server that speaks the native channel protocol to sites, keeps a book that survives a
+//! restart, and injects planned faults. `book` decides, `ledger` persists, `faults` chooses the
+//! faults, and this module does the I/O. Never knows orders or merchants. `wechatpay` simulates
+//! another kind of service. Tested over loopback.
 
 pub(crate) mod book;
 mod charges;
@@ -41,7 +41,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::Notify;
 
-/// A silent switch is gone after this.
+/// Idle timeout of a connection from a switch.
 const IDLE: Duration = Duration::from_secs(3);
 /// Streams of one connection.
 const STREAMS: u32 = 64;
@@ -49,9 +49,9 @@ const STREAMS: u32 = 64;
 const UNWRITTEN_MAX: usize = 2 << 20;
 /// Operations whose charges are looked up ahead, so that cache misses overlap.
 const WARM: usize = 16;
-/// Payers who act and refunds that end are booked this often, also when nobody asks.
+/// How often due payer actions and refunds are booked, even without requests.
 const LOOK: Duration = Duration::from_millis(50);
-/// Replies that wait for their time, over all streams; more are lost.
+/// Most delayed replies over all streams; further ones are dropped.
 const DELAYED_MAX: usize = 2_000_000;
 
 /// Arguments of `loadgen channel`.
@@ -95,7 +95,7 @@ impl ChannelArgs {
 
 pub(crate) use wechatpay::{create as create_wechatpay, repay as repay_at_wechatpay};
 
-/// What happened, for the line at the end.
+/// Counters for the summary at exit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counters {
     requests: [u64; 5],
@@ -154,7 +154,7 @@ async fn run_native(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> {
 fn at_hangup(args: &ChannelArgs, replan: impl Fn(&FaultArgs, u64) + 'static) {
     use tokio::signal::unix::{SignalKind, signal};
     let args = args.clone();
-    // Here, not in the task: from "ready" on a hang-up must not be the end.
+    // Register before spawning the task: once "ready" is printed, SIGHUP must not kill us.
     let Ok(mut hangups) = signal(SignalKind::hangup()) else { return };
     tokio::task::spawn_local(async move {
         while hangups.recv().await.is_some() {
@@ -210,7 +210,7 @@ impl Outgoing {
     }
 }
 
-/// A reply that waits for its time.
+/// A delayed reply.
 struct Delayed {
     due: Instant,
     frame: Vec<u8>,
@@ -247,7 +247,7 @@ struct State {
     book: Book,
     ledger: Ledger,
     faults: Faults,
-    /// The requests of one batch; kept for its memory.
+    /// The requests of one batch; kept to reuse the allocation.
     operations: Vec<Operation>,
     counts: bool,
     start: Instant,
@@ -359,7 +359,7 @@ impl Channel {
         }
         state.operations = operations;
         if !self.flush(&mut state) {
-            // What is not in the book must not be told.
+            // Never send a reply whose change is not in the ledger.
             replies.clear();
         }
         if delayed {
@@ -368,7 +368,7 @@ impl Channel {
         true
     }
 
-    /// Writes the ledger; false: that failed, and ends the service.
+    /// Flushes the ledger. On failure, stops the service and returns false.
     fn flush(&self, state: &mut State) -> bool {
         let Err(failure) = state.ledger.flush() else { return true };
         state.failure = Some(failure);
@@ -376,7 +376,7 @@ impl Channel {
         false
     }
 
-    /// Books what ends by itself.
+    /// Periodically books the pending operations that are due.
     async fn run_waiting(&self) {
         let mut look = tokio::time::interval(LOOK);
         look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -395,7 +395,7 @@ impl Channel {
         }
     }
 
-    /// Sends what waited for its time.
+    /// Sends delayed replies when they are due.
     async fn run_delayed(&self) {
         loop {
             let next = self.delayed.borrow().peek().map(|delayed| delayed.0.due);
@@ -448,20 +448,20 @@ async fn write(outgoing: Rc<Outgoing>, mut send: quinn::SendStream) {
 }
 
 impl State {
-    /// Other faults from now on.
+    /// Switches to a new fault plan.
     fn replan(&mut self, faults: Faults) {
         self.counts = faults.count_operations();
         self.faults = faults;
         self.start = Instant::now();
     }
 
-    /// Books what has ended by itself until now.
+    /// Books the pending operations that are due.
     fn pass(&mut self, now_ms: u64) {
         let ledger = &mut self.ledger;
         self.book.pass(now_ms, &mut |entry| ledger.push(entry));
     }
 
-    /// How a charge or refund goes that comes now.
+    /// Draws the outcome and delay of an incoming charge or refund.
     fn around(&self, operation: &Operation, now_ms: u64) -> Circumstances {
         let (number, request) = (operation.charge.spread(), &operation.request);
         let declines = self.faults.declines(number);

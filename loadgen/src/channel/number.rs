@@ -5,8 +5,8 @@
 
 use protocol::id::ChannelNo;
 
-/// The place among a payment's refunds of the one that a reverse makes; from here on
-/// no merchant chose the number.
+/// The ordinal of the refund that a reverse makes. Ordinals from here on belong to refunds that no
+/// merchant numbered.
 pub(crate) const REVERSAL_ORDINAL: u8 = 100;
 
 /// A charge's or refund's number.
@@ -38,8 +38,8 @@ impl Number {
         u64::from_le_bytes(word)
     }
 
-    /// Four other bytes of the digest, and the ordinal: told apart are almost
-    /// all numbers that share a table.
+    /// Four other bytes of the digest, mixed with the ordinal. This distinguishes almost all
+    /// numbers that share a table.
     pub(crate) fn tag(&self) -> u32 {
         let [a, b, c, d, ..] = self.digest;
         u32::from_le_bytes([a, b, c, d]) ^ u32::from(self.ordinal).wrapping_mul(0x9e37_79b9)
@@ -72,8 +72,8 @@ impl Number {
     }
 }
 
-/// The 60 bits of twelve characters, and all their values joined: above 31 when
-/// one is not of the alphabet.
+/// The 60 bits of twelve characters, and the bitwise OR of their values. The OR is above 31 if a
+/// character is outside the alphabet.
 fn twelve(text: &[u8]) -> (u64, u8) {
     text.iter().fold((0, 0), |(bits, all), byte| {
         let digit = DIGITS[usize::from(*byte)];

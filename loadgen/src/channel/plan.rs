@@ -10,7 +10,7 @@ use crate::goal::parse_percent;
 use clap::{Args, Parser};
 use std::path::Path;
 
-/// What goes wrong.
+/// The faults to inject.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct FaultArgs {
     /// How long an answer takes: none, 2ms, uniform:1ms..5ms, exp:3ms (to about 1 ms).
@@ -40,9 +40,9 @@ pub(crate) struct FaultArgs {
     /// Everything refused as unavailable from second FROM to UNTIL: FROM:UNTIL.
     #[arg(long, value_parser = Outage::parse)]
     pub(crate) unavailable: Option<Outage>,
-    /// Payers who must act before they are charged, and how long they take: PERCENT:TIME, with
-    /// TIME as for --latency, or TIME for all. Who is not done by the payment's time_expire has
-    /// not paid.
+    /// Payers who must act before they are charged, and how long they take: PERCENT:TIME, with TIME
+    /// as for --latency, or TIME for all. A payer who has not acted by the payment's time_expire is
+    /// not charged.
     #[arg(long, visible_alias = "payer-after", value_parser = Slow::parse)]
     pub(crate) payers: Option<Slow>,
     /// Of --payers, how many act in the last half second before time_expire, in percent.

@@ -1,5 +1,5 @@
-//! What is not done at once: charges whose payer must act, and refunds that the service works
-//! on for long. How each will end is drawn when it comes, and stands in the ledger.
+//! Operations that complete later: charges whose payer must act, and slow refunds. The outcome of
+//! each is drawn when it arrives and stored in the ledger.
 //!
 //! Pure. Tested on shares and on `time_expire`, and with the book.
 
@@ -13,10 +13,10 @@ use std::collections::BinaryHeap;
 
 /// Length of a step, milliseconds.
 pub(super) const STEP_MS: u64 = 100;
-/// Who acts just before `time_expire` does so within its last steps.
+/// A last-moment payer acts within this many steps before `time_expire`.
 const LAST_STEPS: u64 = 5;
-/// The service notices within so many steps behind `time_expire` that nobody paid. Until then
-/// it says that the payer must act, and charges nothing.
+/// The service notices an unpaid charge within this many steps after `time_expire`. Until then it
+/// reports that the payer must act, and charges nothing.
 const NOTICED_STEPS: u64 = 20;
 
 /// Streams of the seed.
@@ -51,7 +51,7 @@ impl Slow {
     }
 }
 
-/// How something ends that is not done at once.
+/// When and how a pending operation ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wait {
     /// Steps until then; the highest value: it does not end by itself.
@@ -67,8 +67,8 @@ impl Wait {
 }
 
 impl Faults {
-    /// What the payer of a charge does that comes `left_ms` before its `time_expire`; `None`
-    /// when nobody has to act. Who means to decline does so in the end.
+    /// Draws the payer's behaviour for a charge that arrives `left_ms` before its `time_expire`;
+    /// `None` if the payer need not act. If `declines`, the decline comes when the payer acts.
     pub(super) fn payer(&self, number: u64, declines: bool, left_ms: u64) -> Option<Wait> {
         let usual = self.payers?.steps(self.seed, (PAYERS, TIMES), number)?;
         let times = Stream::new(self.seed, TIMES);
@@ -98,7 +98,7 @@ impl Faults {
     }
 }
 
-/// Something that ends by itself.
+/// A pending operation and the time at which it completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Due {
     /// When, Unix milliseconds.
@@ -110,12 +110,12 @@ pub(super) struct Due {
     pub(super) detail: u16,
 }
 
-/// What waits, the next to end first.
+/// Pending operations, earliest due first.
 #[derive(Default)]
 pub(super) struct Queue(BinaryHeap<Reverse<Due>>);
 
 impl Queue {
-    /// Something waits since `since_ms`.
+    /// Queues an operation that has been pending since `since_ms`.
     pub(super) fn push(
         &mut self,
         (charge, refund): (Number, Option<Number>),
@@ -128,7 +128,7 @@ impl Queue {
         }
     }
 
-    /// Takes the next one that has come to its end.
+    /// Removes the next operation that is due.
     pub(super) fn pop(&mut self, now_ms: u64) -> Option<Due> {
         self.0.peek().filter(|next| next.0.at_ms <= now_ms)?;
         self.0.pop().map(|Reverse(due)| due)
@@ -161,7 +161,7 @@ mod tests {
         let n = (0..).map(mix64).find(|n| faults.payer(*n, false, left_ms).is_some()).unwrap();
         assert_eq!(faults.payer(n, false, left_ms), faults.payer(n, false, left_ms));
         assert_ne!(faults.payer(n, true, left_ms).map(|wait| wait.detail), Some(0));
-        // Days: longer than anybody waits.
+        // A wait of days is too long to count in steps.
         let never = Faults { payers_never: 1.0, ..faults };
         assert_eq!(never.payer(n, false, 86_400_000).map(|wait| wait.steps), Some(u16::MAX));
     }

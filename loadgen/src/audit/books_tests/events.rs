@@ -53,7 +53,7 @@ fn rule_14_every_final_payment_has_its_event_once_the_end_was_waited_for() {
     let mut early = History::notified();
     early.books.finish(true, EventsDue::None);
     assert_eq!(early.books.violations().0, 0);
-    // Nobody listened.
+    // The run did not subscribe to events.
     let mut silent = History::paid();
     silent.told(OrderState::Paid);
     assert_eq!(silent.broken(), CLEAN);
@@ -148,8 +148,8 @@ fn rule_14_an_id_stands_for_one_outcome_and_an_outcome_for_one_id() {
     assert_eq!(history.broken(), [14]);
 }
 
-/// A payment that was charged although it was cancelled; the channel did not give the
-/// money back. All events of it came that are due.
+/// A payment that was charged although it was cancelled, and whose refund the channel refused.
+/// Returns it with all the events that are due.
 fn refused_cancel() -> (History, Vec<Ack>) {
     let mut history = History::of(Params { notify: true, ..params() });
     let amount = history.amount();
@@ -176,7 +176,7 @@ fn rule_14_what_undoes_a_cancelled_payment_has_no_event() {
     let (n, amount, state) = (history.k, history.amount(), RefundState::Failed.wire());
     events.push(Ack { n, amount, state, ..history.refund_event(3) });
     assert_eq!(history.with(&events), [14]);
-    // What is due is looked for all the same.
+    // The events that are due are still required.
     for missing in [0, 1] {
         let (history, mut events) = refused_cancel();
         events.remove(missing);

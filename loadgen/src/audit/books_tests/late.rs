@@ -70,7 +70,7 @@ fn rule_21_who_paid_in_time_is_not_reversed_but_for_the_merchant() {
         assert_eq!(ended(Cancel::Merchant, at_ms), CLEAN);
     }
     assert_eq!(ended(Cancel::Expired, EXPIRE_MS), CLEAN);
-    // He was told that it is cancelled, after it had expired.
+    // The cancel was confirmed to the gateway after the payment had expired.
     let mut history = History::waiting();
     history.record(Fact::Cancel(Cancel::Expired));
     history.end(1, Ending::Reversed, false);
@@ -135,7 +135,7 @@ fn rule_16_a_payment_may_wait_for_its_payer_until_it_expires_or_is_cancelled() {
         if confirmed {
             history.confirmed(Op::Close, OrderState::WaitPayer);
         }
-        // Another payment's refund: a moment that the ledger tells of.
+        // Advances the audit's time, as another payment's refund in the ledger would.
         history.books.late.passes(at_ms);
         history.broken()
     };

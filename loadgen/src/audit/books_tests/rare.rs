@@ -1,5 +1,4 @@
-//! Histories that are right and out of the ordinary, which the audit must pass, each
-//! beside what is wrong and looks like it.
+//! Unusual but valid histories that the audit must pass, each beside a similar invalid one.
 
 use super::*;
 use crate::audit::log;
@@ -236,7 +235,7 @@ fn what_was_never_charged_is_closed_once_it_has_expired() {
     assert_eq!(ended(-1, DECLINED, OrderState::Failed), CLEAN);
     assert_eq!(ended(-1, &VOID.replace("CLOSED", "FAILED"), OrderState::Failed), CLEAN);
     assert_eq!(ended(-1, VOID, OrderState::Closed), [3, 6], "it had not expired");
-    // An operator's word fails it, expired or not.
+    // An operator's decision fails the payment, whether or not it has expired.
     let word = r#""kind":"decided","ordinal":1,"refund":false,"success":false,"operator":"a","second":"b","note":"""#;
     assert_eq!(ended(5_000, word, OrderState::Failed), CLEAN);
 }
@@ -418,7 +417,7 @@ fn an_orphan_that_is_on_its_way_back_is_clean_until_everything_had_time_to_end()
     let manual = Some(Ending::Manual);
     assert!(!found(true, None, false) && !found(true, manual, false));
     assert!(found(true, None, true) && found(true, manual, true));
-    // Nobody saw it, or the channel kept the money.
+    // No refund was recorded, or the channel kept the money.
     assert!(found(false, None, false) && found(true, Some(Ending::Declined), false));
 }
 
@@ -439,7 +438,7 @@ fn rule_3_the_log_says_what_its_records_make() {
         history.charge(1, status, history.amount());
         history.broken()
     };
-    // Nobody was told.
+    // No gateway got an answer.
     for (cancelled, ending, right) in [
         (false, Ending::Succeeded, State::Paid),
         (false, Ending::Declined, State::Failed),

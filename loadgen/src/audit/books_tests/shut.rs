@@ -79,7 +79,7 @@ fn rule_3_no_pay_is_taken_behind_the_cancel_that_overtook_it() {
     for (signed_ms, at_ms, behind_cancel, expected) in [
         (7, UNTIL_MS - 1, false, vec![3]),
         (7, UNTIL_MS - 1, true, CLEAN),
-        // Without a signature nobody knows that it is a new one.
+        // Without a signature, nothing proves that the pay is newer than the cancel.
         (0, UNTIL_MS - 1, true, vec![3]),
         (0, UNTIL_MS, false, CLEAN),
     ] {

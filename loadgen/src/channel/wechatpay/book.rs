@@ -1,9 +1,9 @@
-//! The service's book: what became of every order, code payment and refund.
+//! The service's book: the state of every order, code payment and refund.
 //!
-//! Pure and idempotent: a number of an account is charged once, whatever comes how often.
-//! Payers, cancels and refunds are ordered by time: the first of them counts. Changes are kept
-//! as entries for the ledger, and applying the entries again builds the same book. Never knows
-//! keys, HTTP or faults. Tested on these rules.
+//! Pure and idempotent: an account's number is charged once, however often requests repeat. If
+//! payer actions, cancels and refunds race, the earliest wins. Changes are kept as ledger entries,
+//! and replaying the entries rebuilds the same book. Never knows keys, HTTP or faults. Tested on
+//! these rules.
 
 use super::call::{Party, Pay, Refund, Trade, Wanted};
 use super::entry::{Did, Entry, Next, State};
@@ -18,7 +18,7 @@ use std::collections::{BinaryHeap, HashMap};
 
 /// Partial refunds of one order.
 const REFUNDS_MAX: u8 = 50;
-/// Money can be given back for so long.
+/// How long after payment an order can be refunded.
 const REFUNDABLE_MS: u64 = 365 * 86_400_000;
 
 /// An order or a code payment.
@@ -56,7 +56,7 @@ pub(super) struct Returned {
     pub(super) state: State,
     pub(super) amount: i64,
     pub(super) taken_ms: u64,
-    /// When it became what it is.
+    /// When it entered its current state.
     pub(super) since_ms: u64,
     pub(super) notify_url: Option<String>,
     /// It is closed, and its money went back by hand.
@@ -77,11 +77,11 @@ pub(super) struct Book {
     order_places: HashMap<String, u32>,
     refunds: Vec<Returned>,
     refund_places: HashMap<String, u32>,
-    /// What goes on by itself.
+    /// Scheduled state changes.
     waiting: BinaryHeap<Reverse<(u64, Place, State)>>,
-    /// For the ledger, before anything is answered.
+    /// Entries to write to the ledger before any answer is sent.
     pub(super) changes: Vec<Entry>,
-    /// What merchants want to be told of.
+    /// Orders and refunds whose merchants are due a notice.
     pub(super) news: Vec<Place>,
 }
 
@@ -104,7 +104,7 @@ impl Book {
         &self.refunds[at as usize]
     }
 
-    /// Finds an order for who may see it; by the service's number only those that were paid.
+    /// Finds an order that the party may see. A transaction id finds only paid orders.
     pub(super) fn find(&self, wanted: &Wanted, party: &Party) -> Result<u32, Refused> {
         let at = match wanted {
             Wanted::Number(no) => self.order_places.get(&key(&party.mchid, no)).copied(),
@@ -122,7 +122,7 @@ impl Book {
         Ok(at)
     }
 
-    /// What has happened by itself until now: payers acted, refunds went through.
+    /// Applies the scheduled state changes that are due: payer actions and refund results.
     pub(super) fn pass(&mut self, now_ms: u64) {
         while self.waiting.peek().is_some_and(|next| next.0.0 <= now_ms) {
             let Some(Reverse((at_ms, place, state))) = self.waiting.pop() else { return };
@@ -130,7 +130,7 @@ impl Book {
                 Place::Order(at) if self.order(at).state.is_open() => {
                     self.turn(at, Did::Charge, state, at_ms);
                 }
-                // Not what was in the ledger already.
+                // Skip changes that the ledger already had.
                 Place::Refund(at) if self.refund(at).since_ms < at_ms => {
                     self.turn_refund(at, state, at_ms);
                 }
@@ -144,7 +144,7 @@ impl Book {
         self.changes.push(entry);
     }
 
-    /// An order becomes something else.
+    /// Changes an order's state.
     fn turn(&mut self, at: u32, did: Did, state: State, at_ms: u64) {
         self.record(entry(&self.order(at).pay, did, state, at_ms));
         if state == State::Success && self.order(at).pay.notify_url.is_some() {
@@ -165,8 +165,8 @@ impl Book {
         }
     }
 
-    /// What is known of a payment that comes: `None` when it is new, its place when the same
-    /// one comes again.
+    /// Checks an incoming payment against the book: `None` if it is new, or its index if it repeats
+    /// a known one.
     pub(super) fn known(&self, pay: &Pay) -> Result<Option<u32>, Refused> {
         let Some(at) = self.order_places.get(&key(&pay.party.mchid, &pay.out_trade_no)) else {
             return Ok(None);
@@ -176,7 +176,7 @@ impl Book {
             return Err(OUT_TRADE_NO_USED.into());
         }
         match (pay.trade, order.state) {
-            // Whose code was scanned has no second one: the state is the answer.
+            // A scanned code cannot be used again, so answer with the payment's state.
             (Trade::Micropay, State::Revoked) => Err(ORDER_CLOSED.into()),
             (Trade::Micropay, _) => Ok(Some(*at)),
             (_, State::Success) => Err(ORDER_PAID.into()),
@@ -207,7 +207,7 @@ impl Book {
         Ok(())
     }
 
-    /// Undoes a code payment, whatever became of it; one with refunds stands.
+    /// Undoes a code payment in any state, unless it has refunds.
     pub(super) fn reverse(&mut self, at: u32, now_ms: u64) -> Result<(), Refused> {
         let order = self.order(at);
         match (order.pay.trade, order.state) {
@@ -219,17 +219,17 @@ impl Book {
         Ok(())
     }
 
-    /// A refund of this number, for who asked for it.
+    /// Finds a refund by its number, if it belongs to the party.
     pub(super) fn find_refund(&self, out_refund_no: &str, party: &Party) -> Result<u32, Refused> {
         let at = self.refund_places.get(&key(&party.mchid, out_refund_no)).copied();
         let owner = |at: &u32| &self.order(self.refund(*at).order).pay.party.sub_mchid;
         Ok(at.filter(|at| *owner(at) == party.sub_mchid).ok_or(RESOURCE_NOT_EXISTS)?)
     }
 
-    /// Judges a refund of an order: its place when it was there before.
+    /// Validates a refund of an order. Returns its index if it is already known.
     ///
     /// # Errors
-    /// It cannot be, or not now: partial refunds of one order keep `pause_ms` between them.
+    /// The refund is invalid, or comes less than `pause_ms` after the order's last one.
     pub(super) fn judge_refund(
         &self,
         at: u32,
@@ -277,7 +277,7 @@ impl Book {
         self.refunds.len() as u32 - 1
     }
 
-    /// Gives back what a closed refund was for, once. The refund itself stays closed.
+    /// Pays out a closed refund's amount, once. The refund itself stays closed.
     pub(super) fn repay(&mut self, out_refund_no: &str, now_ms: u64) -> Result<(), Refused> {
         let refund = self.refunds.iter().find(|refund| refund.out_refund_no == out_refund_no);
         let refund = refund.ok_or(RESOURCE_NOT_EXISTS)?;
@@ -296,7 +296,7 @@ impl Book {
         Ok(())
     }
 
-    /// Somebody asked for a number of a switch that the account does not have: for the audit.
+    /// Records for the audit a request for a switch's number that the account does not have.
     pub(super) fn missed(&mut self, number: &str, party: &Party, now_ms: u64) {
         if Number::parse_text(number.as_bytes()).is_some() {
             self.changes.push(Entry {
@@ -401,7 +401,7 @@ fn entry(pay: &Pay, did: Did, state: State, at_ms: u64) -> Entry {
     }
 }
 
-/// The place that stands at the end of the service's own numbers.
+/// The order's index, which is encoded at the end of a transaction id.
 fn number_in(id: &str) -> Option<u32> {
     let (_, place) = id.split_at_checked(14)?;
     place.parse().ok().filter(|_| id.len() == 28)

@@ -1,5 +1,4 @@
-//! What is asked: paths, queries and bodies of the service's calls, and the rules for their
-//! fields.
+//! Parses the paths, queries and bodies of the service's API calls, and validates their fields.
 //!
 //! Pure. Tested on the published requests and on bad ones.
 
@@ -10,11 +9,11 @@ use super::time;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// What a payer sees to pay: `trade_type` in transactions.
+/// How the payer pays: `trade_type` in transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub(super) enum Trade {
-    /// His code is scanned.
+    /// The merchant scans the payer's code.
     Micropay,
     /// A QR code.
     Native,
@@ -26,14 +25,14 @@ pub(super) enum Trade {
     Mweb,
 }
 
-/// For whom something is asked.
+/// The merchant that a request is made for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Party {
-    /// Who signs: a merchant or a partner.
+    /// The signer: a merchant or a partner.
     pub(super) mchid: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) appid: String,
-    /// For whom a partner asks.
+    /// The sub-merchant that a partner acts for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) sub_mchid: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -47,20 +46,20 @@ pub(super) struct Pay {
     pub(super) party: Party,
     pub(super) out_trade_no: String,
     pub(super) total: i64,
-    /// Nobody pays from then on, Unix milliseconds.
+    /// The deadline for paying, Unix milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) expires_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) attach: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) notify_url: Option<String>,
-    /// Of the payer, where the merchant knows it.
+    /// The payer's id, if the merchant knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) openid: Option<String>,
     /// The merchant holds the public key, not certificates: notices are signed accordingly.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) public_key: bool,
-    /// Of all parameters: the same ones may come again.
+    /// A hash of all parameters, to recognize a repeated request.
     pub(super) digest: u64,
 }
 
@@ -83,7 +82,7 @@ pub(super) enum Wanted {
     Transaction(String),
 }
 
-/// What can be carried out.
+/// A parsed API call.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Call {
     Pay(Box<Pay>),
@@ -110,8 +109,8 @@ impl Call {
     }
 }
 
-/// Reads a request that `mchid` has signed: what is asked, and for whom. `any_code`: every text
-/// is a payer's code.
+/// Parses a request that `mchid` has signed into its call and party. With `any_code`, any text is
+/// accepted as a payer's code.
 pub(super) fn parse(
     heard: &Heard<'_>,
     mchid: &str,
@@ -144,7 +143,7 @@ pub(super) fn parse(
     }
 }
 
-/// Who is meant, as bodies say it.
+/// The party, as request bodies name it.
 #[derive(Deserialize)]
 struct PartyBody {
     #[serde(alias = "sp_appid")]
@@ -220,7 +219,7 @@ struct RefundAmount {
     currency: String,
 }
 
-/// What a code payment may hold; an unknown field is refused there.
+/// The fields allowed in a code payment; any other field is refused.
 const CODE_FIELDS: [&str; 16] = [
     "amount",
     "appid",
@@ -260,7 +259,7 @@ impl Asked<'_> {
         pairs.find(|pair| pair.0 == name).map(|pair| decoded(pair.1)).transpose()
     }
 
-    /// Calls that name no merchant mean who signed.
+    /// The party of a call that names no merchant: its signer.
     fn signer_for(&self, sub_mchid: Option<String>) -> Party {
         Party { mchid: self.mchid.to_owned(), sub_mchid, ..Party::default() }
     }
@@ -349,7 +348,7 @@ fn wrong(issue: impl Into<String>) -> Refused {
     Refused::because(PARAM_ERROR, issue)
 }
 
-/// What holds for every payment.
+/// Checks the rules common to all payments.
 fn judge(trade: Trade, body: &PayBody) -> Result<(), Refused> {
     let shortest = if trade == Trade::Micropay { 1 } else { 6 };
     let chars = |text: &str| text.chars().count();

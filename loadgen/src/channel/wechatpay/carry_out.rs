@@ -1,4 +1,4 @@
-//! What each call does: the book decides, the plan draws what payers do.
+//! Executes each call: the book decides, and the fault plan draws the payers' behaviour.
 //!
 //! Tested with the service.
 
@@ -17,25 +17,25 @@ use crate::channel::waiting::STEP_MS;
 use crate::rng::Stream;
 use serde_json::{Value, json};
 
-/// A payer has so long to say yes after his code was scanned.
+/// How long a payer has to confirm after the code was scanned.
 const CODE_MS: u64 = 60_000;
-/// What an order shows to pay is good for so long.
+/// How long an order's offer is valid.
 const OFFER_MS: u64 = 2 * 3_600_000;
-/// The same of a page in a browser.
+/// How long the offer is valid if it is a page in a browser.
 const PAGE_MS: u64 = 5 * 60_000;
-/// An order that nobody pays closes itself after so long.
+/// An unpaid order closes itself after this time.
 const KEPT_MS: u64 = 7 * 86_400_000;
-/// Sooner no code payment should be reversed.
+/// A code payment should not be reversed sooner than this.
 const REVERSED_AFTER_MS: u64 = 15_000;
 /// Between partial refunds of one order.
 const REFUNDS_PAUSE_MS: u64 = 60_000;
 
-/// Under which a request is carried out.
+/// The context in which a request is carried out.
 #[derive(Clone, Copy)]
 pub(super) struct Around {
     /// Unix milliseconds.
     pub(super) now_ms: u64,
-    /// When the merchant has an answer that it believes; `None`: it gets none.
+    /// When the merchant gets a valid answer; `None` if it gets none.
     pub(super) told_ms: Option<u64>,
     /// The answer to a code payment names another amount.
     pub(super) wrong_amount: bool,
@@ -48,7 +48,7 @@ impl Done {
 }
 
 impl Service {
-    /// Carries a request out; nothing is told before the ledger has it.
+    /// Carries out a request. The answer may be sent only after the ledger is flushed.
     pub(super) fn carry_out(
         &mut self,
         call: &Call,
@@ -105,7 +105,7 @@ impl Service {
         Ok(Done { new: true, ..self.taken(at, around) })
     }
 
-    /// How a new payment begins, and how it ends if nobody cancels it.
+    /// A new payment's first state, and its final one unless it is cancelled.
     fn course(
         &self,
         trade: Trade,
@@ -125,7 +125,7 @@ impl Service {
                 Some(wait_ms) => (State::Userpaying, Some((now_ms + wait_ms, end))),
             };
         }
-        // Nobody pays what the merchant could not show him.
+        // The payer can pay only an offer that reached the merchant.
         let shown_ms = around.told_ms.filter(|_| pays);
         let paid_ms = shown_ms.map(|shown_ms| shown_ms + wait_ms.unwrap_or(STEP_MS));
         let next = match paid_ms.filter(|paid_ms| *paid_ms < until_ms) {
@@ -135,7 +135,7 @@ impl Service {
         (State::Notpay, Some(next))
     }
 
-    /// Says at once that an order is paid, if the plan wants it.
+    /// Queues a forged "paid" notice for the order, if the plan says so.
     fn forge(&mut self, at: u32, number: u64, account: &Account, now_ms: u64) {
         let seed = self.faults.seed;
         if hit(seed, stream::FORGED, number, self.plan.notice_forged) {
@@ -178,7 +178,7 @@ impl Service {
         Ok(Done { new: true, ..Done::shows(&view::refund(&self.book, at)) })
     }
 
-    /// How a new refund goes on.
+    /// The scheduled state changes of a new refund.
     fn refund_course(&self, number: u64, now_ms: u64) -> Vec<Next> {
         let (seed, plan) = (self.faults.seed, &self.plan);
         let steps = self.faults.refund(number).map_or(1, |wait| u64::from(wait.steps));
@@ -215,7 +215,7 @@ impl Service {
     }
 }
 
-/// A payer has so long when the merchant does not say.
+/// The time to pay if the merchant sets no expiry.
 const fn usual_ms(trade: Trade) -> u64 {
     match trade {
         Trade::Micropay => CODE_MS,

@@ -1,8 +1,8 @@
 //! The service's configuration, a `channel.toml` of `kind = "wechatpay"`, and the keys that it
 //! names.
 //!
-//! Parsed strictly; paths are relative to the file. Nothing of a key is ever told. Tested on
-//! what `create` writes.
+//! Parsed strictly; paths are relative to the file. No message reveals key material. Tested on the
+//! files that `create` writes.
 
 use super::call::Party;
 use super::keys::{ApiKey, Signer, Verifier, hex};
@@ -22,7 +22,7 @@ use x509_parser::parse_x509_certificate;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ServiceFile {
-    /// `wechatpay`: read before, to come here.
+    /// Always `wechatpay`; the caller has already read it to choose this service.
     #[serde(rename = "kind")]
     _kind: String,
     /// The channel's name.
@@ -78,14 +78,14 @@ pub(super) struct Sub {
 
 /// A key of the service, by which answers can be verified.
 pub(super) struct PlatformKey {
-    /// What `Wechatpay-Serial` says: the certificate's serial number, or `PUB_KEY_ID_...`.
+    /// Its id in `Wechatpay-Serial`: the certificate's serial number, or `PUB_KEY_ID_...`.
     pub(super) serial: String,
     pub(super) signer: Signer,
     /// `None`: merchants got the public key by hand.
     pub(super) certificate: Option<Certificate>,
 }
 
-/// What merchants fetch.
+/// A platform certificate, as merchants fetch it.
 pub(super) struct Certificate {
     pub(super) pem: String,
     pub(super) effective_ms: u64,
@@ -223,7 +223,7 @@ impl AccountEntry {
     }
 }
 
-/// What a certificate says.
+/// The parsed contents of a certificate.
 struct Shown {
     serial: String,
     verifier: Verifier,

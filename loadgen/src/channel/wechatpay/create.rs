@@ -1,7 +1,7 @@
 //! `loadgen channel --config FILE --init wechatpay`: a complete test set, random each time.
 //!
-//! The service's own file and keys, and beside them what its merchants hold: the keys file of
-//! a switch. Nothing that is there is replaced. Tested by reading it back.
+//! Writes the service's own file and keys, and beside them the merchants' side: the keys file of a
+//! switch. Never overwrites a file. Tested by reading it back.
 
 use super::keys::random_hex;
 use super::request::PUBLIC_KEY;
@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Where the files go, and who signs their certificates.
+/// The target folder, and the authority that signs the certificates.
 struct Set<'a> {
     folder: &'a Path,
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -105,7 +105,7 @@ fn digits(count: usize) -> String {
     bytes.iter().map(|byte| char::from(b'0' + byte % 10)).collect()
 }
 
-/// What a switch reads.
+/// The keys file for a switch.
 fn keys_file([merchant, partner]: [&str; 2], appid: &str, public_id: &str) -> String {
     format!(
         r#"# Accounts at the simulated WeChat Pay. Paths are relative to this file.

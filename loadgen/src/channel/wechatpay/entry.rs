@@ -1,5 +1,5 @@
-//! A line of the service's ledger: who was charged or given back what, when, in whose account,
-//! and what the book needs to go on after a restart.
+//! A line of the service's ledger: the operation, its amount, time and account, and the data that
+//! the book needs to continue after a restart.
 //!
 //! Lines of JSON, for people and for the audit, which reads them as those of the native
 //! channel. Pure. Tested with the book.
@@ -11,7 +11,7 @@ use crate::channel::number::Number;
 use protocol::channel::{ChannelStatus, kind};
 use serde::{Deserialize, Serialize};
 
-/// What was done.
+/// The operation that an entry records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Did {
@@ -23,7 +23,7 @@ pub(super) enum Did {
     Refund,
     /// The merchant paid a closed refund back by hand, in the console.
     Repay,
-    /// Nothing: somebody asked for what the account does not have.
+    /// No change: a request named a number that the account does not have.
     Missed,
 }
 
@@ -49,17 +49,17 @@ impl State {
     }
 }
 
-/// What will become of something by itself: when (Unix milliseconds), and what.
+/// A scheduled state change: its time (Unix milliseconds) and the new state.
 pub(super) type Next = (u64, State);
 
-/// See the module.
+/// One change to the book.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Entry {
     /// Unix milliseconds.
     pub(super) at_ms: u64,
     pub(super) did: Did,
     pub(super) mchid: String,
-    /// For whom a partner asked.
+    /// The sub-merchant that a partner acted for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) sub_mchid: Option<String>,
     pub(super) out_trade_no: String,
@@ -68,7 +68,7 @@ pub(super) struct Entry {
     pub(super) state: State,
     /// Of the order, or of the refund, fen.
     pub(super) amount: i64,
-    /// Of something new.
+    /// The scheduled state changes of a new order or refund.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) next: Vec<Next>,
     /// Of a new order.
@@ -80,15 +80,15 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// Whose account was asked about which charge or refund of a switch.
+    /// The switch's charge or refund number in this entry, and the account that it was sent to.
     pub(super) fn asked(&self) -> Option<(Number, String)> {
         let number = self.out_refund_no.as_ref().unwrap_or(&self.out_trade_no);
         let sub = self.sub_mchid.as_ref().map(|sub| format!("/{sub}")).unwrap_or_default();
         Some((Number::parse_text(number.as_bytes())?, format!("{}{sub}", self.mchid)))
     }
 
-    /// The entry as the audit knows it. Numbers that no switch has given belong to payments
-    /// that no log has, and that is what the audit says of them.
+    /// Converts the entry for the audit. A number that no switch issued maps to a payment that no
+    /// log has, and the audit reports it as such.
     pub(super) fn for_audit(&self) -> book::Entry {
         let operation = match self.did {
             Did::Charge => kind::CHARGE,
@@ -98,7 +98,7 @@ impl Entry {
         };
         let status = match (self.state, self.did) {
             (State::Success, _) => ChannelStatus::Success,
-            // The money of an abnormal refund is on its way until somebody names another account.
+            // An abnormal refund stays pending until the merchant names another account.
             (State::Notpay | State::Userpaying | State::Processing | State::Abnormal, _) => {
                 ChannelStatus::Pending
             }

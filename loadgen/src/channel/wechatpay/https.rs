@@ -23,7 +23,7 @@ pub(super) fn server(cert: &Path, key: &Path) -> Result<ServerConfig, Failure> {
         .map_err(|error| failed(&error))
 }
 
-/// Settings of a client that believes these authorities.
+/// Settings of a client that trusts these authorities.
 pub(super) fn client(ca: &Path) -> Result<ClientConfig, Failure> {
     let mut roots = RootCertStore::empty();
     for authority in certificates(ca)? {

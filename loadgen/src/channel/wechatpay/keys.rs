@@ -1,5 +1,5 @@
-//! The service's keys and what is done with them: answers are signed, merchants' signatures
-//! verified, notices and certificates sealed.
+//! The service's keys: they sign answers, verify merchants' signatures, and encrypt notices and
+//! certificates.
 //!
 //! Pure but for nonces. Keys have no `Debug`: they cannot be printed by accident. Tested
 //! against the published vectors.
@@ -67,7 +67,7 @@ impl Verifier {
     }
 }
 
-/// A merchant's APIv3 key: what the service seals for it.
+/// A merchant's APIv3 key, which encrypts the service's data for that merchant.
 pub(super) struct ApiKey(LessSafeKey);
 
 impl ApiKey {

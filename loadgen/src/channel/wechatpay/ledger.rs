@@ -40,7 +40,7 @@ impl Ledger {
         out.push(b'\n');
     }
 
-    /// Writes what was taken. Only now may the answers leave.
+    /// Writes the buffered entries. Their answers may be sent only after this.
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
         self.0.flush()
     }
@@ -63,7 +63,7 @@ pub(in crate::channel) fn read(
     Ok(true)
 }
 
-/// Tells whose account was asked about which charge or refund of a switch.
+/// Calls `apply` with each of the switch's charge or refund numbers in the ledger, and its account.
 pub(in crate::channel) fn asked(
     dir: &Path,
     mut apply: impl FnMut(Number, &str),

@@ -1,9 +1,9 @@
 //! `loadgen channel` with `kind = "wechatpay"`: WeChat Pay, API v3, as merchants see it.
 //!
-//! Written from the protocol's reference alone: it shares no code with the switch's adapter,
-//! and foreign clients pay here, so that a mistake of one side does not hide behind the other.
-//! `request` and `call` read, `service` and `carry_out` decide with the `book`, `view` and
-//! `signature` answer, `server` and `post` move bytes.
+//! Written from the protocol's reference alone. It shares no code with the switch's adapter, and
+//! third-party clients test it, so a mistake on one side cannot mask one on the other. `request`
+//! and `call` parse, `service` and `carry_out` decide with the `book`, `view` and `signature` build
+//! answers, and `server` and `post` do the I/O.
 
 mod book;
 mod call;
@@ -92,7 +92,7 @@ pub(super) async fn run(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> 
     served
 }
 
-/// 64 bits that stand for a text, the same in every process.
+/// A 64-bit hash of a text, the same in every process.
 fn fold(text: &[u8]) -> u64 {
     text.chunks(8).fold(mix64(text.len() as u64), |hash, chunk| {
         let mut word = [0; 8];

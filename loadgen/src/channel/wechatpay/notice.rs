@@ -1,4 +1,4 @@
-//! Notices: what merchants are told without asking, sealed with their APIv3 key.
+//! Notices: callbacks to merchants, encrypted with their APIv3 key.
 //!
 //! Pure but for nonces. `post` sends them. Tested with the service.
 
@@ -23,9 +23,9 @@ pub(super) struct Notice {
     pub(super) body: String,
     /// Signed with the public key, not by a certificate.
     pub(super) public_key: bool,
-    /// Nobody may believe it.
+    /// The flaw of a forged notice, which the merchant must reject.
     pub(super) forged: Option<Flaw>,
-    /// Chooses its fate.
+    /// Selects the faults that hit it.
     pub(super) number: u64,
     /// Attempts until now.
     pub(super) tries: u8,
@@ -41,7 +41,7 @@ impl Notice {
 
 const PAID: (&str, &str) = ("TRANSACTION.SUCCESS", "支付成功");
 
-/// The notice of what has become of an order or a refund; `None` when nobody wants one.
+/// The notice of an order's or refund's outcome; `None` if it has no `notify_url`.
 pub(super) fn about(book: &Book, place: Place, key: &ApiKey, now_ms: u64) -> Option<Notice> {
     match place {
         Place::Order(at) => {

@@ -1,4 +1,4 @@
-//! What goes wrong at this service only, as arguments beside those of every channel.
+//! Faults specific to this service, as arguments beside those of every channel.
 //!
 //! Pure. Tested with the plans of all channels.
 
@@ -26,7 +26,7 @@ pub(super) mod stream {
     pub(in super::super) const KINDS: u64 = 33;
 }
 
-/// See the module.
+/// The faults to inject into WeChat Pay only.
 #[derive(Args, Clone, Debug, PartialEq)]
 #[command(next_help_heading = "Of kind wechatpay only")]
 pub(crate) struct WechatFaults {
@@ -41,7 +41,7 @@ pub(crate) struct WechatFaults {
     /// Answers whose signature is missing, wrong, old or a probe, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) bad_signature: f64,
-    /// Refunds that end as ABNORMAL, and how long it takes until somebody names another
+    /// Refunds that end as ABNORMAL, and how long it takes until the merchant names another
     /// account: PERCENT:TIME.
     #[arg(long, value_parser = Slow::parse)]
     pub(crate) refund_abnormal: Option<Slow>,

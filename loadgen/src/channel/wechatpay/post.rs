@@ -1,7 +1,7 @@
 //! Carries notices to merchants.
 //!
-//! Only to loopback addresses and to hosts that the configuration names: a test must not tell
-//! strangers of payments. Tested by foreign clients.
+//! Sends only to loopback addresses and to hosts that the configuration names, so that a test
+//! cannot leak payments to third parties. Tested by third-party clients.
 
 use super::https;
 use super::signature::Headers;
@@ -33,7 +33,7 @@ pub(super) struct Post {
 }
 
 impl Post {
-    /// `authorities`: of https addresses, which cannot be reached without.
+    /// `authorities` are the trusted roots; without them HTTPS addresses cannot be reached.
     pub(super) fn new(hosts: Vec<String>, authorities: Option<&Path>) -> Result<Self, Failure> {
         let tls = authorities.map(https::client).transpose()?;
         Ok(Self { hosts, tls: tls.map(|config| TlsConnector::from(Arc::new(config))) })

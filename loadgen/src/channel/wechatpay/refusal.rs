@@ -1,5 +1,5 @@
-//! How the service says no: HTTP status, code, and the number at the end of `Request-ID`, which
-//! is often more precise than the code.
+//! The service's error responses: HTTP status, code, and the number at the end of `Request-ID`,
+//! which is often more precise than the code.
 //!
 //! Pure data. Tested against the published bodies.
 

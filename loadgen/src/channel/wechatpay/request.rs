@@ -1,7 +1,7 @@
-//! Who asks: the signature of a request, judged over the bytes that came.
+//! Authenticates a request: verifies its signature over the received bytes.
 //!
-//! A request that comes again with the same signature is no mistake: merchants repeat it at
-//! another address of the service. So nonces are judged by their form only.
+//! A repeated signature is not an error: merchants resend a request to another address of the
+//! service. So only the format of a nonce is checked.
 //!
 //! Pure. Tested against the published vectors.
 
@@ -10,7 +10,7 @@ use super::keys::{ALGORITHM, lines};
 use super::refusal::{PARAM_ERROR, Refused, SIGN_ERROR};
 use std::rc::Rc;
 
-/// A clock may be wrong by so much, seconds.
+/// Largest allowed clock skew, seconds.
 const SKEW_S: u64 = 300;
 /// Longest nonce, characters.
 const NONCE_MAX: usize = 32;
@@ -33,7 +33,7 @@ pub(super) struct Heard<'a> {
 }
 
 impl Heard<'_> {
-    /// Who asks verifies with the service's public key, not with a certificate.
+    /// Whether the caller verifies with the service's public key rather than a certificate.
     pub(super) fn wants_public_key(&self) -> bool {
         self.serial.starts_with(PUBLIC_KEY)
     }

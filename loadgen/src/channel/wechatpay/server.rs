@@ -1,4 +1,4 @@
-//! HTTP around the service: requests in, answers and notices out, each at its time.
+//! The service's HTTP layer: receives requests, and sends answers and notices when they are due.
 //!
 //! Knows no payment. Tested over loopback.
 
@@ -30,10 +30,10 @@ const IDLE: Duration = Duration::from_secs(8);
 const BODY_MAX: usize = 64 << 10;
 /// A request that is never answered keeps its connection for so long.
 const SILENCE: Duration = Duration::from_secs(60);
-/// Payers who act and refunds that end are booked this often, also when nobody asks.
+/// How often due payer actions and refunds are booked, even without requests.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// See the module.
+/// The HTTP server around the service.
 pub(super) struct Server {
     pub(super) service: RefCell<Service>,
     pub(super) post: Post,
@@ -68,7 +68,7 @@ impl Server {
         }
     }
 
-    /// Books what ends by itself.
+    /// Periodically books the state changes that are due.
     async fn look(self: Rc<Self>) {
         let mut look = tokio::time::interval(LOOK);
         look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -79,7 +79,7 @@ impl Server {
         }
     }
 
-    /// Lets notices leave that have come up; a ledger that failed ends the service.
+    /// Starts sending the queued notices. A failed ledger write stops the service.
     fn after(self: &Rc<Self>, written: bool) {
         if !written {
             self.failed.notify_one();
@@ -107,7 +107,7 @@ impl Server {
     }
 
     async fn connection(self: Rc<Self>, stream: TcpStream) {
-        // A favour: it works without.
+        // Only an optimization, so a failure is ignored.
         let _ = stream.set_nodelay(true);
         match &self.tls {
             None => self.talk(stream).await,
@@ -123,7 +123,7 @@ impl Server {
         let service = service_fn(|request| self.handle(request));
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(IDLE);
-        // Whatever ends a connection, the other side sees it.
+        // Ignore the error: the peer sees that the connection ended.
         drop(http.serve_connection(TokioIo::new(stream), service).await);
     }
 
@@ -147,7 +147,7 @@ impl Server {
         };
         match self.answer(&heard) {
             Answer::Reply(reply, after) => {
-                // Even no time takes a timer's tick.
+                // Even a zero sleep would cost a timer tick.
                 if !after.is_zero() {
                     tokio::time::sleep(after).await;
                 }

@@ -1,4 +1,4 @@
-//! The service: judges who asks, carries it out, lets go wrong what the plan says, signs.
+//! The service: authenticates a request, carries it out, injects planned faults, signs the answer.
 //!
 //! Never touches a socket: requests come in, answers and notices go out. Tested without one.
 
@@ -24,10 +24,10 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// What stands in front of the service when it is not there.
+/// The error page of a proxy in front of the unavailable service.
 const GATEWAY: &str = "<html><head><title>502 Bad Gateway</title></head></html>";
 
-/// What happened, for the lines at the end.
+/// Counters for the summary at exit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counters {
     pub(super) requests: u64,
@@ -39,7 +39,7 @@ pub(super) struct Counters {
     pub(super) notices: u64,
     pub(super) notices_refused: u64,
     pub(super) forged: u64,
-    /// Forged notices that were believed.
+    /// Forged notices that the merchant accepted.
     pub(super) forged_taken: u64,
 }
 
@@ -58,19 +58,19 @@ pub(super) struct Reply {
     pub(super) headers: Headers,
 }
 
-/// What comes of a request.
+/// The service's reaction to a request.
 #[derive(Debug)]
 pub(super) enum Answer {
-    /// After so long.
+    /// A reply, sent after this delay.
     Reply(Reply, Duration),
-    /// Nothing is said.
+    /// No reply is sent.
     Lost {
         /// The connection ends.
         ends: bool,
     },
 }
 
-/// See the module.
+/// The state of the simulated WeChat Pay.
 pub(super) struct Service {
     pub(super) keys: Keys,
     any_code: bool,
@@ -80,7 +80,7 @@ pub(super) struct Service {
     pub(super) plan: WechatFaults,
     rate: Rate,
     start: Instant,
-    /// How often was asked about a number.
+    /// Request counts by number.
     asked: HashMap<u64, u32>,
     /// Since when the merchant has no money for a refund, Unix milliseconds.
     pub(super) unfunded: HashMap<u64, u64>,
@@ -91,7 +91,7 @@ pub(super) struct Service {
     pub(super) failure: Option<Failure>,
 }
 
-/// What was done, before anything goes wrong.
+/// The result of a request, before faults are applied.
 pub(super) struct Done {
     pub(super) status: u16,
     pub(super) body: String,
@@ -123,7 +123,7 @@ impl Service {
         }
     }
 
-    /// Other faults from now on.
+    /// Switches to a new fault plan.
     pub(super) fn replan(&mut self, faults: Faults, plan: WechatFaults) {
         (self.faults, self.plan, self.start) = (faults, plan, Instant::now());
     }
@@ -134,14 +134,14 @@ impl Service {
         self.plan.platform_certificate.saturating_add(rotated.into())
     }
 
-    /// Books what has ended by itself until now; false: that failed.
+    /// Books the state changes that are due; false if the ledger write failed.
     pub(super) fn pass(&mut self, now_ms: u64) -> bool {
         self.book.pass(now_ms);
         self.flush(now_ms)
     }
 
-    /// Writes what has changed, then makes the notices of it. What is not in the ledger must
-    /// not be told.
+    /// Writes the changes to the ledger, then queues their notices. A change must be in the ledger
+    /// before it is reported.
     pub(super) fn flush(&mut self, now_ms: u64) -> bool {
         self.book.changes.drain(..).for_each(|entry| self.ledger.push(&entry));
         if let Err(failure) = self.ledger.flush() {
@@ -171,7 +171,7 @@ impl Service {
         let number = asked.as_ref().map_or(0, |(call, ..)| fold(call.number().as_bytes()));
         let elapsed = now.at.duration_since(self.start);
         let (draw, fate) = self.fate(number, heard, elapsed);
-        // Half of what is lost ends its connection.
+        // Half of the lost exchanges also close their connection.
         let lost = Answer::Lost { ends: draw & 1 == 0 };
         if fate.request_lost {
             self.counters.lost += 1;
@@ -212,7 +212,7 @@ impl Service {
         Answer::Reply(self.reply(done, flaw, heard, now_s), after)
     }
 
-    /// What is asked, for whom, and who asks.
+    /// Authenticates and parses a request into its call, party and signing account.
     fn asked(
         &mut self,
         heard: &Heard<'_>,
@@ -225,7 +225,7 @@ impl Service {
         Ok((call, party, account))
     }
 
-    /// What goes wrong with the next request about a number, and bits to choose by.
+    /// Random bits for further choices, and the faults for the next request about a number.
     fn fate(&mut self, number: u64, heard: &Heard<'_>, elapsed: Duration) -> (u64, Fate) {
         let mut count = 0;
         if number != 0 && (self.faults.count_operations() || self.plan.bad_signature > 0.0) {
@@ -239,7 +239,7 @@ impl Service {
         (draw, self.faults.fate(number, count, elapsed))
     }
 
-    /// What the answer says in place of a new payment or refund that was carried out.
+    /// The error, if any, that replaces the answer to a newly executed payment or refund.
     fn hidden(&self, number: u64, heard: &Heard<'_>) -> Option<Refusal> {
         let (seed, plan) = (self.faults.seed, &self.plan);
         let even = Stream::new(seed, stream::KINDS).draw(number) & 1 == 0;
@@ -301,7 +301,7 @@ impl Service {
         Some(signature::headers(key, &notice.body, now.unix_ms / 1_000, notice.forged))
     }
 
-    /// The merchant took a notice after so long, or did not. Returns when it is sent again.
+    /// Records whether and how fast the merchant accepted a notice. Returns the retry delay.
     pub(super) fn heard_back(
         &mut self,
         notice: &Notice,

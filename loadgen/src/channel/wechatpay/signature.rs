@@ -1,4 +1,4 @@
-//! The headers that sign an answer or a notice, and what can be wrong with them.
+//! The signature headers of an answer or a notice, and the flaws that can be injected.
 //!
 //! Pure but for nonces. Tested with the service and by foreign clients.
 
@@ -7,10 +7,10 @@ use super::keys::{ALGORITHM, lines, random_hex};
 
 /// Older than any merchant accepts, seconds.
 const STALE_S: u64 = 600;
-/// How probes begin: merchants are tested whether they verify.
+/// The prefix of probe signatures, which test whether merchants verify.
 const PROBE: &str = "WECHATPAY/SIGNTEST/";
 
-/// What is wrong with a signature.
+/// A defect of a signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flaw {
     /// There is none.
@@ -19,7 +19,7 @@ pub(super) enum Flaw {
     Wrong,
     /// It is right, and too old.
     Stale,
-    /// It is a test of the service.
+    /// It is a probe: the service tests whether the merchant verifies.
     Probe,
 }
 
@@ -33,7 +33,7 @@ impl Flaw {
 /// Headers by name.
 pub(super) type Headers = Vec<(&'static str, String)>;
 
-/// What is signed of an answer or a notice.
+/// The signed message of an answer or a notice.
 pub(super) fn message(timestamp: &str, nonce: &str, body: &str) -> Vec<u8> {
     lines(&[timestamp, nonce, body].map(str::as_bytes))
 }

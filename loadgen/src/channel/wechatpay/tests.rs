@@ -216,7 +216,7 @@ fn a_payer_who_types_his_password_pays_later_and_a_reversal_gives_it_back() {
     }
     assert_eq!(bench.state("no-1"), "REVOKED");
     assert_eq!(code(&bench.scan("no-1", 100)), (400, "ORDER_CLOSED"));
-    // Reversed before he pays: he is not charged any more.
+    // Reversed before the payer confirms, so the payer is never charged.
     bench.scan("no-2", 100);
     assert_eq!(bench.cancel("no-2", "reverse").0, 200);
     bench.passes(SECOND * 120);

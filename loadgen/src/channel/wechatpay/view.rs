@@ -18,7 +18,7 @@ fn transaction_id(order: &Order, at: u32) -> String {
     format!("420000{}{at:014}", &time::digits(order.paid_ms)[..8])
 }
 
-/// What the payer pays himself; a coupon pays the rest.
+/// The amount that the payer pays; a coupon covers the rest.
 fn payer_total(order: &Order) -> i64 {
     let coupon = fold(order.pay.out_trade_no.as_bytes()).is_multiple_of(COUPONS);
     order.pay.total - if coupon { order.pay.total / 10 } else { 0 }
@@ -32,7 +32,7 @@ fn names(party: &Party) -> Value {
     }
 }
 
-/// An order; `more` fen are shown than it has.
+/// An order's JSON, with its total overstated by `more` fen.
 pub(super) fn transaction(book: &Book, at: u32, more: i64) -> Value {
     let order = book.order(at);
     shown(order, at, (order.state, order.paid_ms), more)
@@ -93,9 +93,9 @@ fn payer(order: &Order) -> Value {
     }
 }
 
-/// What refunds are called in answers and in notices alike.
+/// The refund fields that answers and notices share.
 fn returned(order: &Order, refund: &Returned, at: u32) -> Value {
-    // Of what the payer paid himself, the part that goes back.
+    // The refunded share of the amount that the payer paid.
     let paid = payer_total(order);
     let part = i128::from(refund.amount) * i128::from(paid) / i128::from(order.pay.total);
     let mut shown = json!({
