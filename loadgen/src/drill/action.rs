@@ -1,6 +1,6 @@
-//! What can be done to a cluster, and what it needs.
+//! The faults that a drill can inject, and their prerequisites.
 //!
-//! Names are those of plan files. Pure.
+//! The names match those in plan files. Pure.
 
 use super::inject::slow_disk::SlowDisk;
 use crate::cluster::shim;
@@ -8,7 +8,7 @@ use crate::exit::Failure;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// One thing that is done and undone.
+/// A fault that is injected and then undone.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Action {
     /// kill -9, and a new start.
@@ -25,17 +25,17 @@ pub(super) enum Action {
     Restart,
     /// Cut off from the other sites in both directions.
     Isolate,
-    /// Hears the others, or is heard, not both: as it is drawn.
+    /// A one-way partition; the direction is random.
     OneWay,
-    /// Distance between all sites, in the relay's words.
+    /// Delay and loss between all sites, in the relay's syntax.
     Wan(String),
     /// A disk that takes 20 writes a second.
     SlowDisk,
     /// Writes whose sync fails.
     SyncError,
-    /// A disk without room.
+    /// A full disk.
     FullDisk,
-    /// The wall clock, off by so many seconds.
+    /// The wall clock is offset by this many seconds.
     ClockStep(i64),
     /// kill -9, and a torn write at the end of the log.
     TornTail,
@@ -45,23 +45,23 @@ pub(super) enum Action {
     LostHistory,
     /// Certificates of all sites are replaced.
     Rotate,
-    /// A site's certificate runs out.
+    /// A site's certificate expires.
     Expire,
     /// Faults of the channel.
     Channel(Vec<String>),
     /// A share of the channel's replies names another amount: two operators decide.
     WrongAmount(String),
-    /// The channel answers, and does not, in turns.
+    /// The channel alternates between answering and silence.
     Flap,
     /// Connections of gateways come and go.
     Reconnect,
-    /// Shards are handed around.
+    /// Repeated leadership transfers.
     Transfers,
-    /// So many times the load.
+    /// The load is multiplied by this factor.
     Load(f64),
 }
 
-/// A place where only one fault can be at a time, beside its own site.
+/// A resource, other than the target site, that only one fault may use at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
     /// Between the sites.
@@ -72,36 +72,36 @@ pub(super) enum Place {
     Sites,
 }
 
-/// Shortest distance between the sites that latencies can be taken from.
+/// Minimum duration of a WAN fault: a shorter one yields no latencies.
 const WAN_LEAST: Duration = Duration::from_secs(2);
-/// Of the flapping channel: how long it is silent and how long it is sound.
+/// How long the flapping channel is silent, and how long it then works.
 pub(super) const FLAP: [Duration; 2] = [Duration::from_millis(250), Duration::from_millis(1_000)];
-/// How often it is silent at least.
+/// Minimum number of silent periods.
 const FLAPS_LEAST: u32 = 2;
 
-/// What must be there for an action.
+/// The prerequisites of an action.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Needs {
     /// The relay between the sites.
     pub(super) relay: bool,
     /// The fault library.
     pub(super) shim: bool,
-    /// One more site, which takes another's place.
+    /// A spare site that can replace another.
     pub(super) spare: bool,
-    /// The drill's own authority.
+    /// The drill's own CA.
     pub(super) authority: bool,
     /// The kernel's block throttle.
     pub(super) throttle: bool,
     /// The `payswitch` of an earlier version; empty: it is not named yet.
     pub(super) earlier: Option<PathBuf>,
-    /// Lines of the sites' configurations, and what takes their place.
+    /// Lines of the sites' configurations, and their replacements.
     pub(super) settings: Vec<(String, String)>,
     /// The simulated WeChat Pay, with these faults; empty: it is not there.
     pub(super) wechatpay: Vec<String>,
 }
 
 impl Action {
-    /// Whether it is done to one site.
+    /// Whether the action targets one site.
     pub(super) fn hits_a_site(&self) -> bool {
         !matches!(
             self,
@@ -116,7 +116,7 @@ impl Action {
         )
     }
 
-    /// The place that it takes beside its site.
+    /// The resource that the action occupies besides its site.
     pub(super) fn place(&self) -> Option<Place> {
         match self {
             Self::Wan(_) | Self::Isolate | Self::OneWay => Some(Place::Network),
@@ -126,7 +126,7 @@ impl Action {
         }
     }
 
-    /// The shortest time for which it can be asked for.
+    /// The minimum duration of the fault.
     pub(super) fn least_hold(&self) -> Duration {
         match self {
             Self::Wan(_) => WAN_LEAST,
@@ -135,7 +135,7 @@ impl Action {
         }
     }
 
-    /// What it needs.
+    /// The action's prerequisites.
     pub(super) fn needs(&self) -> Needs {
         let mut needs = Needs::default();
         match self {
@@ -145,7 +145,7 @@ impl Action {
             Self::SyncError | Self::ClockStep(_) => needs.shim = true,
             Self::FullDisk => {
                 needs.shim = true;
-                // A segment is full soon.
+                // Small segments fill quickly.
                 needs.settings = [
                     ("[log]", "[log]\nsegment_mib = 1"),
                     ("[log]", "[log]\nbatch_max_kib = 64"),
@@ -163,7 +163,7 @@ impl Action {
 }
 
 impl Needs {
-    /// What this and the other need together.
+    /// The union of both sets of prerequisites.
     pub(super) fn and(mut self, other: Self) -> Self {
         self.relay |= other.relay;
         self.shim |= other.shim;
@@ -178,7 +178,7 @@ impl Needs {
         self
     }
 
-    /// Whether this machine has what is needed; the reason when not.
+    /// Fails, with the reason, if this machine lacks a prerequisite.
     pub(super) fn check(&self) -> Result<(), Failure> {
         if self.throttle {
             drop(SlowDisk::prepare(&std::env::temp_dir())?);
@@ -194,7 +194,7 @@ impl Needs {
 /// Which site is hit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
-    /// One that leads something, as it is drawn.
+    /// A random site that leads a shard.
     Drawn,
     /// This one.
     Site(u8),
@@ -203,30 +203,30 @@ pub(super) enum Target {
 /// A fault with its time.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Planned {
-    /// From the beginning of the load.
+    /// Start time, from the beginning of the load.
     pub(super) at: Duration,
-    /// Until it is undone.
+    /// Duration of the fault.
     pub(super) hold: Duration,
-    /// Whom.
+    /// The site to hit.
     pub(super) target: Target,
-    /// What.
+    /// The fault to inject.
     pub(super) action: Action,
 }
 
-/// The course of a drill.
+/// The sequence of faults in a drill.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Course {
-    /// One fault, at a moment that is drawn.
+    /// One fault, at a random moment.
     One(Action),
     /// A fault, and the same at another site as soon as the first has caught up.
     Twice(Action),
     /// A kill, and a kill of another site at the moment in which the first has caught up.
     Second,
-    /// No fault, for so long.
+    /// No fault, for this duration.
     Steady(Duration),
     /// A fault at one site after the other.
     Each(Action),
-    /// Another version at one site after the other, and then what only that can read.
+    /// A rolling upgrade, followed by a rise of the format level.
     Upgrade,
     /// Faults with their times, and the load's length and shape.
     Planned {
@@ -240,7 +240,7 @@ pub(super) enum Course {
 }
 
 impl Course {
-    /// How many sites are out for good in the end.
+    /// Number of sites that are permanently lost by the end.
     pub(super) fn left_out(&self) -> usize {
         match self {
             Self::One(action) | Self::Twice(action) | Self::Each(action) => {
@@ -258,7 +258,7 @@ impl Course {
         self.left_out() > 0 || *self == Self::Upgrade
     }
 
-    /// What it needs.
+    /// The prerequisites of all its faults.
     pub(super) fn needs(&self) -> Needs {
         match self {
             Self::Upgrade => Needs { earlier: Some(PathBuf::new()), ..Needs::default() },

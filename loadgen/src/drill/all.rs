@@ -1,7 +1,7 @@
 //! `loadgen drill all`: the whole catalogue, unattended.
 //!
-//! A drill that fails does not stop the others; Ctrl-C does, and what was done is summed
-//! up all the same.
+//! A failed drill does not stop the others. Ctrl-C does, and the summary still covers the drills
+//! that ran.
 
 use super::catalogue::{Case, asked};
 use super::figures::{Report, Row};
@@ -19,7 +19,7 @@ struct Skipped {
     reason: String,
 }
 
-/// All of it, as it stands in the JSON.
+/// The summary of all drills, as written to the JSON.
 #[derive(Serialize)]
 struct Summary {
     version: &'static str,
@@ -40,11 +40,11 @@ pub(super) async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
         return Err(Failure::usage("--hlog is of one drill, not of all"));
     }
     if args.story.dir.is_some() {
-        // All of it stays. What does not is looked at before each drill.
+        // With `--dir` all files are kept. Otherwise space is checked before each drill.
         space::check(args.story.dir.as_deref(), bytes(args)?)?;
     }
     let started = Instant::now();
-    // The drill that runs answers a signal; that there was one must be known here, too.
+    // The running drill consumes a signal, but this loop must notice it too.
     let watch = Watch::new();
     let mut summary = Summary {
         version: env!("CARGO_PKG_VERSION"),
@@ -64,7 +64,7 @@ pub(super) async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
     weighed(verdict(&summary, verdicts), written)
 }
 
-/// What all drills that can be played will write.
+/// Estimated bytes that all playable drills will write.
 fn bytes(args: &DrillArgs) -> Result<f64, Failure> {
     let mut sum = 0.0;
     for case in asked(args) {
@@ -91,7 +91,7 @@ fn own(args: &DrillArgs, case: &Case) -> DrillArgs {
 fn playable(setting: &Setting<'_>) -> Result<(), Failure> {
     setting.case.needs.check()?;
     match setting.args.story.dir {
-        // There is room for all of them.
+        // `run` has checked the space for all drills together.
         Some(_) => Ok(()),
         None => space::check(None, work(setting)?.bytes()),
     }
@@ -173,7 +173,7 @@ fn table(rows: &[Row]) -> String {
     lines.join("\n")
 }
 
-/// The worst of all: a violation, then a target that was missed, then the rest.
+/// The worst verdict: a violation first, then a missed target, then the rest.
 fn verdict(summary: &Summary, verdicts: Vec<Failure>) -> Result<(), Failure> {
     let order = [Exit::Audit, Exit::Missed, Exit::Usage, Exit::Environment, Exit::Invalid];
     let count = verdicts.len();
@@ -231,7 +231,7 @@ pub(super) mod tests {
         assert_eq!((summary.skipped.len(), summary.drills.len()), (asked(&all).len(), 0));
         let kill = summary.skipped.iter().find(|skipped| skipped.drill == "kill-site").unwrap();
         assert!(kill.reason.starts_with("no room in "), "{}", kill.reason);
-        // What stays was looked at as a whole.
+        // With `--dir`, space is checked once for all drills, not for each.
         let case = named("kill-site", asked(&all)).unwrap();
         let kept = args(&["all", "--dir", "/nowhere"]);
         let setting = Setting { case: &case, sites: 3, rate: 1e15, args: &kept };

@@ -1,7 +1,7 @@
-//! What comes before a drill's own load: a history, or a look at what the sites take.
+//! Preparation before a drill's load: building a history, or measuring maximum throughput.
 //!
-//! A history is made in a closed loop: so many requests are always in flight, and the
-//! sites set the pace.
+//! A history is built in a closed loop: a fixed number of requests is in flight, so the sites set
+//! the pace.
 
 use super::maximum::{self, Distance, Maximum};
 use super::{pass_on, stopped, under};
@@ -16,34 +16,34 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// Requests in flight while a history is made: enough that every write of a site holds
-/// many, and far from what it would refuse.
+/// Requests in flight while a history is built: enough to put many into each log write, and far
+/// below the point where a site sheds load.
 const HISTORY_IN_FLIGHT: usize = 512;
 /// Longest time for a history.
 const HISTORY_MAX: Duration = Duration::from_secs(1_800);
-/// How often it is told how far it is.
+/// Interval between progress lines.
 const TOLD_EVERY: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(20);
-/// Steps of a search for the maximum, each at the whole load, that write about as much as
-/// one does; and requests per second of a history, at least.
+/// For the disk estimate: a search for the maximum writes about as much as `STEPS` steps at full
+/// load, and a history is built at `HISTORY_RATE` requests per second or more.
 const STEPS: f64 = 12.0;
 const HISTORY_RATE: f64 = 2_000.0;
 
-/// What is done before a drill's own load.
+/// The preparation before a drill's load.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) enum Before {
     /// Nothing.
     #[default]
     Nothing,
-    /// So many payments.
+    /// Make this many payments.
     History(u64),
-    /// The maximum is found; the load is that.
+    /// Measure the maximum throughput, and use it as the load.
     Maximum,
-    /// The maximum is found without and with this between the sites.
+    /// Measure the maximum throughput without and with this relay setting.
     Distance(String),
 }
 
-/// What came of it.
+/// The results of the preparation.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(super) struct Prepared {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -55,7 +55,7 @@ pub(super) struct Prepared {
 }
 
 impl Before {
-    /// Does it. `rate` is where a search begins, `length` that of its steps.
+    /// Runs the preparation. A search starts at `rate`, and each step lasts `length`.
     pub(super) async fn prepare(
         &self,
         stage: &Stage,
@@ -83,8 +83,8 @@ impl Before {
 }
 
 impl Before {
-    /// What it will take about, when the load is so many requests per second and a step so
-    /// long: seconds, and requests.
+    /// Estimates the preparation's seconds and requests, for a load of `rate` requests per second
+    /// and search steps of length `step`.
     pub(super) fn work(&self, mix: &Mix, (rate, step): (f64, Duration)) -> (f64, f64) {
         let searched = STEPS * step.as_secs_f64();
         match self {
@@ -99,19 +99,18 @@ impl Before {
     }
 }
 
-/// Payments that are there before.
+/// The payments made before the drill.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(super) struct History {
     /// Payments that were acknowledged as paid.
     pub(super) payments: u64,
     /// How long that took.
     pub(super) seconds: f64,
-    /// Requests per second, as many as the sites took.
+    /// Requests per second that the sites sustained.
     pub(super) rate: f64,
 }
 
-/// Makes at least so many payments, as fast as the sites take them with a bounded
-/// number in flight.
+/// Makes at least `payments` payments in a closed loop, as fast as the sites accept them.
 async fn history(stage: &Stage, payments: u64, stop: &Stop) -> Result<History, Failure> {
     println!(
         "history     {payments} payments, {HISTORY_IN_FLIGHT} requests always in flight: as fast as \
@@ -141,7 +140,7 @@ fn paid(stage: &Stage) -> u64 {
     stage.session.payments(|known| known == Known::Paid).len() as u64
 }
 
-/// Sends about so many requests; how many were planned.
+/// Sends about `requests` requests, and returns how many were planned.
 async fn requests_in_a_loop(
     stage: &Stage,
     requests: u64,

@@ -14,21 +14,20 @@ use std::time::Duration;
 
 /// One-way delay of the slow WAN.
 const WAN_DELAY_MS: u64 = 5;
-/// A bit of everything that a channel does wrong, seldom enough to leave the
-/// percentiles alone.
+/// A mix of channel faults, rare enough not to affect the percentiles.
 const CHANNEL_FAULTS: [&str; 3] = ["--drop-reply=0.2%", "--late=0.2%:300", "--duplicate=0.5%"];
-/// Answers of the channel in an overload take this long: with it and the number of
-/// requests that a site takes at once the maximum is known.
+/// The channel's latency in the overload drill. Together with a site's concurrency limit it
+/// determines the maximum throughput.
 const OVERLOAD_LATENCY_MS: u64 = 50;
-/// Times the full load.
+/// The overload, as a multiple of the full load.
 const OVERLOAD: f64 = 3.0;
 /// Share of the full load that other drills drive.
 pub(super) const HALF: f64 = 0.5;
 /// Share of the requests that wait for the channel.
 const CHARGING: f64 = 0.85;
 
-/// Payers of the drills that have such: who must act, who does so just before the payment
-/// expires, who never does. Some refunds take the service long.
+/// Payers who must act: some do so in time, some just before the payment expires, and some never.
+/// Some refunds are slow.
 const LATE_PAYERS: [&str; 5] = [
     "--payers=40%:uniform:500ms..6s",
     "--payers-last=15%",
@@ -36,11 +35,11 @@ const LATE_PAYERS: [&str; 5] = [
     "--slow-refunds=20%:uniform:1s..6s",
     "--decline=2%",
 ];
-/// How long they have.
+/// Time until such a payment expires.
 const PAYERS_TIME: Duration = Duration::from_secs(8);
-/// What gateways do meanwhile: they give some up.
+/// The request mix with late payers: gateways close or reverse some payments.
 const LATE_MIX: Mix = Mix { close: 4, reverse: 2, ..Mix::of(74, 15, 5) };
-/// The simulated WeChat Pay: its payers, what it does wrong, and what becomes of its notices.
+/// Settings of the simulated WeChat Pay: payers, faults and notice delivery.
 const WECHATPAY: [&str; 25] = [
     "--latency=exp:20ms",
     "--decline=3%",
@@ -69,15 +68,13 @@ const WECHATPAY: [&str; 25] = [
     "--rotate-at=12",
 ];
 const SCANNED_MIX: Mix = Mix { qr: 30, code: 10, close: 3, reverse: 2, ..Mix::of(35, 15, 5) };
-/// A service that is away for three hours, in thousandths of the time: first it says nothing,
-/// then it refuses.
+/// A three-hour outage, compressed a thousandfold: the service is silent at first, then refuses.
 const AWAY: [&str; 2] = ["--outage=0:7", "--unavailable=7:3600"];
 const AWAY_FOR: Duration = Duration::from_millis(10_800);
-/// How long a site is away that is killed meanwhile.
+/// How long a killed site stays down.
 const KILLED_FOR: Duration = Duration::from_secs(2);
-/// Lines of the sites' configurations, and what takes their place: the questions of a minute
-/// come every second and a half, those for payers after one second and then every three, and
-/// hours are thousandths.
+/// Replacements in the sites' configurations. `SOON` queries every 1.5 s instead of every minute,
+/// and for payers after 1 s and then every 3 s. `HOURS` compresses time-outs a thousandfold.
 const SOON: (&str, &str) =
     ("1500, 3000, 6000, 15000, 60000]", "1500]\npayer_plan_ms = [1000, 3000]");
 const HOURS: (&str, &str) = (
@@ -85,20 +82,20 @@ const HOURS: (&str, &str) = (
     "reverse_after_ms = 3000\nin_doubt_alarm_ms = 5000\nmanual_after_ms = 7200\nreply_timeout_ms",
 );
 
-/// How long nothing happens; when all of the catalogue is played; with little load.
+/// Duration of the steady drill: by default, within `all`, and with `--quick`.
 const STEADY: Duration = Duration::from_secs(30 * 60);
 const STEADY_OF_ALL: Duration = Duration::from_secs(60);
 const STEADY_QUICK: Duration = Duration::from_secs(6);
-/// What requests do meanwhile: sites keep every payment in memory, and so do the files.
+/// The steady drill sends mostly queries, because payments take up memory and disk.
 const STEADY_MIX: Mix = Mix::of(10, 88, 2);
-/// Payments that are there before a drill that asks for a history.
+/// Payments made before a drill that needs a history.
 const HISTORY: u64 = 1_000_000;
 const QUICK_HISTORY: u64 = 5_000;
-/// Payments that a start can read from the log, all of them, and catch up in time: it
-/// takes some 2 s for a million, and the log also holds what the drill adds.
+/// The most payments that a restarted site can replay and still catch up in time. A million take
+/// about 2 s, and the log also holds the drill's own payments.
 const READ_AGAIN_MAX: u64 = 500_000;
-/// A start reads less than this of the log when there are checkpoints, MiB: about as much
-/// as that number of payments takes.
+/// With checkpoints a restart reads less than this much log, MiB: about the size of
+/// `READ_AGAIN_MAX` payments.
 const CHECKPOINT_MIB: u32 = 128;
 
 /// A drill, ready to be played.
@@ -106,25 +103,25 @@ const CHECKPOINT_MIB: u32 = 128;
 pub(super) struct Case {
     /// Name.
     pub(super) name: String,
-    /// What happens, in a line.
+    /// One-line description.
     pub(super) about: String,
-    /// What is measured beside what every drill measures.
+    /// Its measurements, beyond those of every drill.
     pub(super) measures: &'static str,
-    /// What happens.
+    /// The sequence of faults.
     pub(super) course: Course,
-    /// What is needed.
+    /// The prerequisites.
     pub(super) needs: Needs,
-    /// What the channel does wrong all the time.
+    /// Channel faults that are active throughout.
     pub(super) channel: Vec<String>,
     /// Share of the full load that is driven.
     pub(super) share: f64,
-    /// What is asked.
+    /// The pass criteria.
     pub(super) targets: Targets,
-    /// What is done before.
+    /// The preparation.
     pub(super) before: Before,
-    /// What the requests do.
+    /// The request mix.
     pub(super) mix: Mix,
-    /// How long payers have; `None`: days.
+    /// Time until a payment expires; `None`: days.
     pub(super) expire: Option<Duration>,
 }
 
@@ -149,7 +146,7 @@ fn case(about: [&'static str; 3], course: Course, targets: Targets) -> Case {
     }
 }
 
-/// Faults, each with its second and how long it lasts, under a load of so many seconds.
+/// A course of faults, each with its start second and duration, under `seconds` of load.
 fn planned(faults: &[(u64, Duration, Action)], seconds: u64) -> Course {
     let planned = |(at, hold, action): &(u64, Duration, Action)| Planned {
         at: Duration::from_secs(*at),
@@ -164,7 +161,7 @@ fn planned(faults: &[(u64, Duration, Action)], seconds: u64) -> Course {
     }
 }
 
-/// With payers who must act, under sites that ask soon what became of them.
+/// Adds payers who must act, and makes the sites query their payments early.
 fn with_late_payers(mut case: Case, settings: &[(&str, &str)]) -> Case {
     case.channel.extend(words(&LATE_PAYERS));
     let lines = settings.iter().chain([&SOON]);
@@ -186,7 +183,7 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
     let no_failure = || Targets { no_failure: true, ..none() };
     let only = |codes: &[&str]| Targets { only: Some(words(codes)), ..none() };
     let recovered = Some(0.9);
-    // What the fault may add to the median latency, and that all is as before at the end.
+    // Bounds the added median latency, and requires throughput to recover by the end.
     let added = |ms| Targets { added_p50_ms: Some(ms), recovered, ..no_failure() };
     let level = |targets| Targets { level_ms: Some(5_000.0), ..targets };
     let channel = |faults: &[&str]| One(Action::Channel(words(faults)));
@@ -200,7 +197,7 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
          "goodput, held against that maximum; latency of what is admitted; that every refusal says so"],
         One(Action::Load(OVERLOAD)),
         Targets {
-            // Of the maximum that was found; what is driven before is just that.
+            // A share of the measured maximum, which is also the load before the fault.
             throughput: Some(0.9),
             admitted_p99: Some(2.0),
             hinted: true,
@@ -214,7 +211,7 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
         case(["kill-site", "kill -9 of a site, and its return",
  "takeover and return"],
  One(Action::Kill), takeover(100.0, 250.0)),
-        // The machine is busy with starts meanwhile.
+        // The restarts keep the machine busy.
         case(["kill-in-recovery", "kill -9 of a site, and three times again while it starts",
  "takeover; whether it has caught up in the end"],
  One(Action::KillInRecovery), takeover(150.0, 300.0)),
@@ -263,7 +260,7 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
         case(["slow-disk", "a site's disk takes 20 writes a second (root, block controller)",
  "takeover and return"],
  One(Action::SlowDisk), Targets { max_ms: Some(2_000.0), ..none() }),
-        // The library that fails writes makes all of them slower.
+        // The fault library slows every write.
         case(["fsync-error", "a write of a site's log fails with EIO: it must end at once, and returns (C compiler)",
  "that it says so and ends; takeover and return"],
  One(Action::SyncError), takeover(250.0, 500.0)),
@@ -315,14 +312,14 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
         Case { share: 0.025, mix: SCANNED_MIX, expire: Some(PAYERS_TIME),
             needs: Needs {
                 wechatpay: words(&WECHATPAY),
-                // A start reads whole segments, and there is little in them.
+                // A restart reads whole segments, and these hold little data.
                 settings: vec![("[log]".to_owned(), "[log]\nsegment_mib = 8".to_owned())],
                 ..Needs::default()
             },
             ..case(["wechatpay", "three requests in ten are orders at WeChat Pay, whose payers scan a code early, late or never, and one is a code payment; the service has all its faults, and five times a site is killed that leads payments in every state",
  "that every order ends, and that who paid has paid or gets his money back; where the service closes the refund of an order that nobody was shown, operators repay it in the console"],
  planned(&kills_in_every_state, 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
-        // Every handshake is paid for by the same machine.
+        // Both ends of every handshake use this machine's CPU.
         case(["reconnect-storm", "gateways connect and go, as fast as sixteen at a time can",
  "what the others' requests feel of it"],
  One(Action::Reconnect), added(50.0)),
@@ -335,7 +332,7 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
     ]
 }
 
-/// All drills, with what was asked for on the command line.
+/// All drills, adjusted by the command line.
 pub(super) fn asked(args: &DrillArgs) -> Vec<Case> {
     all(args.full_rate(), args.sites).into_iter().map(|case| adapted(case, args)).collect()
 }
@@ -376,7 +373,7 @@ pub(super) fn named(name: &str, mut drills: Vec<Case>) -> Result<Case, Failure> 
     Ok(drills.swap_remove(at))
 }
 
-/// Explains them all.
+/// Prints a description of every drill.
 pub(super) fn list() {
     println!(
         "Every drill measures, from the clients' view: the unavailability of each shard that is \

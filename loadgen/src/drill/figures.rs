@@ -1,8 +1,7 @@
-//! What a drill measured: per shard and per request, from the clients' view, and
-//! whether that is what was asked.
+//! A drill's measurements per shard and per request, as clients see them, and the verdict on its
+//! targets.
 //!
-//! Pure but for printing and writing. No data is never a pass. Tested on traces
-//! made by hand.
+//! Pure except for output. Missing data never passes. Tested on hand-made traces.
 
 mod repetition;
 mod row;
@@ -27,11 +26,11 @@ use std::fmt;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// What stands in place of a figure that there is not; the reason may follow.
+/// Placeholder for a missing figure; the reason may follow.
 const NO_DATA: &str = "no data";
 /// Names of the stretches of a drill.
 const PHASES: [&str; 3] = ["before", "during", "after"];
-/// Repetitions whose figures over time are kept: the worst.
+/// Only this many repetitions, the worst, keep their timelines.
 const TIMELINES_MAX: usize = 20;
 
 type Counts = BTreeMap<&'static str, u64>;
@@ -80,7 +79,7 @@ struct Latencies {
     after: Percentiles,
 }
 
-/// The whole result, as it stands in the JSON.
+/// The whole result, as written to the JSON.
 #[derive(Serialize)]
 pub(super) struct Report {
     drill: String,
@@ -93,21 +92,21 @@ pub(super) struct Report {
     /// Per affected shard, every repetition.
     unavailability_ms: BTreeMap<u16, Vec<Option<f64>>>,
     unavailability: Option<Spread>,
-    /// Of the first fault of every repetition, of the second, and so on.
+    /// One entry for each fault of the course, over all repetitions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unavailability_by_fault: Vec<Option<Spread>>,
-    /// What was done before the first repetition.
+    /// The results of the preparation.
     #[serde(flatten)]
     prepared: Prepared,
     errors_by_code: Counts,
     errors_elsewhere: u64,
     latency_us: Option<Latencies>,
     audit: Option<Audit>,
-    /// Repetitions that were there at the last audit.
+    /// Number of repetitions that the last audit covered.
     audited: u32,
     targets: Vec<Verdict>,
     passed: bool,
-    /// How it ended when it did not come to its end.
+    /// The error, if the drill ended early.
     ended: Option<String>,
     repetitions: Vec<Repetition>,
     distribution: BTreeMap<&'static str, Curve>,
@@ -150,7 +149,7 @@ impl Report {
         }
     }
 
-    /// Takes a repetition and the audit behind it, if there is one, and prints its line.
+    /// Adds a repetition and its audit, if any, and prints its line.
     pub(super) fn add(&mut self, number: u32, repetition: Repetition, audit: Option<Audit>) {
         let audited = audit.as_ref().map_or_else(
             || "audited later".to_owned(),
@@ -175,8 +174,7 @@ impl Report {
         }
     }
 
-    /// Figures over time are large: those of the mildest repetition go when there are
-    /// too many.
+    /// Timelines are large, so this drops that of the mildest repetition when there are too many.
     fn keep_worst(&mut self) {
         let kept = || self.repetitions.iter().filter(|one| one.timeline.is_some());
         if kept().count() <= TIMELINES_MAX {
@@ -188,7 +186,7 @@ impl Report {
         mildest.into_iter().for_each(|one| one.timeline = None);
     }
 
-    /// Tells which switch was drilled.
+    /// Records the version of the switch under test.
     pub(super) fn of_switch(&mut self, version: Option<String>) {
         self.origin = std::mem::take(&mut self.origin).of_switch(version);
     }
@@ -214,12 +212,12 @@ impl Report {
         parts
     }
 
-    /// It did not come to its end.
+    /// Records that the drill ended early.
     pub(super) fn broke_off(&mut self, failure: &Failure) {
         self.ended = Some(failure.message.clone());
     }
 
-    /// Takes the last audit, if there could be one.
+    /// Records the final audit, or prints why there was none.
     pub(super) fn last(&mut self, audit: Result<Audit, Failure>) {
         match audit {
             Ok(audit) => self.end(audit),
@@ -227,8 +225,8 @@ impl Report {
         }
     }
 
-    /// Takes an audit. What one before it found stays found: this one may ask for less,
-    /// and what is mended since was broken all the same.
+    /// Records an audit, unless an earlier one found more violations. This one may be less strict,
+    /// and a violation counts even if it was repaired since.
     fn end(&mut self, audit: Audit) {
         let found = |audit: &Audit| audit.violation_count;
         match self.audit.as_ref().map(found) {
@@ -247,7 +245,7 @@ impl Report {
         self.audit.as_ref().is_some_and(|audit| audit.violation_count > 0)
     }
 
-    /// Judges everything that was taken.
+    /// Evaluates the targets over all repetitions.
     pub(super) fn judge(&mut self) {
         let mut latencies = [Latency::new(), Latency::new(), Latency::new()];
         for repetition in &self.repetitions {
@@ -277,7 +275,7 @@ impl Report {
         (1..=faults.max(1)).map(|fault| Spread::of(of(fault))).collect()
     }
 
-    /// Takes what was done before.
+    /// Records the results of the preparation.
     pub(super) fn with(&mut self, prepared: Prepared) {
         if let Some(maximum) = &prepared.maximum {
             self.load_rate = maximum.answered;
@@ -326,7 +324,7 @@ impl Report {
         let no_data = || Failure::new(Exit::Invalid, "no data: nothing was audited");
         self.audit.as_ref().ok_or_else(no_data)?.verdict()?;
         let missed: Vec<&Verdict> = self.targets.iter().filter(|target| !target.met).collect();
-        // What was measured and missed says more than what was not measured.
+        // A measured miss is reported in preference to missing data.
         let first = missed.iter().find(|target| target.has_data()).or(missed.first());
         match first {
             None if self.passed => Ok(()),

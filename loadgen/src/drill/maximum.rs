@@ -1,8 +1,8 @@
-//! How much the sites take: a short search before a drill's own load.
+//! Measures the sites' maximum throughput with a short search before a drill's load.
 //!
-//! Open loops, each a step of a second or two at one offered rate. What counts is what
-//! was answered as asked, at whatever rate was offered: beyond the maximum sites refuse,
-//! and go on with the rest.
+//! Each step is an open loop of one or two seconds at a fixed offered rate. The result is the
+//! highest goodput at any offered rate, because overloaded sites shed the excess and serve the
+//! rest.
 
 use super::stopped;
 use crate::drive::{Phase, cpu_of_stat};
@@ -18,44 +18,43 @@ use serde::Serialize;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// A rate is kept when this share of it is answered as asked.
+/// A rate counts as sustained when this share of its requests succeeds.
 const KEPT: f64 = 0.97;
 /// Highest rate that is tried.
 const RATE_MAX: f64 = 2_000_000.0;
 /// Share of a step that is not measured.
 const WARM_UP: f64 = 0.25;
-/// Of the rates that were offered without distance, the lowest is offered with it, and
-/// all from this share of the maximum on: what lies between says nothing.
+/// The run with delay repeats the lowest rate of the run without, and all rates from this share of
+/// the maximum up. The rates in between add no information.
 const WORTH_IT: f64 = 0.6;
-/// Shares of the maximum without distance that are offered with it, beside what was
-/// offered without: those that decide.
+/// The run with delay also offers these shares of the undelayed maximum. They decide the result.
 const DECIDING: [f64; 3] = [0.8, 0.9, 1.0];
 
-/// Part of a round trip that clients must feel: a median of a short step is no exact figure.
+/// Share of a round trip that client latency must rise by. A short step's median is imprecise.
 const FELT: f64 = 0.5;
-/// Part of the round trip that the sites must have measured: theirs is smoothed.
+/// Share of the round trip that the sites must measure. Their estimate is smoothed.
 const MEASURED: f64 = 0.9;
 /// A relay that uses more of a core may be the limit.
 const RELAY_CORES_MAX: f64 = 0.9;
 
-/// One rate, and what came of it.
+/// One offered rate and its result.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(super) struct Step {
     /// Requests per second.
     pub(super) offered: f64,
-    /// Answered as asked, per second.
+    /// Successful requests per second.
     pub(super) answered: f64,
-    /// From the planned time; `null` when not even that share was answered.
+    /// Latency from the planned time; `null` if too few requests succeeded.
     pub(super) p50_ms: Option<f64>,
     pub(super) p99_ms: Option<f64>,
-    /// The rate was not kept, and it was the generator that was late.
+    /// The rate was not sustained because the generator was late.
     pub(super) generator_late: bool,
     /// Cores that the relay between the sites used while requests were offered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) relay_cores: Option<f64>,
 }
 
-/// The most that was answered, and how that was found.
+/// The highest goodput, and the steps that found it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct Maximum {
     /// Answers per second.
@@ -64,20 +63,20 @@ pub(super) struct Maximum {
     pub(super) steps: Vec<Step>,
 }
 
-/// The same offered rates with and without distance between the sites.
+/// The same offered rates with and without delay between the sites.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct Distance {
-    /// As the relay was told.
+    /// The relay setting.
     pub(super) line: String,
     pub(super) near: Maximum,
     pub(super) far: Maximum,
-    /// What half of the sites measured between each other with it, at least.
+    /// The median round trip that the sites measured with the delay.
     pub(super) round_trip_ms: Option<f64>,
-    /// Packets that the relay had no room for.
+    /// Packets that the relay dropped because its buffers were full.
     pub(super) relay_dropped: u64,
-    /// Those of them without distance.
+    /// The part of `relay_dropped` from the run without delay.
     pub(super) near_dropped: u64,
-    /// Datagrams that any process of this machine had no room for meanwhile.
+    /// UDP buffer errors on the whole machine meanwhile.
     pub(super) udp_buffer_errors: u64,
 }
 
@@ -87,7 +86,7 @@ impl Maximum {
         Self { answered, steps }
     }
 
-    /// A maximum that was looked for, and not one of given rates.
+    /// The result of a search. Fails if no request succeeded.
     fn found(steps: Vec<Step>) -> Result<Self, Failure> {
         let maximum = Self::of(steps);
         match maximum.answered > 0.0 {
@@ -108,16 +107,16 @@ impl Maximum {
 }
 
 impl Distance {
-    /// Share of the maximum that is left; `None` when it may be the relay's, or when there
-    /// was no distance.
+    /// The share of the maximum that remains with the delay. `None` if the relay may have been the
+    /// bottleneck, or if the delay had no effect.
     pub(super) fn share(&self) -> Option<f64> {
         let says = self.is_of_the_sites() && self.is_felt();
         says.then(|| self.far.answered / self.near.answered)
     }
 
-    /// Whether anybody felt the distance: clients half a round trip more at least, at the
-    /// lowest rate, which is far from any limit, or else the sites most of it. When not even
-    /// half was answered there that says enough.
+    /// Whether the delay had an effect. Either the median at the lowest rate, far from any limit,
+    /// rose by half a round trip, or the sites measured most of the round trip. It also counts if
+    /// fewer than half of the requests succeeded at that rate with the delay.
     fn is_felt(&self) -> bool {
         let Some(wanted_ms) = round_trip_ms(&self.line) else { return true };
         match (self.near.calm_p50_ms(), self.far.calm_p50_ms()) {
@@ -130,13 +129,13 @@ impl Distance {
         }
     }
 
-    /// Whether the relay left the sites their maximum. What it drops with the distance
-    /// only counts against them.
+    /// Whether the sites, not the relay, limited the maximum. Packets dropped in the run with delay
+    /// only count against the sites.
     fn is_of_the_sites(&self) -> bool {
         self.near_dropped == 0 && self.relay_cores().is_none_or(|cores| cores <= RELAY_CORES_MAX)
     }
 
-    /// The most of a core that the relay used, without or with the distance.
+    /// The relay's peak CPU use in cores, without or with the delay.
     fn relay_cores(&self) -> Option<f64> {
         let both = [self.near.relay_cores(), self.far.relay_cores()];
         both.into_iter().flatten().reduce(f64::max)
@@ -177,15 +176,13 @@ impl fmt::Display for Distance {
     }
 }
 
-/// Milliseconds there and back of `delay=5ms`, among the relay's other words; `None`
-/// without a delay.
+/// The round trip in milliseconds for the `delay=5ms` in a relay setting; `None` without a delay.
 pub(super) fn round_trip_ms(line: &str) -> Option<f64> {
     let delay = line.split_whitespace().find_map(|word| word.strip_prefix("delay="))?;
     parse_duration_ns(delay).map(|ns| 2.0 * ns as f64 / 1e6).filter(|ms| *ms > 0.0)
 }
 
-/// What half of these round trips are at least, milliseconds of seconds. What is 0 was never
-/// measured.
+/// The median, in milliseconds, of round trips given in seconds. Skips 0, which means unmeasured.
 pub(super) fn middle_ms(mut round_trips: Vec<f64>) -> Option<f64> {
     round_trips.retain(|seconds| *seconds > 0.0);
     round_trips.sort_unstable_by(f64::total_cmp);
@@ -197,7 +194,7 @@ pub(super) fn is_measured(ms: f64, wanted_ms: f64) -> bool {
     ms >= wanted_ms * MEASURED
 }
 
-/// Looks for the maximum from a rate on.
+/// Searches for the maximum, starting at rate `first`.
 pub(super) async fn maximum(
     stage: &Stage,
     first: f64,
@@ -213,7 +210,7 @@ pub(super) async fn maximum(
     Maximum::found(steps)
 }
 
-/// The maximum without distance, and what is answered of the same rates with it.
+/// Finds the maximum without delay, then measures the same rates with it.
 pub(super) async fn distance(
     stage: &Stage,
     line: &str,
@@ -254,8 +251,8 @@ impl Step {
     }
 }
 
-/// Runs a step; once more when its rate was not kept because of the generator, of which
-/// the maximum is not asked.
+/// Runs a step. Repeats it once if the generator was the bottleneck, because the search is for the
+/// sites' maximum.
 async fn run(stage: &Stage, offered: f64, length: Duration, stop: &Stop) -> Result<Step, Failure> {
     let step = run_once(stage, offered, length, stop).await?;
     if !step.generator_late {
@@ -279,14 +276,14 @@ async fn run_once(
     stop: &Stop,
 ) -> Result<Step, Failure> {
     let phase = Phase {
-        // Evenly: chance has no part in whether a rate is kept.
+        // Constant arrivals, so that chance does not decide whether a rate is sustained.
         arrival: Arrival::Constant,
         rate: offered,
         warmup: length.mul_f64(WARM_UP),
         live: Progress::Terminal,
         ..stage.phase(length)
     };
-    // The wait for the last answers is no load.
+    // Measures the relay's CPU use over the step only, not the wait for the last answers.
     let relay = async {
         let (before, started) = (relay_seconds(stage), Instant::now());
         tokio::time::sleep(length).await;
@@ -304,7 +301,7 @@ async fn run_once(
     let answered = measure.ok_in_span as f64 * 1e9 / measure.span_ns().max(1) as f64;
     let (p50_ms, p99_ms) = (ms(0.5), ms(0.99));
     let mut step = Step { offered, answered, p50_ms, p99_ms, generator_late: false, relay_cores };
-    // What was kept was kept, however late.
+    // A sustained rate counts even if the generator was late.
     step.generator_late = !step.is_kept() && was_bottleneck(measure);
     let text = |ms: Option<f64>| ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.1}"));
     println!(
@@ -321,7 +318,7 @@ fn relay_seconds(stage: &Stage) -> Option<f64> {
     cpu_of_stat(&std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?)
 }
 
-/// Datagrams that found no room in any process's socket; 0 when the kernel does not say.
+/// UDP buffer errors on the whole machine; 0 if the kernel does not report them.
 fn udp_buffer_errors() -> u64 {
     buffer_errors(&std::fs::read_to_string("/proc/net/snmp").unwrap_or_default())
 }
@@ -398,7 +395,7 @@ mod tests {
             assert_eq!(distance.share().is_some(), says, "{distance}");
             assert_eq!(distance.to_string().contains("nobody felt"), !says, "{distance}");
         }
-        // What clients do not feel the sites may have measured.
+        // The sites' measurement suffices when client latency does not show the delay.
         for (ms, says) in [(9.0, true), (8.9, false)] {
             let distance = far_by(Some(9.0), Some(6.0));
             let distance = Distance { round_trip_ms: Some(ms), ..distance };

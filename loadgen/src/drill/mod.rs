@@ -1,8 +1,7 @@
-//! `loadgen drill`: a real cluster under load, something breaks, it is healed,
-//! and everything is audited.
+//! `loadgen drill`: injects faults into a real cluster under load, heals it and audits it.
 //!
-//! `script` breaks and heals, `figures` judges. The clients' view decides: what
-//! the requests of each shard met, to the millisecond.
+//! `script` injects and heals, `figures` judges. The verdict rests on what clients saw: the outcome
+//! and timing of each shard's requests, to the millisecond.
 
 mod action;
 mod all;
@@ -44,16 +43,16 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// Load that lasts longer than this says that the script hangs.
+/// If the load lasts longer than this, the script has hung.
 const LOAD_MAX: Duration = Duration::from_secs(600);
 const QUICK_RATE: f64 = 4_000.0;
-/// An audit comes when there are so many times the repetitions of the one before: all of
-/// them together read at most two and a half times what the last one does.
+/// An audit is due when the number of repetitions has grown by this factor since the last one. All
+/// audits together then read at most 2.5 times as much as the final one.
 const AUDIT_FACTOR: u32 = 3;
 /// Length of a step of the search for the maximum.
 const STEP: Duration = Duration::from_secs(2);
 const QUICK_STEP: Duration = Duration::from_millis(1_000);
-/// What a repetition takes beside its duration, about: lead, recovery, tail.
+/// Approximate time that a repetition adds to its duration: lead, recovery and tail.
 const ITS_TIME: Duration = Duration::from_secs(5);
 /// Longest stretch without a fault: a day.
 const MINUTES_MAX: f64 = 1_440.0;
@@ -64,7 +63,7 @@ pub(crate) struct DrillArgs {
     /// Which drill; `list` explains them, `all` plays them one after the other.
     #[arg(required_unless_present = "plan", conflicts_with = "plan")]
     name: Option<String>,
-    /// A drill of one's own: a file with phases, faults and goals.
+    /// A custom drill: a file with phases, faults and goals.
     #[arg(long)]
     plan: Option<PathBuf>,
     #[command(flatten)]
@@ -75,10 +74,10 @@ pub(crate) struct DrillArgs {
     /// Full load, requests per second: drills drive half of it, `overload` what it finds.
     #[arg(long, default_value_t = 20_000.0)]
     rate: f64,
-    /// Seconds of load of each repetition, at least: it lasts until all is well again.
+    /// Minimum seconds of load in each repetition. The load continues until the cluster recovers.
     #[arg(long, default_value_t = 6.0)]
     duration: f64,
-    /// How often. In `all`, what can be played only once is.
+    /// Number of repetitions. In `all`, a drill that can run only once runs once.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     repeat: u32,
     /// Payments that are there before (second-kill, history-transfer). Default: 1000000, few with
@@ -180,19 +179,19 @@ pub(crate) async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
     }
 }
 
-/// Plays one drill, and writes what is wanted of it.
+/// Plays one drill and writes the requested result files.
 async fn single(setting: &Setting<'_>, stop: &Stop) -> Result<(), Failure> {
     let args = setting.args;
     space::check(args.story.dir.as_deref(), work(setting)?.bytes())?;
     let (report, ended) = drill(setting, stop).await;
-    // What cannot be written does not keep the rest from being.
+    // A failure to write one file does not stop the others.
     let json = args.json.as_ref().map_or(Ok(()), |path| report::write_json(&report, path));
     let page = args.report.as_ref().map_or(Ok(()), |path| report::write_page(&report, path));
     let hlog = args.hlog.as_ref().map_or(Ok(()), |path| report.write_hlog(path));
     weighed(report.verdict(), ended.and(json).and(page).and(hlog))
 }
 
-/// A violation counts most, then how it ended, then the rest of the verdict.
+/// Picks the failure to report: a violation first, then an early end, then the rest of the verdict.
 pub(crate) fn weighed(
     verdict: Result<(), Failure>,
     ended: Result<(), Failure>,
@@ -203,7 +202,7 @@ pub(crate) fn weighed(
     }
 }
 
-/// Plays one drill: what was found so far, however it ended.
+/// Plays one drill. Returns the report so far, even after a failure.
 async fn drill(setting: &Setting<'_>, stop: &Stop) -> (Report, Result<(), Failure>) {
     let Setting { case, sites, rate, args } = *setting;
     let load_rate = rate * case.share;
@@ -244,8 +243,8 @@ async fn told(setting: &Setting<'_>, report: &mut Report, stop: &Stop) -> Result
     report.of_switch(stage.version());
     match loaded(setting, &stage, report, stop).await {
         Ok(again) => {
-            // The sites run and are settled: a question without an answer spares nobody the
-            // strict audit.
+            // The sites run and are settled, so the strict audit applies even if a final query went
+            // unanswered.
             let (audit, ended) = stage.ended().await;
             report.last(audit);
             ended.and(again.check())
@@ -258,7 +257,7 @@ async fn told(setting: &Setting<'_>, report: &mut Report, stop: &Stop) -> Result
     }
 }
 
-/// What a drill will do, about.
+/// Estimates a drill's workload.
 fn work<'a>(setting: &'a Setting<'_>) -> Result<Work<'a>, Failure> {
     let Setting { case, sites, rate, args } = *setting;
     let load = rate * case.share;
@@ -290,7 +289,7 @@ fn step(args: &DrillArgs) -> Duration {
     if args.quick { QUICK_STEP } else { STEP }
 }
 
-/// Everything of a drill that is done while the sites run; what became of the last questions.
+/// Runs the preparation, the repetitions and the final queries, whose counts it returns.
 async fn loaded(
     setting: &Setting<'_>,
     stage: &Stage,
@@ -341,20 +340,19 @@ async fn repeat(
 
 /// Whether an audit comes after this repetition, when the last came after `audited`.
 ///
-/// Each reads everything from the first payment on, so that all of them together would
-/// take longer than the drill. Nothing that one reads ever shrinks: acknowledgements,
-/// ledger and logs are only added to. So the next one judges what was left out before it
-/// by the same rules, beside the running sites like every other, and the one at the end
-/// once more.
+/// Each audit reads everything from the first payment on, so auditing every repetition would take
+/// longer than the drill. Acknowledgements, ledger and logs are append-only. So the next audit
+/// checks the skipped repetitions by the same rules, while the sites run, and the final audit
+/// checks them again.
 fn audit_is_due(number: u32, audited: u32, of: u32) -> bool {
     number == of || number >= audited.saturating_mul(AUDIT_FACTOR)
 }
 
-/// A load, and what a script came to under it.
+/// A load and the result of the script that ran under it.
 struct Driven {
     outcome: Outcome,
     phase: Phase,
-    /// What was done, and when it had ended.
+    /// The script's record and its end time.
     told: Result<(script::Told, Instant), Failure>,
 }
 
@@ -384,7 +382,7 @@ async fn play(
     Ok(played(stage, (outcome, phase), told, unsettled))
 }
 
-/// Plays a script under load: what was driven, however the script ended.
+/// Plays a script under load. Returns the load's outcome even if the script failed.
 async fn drive(
     stage: &Stage,
     course: &Course,
@@ -395,7 +393,7 @@ async fn drive(
     let (halt, over, again) = (Stop::new(), Notify::new(), Cell::new(false));
     let arrival = script.timing().arrival(course)?;
     let phase = match course {
-        // So long that no request can be kept.
+        // Too long to keep a trace of every request.
         Course::Steady(length) => Phase { arrival, rate, live, ..stage.phase(LOAD_MAX + *length) },
         _ => Phase { arrival, rate, traced: true, live, ..stage.phase(LOAD_MAX) },
     };
@@ -425,8 +423,8 @@ async fn drive(
     Ok(Driven { outcome, phase: Phase { duration: length, ..phase }, told })
 }
 
-/// Passes signals on to a load that waits for its last answers, once what it was driven for is
-/// over and hears none any more.
+/// Forwards signals to a load that waits for its last answers, once the script has ended and no
+/// longer listens for them.
 async fn pass_on(
     (stop, over): (&Stop, &Notify),
     (halt, again): (&Stop, &Cell<bool>),
@@ -446,7 +444,7 @@ fn played(
     (mut told, ended): (script::Told, Instant),
     unsettled: usize,
 ) -> Played {
-    // Its end was ours.
+    // The script stopped the load, which is no interruption.
     outcome.interrupted = false;
     let shards = stage.deployment.gateway.shards;
     if !phase.traced {
@@ -459,8 +457,8 @@ fn played(
     Played { outcome, phase, repetition, unsettled }
 }
 
-/// Runs a load and the script that ends it; what was driven is told beside what became of
-/// the script. A load that fails before is the end of both.
+/// Runs a load and the script that ends it. Returns the load's outcome and the script's result. If
+/// the load fails first, the script is cancelled.
 async fn under<T>(
     load: impl Future<Output = Result<(Outcome, Result<(), Failure>), Failure>>,
     script: impl Future<Output = Result<T, Failure>>,
@@ -483,29 +481,28 @@ async fn under<T>(
     }
 }
 
-/// What a story came to.
+/// The result of a demo scenario.
 pub(crate) struct Told {
-    /// What the load met.
+    /// The load's outcome.
     pub(crate) outcome: Outcome,
     /// The load.
     pub(crate) phase: Phase,
-    /// What was done, and which shards felt it.
+    /// The faults and the shards they affected.
     pub(crate) events: Events,
     /// Payments that have no final answer.
     pub(crate) unsettled: usize,
-    /// Why it did not come to its end, when it did not.
+    /// The failure, if the scenario ended early.
     pub(crate) broke: Option<Failure>,
 }
 
 impl Told {
-    /// Of a story that broke off.
+    /// The result of a scenario that ended early.
     pub(crate) fn broken(outcome: Outcome, phase: Phase, why: Failure) -> Self {
         Self { outcome, phase, events: Events::default(), unsettled: 0, broke: Some(why) }
     }
 }
 
-/// The story of `loadgen demo` with several sites: one is killed under load and
-/// returns.
+/// The scenario of `loadgen demo` with several sites: one is killed under load and restarted.
 pub(crate) async fn story(
     stage: &Stage,
     seed: u64,
@@ -593,7 +590,7 @@ mod tests {
         let (driven, told) = under(load, script).await.ok().unwrap();
         assert!(driven.interrupted);
         assert_eq!(told, Err(stopped()));
-        // The disk of the acknowledgements is full: nobody waits for the script.
+        // The acknowledgement log's disk is full, so `under` does not wait for the script.
         let full = || Failure::environment("full");
         let load = async { Ok((outcome(), Err(full()))) };
         let (_, told) =

@@ -1,10 +1,10 @@
-//! What a drill's operators see of payments in doubt, and how two of them decide one.
+//! A drill's operators: they list payments in doubt, and two of them decide each.
 
 use crate::cluster::Deployment;
 use crate::exit::Failure;
 use serde::Deserialize;
 
-/// State of what waits for an operator.
+/// The state of an attempt or refund that waits for an operator.
 pub(super) const MANUAL: &str = "MANUAL";
 
 /// A line of `admin in-doubt --json`, as far as it matters here.
@@ -21,13 +21,13 @@ pub(super) struct Doubt {
     pub(super) said: Option<Said>,
 }
 
-/// What the channel's last word was, where the log keeps it.
+/// The channel's last answer, if the log keeps it.
 #[derive(Debug, Deserialize)]
 pub(super) struct Said {
     pub(super) moved: Option<i64>,
 }
 
-/// What is in doubt in all shards, asked at one site.
+/// The payments and refunds in doubt in all shards, queried through one site.
 pub(super) async fn doubts(deployment: &Deployment, site: u8) -> Result<Vec<Doubt>, Failure> {
     let answer = deployment.ask(site, &["in-doubt", "--limit", "5000", "--json"]).await?;
     serde_json::from_str(&answer).map_err(|error| {
@@ -36,7 +36,7 @@ pub(super) async fn doubts(deployment: &Deployment, site: u8) -> Result<Vec<Doub
 }
 
 impl Doubt {
-    /// Two operators say the same of it.
+    /// Two operators submit the same decision.
     pub(super) async fn decide(
         &self,
         deployment: &Deployment,

@@ -1,7 +1,7 @@
-//! Drills of one's own: a TOML file with phases of load, faults with their times and
-//! goals. Every mistake is told, one line each.
+//! Custom drills: a TOML file with load phases, timed faults and goals. The parser reports every
+//! mistake, one line each.
 //!
-//! Pure but for reading. Tested on the example that ships, and on mistakes.
+//! Pure except for reading the file. Tested on the shipped example and on mistakes.
 
 use super::action::{Action, Course, Place, Planned, Target};
 use super::before::Before;
@@ -20,7 +20,7 @@ use toml::{Table, Value};
 const FILE_MAX: u64 = 256 << 10;
 /// Longest load.
 const LENGTH_MAX_S: f64 = 480.0;
-/// How long a fault lasts that does not say it.
+/// Default duration of a fault.
 const HOLD_S: f64 = 2.0;
 /// Most phases, and most faults.
 const ENTRIES_MAX: usize = 100;
@@ -30,10 +30,10 @@ const NAMES: &str = "kill, kill-in-recovery, pause, drain, restart, isolate, one
                      rotate-certificates, expire-certificate, channel, channel-flap, \
                      wrong-amounts, reconnects, transfers";
 
-/// A drill of one's own.
+/// A custom drill.
 #[derive(Debug)]
 pub(super) struct PlanFile {
-    /// What it does.
+    /// The drill that the file describes.
     pub(super) case: Case,
     /// Sites.
     pub(super) sites: u8,
@@ -60,7 +60,7 @@ impl PlanFile {
         })
     }
 
-    /// Reads a text; all its mistakes otherwise.
+    /// Parses a plan, or returns all its mistakes.
     fn parse(text: &str) -> Result<Self, Vec<String>> {
         let table: Table = text.parse().map_err(|error: toml::de::Error| {
             let line = error.span().map_or(0, |span| {
@@ -109,9 +109,9 @@ impl PlanFile {
     }
 }
 
-/// Takes keys out of a table; what is left in the end is a mistake.
+/// Removes keys from a table as it reads them. Any key left over is a mistake.
 struct Reader<'a> {
-    /// Before a key in a mistake.
+    /// The prefix for a key in an error message.
     place: String,
     table: Table,
     mistakes: &'a mut Vec<String>,
@@ -368,8 +368,8 @@ fn overlaps(planned: &[Planned], mistakes: &mut Vec<String>) {
     }
 }
 
-/// Whether two faults are at the same place: at the same site, between the sites, at the
-/// channel. Which site will be drawn is not known here; the later one waits then.
+/// Whether two faults share a site, the network or the channel. A random target is not known yet;
+/// if it collides at run time, the later fault waits.
 fn meet(one: &Planned, other: &Planned) -> bool {
     let site = |fault: &Planned| match fault.target {
         Target::Site(site) if fault.action.hits_a_site() => Some(site),
@@ -532,7 +532,7 @@ mod tests {
         }
         assert!(two(kill, "hold = 2", other, 4.0).is_empty());
         assert_eq!(two("\"rotate-certificates\"", "hold = 2", kill, 4.0), same);
-        // What lasts longer than was asked for is no surprise to the next one.
+        // A duration below the fault's minimum is rejected, so it cannot run into the next fault.
         let (flap, outage) = ("\"channel-flap\"", "\"channel\"\nfaults = [\"--outage=0:9\"]");
         let short = "fault 1: hold: this fault lasts 2.5 s at least";
         assert_eq!(two(flap, "hold = 1", outage, 4.0), [short]);

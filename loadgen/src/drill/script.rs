@@ -1,7 +1,7 @@
-//! What a drill does to the cluster while load runs, and when.
+//! Schedules a drill's faults while the load runs.
 //!
-//! Moments and victims come from the seed. Every script heals what it broke; an
-//! error ends the story, and with it all processes. `inject` carries it out.
+//! The seed decides times and target sites. Every script undoes its faults; an error ends the drill
+//! and all its processes. `inject` injects the faults.
 
 use super::action::{Action, Course, Planned, Target};
 use super::steady::{Changes, Sizes};
@@ -18,48 +18,48 @@ use std::future::{Future, poll_fn};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-/// Load before anything happens, at least.
+/// Minimum load before the first fault.
 pub(super) const LEAD: Duration = Duration::from_millis(1_500);
-/// The moment is chosen within this.
+/// The first fault starts at a random time within this span after `LEAD`.
 const LEAD_SPREAD_MS: u64 = 1_000;
-/// Load after the last fault, at least: whether all is as before must be seen.
+/// Minimum load after the last fault, so that the recovery can be measured.
 const TAIL: Duration = Duration::from_millis(1_500);
-/// Longest wait for leaders to stand still, or for a site to catch up.
+/// Longest wait for stable leaders, or for a site to catch up.
 const RECOVERY_MAX: Duration = Duration::from_secs(20);
-/// Longest wait for a site to lead again. One whose write hung for a moment does not want to for
-/// 5 s, after the next such moment for 10 s, then for 20 s.
+/// Longest wait for a site to lead again. After a stalled write a site declines to lead for 5 s,
+/// after the next for 10 s, then for 20 s.
 pub(super) const HOME_MAX: Duration = Duration::from_secs(30);
-/// As long as it is worth to wait for one that may ask for more, of which nothing is judged.
+/// The shorter wait for a site that may decline to lead for longer. Its return is not judged.
 pub(super) const HOME_SOON: Duration = Duration::from_secs(10);
 pub(super) const POLL: Duration = Duration::from_millis(50);
 
-/// One thing that was done to the cluster.
+/// The record of one injected fault.
 #[derive(Clone, Debug)]
 pub(super) struct Fault {
-    /// What was done, in a few words.
+    /// A short description.
     pub(super) what: String,
     /// The site that it hit; 0 when none in particular.
     pub(super) site: u8,
-    /// Who led each shard just before.
+    /// The leader of each shard just before the fault.
     pub(super) leaders: Vec<u8>,
     /// When it was done.
     pub(super) at: Instant,
     /// When it was undone.
     pub(super) healed: Instant,
-    /// When the site had caught up, after it was healed.
+    /// Time from healing until the site had caught up.
     pub(super) level: Option<Duration>,
-    /// Whether it led something again.
+    /// Whether the site led a shard again.
     pub(super) home: Home,
 }
 
-/// Whether a site that was healed came to lead something again.
+/// Whether a healed site led a shard again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Home {
-    /// It led nothing before, or nobody waited for it.
+    /// It led no shard before, or the drill did not require its return.
     NotAsked,
-    /// It did, so long after it was healed.
+    /// It led again this long after it was healed.
     After(Duration),
-    /// It did not within the time for it.
+    /// It did not lead again within the time limit.
     Never,
 }
 
@@ -74,7 +74,7 @@ impl Fault {
         self.healed + self.level.unwrap_or_default()
     }
 
-    /// As [`Self::over`], or later, when the site led something again.
+    /// The later of [`Self::over`] and the time when the site led a shard again.
     pub(super) fn home(&self) -> Instant {
         match self.home {
             Home::After(after) => self.over().max(self.healed + after),
@@ -83,23 +83,23 @@ impl Fault {
     }
 }
 
-/// What happened, in order.
+/// The record of a played script.
 pub(super) struct Told {
     /// The faults.
     pub(super) faults: Vec<Fault>,
-    /// Who leads each shard at the end.
+    /// The leader of each shard at the end.
     pub(super) leaders: Vec<u8>,
-    /// What only some drills look at.
+    /// Measurements that only some drills take.
     pub(super) found: Found,
 }
 
-/// What only some drills look at.
+/// Measurements that only some drills take.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Found {
     /// How often leaders changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) changes: Option<Changes>,
-    /// What files and processes take.
+    /// Disk and memory use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) sizes: Option<Sizes>,
 }
@@ -164,13 +164,13 @@ impl<'a> Script<'a> {
         self.timing
     }
 
-    /// Below `bound`.
+    /// A seeded random number below `bound`.
     pub(super) fn draw(&self, bound: u64) -> u64 {
         self.draws.set(self.draws.get() + 1);
         self.moments.below(self.repetition * 64 + self.draws.get() % 64, bound)
     }
 
-    /// Plays it.
+    /// Plays a course of faults.
     pub(super) async fn play(self, course: &Course) -> Result<Told, Failure> {
         let started = Instant::now();
         let Timing { lead, hold } = self.timing;
@@ -186,7 +186,7 @@ impl<'a> Script<'a> {
                 tokio::time::sleep(lead).await;
                 let first = self.victim(0).await?;
                 let mut faults = self.act(action, first, hold).await?;
-                // Right after the first has caught up: nobody had time to rest.
+                // The second fault follows as soon as the first site has caught up.
                 let second = self.victim(first).await?;
                 faults.extend(self.act(action, second, hold).await?);
                 faults
@@ -195,7 +195,7 @@ impl<'a> Script<'a> {
                 tokio::time::sleep(lead).await;
                 let first = self.victim(0).await?;
                 let mut faults = vec![self.kill_until_level(first, hold).await?];
-                // Now: whether shards go home at this moment is a part of it.
+                // Do not wait for stable leaders: transfers back are part of the test.
                 let leaders = self.stage.deployment.leaders().await;
                 let second = self.pick(&leaders, first)?;
                 faults.extend(self.act(&Action::Kill, second, hold).await?);
@@ -233,7 +233,7 @@ impl<'a> Script<'a> {
         Ok(Told { faults, leaders: self.steady().await?, found })
     }
 
-    /// Faults with their own times, which may overlap; not at the same place.
+    /// Plays timed faults. They may overlap, but not at the same place.
     async fn planned(&self, faults: &[Planned], started: Instant) -> Result<Vec<Fault>, Failure> {
         let leaders = self.steady().await?;
         let mut used: Vec<u8> = Vec::new();
@@ -266,7 +266,7 @@ impl<'a> Script<'a> {
         Ok(done)
     }
 
-    /// A site that leads something, one that was not used yet where there is any.
+    /// A random site that leads a shard, preferably one not used yet.
     fn choose(&self, leaders: &[u8], used: &mut Vec<u8>) -> Result<u8, Failure> {
         let mut leading = leaders.to_vec();
         leading.sort_unstable();
@@ -282,20 +282,20 @@ impl<'a> Script<'a> {
 
     async fn victim_of(&self, action: &Action, not: u8) -> Result<u8, Failure> {
         match action {
-            // It has its time: nothing may delay it.
+            // The load spike has a fixed start, so nothing may delay it.
             Action::Load(_) => Ok(0),
             action if !action.hits_a_site() => self.steady().await.map(|_| 0),
             _ => self.victim(not).await,
         }
     }
 
-    /// A site that leads something, other than `not`.
+    /// Waits for stable leaders and picks one other than `not`.
     async fn victim(&self, not: u8) -> Result<u8, Failure> {
         let leaders = self.steady().await?;
         self.pick(&leaders, not)
     }
 
-    /// One of those that lead, other than `not`.
+    /// A random leader other than `not`.
     fn pick(&self, leaders: &[u8], not: u8) -> Result<u8, Failure> {
         let mut leading = leaders.to_vec();
         leading.sort_unstable();
@@ -307,7 +307,7 @@ impl<'a> Script<'a> {
         })
     }
 
-    /// Who leads, once every shard is led and that stays so for a moment.
+    /// The leader of each shard, once all shards have one and two polls agree.
     pub(super) async fn steady(&self) -> Result<Vec<u8>, Failure> {
         let started = Instant::now();
         let mut before = Vec::new();
@@ -322,7 +322,7 @@ impl<'a> Script<'a> {
         Err(Failure::new(Exit::Missed, format_args!("shards do not find leaders: {before:?}")))
     }
 
-    /// Who leads at this moment. Steady leaders were waited for before.
+    /// Starts a fault's record with the current leaders. The caller has waited for stable ones.
     pub(super) async fn begin(&self, site: u8, what: impl Into<String>) -> Fault {
         let what = what.into();
         self.stage.session.note(what.clone());
@@ -332,24 +332,24 @@ impl<'a> Script<'a> {
         Fault { what, site, leaders, at: now, healed: now, level: None, home }
     }
 
-    /// What hit no site in particular is over.
+    /// Marks the end of a fault that hit no particular site.
     pub(super) fn over(&self, fault: &mut Fault, what: &str) {
         fault.healed = Instant::now();
         self.stage.session.note(what.to_owned());
     }
 
-    /// A site is healed now: waits until it has everything.
+    /// Marks the site as healed and waits until it has caught up.
     pub(super) async fn recover(&self, fault: &mut Fault) -> Result<(), Failure> {
         fault.healed = Instant::now();
         self.level(fault).await
     }
 
-    /// As [`Self::recover`], of a site that was healed a while ago.
+    /// As [`Self::recover`], for a site that was healed earlier.
     pub(super) async fn level(&self, fault: &mut Fault) -> Result<(), Failure> {
         self.level_of(fault.site, fault).await
     }
 
-    /// As [`Self::level`], of the site that takes another's place.
+    /// As [`Self::level`], for a site that replaces another.
     pub(super) async fn level_of(&self, site: u8, fault: &mut Fault) -> Result<(), Failure> {
         self.stage.session.note(format!("site {site} is back"));
         while !self.stage.is_level(site).await {
@@ -364,13 +364,13 @@ impl<'a> Script<'a> {
         Ok(())
     }
 
-    /// Waits until a site that led something does so again, for a while; whether it came to
-    /// that is judged.
+    /// Waits up to [`HOME_MAX`] until a site that led a shard leads one again. The drill's verdict
+    /// includes the result.
     pub(super) async fn returned(&self, fault: &mut Fault) {
         self.returned_within(HOME_MAX, fault).await;
     }
 
-    /// As [`Self::returned`], for so long at most.
+    /// As [`Self::returned`], for at most `bound`.
     pub(super) async fn returned_within(&self, bound: Duration, fault: &mut Fault) {
         if !fault.leaders.contains(&fault.site) {
             return;
@@ -387,7 +387,7 @@ impl<'a> Script<'a> {
     }
 }
 
-/// All of them at the same time, on this task; their results in order.
+/// Runs all futures concurrently on this task, and returns their results in order.
 async fn join_all<T>(futures: Vec<impl Future<Output = T>>) -> Vec<T> {
     enum Slot<F, T> {
         Running(F),

@@ -1,5 +1,5 @@
-//! A long stretch without any fault, in which nothing may happen: who leads what is
-//! counted by the sites and seen by the clients.
+//! A long run without faults, in which no leader may change. Both the sites' metrics and the
+//! clients count leader changes.
 //!
 //! Nothing is kept per request beyond the acknowledgement log. Tested on made-up counters.
 
@@ -13,14 +13,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Of each shard at each site, what only rises when leaders change.
+/// Counters, per site and shard, that rise only when leaders change.
 const COUNTERS: [&str; 4] = [
     "payswitch_shard_campaigns",
     "payswitch_shard_elections",
     "payswitch_shard_transfers",
     "payswitch_shard_term",
 ];
-/// How often it is told that all is well.
+/// Interval between progress lines.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 const MIB: u64 = 1 << 20;
 
@@ -40,7 +40,7 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// The largest of them: none may hide behind another.
+    /// The largest of the counts, so that a change in any of them shows.
     pub(super) fn worst(&self) -> u64 {
         let Self { campaigns, elections, transfers, terms, noticed } = *self;
         [campaigns, elections, transfers, terms, noticed].into_iter().max().unwrap_or(0)
@@ -56,7 +56,7 @@ impl Changes {
     }
 }
 
-/// What it took, MiB.
+/// Disk and memory use, MiB.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Sizes {
     /// The generator's acknowledgement log.
@@ -94,7 +94,7 @@ impl fmt::Display for Sizes {
 }
 
 impl Script<'_> {
-    /// Lets the load run for so long, and counts.
+    /// Lets the load run for `length` and counts leader changes.
     pub(super) async fn watched(&self, length: Duration) -> Result<(Fault, Changes), Failure> {
         let mut stretch = self.begin(0, "nothing is broken").await;
         let noticed = || self.stage.session.leader_changes();
@@ -135,7 +135,7 @@ async fn counters(stage: &Stage) -> Result<[u64; 4], Failure> {
     Ok(sums)
 }
 
-/// Looks at files and processes.
+/// Measures disk and memory use.
 pub(super) fn sizes(stage: &Stage) -> Sizes {
     let deployment = &stage.deployment;
     let processes = || deployment.sites().filter_map(|site| stage.process_id(site).ok());
@@ -153,14 +153,13 @@ pub(super) fn sizes(stage: &Stage) -> Sizes {
     }
 }
 
-/// What the files of a folder take on their file system; nothing for one that cannot be
-/// read.
+/// The disk space of a folder's files; 0 if the folder cannot be read.
 fn used_bytes(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.metadata().ok()).map(|facts| facts.blocks() * 512).sum()
 }
 
-/// Memory of a process as the kernel tells it; 0 when it does not.
+/// Resident memory of a process; 0 if the kernel does not report it.
 fn resident_kib(process: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));

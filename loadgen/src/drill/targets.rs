@@ -1,9 +1,9 @@
-//! What is asked of a drill, from the clients' view, and how that is said.
+//! A drill's pass criteria, from the clients' view, and their descriptions.
 
 use std::fmt;
 
-/// What is asked of a drill. The audit must be clean and every payment must have ended,
-/// whatever else is asked.
+/// A drill's pass criteria. In addition, the audit must always be clean and every payment must have
+/// ended.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Targets {
     /// Unavailability of the affected shards over all repetitions, milliseconds.
@@ -14,30 +14,29 @@ pub(super) struct Targets {
     pub(super) max_ms: Option<f64>,
     /// Those three hold for each fault of a repetition by itself.
     pub(super) each_fault: bool,
-    /// How often a shard may come to another leader.
+    /// Maximum number of leader changes.
     pub(super) leader_changes: Option<f64>,
-    /// Share of the payments whose payer must act, at least: without them nothing is said.
+    /// Minimum share of payments whose payer must act. Without them the drill proves nothing.
     pub(super) waited: Option<f64>,
     /// No request of any shard fails.
     pub(super) no_failure: bool,
     /// No request of a shard that is led elsewhere fails.
     pub(super) no_failure_elsewhere: bool,
-    /// What requests may fail with, and nothing else.
+    /// The only codes that requests may fail with.
     pub(super) only: Option<Vec<String>>,
-    /// Share of the answers per second before that are left during the fault.
+    /// Minimum throughput during the fault, as a share of the throughput before.
     pub(super) throughput: Option<f64>,
-    /// Share of the sites' maximum that is left when they are apart.
+    /// Minimum share of the sites' maximum throughput that remains with a WAN delay.
     pub(super) far_maximum: Option<f64>,
     /// Every refusal for lack of capacity says when to try again.
     pub(super) hinted: bool,
-    /// Share of them that is there again at the end.
+    /// Minimum throughput at the end, as a share of the throughput before.
     pub(super) recovered: Option<f64>,
-    /// What the fault may add to the median latency, milliseconds.
+    /// Maximum rise of the median latency during the fault, milliseconds.
     pub(super) added_p50_ms: Option<f64>,
-    /// How many times as long the 99th percentile of what is answered as asked may be
-    /// during the fault.
+    /// Maximum factor by which the 99th percentile of successful requests rises during the fault.
     pub(super) admitted_p99: Option<f64>,
-    /// A healed site has everything after this, milliseconds.
+    /// Maximum catch-up time of a healed site, milliseconds.
     pub(super) level_ms: Option<f64>,
 }
 

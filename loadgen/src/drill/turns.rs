@@ -1,12 +1,12 @@
-//! Whose turn it is: one fault at a time at a site, between the sites and at the channel.
+//! Locks that allow one fault at a time at each site, on the network and at the channel.
 //!
-//! A fault that is planned for the moment at which the one before at the same place ends
-//! waits until everything is as before there. So nobody undoes another's fault.
+//! A fault that is due as the previous one at the same place ends waits until that place has
+//! recovered. So no fault undoes another.
 
 use super::action::{Action, Place};
 use tokio::sync::{Mutex, MutexGuard};
 
-/// The places of a cluster.
+/// One lock for each site, the network and the channel.
 pub(super) struct Turns {
     /// By number, from 1.
     sites: Vec<Mutex<()>>,
@@ -14,13 +14,13 @@ pub(super) struct Turns {
     channel: Mutex<()>,
 }
 
-/// A fault's turn, until it is dropped.
+/// A fault's locks, held until it is dropped.
 pub(super) struct Turn<'a> {
     _held: Vec<MutexGuard<'a, ()>>,
 }
 
 impl Turns {
-    /// Of so many places for sites.
+    /// Locks for a cluster of `sites` sites.
     pub(super) fn new(sites: usize) -> Self {
         let sites = std::iter::repeat_with(Mutex::default).take(sites).collect();
         Self { sites, network: Mutex::default(), channel: Mutex::default() }
@@ -29,7 +29,7 @@ impl Turns {
     /// Waits for the turn of a fault at a site (0: at none in particular).
     pub(super) async fn take(&self, action: &Action, site: u8) -> Turn<'_> {
         let mut held = Vec::new();
-        // Always in this order: nobody waits for somebody who waits for him.
+        // Always lock in this order, to avoid deadlock.
         if action.hits_a_site() {
             held.extend(self.site(site).await);
         }

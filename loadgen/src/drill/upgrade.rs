@@ -1,5 +1,5 @@
-//! An upgrade under load: the sites of an earlier version are replaced one after the
-//! other, one of them goes back and comes again, and then the format level rises.
+//! A rolling upgrade under load. The sites are upgraded one by one, one is rolled back and upgraded
+//! again, and then the format level rises.
 
 use super::action::Action;
 use super::script::{Fault, Script};
@@ -7,14 +7,14 @@ use crate::exit::{Exit, Failure};
 use std::time::Duration;
 
 impl Script<'_> {
-    /// Plays it.
+    /// Plays the upgrade.
     pub(super) async fn upgrade(&self) -> Result<Vec<Fault>, Failure> {
         let sites: Vec<u8> = self.stage.deployment.sites().collect();
         let mut faults = Vec::new();
         for &site in &sites {
             faults.extend(self.exchange(site, false).await?);
         }
-        // As long as the level has not risen, whoever is not content puts the old one back.
+        // An operator can roll a site back until the format level rises.
         let back = sites[self.draw(sites.len() as u64) as usize];
         for earlier in [true, false] {
             faults.extend(self.exchange(back, earlier).await?);

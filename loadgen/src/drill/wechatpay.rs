@@ -1,5 +1,5 @@
-//! What only the drill of WeChat Pay does: it has a partner's merchants, kills when payments
-//! are in every state, and has operators for refunds that the service closes.
+//! The parts specific to the WeChat Pay drill: a partner's merchants, kills with payments in every
+//! state, and operators for refunds that the service closes.
 
 use super::operators::{Doubt, MANUAL, doubts};
 use super::script::{Fault, POLL, Script};
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 /// The first merchants, who make a fifth of the load, are a partner's. Only its answers are
 /// signed with the certificates that the service replaces.
 const OF_PARTNER: u32 = 10;
-/// The states in which something stays at the service: of attempts, and the last of refunds.
+/// The states that are open at the service: three of attempts, and the last one of refunds.
 pub(super) const OPEN_STATES: [&str; 4] = ["AWAITING", "UNKNOWN", "REVERSING", "PROCESSING"];
 /// Longest time for which a kill waits for them.
 const STATES_IN: Duration = Duration::from_secs(1);
@@ -51,7 +51,7 @@ impl Script<'_> {
         self.kill(site, hold).await
     }
 
-    /// The states of what is open at the service, in shards that a site leads.
+    /// The states of the open attempts and refunds at the service, in shards that `site` leads.
     async fn states_at(&self, site: u8) -> Vec<String> {
         let deployment = &self.stage.deployment;
         let leaders = deployment.leaders().await;
@@ -59,12 +59,12 @@ impl Script<'_> {
             leaders.get(usize::from(doubt.shard)) == Some(&site)
                 && doubt.channel_name.starts_with("wechat")
         };
-        // What was not seen does not count as met.
+        // If the query fails, no state counts as met.
         let doubts = doubts(deployment, site).await.unwrap_or_default();
         doubts.into_iter().filter(counts).map(|doubt| doubt.state).collect()
     }
 
-    /// Kills that have missed a state say nothing about it.
+    /// Fails unless the kills covered every open state.
     pub(super) fn every_state_was_met(&self) -> Result<(), Failure> {
         match self.unmet.borrow().first() {
             None => Ok(()),
@@ -76,13 +76,13 @@ impl Script<'_> {
     }
 }
 
-/// Operators at work, for as long as they are awaited.
+/// Acts as the operators until the future is dropped.
 ///
-/// The simulated payers also pay orders that the switch gave up before it had shown them. Such
-/// an orphan charge goes back, and when the service closes that refund, it waits for operators.
+/// The simulated payers also pay orders that the switch gave up before showing them. The switch
+/// refunds such an orphan charge. If the service closes that refund, it waits for operators.
 pub(super) async fn attend(deployment: &Deployment) -> Infallible {
     loop {
-        // What they cannot decide in the end stays open, and fails the drill.
+        // A refund that they never decide stays open and fails the drill.
         if let Err(failure) = repay_closed_refunds(deployment).await {
             println!("   operators try again: {}", failure.message);
         }

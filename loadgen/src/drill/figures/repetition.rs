@@ -1,4 +1,4 @@
-//! One repetition of a drill, read from what became of every request.
+//! The figures of one repetition of a drill, computed from the outcome of every request.
 //!
 //! Pure.
 
@@ -15,25 +15,25 @@ use serde::Serialize;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// The very end of the load is left out: what was due then was not sent any more.
+/// The very end of the load is ignored: requests due then were never sent.
 const END_SLACK: Duration = Duration::from_millis(100);
-/// The beginning is not a measure of calm: leaders are being learned.
+/// The baseline excludes the start, while the driver still learns the leaders.
 const WARM_UP_NS: u64 = 500_000_000;
 
-/// And it ends before the fault, whose gaps begin with requests of just before.
+/// The baseline ends this early, because a fault's gaps begin with requests sent just before it.
 const CALM_END_NS: u64 = 100_000_000;
 
-/// The end, of which the answers are counted.
+/// Length of the final stretch, over which `answered_at_end` is measured.
 const END_NS: u64 = 1_000_000_000;
 
-/// Shorter stretches without an answer are no picture of their own.
+/// Shorter gaps without an answer are not drawn.
 const WINDOW_NS: u64 = 20_000_000;
-/// Nor are those about as long as the longest before the fault.
+/// A drawn gap is also at least this multiple of the longest gap before the fault.
 const CALM_FACTOR: f64 = 1.2;
-/// And more of one shard neither.
+/// Maximum number of gaps drawn for one shard.
 const WINDOWS_MAX: usize = 12;
 
-/// So many requests of a shard must come in a time that its unavailability is held against.
+/// To judge unavailability against a bound, a shard needs this many requests within the bound.
 const SAMPLES: f64 = 2.0;
 
 /// A stretch of a phase, nanoseconds since it began.
@@ -44,34 +44,31 @@ pub(super) type Span = (u64, u64);
 pub(in crate::drill) struct Repetition {
     /// Sites that were hit, in order; 0 for none in particular.
     pub(super) victims: Vec<u8>,
-    /// When, milliseconds since the load began.
+    /// Start of each fault, milliseconds since the load began.
     pub(super) at_ms: Vec<u64>,
-    /// Until they had caught up, milliseconds after they were healed.
+    /// Catch-up time of each site, milliseconds after it was healed.
     pub(super) level_ms: Vec<Option<u64>>,
-    /// Sites that were healed and did not lead again what they had led; `None` when that was
-    /// not asked of any.
+    /// Number of healed sites that did not lead a shard again; `None` if none was expected to.
     pub(super) not_home: Option<usize>,
     pub(super) leaders_before: Vec<u8>,
     pub(super) leaders_after: Vec<u8>,
     /// Longest stretch without an answer of each affected shard.
     pub(super) unavailability_ms: Vec<Affected>,
-    /// The same of all shards before the first fault: what is normal at this load.
+    /// The longest such stretch of any shard before the first fault: the baseline at this load.
     pub(super) calm_gap_ms: Option<f64>,
-    /// Requests that failed, by what they ended with.
+    /// Failed requests, by code.
     pub(super) failed_by_code: Counts,
-    /// Those of them since the first fault that were about shards which the sites that
-    /// were hit at that time did not lead.
+    /// Requests that failed after the first fault, on shards that no faulted site led.
     pub(super) failed_elsewhere: u64,
     /// Answers per second.
     pub(super) answered_before: f64,
     pub(super) answered_during: f64,
     pub(super) answered_at_end: f64,
-    /// 99th percentile of what was answered as asked, before and during.
+    /// 99th percentile of successful requests, before and during the fault.
     pub(super) admitted_p99_ms: [Option<f64>; 2],
     #[serde(flatten)]
     pub(super) found: Found,
-    /// Refusals for lack of capacity during the fault, and those of the whole load that do
-    /// not say when to try again.
+    /// Overload refusals during the fault, and those of the whole load that lack a retry hint.
     pub(super) hints: [u64; 2],
     /// Payments that have no final answer, or events that did not come.
     pub(super) unsettled: usize,
@@ -82,7 +79,7 @@ pub(in crate::drill) struct Repetition {
     pub(super) silences: u64,
     pub(super) generator_late_ms_p99: f64,
     pub(super) host: Host,
-    /// What was done, and when it was undone.
+    /// Each fault, with its start and end.
     pub(super) marks: Vec<Mark>,
     /// Every long stretch without an answer, of all shards.
     pub(super) windows: Vec<Window>,
@@ -91,10 +88,10 @@ pub(in crate::drill) struct Repetition {
     pub(super) timeline: Option<Columns>,
     #[serde(skip)]
     pub(super) latency: [Latency; 3],
-    /// Of what they are.
+    /// The time spans that `latency` covers.
     #[serde(skip)]
     pub(super) spans: [Span; 3],
-    /// When the load did.
+    /// When the load began.
     #[serde(skip)]
     pub(super) began: Instant,
 }
@@ -105,16 +102,16 @@ pub(super) struct Affected {
     pub(super) shard: u16,
     /// Which fault of the repetition, from 1.
     pub(super) fault: usize,
-    /// From the fault on; `null` when it was never answered at all.
+    /// The longest gap after the fault; `null` if the shard never answered.
     pub(super) ms: Option<f64>,
-    /// When that began, milliseconds after the fault: the takeover, or the return.
+    /// Start of that gap, milliseconds after the fault: at the takeover or at the site's return.
     pub(super) began_ms: Option<f64>,
-    /// Mean time between the shard's requests meanwhile; `null` when nobody asked.
+    /// Mean time between the shard's requests meanwhile; `null` if there were none.
     pub(super) spacing_ms: Option<f64>,
 }
 
 impl Affected {
-    /// How long, when its requests came often enough to tell that from so many milliseconds.
+    /// The gap's length, if requests were frequent enough to judge it against `bound` ms.
     pub(super) fn seen_ms(&self, bound: f64) -> Option<f64> {
         self.ms.filter(|_| self.spacing_ms.is_some_and(|ms| ms <= bound / SAMPLES))
     }
@@ -191,18 +188,18 @@ impl Repetition {
         }
     }
 
-    /// Takes from the figures what there is no trace for.
+    /// Fills in the figures from `measure`, for a load without a trace.
     pub(in crate::drill) fn of_measure(&mut self, measure: &Measure) {
         self.failed_by_code = measure.failed_by_code();
         let span_s = measure.span_ns() as f64 / 1e9;
         self.answered_during = if span_s > 0.0 { measure.ok_in_span as f64 / span_s } else { 0.0 };
-        // What failed is infinite in it, as in a trace.
+        // Failed requests count as infinitely slow, as in a trace.
         let (all, _) = measure.overall();
         self.latency = [Latency::new(), all, Latency::new()];
         self.spans = [(0, 0), (0, measure.span_ns()), (0, 0)];
     }
 
-    /// What a page of a run shows of it.
+    /// The events to show on a run's report page.
     pub(in crate::drill) fn events(&self) -> Events {
         Events {
             marks: self.marks.clone(),
@@ -211,8 +208,8 @@ impl Repetition {
         }
     }
 
-    /// The longest that a shard was unavailable; infinite when one was never answered. One that
-    /// nobody asked for says nothing.
+    /// The longest unavailability of any shard; infinite if one never answered. Shards without
+    /// requests are ignored.
     pub(super) fn worst_ms(&self) -> f64 {
         let all = self.unavailability_ms.iter();
         let asked = all.filter(|shard| shard.ms.is_some() || shard.spacing_ms.is_some());
@@ -271,8 +268,7 @@ fn marks(faults: &[Fault], at: impl Fn(Instant) -> u64) -> Vec<Mark> {
     faults.iter().map(mark).collect()
 }
 
-/// The windows worth a picture, of every shard, once leaders are learned: longer than
-/// what is normal at this load.
+/// The gaps to draw for every shard: those after the warm-up that are longer than the baseline.
 fn windows(shards: &[Availability], normal_ns: u64) -> Vec<Window> {
     let mut windows = Vec::new();
     for (shard, availability) in shards.iter().enumerate() {
@@ -286,8 +282,8 @@ fn windows(shards: &[Availability], normal_ns: u64) -> Vec<Window> {
     windows
 }
 
-/// How long each fault explains what its own shards meet: until the next one, and until
-/// its site has caught up when that takes longer; the last one until the end.
+/// The span in which each fault accounts for failures on its shards. It lasts until the next fault,
+/// or until its site has caught up if that is later. The last span lasts until the end.
 fn covers(faults: &[Fault], at: impl Fn(Instant) -> u64, end_ns: u64) -> Vec<Span> {
     let cover = |(number, fault): (usize, &Fault)| {
         let next = faults.get(number + 1).map(|next| at(next.at.max(fault.over())));
@@ -302,8 +298,7 @@ pub(super) fn not_home(faults: &[Fault]) -> Option<usize> {
     Some(asked.filter(|fault| fault.home == Home::Never).count())
 }
 
-/// When something was broken: from each fault until it was healed. What is between two
-/// faults belongs to none.
+/// The union of the spans from each fault until it was healed. Time between faults is excluded.
 fn broken(faults: &[Fault], at: impl Fn(Instant) -> u64) -> Vec<Span> {
     let mut spans: Vec<Span> =
         faults.iter().map(|fault| (at(fault.at), at(fault.healed))).collect();
@@ -332,8 +327,8 @@ fn gap_ms(availability: &Availability, span: Span) -> Option<f64> {
     availability.longest_gap(span).map(|gap| gap.length_ns() as f64 / 1e6)
 }
 
-/// Of every fault and every shard that it affects: for as long as it explains what those
-/// meet, the shards' way home included.
+/// The unavailability of every shard that a fault affects, within the fault's span. The span is
+/// extended until the site leads again.
 fn unavailability(
     shards: &[Availability],
     faults: &[Fault],
@@ -364,18 +359,18 @@ fn answered(trace: &[Done], spans: &[Span]) -> f64 {
     if length_ns > 0 { count as f64 * 1e9 / length_ns as f64 } else { 0.0 }
 }
 
-/// What was planned within these spans.
+/// The requests planned within these spans.
 fn planned<'a>(trace: &'a [Done], spans: &[Span]) -> impl Iterator<Item = &'a Done> {
     trace.iter().filter(move |done| within(spans, done.planned_ns))
 }
 
-/// Refusals for lack of capacity of what was planned within these spans.
+/// Overload refusals among the requests planned within these spans.
 fn refusals(trace: &[Done], spans: &[Span]) -> u64 {
     let refused = |end| matches!(end, End::Answered(Code::Overloaded | Code::RateLimited));
     planned(trace, spans).filter(|done| refused(done.end)).count() as u64
 }
 
-/// Latency of requests planned within these spans; what failed never came.
+/// Latency of the requests planned within these spans; a failed one counts as infinite.
 fn latency(trace: &[Done], spans: &[Span]) -> Latency {
     let mut latency = Latency::new();
     for done in planned(trace, spans) {
@@ -387,7 +382,7 @@ fn latency(trace: &[Done], spans: &[Span]) -> Latency {
     latency
 }
 
-/// 99th percentile of what was planned within these spans and answered as asked.
+/// 99th percentile of the successful requests planned within these spans.
 fn admitted_p99(trace: &[Done], spans: &[Span]) -> Option<f64> {
     let mut latency = Latency::new();
     for done in planned(trace, spans).filter(|done| done.is_ok()) {

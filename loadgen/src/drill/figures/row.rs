@@ -6,19 +6,19 @@ use crate::report::Percentiles;
 /// A drill in the table of many.
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::drill) struct Row {
-    /// Which.
+    /// The drill's name.
     pub(in crate::drill) drill: String,
-    /// How it went.
+    /// Its verdict.
     pub(in crate::drill) verdict: String,
-    /// What the audit found; `None` without one.
+    /// Violations that the audit found; `None` without an audit.
     pub(in crate::drill) violations: Option<u64>,
-    /// What it looked at.
+    /// Payments that the audit checked.
     pub(in crate::drill) payments: u64,
     /// Unavailability, median and maximum.
     pub(in crate::drill) gap_ms: Option<[f64; 2]>,
     /// Requests that failed.
     pub(in crate::drill) failed: u64,
-    /// Before, during, after; `None`: not even that share was answered.
+    /// Before, during and after the fault; `None`: fewer than 99 % were answered.
     pub(in crate::drill) p99_ms: [Option<f64>; 3],
 }
 

@@ -32,7 +32,7 @@ fn trace(back_ms: u64) -> Vec<Done> {
     trace
 }
 
-/// Kills of these sites at these milliseconds; all are back at 3 s and level 20 ms later.
+/// Kills of these sites at these milliseconds; all are back at 3 s and caught up 20 ms later.
 fn of_kills(victims: &[(u8, u64)], trace: Vec<Done>, unsettled: usize) -> Repetition {
     let faults: Vec<_> = victims.iter().map(|(site, ms)| (*site, *ms, 3_000)).collect();
     of_faults(&faults, trace, unsettled)
@@ -214,7 +214,7 @@ fn a_shard_that_is_asked_for_too_seldom_proves_nothing() {
     let reason = &unseen[0].measured;
     assert!(reason.starts_with("no data: a request every 10"), "{reason}");
     assert!(seldom.verdict().err().unwrap().message.contains(reason.as_str()));
-    // Nobody asked at all while it was away.
+    // The shard got no requests while its site was down.
     let mut never = trace(0);
     never.retain(|done| done.shard == 1 || done.planned_ns < 1_900 * MS);
     let never = report("kill-site", vec![repetition(never, 0)], 0);
@@ -225,7 +225,7 @@ fn a_shard_that_is_asked_for_too_seldom_proves_nothing() {
         unseen.map(|target| target.measured.clone()).collect::<Vec<_>>()
     };
     assert_eq!(reasons(&never), ["no data: nobody asked for a shard"; 2]);
-    // That is not the worst of all: nobody knows.
+    // An unknown gap does not count as the worst.
     assert!(never.repetitions[0].worst_ms().abs() < 1e-9);
     let mut silent = trace(0);
     let of_shard = silent.iter_mut().filter(|done| done.shard == 0);
@@ -313,7 +313,7 @@ fn what_breaks_off_is_told_with_its_audit() {
     assert_eq!((report.audited, report.has_violations()), (1, false));
     report.last(Ok(audit(1)));
     assert_eq!((report.audited, exit(&report)), (2, Some(Exit::Audit)));
-    // A later audit that finds less takes nothing back, however strict it is.
+    // A later audit with fewer violations never overrides an earlier one.
     report.add(3, repetition(trace(80), 0), None);
     report.last(Ok(audit(0)));
     report.last(Ok(audit(0)));
@@ -374,7 +374,7 @@ fn two_kills_are_judged_each_by_itself() {
 
 #[test]
 fn a_fault_explains_failures_of_its_own_shards_and_of_its_own_time() {
-    // Both sites are back at 3 s and level 20 ms later; the second fault lasts until the end.
+    // Both sites are back at 3 s and caught up 20 ms later; the second fault lasts until the end.
     let kills = [(1, 2_000), (2, 2_500)];
     let elsewhere = |shard, planned_ms: u64| {
         let mut failed = trace(10);

@@ -1,4 +1,4 @@
-//! Holds what was measured against what was asked.
+//! Compares a drill's measurements with its targets.
 
 use super::super::maximum::Distance;
 use super::repetition::Affected;
@@ -105,7 +105,7 @@ impl Report {
         verdicts
     }
 
-    /// Whether there were payers who must act, by the log.
+    /// Whether the log shows a large enough share of payers who had to act.
     fn waited(&self, least: f64) -> Verdict {
         let checked = self.audit.as_ref().map(|audit| audit.checked).unwrap_or_default();
         let share = checked.waited as f64 / checked.payments.max(1) as f64;
@@ -117,8 +117,8 @@ impl Report {
         }
     }
 
-    /// Unavailability in one fault or in all, to be held against a bound; `None` when a shard
-    /// was asked for too seldom to tell.
+    /// Unavailability during one fault or all, for comparison with `bound`. `None` if a shard had
+    /// too few requests to tell.
     fn seen(&self, fault: Option<usize>, bound: f64) -> Option<Spread> {
         Spread::of(self.affected(fault).map(|shard| shard.seen_ms(bound)))
     }
@@ -129,7 +129,7 @@ impl Report {
         all.filter(move |shard| fault.is_none_or(|fault| shard.fault == fault))
     }
 
-    /// Why unavailability could not be told: what was worst for that.
+    /// The main reason why unavailability could not be measured.
     fn unseen(&self, fault: Option<usize>) -> String {
         let all = || self.affected(fault);
         if all().next().is_none() {

@@ -1,4 +1,4 @@
-//! Certificates that are replaced, or run out, under running sites.
+//! Faults that rotate or expire the certificates of running sites.
 
 use super::super::script::{Fault, Script};
 use crate::authority::Wanted;
@@ -12,13 +12,13 @@ use std::future::Future;
 use std::time::Duration;
 
 const YEAR: Duration = Duration::from_secs(366 * 86_400);
-/// What is left to the certificate that runs out; whole seconds are what it can hold.
+/// Remaining validity of the expiring certificate. Certificates have one-second resolution.
 const LIFE: Duration = Duration::from_secs(2);
-/// After this it has run out.
+/// After this wait it has expired.
 const RUN_OUT: Duration = Duration::from_millis(3_500);
 /// A connection that is not made in this time is refused.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// What a switch says that took new certificates.
+/// The switch logs this when it has loaded new certificates.
 const RELOADED: &str = "reload: new connections use";
 
 impl Script<'_> {
@@ -62,7 +62,7 @@ impl Script<'_> {
         self.stage.reload(site, RELOADED).await
     }
 
-    /// The certificate that a new connection to a site is shown, and that it believes.
+    /// The certificate that a site presents to a new connection, if it verifies.
     async fn shown(&self, site: u8) -> Result<CertificateDer<'static>, String> {
         let gateway = &self.stage.deployment.gateway;
         let connecting =
@@ -70,7 +70,7 @@ impl Script<'_> {
         connecting.await
     }
 
-    /// A new connection to a site is shown what is in its file.
+    /// Checks that a site presents the certificate in its file to a new connection.
     async fn shows_new(&self, site: u8) -> Result<(), Failure> {
         let file = self.stage.deployment.file(&format!("certs/site-{site}.pem"));
         let wanted = CertificateDer::from_pem_file(&file).map_err(|error| {
@@ -86,8 +86,8 @@ impl Script<'_> {
     }
 }
 
-/// Connects to a site as the gateway, reads the first byte of its HELLO, which says that
-/// the gateway's own certificate was accepted, and goes; the site's certificate.
+/// Connects to a site as the gateway and returns the site's certificate. Reads the first byte of
+/// the HELLO, which proves that the site accepted the gateway's certificate.
 pub(super) fn hello(
     gateway: &GatewayFile,
     site: usize,

@@ -1,4 +1,4 @@
-//! What is done to the channel: its plan of faults is replaced while it runs.
+//! Channel faults: the drill replaces the channel's fault plan while it runs.
 
 use super::super::action::FLAP;
 use super::super::operators::{MANUAL, doubts};
@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 /// Longer than any drill.
 const OUTAGE: &str = "--outage=0:3600";
 
-/// Longest time in which operators decide everything.
+/// Time limit for the operators to decide all payments.
 const DECIDED_IN: Duration = Duration::from_secs(30);
-/// After so long without anything to decide nothing comes any more: it comes with the
-/// replies that were in flight.
+/// After this long with nothing to decide, no more cases will come: they only arise from replies
+/// that were in flight.
 const QUIET: Duration = Duration::from_millis(1_500);
 
 impl Script<'_> {
@@ -41,8 +41,8 @@ impl Script<'_> {
         Ok(fault)
     }
 
-    /// What names another amount is nobody's to believe: it waits for two operators. They
-    /// find that the money moved, as it did.
+    /// The switch must not trust a reply with a wrong amount, so the payment waits for two
+    /// operators. They decide, correctly, that the money moved.
     pub(super) async fn wrong_amounts(
         &self,
         share: &str,
@@ -72,14 +72,14 @@ impl Script<'_> {
         }
     }
 
-    /// Two operators decide what waits at a site; how much that was.
+    /// Two operators decide the payments that wait at a site. Returns their number.
     async fn decide(&self, site: u8) -> Result<u32, Failure> {
         let deployment = &self.stage.deployment;
         let mut decided = 0;
         for doubt in doubts(deployment, site).await?.iter().filter(|doubt| doubt.state == MANUAL) {
             let asked = doubt.amount.to_string();
             let mut decision = vec!["--moved"];
-            // The channel's books say that it took what was asked: only its word was wrong.
+            // The channel charged the requested amount; only its reply was wrong.
             if doubt.said.as_ref().is_some_and(|said| said.moved.is_some()) {
                 decision.extend(["--amount", &asked]);
             }

@@ -1,5 +1,5 @@
-//! Whether a fault had an effect, as somebody else than its doer saw it. A fault without
-//! one would let every drill pass.
+//! Checks, by independent observation, that a fault took effect. A fault without effect would let
+//! every drill pass.
 //!
 //! Pure.
 
@@ -10,21 +10,21 @@ use crate::exit::{Exit, Failure};
 use crate::goal::parse_percent;
 use std::time::Duration;
 
-/// Lost packets that must be expected before none is no chance.
+/// If at least this many lost packets are expected, zero losses cannot be chance.
 const LOST_LEAST: f64 = 20.0;
-/// No link lives over more than this each way: heartbeats and handshakes come too late.
+/// No link survives a longer one-way delay: heartbeats and handshakes time out.
 const LINK_MAX_MS: f64 = 250.0;
-/// How many times as long writes to a slow disk take, on average.
+/// A disk counts as slow if its mean write takes this many times as long as before.
 const SLOWER: f64 = 3.0;
-/// Part of the time that a throttled write takes at least: enough, however slow it was before.
+/// It also counts as slow if its mean write takes this share of the throttle's interval.
 const THROTTLED: f64 = 0.8;
 
-/// Nothing can be said of what was not there.
+/// The failure for a fault that had no observable effect.
 pub(super) fn none(what: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Invalid, format_args!("no data: {what}"))
 }
 
-/// Three looks at the relay: before a cut, with it, and before it was undone.
+/// Checks a cut from the relay's counts before it, at its start and at its end.
 pub(super) fn of_cut(way: Way, [before, cut, held]: &[Stats; 3]) -> Result<(), Failure> {
     let [before, cut, held] = [before, cut, held].map(|stats| stats.of(way));
     let lost = held.lost.saturating_sub(before.lost);
@@ -37,11 +37,11 @@ pub(super) fn of_cut(way: Way, [before, cut, held]: &[Stats; 3]) -> Result<(), F
     Err(none(format_args!("cut {way} had no effect: {reason}")))
 }
 
-/// Two looks at the relay with a distance, and what sites then said of their round trips,
-/// seconds. Of a site that is away they say what was: half of them are enough.
+/// Checks a delay from the relay's counts before and after, and the sites' round trips in seconds.
+/// A site that is down has a stale round trip, so half of them are enough.
 ///
-/// So much of it may have been asked for that no link stays up: then sites measure nothing,
-/// and the relay's word is enough; what was not looked at is told.
+/// The fault may be so severe that no link stays up and the sites measure nothing. Then the relay's
+/// counts are enough, and the result names the skipped check.
 pub(super) fn of_distance(
     line: &str,
     hold: Duration,
@@ -84,7 +84,7 @@ pub(super) struct Writes {
 }
 
 impl Writes {
-    /// As a page of metrics tells them.
+    /// Parses them from a metrics page.
     pub(super) fn read(page: &str) -> Option<Self> {
         let count = total(page, "payswitch_fsync_seconds_count")?;
         let seconds = values(page, "payswitch_fsync_seconds_sum").next()?;
@@ -101,10 +101,9 @@ impl Writes {
     }
 }
 
-/// Three looks at a site: when its load had begun, when its disk became slow, and when it
-/// had been for a while. One that wrote nothing at all meanwhile was slow indeed, and so was
-/// one whose writes took about as long as the throttle makes them: its disk may have been
-/// nearly as slow before.
+/// Checks a slow disk from the site's writes at the start of the load, at the start of the fault
+/// and later. No completed write counts as slow. So do writes that take about the throttle's
+/// interval, because the disk may have been nearly that slow already.
 pub(super) fn of_slow_disk([start, slow, end]: [Writes; 3]) -> Result<(), Failure> {
     let (before, during) = (slow.since(start).mean(), end.since(slow).mean());
     let throttled = THROTTLED / f64::from(WRITES_PER_SECOND);
@@ -121,8 +120,8 @@ pub(super) fn of_slow_disk([start, slow, end]: [Writes; 3]) -> Result<(), Failur
     }
 }
 
-/// How far off a site saw its clock, whole seconds, and how often it read it meanwhile. A site
-/// follows its clock by one second in ten.
+/// Checks a clock step from the offset that the site saw, in whole seconds, and its number of
+/// shifted readings. A site follows the host's clock by one second in ten.
 pub(super) fn of_clock(
     seconds: i64,
     hold: Duration,
@@ -205,7 +204,7 @@ mod tests {
             let told = of(line, hold, passed, lost).ok().unwrap().unwrap();
             assert!(told.contains(why), "{line}: {told}");
         }
-        // Packets that were lost without being asked for are no distance.
+        // Packet loss that was not requested is no evidence of the fault.
         assert!(of("delay=5ms", HOLD, 0, 3).is_err());
         assert!(of("delay=250ms", HOLD, 40, 0).is_err());
         assert!(of("delay=100ms", Duration::from_millis(400), 40, 0).is_err());
@@ -238,7 +237,7 @@ mod tests {
         assert_eq!(Writes::read("payswitch_fsync_seconds_count 7\n"), None);
         let looks = |slow, end| told(of_slow_disk([writes(100, 0.5), slow, end]));
         assert_eq!(looks(writes(200, 0.8), writes(220, 1.8)), None);
-        // Not one write came to its end.
+        // No write completed.
         assert_eq!(looks(writes(200, 0.8), writes(200, 0.8)), None);
         let told = looks(writes(200, 0.8), writes(300, 1.2)).unwrap();
         assert!(told.contains("3.0 ms before and 4.0 ms with it"), "{told}");

@@ -1,4 +1,4 @@
-//! What is done to the log of a site that was killed: a torn tail, a flipped bit, a lost history.
+//! Damages the data of a killed site: a torn tail, a flipped bit, a lost history.
 
 use super::super::script::{Fault, POLL, Script};
 use crate::cluster::total;
@@ -16,9 +16,9 @@ const BLOCK: u64 = 4096;
 const PIECE: u64 = 1 << 20;
 /// The front of a batch whose rest never reached the disk.
 const TORN: &[u8] = b"PSBT half a header";
-/// What a switch says of it.
+/// The switch logs this when it truncates a torn tail.
 const CUT: &str = "a torn tail of ";
-/// What a switch ends with that refuses its log.
+/// The switch's exit code when it refuses its log.
 const REFUSED: Option<i32> = Some(2);
 
 impl Script<'_> {
@@ -38,12 +38,12 @@ impl Script<'_> {
         Ok(fault)
     }
 
-    /// The site is out for good, its log is for an operator: another takes its place under a
-    /// fresh number.
+    /// The site is lost permanently and its log is left to an operator. A spare replaces it under a
+    /// new number.
     pub(super) async fn damaged_middle(&self, site: u8, hold: Duration) -> Result<Fault, Failure> {
         let mut fault = self.begin(site, format!("kill -9 of site {site}, damaged log")).await;
         self.stage.kill(site).await?;
-        // From here on its log is no evidence: what counts is in all the others.
+        // The audit skips this site's log from here on; the other logs hold every payment.
         self.stage.leave_out(site);
         self.damage(site, flip).await?;
         let before = self.stage.printed(site).len();
@@ -94,7 +94,7 @@ impl Script<'_> {
         Ok(fault)
     }
 
-    /// On another thread: the load on this one must not wait for so much reading.
+    /// Runs on another thread, so that reading the log does not stall the load.
     async fn damage(
         &self,
         site: u8,
@@ -120,7 +120,7 @@ fn segments(log: &Path) -> Result<Vec<(PathBuf, u64)>, Error> {
     paths.into_iter().map(|path| data_end(&path).map(|end| (path, end))).collect()
 }
 
-/// First block of a file from which on all is zero.
+/// The block-aligned offset from which a file holds only zeros.
 fn data_end(path: &Path) -> Result<u64, Error> {
     let file = File::open(path)?;
     let mut end = file.metadata()?.len() / BLOCK * BLOCK;
@@ -141,7 +141,7 @@ fn nothing() -> Error {
     Error::new(ErrorKind::NotFound, "there is no data in it")
 }
 
-/// Writes the front of a batch behind the last.
+/// Appends a partial batch after the last one.
 fn tear(log: &Path) -> Result<(), Error> {
     let mut segments = segments(log)?;
     // A segment that was only prepared has at most its header.

@@ -1,4 +1,4 @@
-//! What is done to the machine under a site: its disk and its clock.
+//! Faults of a site's machine: its disk and its clock.
 
 use super::super::script::{Fault, HOME_SOON, Home, POLL, Script};
 use super::evidence::{self, Writes};
@@ -10,12 +10,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// What a switch whose log failed ends with, and says.
+/// The exit code and message of a switch whose log failed.
 const ENDS_WITH: Option<i32> = Some(3);
 const SAYS: &str = "the log failed";
-/// How long a site's usual writes are looked at before its disk becomes slow.
+/// How long the baseline write time is measured before the disk is throttled.
 const USUAL_WRITES: Duration = Duration::from_millis(500);
-/// How far a site says that the host's clock is from its own.
+/// The metric for the offset between the host's clock and the site's.
 const CLOCK: &str = "payswitch_clock_offset_seconds";
 /// Longest wait for a site to notice that its disk is full.
 const NOTICED_IN: Duration = Duration::from_secs(10);
@@ -35,7 +35,7 @@ impl Script<'_> {
         evidence::of_slow_disk([start, usual, slow])?;
         self.recover(&mut fault).await?;
         self.returned_within(HOME_SOON, &mut fault).await;
-        // A site whose disk hung may ask for two minutes without shards.
+        // A site whose disk hung may decline to lead for two minutes.
         if fault.home == Home::Never {
             fault.home = Home::NotAsked;
         }
@@ -50,7 +50,7 @@ impl Script<'_> {
         writes.ok_or_else(|| evidence::none(text))
     }
 
-    /// What is written may be on the medium, a part of it, or nothing: as it is drawn.
+    /// At random, all, half or none of a failed write reaches the disk.
     pub(super) async fn sync_error(&self, site: u8, hold: Duration) -> Result<Fault, Failure> {
         let faults = self.stage.deployment.faults(site)?;
         let kinds = [Done::Nothing, Done::All, Done::Half];
@@ -124,7 +124,7 @@ impl Script<'_> {
     }
 }
 
-/// What a log takes on its file system.
+/// The disk space that a log occupies.
 fn used_bytes(log: &Path) -> Result<u64, Failure> {
     let failed = |error: std::io::Error| {
         Failure::environment(format_args!("cannot look at {}: {error}", log.display()))

@@ -1,4 +1,4 @@
-//! Carries the faults out, and undoes them.
+//! Injects faults and undoes them.
 
 mod certificates;
 mod channel;
@@ -16,9 +16,9 @@ use crate::exit::Failure;
 use std::time::Duration;
 
 impl Script<'_> {
-    /// Does something to a site (0: to none in particular), undoes it after `hold` and
-    /// waits until the site has caught up. It begins when the one before at the same place is
-    /// over, and not at all when there is nothing to do it to.
+    /// Injects a fault at a site (0: no particular site), undoes it after `hold` and waits until
+    /// the site has caught up. It first waits for an earlier fault at the same place to end. Fails
+    /// if the target site is not running.
     pub(super) async fn act(
         &self,
         action: &Action,

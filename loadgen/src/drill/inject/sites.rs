@@ -1,4 +1,4 @@
-//! What is done to a site's process and its network.
+//! Faults of a site's process and network.
 
 use super::super::script::{Fault, Script};
 use super::evidence;
@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 /// How often a site is killed while it recovers.
 const KILLS_IN_RECOVERY: u32 = 3;
-/// And how long after its start at most: it is ready after about as long.
+/// Maximum time from a start to the next kill: about how long a start takes.
 const RECOVERS_FOR_MS: u64 = 300;
-/// What no distance is in the relay's words.
+/// The relay setting for no delay and no loss.
 const NEAR: &str = "delay=0ms jitter=0ms loss=0%";
 
 impl Script<'_> {
@@ -20,8 +20,8 @@ impl Script<'_> {
         Ok(fault)
     }
 
-    /// A kill whose return ends when the site has caught up. That counts from the start of the
-    /// new process: reading the log is a part of it.
+    /// Kills a site, restarts it and waits until it has caught up. The catch-up time counts from
+    /// the start of the new process, so it includes reading the log.
     pub(in crate::drill) async fn kill_until_level(
         &self,
         site: u8,
@@ -92,7 +92,7 @@ impl Script<'_> {
         Ok(fault)
     }
 
-    /// Heals what it cut, and nothing else.
+    /// Cuts a site off. Afterwards it heals only this cut.
     pub(super) async fn cut(&self, site: u8, way: Way, hold: Duration) -> Result<Fault, Failure> {
         let stage = self.stage;
         let mut fault = self.begin(site, format!("cut {way}")).await;
@@ -108,8 +108,8 @@ impl Script<'_> {
         Ok(fault)
     }
 
-    /// `line` is what the relay does to every packet, such as `delay=5ms loss=1%`. It undoes
-    /// that, and nothing else.
+    /// Applies `line`, such as `delay=5ms loss=1%`, to every packet at the relay. Afterwards it
+    /// undoes only that setting.
     pub(super) async fn distance(&self, line: &str, hold: Duration) -> Result<Fault, Failure> {
         let stage = self.stage;
         let mut fault = self.begin(0, format!("between the sites: {line}")).await;

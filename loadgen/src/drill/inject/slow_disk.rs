@@ -9,7 +9,7 @@ use crate::exit::Failure;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Writes per second that are left.
+/// The throttle's limit.
 pub(super) const WRITES_PER_SECOND: u32 = 20;
 
 /// A control group that throttles.
@@ -38,7 +38,7 @@ impl SlowDisk {
             }
             false => {
                 let root = Path::new("/sys/fs/cgroup");
-                // Fails when it is on already, or cannot be: the next write tells.
+                // Fails if the controller is already on or unavailable; the next write shows which.
                 drop(std::fs::write(root.join("cgroup.subtree_control"), "+io"));
                 (root, "io.max", format!("{device} wiops={WRITES_PER_SECOND}"))
             }
@@ -51,13 +51,13 @@ impl SlowDisk {
         Ok(disk)
     }
 
-    /// The process's disk is slow from now on.
+    /// Moves the process into the throttled group.
     pub(super) fn begin(&mut self, process: u32) -> Result<(), Failure> {
         self.process = Some(process);
         enter(&self.group, process)
     }
 
-    /// It is as fast as before.
+    /// Moves the process back to the root group.
     pub(super) fn end(&mut self) -> Result<(), Failure> {
         self.process.take().map_or(Ok(()), |process| enter(&self.root, process))
     }

@@ -1,4 +1,4 @@
-//! Too much of something: connections, leadership transfers, load.
+//! Storms of connections, leadership transfers and load.
 
 use super::super::script::{Fault, Script};
 use super::certificates::hello;
@@ -18,7 +18,7 @@ const AT_ONCE: usize = 16;
 const TRANSFER_PAUSE: Duration = Duration::from_millis(100);
 
 impl Script<'_> {
-    /// Connections are made on a thread of their own: the load's clock must not feel them.
+    /// Connects from a separate thread, so that the storm does not delay the load.
     pub(super) async fn reconnect(&self, hold: Duration) -> Result<Fault, Failure> {
         let stop = Arc::new(AtomicBool::new(false));
         let told = Arc::clone(&stop);
@@ -60,7 +60,7 @@ impl Script<'_> {
             let leader = leaders.get(shard as usize).copied().unwrap_or(0);
             let to = (u64::from(leader) + self.draw(sites - 1)) % sites + 1;
             let words = ["transfer", &shard.to_string(), &to.to_string()];
-            // A shard that is just moving says no.
+            // A shard refuses while a transfer is in progress.
             match deployment.operate(leader.max(1), &words).await {
                 Ok(()) => done += 1,
                 Err(_) => refused += 1,
@@ -79,7 +79,7 @@ impl Script<'_> {
         }
     }
 
-    /// The load itself is planned with the phase.
+    /// Only records the fault: the phase's schedule already contains the extra load.
     pub(super) async fn load(&self, times: f64, hold: Duration) -> Result<Fault, Failure> {
         let mut fault = self.begin(0, format!("{times} times the load")).await;
         tokio::time::sleep(hold).await;
