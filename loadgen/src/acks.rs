@@ -1,10 +1,9 @@
-//! The acknowledgement log: every answer that a gateway got, written down
-//! before anything may forget it. The audit's first witness.
+//! The acknowledgement log: every answer that a gateway received. It is the audit's first source of
+//! evidence, so each answer is recorded before anything can discard it.
 //!
-//! A head with the plan's parameters, then fixed-size checksummed records. A
-//! torn last record (the generator was killed) is left out on reading; damage
-//! before it is an error. Knows no payment beyond the record. Tested by reading
-//! what it wrote, cut and damaged.
+//! The file is a header with the plan's parameters, then fixed-size checksummed records. The reader
+//! skips a torn last record (the generator was killed); earlier damage is an error. Knows nothing
+//! of a payment beyond its record. Tested on whole, truncated and damaged files.
 
 use crate::exit::Failure;
 use crate::growing::GrowingFile;
@@ -15,7 +14,7 @@ use std::io::{BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 const MAGIC: [u8; 8] = *b"PSWACK01";
-/// Longest head: parameters of a million merchants.
+/// Maximum header length: enough for the parameters of a million merchants.
 const HEAD_MAX: u32 = 64 << 20;
 /// Bytes of a record.
 const RECORD_LEN: usize = 48;
@@ -27,17 +26,17 @@ const BUFFER_MAX: usize = 1 << 20;
 pub(crate) struct Ack {
     /// Number of the request in its plan; of the payment for a later query.
     pub(crate) n: u64,
-    /// Transaction id; 0 when none was told.
+    /// Transaction id; 0 if the answer had none.
     pub(crate) transaction: u64,
     /// Amount in the answer, minor units.
     pub(crate) amount: i64,
-    /// Given back in total, as the answer says, minor units.
+    /// Total refunded amount in the answer, minor units.
     pub(crate) refunded: i64,
     /// Microseconds since the run began.
     pub(crate) at_us: u64,
-    /// First level, as on the wire.
+    /// Result code, as on the wire.
     pub(crate) code: u16,
-    /// Second level, as on the wire: of a payment, or of a refund for refunds.
+    /// State, as on the wire: of the payment, or of the refund for a refund request.
     pub(crate) state: u8,
     /// [`flag`] bits.
     pub(crate) flags: u8,
@@ -45,7 +44,7 @@ pub(crate) struct Ack {
 
 /// Bits of [`Ack::flags`].
 pub(crate) mod flag {
-    /// The answer says it is a stored one.
+    /// The answer is marked as a replay of a stored answer.
     pub(crate) const REPLAYED: u8 = 1;
     /// Answer to a query made after the run, not to request `n` itself.
     pub(crate) const REQUERY: u8 = 2;
@@ -122,12 +121,12 @@ impl AckWriter {
         GrowingFile::new(file, &path, BUFFER_MAX).map(Self).map_err(failed)
     }
 
-    /// Takes a record; it is written at the next [`AckWriter::flush`].
+    /// Buffers a record until the next [`AckWriter::flush`].
     pub(crate) fn push(&mut self, ack: &Ack) {
         ack.encode(self.0.buffer());
     }
 
-    /// Writes what was taken.
+    /// Writes the buffered records.
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         self.0.flush()
     }
@@ -175,8 +174,7 @@ impl AckLog {
         Ok(Self { params, path: path.to_owned(), start, count, torn })
     }
 
-    /// Hands over all records, in the order of the answers. A damaged one is an
-    /// error that names it.
+    /// Passes each record to `take`, in answer order. A damaged record is an error that names it.
     pub(crate) fn each(&self, mut take: impl FnMut(Ack)) -> Result<(), Failure> {
         let failed = |reason: &dyn std::fmt::Display| failed(&self.path, reason);
         let mut file = File::open(&self.path).map_err(|error| failed(&error))?;

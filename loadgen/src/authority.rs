@@ -1,6 +1,6 @@
-//! Certificates that `payswitch init` does not make: of other times, purposes and authorities.
+//! Certificates that `payswitch init` does not make: other validity periods, usages and CAs.
 //!
-//! Keys of authorities stay in this process. Tested by reading back what is written.
+//! CA keys stay in this process. Tested by reading the written files back.
 
 use crate::exit::Failure;
 pub use rcgen::ExtendedKeyUsagePurpose as Usage;
@@ -14,24 +14,24 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// From when and until when a certificate holds, seconds from now.
+/// A certificate's validity period: start and end, in seconds from now.
 pub type Life = (i64, i64);
 
 const YEAR: Life = years(1);
 
-/// So many years; clocks may be behind ours by an hour.
+/// Valid for `count` years, backdated by an hour because other clocks may be behind.
 pub(crate) const fn years(count: i64) -> Life {
     (-3_600, count * 366 * 86_400)
 }
 
-/// What a certificate says.
+/// The contents of a certificate to issue.
 #[derive(Clone)]
 pub struct Wanted<'a> {
     /// Its DNS name.
     pub name: &'a str,
-    /// When it holds.
+    /// Its validity period.
     pub life: Life,
-    /// What it may be used for.
+    /// Its extended key usages.
     pub usages: Vec<Usage>,
 }
 
@@ -42,7 +42,7 @@ impl<'a> Wanted<'a> {
     }
 }
 
-/// Signs whatever it is asked to.
+/// A certificate authority that signs any request.
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
@@ -68,7 +68,7 @@ impl Authority {
         Ok(Self { issuer: issuer.map_err(not_made)? })
     }
 
-    /// A new one, added to those in a PEM file.
+    /// Creates a CA and appends its certificate to a PEM file.
     pub(crate) fn beside(ca: &Path) -> Result<Self, Failure> {
         let new = Self::new()?;
         let file = std::fs::File::options().append(true).open(ca);
@@ -117,7 +117,7 @@ pub(crate) fn issuer(
     CertifiedIssuer::self_signed(params, key)
 }
 
-/// The beginning of a certificate.
+/// Certificate parameters with only the common name and the validity period set.
 pub(crate) fn dated(name: &str, (begins, ends): Life) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -129,7 +129,7 @@ pub(crate) fn dated(name: &str, (begins, ends): Life) -> CertificateParams {
     params
 }
 
-/// Puts a private file in the place of another, whole at every moment.
+/// Replaces a file atomically with one that only its owner can read.
 fn replace(path: &Path, text: &str) -> Result<(), Failure> {
     let fresh = path.with_extension("new");
     let written = std::fs::File::options()

@@ -64,7 +64,7 @@ enum Command {
         /// The directory.
         dir: PathBuf,
     },
-    /// Become another program that ends with this one's parent.
+    /// Exec a program that dies with this one's parent.
     #[command(hide = true)]
     Under(UnderArgs),
 }
@@ -80,8 +80,8 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// A result that could not be printed whole, unless something worse happened: that the load was
-/// stopped follows from it.
+/// Turns lost output into an environment failure, unless the command failed in a worse way. It
+/// replaces `Exit::Invalid`, because lost output is what stops the load.
 fn unheard(ended: Result<(), Failure>) -> Result<(), Failure> {
     match (output::lost(), ended) {
         (Some(reason), Ok(()) | Err(Failure { exit: Exit::Invalid, .. })) => {
@@ -101,9 +101,9 @@ fn dispatch(command: Command) -> Result<(), Failure> {
     }
 }
 
-/// The commands that can be told to stop.
+/// Runs the commands that a signal can stop.
 fn driven(command: Command) -> Result<(), Failure> {
-    // To the channel a hang-up says that its plan of faults is new.
+    // The channel uses SIGHUP to reload its fault plan.
     let stop = interrupt::listen(!matches!(command, Command::Channel(_)))?;
     match command {
         Command::Run(args) => on_runtime(async {

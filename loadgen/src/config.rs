@@ -55,7 +55,7 @@ pub(crate) struct SiteEntry {
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum ChannelKind {
-    /// The protocol of the switch's own, [`ChannelFile`].
+    /// The switch's native protocol, [`ChannelFile`].
     #[default]
     Native,
     /// WeChat Pay.
@@ -78,7 +78,7 @@ impl ChannelKind {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ChannelFile {
-    /// Judged before, by [`ChannelKind::of`].
+    /// Already checked by [`ChannelKind::of`].
     #[serde(default, rename = "kind")]
     _kind: ChannelKind,
     /// The channel's name.
@@ -91,7 +91,7 @@ pub(crate) struct ChannelFile {
     pub(crate) key: PathBuf,
     /// Authorities of the switch's certificates, PEM.
     pub(crate) ca: PathBuf,
-    /// Where its book is kept.
+    /// The folder of its ledger.
     pub(crate) ledger_dir: PathBuf,
 }
 
@@ -227,12 +227,12 @@ fn hex(text: &str) -> Option<Vec<u8>> {
     pairs.map(|pair| Some(digit(*pair.first()?)? << 4 | digit(*pair.get(1)?)?)).collect()
 }
 
-/// Reads a file; mistakes are told by their line, without its text.
+/// Parses a file. An error gives the line number, but not the line's text.
 pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
     let text = std::fs::read_to_string(path)
         .map_err(|error| Failure::usage(format_args!("cannot read {}: {error}", path.display())))?;
-    // toml's message quotes the line at fault, which may be a secret: of a
-    // merchants file only the position is told.
+    // The `toml` error quotes the faulty line, which may hold a merchant's secret. So only the
+    // position is reported.
     toml::from_str(&text).map_err(|error| {
         let line = error.span().map_or(0, |span| {
             text.get(..span.start).map_or(0, |before| before.matches('\n').count() + 1)
@@ -241,7 +241,7 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
     })
 }
 
-/// A path that stands in `file`.
+/// Resolves `target` relative to the folder of `file`.
 pub(crate) fn beside(file: &Path, target: &Path) -> PathBuf {
     file.parent().unwrap_or(Path::new(".")).join(target)
 }

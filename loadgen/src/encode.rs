@@ -9,7 +9,7 @@ use crate::plan::{Op, Plan};
 use protocol::code::{Method, Scene};
 use protocol::message::{Auth, OrderRef, OrderRequest, Pay, Refund, Tags, kind};
 
-/// How long the switch may take before it answers PROCESSING: its own bound.
+/// How long the switch may take before it answers PROCESSING. 0 selects the switch's own limit.
 const WAIT_MS: u32 = 0;
 
 /// Target of outcome events, when they are wanted: this gateway's subscription.
@@ -21,7 +21,7 @@ const NO_SECOND: usize = 21;
 /// Writes requests.
 pub(crate) struct Encoder {
     merchants: Vec<Merchant>,
-    /// What is signed.
+    /// Buffer for the canonical form that is signed.
     canonical: Vec<u8>,
 }
 

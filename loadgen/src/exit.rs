@@ -21,12 +21,12 @@ pub(crate) enum Exit {
     Invalid = 5,
 }
 
-/// Tells a line about this program; a terminal that is gone cannot be told.
+/// Prints a message to stderr, and ignores a failure to write it.
 pub(crate) fn tell(message: &str) {
     drop(writeln!(std::io::stderr(), "loadgen: {message}"));
 }
 
-/// Refuses a result's path before the work whose result it is to hold.
+/// Checks a result's path before the work starts, so that a bad path fails early.
 pub(crate) fn writable(path: &Path) -> Result<(), Failure> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     if dir.is_dir() && !path.is_dir() {
@@ -41,7 +41,7 @@ pub(crate) fn writable(path: &Path) -> Result<(), Failure> {
 pub struct Failure {
     /// Exit code.
     pub(crate) exit: Exit,
-    /// What, and what to do.
+    /// The cause and the remedy.
     pub(crate) message: String,
 }
 
@@ -56,7 +56,7 @@ impl Failure {
         Self::new(Exit::Usage, message)
     }
 
-    /// The environment does not play along.
+    /// A failure of the environment.
     pub(crate) fn environment(message: impl fmt::Display) -> Self {
         Self::new(Exit::Environment, message)
     }

@@ -6,11 +6,11 @@ use crate::measure::Latency;
 use crate::plan::Op;
 use std::fmt;
 
-/// What is asked of a run.
+/// A goal of a run.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Goal {
-    /// A percentile of the planned-time latency is at most this; what was refused,
-    /// unanswered or not sent is infinitely slow.
+    /// A percentile of the planned-time latency is at most this. Refused, unanswered and unsent
+    /// requests count as infinitely slow.
     Latency {
         /// Which, 1.0 for the maximum.
         quantile: f64,
@@ -37,7 +37,7 @@ pub(crate) enum Goal {
     },
 }
 
-/// What a run says about its goals.
+/// The figures that goals are judged on.
 pub(crate) struct Figures<'a> {
     /// Latency over all operations.
     pub(crate) overall: &'a Latency,
@@ -56,7 +56,7 @@ pub(crate) struct Verdict {
     pub(crate) goal: String,
     /// Whether it was met.
     pub(crate) met: bool,
-    /// What was measured.
+    /// The measured value.
     pub(crate) measured: String,
 }
 

@@ -1,9 +1,9 @@
-//! A file that only grows, written in batches and carried to the disk evenly.
+//! An append-only file, written in batches with steady write-back.
 //!
-//! Left alone the kernel keeps what was written for half a minute and then writes all of it
-//! at once: at a hundred thousand payments a second the log of a switch on the same disk stood
-//! still behind that for a tenth of a second. Asking for it may take a while: a thread of the
-//! process does, for all files. Knows nothing of records. Tested beside the code.
+//! By default the kernel keeps dirty pages for half a minute and then writes them all at once. At
+//! 100,000 payments a second, that stalled a switch's log on the same disk for 100 ms. Starting
+//! write-back can block, so one background thread does it for all files. Knows nothing of records.
+//! Tested beside the code.
 
 use std::fs::File;
 use std::io::{Seek, SeekFrom, Write};
@@ -16,22 +16,22 @@ use rustix::fs::{Advice, fadvise};
 
 use crate::exit::Failure;
 
-/// The kernel is asked to write out so much at a time, bytes.
+/// Write-back is requested in pieces of this size, bytes.
 const PIECE: u64 = 256 << 10;
-/// Pieces that may wait to be asked for; more are left to the kernel.
+/// Most pieces queued for write-back; further ones are left to the kernel.
 const WAITING_MAX: usize = 64;
 
-/// Of which file, and where it begins.
+/// A file and the offset of a piece in it.
 type Piece = (Arc<File>, u64);
 
-/// See the module.
+/// An append-only file with steady write-back.
 pub(crate) struct GrowingFile {
     file: Arc<File>,
     path: PathBuf,
     buffer: Vec<u8>,
     /// Bytes of the file.
     written: u64,
-    /// How many of them the kernel was asked to write out: whole pieces.
+    /// Bytes for which write-back was requested: whole pieces.
     written_out: u64,
 }
 
@@ -52,7 +52,7 @@ impl GrowingFile {
         })
     }
 
-    /// What the next [`Self::flush`] writes.
+    /// The bytes that the next [`Self::flush`] writes.
     pub(crate) fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.buffer
     }
@@ -78,21 +78,21 @@ impl GrowingFile {
     fn write_out(&mut self) {
         while self.written - self.written_out >= PIECE {
             let piece = (Arc::clone(&self.file), self.written_out);
-            // A favour: what is not asked for is written later.
+            // Best effort: the kernel writes a skipped piece later.
             drop(pieces().map(|pieces| pieces.try_send(piece)));
             self.written_out += PIECE;
         }
     }
 }
 
-/// Where pieces are handed in. `None` when no thread can be had.
+/// The queue of the write-back thread. `None` if the thread cannot be started.
 fn pieces() -> Option<&'static SyncSender<Piece>> {
     static PIECES: OnceLock<Option<SyncSender<Piece>>> = OnceLock::new();
     let start = || {
         let (sender, receiver) = sync_channel::<Piece>(WAITING_MAX);
         let run = move || {
-            // The advice that a range will not be needed begins its writing, and forgets of it
-            // what is on the disk already (posix_fadvise(2)): none of what was just written.
+            // `DontNeed` starts write-back of the range and evicts only the pages already on disk
+            // (posix_fadvise(2)), so none that were just written.
             while let Ok((file, offset)) = receiver.recv() {
                 let _ = fadvise(&*file, offset, NonZeroU64::new(PIECE), Advice::DontNeed);
             }

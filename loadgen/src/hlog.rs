@@ -2,9 +2,9 @@
 //! log, histograms compressed V2): one line per interval without a tag, and one per
 //! operation and phase with one.
 //!
-//! Values are nanoseconds. What was refused, never answered or never sent stands at the
-//! end of the range, so that no percentile is flattered. The intervals without a tag are
-//! those that were measured: together they are the whole phase. Tested by reading it back.
+//! Values are nanoseconds. Refused, unanswered and unsent requests are recorded at the top of the
+//! range, so that no percentile looks too good. The untagged intervals are the measured ones;
+//! together they cover the whole phase. Tested by reading the log back.
 
 use crate::exit::Failure;
 use crate::latency::{HIGHEST_NS, Latency};
@@ -22,7 +22,7 @@ const WARM_UP: &str = "warmup";
 
 /// The latencies of one phase.
 pub(crate) struct Part {
-    /// What they are: no blanks and commas.
+    /// The tag, without blanks or commas.
     pub(crate) tag: String,
     /// Since the beginning of the log.
     pub(crate) from: Duration,
@@ -34,11 +34,11 @@ pub(crate) struct Part {
 
 /// The figures over time of a load that began with the log.
 pub(crate) struct Intervals<'a> {
-    /// All of them.
+    /// The whole timeline.
     pub(crate) timeline: &'a Timeline,
-    /// Where the warm-up ended.
+    /// The end of the warm-up.
     pub(crate) from: Duration,
-    /// Where the load did; later only answers came.
+    /// The end of the load; only answers came later.
     pub(crate) until: Duration,
 }
 
@@ -115,18 +115,18 @@ impl Intervals<'_> {
         let within = latencies.take_while(|(_, (from, _))| *from < self.until);
         within.map(|(latency, (from, until))| {
             let histogram = complete(latency);
-            // One that holds the end of the warm-up is a part of it.
+            // The interval in which the warm-up ends counts as warm-up.
             let tag = (from < self.from).then_some(WARM_UP);
             Line { histogram, from, length: until.saturating_sub(from), tag }
         })
     }
 }
 
-/// With what never came at the end of the range.
+/// The histogram, with the infinite values at the top of the range.
 fn complete(latency: &Latency) -> Histogram<u64> {
     let (finite, infinite) = latency.parts();
     let mut all = finite.clone();
-    // A count of none would move the largest value all the same.
+    // Recording a count of zero would still raise the maximum.
     if infinite > 0 {
         all.record_n(HIGHEST_NS, infinite).expect("within the bounds, or it grows");
     }

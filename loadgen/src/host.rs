@@ -1,9 +1,7 @@
-//! What the host took away while a run was measured: CPU time stolen by other
-//! guests, and moments at which a thread that should have run did not.
+//! Interference from the host during a run: CPU time stolen by other guests, and late wake-ups.
 //!
-//! Latency percentiles of a run on a throttled machine say something about the
-//! machine; this tells such a run from an honest one. Judges nothing. Tested on
-//! texts of the kernel and on made-up lateness.
+//! On a throttled machine, latency percentiles measure the machine. These figures identify such a
+//! run. Judges nothing. Tested on sample kernel output and made-up lateness.
 
 use serde::Serialize;
 use std::fmt;
@@ -16,8 +14,7 @@ pub(crate) struct CpuTimes {
     cpus: u32,
     total: u64,
     steal: u64,
-    /// How long an idle CPU may take to wake up, where somebody has asked for a bound,
-    /// microseconds.
+    /// The limit on an idle CPU's wake-up latency, microseconds, if a process has set one.
     wake_up_us: Option<u32>,
 }
 
@@ -25,7 +22,7 @@ impl CpuTimes {
     /// The present state; `None` where the kernel does not tell.
     pub(crate) fn read() -> Option<Self> {
         let times = Self::of_stat(&std::fs::read_to_string("/proc/stat").ok()?)?;
-        // PM QoS: what is read is the strictest bound of all that hold the file open.
+        // PM QoS: a read returns the strictest limit among the processes that hold the file open.
         let mut bound = [0; 4];
         let read = File::open("/dev/cpu_dma_latency").and_then(|mut it| it.read_exact(&mut bound));
         Some(Self { wake_up_us: read.ok().and_then(|()| asked_for(bound)), ..times })
@@ -51,12 +48,12 @@ impl CpuTimes {
     }
 }
 
-/// The bound; `None` for the kernel's 2,000 seconds, which mean that nobody asked.
+/// The limit; `None` for the kernel's default of 2,000 seconds, which means no limit is set.
 fn asked_for(bound: [u8; 4]) -> Option<u32> {
     u32::try_from(i32::from_ne_bytes(bound)).ok().filter(|us| *us < 1_000_000)
 }
 
-/// How late a thread woke up that only sleeps.
+/// Late wake-ups of a thread that only sleeps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Stalls {
     /// Wake-ups that were looked at.
@@ -68,7 +65,7 @@ pub(crate) struct Stalls {
 }
 
 impl Stalls {
-    /// Takes one wake-up, this much after its time.
+    /// Records one wake-up that was `late_ns` late.
     pub(crate) fn note(&mut self, late_ns: u64) {
         self.wake_ups += 1;
         self.worst_us = self.worst_us.max(late_ns / 1_000);
@@ -78,7 +75,7 @@ impl Stalls {
     }
 }
 
-/// What is known of the host over a measured window.
+/// The host's figures over a measured window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct Host {
     /// CPUs of the machine.
@@ -87,9 +84,8 @@ pub(crate) struct Host {
     steal_percent: Option<f64>,
     /// Late wake-ups of the pacing thread; none are known of a closed loop.
     stalls: Option<Stalls>,
-    /// How long an idle CPU may take to wake up, by what a process on the machine has asked of the
-    /// kernel (a loaded switch does), microseconds; 0: idle ones spin. `None`: nobody has, or it
-    /// is not to be read.
+    /// The limit on an idle CPU's wake-up latency that a process has set (a loaded switch does),
+    /// microseconds. 0: idle CPUs spin. `None`: no limit is set, or it cannot be read.
     wake_up_us: Option<u32>,
 }
 

@@ -1,8 +1,8 @@
 //! `loadgen run --http`: the payments of a plan as JSON, to measure the HTTP front.
 //!
-//! A connection has one request at a time, as HTTP/1.1 has it. What is due while all are busy
-//! waits, and its latency counts from its planned time, as over QUIC. Tested against a front
-//! that the test plays (`tests/http.rs`), and by the system tests against the real one.
+//! A connection carries one request at a time, as in HTTP/1.1. A request that is due while all are
+//! busy waits, and its latency counts from its planned time, as over QUIC. Tested against a mock
+//! front (`tests/http.rs`), and by the system tests against the real one.
 
 use crate::config::{GatewayFile, beside};
 use crate::drive::{Options, Outcome, Phase, cpu_seconds};
@@ -37,7 +37,7 @@ use tokio::time::{sleep, timeout};
 /// Pause before another attempt to connect.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Where the front is, and who asks it.
+/// The HTTP front's address and the caller's token.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct HttpArgs {
     /// Pay over HTTP at this address instead of QUIC, with a connection for each stream.
@@ -48,7 +48,7 @@ pub(crate) struct HttpArgs {
     token: Option<PathBuf>,
 }
 
-/// A front that is asked.
+/// The HTTP front under test.
 pub(crate) struct Front {
     address: SocketAddr,
     authorization: HeaderValue,
@@ -78,7 +78,7 @@ impl Front {
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
         let shaken = handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string());
         let (sender, connection) = shaken?;
-        // How it ends is told by the request that it carried.
+        // The request in flight reports any error of the connection.
         tokio::task::spawn_local(async move { drop(connection.await) });
         Ok(sender)
     }
@@ -102,7 +102,7 @@ impl Front {
         Ok((status, answer.into_body().collect().await?.to_bytes()))
     }
 
-    /// Refuses a front that is not there or does not know the token.
+    /// Fails if the front is unreachable or rejects the token.
     async fn check(&self, path: String) -> Result<(), Failure> {
         let address = self.address;
         let failed = |why: &dyn std::fmt::Display| {
@@ -120,7 +120,7 @@ impl Front {
     }
 }
 
-/// What the connections share.
+/// The state that the connections share.
 struct Load {
     front: Front,
     plan: Rc<Plan>,
@@ -222,7 +222,7 @@ impl Load {
     async fn serve(self: Rc<Self>) {
         let mut connection = None;
         loop {
-            // Closed: what is still due is left to do.
+            // Once the semaphore is closed, the remaining due requests are still sent.
             if let Ok(one) = self.count.acquire().await {
                 one.forget();
             }
@@ -235,7 +235,7 @@ impl Load {
             match told {
                 Some(told) => measure.answered(sample, told, 1, self.now_ns()),
                 None => {
-                    // Its answer may still come, and is no other request's.
+                    // Drop the connection: a late answer must not be matched to another request.
                     connection = None;
                     measure.unanswered(sample);
                 }
@@ -243,7 +243,7 @@ impl Load {
         }
     }
 
-    /// Sends the same payment until it is answered: its number keeps it one payment.
+    /// Resends a payment until it is answered. Its number makes the resends idempotent.
     async fn pay(&self, connection: &mut Option<Connection>, n: u64) -> Answered {
         let plan = &self.plan;
         let body = json!({
@@ -272,7 +272,7 @@ impl Load {
     }
 }
 
-/// What an answer says; `None`: nothing of what became of the payment.
+/// Parses an answer; `None` if it does not give the payment's outcome.
 fn told(body: &[u8]) -> Option<(Code, Business)> {
     #[derive(Deserialize)]
     struct Told {

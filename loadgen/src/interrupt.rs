@@ -1,13 +1,12 @@
-//! Ctrl-C, in whatever phase: a thread of its own listens, because the audit and
-//! the tools it starts keep the main thread busy for long.
+//! Handles Ctrl-C in any phase. A separate thread listens, because the audit and the tools it
+//! starts keep the main thread busy for long.
 //!
-//! The first signal ends the load, the second what is still waited for, the third
-//! the process. Children stand in a group of their own, so that Ctrl-C at a
-//! terminal tells nobody but this process; `under` sees to their end. Tested with
-//! real processes.
+//! The first signal stops the load, the second ends the remaining waits, the third the process.
+//! Children run in their own process group, so Ctrl-C at a terminal reaches only this process;
+//! `under` ends them. Tested with real processes.
 //!
-//! A terminal that went away tells once, however often the system says so. Who started the
-//! program with hang-ups ignored (`nohup`) wants it to go on.
+//! Any number of SIGHUPs from a closed terminal count as one signal. If the program was started
+//! with SIGHUP ignored (`nohup`), it keeps running.
 
 use crate::exit::{Exit, Failure};
 use std::fmt::Display;
@@ -16,16 +15,16 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use tokio::sync::Notify;
 
-/// The signal that ends the process whatever it does.
+/// The process exits unconditionally at the third signal.
 const LAST: u32 = 3;
 
 static SIGNALS: Signals = Signals::new();
 
-/// Nobody is there any more to see what is done.
+/// Set once the terminal or the reader of the output is gone.
 static ABANDONED: AtomicBool = AtomicBool::new(false);
 
-/// Signals in the order in which they come. Each is answered once: one that comes while nobody
-/// listens is the first that the next listener hears.
+/// Counts received and consumed signals. Each is consumed once. A signal that arrives without a
+/// listener is kept for the next one.
 struct Signals {
     came: AtomicU32,
     heard: AtomicU32,
@@ -38,7 +37,7 @@ impl Signals {
         Self { came, heard, changed: Notify::const_new() }
     }
 
-    /// One has come: its number, from 1.
+    /// Records a signal and returns its number, from 1.
     fn come(&self) -> u32 {
         let number = self.came.fetch_add(1, Ordering::Relaxed) + 1;
         self.changed.notify_waiters();
@@ -53,19 +52,19 @@ impl Signals {
         self.heard.load(Ordering::Relaxed)
     }
 
-    /// So many have been answered, at least.
+    /// Marks the signals up to `number` as consumed.
     fn hear(&self, number: u32) {
         self.heard.fetch_max(number, Ordering::Relaxed);
     }
 
-    /// Waits for the next that nobody has heard, and hears it.
+    /// Waits for the next unconsumed signal and consumes it.
     async fn next(&self) {
         let came = |heard: u32| (heard < self.came()).then_some(heard + 1);
         let hear = || self.heard.fetch_update(Ordering::Relaxed, Ordering::Relaxed, came);
         self.until(|| hear().is_ok()).await;
     }
 
-    /// Waits until this holds, which a signal may change.
+    /// Waits until `holds` is true, checking again after each signal.
     async fn until(&self, holds: impl Fn() -> bool) {
         let mut changed = std::pin::pin!(self.changed.notified());
         loop {
@@ -79,24 +78,24 @@ impl Signals {
     }
 }
 
-/// Tells a load to stop, and told again to wait for nothing any more: the process's signals
-/// do, or somebody within it.
+/// Stops a load; a second stop also ends its waits. It is triggered either by the process's signals
+/// or by code in the process.
 pub(crate) struct Stop(Option<Signals>);
 
 impl Stop {
-    /// Somebody within the process will tell.
+    /// A stop that code in this process triggers.
     pub(crate) fn new() -> Self {
         Self(Some(Signals::new()))
     }
 
-    /// Tells; signals come by themselves.
+    /// Triggers the stop. Does nothing if it follows the process's signals.
     pub(crate) fn notify_one(&self) {
         if let Some(told) = &self.0 {
             told.come();
         }
     }
 
-    /// Waits until it is told.
+    /// Waits for the next trigger and consumes it.
     pub(crate) async fn notified(&self) {
         match &self.0 {
             Some(told) => told.next().await,
@@ -105,14 +104,14 @@ impl Stop {
     }
 }
 
-/// Counts as one signal, the first time.
+/// Reports a lost terminal or output. Only the first call counts as a signal.
 pub(crate) fn abandoned() {
     if !ABANDONED.swap(true, Ordering::Relaxed) {
         SIGNALS.come();
     }
 }
 
-/// Whether whoever started this process had it ignore SIGHUP.
+/// Whether this process was started with SIGHUP ignored.
 fn ignores_hangups() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
@@ -120,8 +119,8 @@ fn ignores_hangups() -> bool {
     ignored.is_some_and(|set| set & 1 == 1)
 }
 
-/// Listens to SIGINT and SIGTERM, of which each tells what is returned, and to SIGHUP where
-/// that means that the terminal went away.
+/// Returns a stop that SIGINT and SIGTERM trigger. With `hangups`, SIGHUP triggers it too, as the
+/// sign of a closed terminal.
 pub(crate) fn listen(hangups: bool) -> Result<Stop, Failure> {
     let failed = |error: std::io::Error| {
         Failure::environment(format_args!("cannot listen to signals: {error}"))
@@ -157,7 +156,7 @@ pub(crate) fn listen(hangups: bool) -> Result<Stop, Failure> {
     Ok(Stop(None))
 }
 
-/// Sees whether a signal came that nobody had heard when it was made.
+/// Detects any signal that was not yet consumed when the watch was created.
 #[derive(Clone, Copy)]
 pub(crate) struct Watch {
     signals: &'static Signals,
@@ -165,7 +164,7 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
-    /// From the last signal on that was heard.
+    /// Watches from the last consumed signal on.
     pub(crate) fn new() -> Self {
         Self::of(&SIGNALS)
     }
@@ -174,12 +173,12 @@ impl Watch {
         Self { signals, before: signals.heard() }
     }
 
-    /// Whether none came.
+    /// Whether no signal has arrived.
     pub(crate) fn quiet(self) -> bool {
         self.signals.came() <= self.before
     }
 
-    /// A failure when one came: it is heard by that.
+    /// Fails if a signal has arrived, and consumes it.
     pub(crate) fn check(self, what: &str) -> Result<(), Failure> {
         if self.quiet() { Ok(()) } else { Err(self.heard(what)) }
     }
@@ -189,13 +188,13 @@ impl Watch {
         stopped(what)
     }
 
-    /// Waits until one comes, and leaves the answer to whom else it is told.
+    /// Waits for a signal without consuming it.
     pub(crate) async fn told(self) {
         self.signals.until(|| !self.quiet()).await;
     }
 
-    /// Runs a future to its end, or until a signal comes; one that came already is told before
-    /// it begins.
+    /// Runs a future to its end, or until a signal arrives. With a signal already pending, it fails
+    /// without starting the future.
     pub(crate) async fn unless_told<T>(
         self,
         what: &str,
@@ -210,17 +209,17 @@ impl Watch {
     }
 }
 
-/// Told to stop during this.
+/// The failure for a stop during `what`.
 pub(crate) fn stopped(what: impl Display) -> Failure {
     Failure::new(Exit::Invalid, format_args!("stopped during {what}: nothing can be said"))
 }
 
-/// Forgets what came and was not heard: the answer to it is what comes now.
+/// Discards all pending signals, because the caller is already reacting to them.
 pub(crate) fn forget() {
     SIGNALS.hear(SIGNALS.came());
 }
 
-/// In a group of its own: what a terminal sends to this one does not reach it.
+/// Gives the command its own process group, so that terminal signals do not reach it.
 pub(crate) fn apart(command: &mut Command) -> &mut Command {
     command.process_group(0)
 }
@@ -234,7 +233,7 @@ mod tests {
         Box::leak(Box::new(Signals::new()))
     }
 
-    /// Whether a future ends without anything more coming.
+    /// Whether a future is ready at once.
     async fn ends(future: impl Future<Output = ()>) -> bool {
         tokio::time::timeout(Duration::ZERO, future).await.is_ok()
     }
@@ -244,7 +243,7 @@ mod tests {
         let signals = signals();
         assert!(!ends(signals.next()).await);
         assert_eq!((signals.come(), signals.come()), (1, 2));
-        // Not one for both: the second asks for more than the first.
+        // The two signals are not merged: the second has a stronger effect than the first.
         assert!(ends(signals.next()).await && ends(signals.next()).await);
         assert!(!ends(signals.next()).await);
         let (next, ()) =
@@ -276,7 +275,7 @@ mod tests {
             (told.exit, told.message.contains("stopped during this")),
             (Exit::Invalid, true)
         );
-        // The answer to it was given.
+        // The signal was consumed.
         assert!(Watch::of(signals).quiet() && !ends(signals.next()).await);
         let watch = Watch::of(signals);
         let (told, ()) = tokio::join!(

@@ -1,4 +1,4 @@
-//! A distribution of latencies, in which a value may never have come.
+//! A latency distribution, in which failed requests count as infinite values.
 //!
 //! Pure. Tested on its percentiles.
 
@@ -8,14 +8,14 @@ use hdrhistogram::Histogram;
 pub(crate) const LOWEST_NS: u64 = 1_000;
 pub(crate) const HIGHEST_NS: u64 = 200_000_000_000;
 
-/// What a product of a share and a count may be above the true rank.
+/// How far rounding may push the product of a share and a count above the true rank.
 const ROUNDING: f64 = 1e-6;
 
 /// A latency distribution in nanoseconds, with its infinite values.
 #[derive(Clone)]
 pub(crate) struct Latency {
     histogram: Histogram<u64>,
-    /// Values that never came.
+    /// Number of infinite values.
     infinite: u64,
 }
 
@@ -31,12 +31,12 @@ impl Latency {
         Self::with_digits(3)
     }
 
-    /// Of less precision, which stays in the processor's cache.
+    /// A distribution with less precision, small enough to stay in the CPU cache.
     pub(crate) fn small() -> Self {
         Self::with_digits(2)
     }
 
-    /// As small, and no larger than its values need.
+    /// As [`Self::small`], but it grows only as far as its values need.
     pub(crate) fn growing() -> Self {
         let mut histogram = Histogram::new_with_bounds(LOWEST_NS, 2 * LOWEST_NS, 2)
             .expect("constant bounds are legal");
@@ -55,7 +55,7 @@ impl Latency {
         self.histogram.record(ns.min(HIGHEST_NS)).expect("within the bounds, or it grows");
     }
 
-    /// Adds a value that never came.
+    /// Adds an infinite value.
     pub(crate) fn record_infinite(&mut self) {
         self.infinite += 1;
     }
@@ -96,12 +96,12 @@ impl Latency {
         (&self.histogram, self.infinite)
     }
 
-    /// How many values never came.
+    /// Number of infinite values.
     pub(crate) fn infinite(&self) -> u64 {
         self.infinite
     }
 
-    /// The same with so many fewer that never came.
+    /// A copy with `count` fewer infinite values.
     pub(crate) fn without_infinite(&self, count: u64) -> Self {
         Self { histogram: self.histogram.clone(), infinite: self.infinite.saturating_sub(count) }
     }

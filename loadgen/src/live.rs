@@ -1,9 +1,9 @@
 //! The view of a load that runs: redrawn in place on a terminal, one plain line per
 //! second elsewhere.
 //!
-//! On a terminal it writes over its own lines and changes no mode, neither the cursor
-//! nor the screen: whatever ends the process, there is nothing to restore. Frames are
-//! rendered to text. Tested on frames, and on a pseudo terminal.
+//! On a terminal it writes over its own lines and changes no mode, neither the cursor nor the
+//! screen: there is nothing to restore, however the process ends. Frames are rendered to text.
+//! Tested on frames, and on a pseudo terminal.
 
 use crate::measure::Second;
 use crate::output;
@@ -12,7 +12,7 @@ use std::io::IsTerminal;
 
 /// Seconds of the small curve.
 const HISTORY: usize = 40;
-/// Codes that are named.
+/// Maximum number of codes shown.
 const CODES_MAX: usize = 6;
 const WIDTH_DEFAULT: usize = 80;
 
@@ -27,7 +27,7 @@ pub(crate) enum Progress {
     Always,
 }
 
-/// What is shown of one second.
+/// The data shown for one second.
 #[derive(Clone, Debug)]
 pub(crate) struct Frame {
     /// The second that has ended.
@@ -50,11 +50,11 @@ pub(crate) struct Frame {
     pub(crate) unanswered: u64,
     /// Planned and not sent.
     pub(crate) not_sent: u64,
-    /// What was done to the system last.
+    /// The latest note about a fault.
     pub(crate) note: Option<String>,
 }
 
-/// Where frames go.
+/// The live display.
 pub(crate) struct View {
     progress: Progress,
     terminal: bool,
@@ -106,7 +106,7 @@ impl View {
             text.push_str(&clip(line, width.saturating_sub(1)));
             text.push_str("\x1b[K\n");
         }
-        // What the last frame had more.
+        // Erase the rest of the previous frame.
         text.push_str("\x1b[J");
         self.drawn = lines.len();
         text
@@ -132,8 +132,7 @@ fn tinted(text: &str, tint: Tint, colour: bool) -> String {
     if colour { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
 }
 
-/// A percentile of a second; without one something failed that decides it, or there was
-/// nothing.
+/// Formats a percentile of a second. It is missing if too many requests failed or there were none.
 fn ms(us: Option<u64>, second: &Second) -> String {
     match us {
         Some(us) => format!("{:.2}", us as f64 / 1_000.0),
@@ -250,8 +249,8 @@ fn codes(frame: &Frame, colour: bool) -> String {
     parts.join("   ")
 }
 
-/// The beginning of a line that fits; what colours it takes no room. Always ends
-/// without a colour.
+/// Truncates a line to `width`, not counting colour codes. The result always ends with the colour
+/// reset.
 fn clip(line: &str, width: usize) -> String {
     let (mut clipped, mut room, mut coloured) = (String::new(), width, false);
     let mut characters = line.chars();

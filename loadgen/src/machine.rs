@@ -1,8 +1,6 @@
-//! On what machine and with which command something was measured: what a reader
-//! needs to repeat it.
+//! The machine and the command line of a measurement, which a reader needs to repeat it.
 //!
-//! Reads what Linux tells about itself; what is not told stays empty. Tested on
-//! texts of the kernel.
+//! Reads the data from Linux; missing fields stay empty. Tested on sample kernel output.
 
 use serde::Serialize;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -10,7 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// Longest command line that is kept.
 const COMMAND_MAX: usize = 2_000;
 
-/// The machine, as it stands in the JSON.
+/// The machine, as written to the JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Machine {
     /// Model of the processor.
@@ -24,7 +22,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// This one.
+    /// Describes this machine.
     pub(crate) fn read() -> Self {
         let text = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
         let cores = std::thread::available_parallelism().map_or(0, usize::from);

@@ -1,8 +1,8 @@
-//! What a run measured: latency from the planned time (the headline), latency
-//! from the real send, lateness, and counts of everything that happened or did not.
+//! A run's measurements: latency from the planned time (the headline), latency from the actual
+//! send, lateness, and counts of every outcome.
 //!
-//! A request that was refused, never answered or never sent counts as infinitely slow:
-//! whoever asked for it did not get it. Knows no socket. Tested on its percentiles.
+//! A refused, unanswered or unsent request counts as infinitely slow, because its client never got
+//! the result. Knows no socket. Tested on its percentiles.
 
 pub(crate) use crate::latency::Latency;
 use crate::plan::Op;
@@ -13,24 +13,24 @@ use std::collections::BTreeMap;
 /// One operation's figures.
 #[derive(Default)]
 pub(crate) struct OpFigures {
-    /// From the planned time to the answer that was asked for; infinite for what was
-    /// refused, never answered or never sent.
+    /// From the planned time to the expected answer; infinite for refused, unanswered and unsent
+    /// requests.
     pub(crate) planned: Latency,
-    /// From the real send to the answer, of what was admitted.
+    /// From the actual send to the answer, for admitted requests.
     pub(crate) raw: Latency,
     /// Sent.
     pub(crate) sent: u64,
-    /// Answered as asked.
+    /// Requests that got the expected answer.
     pub(crate) ok: u64,
-    /// Refusals and other answers not asked for.
+    /// Refusals and other unexpected answers.
     pub(crate) refused: u64,
-    /// Planned, and not sent for lack of a window or a connection.
+    /// Planned, but not sent: the concurrency limit was reached or no link was up.
     pub(crate) not_sent: u64,
 }
 
 impl OpFigures {
-    /// From the planned time, of what was sent and not refused: what an overload is held
-    /// against. It flatters whoever refuses, so it is never the headline.
+    /// Planned-time latency of the admitted requests, by which an overload is judged. It favours a
+    /// switch that sheds load, so it is never the headline.
     pub(crate) fn admitted(&self) -> Latency {
         self.planned.without_infinite(self.refused + self.not_sent)
     }
@@ -52,7 +52,7 @@ pub(crate) struct Second {
     pub(crate) at_s: u64,
     /// Requests sent.
     pub(crate) sent: u64,
-    /// Answered as asked.
+    /// Requests that got the expected answer.
     pub(crate) ok: u64,
     /// Refused.
     pub(crate) refused: u64,
@@ -71,7 +71,7 @@ pub(crate) struct Second {
 /// A request as far as its figures are concerned; nanoseconds on the run's clock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sample {
-    /// What it does.
+    /// Its operation.
     pub(crate) op: Op,
     /// When it should have left.
     pub(crate) planned_ns: u64,
@@ -79,7 +79,7 @@ pub(crate) struct Sample {
     pub(crate) sent_ns: u64,
 }
 
-/// Second level of an answer.
+/// The state in an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Business {
     /// Of a payment.
@@ -98,7 +98,7 @@ impl Business {
     }
 }
 
-/// How often something came, by its name.
+/// Counts by name.
 type Counts = BTreeMap<&'static str, u64>;
 
 /// Everything one run measured.
@@ -112,28 +112,28 @@ pub(crate) struct Measure {
     pub(crate) ops: Vec<OpFigures>,
     /// Real send minus planned send.
     pub(crate) lateness: Latency,
-    /// Moment at which the generator was ready to send minus planned send: its
-    /// own fault, where lateness includes waiting for the switch's window.
+    /// Time at which the generator was ready to send, minus the planned time. Unlike `lateness`, it
+    /// excludes waiting for the switch's concurrency limit.
     pub(crate) own_lateness: Latency,
     /// Latency of refusals, which are infinite in the other histograms.
     pub(crate) refusals: Latency,
     codes: Counts,
-    /// By how they failed their request, which is not each one's code.
+    /// Failed requests by cause, which is not always the answer's code.
     failed: Counts,
     states: Counts,
     /// Sent.
     pub(crate) sent: u64,
-    /// Answered, whatever the code.
+    /// Answered, with any code.
     pub(crate) answered: u64,
-    /// Answered as asked.
+    /// Requests that got the expected answer.
     pub(crate) ok: u64,
-    /// Refusals and other answers not asked for.
+    /// Refusals and other unexpected answers.
     pub(crate) refused: u64,
-    /// Answered as asked within the measured span.
+    /// Expected answers within the measured span.
     pub(crate) ok_in_span: u64,
     /// Sent, and no answer by the deadline.
     pub(crate) unanswered: u64,
-    /// Planned, and not sent for lack of a window or a connection.
+    /// Planned, but not sent: the concurrency limit was reached or no link was up.
     pub(crate) not_sent: u64,
     /// Those of them that a site's throttle kept back.
     pub(crate) throttled: u64,
@@ -174,8 +174,8 @@ impl Measure {
         Self { from_ns, until_ns, ops, second: Latency::small(), ..Self::default() }
     }
 
-    /// Takes in what was measured at the same time. Seconds are left out: their
-    /// percentiles do not add up; the series' do.
+    /// Merges a concurrent measurement. It skips `seconds`, whose percentiles cannot be merged,
+    /// unlike the histograms of `series`.
     pub(crate) fn add(&mut self, other: &Self) {
         self.ops.iter_mut().zip(&other.ops).for_each(|(all, one)| all.add(one));
         self.lateness.add(&other.lateness);
@@ -223,7 +223,7 @@ impl Measure {
         self.until_ns = self.until_ns.min(now_ns).max(self.from_ns);
     }
 
-    /// What is measured, in nanoseconds.
+    /// Length of the measured span, nanoseconds.
     pub(crate) fn span_ns(&self) -> u64 {
         self.until_ns - self.from_ns
     }
@@ -332,15 +332,14 @@ impl Measure {
         figures.raw.record(now_ns.saturating_sub(sample.sent_ns));
     }
 
-    /// An answer that ends its request: one that refuses for lack of capacity has to say
-    /// when to try again.
+    /// Counts whether a final overload refusal carries the required retry hint.
     pub(crate) fn hint(&mut self, code: Code, retry_after_ms: u32) {
         if matches!(code, Code::Overloaded | Code::RateLimited) {
             self.hints[usize::from(retry_after_ms == 0)] += 1;
         }
     }
 
-    /// An answer told to try elsewhere or later, which is done.
+    /// Counts an answer after which the request is retried, elsewhere or later.
     pub(crate) fn retried(&mut self, code: Code) {
         *self.retried.entry(code.name()).or_default() += 1;
     }
@@ -396,7 +395,7 @@ impl Measure {
         self.codes.clone()
     }
 
-    /// Answers that were not what their request is entitled to, and requests without one.
+    /// Counts of unexpected answers, and of unanswered and unsent requests.
     pub(crate) fn failed_by_code(&self) -> Counts {
         let without = [("UNANSWERED", self.unanswered), ("NOT_SENT", self.not_sent)];
         let failed = self.failed.clone().into_iter().chain(without);
@@ -418,7 +417,7 @@ impl Measure {
         all
     }
 
-    /// Planned-time latency over all operations of what was sent and not refused.
+    /// Planned-time latency of the admitted requests, over all operations.
     pub(crate) fn admitted(&self) -> Latency {
         let mut all = Latency::new();
         self.ops.iter().for_each(|figures| all.add(&figures.admitted()));
@@ -426,8 +425,8 @@ impl Measure {
     }
 }
 
-/// Whether an answer is what its request is entitled to: a conflict and a bad
-/// signature are there to be refused, a close may come before or after its time.
+/// Whether an answer is the expected one. A conflict and a bad signature must be refused, and a
+/// close may arrive before the payment exists or after it is paid.
 pub(crate) fn as_asked(op: Op, code: Code) -> bool {
     match op {
         Op::Conflict => code == Code::IdempotencyConflict,
@@ -438,7 +437,7 @@ pub(crate) fn as_asked(op: Op, code: Code) -> bool {
     }
 }
 
-/// How an answer fails its request, in a word.
+/// The name of the failure; `None` for an expected answer.
 pub(crate) fn failure(op: Op, code: Code) -> Option<&'static str> {
     match code {
         _ if as_asked(op, code) => None,

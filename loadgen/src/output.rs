@@ -1,6 +1,6 @@
-//! What this program prints. Whoever reads it may go away, or the disk behind it may be full:
-//! what cannot be printed is left out, a load ends as if it was told to stop, and all files are
-//! written. The process ends with one line that says so and exit code 3.
+//! Standard output that survives a closed pipe or a full disk. After a failed write, output is
+//! dropped and a running load stops as on a signal, but all files are still written. The process
+//! then reports the error in one line and exits with code 3.
 //!
 //! Tested with real processes, by `tests/it/generator.rs`.
 
@@ -13,13 +13,13 @@ use crate::interrupt;
 /// Why nothing can be printed any more.
 static LOST: OnceLock<String> = OnceLock::new();
 
-/// As the standard library's, which panics where nobody reads.
+/// Replaces the standard macro, which panics on a closed pipe.
 macro_rules! println {
     () => { $crate::output::print(format_args!("\n")) };
     ($($text:tt)*) => { $crate::output::print(format_args!("{}\n", format_args!($($text)*))) };
 }
 
-/// Prints, unless nobody reads any more.
+/// Prints, unless an earlier write failed.
 pub(crate) fn print(text: Arguments<'_>) {
     if lost().is_some() {
         return;
@@ -30,12 +30,12 @@ pub(crate) fn print(text: Arguments<'_>) {
     }
 }
 
-/// Why what was printed did not arrive.
+/// The error of the first failed write.
 pub(crate) fn lost() -> Option<&'static str> {
     LOST.get().map(String::as_str)
 }
 
-/// Ends a load that nobody can follow any more.
+/// Stops the load if the output is lost.
 pub(crate) fn look_after() {
     if lost().is_some() {
         interrupt::abandoned();

@@ -1,12 +1,11 @@
 //! Wakes the driver when requests are due.
 //!
-//! A timer of the kernel's that the driver's own thread waits for beside its sockets:
-//! no other thread has to run first, which took an eighth of the generator's time. The
-//! driver tells what it waits for next. Spinning, the timer comes early, and the
-//! thread looks at its sockets and the clock in turn until the moment has come. Beside
-//! it a thread watches how late the host wakes one that only sleeps. Never uses the
-//! runtime's timers, which are half a millisecond late at the median. Tested by its
-//! lateness, loosely.
+//! The driver's own thread polls a timerfd along with its sockets. This avoids waking through
+//! another thread, which costs an eighth of the generator's time. The driver sets each next
+//! deadline. In spin mode the timer fires early, and the thread alternates between its sockets and
+//! the clock until the deadline. A second thread only sleeps, to measure how late the host wakes
+//! it. The runtime's timers are never used: their median lateness is half a millisecond. Tested,
+//! loosely, by its lateness.
 
 use crate::host::Stalls;
 use crate::schedule::Schedule;
@@ -43,20 +42,20 @@ pub(crate) const TICK_US: u64 = 200;
 const SPIN_NS: u64 = 50_000;
 /// Longest sleep, so that a stopped pacer ends soon.
 const SLEEP_MAX: Duration = Duration::from_millis(20);
-/// Naps of the thread that watches the host: a stall is told shorter by one at most.
+/// Sleep interval of the thread that watches the host. A stall is underreported by at most this.
 const NAP_NS: u64 = 1_000_000;
 
 /// A running pacer; ends when dropped.
 pub(crate) struct Pacer {
     timer: AsyncFd<OwnedFd>,
     start: Instant,
-    /// Moments are rounded up to whole ones of these.
+    /// Deadlines are rounded up to a multiple of this.
     tick_ns: u64,
-    /// The timer comes this much before the moment; the rest is spun.
+    /// The timer fires this much before the deadline; the thread spins for the rest.
     early_ns: u64,
-    /// The moment that is waited for.
+    /// The current deadline.
     due_ns: Cell<u64>,
-    /// Its timer has come.
+    /// The timer for this deadline has fired.
     is_near: Cell<bool>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<Stalls>>,
@@ -69,9 +68,9 @@ pub(crate) struct Pacing {
     pub(crate) pace: Pace,
     /// Its tick.
     pub(crate) tick: Duration,
-    /// From this offset on it is noted how late a thread wakes up.
+    /// Late wake-ups are recorded from this offset on.
     pub(crate) watch_from: Duration,
-    /// Until then.
+    /// The offset at which that recording ends.
     pub(crate) watch_until: Duration,
 }
 
@@ -105,17 +104,17 @@ impl Pacer {
         Ok(pacer)
     }
 
-    /// Returns once when something is due; then it is told what to wait for next. May be
-    /// dropped and called again.
+    /// Returns once when a request is due. The caller then sets the next deadline with
+    /// [`Self::wait_for`]. Cancel-safe.
     pub(crate) async fn due(&self) {
-        // Even what is due already waits for its timer once, or the sockets would starve.
+        // Wait for the timer once even if the deadline has passed, or the sockets would starve.
         while !self.is_near.get() {
             match self.timer.readable().await {
                 Ok(mut readable) => readable.clear_ready(),
-                // The runtime ends: so does what waits here.
+                // The runtime is shutting down and will drop this future.
                 Err(_) => std::future::pending().await,
             }
-            // It may still have told of the moment before.
+            // The timer may have fired for the previous deadline.
             self.is_near.set(self.left_ns() <= self.early_ns);
         }
         while self.left_ns() > 0 {
@@ -128,7 +127,7 @@ impl Pacer {
         self.due_ns.get().saturating_sub(elapsed_ns(self.start))
     }
 
-    /// What is waited for next: the first tick at or behind this offset.
+    /// Sets the next deadline: the first tick at or after this offset.
     pub(crate) fn wait_for(&self, planned_ns: Option<u64>) -> io::Result<()> {
         self.is_near.set(false);
         let Some(planned_ns) = planned_ns else {
@@ -149,7 +148,7 @@ impl Pacer {
 
     /// Stops the pacer; returns how late a thread woke up.
     pub(crate) fn finish(mut self) -> Stalls {
-        // The thread does not panic; if it did there is nobody left to tell.
+        // The thread does not panic. If it did, the stalls are reported as empty.
         self.end().unwrap_or_default()
     }
 
@@ -165,7 +164,7 @@ impl Drop for Pacer {
     }
 }
 
-/// Has the runtime watch a timer.
+/// Registers a timer with the runtime.
 #[allow(
     deprecated,
     reason = "its successor is unsafe code; what it asks for an owned descriptor gives"
@@ -185,7 +184,7 @@ fn watch(start: Instant, (from_ns, until_ns): (u64, u64), stop: &AtomicBool) -> 
     let mut now_ns = elapsed_ns(start);
     while now_ns < until_ns && !stop.load(Ordering::Relaxed) {
         let nap_ns = match from_ns.checked_sub(now_ns) {
-            // Nothing is noted yet.
+            // Recording has not started yet.
             Some(left_ns) => left_ns.clamp(NAP_NS, nanos(SLEEP_MAX)),
             None => NAP_NS,
         };

@@ -23,7 +23,7 @@ const DAY_MS: u64 = 86_400_000;
 /// Longest wait for the last events: longer than the switch waits before it repeats one.
 const EVENTS_MAX: Duration = Duration::from_secs(15);
 
-/// What makes the requests; shared by the commands that send any.
+/// The arguments that define the requests, shared by all commands that send any.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LoadArgs {
     /// The gateway's configuration, gateway.toml.
@@ -70,7 +70,7 @@ pub(crate) struct LoadArgs {
     /// Streams of each connection.
     #[arg(long, default_value_t = 16)]
     pub(crate) streams: usize,
-    /// Chooses everything that looks random.
+    /// Seed for all random choices.
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
     /// Part of every payment's number: the same id and seed on the same day
@@ -147,8 +147,8 @@ pub(crate) struct RunArgs {
 }
 
 impl LoadArgs {
-    /// The plan and what signs its requests. Queries and refunds are about payments that
-    /// are at least `lag` requests old, so the first so many requests are all pays.
+    /// Builds the plan and its encoder. Queries and refunds refer to payments that are at least
+    /// `lag` requests old, so the first `lag` requests are all pays.
     pub(crate) fn plan(
         &self,
         gateway: &GatewayFile,
@@ -232,7 +232,7 @@ impl RunArgs {
         closed.unwrap_or_else(|| lag_at(self.rate.unwrap_or(1.0)))
     }
 
-    /// The phase, its numbers judged.
+    /// Validates the arguments and builds the phase.
     pub(crate) fn phase(&self) -> Result<Phase, Failure> {
         let rate = self.rate.unwrap_or(1.0);
         if !(0.01..=10_000_000.0).contains(&rate) {
@@ -284,7 +284,7 @@ pub(crate) async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> 
     }
     let (phase, options) = (args.phase()?, args.load.options()?);
     if options.events && args.workers > 1 {
-        // Subscriptions of one gateway share the events, whoever sent the payment.
+        // A gateway's subscriptions share its events, so a worker could get another's.
         return Err(Failure::usage("--events: with one worker only"));
     }
     let front = args.http.front(&args.load.config)?;
@@ -332,7 +332,7 @@ pub(crate) async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> 
     let report = Report::new(plan.params(), &phase, &outcome, &args.goals).paced(pacing);
     let report = report.with_story(&outcome, origin, Events::default()).with_events(events);
     report.print();
-    // What cannot be written does not keep the rest from being.
+    // A failure to write one file does not stop the others.
     let json = args.json.as_ref().map_or(Ok(()), |path| report::write_json(&report, path));
     let page = args.report.as_ref().map_or(Ok(()), |path| report::write_page(&report, path));
     let hlog = args.hlog.as_ref().map_or(Ok(()), |path| report::write_hlog(path, &phase, &outcome));

@@ -55,7 +55,7 @@ pub(crate) struct Schedule {
     stream: Stream,
     count: u64,
     at_ns: f64,
-    /// Along the shape, when there is one, and how far: requests, perhaps drawn.
+    /// The position along the shape, if any, and the progress in requests (random for Poisson).
     walk: Option<Walk>,
     area: f64,
     next: u64,
@@ -108,11 +108,11 @@ impl Schedule {
         self.next = self.at_ns as u64;
     }
 
-    /// Goes to where the shape has planned as many requests as are wanted.
+    /// Advances to the time at which the shape has planned `area` requests.
     fn follow(&mut self) {
         if let Some(walk) = &mut self.walk {
-            // Seconds at factor one, times the rate, are requests. What never comes
-            // is at the end of time.
+            // Requests are the rate times the seconds at factor one. An area that the shape never
+            // reaches gives an infinite time.
             self.at_ns = walk.time_of(self.area * self.gap_ns / 1e9) * 1e9;
         }
     }

@@ -1,10 +1,8 @@
-//! What happened when: the figures of a phase per tenth of a second, in bounded
-//! memory.
+//! A phase's figures per tenth of a second, in bounded memory.
 //!
-//! Latency and failures stand where the request was planned, everything else where
-//! it happened. A phase that lasts longer than the points reach has its intervals
-//! doubled, as often as needed: histograms merge, so that its percentiles stay true.
-//! Pure. Tested on hand-made times.
+//! Latencies and failures are recorded at the request's planned time, everything else when it
+//! happened. When a phase needs too many points, the interval doubles. Histograms merge, so the
+//! percentiles stay correct. Pure. Tested on hand-made times.
 
 use crate::latency::Latency;
 use serde::Serialize;
@@ -39,7 +37,7 @@ pub(crate) struct Timeline {
     points: Vec<Point>,
 }
 
-/// A timeline as it stands in the JSON: one array per figure, one value per interval.
+/// A timeline as written to the JSON: one array per figure, one value per interval.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Columns {
     /// Length of an interval.
@@ -47,11 +45,11 @@ pub(crate) struct Columns {
     planned: Vec<u32>,
     sent: Vec<u32>,
     ok: Vec<u32>,
-    /// Answered as asked, by the site that answered.
+    /// Expected answers, by the site that answered.
     by_site: BTreeMap<String, Vec<u32>>,
     /// By their planned time.
     failed: BTreeMap<String, Vec<u32>>,
-    /// By planned time; `null` without data, or infinite: what `failed` counts never came.
+    /// By planned time; `null` without data or if infinite. Failed requests count as infinite.
     p50_us: Vec<Option<u64>>,
     p90_us: Vec<Option<u64>>,
     p99_us: Vec<Option<u64>>,
@@ -87,7 +85,7 @@ impl Point {
         self.never += other.never;
         other.by_site.iter().for_each(|(site, n)| *self.by_site.entry(*site).or_default() += n);
         other.failed.iter().for_each(|(cause, n)| *self.failed.entry(*cause).or_default() += n);
-        // No sums: the larger tells what to look at.
+        // These are gauges, so keep the peak, not the sum.
         self.in_flight = self.in_flight.max(other.in_flight);
         self.waiting = self.waiting.max(other.waiting);
         self.late.add(&other.late);
@@ -96,7 +94,7 @@ impl Point {
 }
 
 impl Timeline {
-    /// Of a phase that begins then.
+    /// A timeline for a phase that starts at `from_ns`.
     pub(crate) fn new(from_ns: u64) -> Self {
         Self { from_ns, interval_ns: INTERVAL_NS, points: Vec::new() }
     }
@@ -124,7 +122,7 @@ impl Timeline {
         self.at(sent_ns).sent += 1;
     }
 
-    /// A request was answered as asked by this site.
+    /// This site gave a request the expected answer.
     pub(crate) fn ok(&mut self, planned_ns: u64, now_ns: u64, site: u8) {
         let point = self.at(now_ns);
         point.ok += 1;
@@ -180,7 +178,7 @@ impl Timeline {
             self.points.resize_with(other.points.len(), Point::new);
         }
         for (all, one) in self.points.iter_mut().zip(&other.points) {
-            // At the same moment, not one after the other.
+            // The workers run concurrently, so their gauges add up.
             let (in_flight, waiting) = (all.in_flight + one.in_flight, all.waiting + one.waiting);
             all.add(one);
             (all.in_flight, all.waiting) = (in_flight, waiting);
@@ -198,7 +196,7 @@ impl Timeline {
         self.interval_ns *= 2;
     }
 
-    /// Leaves out what lies behind `end_ns` after the beginning.
+    /// Drops the intervals after `end_ns`, counted from the start.
     pub(crate) fn until(&mut self, end_ns: u64) {
         if self.interval_ns > 0 {
             self.points.truncate(end_ns.div_ceil(self.interval_ns) as usize);
@@ -245,7 +243,7 @@ impl Timeline {
         self.interval_ns
     }
 
-    /// Latencies of each interval; what failed is infinite in them.
+    /// Latencies of each interval; failed requests count as infinite.
     pub(crate) fn latencies(&self) -> impl Iterator<Item = &Latency> {
         self.points.iter().map(|point| &point.latency)
     }
@@ -380,7 +378,7 @@ mod tests {
         forth.add(timeline(&other));
         back.add(timeline(&one));
         let mut answers = [one, other].concat();
-        // As answers come: by no order of the plan.
+        // Answers arrive in a different order than planned.
         answers.sort_unstable_by_key(|(planned, answered)| (planned % 7, *answered));
         let together = timeline(&answers);
         for sum in [forth, back] {

@@ -147,7 +147,7 @@ impl Piece {
         if area <= 0.0 {
             return 0.0;
         }
-        // The root that stays exact when the slope is nothing.
+        // This form of the quadratic formula stays exact when the slope is zero.
         let root = (self.factor * self.factor + 2.0 * self.slope * area).max(0.0).sqrt();
         2.0 * area / (self.factor + root)
     }

@@ -1,9 +1,8 @@
 //! `loadgen demo` and `loadgen soak`: real load on real processes, the switch
 //! killed with SIGKILL in the middle, and the audit at the end.
 //!
-//! Both are one story: a round is load, a kill under it, a restart, the drain
-//! and the audit. The demo is one round with words; the soak repeats it at
-//! random moments.
+//! Both run the same round: load, a kill under it, a restart, the drain and the audit. The demo is
+//! one narrated round; the soak repeats it with kills at random moments.
 
 use crate::audit::Audit;
 use crate::cluster::SITES_MAX;
@@ -20,12 +19,11 @@ use clap::Args;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// The site that is killed when there are several: no payment of the first seconds
-/// is special to it.
+/// The site that the soak and the single-site demo kill.
 const VICTIM: u8 = 1;
 /// Load of one round of the soak.
 const ROUND: Duration = Duration::from_secs(4);
-/// What is said of a story that does not come to its end.
+/// The message for a scenario that ends early.
 const BROKE_OFF: &str = "it broke off: what was done until then is audited";
 
 /// Arguments of `loadgen demo`.
@@ -66,7 +64,7 @@ pub(crate) struct SoakArgs {
     kills: u32,
 }
 
-/// What one kill did.
+/// When a kill happened, and how long the restart took.
 #[derive(Clone, Copy, Debug)]
 struct Kill {
     at: Duration,
@@ -119,7 +117,7 @@ pub(crate) async fn demo(args: &DemoArgs, stop: &Stop) -> Result<(), Failure> {
     }
 }
 
-/// The end of the demo, however it came to it: audit, summary, result and page.
+/// Ends the demo, even after a failure: audit, summary, JSON result and page.
 async fn summed_up(
     args: &DemoArgs,
     stage: Stage,
@@ -153,7 +151,7 @@ async fn summed_up(
     if let Ok(audit) = &audit {
         audit.print();
     }
-    // What cannot be written does not keep the rest from being.
+    // A failure to write one file does not stop the other.
     let json = args.json.as_ref().map_or(Ok(()), |path| report::write_json(&report, path));
     let page = report::write_page(&report, &args.report.clone().unwrap_or_else(default_page));
     let verdict = audit.and_then(|audit| verdict(&outcome, left, &audit));
@@ -162,7 +160,7 @@ async fn summed_up(
     Ok(())
 }
 
-/// Audits what a story left that broke off; how it ends then.
+/// Audits a scenario that ended early, and returns the failure to report.
 async fn broke_off(stage: Stage, failure: Failure, stop: &Stop) -> Failure {
     println!("{BROKE_OFF}");
     let audit = stage.broken_off(stop).await;
@@ -174,7 +172,7 @@ async fn broke_off(stage: Stage, failure: Failure, stop: &Stop) -> Failure {
     drill::weighed(verdict, Err(failure.clone())).err().unwrap_or(failure)
 }
 
-/// What load of this length will do.
+/// The workload of a load of this length.
 fn work<'a>(cast: &Cast<'a>, length: Duration) -> Work<'a> {
     let (seconds, settings) = (length.as_secs_f64(), cast.gear.settings);
     let requests = cast.rate * seconds;
@@ -186,7 +184,7 @@ fn default_page() -> PathBuf {
     std::env::temp_dir().join(format!("payswitch-demo-{}.html", std::process::id()))
 }
 
-/// The story of one site: it is killed, restarted and goes on.
+/// The single-site scenario: the site is killed and restarted under load.
 async fn killed_and_restarted(stage: &Stage, span: Duration, stop: &Stop) -> Result<Told, Failure> {
     let live = Progress::Always;
     let (outcome, kill) = round(stage, span, span.mul_f64(0.4), live, stop).await?;
@@ -273,7 +271,7 @@ pub(crate) async fn soak(args: &SoakArgs, stop: &Stop) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A round of the soak, until every payment has ended; how many have not.
+/// Runs a round of the soak and waits for its payments. Also returns how many are still open.
 async fn killed(
     stage: &Stage,
     at: Duration,
@@ -300,8 +298,8 @@ fn verdict(outcome: &Outcome, left: usize, audit: &Audit) -> Result<(), Failure>
     Ok(())
 }
 
-/// Load for `span`, a kill under it after `at`, and the restart; what was driven is told
-/// however that ended.
+/// Runs load for `span`, with a kill after `at` and a restart. Returns the load's outcome even if
+/// the kill or restart failed.
 async fn round(
     stage: &Stage,
     span: Duration,
@@ -315,7 +313,7 @@ async fn round(
     let fault = async {
         tokio::select! {
             () = tokio::time::sleep(at) => {}
-            // The load answers it.
+            // The load consumes the signal.
             () = watch.told() => return Err(interrupt::stopped("the load")),
         }
         let killed = Instant::now();

@@ -15,7 +15,7 @@ pub(crate) fn endpoint(
     let open = || {
         let socket = std::net::UdpSocket::bind(address)?;
         let state = quinn::udp::UdpSocketState::new((&socket).into())?;
-        // Works without: see `BUFFER`.
+        // Best effort: see `BUFFER`.
         drop(state.set_recv_buffer_size((&socket).into(), BUFFER));
         drop(state.set_send_buffer_size((&socket).into(), BUFFER));
         let mut config = quinn::EndpointConfig::default();

@@ -1,44 +1,44 @@
-//! Whether a disk has room for what a story will write: a run that fills it would break off
-//! at its end, with nothing to show.
+//! Checks up front that the disk has room for a scenario. A run that fills the disk would fail near
+//! its end, without a result.
 //!
-//! Estimates are from measured runs and on the large side. Pure but for the look at the
-//! disk; tested with made-up disks.
+//! The estimates come from measured runs and are generous. Pure except for querying the disk;
+//! tested with made-up disks.
 
 use crate::exit::Failure;
 use crate::plan::Mix;
 use std::path::{Path, PathBuf};
 
 const MIB: f64 = 1_048_576.0;
-/// What a site takes of each request that changes something, in its log and checkpoints: 36
-/// million requests with 4.2 million of these took 1.5 GiB in all.
+/// Bytes of log and checkpoints per site for each state-changing request. Measured: 36 million
+/// requests, 4.2 million of them changes, took 1.5 GiB in all.
 const LOG_OF_CHANGE: f64 = 400.0;
-/// Beside it blocks that are not full: so many bytes each, at most so many for each change
-/// and in each second.
+/// Overhead of partly filled blocks: their size, and their maximum number per change and per
+/// second.
 const BLOCK: f64 = 4_096.0;
 const BLOCKS_OF_CHANGE: f64 = 3.0;
 const BLOCKS_A_SECOND: f64 = 100.0;
-/// What a site takes ahead, unless its configuration says something else.
+/// The space that a site preallocates by default.
 const RESERVE_MIB: f64 = 256.0;
 const SEGMENT_MIB: f64 = 64.0;
 const SEGMENTS: f64 = 3.0;
-/// A record of the acknowledgement log: one for each request, one for the event of each
-/// change, one for the question at the end.
+/// Size of a record in the acknowledgement log. There is one for each request, one for each
+/// change's event, and one for the final query.
 const ACK: f64 = 48.0;
-/// What the channel's ledger takes of each change: a charge, at times what undoes it.
+/// Bytes in the channel's ledger for each change: a charge, and sometimes its reversal.
 const LEDGER: f64 = 96.0;
 
-/// What a story will do.
+/// The workload of a scenario.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Work<'a> {
     /// Requests, all in all.
     pub(crate) requests: f64,
-    /// What they do.
+    /// The request mix.
     pub(crate) mix: Mix,
     /// How long that takes.
     pub(crate) seconds: f64,
     /// Sites on the same disk.
     pub(crate) sites: u8,
-    /// Lines of the sites' configurations, and what takes their place.
+    /// Lines of the sites' configurations, and their replacements.
     pub(crate) settings: &'a [(String, String)],
 }
 
@@ -53,7 +53,7 @@ impl Work<'_> {
         f64::from(self.sites) * (self.ahead() + log) + gateway
     }
 
-    /// What a site takes before it has done anything.
+    /// Bytes that a site preallocates.
     fn ahead(&self) -> f64 {
         let reserve = self.setting("reserve_mib").unwrap_or(RESERVE_MIB);
         (reserve + SEGMENTS * self.setting("segment_mib").unwrap_or(SEGMENT_MIB)) * MIB
@@ -68,8 +68,7 @@ impl Work<'_> {
     }
 }
 
-/// Refuses so many bytes when there is no room for them in a folder, or among temporary
-/// files.
+/// Fails unless `bytes` fit into `dir`, or into the temporary folder if `dir` is `None`.
 pub(crate) fn check(dir: Option<&Path>, bytes: f64) -> Result<(), Failure> {
     let dir = dir.map_or_else(std::env::temp_dir, PathBuf::from);
     // The folder itself may not be there yet.
@@ -107,8 +106,8 @@ mod tests {
 
     #[test]
     fn what_was_measured_fits_into_the_estimate_and_not_much_more() {
-        // 36 million requests: three logs of 1.5 GiB, what was taken ahead included,
-        // 43 million acknowledgements and 4.2 million charges.
+        // 36 million requests: three logs of 1.5 GiB including preallocation, 43 million
+        // acknowledgements and 4.2 million charges.
         let measured = 3.0 * 1.5 * GIB + 43e6 * 48.0 + 4.2e6 * 48.0;
         let estimate = half_an_hour(30.0).bytes();
         assert!((measured..measured * 2.0).contains(&estimate), "{:.1} GiB", estimate / GIB);
@@ -126,7 +125,7 @@ mod tests {
         assert!(!text.contains('\n'));
         assert_eq!(fits(dir, half_an_hour(30.0).bytes(), 20.0 * GIB), Ok(()));
         assert_eq!(fits(dir, half_an_hour(0.1).bytes(), 1.6 * GIB), Ok(()));
-        // Its sites could not even take what they take ahead.
+        // Not even the sites' preallocation fits.
         assert!(fits(dir, half_an_hour(0.1).bytes(), 1.0 * GIB).is_err());
     }
 

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use switches::Switches;
 
 const DAY_MS: u64 = 86_400_000;
-/// The seed's stream that numbers come from.
+/// The random stream that the run id is drawn from.
 const RUN_ID_STREAM: u64 = 400;
 pub(crate) const MERCHANTS: u32 = 200;
 /// The default.
@@ -40,7 +40,7 @@ const OPERATOR_TRIES: u32 = 4;
 const OPERATOR_PAUSE: Duration = Duration::from_millis(500);
 const SETTLE_MAX: Duration = Duration::from_secs(20);
 
-/// Where and how a story is told.
+/// The arguments that drills, the demo and the soak share.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct StoryArgs {
     /// The binary `payswitch`. Default: beside this one.
@@ -49,7 +49,7 @@ pub(crate) struct StoryArgs {
     /// Where the deployment lives, and stays. Default: a temporary folder.
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
-    /// Chooses everything that looks random.
+    /// Seed for all random choices.
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
 }
@@ -60,7 +60,7 @@ pub(crate) struct Cast<'a> {
     pub(crate) relay: bool,
     pub(crate) rate: f64,
     pub(crate) mix: Mix,
-    /// How long payers have; `None`: days.
+    /// Time until a payment expires; `None`: days.
     pub(crate) expire: Option<Duration>,
     /// Faults of the channel, as its arguments.
     pub(crate) faults: &'a [&'a str],
@@ -76,7 +76,7 @@ impl Cast<'_> {
     }
 }
 
-/// What only some drills need.
+/// Equipment that only some drills need.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Gear<'a> {
     /// The fault library under every site.
@@ -154,7 +154,7 @@ impl Stage {
             true => Some(deployment.relay(args.seed).await?),
             false => None,
         };
-        // All at once: none is ready before most of them run.
+        // Start all at once: no site is ready until a majority runs.
         let started = deployment.sites().map(|site| deployment.start(site));
         let mut switches = started.collect::<Result<Vec<_>, _>>()?;
         for (site, switch) in deployment.sites().zip(&mut switches) {
@@ -263,7 +263,7 @@ impl Stage {
         self.switches.put(site, self.deployment.start(site)?)
     }
 
-    /// Waits for a site's end that nobody asked for: its exit code and output.
+    /// Waits for a site to exit on its own. Returns its exit code and output.
     pub(crate) async fn end_of(&self, site: u8) -> Result<(Option<i32>, String), Failure> {
         let process = self.switches.take_ended(site)?;
         let code = process.end_by_itself(ENDS_IN).await?;
@@ -276,7 +276,7 @@ impl Stage {
         std::fs::read_to_string(output).unwrap_or_default()
     }
 
-    /// SIGHUP of a site, which must answer `says`.
+    /// Sends SIGHUP to a site, which must then log `says`.
     pub(crate) async fn reload(&self, site: u8, says: &str) -> Result<(), Failure> {
         let before = self.printed(site).len();
         self.switches.running(site, Process::hang_up)?;
@@ -354,7 +354,7 @@ impl Stage {
         Ok(spare)
     }
 
-    /// Repeats an operator's command when it fails: a leadership transfer may be in its way.
+    /// Retries an operator's command, which can fail during a leadership transfer.
     async fn insist(&self, at: u8, words: &[&str]) -> Result<(), Failure> {
         for _ in 1..OPERATOR_TRIES {
             if self.deployment.operate(at, words).await.is_ok() {
@@ -407,7 +407,7 @@ impl Stage {
         all
     }
 
-    /// Whether a site has applied all that the others had a moment ago.
+    /// Whether a site has caught up: it has applied everything that the others had a moment ago.
     pub(crate) async fn is_level(&self, site: u8) -> bool {
         let mut wanted = vec![0; self.deployment.gateway.shards.into()];
         for other in self.deployment.places().filter(|other| *other != site) {
@@ -456,7 +456,7 @@ impl Stage {
     /// Audits a drill that broke off. Payments that are about to end may end. Then the sites are
     /// killed, so that nothing changes during the audit.
     pub(crate) async fn broken_off(self, stop: &Stop) -> Result<Audit, Failure> {
-        // The reason is known already, so a failure to settle is no news. Earlier signals do not
+        // The drill has already failed, so a failure to settle is ignored. Earlier signals do not
         // end this wait. It is short, because all sites may be gone.
         interrupt::forget();
         drop(tokio::time::timeout(SETTLE_MAX, self.settle(stop)).await);
@@ -468,8 +468,8 @@ impl Stage {
         audit::audit(&evidence, Moment { settled: false, events: EventsDue::None, at_rest: false })
     }
 
-    /// Asks for every payment once more. Every site runs, has caught up and knows all that was ever
-    /// sent, so a missing answer hides what the audit must see. [`Again::check`] judges that.
+    /// Queries every payment once more. All sites run, have caught up and know every payment, so a
+    /// missing answer would hide evidence from the audit. [`Again::check`] fails on one.
     pub(crate) async fn ask_again(&self, stop: &Stop) -> Result<Again, Failure> {
         let all = self.session.payments(|known| known != Known::Nothing);
         let answers = self.session.query(&all, stop).await?;
@@ -514,7 +514,7 @@ async fn all_stopped(processes: Vec<Process>) -> Result<(), Failure> {
     all
 }
 
-/// Payments that were asked for once more.
+/// The counts of the final queries.
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub(crate) struct Again {
@@ -523,7 +523,7 @@ pub(crate) struct Again {
 }
 
 impl Again {
-    /// All of them must have been answered.
+    /// Fails unless every query was answered.
     pub(crate) fn check(self) -> Result<(), Failure> {
         let Self { asked, answered } = self;
         match asked.saturating_sub(answered) {
@@ -547,8 +547,8 @@ fn write_plan(deployment: &Deployment, faults: &[String]) -> Result<(), Failure>
     })
 }
 
-/// In a fresh deployment the seed alone decides the numbers of payments, and with them what the
-/// channel does to each charge.
+/// In a fresh deployment the seed alone decides the payments' numbers, and so the channel's
+/// reaction to each charge.
 fn params(seed: u64, now_ms: u64, cast: &Cast<'_>, merchants: Vec<String>) -> Params {
     Params {
         seed,

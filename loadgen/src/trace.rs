@@ -1,8 +1,7 @@
-//! What became of every request of a phase, and what that says about each
-//! shard: when it was not available, which requests failed, how long the others
-//! took.
+//! The outcome of every request of a phase. From it follow each shard's unavailability, the failed
+//! requests and the latency of the others.
 //!
-//! Pure. Tested on histories made by hand.
+//! Pure. Tested on hand-made traces.
 
 use crate::plan::Op;
 use protocol::code::Code;
@@ -28,19 +27,19 @@ pub(crate) struct Done {
     pub(crate) done_ns: u64,
     /// Shard that it is about.
     pub(crate) shard: u16,
-    /// What it does.
+    /// Its operation.
     pub(crate) op: Op,
     /// How it ended.
     pub(crate) end: End,
 }
 
 impl Done {
-    /// Whether it was answered as asked.
+    /// Whether it got the expected answer.
     pub(crate) fn is_ok(&self) -> bool {
         matches!(self.end, End::Answered(code) if crate::measure::as_asked(self.op, code))
     }
 
-    /// How it failed, in a word.
+    /// The name of its failure, if it failed.
     pub(crate) fn failure(&self) -> Option<&'static str> {
         match self.end {
             End::Answered(code) => crate::measure::failure(self.op, code),
@@ -50,13 +49,12 @@ impl Done {
     }
 }
 
-/// A stretch in which a shard answered nothing although it was asked,
-/// nanoseconds since the phase began.
+/// A stretch in which a shard had requests but answered none, nanoseconds since the phase began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gap {
     /// When it began.
     pub(crate) from_ns: u64,
-    /// When the next request was answered as asked.
+    /// When the next request succeeded.
     pub(crate) until_ns: u64,
 }
 
@@ -69,15 +67,14 @@ impl Gap {
 
 /// The completions of one shard and the gaps between them.
 ///
-/// A gap ends with a request that was answered as asked. It begins with the first
-/// one planned behind the answer before: earlier nobody waited for the shard. Those
-/// that were asked before and are still open say nothing, for it may be the channel
-/// that keeps them waiting.
+/// A gap ends when a request succeeds. It begins with the first request planned after the previous
+/// success, because no client waited for the shard before that. Older requests that are still open
+/// do not count: they may be waiting for the channel.
 pub(crate) struct Availability {
-    /// When requests were answered as asked, rising.
+    /// Completion times of the successful requests, ascending.
     completed: Vec<u64>,
-    /// Per gap, the one before the completion of the same place and one behind the
-    /// last: when its first request was planned.
+    /// For each gap, when its first request was planned. Gap `i` ends at `completed[i]`; one more
+    /// gap follows the last completion.
     asked: Vec<u64>,
     /// When requests were planned, rising.
     planned: Vec<u64>,
@@ -85,7 +82,7 @@ pub(crate) struct Availability {
 }
 
 impl Availability {
-    /// Of a shard in a phase that ended at `end_ns`.
+    /// The availability of `shard` in a phase that ended at `end_ns`.
     pub(crate) fn new(trace: &[Done], shard: u16, end_ns: u64) -> Self {
         let of_shard = || trace.iter().filter(|done| done.shard == shard);
         let ok = of_shard().filter(|done| done.is_ok());
@@ -102,9 +99,8 @@ impl Availability {
         Self { completed, asked, planned, end_ns }
     }
 
-    /// The longest gap that reaches into this span. `None` when nothing can be said:
-    /// nothing was answered in the whole phase, or there is none and nobody asked for the
-    /// shard meanwhile.
+    /// The longest gap that overlaps this span. `None` if there is no data: no request succeeded in
+    /// the whole phase, or the span has neither a gap nor a request.
     pub(crate) fn longest_gap(&self, span: (u64, u64)) -> Option<Gap> {
         if self.completed.is_empty() {
             return None;
@@ -115,8 +111,8 @@ impl Availability {
         self.gaps().filter(meets).max_by_key(Gap::length_ns).or(none)
     }
 
-    /// Mean time between the requests that were planned in this span, nanoseconds: nothing
-    /// shorter is seen for sure. `None` without any.
+    /// Mean time between the requests planned in this span, nanoseconds. Shorter gaps may go
+    /// unnoticed. `None` without requests.
     pub(crate) fn spacing_ns(&self, span: (u64, u64)) -> Option<f64> {
         let count = self.asked_in(span);
         (count > 0).then(|| span.1.saturating_sub(span.0) as f64 / count as f64)
@@ -149,7 +145,7 @@ pub(crate) fn longest_gaps(availability: &Availability, least_ns: u64, count: us
     gaps
 }
 
-/// Failed requests that were planned in this span, by what they ended with.
+/// Failed requests that were planned in this span, by cause.
 pub(crate) fn failures<'a>(
     trace: impl Iterator<Item = &'a Done>,
     (from_ns, until_ns): (u64, u64),

@@ -1,8 +1,7 @@
-//! `loadgen under`: becomes another program that ends when its parent does, also
-//! when the parent is killed.
+//! `loadgen under`: execs a program that dies with its parent, even if the parent is killed.
 //!
-//! A step of its own because the wish can only be told by the process itself, and
-//! safely only where nothing else runs in it. Hidden: no command for people.
+//! This is a separate step because a process can only set its own parent-death signal, and safely
+//! only while nothing else runs in it. The command is internal and hidden from the help.
 
 use crate::exit::Failure;
 use crate::interrupt::apart;
@@ -22,12 +21,12 @@ pub(crate) struct UnderArgs {
     command: Vec<OsString>,
 }
 
-/// Becomes the program; returns only when that fails.
+/// Execs the program; returns only on failure.
 pub(crate) fn run(args: &UnderArgs) -> Failure {
     if let Err(error) = set_parent_process_death_signal(Some(Signal::KILL)) {
         return Failure::environment(format_args!("cannot follow the parent's end: {error}"));
     }
-    // It may have ended before it was asked for.
+    // The parent may have exited before the signal was set.
     if getppid().map(Pid::as_raw_pid) != Some(args.parent) {
         return Failure::environment("the parent has ended");
     }
@@ -38,8 +37,8 @@ pub(crate) fn run(args: &UnderArgs) -> Failure {
     Failure::environment(format_args!("cannot run {}: {error}", program.display()))
 }
 
-/// The command that runs `command` as one that ends with this process. Ctrl-C at a terminal
-/// is for this process alone to answer.
+/// Wraps `command` so that it dies with this process. Ctrl-C at a terminal reaches only this
+/// process.
 pub(crate) fn wrapped(command: &Command) -> Result<Command, Failure> {
     let here = std::env::current_exe()
         .map_err(|error| Failure::environment(format_args!("where am I? {error}")))?;

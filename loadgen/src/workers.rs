@@ -19,16 +19,15 @@ use tokio::sync::Barrier;
 
 const OTHER_FAILED: &str = "another worker could not connect";
 
-/// What a worker did, and the failure that ended it.
+/// A worker's outcome, and the failure that ended it.
 type Driven = (Outcome, Result<(), Failure>);
 
-/// What the workers share before the load begins.
+/// The state that the workers share to start together.
 struct Start {
     connected: Barrier,
     failed: AtomicBool,
 }
 
-/// One of them.
 struct Worker {
     args: RunArgs,
     phase: Phase,
@@ -45,7 +44,7 @@ impl Worker {
         if connected.is_err() {
             start.failed.store(true, Ordering::Relaxed);
         }
-        // Reached by all: connecting has an end.
+        // Every worker reaches the barrier, because connecting has a time-out.
         start.connected.wait().await;
         let session = connected?;
         if start.failed.load(Ordering::Relaxed) {

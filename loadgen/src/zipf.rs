@@ -7,7 +7,7 @@ use crate::rng::{below, mix64, unit};
 
 /// A prepared distribution over ranks `0..n`.
 pub(crate) struct Zipf {
-    /// Per column: how much of it belongs to its own rank, and to whom the rest.
+    /// Per column: the probability of its own rank, and the alias rank that takes the rest.
     columns: Vec<(f64, u32)>,
 }
 

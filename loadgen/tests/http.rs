@@ -1,4 +1,4 @@
-//! `loadgen run --http` against a front that the test plays.
+//! `loadgen run --http` against a mock front.
 
 use std::collections::BTreeSet;
 use std::fs;

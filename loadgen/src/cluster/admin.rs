@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 const ANSWER_MAX: u64 = 1 << 20;
-/// A site that answers later counts as gone.
+/// A site that takes longer to answer counts as down.
 const ANSWER_IN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, Deserialize)]

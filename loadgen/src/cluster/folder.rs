@@ -20,7 +20,7 @@ impl Folder {
         }
     }
 
-    /// Always makes a new folder, so that nobody else's is removed.
+    /// Always creates a new folder, so that cleanup never removes an existing one.
     fn temporary_in(parent: &Path) -> Result<Self, Failure> {
         let process = std::process::id();
         let name = |number: u32| match number {

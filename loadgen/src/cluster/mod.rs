@@ -1,5 +1,5 @@
 //! A deployment of real processes: sites, one simulated channel and the relay between the sites.
-//! Drills and the system tests start, hurt and end them.
+//! Drills and the system tests start them, inject faults and stop them.
 //!
 //! This code knows the switch from outside only: its command line, files and ports. A dropped
 //! handle ends its process.
@@ -34,13 +34,13 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// `/status` is at most that old.
+/// Maximum age of the data in `/status`.
 pub(crate) const STATUS_AGE: Duration = Duration::from_millis(300);
 /// The relay needs a port for each pair.
 pub(crate) const SITES_MAX: u8 = 5;
-/// With a spare.
+/// Maximum number of sites, including a spare.
 const PLACES_MAX: u8 = SITES_MAX + 1;
-/// Ports from the base on: of each site, of the relay, of the channel.
+/// Offsets from the base port: for each site, the relay and the channel.
 const SITE_PORTS: [u16; 5] = [0, 1, 2, 3, wechatpay::NOTICES_PORT];
 const SITE_STEP: u16 = 10;
 const RELAY_FIRST: u16 = 60;
@@ -58,15 +58,15 @@ pub struct Setup {
     pub payswitch: PathBuf,
     /// The binary of an earlier version, which makes the files and which all sites run at first.
     pub earlier: Option<PathBuf>,
-    /// Where its files live, and stay; `None`: a temporary folder.
+    /// The folder for its files, which is kept; `None`: a temporary folder.
     pub dir: Option<PathBuf>,
     /// The first of its hundred ports; `None`: any free ones.
     pub port_base: Option<u16>,
     /// Demo merchants.
     pub merchants: u32,
-    /// Sites that the cluster is made of.
+    /// Number of founding members.
     pub founders: u8,
-    /// Further sites, which all know and which are no members.
+    /// Number of further sites, which are configured everywhere but are not members.
     pub spares: u8,
     /// Whether the last founder only votes.
     pub witness: bool,
@@ -79,7 +79,7 @@ pub struct Deployment {
     /// The binary of an earlier version, and the sites that run it, a bit each.
     earlier: Option<(PathBuf, AtomicU64)>,
     base: u16,
-    /// Members; the sites behind them are spares.
+    /// Number of members. Sites with higher numbers are spares.
     founders: u8,
     pub(crate) gateway: GatewayFile,
     shim: OnceLock<Shim>,
@@ -421,7 +421,7 @@ impl Deployment {
     }
 }
 
-/// Waits until this holds, while the process runs.
+/// Waits until `holds` is true. Fails if the process exits or [`READY_MAX`] passes first.
 async fn until(
     process: &mut Process,
     or: &str,
@@ -437,7 +437,7 @@ async fn until(
     Ok(())
 }
 
-/// Waits until nothing is left, twice in a row. Returns what is left after `bound`.
+/// Polls `left` until it returns 0 twice in a row. Returns the remaining count after `bound`.
 async fn quiet<F: Future<Output = Option<u64>>>(bound: Duration, left: impl Fn() -> F) -> u64 {
     let started = Instant::now();
     let mut quiet = 0;

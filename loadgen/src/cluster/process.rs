@@ -53,7 +53,7 @@ impl Process {
         Ok(Self { child, name: name.to_owned(), output: PathBuf::new() })
     }
 
-    /// Waits for an end that nobody asked for, and returns the exit code.
+    /// Waits for the process to exit on its own, and returns the exit code.
     pub(crate) async fn end_by_itself(mut self, bound: Duration) -> Result<Option<i32>, Failure> {
         let started = Instant::now();
         while !self.ended() {
@@ -88,7 +88,7 @@ impl Process {
     }
 
     fn signal(&self, signal: Signal) -> Result<(), Failure> {
-        // A child that has ended keeps its number until somebody waits for it.
+        // An exited child keeps its PID until it is reaped.
         let told = match Pid::from_raw(self.child.id() as i32) {
             Some(pid) => kill_process(pid, signal).map_err(Error::from),
             None => Err(Error::from(ErrorKind::NotFound)),
@@ -96,7 +96,7 @@ impl Process {
         told.map_err(|error| self.failure(format_args!("cannot be told {signal:?}: {error}")))
     }
 
-    /// How it ended; `None` while it runs.
+    /// The exit status; `None` while it runs.
     pub fn status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
@@ -127,7 +127,7 @@ impl Process {
         std::fs::read_to_string(&self.output).unwrap_or_default()
     }
 
-    /// A failure that shows what it printed last.
+    /// A failure that includes the last lines of its output.
     pub fn failure(&self, what: impl Display) -> Failure {
         let printed = self.printed();
         let mut tail: Vec<&str> = printed.lines().rev().take(5).collect();
@@ -135,7 +135,7 @@ impl Process {
         Failure::environment(format_args!("{} {what}:\n{}", self.name, tail.join("\n")))
     }
 
-    /// Its number.
+    /// Its process id.
     pub fn id(&self) -> u32 {
         self.child.id()
     }

@@ -22,7 +22,7 @@ pub(crate) struct Packets {
 pub(crate) struct Stats {
     /// By sender and receiver.
     paths: BTreeMap<(u8, u8), Packets>,
-    /// Packets that found no room in it.
+    /// Packets that the relay dropped because its buffers were full.
     pub(crate) dropped: u64,
 }
 
@@ -30,9 +30,9 @@ pub(crate) struct Stats {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
     Both(u8),
-    /// The site hears nobody.
+    /// Packets to the site are dropped.
     To(u8),
-    /// Nobody hears the site.
+    /// Packets from the site are dropped.
     From(u8),
 }
 

@@ -1,5 +1,5 @@
-//! Faults of the machine under a site, without privileges. A small library in C is preloaded into
-//! `payswitch serve` and obeys a plan that changes while it runs.
+//! Injects machine faults into a site without privileges. A small library in C is preloaded into
+//! `payswitch serve` and follows a fault plan that can change at run time.
 //!
 //! The library's source is part of this binary, and `cc` compiles it where the drill runs. If the
 //! loader refuses the library, the site would run without faults. So the library confirms in the
@@ -85,7 +85,7 @@ impl Shim {
         Ok(Self { library, dir })
     }
 
-    /// Lets a site that is about to start obey its plan, which outlives restarts.
+    /// Preloads the library into a site's command. The fault plan survives restarts.
     pub(super) fn preload(
         &self,
         site: u8,
@@ -126,12 +126,12 @@ pub struct SiteFaults {
 }
 
 impl SiteFaults {
-    /// Sets the site's wall clock off from the true one.
+    /// Offsets the site's wall clock from the true time.
     pub fn step_clock(&self, seconds: i64) -> Result<(), Failure> {
         self.set(CLOCK_OFFSET_NS, seconds * 1_000_000_000)
     }
 
-    /// Makes the log directory's file system one of so many bytes; `None`: the real one.
+    /// Sets the apparent size of the log directory's file system; `None`: the real size.
     pub fn disk_capacity(&self, bytes: Option<u64>) -> Result<(), Failure> {
         self.set(CAPACITY, bytes.map_or(0, |bytes| bytes.clamp(1, 1 << 60) as i64))
     }
@@ -157,7 +157,7 @@ impl SiteFaults {
         self.get(STRUCK)
     }
 
-    /// Wrong readings of the wall clock so far.
+    /// Number of shifted wall-clock readings so far.
     pub(crate) fn shifted(&self) -> Result<i64, Failure> {
         self.get(SHIFTED)
     }

@@ -5,11 +5,11 @@ use crate::channel::{create_wechatpay, repay_at_wechatpay};
 use crate::exit::Failure;
 use std::process::Command;
 
-/// Ports from the base on: the service's, and of each site the one that hears its notices.
+/// Offsets from the base port: the service's port, and each site's port for notices.
 pub(super) const SERVICE_PORT: u16 = 92;
 pub(super) const NOTICES_PORT: u16 = 4;
-/// What the sites are told. They ask about payers and refunds soon, and undo a code payment as
-/// soon as the service allows.
+/// The sites' configuration for this channel. They query payers and refunds early, and reverse a
+/// code payment as soon as the service allows.
 const ENTRY: &str = r#"[[channels]]
 number = 2
 name = "wechat"
@@ -47,7 +47,7 @@ public = "http://PUBLIC/notice"
 [[gateways]]"#;
 
 impl Deployment {
-    /// Starts the service with these faults, and tells the sites of it, which must not run yet.
+    /// Starts the service with these faults and configures the sites, which must not run yet.
     pub(crate) async fn wechatpay(&self, faults: &[String]) -> Result<Process, Failure> {
         let (config, service) = (self.file("wechatpay.toml"), loopback(self.base + SERVICE_PORT));
         create_wechatpay(&config, service)?;
@@ -58,7 +58,7 @@ impl Deployment {
             let entry = ENTRY
                 .replace("SERVICE", &service.to_string())
                 .replace("NOTICES", &notices(site))
-                // As behind a balancer that knows one site only: it passes on what others lead.
+                // All notices go to site 1, which forwards those for shards it does not lead.
                 .replace("PUBLIC", &notices(1));
             self.rewrite(site, "[[gateways]]", |text| {
                 text.contains("[[gateways]]").then(|| text.replacen("[[gateways]]", &entry, 1))
@@ -80,7 +80,7 @@ impl Deployment {
         self.account_in(|accounts| mchid(accounts.get(0)?).map(str::to_owned))
     }
 
-    /// The account of a merchant for whom the service's partner asks.
+    /// The account of a sub-merchant of the service's partner.
     pub(crate) fn partner_account(&self) -> Result<String, Failure> {
         self.account_in(|accounts| {
             let partner = accounts.get(1)?;

@@ -1,5 +1,4 @@
-//! What an answer says, as far as the driver cares: decoded from the frames of
-//! any operation into one small form.
+//! Decodes the answer to any operation into the few fields that the driver needs.
 //!
 //! Pure. Tested by the driver's tests, which answer every operation.
 
@@ -9,7 +8,7 @@ use protocol::message::{ErrorFrame, OrderReply, RefundReply, kind, part};
 
 /// An answer with the request that it names.
 pub(super) struct Arrived {
-    /// Place in the table.
+    /// Index in the table of requests in flight.
     pub(super) index: u32,
     /// Number of the request.
     pub(super) n: u64,
@@ -19,19 +18,19 @@ pub(super) struct Arrived {
 
 /// Fields of an answer that matter here.
 pub(super) struct Answer {
-    /// First level.
+    /// Result code.
     pub(super) code: Code,
-    /// Second level.
+    /// State of the payment or refund.
     pub(super) state: Business,
-    /// 0 when none was told.
+    /// Transaction id; 0 if the answer had none.
     pub(super) transaction: u64,
     /// Minor units.
     pub(super) amount: i64,
-    /// Given back in total, minor units.
+    /// Total refunded amount, minor units.
     pub(super) refunded: i64,
-    /// A stored answer.
+    /// The answer is a replay of a stored one.
     pub(super) replayed: bool,
-    /// When to try again, milliseconds; 0: nothing is said of that.
+    /// When to try again, milliseconds; 0: no hint.
     pub(super) retry_after_ms: u32,
     /// Site that leads the shard; 0: the one that answered, or unknown.
     pub(super) leader_hint: u8,
@@ -40,7 +39,7 @@ pub(super) struct Answer {
 }
 
 impl Answer {
-    /// Says nothing of a payment but this code.
+    /// An answer with only a code.
     pub(super) fn bare(code: Code) -> Self {
         Self {
             code,

@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Reached only when the machine stands still.
+/// Reached only if the machine stalls.
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// What a scripted site does with a pay: its reply, or silence.
+/// A scripted site's reaction to a pay: a reply, or silence.
 type Script = Arc<dyn Fn(&Pay<'_>) -> Option<OrderReply> + Send + Sync>;
 
 fn reply(code: Code, leader_hint: u8) -> OrderReply {
@@ -90,7 +90,7 @@ fn sandbox() -> tempfile::TempDir {
 #[test]
 fn requests_go_straight_to_the_site_that_leads() {
     let dir = sandbox();
-    // Even shards are led by site 1, odd ones by site 2; whoever is asked answers.
+    // Site 1 leads the even shards and site 2 the odd ones. Either site answers any request.
     let count = |own: u8, direct: &Arc<AtomicU64>| {
         let direct = Arc::clone(direct);
         let script: Script = Arc::new(move |pay| {
@@ -106,8 +106,8 @@ fn requests_go_straight_to_the_site_that_leads() {
     let sites = [1, 2].map(|own| site(dir.path(), count(own, &direct)));
     let measure = drive(dir.path(), &sites, 600).measure;
     assert_eq!((measure.ok, measure.unanswered), (600, 0));
-    // Only what left before the first answer of a shard can have gone astray, unless
-    // the machine stood still and made a site look silent.
+    // Only requests sent before a shard's first answer can miss the leader, unless the machine
+    // stalled and made a site look silent.
     let direct = direct.load(Ordering::Relaxed);
     let astray = measure.silences > 0 || measure.resent > 0;
     assert!(direct >= 400 || astray, "{direct} of 600 went straight to the leader");
@@ -136,7 +136,7 @@ fn a_site_that_answers_nothing_is_passed_by_with_the_same_request() {
     let (silent, served) = (Arc::clone(&asked), Arc::new(AtomicU64::new(0)));
     let doubled = Arc::clone(&served);
     let number = |pay: &Pay<'_>| [pay.out_trade_no.as_bytes(), pay.auth.signature].concat();
-    // Site 1 leads everything, by site 2's word, until it falls silent at its 100th.
+    // Site 2 names site 1 as the leader until site 1 falls silent at its 100th request.
     let sites = [
         site(
             dir.path(),
@@ -319,7 +319,7 @@ fn a_notice_moves_load_although_nobody_is_silent_and_no_answer_says_so() {
             frames.clear();
             let all: Vec<_> = (0..SHARDS).map(|shard| Leader { shard, site: 2, term: 2 }).collect();
             Leaders::encode_frame(&all, 0, &mut frames);
-            // An older word is not heard.
+            // The driver ignores a notice with an older term.
             let old: Vec<_> = (0..SHARDS).map(|shard| Leader { shard, site: 1, term: 1 }).collect();
             Leaders::encode_frame(&old, 0, &mut frames);
             control.write_all(&frames).await.unwrap();
@@ -337,7 +337,7 @@ fn a_notice_moves_load_although_nobody_is_silent_and_no_answer_says_so() {
 fn most_sites_are_enough_to_begin() {
     let dir = sandbox();
     let serves = || site(dir.path(), Arc::new(|_| Some(reply(Code::Ok, 0))));
-    // Nobody listens here: bound, so that nobody else does either.
+    // This socket never answers. It is bound so that no other process takes the port.
     let closed = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let sites = [closed.local_addr().unwrap(), serves(), serves()];
     let measure = drive(dir.path(), &sites, 300).measure;

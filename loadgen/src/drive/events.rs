@@ -1,5 +1,5 @@
-//! Outcome events: subscribed to at every site, written beside the
-//! acknowledgements, and only then acknowledged themselves.
+//! Outcome events. The driver subscribes at every site, writes each event to the acknowledgement
+//! log, and only then acknowledges it.
 //!
 //! Bounded: a byte per request of the session, and nothing per event. Judges
 //! nothing; the audit does. Tested by the driver's tests and on made-up events.
@@ -20,12 +20,12 @@ use std::rc::Weak;
 /// The subscription's correlation id: it is the only request of its stream.
 const CORRELATION: u64 = 1;
 
-/// The event of this payment or refund is due: its outcome was told.
+/// The event of this payment or refund is due: an answer gave its outcome.
 const DUE: u8 = 1;
-/// It came.
+/// The event has arrived.
 const CAME: u8 = 2;
 
-/// What is known of events.
+/// Tracks which events are due and which have arrived.
 #[derive(Default)]
 pub(super) struct Events {
     /// Bits of every request that has an event: a payment's pay, or a refund.
@@ -33,7 +33,7 @@ pub(super) struct Events {
     counts: EventCounts,
 }
 
-/// The number of the refund that a reverse of the event's payment makes: no
+/// The number of the refund that reversing the event's payment creates. The switch derives it; no
 /// merchant chose it.
 fn own_refund(event: &Event) -> ChannelNo {
     let digest = order_digest(&event.mch_id, &event.out_trade_no);
@@ -49,7 +49,7 @@ pub(crate) struct EventCounts {
     pub(crate) others: u64,
     /// Frames that could not be read.
     pub(crate) malformed: u64,
-    /// Outcomes that were told and whose event has not come.
+    /// Answered outcomes whose event has not arrived.
     pub(crate) missing: u64,
 }
 
@@ -65,7 +65,7 @@ impl std::fmt::Display for EventCounts {
 }
 
 impl Events {
-    /// `n` is of a request that was planned: the table grows up to it.
+    /// The bits of planned request `n`. The table grows as needed.
     fn bits(&mut self, n: u64) -> &mut u8 {
         let at = n as usize;
         if self.requests.len() <= at {
@@ -74,7 +74,7 @@ impl Events {
         &mut self.requests[at]
     }
 
-    /// The final outcome of request `n` was told.
+    /// Records that an answer gave the final outcome of request `n`.
     pub(super) fn due(&mut self, n: u64) {
         let bits = self.bits(n);
         let new = *bits == 0;
@@ -96,11 +96,11 @@ impl Events {
 }
 
 impl State {
-    /// Takes a frame of the subscription; the acknowledgement of an event is appended
-    /// to `out`, to leave once it is written.
+    /// Handles a frame of the subscription. Appends an event's acknowledgement to `out`, which the
+    /// caller sends after the event is written to the log.
     fn event(&mut self, header: Header, body: &[u8], now_ns: u64, out: &mut Vec<u8>) {
         if header.kind != kind::EVENT {
-            // The subscription's reply, or what later versions may tell.
+            // The subscription's reply, or a frame kind of a later version.
             return;
         }
         let Ok(event) = Event::decode(body) else {
@@ -108,7 +108,7 @@ impl State {
             return;
         };
         message::Ack { event_id: event.event_id }.encode_frame(header.correlation, out);
-        // A number of ours that was never sent is the audit's to judge.
+        // An event for a number of this run that was never sent is recorded for the audit.
         match self.plan.request_of(event.out_trade_no.as_bytes()) {
             Some(k) => self.event_of(k, &event, now_ns),
             None => self.count_event(|counts| counts.others += 1),
@@ -149,7 +149,7 @@ impl State {
                 flags,
             });
         }
-        // That of a reverse is not waited for: which of its answers led to it is not known.
+        // A reverse's refund event is not awaited: the request that caused it is unknown.
         let told = if about_refund { request } else { Some(k) };
         let told = told.filter(|n| *n < self.next_n);
         let Some(events) = &mut self.events else { return };
@@ -189,7 +189,7 @@ pub(super) async fn listen(state: Weak<RefCell<State>>, quic: quinn::Connection)
                 return;
             }
         }
-        // What is not written down must not be acknowledged.
+        // An event must be written to the log before it is acknowledged.
         if !state.written() {
             return;
         }

@@ -1,17 +1,17 @@
-//! What the driver remembers of the payments of its session.
+//! The driver's record of the payments of its session.
 //!
 //! Pure. Tested by the driver's tests.
 
 use crate::plan::Params;
 
-/// What is remembered of every request of the run, for references.
+/// The known state of each request of the run, for later requests that refer to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Known {
     /// Not sent, or not about a payment of its own.
     Nothing,
     /// A payment whose outcome is not known: sent, and not answered finally.
     Open,
-    /// As [`Self::Open`], and the payer must act, by the last that was told.
+    /// As [`Self::Open`], and the last answer said that the payer must act.
     Waits,
     /// A payment that was acknowledged as paid.
     Paid,
@@ -36,7 +36,7 @@ pub(super) struct Expiry {
 }
 
 impl Expiry {
-    /// That of payment `k`, which is sent now: the same whenever it is sent again.
+    /// The expiry of payment `k`, fixed when it is first sent, so that every resend has the same.
     pub(super) fn of(&mut self, params: &Params, k: u64, now_ms: u64) -> u64 {
         if params.expire_after_ms == 0 {
             return params.expire_ms;

@@ -1,7 +1,7 @@
 //! One connection to a site: connects, waits for the HELLO, writes buffers,
 //! reads answers, and connects again when it is lost.
 //!
-//! Moves bytes only; what is sent again after a loss is the state's decision.
+//! Moves bytes only; `state` decides which requests to resend after a loss.
 
 use super::events;
 use super::state::State;
@@ -26,7 +26,7 @@ const RECONNECT_MAX: Duration = Duration::from_millis(200);
 /// Bytes that a stream's write buffer is sized for.
 const WRITE_BUFFER: usize = 64 << 10;
 
-/// What waits to be written on one stream.
+/// The write buffer of one stream.
 pub(super) struct Outgoing {
     /// Frames.
     pub(super) buffer: RefCell<Vec<u8>>,
@@ -44,9 +44,9 @@ pub(super) struct Link {
     up: Cell<bool>,
     /// Whether outcome events are subscribed to here.
     pub(super) listens: Cell<bool>,
-    /// Whether nothing is heard of it at present, though it was asked.
+    /// Whether the site has sent no packet since the driver wrote to it.
     pub(super) quiet: Cell<bool>,
-    /// Most requests in flight, as the HELLO says.
+    /// The site's concurrency limit, from its HELLO.
     window: Cell<u32>,
     /// The site's throttle: most requests in flight, and until when.
     pub(super) throttle: Cell<Option<(u32, u64)>>,
@@ -56,7 +56,7 @@ pub(super) struct Link {
     pub(super) streams: Vec<Outgoing>,
     quic: RefCell<Option<quinn::Connection>>,
     error: RefCell<Option<String>>,
-    /// Told when requests in flight came down to none while the site drains.
+    /// Set when the link is closed permanently: it does not reconnect.
     ended: Cell<bool>,
 }
 
@@ -111,7 +111,7 @@ impl Link {
         self.quic.borrow().as_ref().map_or(0, |quic| quic.stats().udp_rx.datagrams)
     }
 
-    /// Gives the present connection up; the next one is made at once.
+    /// Closes the current connection; the link then reconnects.
     pub(super) fn reset(&self) {
         if let Some(quic) = self.quic.borrow().as_ref() {
             quic.close(0_u32.into(), b"silent");
@@ -296,7 +296,7 @@ async fn hello(quic: &quinn::Connection) -> Result<(Hello, quinn::RecvStream), S
     bounded.unwrap_or_else(|_| Err("no HELLO".to_owned()))
 }
 
-/// Hands on what the site says until a GOAWAY; `None` when the connection ended without one.
+/// Handles control frames until a GOAWAY; `None` if the connection ended without one.
 async fn go_away(
     link: &Link,
     control: &mut quinn::RecvStream,

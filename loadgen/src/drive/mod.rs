@@ -1,9 +1,9 @@
-//! Drives the load: connections to the sites, a table of requests in flight,
-//! and the loop that sends what is due and takes what is answered.
+//! Drives the load: connections to the sites, a table of requests in flight, and the loop that
+//! sends due requests and reads answers.
 //!
-//! One thread does it all (a current-thread runtime); the pacer wakes it. `state`
-//! decides, `link` moves bytes, `slots` remembers. Never judges the figures. Tested
-//! against in-process servers over loopback.
+//! One thread does it all (a current-thread runtime); the pacer wakes it. `state` decides, `link`
+//! moves bytes, `slots` holds the requests. Never judges the figures. Tested against in-process
+//! servers over loopback.
 
 mod answer;
 #[cfg(test)]
@@ -55,7 +55,7 @@ pub(crate) struct Options {
     pub(crate) streams: usize,
     /// Most requests in flight or waiting to be sent.
     pub(crate) in_flight_max: usize,
-    /// Send and queue also what a site's throttle says not to.
+    /// Send and queue requests even beyond a site's throttle.
     pub(crate) ignores_throttle: bool,
     /// A request without answer for this long is given up as unknown.
     pub(crate) deadline: Duration,
@@ -77,8 +77,8 @@ impl Options {
     }
 }
 
-/// A share of the plan: the same requests at the same times, however many share them.
-/// What is about a payment is sent where the payment is.
+/// One worker's share of the plan. Requests and times do not depend on the number of workers. All
+/// requests about a payment go to the worker that has the payment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Part {
     /// Which, from 0.
@@ -101,21 +101,21 @@ pub(crate) struct Phase {
     pub(crate) rate: f64,
     /// How long.
     pub(crate) duration: Duration,
-    /// What of it is not measured.
+    /// The initial part that is not measured.
     pub(crate) warmup: Duration,
     /// Instead of a rate: this many always in flight.
     pub(crate) closed: Option<usize>,
-    /// What is shown while it runs.
+    /// The progress display.
     pub(crate) live: Progress,
-    /// Keep what became of every request.
+    /// Keep the outcome of every request.
     pub(crate) traced: bool,
 }
 
-/// What a phase gives.
+/// The result of a phase.
 pub(crate) struct Outcome {
     /// Figures.
     pub(crate) measure: Measure,
-    /// What became of every request, when that was wanted.
+    /// The outcome of every request, if the phase was traced.
     pub(crate) trace: Vec<Done>,
     /// Figures over time.
     pub(crate) timeline: Timeline,
@@ -123,14 +123,13 @@ pub(crate) struct Outcome {
     pub(crate) start: Instant,
     /// CPU seconds of this process.
     pub(crate) cpu_s: f64,
-    /// What the host took away.
+    /// Steal time and stalls of the host.
     pub(crate) host: Host,
     /// Whether it was stopped before its end.
     pub(crate) interrupted: bool,
 }
 
-/// Silence after which a connection counts as lost, and the interval in which
-/// it is kept from being silent.
+/// The idle time-out of a connection, and the keep-alive interval.
 const IDLE: Duration = Duration::from_secs(2);
 const KEEP_ALIVE: Duration = Duration::from_millis(100);
 /// Wait for the sites that are still missing when most are connected.
@@ -197,7 +196,7 @@ impl Session {
                 let up = state.links().iter().filter(|link| link.is_up()).count();
                 (up, state.links().len(), state.links().iter().find_map(|link| link.last_error()))
             };
-            // Most of several sites can do everything; the others are waited for a moment.
+            // A majority of the sites can serve everything, so the rest get only a short wait.
             let most = self.state.borrow().sites.is_some() && up * 2 > all;
             if up == all || most && started.elapsed() > CONNECT_MOST {
                 return Ok(());
@@ -221,8 +220,7 @@ impl Session {
         ended.map(|()| outcome)
     }
 
-    /// As [`Session::run`]; what was done until a failure in the middle of it is told
-    /// beside the failure.
+    /// As [`Session::run`], but a failure in mid-phase is returned with the outcome so far.
     pub(crate) async fn drive(
         &self,
         phase: &Phase,
@@ -250,7 +248,7 @@ impl Session {
                 () = due(pacer.as_ref()) => ended = self.pump(pacer.as_ref()),
                 () = stop.notified() => {
                     self.state.borrow_mut().stop();
-                    // Told again: what is still open stays so.
+                    // A second stop abandons the open requests.
                     if std::mem::replace(&mut interrupted, true) {
                         self.state.borrow_mut().give_all_up();
                     }
@@ -267,7 +265,7 @@ impl Session {
                     }
                     if elapsed.as_secs() > second {
                         second = elapsed.as_secs();
-                        // A story ends its phase itself, long before its time.
+                        // A drill stops its phase long before the nominal duration.
                         let duration = (!phase.traced).then_some(phase.duration);
                         view.show(&state.close_second(second, duration));
                         output::look_after();
@@ -294,14 +292,14 @@ impl Session {
         Ok((outcome, ended.and(flushed)))
     }
 
-    /// Sends what is due and has the pacer wait for the next.
+    /// Sends the due requests and sets the pacer for the next one.
     fn pump(&self, pacer: Option<&Pacer>) -> Result<(), Failure> {
         let mut state = self.state.borrow_mut();
         state.pump()?;
         pacer.map_or(Ok(()), |pacer| pacer.wait_for(state.next_due()).map_err(cannot_pace))
     }
 
-    /// Shows what is being done to the system, in the view of a load that runs.
+    /// Shows a note about the current fault in the live view.
     pub(crate) fn note(&self, text: String) {
         self.state.borrow_mut().note(text);
     }
@@ -316,7 +314,7 @@ impl Session {
         self.state.borrow().measure.leader_changes
     }
 
-    /// Payments of the session in this state of knowledge.
+    /// The session's payments whose known state matches `wanted`.
     pub(crate) fn payments(&self, wanted: impl Fn(Known) -> bool) -> Vec<u64> {
         self.state.borrow().payments(wanted)
     }
@@ -326,8 +324,7 @@ impl Session {
         self.state.borrow_mut().remember(payments);
     }
 
-    /// Asks for the state of these payments, once each. A failure when told to stop before
-    /// all were asked.
+    /// Queries each of these payments once. Fails if it is stopped before the end.
     pub(crate) async fn query(&self, payments: &[u64], stop: &Stop) -> Result<Measure, Failure> {
         let watch = Watch::new();
         let (measure, told) = self.queried(payments, stop).await?;
@@ -335,7 +332,7 @@ impl Session {
         if told { Err(interrupt::stopped(what)) } else { watch.check(what).map(|()| measure) }
     }
 
-    /// As [`Session::query`]; whether it was told to stop is told beside the figures.
+    /// As [`Session::query`], but returns whether it was stopped along with the figures.
     async fn queried(&self, payments: &[u64], stop: &Stop) -> Result<(Measure, bool), Failure> {
         let mut told = false;
         self.state.borrow_mut().begin_queries(payments, QUERIES_AT_ONCE);
@@ -355,9 +352,8 @@ impl Session {
         Ok((self.state.borrow_mut().take_measure(), told))
     }
 
-    /// Asks for every payment without a final answer until it has one, at most
-    /// for `bound` or until told to stop, and waits as long for the events of outcomes that
-    /// were told; returns how many payments and events are left.
+    /// Queries every open payment until it has a final answer, and waits for the events that are
+    /// due. Gives up after `bound` or when stopped. Returns how many payments and events are left.
     pub(crate) async fn settle(&self, bound: Duration, stop: &Stop) -> Result<usize, Failure> {
         let (started, watch, mut told) = (Instant::now(), Watch::new(), false);
         loop {
@@ -400,7 +396,7 @@ fn cannot_pace(error: std::io::Error) -> Failure {
     Failure::environment(format_args!("cannot pace: {error}"))
 }
 
-/// What to look at when nobody can be connected to.
+/// Advice for the user when no site accepts a connection.
 fn hint(reason: &str) -> &'static str {
     match reason.contains("certificate") || reason.contains("handshake failed") {
         true => "do cert, key and ca of the gateway's configuration belong to this cluster?",
@@ -409,12 +405,12 @@ fn hint(reason: &str) -> &'static str {
 }
 
 impl Outcome {
-    /// Takes in what another worker did at the same time.
+    /// Merges the outcome of another worker of the same phase.
     pub(crate) fn add(&mut self, other: Self) {
         self.measure.add(&other.measure);
         self.timeline.add(other.timeline);
         self.trace.extend(other.trace);
-        // Of the whole process, seen by each.
+        // Each worker measures the CPU time of the whole process.
         self.cpu_s = self.cpu_s.max(other.cpu_s);
         self.host.add(&other.host);
         self.interrupted |= other.interrupted;

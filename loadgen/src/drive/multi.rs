@@ -1,7 +1,6 @@
-//! The driver's state when there is more than one site: where a request goes,
-//! what is sent again and where, and what a second answer means.
+//! The driver's logic for several sites: routing, resending, and second answers.
 //!
-//! The knowledge is in `sites`; this is what is done with it.
+//! `sites` holds the state; this module acts on it.
 
 use super::answer::Answer;
 use super::link::Link;
@@ -12,7 +11,7 @@ use protocol::code::Code;
 use protocol::message::Leaders;
 use std::cmp::Reverse;
 
-/// Most copies sent at one look around: the rest follow at the next.
+/// Most copies sent in one sweep; the rest follow in the next.
 const COPIES_AT_ONCE: usize = 4_096;
 
 impl State {
@@ -41,9 +40,8 @@ impl State {
         sound.or(any)
     }
 
-    /// A site told who leads which shards: what is open at their old leaders goes
-    /// to the new ones at once, and so does what waits. What is open at a third
-    /// site stays there: that one passes it on.
+    /// Handles a leader notice. Requests open at a shard's old leader, and those that wait for a
+    /// resend, go to the new leader at once. Requests open at a third site stay: it forwards them.
     pub(super) fn leaders_told(&mut self, notice: &Leaders<'_>) {
         let now_ns = self.now_ns();
         let Some(sites) = &mut self.sites else { return };
@@ -126,7 +124,7 @@ impl State {
         self.give_back(other);
     }
 
-    /// A link was lost: whatever else it carried is gone too.
+    /// Forgets the extra copies that a lost link carried.
     pub(super) fn link_forgotten(&mut self, number: usize) {
         let Some(sites) = &mut self.sites else { return };
         for (index, _) in self.slots.iter() {
@@ -162,7 +160,7 @@ impl State {
         if slot.link == number || extra.other == number {
             link.in_flight.set(link.in_flight.get().saturating_sub(1));
         } else if let Some(link) = self.links.get(usize::from(extra.other)) {
-            // Of three copies two are left and one is waited for.
+            // Three copies were sent. Two are still out, and the driver waits for only one.
             link.in_flight.set(link.in_flight.get().saturating_sub(1));
         }
         if goes_on(answer.code) && now_ns < deadline_ns {
@@ -189,21 +187,21 @@ impl State {
         false
     }
 
-    /// Takes the second answer to a request. False: this is none.
+    /// Handles the second answer to a request. False: this is not a second answer.
     pub(super) fn echoed(&mut self, link: &Link, n: u64, answer: &Answer, now_ns: u64) -> bool {
         let Some(sites) = &mut self.sites else { return false };
         let Some(echo) = sites.take_echo(n, link.number) else { return false };
         link.in_flight.set(link.in_flight.get().saturating_sub(1));
         self.measure.second_answers += 1;
         if (answer.code, answer.state) != (echo.code, echo.state) && !goes_on(answer.code) {
-            // An acknowledgement too: whether both may stand is the audit's question.
+            // This is an acknowledgement too. The audit decides whether the two are compatible.
             self.measure.differing_answers += 1;
             self.record(n, answer, now_ns, echo.flags);
         }
         true
     }
 
-    /// Looks for silent links and shards, and sends what waits there elsewhere too.
+    /// Finds silent links and shards, and sends copies of their requests to other sites.
     pub(super) fn watch_sites(&mut self, now_ns: u64) {
         let Some(sites) = &mut self.sites else { return };
         if !sites.watch(now_ns) {
@@ -248,7 +246,7 @@ impl State {
         found.into_iter().filter(|(index, _)| sites.extra(*index).other == NO_LINK).collect()
     }
 
-    /// Adds requests of silent shards, and those that wait for too long alone.
+    /// Adds the requests of silent shards, and single requests that have waited too long.
     fn slow(&mut self, now_ns: u64, copies: &mut Vec<(u32, Slot)>) {
         let Some(sites) = &mut self.sites else { return };
         let mut oldest = vec![u64::MAX; usize::from(self.shards)];
@@ -270,7 +268,7 @@ impl State {
         let site = self.links.get(usize::from(slot.link)).map_or(0, |link| link.site);
         let Some(sites) = &mut self.sites else { return };
         let shard = sites.extra(index).shard;
-        // Counted even when there is no room: patience grows.
+        // The try counts even if no link has room, so the backoff grows.
         sites.pause(index);
         let place = self.sites.as_ref().and_then(|sites| self.place_among(sites, shard, site));
         if let Some(place) = place {

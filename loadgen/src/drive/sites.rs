@@ -1,8 +1,8 @@
-//! What the driver of several sites knows beyond its table of requests: who
-//! leads which shard, which site is silent, and where copies of a request are.
+//! The driver's view of several sites: the leader of each shard, the silent sites, and the links
+//! that carry copies of a request.
 //!
-//! Pure: times come in, decisions go out. One site has none of it. Tested for
-//! what it learns, what it calls silent, and that copies are accounted for.
+//! Pure: times come in, decisions go out. Unused with a single site. Tested for learning leaders,
+//! detecting silence and accounting for copies.
 
 use super::slots::NO_LINK;
 use crate::measure::Business;
@@ -10,38 +10,37 @@ use protocol::code::Code;
 use protocol::message::Leader;
 use std::collections::HashMap;
 
-/// A shard without any answer for this long, with requests older than it, is
-/// taken for led nowhere: its requests go to other sites as well.
+/// A shard counts as leaderless after this long without an answer, if a request has waited as long.
+/// Its requests then go to other sites as well.
 pub(super) const SHARD_SILENT_NS: u64 = 60_000_000;
 /// A single request without answer for this long goes to another site as well.
 pub(super) const REQUEST_SILENT_NS: u64 = 250_000_000;
-/// A link that brings no packet at all for this long after something was written.
-/// Packets are acknowledged within 5 ms, so a process that runs is heard of.
+/// A link is quiet if no packet arrives for this long after a write. A running process acknowledges
+/// packets within 5 ms.
 pub(super) const LINK_QUIET_NS: u64 = 25_000_000;
 /// A quiet link is given up and connected anew after this.
 pub(super) const LINK_GONE_NS: u64 = 500_000_000;
-/// A watch that comes this late says that the generator stood still: what looks
-/// silent may wait in its own sockets.
+/// A sweep this late means that the generator stalled: answers may be waiting in its own sockets.
 const WATCH_LATE_NS: u64 = 30_000_000;
 /// Pause before a request goes out again; doubled for each further try.
 const PAUSE_NS: u64 = 2_000_000;
 const PAUSE_DOUBLINGS: u8 = 3;
-/// Waiting doubles as often for copies sent on suspicion.
+/// The wait before a speculative copy doubles at most this often.
 const SUSPICION_DOUBLINGS: u8 = 3;
-/// Answers that pay for one copy on mere slowness: under overload copies stay few.
+/// Retry budget: this many answers allow one copy of a slow request, so overload causes few.
 const ANSWERS_PER_COPY: u32 = 10;
 const COPIES_SAVED_MAX: u32 = 1_000;
 /// Most second answers that are waited for.
 const ECHOES_MAX: usize = 1 << 16;
 
-/// What is known of a shard.
+/// The driver's view of a shard.
 #[derive(Clone, Copy, Default)]
 struct Shard {
     /// The site that leads it, 0 when not known.
     leader: u8,
-    /// When that was learned: answers to older requests do not unlearn it.
+    /// When the driver learned that. Answers to older requests do not override it.
     learned_ns: u64,
-    /// Of the newest notice.
+    /// The term of the newest notice.
     term: u64,
     /// A site that did not answer for it lately, 0 for none.
     avoid: u8,
@@ -49,7 +48,7 @@ struct Shard {
     answered_ns: u64,
 }
 
-/// What is known of a request in flight beside its slot.
+/// The routing state of a request in flight, kept beside its slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Extra {
     /// Its shard.
@@ -67,15 +66,15 @@ pub(super) struct Extra {
 pub(super) struct Echo {
     /// Link that carries the copy.
     pub(super) link: u16,
-    /// First level of the first answer.
+    /// Result code of the first answer.
     pub(super) code: Code,
-    /// Second level of the first answer.
+    /// State in the first answer.
     pub(super) state: Business,
     /// Flags that it was recorded with.
     pub(super) flags: u8,
 }
 
-/// A link's signs of life.
+/// Tracks whether a link still receives packets.
 #[derive(Clone, Copy, Debug, Default)]
 struct Pulse {
     packets: u64,
@@ -113,7 +112,7 @@ impl Sites {
         self.extras[index as usize] = Extra { shard, other: NO_LINK, tries: 0, last_ns: now_ns };
     }
 
-    /// What is known of the request at `index`.
+    /// The routing state of the request at `index`.
     pub(super) fn extra(&mut self, index: u32) -> &mut Extra {
         &mut self.extras[index as usize]
     }
@@ -128,8 +127,8 @@ impl Sites {
         self.shards[usize::from(shard)].avoid
     }
 
-    /// A site told who leads a shard. Tells who led it before, or fell silent
-    /// doing so, when that is news.
+    /// Applies a leader notice. If its term is newer, returns the previous leader, or the site that
+    /// fell silent as leader.
     pub(super) fn told(&mut self, notice: Leader, now_ns: u64) -> Option<u8> {
         let shard = self.shards.get_mut(usize::from(notice.shard))?;
         if notice.term <= shard.term {
@@ -181,7 +180,7 @@ impl Sites {
         }
     }
 
-    /// Shards believed to be led at a site that fell silent are led nowhere known.
+    /// Forgets the leader of every shard that a silent site led.
     pub(super) fn site_lost(&mut self, site: u8) {
         for shard in self.shards.iter_mut().filter(|shard| shard.leader == site) {
             shard.leader = 0;
@@ -189,7 +188,7 @@ impl Sites {
         }
     }
 
-    /// The pause before the request at `index` goes out again, which is counted.
+    /// Counts a retry of the request at `index`, and returns the backoff before it.
     pub(super) fn pause(&mut self, index: u32) -> u64 {
         let extra = &mut self.extras[index as usize];
         let pause_ns = PAUSE_NS << extra.tries.min(PAUSE_DOUBLINGS);
@@ -197,8 +196,7 @@ impl Sites {
         pause_ns
     }
 
-    /// Begins a look around. False: the generator itself stood still, so that
-    /// nothing may be called silent this time.
+    /// Starts a sweep. False: the generator itself stalled, so nothing counts as silent this time.
     pub(super) fn watch(&mut self, now_ns: u64) -> bool {
         let late = now_ns.saturating_sub(self.watched_ns) > WATCH_LATE_NS;
         self.watched_ns = now_ns;
@@ -225,8 +223,8 @@ impl Sites {
         self.echoes.retain(|_, echo| usize::from(echo.link) != link);
     }
 
-    /// Shards that look led nowhere: `oldest` holds, per shard, when the request
-    /// that waits longest was last sent. Their leader is forgotten.
+    /// Finds the shards that look leaderless and forgets their leaders. `oldest` holds, per shard,
+    /// when the longest-waiting request was last sent.
     pub(super) fn silent_shards(&mut self, oldest: &[u64], now_ns: u64) -> Vec<bool> {
         let before = now_ns.saturating_sub(SHARD_SILENT_NS);
         let silent = |(shard, oldest): (&mut Shard, &u64)| {
@@ -239,8 +237,8 @@ impl Sites {
         self.shards.iter_mut().zip(oldest).map(silent).collect()
     }
 
-    /// Whether the request at `index` has waited long enough for a copy. One on
-    /// mere slowness, of a shard that is answered, takes from a bounded budget.
+    /// Whether the request at `index` has waited long enough for a copy. If its shard still
+    /// answers, the copy is charged to the retry budget.
     pub(super) fn copy_due(&mut self, index: u32, silent: bool, now_ns: u64) -> bool {
         let extra = self.extras[index as usize];
         let patience = if silent { SHARD_SILENT_NS } else { REQUEST_SILENT_NS };

@@ -14,8 +14,8 @@ const FREE: u64 = u64::MAX;
 /// Not on a link: waits to be sent again.
 pub(super) const NO_LINK: u16 = u16::MAX;
 
-/// A request in flight, in half a cache line: an answer touches one, and
-/// thousands are in flight. What the plan tells is not kept.
+/// A request in flight, in half a cache line: an answer touches one, and thousands are in flight.
+/// It omits fields that the plan can recompute.
 #[derive(Clone, Copy, Debug)]
 #[repr(align(32))]
 pub(super) struct Slot {
@@ -26,7 +26,7 @@ pub(super) struct Slot {
     /// When it left first. Also the moment it was signed at, which is needed to
     /// make the same bytes again.
     pub(super) sent_ns: u64,
-    /// What it does.
+    /// Its operation.
     pub(super) op: Op,
     /// Whether it is about the payment of its own number.
     pub(super) own: bool,

@@ -115,7 +115,7 @@ pub(super) fn drive_to(
     .unwrap()
 }
 
-/// What drives pays, perhaps with their events.
+/// The plan, encoder and options for a load of pays, with or without events.
 fn pays(deadline: Duration, events: bool) -> (Rc<Plan>, Encoder, Options) {
     let params = Params { mix: crate::plan::Mix::of(1, 0, 0), notify: events, ..params() };
     let params = Params { duplicates_ppm: 0, conflicts_ppm: 0, expire_after_ms: 60_000, ..params };
@@ -246,8 +246,7 @@ async fn compare(
     }
 }
 
-/// Lets payers wait: a pay is told that, a query that it is paid, and a reverse that it is
-/// closed.
+/// A site whose payers must act: a pay answers that, a query answers paid, a reverse closed.
 async fn with_payers(mut send: quinn::SendStream, mut recv: quinn::RecvStream) -> Option<()> {
     let (mut splitter, mut replies, mut out) = (Splitter::new(), Vec::new(), Vec::new());
     while let Some(chunk) = recv.read_chunk(1 << 16, true).await.ok()? {
@@ -315,7 +314,7 @@ fn questions_that_are_stopped_are_no_answers() {
         let stop = Stop::new();
         stop.notify_one();
         let told = session.query(&[0, 1, 2, 3, 4], &stop).await.map(|measure| measure.answered);
-        // Who only waits is told what is left.
+        // A stopped `settle` does not fail: it returns how many are left.
         stop.notify_one();
         let left = session.settle(Duration::from_secs(3_600), &stop).await?;
         session.close().await;
@@ -352,11 +351,11 @@ fn what_exceeds_the_limit_is_shed_and_counted() {
     });
     let phase = phase(2_000_000.0, Duration::from_millis(100));
     let measure = drive(dir.path(), address, &phase, Duration::from_millis(200)).measure;
-    // Given up requests make room for a few more of the backlog.
+    // Abandoned requests make room for a few more of the backlog.
     assert!((10..=100).contains(&measure.sent), "{}", measure.sent);
     assert_eq!(measure.sent, measure.unanswered);
     assert_eq!(measure.sent + measure.not_sent, 200_000);
-    // Nobody got any of them, in the figures of each operation too.
+    // All of them count as infinitely slow, in each operation's figures too.
     let (all, _) = measure.overall();
     assert_eq!((all.count(), all.infinite()), (200_000, 200_000));
     assert_eq!(measure.admitted().count(), measure.unanswered);
@@ -445,14 +444,14 @@ fn events_are_written_down_and_acknowledged_and_the_end_waits_for_them() {
         }
     });
     let (plan, encoder, options) = pays(Duration::from_secs(10), true);
-    // Of another run: acknowledged, or it would come again for ever, and not written.
+    // An event of another run is not logged. It is acknowledged, or it would repeat for ever.
     let other = Plan::new(Params { run_id: 99, ..plan.params().clone() }).unwrap();
     let mut frame = Vec::new();
     pays(Duration::from_secs(1), true).1.request(&other, (1, Op::Pay, 1), 7, (1, 2), &mut frame);
     let foreign = event(&Pay::decode(&frame[16..]).unwrap(), 0);
     let foreign = Event { event_id: u64::MAX, ..foreign };
     unheard.lock().unwrap().insert(u64::MAX, foreign);
-    // Of a payment of this run that was never asked for: the audit has to see it.
+    // An event for a payment of this run that was never sent. The audit must see it.
     let unasked = 1_u64 << 30;
     let mut frame = Vec::new();
     pays(Duration::from_secs(1), true).1.request(

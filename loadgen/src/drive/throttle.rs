@@ -1,5 +1,5 @@
-//! What a gateway does when a site says THROTTLE: it neither sends nor queues new requests beyond
-//! what the site can use.
+//! The gateway's reaction to THROTTLE: it neither sends nor queues new requests beyond the site's
+//! limit.
 
 use super::link::Link;
 use super::state::State;
@@ -7,7 +7,7 @@ use protocol::message::Throttle;
 
 impl State {
     pub(super) fn throttle_told(&mut self, link: &Link, throttle: Throttle) {
-        // A closed loop has its number in flight, whatever the site says.
+        // A closed loop keeps its fixed number in flight and ignores throttles.
         if !self.options.ignores_throttle && self.closed.is_none() {
             let until_ns = self.now_ns() + u64::from(throttle.duration_ms) * 1_000_000;
             link.throttle.set(Some((throttle.in_flight_max, until_ns)));

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 /// Up to this the generator's own lateness (99th percentile) is noise.
 const OWN_LATENESS_FINE_NS: u64 = 5_000_000;
-/// A larger part of the switch's p99 than one in so many is told to the reader.
+/// The report adds a note if the generator's lateness exceeds the switch's p99 divided by this.
 const OWN_SHARE_MAX: u64 = 4;
 /// Above this the run is invalid, however slow the switch.
 const OWN_LATENESS_MAX_NS: u64 = 100_000_000;
@@ -20,7 +20,7 @@ const OWN_LATENESS_MAX_NS: u64 = 100_000_000;
 pub(super) struct Health {
     pub(super) valid: bool,
     pub(super) reason: Option<String>,
-    /// What a reader of the tail should know though the run is valid.
+    /// A caveat about the tail latency of a valid run.
     pub(super) note: Option<String>,
     pub(super) own_lateness_us: Percentiles,
 }
@@ -32,13 +32,13 @@ pub(crate) fn was_bottleneck(measure: &Measure) -> bool {
     outweighs(p99(&measure.own_lateness).unwrap_or(0), p99(&raw).unwrap_or(u64::MAX))
 }
 
-/// The generator is the bottleneck when its own lateness outweighs what the
-/// switch took; both are 99th percentiles.
+/// The generator is the bottleneck when its own lateness exceeds the switch's latency. Both are
+/// 99th percentiles.
 fn outweighs(late_ns: u64, raw_ns: u64) -> bool {
     late_ns > OWN_LATENESS_MAX_NS || late_ns > raw_ns.max(OWN_LATENESS_FINE_NS)
 }
 
-/// Judges it.
+/// Judges whether the generator kept up.
 pub(super) fn health(measure: &Measure, raw: &Latency, outcome: &Outcome) -> Health {
     let late = measure.own_lateness.quantile(0.99).unwrap_or(0);
     let raw = raw.quantile(0.99).unwrap_or(u64::MAX);

@@ -47,7 +47,7 @@ impl Percentiles {
         self.p99
     }
 
-    /// Of a distribution.
+    /// The percentiles of a distribution.
     pub(crate) fn of(latency: &Latency) -> Self {
         let us = |ns: Option<u64>| ns.map(|ns| ns / 1_000);
         Self {
@@ -81,11 +81,10 @@ impl std::fmt::Display for Percentiles {
 /// Steps of a distribution within one nine.
 const STEPS: u32 = 20;
 
-/// A distribution: shares with the microseconds below which they lie; `null` where the
-/// value never came.
+/// A distribution as pairs of quantile and microseconds; `null` where the value is infinite.
 pub(crate) type Curve = Vec<(f64, Option<u64>)>;
 
-/// Each nine with as many points as the one before, as far as there are values.
+/// Samples a distribution with equally many points for each nine, as far as the data reaches.
 pub(crate) fn curve(latency: &Latency) -> Curve {
     let count = latency.count();
     let point = |share: f64| (share, latency.quantile(share).map(|ns| ns / 1_000));
@@ -99,23 +98,23 @@ pub(crate) fn curve(latency: &Latency) -> Curve {
     curve
 }
 
-/// A moment at which something was done to the system, since the load began.
+/// A fault on the timeline, with times since the load began.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct Mark {
-    /// When.
+    /// When it was injected.
     pub(crate) at_ms: u64,
     /// When it was undone.
     pub(crate) until_ms: Option<u64>,
-    /// Whom it hit; 0 for none in particular.
+    /// The site that it hit; 0 for none in particular.
     pub(crate) site: u8,
-    /// What it was.
+    /// Its description.
     pub(crate) text: String,
 }
 
-/// A stretch in which a shard answered nothing although it was asked.
+/// A stretch in which a shard had requests but answered none.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct Window {
-    /// Which.
+    /// The shard.
     pub(crate) shard: u16,
     /// Since the load began.
     pub(crate) from_ms: f64,
@@ -123,7 +122,7 @@ pub(crate) struct Window {
     pub(crate) until_ms: f64,
 }
 
-/// How a result came to be: what is needed to repeat it.
+/// The origin of a result: the details needed to repeat it.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Origin {
     command: String,
@@ -134,7 +133,7 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// Of this process, now.
+    /// The origin of this process, at the current time.
     pub(crate) fn now() -> Self {
         Self {
             command: machine::command(),
@@ -144,7 +143,7 @@ impl Origin {
         }
     }
 
-    /// With a switch that calls itself so.
+    /// Adds the switch's version.
     pub(crate) fn of_switch(self, payswitch: Option<String>) -> Self {
         Self { payswitch, ..self }
     }
@@ -162,7 +161,7 @@ struct Operation {
     latency_raw_us: Percentiles,
 }
 
-/// The whole result, as it stands in the JSON.
+/// The whole result, as written to the JSON.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
     version: &'static str,
@@ -171,7 +170,7 @@ pub(crate) struct Report {
     closed_loop: bool,
     /// Requests per second asked for, without those left out.
     pub(crate) offered_rate: f64,
-    /// Requests per second answered as asked.
+    /// Requests per second that got the expected answer.
     pub(crate) achieved_rate: f64,
     duration_s: f64,
     warmup_s: f64,
@@ -193,9 +192,9 @@ pub(crate) struct Report {
     malformed_replies: u64,
     by_code: BTreeMap<&'static str, u64>,
     by_state: BTreeMap<&'static str, u64>,
-    /// Planned-time latency; infinite for what was refused, unanswered or not sent.
+    /// Planned-time latency; infinite for refused, unanswered and unsent requests.
     pub(crate) latency_us: Percentiles,
-    /// The same without what was refused or not sent.
+    /// The same without refused and unsent requests.
     latency_admitted_us: Percentiles,
     latency_raw_us: Percentiles,
     lateness_us: Percentiles,
@@ -227,14 +226,14 @@ pub(crate) struct Report {
     audit: Option<serde_json::Value>,
 }
 
-/// What a story knows of a run that the generator alone does not.
+/// The faults and outages of a run, as the drill or demo recorded them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Events {
-    /// What was done to the system.
+    /// The injected faults.
     pub(crate) marks: Vec<Mark>,
     /// When shards were unavailable.
     pub(crate) windows: Vec<Window>,
-    /// Who led each shard before the first fault.
+    /// The leader of each shard before the first fault.
     pub(crate) leaders_before: Vec<u8>,
 }
 
@@ -257,7 +256,7 @@ impl Report {
             overall: &overall,
             of: &|op| &measure.ops[op as usize].planned,
             errors: (planned > 0).then(|| errors as f64 / planned as f64),
-            // A closed loop offers what is answered.
+            // A closed loop has no offered rate to compare with.
             rate: (offered_rate > 0.0 && phase.closed.is_none())
                 .then(|| achieved_rate / offered_rate),
         };
@@ -326,7 +325,7 @@ impl Report {
         }
     }
 
-    /// Adds what a page shows beyond the totals.
+    /// Adds the details that a report page shows beyond the totals.
     pub(crate) fn with_story(mut self, outcome: &Outcome, origin: Origin, events: Events) -> Self {
         let (planned, raw) = outcome.measure.overall();
         let admitted = outcome.measure.admitted();
@@ -347,12 +346,12 @@ impl Report {
         Self { pace: pacing.map(|pacing| pacing.to_string()), ..self }
     }
 
-    /// Adds what came of the events.
+    /// Adds the event counts.
     pub(crate) fn with_events(self, events: Option<EventCounts>) -> Self {
         Self { events, ..self }
     }
 
-    /// Adds what the audit found.
+    /// Adds the audit's result.
     pub(crate) fn with_audit(self, audit: &Audit) -> Self {
         Self { audit: serde_json::to_value(audit).ok(), ..self }
     }
@@ -383,13 +382,12 @@ impl Report {
         full.iter().any(|code| self.by_code.contains_key(code.name()))
     }
 
-    /// Answered as asked, refused, unanswered, not sent.
+    /// Requests that succeeded, were refused, went unanswered and were not sent.
     pub(crate) fn counts(&self) -> (u64, u64, u64, u64) {
         (self.ok, self.refused, self.unanswered, self.not_sent)
     }
 
-    /// The exit: a run that was stopped says nothing of its goals, one that the
-    /// generator slowed neither.
+    /// The exit status. A run is invalid if it was stopped or the generator was the bottleneck.
     pub(crate) fn verdict(&self) -> Result<(), Failure> {
         if self.interrupted {
             let text = format_args!("stopped after {:.1} s: the goals stay open", self.duration_s);
@@ -427,8 +425,8 @@ pub(crate) fn write_json(result: &impl Serialize, path: &Path) -> Result<(), Fai
     })
 }
 
-/// Writes the latency histograms of a phase: of every operation, from the planned time,
-/// of what was admitted and raw, and of every interval.
+/// Writes a phase's latency histograms: planned-time, admitted and raw for every operation, and one
+/// for every interval.
 pub(crate) fn write_hlog(path: &Path, phase: &Phase, outcome: &Outcome) -> Result<(), Failure> {
     let (measure, from) = (&outcome.measure, phase.warmup);
     // Shorter than planned when it was stopped.
@@ -556,11 +554,11 @@ pub(crate) mod tests {
                 assert_eq!(exit(&report), Some(Exit::Missed), "{goal} {refused} {not_sent}");
             }
         }
-        // A hundredth that failed leaves the 99th percentile, and is what it may be.
+        // With 1 % failed, the 99th percentile is still finite and the error goal is just met.
         assert_eq!(exit(&with_failures(&["p99=10ms", "errors=1%"], 990, 5, 5)), None);
         let more = with_failures(&["p99=10ms", "errors=1%"], 989, 5, 6);
         assert!(more.goals.iter().all(|goal| !goal.met), "{:?}", more.goals);
-        // Each operation is judged by what was asked of itself.
+        // Each operation is judged only by its own requests.
         let of_pay = with_failures(&["p99@pay=10ms"], 1_000, 0, 3_000);
         assert_eq!(exit(&of_pay), None);
         assert_eq!(exit(&with_failures(&["p99@query=10ms"], 1_000, 0, 3_000)), Some(Exit::Missed));

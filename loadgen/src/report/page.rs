@@ -44,7 +44,7 @@ pub(crate) struct ReportArgs {
     summary: bool,
 }
 
-/// What the scripts read.
+/// The data that the page's scripts read.
 #[derive(Serialize)]
 struct Told<'a, T> {
     results: &'a [T],
@@ -86,7 +86,7 @@ pub(crate) fn write_summary(drills: &[impl Serialize], path: &Path) -> Result<()
     save(&Told { results: drills, files: None, summary: true }, path)
 }
 
-/// Of what a result is; `None`: it is none.
+/// The kind of a result; `None` if the JSON is not a result.
 fn kind(result: &Value) -> Option<&'static str> {
     let is = |name: &str, right: fn(&Value) -> bool| result.get(name).is_some_and(right);
     if result.get("drill").is_some() {
@@ -123,13 +123,13 @@ fn save(told: &Told<'_, impl Serialize>, path: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The page. Only the two scripts run in it: their hashes stand in its policy.
+/// Renders the page. Its Content Security Policy allows only the two scripts, by hash.
 fn render(told: &Told<'_, impl Serialize>) -> Result<String, serde_json::Error> {
-    // In JSON the sign stands in texts only. So none of them can end the element.
+    // In JSON `<` occurs only in strings. Escaping it keeps them from closing the element.
     let json = serde_json::to_string(told)?.replace('<', "\\u003c");
     let [uplot, script] =
         [UPLOT, SCRIPT].map(|script| BASE64.encode(digest(&SHA256, script.as_bytes()).as_ref()));
-    // A copy of a library goes with its terms.
+    // The embedded library must come with its licence.
     let terms = LICENSES.split("-- uplot --").nth(1).unwrap_or(LICENSES);
     Ok(format!(
         "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\

@@ -79,7 +79,7 @@ impl Report {
 }
 
 impl Report {
-    /// The rows of the table; what was admitted only where that is not everything.
+    /// The rows of the latency table. The admitted row appears only if it differs from the total.
     pub(super) fn latencies(&self) -> Vec<(String, &Percentiles)> {
         let mut rows = vec![("planned, all".to_owned(), &self.latency_us)];
         if self.refused + self.not_sent > 0 {

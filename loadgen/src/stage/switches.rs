@@ -16,7 +16,7 @@ enum Place {
 pub(super) struct Switches(RefCell<Vec<Place>>);
 
 impl Switches {
-    /// `absent` sites behind the running ones have no process yet.
+    /// The `absent` sites after the running ones have no process yet.
     pub(super) fn new(running: Vec<Process>, absent: usize) -> Self {
         let empty = std::iter::repeat_with(|| Place::Empty).take(absent);
         Self(RefCell::new(running.into_iter().map(Place::Runs).chain(empty).collect()))
@@ -51,7 +51,7 @@ impl Switches {
         })
     }
 
-    /// Takes a running process to its end. Its place stays busy until [`Self::leave`].
+    /// Removes a running process in order to end it. Its place stays busy until [`Self::leave`].
     pub(super) fn take(&self, site: u8) -> Result<Process, Failure> {
         self.running(site, |_| Ok(()))?;
         self.take_ended(site)
@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(told(switches.take(2)), absent);
         assert_eq!(told(switches.take(3)).0, Exit::Usage);
         assert_eq!(told(switches.claim(1)).0, Exit::Invalid);
-        // While it ends nobody starts another one.
+        // No second process can start while the first is ending.
         let process = switches.take(1).ok().unwrap();
         assert_eq!(told(switches.take(1)).0, Exit::Invalid);
         assert_eq!(told(switches.claim(1)).0, Exit::Invalid);

@@ -1,8 +1,7 @@
 //! The delay line: packets that are on their way, each sent when it is due.
 //!
-//! A thread of its own, because the runtime's timers are up to a millisecond
-//! late. Bounded in bytes: what exceeds it is lost, as in a network. Tested
-//! through the relay.
+//! It has its own thread, because the runtime's timers are up to a millisecond late. Its size in
+//! bytes is bounded: excess packets are dropped, as in a network. Tested through the relay.
 
 use super::udp::{Packet, Port};
 use crate::exit::Failure;
@@ -13,7 +12,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 const BYTES_MAX: usize = 64 << 20;
-/// Without work the thread looks whether it is still wanted this often.
+/// How often the idle thread checks whether it should exit.
 const IDLE: Duration = Duration::from_millis(200);
 
 struct Held {
@@ -38,7 +37,7 @@ impl PartialOrd for Held {
 }
 
 impl Ord for Held {
-    /// The next to be sent is the greatest.
+    /// Reversed, so that the heap yields the earliest packet first.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.due, other.order).cmp(&(self.due, self.order))
     }
@@ -56,7 +55,7 @@ struct Queue {
 pub(super) struct Line {
     queue: Mutex<Queue>,
     changed: Condvar,
-    /// Packets that found no room, here or in the kernel.
+    /// Packets dropped because this queue or the kernel's buffer was full.
     dropped: AtomicU64,
 }
 
@@ -82,7 +81,7 @@ impl Line {
         self.dropped.fetch_add(port.send(packet), Order::Relaxed);
     }
 
-    /// Packets that found no room so far.
+    /// Packets dropped so far because a buffer was full.
     pub(super) fn dropped(&self) -> u64 {
         self.dropped.load(Order::Relaxed)
     }
@@ -104,11 +103,11 @@ impl Line {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        // The queue is whole between any two statements that could panic.
+        // The queue is consistent wherever a panic can occur, so poisoning is ignored.
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends what is due, or waits for it.
+    /// Sends the due packets, or waits for the next one.
     fn turn(&self) {
         let mut queue = self.lock();
         let wait = match queue.held.peek() {

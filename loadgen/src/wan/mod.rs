@@ -1,5 +1,5 @@
-//! `loadgen wan`: a relay between sites that delays, loses, thins and cuts, each
-//! direction by itself and changed while it runs.
+//! `loadgen wan`: a relay between sites that adds delay, loss, rate limits and partitions. Each
+//! direction has its own settings, which can change at run time.
 //!
 //! In user space, because it has to work without privileges and on kernels
 //! without traffic control. Sites dial the relay's ports in place of each other:
@@ -37,7 +37,7 @@ const LINE_MAX: u64 = 1_024;
 pub(crate) struct Link {
     /// The site that dials.
     pub(crate) from: u8,
-    /// The site that it means.
+    /// The site that it wants to reach.
     pub(crate) to: u8,
     /// Where it dials instead.
     pub(crate) listen: SocketAddr,
@@ -127,7 +127,7 @@ impl Relay {
         run(paths.path(pair).expect("every served pair has its paths"))
     }
 
-    /// Waits until something passes from one site to another.
+    /// Waits until the path from one site to another is not cut.
     async fn open(&self, pair: (u8, u8)) {
         loop {
             let changed = self.changed.notified();

@@ -1,13 +1,13 @@
-//! What happens to packets between two sites, and the lines that change it.
+//! The rules for packets between two sites, and the control lines that change them.
 //!
-//! Pure: bytes and times in, fates out, everything random from a seed. Tested on
-//! its grammar and on the fates of many packets.
+//! Pure: sizes and times in, arrival times or losses out, all randomness from a seed. Tested on its
+//! grammar and on large numbers of packets.
 
 use crate::goal::{parse_duration_ns, parse_percent};
 use crate::rng::Stream;
 use std::collections::BTreeMap;
 
-/// Longest queue in front of a thin link; what comes then is lost.
+/// Longest queueing delay on a rate-limited link; further packets are dropped.
 const QUEUE_MAX_NS: u64 = 200_000_000;
 const DELAY_MAX_NS: u64 = 10_000_000_000;
 /// Largest site number.
@@ -18,7 +18,7 @@ pub(crate) const SITE_MAX: u8 = 9;
 pub(crate) struct Rule {
     /// Added to every packet.
     delay_ns: u64,
-    /// Added on top, evenly between nothing and this.
+    /// Maximum extra delay, drawn uniformly from zero to this.
     jitter_ns: u64,
     /// Share of packets that are lost, 0 to 1.
     loss: f64,
@@ -79,7 +79,7 @@ impl Path {
             return None;
         }
         let mut at_ns = now_ns;
-        // Of a link without bound there is nothing to divide by.
+        // A rate of 0 means no limit, and the division returns `None`.
         if let Some(on_wire_ns) = (bytes as u64 * 8 * 1_000_000_000).checked_div(rate) {
             at_ns = self.free_ns.max(now_ns);
             if at_ns - now_ns > QUEUE_MAX_NS {
@@ -166,7 +166,7 @@ impl Paths {
 }
 
 impl Rule {
-    /// Takes one of its words.
+    /// Applies one `key=value` setting.
     fn set(&mut self, text: &str) -> Result<(), String> {
         let usage = || format!("{text:?}: delay=5ms jitter=1ms loss=1% rate=10mbit cut=on|off");
         let (key, value) = text.split_once('=').ok_or_else(usage)?;

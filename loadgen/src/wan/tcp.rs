@@ -1,9 +1,8 @@
-//! Streams through the relay, on the ports of the datagrams: the plain connections
-//! by which sites notice each other's end.
+//! Relays TCP on the same ports as the datagrams. Sites use these connections to notice that
+//! another site's process has died.
 //!
-//! A cut direction freezes: its bytes wait, its end waits, nothing is closed.
-//! The end of either side passes on as the kernel tells it. Tested on real
-//! sockets in `super`.
+//! A cut direction freezes: its bytes and its end of stream wait, and nothing is closed. Otherwise
+//! the relay passes on either side's close. Tested on real sockets in `super`.
 
 use super::Relay;
 use crate::exit::Failure;
@@ -54,7 +53,7 @@ async fn connection(relay: &Relay, pair: (u8, u8), inner: TcpStream, target: Soc
     relay.open(pair).await;
     relay.open(back).await;
     let Ok(outer) = TcpStream::connect(target).await else { return };
-    // Works without, later.
+    // Best effort: without it, bytes only arrive later.
     drop((inner.set_nodelay(true), outer.set_nodelay(true)));
     let ((inner_read, inner_write), (outer_read, outer_write)) =
         (inner.into_split(), outer.into_split());

@@ -5,7 +5,7 @@ use std::net::UdpSocket as StdUdp;
 use tokio::net::UdpSocket;
 
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Long enough that what is not cut would have come.
+/// Long enough for a packet to arrive if its path is not cut.
 const MOMENT: Duration = Duration::from_millis(200);
 
 /// A relay between two sites of which site 1 dials.
@@ -75,7 +75,7 @@ fn datagrams_pass_and_answers_come_back() {
         assert_eq!(bytes, b"ask");
         bench.server.send_to(b"answer", from).await.unwrap();
         assert_eq!(receive(&client).await.unwrap(), (b"answer".to_vec(), bench.dial));
-        // Only the target is heard.
+        // The relay accepts replies only from the target.
         let stranger = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         stranger.send_to(b"lie", from).await.unwrap();
         assert!(receive(&client).await.is_none());

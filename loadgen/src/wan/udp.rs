@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-/// A batch as the kernel joins it, at most.
+/// Maximum size of a batch that the kernel coalesces.
 const BATCH: usize = 64 << 10;
 const SOCKET_BUFFER: usize = 4 << 20;
 /// Most addresses that one site dials from at a time; the one that was silent
@@ -51,7 +51,7 @@ impl Port {
     fn bind(address: SocketAddr) -> Result<Self> {
         let socket = std::net::UdpSocket::bind(address)?;
         let state = UdpSocketState::new((&socket).into())?;
-        // Works without, with more loss in bursts.
+        // Best effort: smaller buffers only lose more in bursts.
         drop(state.set_recv_buffer_size((&socket).into(), SOCKET_BUFFER));
         drop(state.set_send_buffer_size((&socket).into(), SOCKET_BUFFER));
         socket.set_nonblocking(true)?;
@@ -124,7 +124,7 @@ pub(super) fn serve(
     Ok(())
 }
 
-/// An error of one packet ends no port; a pause keeps a lasting one from spinning.
+/// A receive error does not close the port. The pause keeps a lasting error from spinning.
 async fn received(result: Result<RecvMeta>) -> Option<RecvMeta> {
     match result {
         Ok(meta) => Some(meta),
@@ -136,7 +136,7 @@ async fn received(result: Result<RecvMeta>) -> Option<RecvMeta> {
     }
 }
 
-/// The port towards the target for what comes from `client`.
+/// The port that forwards the packets of `client` to the target.
 fn flow(
     flows: &RefCell<HashMap<SocketAddr, Flow>>,
     relay: &Rc<Relay>,
@@ -161,7 +161,7 @@ fn flow(
         let mut buffer = vec![0; BATCH];
         loop {
             let Some(meta) = received(back.receive(&mut buffer).await).await else { continue };
-            // Anybody on this machine could send here: only the target is heard.
+            // Any local process could send here, so accept only the target's packets.
             if meta.addr == target {
                 let way_back = (pair.1, pair.0);
                 relay.pass(way_back, &inner, client, &buffer[..meta.len], &meta);
