@@ -279,7 +279,7 @@ fn main() {
     let allocations = ALLOCATIONS.load(Ordering::Relaxed) - before;
     let payments = MEASURED * BATCH;
     println!("{allocations} allocations for {payments} payments");
-    // What is left is the tables' growth: chunks and index tables by the thousand.
+    // The remaining allocations are table growth: chunks and index tables, by the thousand.
     assert!(allocations * 100 < payments, "{allocations} allocations for {payments} payments");
     println!("test result: ok. 1 passed; 0 failed");
 }

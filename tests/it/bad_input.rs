@@ -148,8 +148,8 @@ fn ten_thousand_streams_do_not_hurt_anybody() {
     });
 }
 
-/// Connecting succeeds before the server has judged the certificate: what
-/// counts is that no HELLO comes.
+/// Connecting succeeds before the server has checked the certificate, so only a HELLO proves that
+/// it was accepted.
 async fn greeted(deployment: &Deployment, credentials: &Credentials<'_>) -> Result<(), String> {
     let quic = connect(deployment, credentials).await?;
     quic.accept_uni().await.map(drop).map_err(|error| error.to_string())

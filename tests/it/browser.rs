@@ -13,7 +13,7 @@ pub(crate) struct Browser {
     from: BufReader<File>,
     session: Option<String>,
     calls: u64,
-    /// What the page told the console as an error.
+    /// The errors that the page logged to the console.
     pub(crate) errors: Vec<String>,
 }
 
@@ -34,7 +34,7 @@ impl Browser {
             command.arg("--no-sandbox");
         }
         let process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        // In the shell's order: each end waits for the other.
+        // Open the pipes in the shell's order: each open blocks until the other end opens.
         let to = File::options().write(true).open(dir.join("to")).unwrap();
         let from = BufReader::new(File::open(dir.join("from")).unwrap());
         let mut browser = Self { process, to, from, session: None, calls: 0, errors: Vec::new() };
@@ -61,7 +61,7 @@ impl Browser {
         found.as_str().unwrap_or_default().to_owned()
     }
 
-    /// Makes the window so wide.
+    /// Sets the window's width.
     pub(crate) fn resize(&mut self, width: u32) {
         let size = json!({ "width": width, "height": 844, "deviceScaleFactor": 1, "mobile": true });
         self.call("Emulation.setDeviceMetricsOverride", size);

@@ -1,5 +1,5 @@
-//! Certificates whose time, purpose or authority is wrong: refused where a good one is shown,
-//! and told at a start that has no other.
+//! Certificates with a wrong validity period, usage or CA. A site refuses one while it has a good
+//! certificate, and reports one at a start without an alternative.
 
 use std::time::Duration;
 
@@ -75,12 +75,12 @@ fn one_that_nobody_would_believe_does_not_replace_a_good_one() {
         assert!(told.contains(says) && told.contains("site-1.pem"), "{told}");
         assert_eq!(served(&deployment), Ok(old.clone()), "{says}");
     }
-    // Valid now is enough. The machine may stand still until it is not.
+    // It only has to be valid now. A stalled machine may outlast it, so retry.
     wait_until("one with two seconds left is taken", || {
         issue(&authority, &deployment, "site-1", &Wanted { life: (-60, 2), ..good.clone() });
         reload(&switch, "reload").contains(DONE)
     });
-    // Gateways know by which authorities they judge the site; its `ca` judges them.
+    // The site's `ca` verifies gateways. Which CA they trust for the site is up to them.
     let other = Authority::new().unwrap();
     issue(&other, &deployment, "site-1", &good);
     reload(&switch, DONE);
@@ -145,7 +145,7 @@ fn a_front_of_its_own_judges_its_certificates_too() {
     assert!(ends("the sites of the HTTP front").unwrap() < before);
 }
 
-/// Whether the HTTP front speaks TLS with whoever comes.
+/// Whether the HTTP front completes TLS with a client that skips verification.
 fn callers_are_answered(deployment: &Deployment) -> bool {
     let url = format!("https://{}/ready", deployment.http_address());
     std::process::Command::new("curl").args(["-sk", &url]).output().unwrap().status.success()
@@ -198,8 +198,8 @@ fn readiness_at(deployment: &Deployment, path: &str) -> String {
     ready.map(|ready| format!("{} {}", ready.status, ready.body)).unwrap_or_default()
 }
 
-/// A start with a certificate that has ended, which is told; then, with a good one, the site is
-/// whole after a reload.
+/// Starts a site with an expired certificate, which it must report. A reload with a good
+/// certificate then restores the site.
 fn with_ended(deployment: &Deployment, file: &str, audience: &str, look: impl Fn(&Process, &str)) {
     let authority = own(deployment);
     let good = Wanted::good(SITE);

@@ -39,7 +39,7 @@ fn second_channel(deployment: &Deployment, sites: impl Iterator<Item = u8>) -> P
     deployment.loadgen_ready("channel-2.out", &["channel", "--config", config])
 }
 
-/// Exchanges what stands behind the numbers 1 and 2.
+/// Swaps the services configured as channels 1 and 2.
 fn swap_channels(deployment: &Deployment, site: u8) {
     let base = deployment.port_base();
     let addresses = [90, 91].map(|port| format!("address = \"127.0.0.1:{}\"", base + port));
@@ -52,7 +52,7 @@ fn swap_channels(deployment: &Deployment, site: u8) {
     std::fs::write(&path, text).unwrap();
 }
 
-/// Charges in the book of a channel, which ends.
+/// Stops a channel and returns the number of charges in its ledger.
 fn charges(channel: Process, output: &str, deployment: &Deployment) -> u64 {
     assert!(channel.stop().success());
     let printed = std::fs::read_to_string(deployment.file(output)).unwrap();

@@ -22,8 +22,7 @@ const CHECKPOINT_TIME: std::time::Duration = std::time::Duration::from_millis(5)
 /// Answers that a site must repeat after a restart: the transaction of each request.
 type Answers = BTreeMap<u64, (TransactionId, Vec<u8>)>;
 
-/// A deployment whose states are written down after every few dozen payments, which leave
-/// memory then.
+/// A deployment that checkpoints every few dozen payments, and then evicts them from memory.
 fn deployment() -> Deployment {
     let deployment = Deployment::init(20);
     deployment.small_segments();
@@ -87,7 +86,7 @@ fn checkpoints(deployment: &Deployment) -> Vec<PathBuf> {
     files
 }
 
-/// Waits until no checkpoint is under way: without load none comes any more.
+/// Waits until no checkpoint is in progress. Without load no new one starts.
 fn wait_still(deployment: &Deployment) {
     let mut before = u64::MAX;
     wait_until("checkpoints stand still", || {
@@ -200,7 +199,7 @@ fn a_damaged_checkpoint_is_told_and_the_one_before_is_used() {
     });
 }
 
-/// Pays until this is so.
+/// Pays until `is_so` returns true.
 async fn pay_until(
     deployment: &Deployment,
     m: &Merchant,
@@ -282,7 +281,7 @@ fn a_released_log_restarts_and_says_that_its_beginning_is_gone() {
     assert!(!last.contains("no longer reaches back"), "{last}");
     switch.kill();
 
-    // Without its checkpoints such a log says nothing about what was before.
+    // Without its checkpoints, the state before the start of such a log is lost.
     for file in checkpoints(&deployment) {
         std::fs::remove_file(file).unwrap();
     }

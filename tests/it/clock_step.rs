@@ -39,8 +39,8 @@ async fn paid(gateway: &mut Gateway, m: &Merchant, no: &str) -> OrderReply {
     reply
 }
 
-/// A pay of which the outcome stays unknown and that soon expires: its number
-/// and when. On a busy machine it may have expired before it is heard.
+/// A pay that stays in doubt and expires soon. Returns its number and expiry. On a busy machine it
+/// may expire before the switch receives it.
 async fn short_lived(deployment: &Deployment, m: &Merchant, no: &str) -> (String, u64) {
     let mut gateway = Gateway::open(deployment).await;
     for at in 0..20 {
@@ -64,13 +64,13 @@ async fn doubtful(gateway: &mut Gateway, m: &Merchant, no: &str) -> Pay<'static>
     order
 }
 
-/// Bytes that the channel has in its book, which outlives it.
+/// The size of the channel's ledger, which outlives the channel's process.
 fn booked(deployment: &Deployment) -> u64 {
     let files = std::fs::read_dir(deployment.file("data/channel")).unwrap();
     files.map(|file| file.unwrap().metadata().unwrap().len()).sum()
 }
 
-/// Replaces the channel by one that charges and says nothing, or a sound one.
+/// Replaces the channel by one that charges without replying, or by a working one.
 fn swap_channel(deployment: &Deployment, channel: Process, sound: bool) -> Process {
     channel.kill();
     wait_until("the link is down", || !deployment.channel_is_up());
@@ -181,7 +181,7 @@ fn a_site_whose_clock_is_not_the_others_says_so_and_is_not_ready_while_it_serves
 
         faults.step_clock(0).unwrap();
         wait_until("the clock is right", || ready(deployment).0 == 200);
-        // Its own time still is not.
+        // The site's own clock is still wrong.
         let refused = gateway.order(&signed_pay(&m, &pay(&m, "early", 100), 1)).await;
         assert_eq!(refused.code, Code::Expired);
         wait_until("it says what helps", || ready(deployment).1.contains("Restart the site"));
@@ -218,7 +218,7 @@ fn a_step_over_a_restart_charges_nothing_twice_and_shuts_nobody_out() {
     switch.kill();
 
     faults.step_clock(HOUR_S).unwrap();
-    // Behind the expiry a channel that stays silent would be told to give the money back.
+    // After the expiry, the switch would reverse the charge at a silent channel.
     channel.kill();
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
@@ -226,7 +226,7 @@ fn a_step_over_a_restart_charges_nothing_twice_and_shuts_nobody_out() {
     let (late, told) = run(async {
         let mut gateway = Gateway::open(&deployment).await;
         assert!(gateway.hello.time_ms.abs_diff(m.now_ms()) < SLACK_MS);
-        // By the only clock there is it has expired; its charge was in time.
+        // By the site's clock it has expired, but its charge was in time.
         let doubt = settled(&mut gateway, &m, "doubt").await;
         assert_eq!(doubt.state, OrderState::Paid);
         let again = query(&mut gateway, &m, "early").await;
@@ -252,7 +252,7 @@ fn a_step_over_a_restart_charges_nothing_twice_and_shuts_nobody_out() {
             let found = query(&mut gateway, &m, no).await;
             assert_eq!(outcome(&found), outcome(told), "{no} changed");
         }
-        // Its expiry is ahead again, and it stays what it was.
+        // Its expiry is in the future again, and its outcome does not change.
         let replay = gateway.order(&signed_pay(&m, &doubt, 9)).await;
         assert_eq!(
             (replay.code, replay.state, replay.replayed),

@@ -168,7 +168,7 @@ fn limits_hold_over_a_takeover() {
         for no in ["l-1", "l-2", "l-3"] {
             paid(&client, &limited, no).await;
         }
-        // Through site 1, which asks whoever leads.
+        // Through site 1, which forwards to the leader.
         let mut gateway = Gateway::open(&cluster.deployment).await;
         let fourth = signed_pay(&limited, &same_pay(&limited, "l-4"), 4);
         assert_eq!(gateway.order(&fourth).await.code, Code::RateLimited);
@@ -194,7 +194,7 @@ fn any_site_answers_through_the_leader_and_says_who_it_is() {
         let mut gateway = Gateway::open(&cluster.deployment).await;
         assert_eq!((gateway.hello.site, gateway.hello.sites), (1, 3));
         for merchant in &merchants {
-            // Only where the shard moved meanwhile is it asked again, for a repetition.
+            // The pay is repeated only if the shard's leader changed meanwhile.
             let order = pay(merchant, "f-1", 5);
             for nonce in 7.. {
                 let leader = cluster.leader(1, merchant.id.shard(SHARDS));

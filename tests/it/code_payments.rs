@@ -48,7 +48,7 @@ impl World {
     }
 }
 
-/// What takes the place of `[[gateways]]` in the file of a site.
+/// The text that replaces `[[gateways]]` in a site's configuration.
 pub fn entry(base: &str) -> String {
     format!(
         "[[channels]]\nnumber = 2\nname = \"wechat-code\"\nkind = \"wechatpay\"\n\
@@ -174,7 +174,7 @@ fn a_site_that_starts_leads_only_when_the_service_has_confirmed_its_keys() {
     cluster.start_site(home);
     let beside = (shard + 3) % 12;
     wait_until("it leads where no keys are needed", || cluster.leader(other, beside) == home);
-    // Its shards would come back together.
+    // Its shards would return together, so a short wait is enough.
     std::thread::sleep(Duration::from_secs(1));
     assert_ne!(cluster.leader(other, shard), home, "it would refuse what others can charge");
     service.signal("CONT");

@@ -1,4 +1,4 @@
-//! The steps of docs/CHANNELS.md, done as they stand there, at the simulated service.
+//! Runs the steps of docs/CHANNELS.md as written, against the simulated service.
 
 use std::path::Path;
 use std::process::Command;

@@ -29,7 +29,7 @@ fn segment(deployment: &Deployment) -> File {
     File::options().read(true).write(true).open(path).unwrap()
 }
 
-/// First block of the segment from which on all is zero.
+/// The block-aligned offset from which the segment holds only zeros.
 fn data_end(deployment: &Deployment) -> u64 {
     let file = segment(deployment);
     let mut block = [0; BLOCK as usize];

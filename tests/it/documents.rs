@@ -1,4 +1,4 @@
-//! The commands of README.md and docs/HTTP.md, run as they stand there on a fresh deployment.
+//! Runs the commands of README.md and docs/HTTP.md as written, on a fresh deployment.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -8,7 +8,7 @@ use crate::orders;
 use serde_json::Value;
 use tests::{Deployment, binaries, text};
 
-/// A fenced block of a page: its language, and what stands in it.
+/// The fenced blocks of a page: the language and content of each.
 fn blocks(page: &str) -> Vec<(&str, &str)> {
     let fenced = page.split("\n```").skip(1).step_by(2);
     fenced.filter_map(|block| block.split_once('\n')).collect()
@@ -19,7 +19,7 @@ fn page(name: &str) -> String {
     std::fs::read_to_string(root.join(name)).unwrap()
 }
 
-/// Runs commands of a page, which name the folder, the ports and the programs of a reader.
+/// Runs a page's commands, with the test's folder, ports and programs substituted.
 fn run(dir: &Path, port_base: u16, commands: &str) -> Output {
     let (binaries, dir) = (binaries().display().to_string(), dir.display().to_string());
     let script = commands
@@ -42,7 +42,7 @@ fn the_readme_leads_to_a_payment_and_a_refund() {
     let commands: String =
         blocks(section).iter().fold(String::new(), |all, (_, block)| all + block + "\n");
     assert_eq!(commands.matches("curl").count(), 2);
-    // Its ports, without its files.
+    // Only its ports are used, not its files.
     let deployment = Deployment::init(1);
     let dir = tempfile::tempdir().unwrap();
     // `init` says how to pay, too.

@@ -49,8 +49,8 @@ fn played(args: &[&str]) -> (String, Value) {
     clean(args, told(args))
 }
 
-/// As [`played`], of a drill that looks for the maximum first. Where the machine is so busy
-/// that the generator is late it says that and nothing else: then once more.
+/// As [`played`], for a drill that first searches for the maximum. If a busy machine makes the
+/// generator late, the drill has no result and is repeated.
 fn measured(args: &[&str]) -> (String, Value) {
     for _ in 0..10 {
         let (code, printed, result) = told(args);
@@ -179,7 +179,7 @@ fn the_maximum_is_found_without_and_with_distance() {
     let distance = &result["distance"];
     let most = |way: &str| distance[way]["answered"].as_f64().unwrap();
     assert!(most("near") > 0.0 && most("far") > 0.0, "{printed}");
-    // Two ways of 5 ms are there, whatever else the machine does.
+    // The round trip of twice 5 ms is a lower bound, even on a busy machine.
     let p50 = |way: &str| distance[way]["steps"][0]["p50_ms"].as_f64();
     assert!(p50("far").is_none_or(|ms| ms > 10.0), "{printed}");
     assert!(distance["relay_dropped"].is_u64() && distance["udp_buffer_errors"].is_u64());

@@ -1,4 +1,4 @@
-//! Outcome events of a merchant whose receiver is away, as its operator meets them.
+//! Outcome events of a merchant whose receiver is down, from the operator's view.
 
 use protocol::code::OrderState;
 use protocol::message::{Event, Pay, Subscribe, kind};

@@ -1,5 +1,5 @@
-//! Settings that a site's data has decided for ever, changed over a restart: the start is
-//! refused and writes nothing, or the site is not ready. `payswitch check` says the same.
+//! Changes, over a restart, settings that a site's data has fixed permanently. The site refuses to
+//! start and writes nothing, or is not ready. `payswitch check` reports the same.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -98,7 +98,7 @@ fn a_site_does_not_go_on_with_the_data_of_another_one_or_without_its_founders() 
     let mut cluster = Cluster::init(3, 40);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
-    // A site knows those that it has voted for: by now it has.
+    // A site remembers the sites it has voted for. After this wait it has voted.
     wait_until("every site leads its share", || cluster.leads(1) == [0, 4, 4, 4]);
     for site in cluster.sites() {
         cluster.stop(site);

@@ -11,7 +11,7 @@ use tests::gateway::{Credentials, Gateway, Merchant, client, frame, merchant, pa
 
 use crate::run;
 
-/// A subscription on a stream of its own, once it stands.
+/// Subscribes on a new stream and waits for the reply.
 async fn subscribe(quic: &quinn::Connection) -> (quinn::SendStream, quinn::RecvStream) {
     let (mut send, mut recv) = quic.open_bi().await.unwrap();
     let mut bytes = Vec::new();
@@ -21,7 +21,7 @@ async fn subscribe(quic: &quinn::Connection) -> (quinn::SendStream, quinn::RecvS
     (send, recv)
 }
 
-/// Pays, and takes the event of each payment over.
+/// Pays, and acknowledges the event of each payment.
 async fn pay_and_hear(
     gateway: &mut Gateway,
     m: &Merchant,
@@ -48,7 +48,7 @@ fn serve_without_repetition(deployment: &Deployment) -> tests::Process {
     deployment.serve()
 }
 
-/// Waits while what was written to connections of this runtime leaves.
+/// Waits without blocking the runtime, so that its connections keep sending.
 pub(super) async fn until(what: &str, mut is_true: impl FnMut() -> bool) {
     let started = std::time::Instant::now();
     while !is_true() {
@@ -83,7 +83,7 @@ fn a_subscription_whose_stream_ended_eats_no_events() {
     });
 }
 
-/// quinn hands out streams that came with the end of their connection before that end.
+/// quinn yields streams that arrived with a connection's close before it reports the close.
 #[test]
 fn what_arrives_with_the_end_of_its_connection_leaves_nothing_behind() {
     let deployment = Deployment::init(20);
@@ -108,7 +108,7 @@ fn what_arrives_with_the_end_of_its_connection_leaves_nothing_behind() {
                 streams.push((send, recv));
             }
         }
-        // Time for the packets to leave: a close takes back what has not left yet.
+        // Time for the packets to leave: a close discards unsent data.
         tokio::time::sleep(Duration::from_millis(200)).await;
         for gateway in &leaving {
             gateway.quic.close(0_u32.into(), b"done");
@@ -123,14 +123,14 @@ fn what_arrives_with_the_end_of_its_connection_leaves_nothing_behind() {
         let numbers = ["n-1", "n-2", "n-3", "n-4", "n-5", "n-6"];
         pay_and_hear(&mut gateway, &m, &mut events, &numbers).await;
         assert_eq!(deployment.metric("events_total"), numbers.len() as u64);
-        // The figure is published once a second, and was so before.
+        // The metric is published once a second, so an earlier 0 could be stale.
         tokio::time::sleep(Duration::from_millis(2_500)).await;
         until("nothing is unanswered", || deployment.metric("in_flight") == 0).await;
     });
 }
 
-/// Passes packets on to the switch from another address, 127.0.0.2, and of those that
-/// come back only what asks for a proof of that address: handshakes that go on for ever.
+/// Relays packets to the switch from another address, 127.0.0.2, and passes back only QUIC Retry
+/// packets. So the handshakes never finish.
 async fn one_way(switch: SocketAddr) -> SocketAddr {
     const RETRY: u8 = 0xf0;
     let inside = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();

@@ -14,7 +14,7 @@ use tests::{Deployment, done, wait_until};
 
 use crate::{ask, run};
 
-/// Small segments and reserve, and only the test closes payments.
+/// Small segments and a small reserve. Only the test closes payments.
 fn configure(deployment: &Deployment, reserve_mib: u32) {
     deployment.edit("fence_on_cancel = true", "fence_on_cancel = true\nreverse_after_ms = 0");
     deployment.small_segments();
@@ -117,8 +117,7 @@ fn a_full_disk_refuses_what_is_new_finishes_what_is_open_and_recovers() {
         wait_until("no space is shown", || deployment.metric("disk_free_bytes") == 0);
         refuses_only_what_is_new(&mut gateway, &m, &early).await;
 
-        // Each close is a record of its own: together more than what was
-        // prepared holds.
+        // Each close is a separate record. Together they exceed the preallocated space.
         for no in &numbers {
             let batches = deployment.metric("log_batches_total");
             let closing = gateway.order(&close(&m, no)).await;
@@ -178,7 +177,7 @@ fn a_disk_full_to_the_last_block_only_waits() {
         // Until nothing becomes durable any more.
         loop {
             let no = closing.next().expect("the disk takes everything");
-            // The answer waits until the wish is durable.
+            // The answer waits until the close is durable.
             match tokio::time::timeout(STUCK, gateway.order(&close(&m, no))).await {
                 Ok(reply) => assert_eq!(reply.code, Code::Ok),
                 Err(_) => return no,

@@ -13,7 +13,7 @@ use tests::{Deployment, Process, wait_until};
 
 /// Longer than any pause of a busy machine.
 pub const WITHIN: Duration = Duration::from_secs(120);
-/// The run says nothing.
+/// The exit code of an invalid run.
 const INVALID: i32 = 5;
 const ENVIRONMENT: i32 = 3;
 
@@ -59,7 +59,7 @@ fn long_run(deployment: &Deployment) -> String {
     )
 }
 
-/// Reads until this was printed, and goes away.
+/// Reads until `what` appears, then closes the pipe.
 fn read_until(mut output: impl Read, what: &str) {
     let (mut text, mut part) = (String::new(), [0; 1024]);
     while !text.contains(what) {
@@ -106,7 +106,7 @@ fn a_run_whose_terminal_goes_away_ends_in_order_unless_told_to_go_on() {
     terminal.kill().unwrap();
     terminal.wait().unwrap();
     let pid = std::fs::read_to_string(pid).unwrap();
-    // An ended process may wait for a parent that collects it.
+    // An exited process may remain a zombie until its parent reaps it.
     let status = Path::new("/proc").join(pid.trim()).join("status");
     let runs = || std::fs::read_to_string(&status).is_ok_and(|text| !text.contains("State:\tZ"));
     wait_until("it ends", || !runs());
@@ -170,8 +170,8 @@ fn a_run_that_is_stopped_tells_what_was_done_so_far() {
 #[test]
 fn a_signal_before_the_first_connection_is_not_forgotten() {
     let deployment = Deployment::init(5);
-    // A configuration that comes when it is written: the run listens to signals by then and
-    // has not begun to connect.
+    // The configuration is a FIFO. When the run opens it, it already handles signals and has not
+    // begun to connect.
     let config = deployment.file("gateway.toml");
     let text = std::fs::read(&config).unwrap();
     std::fs::remove_file(&config).unwrap();
@@ -212,9 +212,8 @@ fn a_second_signal_ends_the_wait_for_answers() {
     null.signal("CONT");
 }
 
-/// A run during which what answers stands still for a second. Where the machine stood still,
-/// too, which another thread has seen, the generator was late and says nothing else: then once
-/// more.
+/// A run during which the server stalls for a second. If a watcher thread saw the machine stall
+/// too, the generator was late and has no result, so the run is repeated.
 fn stalled(deployment: &Deployment, window: u32, args: &[&str]) -> (Process, i32) {
     for _ in 0..10 {
         drop(std::fs::remove_file(deployment.file("run.out")));

@@ -1,4 +1,4 @@
-//! Payments that have left memory, and the store that has them.
+//! Payments that were evicted from memory, and the history store that holds them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use tests::{Deployment, done, wait_until};
 use crate::full_disk::is_full;
 use crate::{ask, ask_all, run};
 
-/// Of all shards.
+/// The sum of a metric over all shards.
 fn sum(deployment: &Deployment, metric: &str) -> u64 {
     let of_shard = |shard| deployment.labelled_metric(metric, &format!("shard=\"{shard}\""));
     (0..12).map(of_shard).sum()
@@ -131,8 +131,8 @@ fn a_store_that_is_gone_or_damaged_is_told() {
     refused(&deployment, "the history is damaged");
 }
 
-/// Flips a bit in the first page of the largest tables, where a start does not look. One alone may
-/// be what a killed process has left half made.
+/// Flips a bit in the first page of the largest tables, which a start does not read. One table is
+/// not enough: it may be an unfinished one that a killed process left.
 pub fn damage_page(store: &Path) {
     let mut pages = tables(&store.join("store/keyspaces/1"));
     pages.sort_by_key(|table| fs::metadata(table).unwrap().len());
@@ -153,7 +153,7 @@ fn begun(deployment: &Deployment) -> usize {
 #[test]
 fn a_payment_on_a_damaged_page_is_neither_denied_nor_charged_again() {
     let (deployment, m, _) = with_old_payment();
-    // So that a request is the first to meet the damage.
+    // Disable scrubbing, so that a request is the first to find the damage.
     deployment.edit("recent_mib = 0", "recent_mib = 0\nscrub_mib_s = 0");
     let payments = begun(&deployment);
     damage_page(&deployment.file("data/site-1/history"));
@@ -185,7 +185,7 @@ fn a_full_disk_still_knows_the_payments_that_have_left_memory() {
     let (deployment, m, old) = with_old_payment();
     let faults = deployment.with_faults();
     let _running = (deployment.channel(&[]), deployment.serve());
-    // Less than is used, so that it stays full whatever the site deletes.
+    // Less than is used, so that the disk stays full even if the site deletes files.
     faults.disk_capacity(Some(1)).unwrap();
     wait_until("the full disk is noticed", || is_full(&deployment));
     let again = ask(&deployment, &old);

@@ -41,7 +41,7 @@ impl Caller {
 
 /// A payment's content; the same for the same amount.
 pub(crate) fn order(amount: u64) -> String {
-    // Whole days: equal requests of a test are equal.
+    // Rounded to whole days, so that repeated requests are identical.
     let day_ms = 86_400_000;
     let expire = (tests::gateway::now_ms() / day_ms + 2) * day_ms;
     let order = json!({
@@ -296,7 +296,7 @@ fn a_hundred_equal_puts_are_one_payment_and_a_killed_site_changes_nothing_that_w
         let asking: Vec<_> = (0..NUMBERS)
             .map(|number| {
                 let ask = move |nth: usize| {
-                    // Half of them meet the site's death.
+                    // Half of them wait until the site is killed.
                     while nth % 2 == 1 && number > 0 && !killed.load(Ordering::Acquire) {
                         thread::sleep(Duration::from_millis(1));
                     }

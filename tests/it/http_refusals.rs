@@ -1,4 +1,4 @@
-//! What the HTTP front answers when a request is wrong, or a payment does not simply succeed.
+//! The HTTP front's answers to invalid requests and to payments that do not simply succeed.
 
 use serde_json::{Value, json};
 use tests::cluster::Cluster;
@@ -10,7 +10,7 @@ use crate::http::Caller;
 const FIRST: &str = "payswitch-signature";
 const SECOND: &str = "payswitch-signature-2";
 
-/// A front whose sites do not run: it judges these requests alone.
+/// A front whose sites do not run, so that it must refuse these requests itself.
 fn front() -> (Deployment, Process, Caller) {
     let deployment = Cluster::init(3, 1).deployment;
     let (process, caller) = (deployment.start_http_front(), Caller::new(&deployment));
@@ -120,7 +120,7 @@ fn who_does_not_say_who_he_is_gets_401() {
         ("authorization", "Bearer ".into(), "UNAUTHORISED"),
         ("authorization", format!("Bearer {}", &token[1..]), "UNAUTHORISED"),
         ("authorization", format!("Basic {token}"), "UNAUTHORISED"),
-        // To the sites key 0 means unsigned, and this front is trusted.
+        // The sites read key 0 as unsigned, and they trust this front.
         (FIRST, signed(0), "BAD_SIGNATURE"),
         (FIRST, signed(1).replace(&good, ""), "BAD_SIGNATURE"),
         (FIRST, signed(1).replace(&good, "00"), "BAD_SIGNATURE"),
@@ -146,7 +146,7 @@ fn every_path_and_method_of_the_document_is_served() {
     assert_eq!(paths.len(), 4);
     for (template, operations) in paths {
         for method in operations.as_object().unwrap().keys().filter(|key| *key != "parameters") {
-            // A number that is none is refused by the path's own handler.
+            // The path's own handler refuses an invalid number.
             let path = template.replace("{mch_id}", "M1").replace("{out_trade_no}", "a%20b");
             let answer = ask(&front, &method.to_uppercase(), &path.replace(['{', '}'], ""), "");
             assert_eq!(

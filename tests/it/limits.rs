@@ -1,5 +1,5 @@
-//! Limits that refuse every new payment: said while there is time, an alarm at the end, and
-//! both once.
+//! Limits that refuse every new payment. The site warns once as it nears one, and raises one alarm
+//! when it is reached.
 
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ fn a_shard_that_fills_up_is_said_before_it_takes_no_more_payments() {
         let refused = pays(&mut gateway, &m, "beyond", 10).await;
         assert_eq!(refused, [Code::CapacityReached; 10]);
         wait_until("there is an alarm", || alarms(&deployment) == 1);
-        // A few more looks.
+        // Give the site time for a few more checks.
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!((alarms(&deployment), lines(&switch, "limit=orders")), (1, 2));
         assert_eq!(deployment.metric("limits_reached"), 1);

@@ -1,4 +1,4 @@
-//! The messages of a running site: alarms, and outputs that nobody reads.
+//! The log messages of a running site: alarms, and outputs without a reader.
 
 use std::fs::File;
 use std::io::{PipeReader, Write, pipe};
@@ -12,7 +12,7 @@ use tests::{Deployment, Process, binaries, http, text, wait_until};
 
 use crate::{ask, ask_all};
 
-/// A pipe without room, and who could read it.
+/// A full pipe: its read end and its write end.
 fn full_pipe() -> (PipeReader, Stdio) {
     let (reader, mut writer) = pipe().unwrap();
     rustix::io::ioctl_fionbio(&writer, true).unwrap();

@@ -63,7 +63,7 @@ fn a_site_that_moves_is_found_by_its_name() {
     cluster.wait_ready(1);
     cluster.wait_ready(2);
 
-    // A site whose own address is a name listens wherever it leads.
+    // A site whose own address is a name listens on the address that it resolves to.
     drop(silent);
     cluster.deployment.edit_site(2, &address, &name);
     cluster.stop(2);

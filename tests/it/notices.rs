@@ -1,4 +1,4 @@
-//! Notices of a payment service, where nothing else tells the switch that payers have paid.
+//! Notices from a payment service, as the switch's only way to learn that payers have paid.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::run;
 
 const WITHIN: Duration = Duration::from_secs(60);
 const MERCHANTS: usize = 12;
-/// Some notices come late, some twice, and half of the orders have one that nobody may believe.
+/// Some notices come late, some twice, and half of the orders get a forged one.
 const PLAN: &str =
     "--payer-after=1s\n--notice-late=30%:500\n--duplicate=50%\n--notice-forged=50%\n";
 
@@ -24,7 +24,7 @@ fn a_site_passes_on_what_it_hears_of_payments_that_others_lead() {
     let (service, base) = cluster.deployment.wechatpay(PLAN);
     let port = cluster.deployment.port_base() + 40;
     for site in cluster.sites() {
-        // All notices go to site 1, and nobody asks about payers for an hour.
+        // All notices go to site 1, and the sites do not query payers for an hour.
         let entry = format!(
             "[[channels]]\nnumber = 2\nname = \"wechat\"\nkind = \"wechatpay\"\n\
              product = \"order\"\nkeys = \"channels/wechat.toml\"\naccess = [\"{base}\"]\n\

@@ -52,7 +52,7 @@ fn merchants_are_put_by_the_thousand_and_suspended_one_by_one() {
     let put = ["merchant", "put", &entries(&cluster, ids(), &key)];
     assert_eq!(cluster.admin(1, &put), "3000 merchants created\n");
     assert_eq!(cluster.admin(2, &put), "3000 merchants replaced\n");
-    // Also where one has just gone: its shards get another leader.
+    // It also works just after a site has died: its shards get another leader.
     cluster.kill(3);
     assert_eq!(cluster.admin(1, &put), "3000 merchants replaced\n");
     cluster.bring_up(3);
@@ -107,13 +107,13 @@ fn the_last_site_is_not_drained_and_status_begins_with_the_sites() {
     assert_eq!(text(&output), "site 2 may lead again\n");
 }
 
-/// As in many containers, where root may read everything and become nobody.
+/// As in many containers, where root may read everything but cannot change its user.
 #[test]
 fn a_check_that_may_not_take_the_service_s_rights_says_what_it_did_not_judge() {
     let deployment = Deployment::init(1);
     let data_dir = deployment.file("data/site-1");
     std::fs::create_dir_all(&data_dir).unwrap();
-    // Only root may give it away.
+    // Only root may change the owner.
     if std::os::unix::fs::chown(&data_dir, Some(54_321), Some(54_321)).is_err() {
         return;
     }

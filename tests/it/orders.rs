@@ -29,8 +29,8 @@ pub fn route(deployment: &Deployment, base: &str, methods: &[&str]) {
     done(&deployment.check(1));
 }
 
-/// Lets all merchants take orders, once the service has confirmed the keys. Returns whose
-/// account it is.
+/// Lets all merchants take orders, once the service has confirmed the keys. Returns the account's
+/// `mchid`.
 pub fn take(deployment: &Deployment) -> String {
     wait_until("the service has confirmed the keys", || {
         deployment.status().is_ok_and(|status| status["channels"][1]["up"] == true)
@@ -92,7 +92,7 @@ impl World {
         self.ask("PUT", no, &order.to_string())
     }
 
-    /// What the service has booked.
+    /// The service's ledger.
     fn ledger(&self) -> String {
         std::fs::read_to_string(self.deployment.file("data/channel/wechatpay.jsonl")).unwrap()
     }
@@ -137,7 +137,7 @@ fn an_order_is_paid_by_what_the_payer_is_shown_or_not_at_all() {
     assert_eq!((&late["state"], &late["offer"]), (&json!("PAID"), &Value::Null), "{late}");
     assert!(late["channel_ref"].is_string(), "the service's own number");
 
-    // Who was told that nothing stands was charged nothing.
+    // Only the payment that was reported as paid was charged.
     assert!(world.service.stop().success());
     let ledger = world.deployment.file("data/channel/wechatpay.jsonl");
     let ledger = std::fs::read_to_string(ledger).unwrap();
@@ -220,7 +220,7 @@ fn a_page_outside_wechat_gets_an_address_to_open() {
     assert_eq!(world.end("h5")["state"], "PAID");
 }
 
-/// The merchant's signature. It has no random part: another library must come to the same.
+/// The merchant's signature. It is deterministic, so another library must produce the same.
 fn signature(deployment: &Deployment, signed: &str) -> String {
     let key = deployment.file("channels/apiclient_key.pem");
     let key = any_supported_type(&PrivateKeyDer::from_pem_file(key).unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! The ways that packets take: connections that move, tunnels, buffers of the kernel.
+//! Network paths: connection migration, tunnels and kernel buffers.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Arc, OnceLock};
@@ -81,8 +81,8 @@ fn a_merchant_s_addresses_hold_for_connections_that_move() {
 /// Every path carries packets of this size.
 const CARRIES: usize = 1_200;
 
-/// A way to `to` that loses larger packets than [`CARRIES`], and the size of the first one that
-/// came back.
+/// A tunnel to `to` that drops packets larger than [`CARRIES`], and the size of the first packet
+/// that came back.
 async fn tunnel(to: SocketAddr) -> (SocketAddr, Arc<OnceLock<usize>>) {
     let inside = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let outside = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();

@@ -26,7 +26,7 @@ fn a_payment_is_paid_queried_refunded_and_explained() {
         let again = gateway.order(&signed_pay(&m, &order, 2)).await;
         assert_eq!((again.state, again.replayed), (OrderState::Paid, true));
         assert_eq!(again.transaction_id, Some(id));
-        // The same number with another amount: a conflict that tells nothing.
+        // The same number with another amount: a conflict that reveals nothing of the payment.
         let other = pay(&m, "order-1", 1);
         let conflict = gateway.order(&signed_pay(&m, &other, 3)).await;
         assert_eq!((conflict.code, conflict.transaction_id), (Code::IdempotencyConflict, None));

@@ -13,7 +13,7 @@ use tests::{Deployment, done, text, wait_until};
 
 use crate::{ask, ask_all};
 
-/// A deployment of today's version over the data of an earlier one.
+/// A deployment of the current version over the data of an earlier one.
 pub fn released(archive: &str) -> Deployment {
     let deployment = Deployment::init(2);
     let old = deployment.file("released");

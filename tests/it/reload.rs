@@ -10,7 +10,7 @@ use tests::{Deployment, Process, done, wait_until};
 
 use crate::{ask, run};
 
-/// Files of the deployment that a whole new authority brings.
+/// The certificates that a new CA has to reissue.
 const NAMES: [&str; 6] = ["site-1", "gw-1", "http", "admin", "admin-2", "native-1"];
 
 pub(super) fn certificate(path: &Path) -> CertificateDer<'static> {

@@ -26,7 +26,7 @@ pub(crate) fn browser() -> Option<&'static str> {
     found
 }
 
-/// Loads a page and returns what stands in it, without its scripts, and what it told the console.
+/// Loads a page. Returns its content without the scripts, and its console messages.
 fn load(browser: &str, dir: &Path, page: &Path) -> (String, Vec<String>) {
     let output = Command::new(browser)
         .args(["--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"])

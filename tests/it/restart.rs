@@ -70,7 +70,7 @@ fn a_disk_that_takes_no_file_is_no_fault_of_the_configuration() {
     assert!(switch.printed().contains("endpoint.key"));
 }
 
-/// A till reverses while its pay still wanders.
+/// A till reverses while its pay is still in transit.
 #[test]
 fn a_pay_behind_its_own_reverse_charges_nobody_also_after_kill_9() {
     let (deployment, _channel, switch) = Deployment::serving(20);

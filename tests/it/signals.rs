@@ -1,5 +1,4 @@
-//! Signals from a site's first moment on, as a process among others and as the first one of a
-//! container.
+//! Signals from the moment a site starts, as an ordinary process and as PID 1 of a container.
 
 use std::fs::File;
 use std::io::Write;
@@ -11,7 +10,7 @@ use tests::{Deployment, Process, wait_until};
 
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// A configuration that a starting site waits for.
+/// A FIFO in place of the configuration, on which a starting site blocks.
 fn awaited(deployment: &Deployment) -> PathBuf {
     let path = deployment.file("awaited.toml");
     if !path.exists() {
@@ -20,7 +19,7 @@ fn awaited(deployment: &Deployment) -> PathBuf {
     path
 }
 
-/// Starts a site that has got as far as its configuration, and what that is written to.
+/// Starts a site that blocks on reading its configuration. Also returns the FIFO's write end.
 fn starting(deployment: &Deployment, command: Command) -> (Process, File) {
     starting_as("serve", deployment, command)
 }
@@ -65,7 +64,7 @@ fn a_site_or_a_front_that_starts_ends_when_told() {
     }
 }
 
-/// The system lets no signal end the first process of a container that has no answer to it.
+/// The kernel does not deliver a signal to a container's PID 1 unless it has a handler.
 #[test]
 fn a_site_that_starts_as_the_first_process_of_a_container_ends_when_told() {
     let contained = || {

@@ -1,5 +1,5 @@
-//! Sites that need more than the logs of the others still hold: away for too
-//! long, or new.
+//! Sites that need a snapshot because the others have compacted their logs: sites that were down
+//! for too long, and new ones.
 
 use loadgen::cluster::Setup;
 use protocol::client::Client;
@@ -16,9 +16,8 @@ use crate::run;
 const SHARDS: usize = 12;
 const MERCHANTS: u32 = 40;
 
-/// Sites whose states are written down often, whose logs are kept short and whose settled
-/// payments leave memory at once; those
-/// behind the first `voters` are no members yet.
+/// Sites that checkpoint often, keep short logs and evict settled payments from memory at once.
+/// Sites after the first `voters` are not members yet.
 fn sites(sites: u8, voters: u8) -> Cluster {
     let spares = sites - voters;
     let cluster =
@@ -38,7 +37,7 @@ fn first_segment_is_gone(cluster: &Cluster, site: u8) -> bool {
     !dir.join(format!("{:016x}.wal", 1)).exists()
 }
 
-/// Load until the logs of these sites do not begin at the beginning any more.
+/// Drives load until these sites have compacted their logs.
 fn load_until_released(cluster: &Cluster, on: &[u8]) {
     let gateway = cluster.deployment.file("gateway.toml");
     let gateway = gateway.to_str().expect("a UTF-8 path");
@@ -105,7 +104,7 @@ fn a_site_away_for_longer_than_the_logs_reach_back_is_brought_up_and_leads_again
         let installed = cluster.deployment.site_metric(3, "snapshots_installed_total");
         assert!(installed > 0, "{}", cluster.process(3).printed());
         wait_spread(&cluster, 3);
-        // Alone at the front, it says the same.
+        // As the only leader, site 3 gives the same answers.
         cluster.admin(3, &["drain", "1"]);
         cluster.admin(3, &["drain", "2"]);
         wait_until("site 3 leads all", || cluster.leads(3) == [0, 0, 0, SHARDS]);
@@ -176,7 +175,7 @@ fn a_new_site_joins_when_the_logs_have_lost_their_beginning() {
         wait_caught_up(&cluster, 4, 1);
         let installed = cluster.deployment.site_metric(4, "snapshots_installed_total");
         assert!(installed >= SHARDS as u64, "{}", cluster.process(4).printed());
-        // Members are in the states and survive a restart from them.
+        // The snapshots hold the members, which survive a restart from them.
         cluster.kill(4);
         cluster.bring_up(4);
         let status = cluster.status(4);

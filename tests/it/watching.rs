@@ -1,4 +1,4 @@
-//! What watches a site: Prometheus, whose rules and dashboard are in `packaging`, and systemd.
+//! Monitoring of a site: Prometheus, whose rules and dashboard are in `packaging`, and systemd.
 
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -59,7 +59,7 @@ fn systemd_hears_that_a_site_serves_why_it_is_not_ready_and_that_it_lives() {
 
 #[test]
 fn prometheus_reads_a_production_site_and_changes_nothing() {
-    // Its ports, without its files.
+    // Only its ports are used, not its files.
     let deployment = Deployment::init(1);
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();

@@ -1,11 +1,11 @@
-//! Clients written by others, at the simulated WeChat Pay.
+//! Third-party clients against the simulated WeChat Pay.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tests::{Deployment, Process, text};
 
-/// Payers need a second, and the service does not let anybody wait.
+/// Payers need a second, and the service's own waiting times are compressed a hundredfold.
 const PLAN: &str = "--payer-after=1s\n--time-lapse=100\n";
 
 /// The service with a test set of its own.

@@ -49,7 +49,7 @@ fn a_wiped_site_is_refused_and_its_successor_takes_its_place() {
         assert_eq!(again.code(), Some(2), "{}", cluster.process(3).printed());
     }
     assert!([1, 2].into_iter().all(|site| cluster.process(site).runs()));
-    // As it says: out with the old number, in with a new one.
+    // As the message advises: remove the old number and add a new one.
     cluster.admin(1, &["member", "remove", "3"]);
     cluster.start_site(4);
     cluster.admin(1, &["member", "add", "4"]);
@@ -79,7 +79,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Whether one site has applied what another one knows as committed.
+/// Whether `site` has caught up: it has applied everything that `with` knows as committed.
 fn is_level(cluster: &Cluster, site: u8, with: u8) -> bool {
     let [own, others] = [site, with].map(|site| cluster.status(site)["shards"].clone());
     let (Some(own), Some(others)) = (own.as_array(), others.as_array()) else { return false };

@@ -20,8 +20,8 @@ fn number(round: usize, at: u64) -> String {
     format!("we-{round}-{at}")
 }
 
-/// Keeps a window of pays open, strikes after `calm` answers, and returns how
-/// many were sent and the final answers until the connection ended.
+/// Keeps a window of pays in flight and calls `strike` after `calm` answers. Returns the number
+/// sent and the final answers received before the connection ended.
 async fn pay_until_the_end(
     deployment: &Deployment,
     m: &Merchant,
@@ -127,7 +127,7 @@ fn a_failed_write_ends_the_switch_and_nothing_unwritten_was_answered() {
     }
 }
 
-/// The output file grows over the rounds: so many of its lines name the error.
+/// How many lines name the error. The output file accumulates over the rounds.
 fn round_lines(round: usize, said: &str) -> usize {
     if said.starts_with("Input") { round + 1 } else { 1 }
 }

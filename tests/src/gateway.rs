@@ -61,7 +61,7 @@ pub fn client(deployment: &Deployment, credentials: &Credentials<'_>) -> quinn::
     let crypto = QuicClientConfig::try_from(tls).expect("QUIC ciphers");
     let mut endpoint = quinn::Endpoint::client(([127, 0, 0, 1], 0).into()).expect("a socket");
     let mut transport = quinn::TransportConfig::default();
-    // A test may wait for something on the thread of its connection.
+    // A test may block the thread that runs its connection.
     transport.max_idle_timeout(quinn::IdleTimeout::try_from(Duration::from_secs(120)).ok());
     let mut config = quinn::ClientConfig::new(Arc::new(crypto));
     config.transport_config(Arc::new(transport));

@@ -57,7 +57,7 @@ fn request(
     format!("{request}\r\n{body}")
 }
 
-/// Sends a request as it stands, which must ask for the end of the connection.
+/// Sends a raw request, which must ask the server to close the connection.
 pub fn exchange(address: &str, request: &str) -> Result<Response> {
     within(Duration::from_secs(60), address, request)
 }

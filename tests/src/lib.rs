@@ -115,7 +115,7 @@ impl Deployment {
         (deployment, channel, switch)
     }
 
-    /// Sets the binaries and ports itself.
+    /// As `setup` says, except that it chooses the binaries and ports itself.
     pub fn of(setup: Setup) -> Self {
         let (base, sites) = (port_base(), setup.founders + setup.spares);
         let payswitch = binaries().join("payswitch");
@@ -128,7 +128,7 @@ impl Deployment {
             let unset = |text: &str| Some(text.replace("\nqueue_delay_max", "\n# queue_delay_max"));
             deployment.made.rewrite(site, "queue_delay_max_ms", unset).unwrap();
             deployment.edit_site(site, "[worker]", "[worker]\nqueue_delay_max_ms = 10000");
-            // A test may wait for something on the thread of its connection.
+            // A test may block the thread that runs its connection.
             deployment.edit_site(site, "[gateway]", "[gateway]\nidle_timeout_ms = 60000");
         }
         deployment
@@ -231,7 +231,7 @@ impl Deployment {
         self.made.install_shim().and_then(|()| self.made.plan_of_faults(1)).unwrap()
     }
 
-    /// The only names that switches with faults find, each with its address.
+    /// Sets the only names that switches with the fault library can resolve, with their addresses.
     pub fn names(&self, table: &[(&str, &str)]) {
         let lines: String = table.iter().map(|(name, at)| format!("{name} {at}\n")).collect();
         let (path, fresh) = (self.file("names"), self.file("names.new"));
@@ -298,7 +298,7 @@ impl Deployment {
         self.site_metric(1, name)
     }
 
-    /// As [`Self::metric`], of a time.
+    /// As [`Self::metric`], for a metric in seconds.
     pub fn seconds(&self, name: &str) -> f64 {
         self.sample(1, name, "site=\"1\"").parse().expect("a number")
     }
@@ -336,7 +336,7 @@ impl Deployment {
 
     /// Starts `loadgen` and waits until it says that it is ready.
     pub fn loadgen_ready(&self, output: &str, args: &[&str]) -> Process {
-        // Ignore what an earlier process said.
+        // Discard the output of an earlier process.
         drop(std::fs::remove_file(self.file(output)));
         let mut process = self.start_loadgen(output, args);
         process.wait_ready(|process| process.printed().contains("ready"));

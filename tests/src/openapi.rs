@@ -1,4 +1,4 @@
-//! Holds every answer of the HTTP front against the OpenAPI document, with a foreign validator.
+//! Validates every answer of the HTTP front against the OpenAPI document, with a third-party tool.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -20,7 +20,7 @@ static VALIDATOR: LazyLock<Option<Mutex<Pipes>>> = LazyLock::new(|| {
     Some(Mutex::new((child.stdin?, BufReader::new(child.stdout?))))
 });
 
-/// What the document does not allow of an answer; `None` without Python.
+/// The answer's violations of the document; `None` without Python.
 fn misfit(answer: &Value) -> Option<String> {
     let (input, output) = &mut *VALIDATOR.as_ref()?.lock().unwrap();
     writeln!(input, "{answer}").unwrap();
@@ -34,7 +34,7 @@ fn demand(answer: &Value) {
     assert!(misfit.is_empty(), "not as docs/openapi.json says: {answer}: {misfit}");
 }
 
-/// Of a request as it was sent. Other servers of a site have other paths and no such refusals.
+/// Validates the response to a raw request, unless it is from another server than the front.
 pub(crate) fn demand_fit(request: &str, response: &Response) {
     let mut words = request.split(' ');
     let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
@@ -45,7 +45,7 @@ pub(crate) fn demand_fit(request: &str, response: &Response) {
     }
 }
 
-/// Of the answers in what `curl` has printed. Returns how many there are.
+/// Validates the answers in the output of `curl`, and returns their number.
 pub fn demand_printed_fit(mut printed: &str) -> usize {
     let mut count = 0;
     while let Some(start) = printed.find("{\"") {

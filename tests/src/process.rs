@@ -23,7 +23,7 @@ impl Process {
         self.0.printed()
     }
 
-    /// Waits for it to say this: a thread of its own writes what a site says, a moment later.
+    /// Waits until the output contains `text`. A site writes messages late, from a separate thread.
     pub fn says(&self, text: &str) {
         crate::wait_until(text, || self.printed().contains(text));
     }
@@ -39,7 +39,7 @@ impl Process {
         self.wait(Duration::from_secs(90))
     }
 
-    /// Takes a name without `SIG`.
+    /// Sends a signal, named without `SIG`.
     pub fn signal(&self, name: &str) {
         let (signal, pid) = (format!("-{name}"), self.id().to_string());
         assert!(Command::new("kill").args([signal, pid]).status().expect("kill runs").success());
