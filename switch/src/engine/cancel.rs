@@ -142,6 +142,9 @@ impl Engine {
                 let origin = &input.origin;
                 let owner = Owner::Refund(place);
                 if !running || !self.attach(owner, origin.waiter, origin.wait_us, true, now) {
+                    if !self.is_durable(owner) {
+                        return Err(TOO_MANY_ASK);
+                    }
                     let body = self.order_body(sequence, Code::Ok, true);
                     out.replies.push(Reply { waiter: origin.waiter, body });
                 }
@@ -228,24 +231,25 @@ impl Engine {
             .orders
             .refunds_of(sequence)
             .find(|(_, r)| r.kind == RefundKind::Reversal && r.state == RefundState::Processing)
-            .map(|(place, _)| place);
-        match (started, reversal) {
-            // A request whose wait has expired is answered as soon as the refund is durable.
-            (Ok(()), Some(place)) if wait.overdue => {
-                self.hold(Owner::Refund(place), wait.waiter, false, now);
+            .map(|(place, _)| Owner::Refund(place));
+        let answer = match (started, reversal) {
+            (Ok(()), Some(owner)) => {
+                // A request whose wait has expired is answered as soon as the refund is durable.
+                let waits = match wait.overdue {
+                    true => self.hold(owner, wait.waiter, false, now),
+                    false => self.attach(owner, wait.waiter, 0, false, now),
+                };
+                if waits {
+                    return;
+                }
+                if self.is_durable(owner) { Ok(()) } else { Err(TOO_MANY_ASK) }
             }
-            (Ok(()), Some(place))
-                if self.attach(Owner::Refund(place), wait.waiter, 0, false, now) => {}
-            (Err(Refused(code, retry_ms)), _) => {
-                let mut body = self.order_body(sequence, code, wait.replayed);
-                body.retry_after(retry_ms);
-                out.replies.push(Reply { waiter: wait.waiter, body });
-            }
-            _ => {
-                let body = self.order_body(sequence, Code::Ok, wait.replayed);
-                out.replies.push(Reply { waiter: wait.waiter, body });
-            }
-        }
+            (started, _) => started,
+        };
+        let Refused(code, retry_ms) = answer.err().unwrap_or(Code::Ok.into());
+        let mut body = self.order_body(sequence, code, wait.replayed);
+        body.retry_after(retry_ms);
+        out.replies.push(Reply { waiter: wait.waiter, body });
     }
 
     /// Starts the cancel for a close or reverse that arrived while an outcome was proposed, if that

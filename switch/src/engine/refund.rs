@@ -75,7 +75,9 @@ impl Engine {
         let same = refund.amount == input.amount.minor()
             && self.orders[refund.sequence].currency == input.currency;
         if !same {
-            return Err(Code::IdempotencyConflict.into());
+            // A crash could still lose the first refund, and the number would be free.
+            let code = Code::IdempotencyConflict;
+            return Err(if refund.proposed { TOO_MANY_ASK } else { code.into() });
         }
         let running = refund.state == RefundState::Processing;
         let origin = &input.origin;

@@ -298,3 +298,28 @@ fn c8_a_success_that_was_said_before_the_reversal_does_not_count() {
     world.answer(&reverse, ChannelStatus::Reversed);
     assert_eq!(world.view("a").state, OrderState::Failed);
 }
+
+#[test]
+fn c10_a_reverse_that_cannot_wait_is_not_confirmed_before_the_reversal_is_durable() {
+    let mut world = World::new();
+    world.paid("a", 100);
+    for _ in 0..world.config.waiters_per_order_max {
+        let waits = world.reverse("a");
+        assert!(world.order_reply(waits).is_none());
+    }
+    let early = world.reverse("a");
+    assert_eq!(world.order_reply(early).expect("no room to wait").code, Code::Overloaded);
+    world.settle();
+    let late = world.reverse("a");
+    assert_eq!(world.order_reply(late).expect("no room to wait").code, Code::Ok);
+}
+
+#[test]
+fn c4_a_refund_that_is_only_proposed_is_no_conflict_yet() {
+    let mut world = World::new();
+    world.paid("a", 100);
+    world.refund("a", "r1", 10);
+    assert_eq!(refund_code(&mut world, "a", "r1", 20), Code::Overloaded);
+    world.settle();
+    assert_eq!(refund_code(&mut world, "a", "r1", 20), Code::IdempotencyConflict);
+}
