@@ -41,6 +41,10 @@ const STREAMS: usize = 4;
 const UNSENT_MAX: usize = 4 << 20;
 const RECONNECT_MIN: Duration = Duration::from_millis(50);
 const RECONNECT_MAX: Duration = Duration::from_secs(2);
+/// Time limit for the handshake, and for opening a stream.
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+
+type BiStream = (quinn::SendStream, quinn::RecvStream);
 /// One operation in this many is timed.
 const SAMPLE: u64 = 64;
 
@@ -223,10 +227,10 @@ impl Link {
         let mut target = Target::new(self.settings.address.clone());
         loop {
             match self.connect(endpoint, &mut target).await {
-                Ok(quic) => {
+                Ok((quic, streams)) => {
                     pause = RECONNECT_MIN;
                     target.arrived();
-                    self.serve(index, quic).await;
+                    self.serve(index, quic, streams).await;
                 }
                 Err(error) => {
                     self.tried.notify_one();
@@ -246,28 +250,34 @@ impl Link {
         &self,
         endpoint: &quinn::Endpoint,
         target: &mut Target,
-    ) -> Result<quinn::Connection, String> {
+    ) -> Result<(quinn::Connection, Vec<BiStream>), String> {
         let client = self.client.borrow().clone();
         let client = client.ok_or("shut for want of a certificate that it would believe")?;
         let address = target.next().await?;
         let connecting = endpoint
             .connect_with(client, address, &self.settings.server_name)
             .map_err(|error| format!("{target}: {error}"))?;
-        let quic = tokio::time::timeout(Duration::from_secs(2), connecting)
+        let quic = tokio::time::timeout(CONNECT_MAX, connecting)
             .await
             .map_err(|_| format!("{target}: no answer to the handshake"))?
             .map_err(|error| format!("{target}: {error}"))?;
-        match tls::peer_identity(&quic) {
-            Ok(identity) if identity.role == Role::Channel => Ok(quic),
-            _ => Err("the peer's certificate is not a channel's".to_string()),
+        if !tls::peer_identity(&quic).is_ok_and(|identity| identity.role == Role::Channel) {
+            return Err("the peer's certificate is not a channel's".to_string());
         }
+        let mut streams = Vec::new();
+        while streams.len() < STREAMS {
+            let opened = tokio::time::timeout(CONNECT_MAX, quic.open_bi())
+                .await
+                .map_err(|_| format!("{target}: it allows fewer than {STREAMS} streams"))?;
+            streams.push(opened.map_err(|error| format!("{target}: {error}"))?);
+        }
+        Ok((quic, streams))
     }
 
-    async fn serve(self: &Rc<Self>, index: usize, quic: quinn::Connection) {
+    async fn serve(self: &Rc<Self>, index: usize, quic: quinn::Connection, streams: Vec<BiStream>) {
         let path = &self.paths[index];
-        for stream in 0..STREAMS {
+        for (stream, (send, recv)) in streams.into_iter().enumerate() {
             path.streams[stream].buffer.borrow_mut().clear();
-            let Ok((send, recv)) = quic.open_bi().await else { return };
             let (link, connection) = (Rc::clone(self), quic.clone());
             tokio::task::spawn_local(async move {
                 link.write(index, stream, send, &connection).await;
@@ -330,7 +340,7 @@ impl Link {
             }
             match tokio::time::timeout(left, send.write_chunk(Bytes::from(bytes))).await {
                 Ok(Ok(())) => {}
-                Ok(Err(_)) => return,
+                Ok(Err(_)) => return self.stream_ended(quic),
                 Err(_) => break,
             }
         }
@@ -356,6 +366,16 @@ impl Link {
             for chunk in &mut chunks[..count] {
                 *chunk = Bytes::new();
             }
+        }
+        self.stream_ended(quic);
+    }
+
+    /// A payment always uses the same stream, so a connection is of no use without all of them.
+    fn stream_ended(&self, quic: &quinn::Connection) {
+        if quic.close_reason().is_none() {
+            let (number, name) = (self.number, &self.settings.name);
+            warn!(channel = number, "channel {name}: has ended a stream");
+            quic.close(CloseCode::ProtocolError.wire().into(), b"a stream has ended");
         }
     }
 

@@ -10,6 +10,8 @@ use protocol::message::{Offer, OfferKind};
 use protocol::money::{Amount, Currency};
 
 use super::*;
+use crate::cluster::peer::PeerShared;
+use crate::config::Config;
 use crate::engine::input::{Evidence, Operation};
 use crate::engine::output::{Payer, ServiceRequest};
 use crate::serve::testing::{Cluster, Node, eventually_async};
@@ -66,24 +68,64 @@ async fn first(quic: &quinn::Connection) -> u64 {
     seen.unwrap()
 }
 
+/// A running link, and the inbox that it reports to.
+fn link_to(channel: &quinn::Endpoint, config: &Config, site: &PeerShared) -> (Rc<Link>, Rc<Inbox>) {
+    let mut settings = config.channels[0].clone();
+    settings.address = channel.local_addr().unwrap().into();
+    // Caps the link's patience, with room for a stalled machine.
+    settings.reply_timeout_ms = 3_000;
+    let inbox = Inbox::new(Arc::clone(&site.exchange));
+    let client = tls::channel_client(&settings).unwrap();
+    let metrics = Arc::clone(&site.metrics);
+    let link = Link::new(settings, client.fit(), Rc::clone(&inbox), metrics, config.shards);
+    link.run(&quinn::Endpoint::client(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap());
+    (link, inbox)
+}
+
+fn run(test: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    tokio::task::LocalSet::new().block_on(&runtime, test);
+}
+
+/// The payments of that stream, and all questions about them, would get no answer any more.
+#[test]
+fn a_channel_that_ends_a_stream_gets_a_new_connection() {
+    run(async {
+        let cluster = Cluster::new(1);
+        let (channel, shared) = (channel(&cluster), Node::shared(cluster.config(1)));
+        let (link, _inbox) = link_to(&channel, cluster.config(1), &shared);
+        for stops_reading in [false, true] {
+            let quic = accepted(&channel).await;
+            let charge_on_all_streams = || {
+                for sequence in 0..STREAMS as u64 {
+                    link.send(&charge(sequence));
+                }
+                link.wake_streams();
+            };
+            eventually_async("it is up", || link.up()).await;
+            charge_on_all_streams();
+            let (mut answers, mut requests) = quic.accept_bi().await.unwrap();
+            match stops_reading {
+                false => answers.finish().unwrap(),
+                true => requests.stop(0_u32.into()).unwrap(),
+            }
+            eventually_async("the link closes the connection", || {
+                charge_on_all_streams();
+                quic.close_reason().is_some()
+            })
+            .await;
+            let reason = quic.close_reason().unwrap().to_string();
+            assert!(reason.contains("a stream has ended"), "{reason}");
+        }
+    });
+}
+
 #[test]
 fn what_a_channel_does_not_take_in_time_never_reaches_it() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    tokio::task::LocalSet::new().block_on(&runtime, async {
+    run(async {
         let cluster = Cluster::new(1);
-        let channel = channel(&cluster);
-        let config = cluster.config(1);
-        let mut settings = config.channels[0].clone();
-        settings.address = channel.local_addr().unwrap().into();
-        // Caps the link's patience, with room for a stalled machine.
-        settings.reply_timeout_ms = 3_000;
-        let shared = Node::shared(config);
-        let inbox = Inbox::new(Arc::clone(&shared.exchange));
-        let client = tls::channel_client(&settings).unwrap();
-        let metrics = Arc::clone(&shared.metrics);
-        let link = Link::new(settings, client.fit(), Rc::clone(&inbox), metrics, config.shards);
-        let endpoint = quinn::Endpoint::client(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
-        link.run(&endpoint);
+        let (channel, shared) = (channel(&cluster), Node::shared(cluster.config(1)));
+        let (link, inbox) = link_to(&channel, cluster.config(1), &shared);
         let unread = accepted(&channel).await;
         eventually_async("it is up", || link.up()).await;
         for sequence in 1..=MANY {
