@@ -148,7 +148,8 @@ impl ServiceLink {
     ) {
         let mut is_reached = true;
         while let Some(news) = heard.recv().await {
-            let metrics = metrics.channel(self.number);
+            let (reloads_refused, metrics) =
+                (&metrics.tls_reloads_refused, metrics.channel(self.number));
             match news {
                 News::Evidence(operation, evidence) => {
                     if let Some(metrics) = metrics {
@@ -168,6 +169,7 @@ impl ServiceLink {
                     inbox.push_for_all(Item::ChannelUp(self.number, self.up.get()));
                     self.tried.notify_one();
                 }
+                News::KeysRefused => reloads_refused.add(1),
                 // Only affects metrics: this may be the only channel that can charge a payer.
                 News::Reached(is) => is_reached = is,
                 News::ClockOff(is) => {

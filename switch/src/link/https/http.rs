@@ -54,6 +54,8 @@ pub enum News {
     Evidence(OperationId, Evidence),
     /// The service's verdicts on the keys: sent once all were tried, and on every change.
     Verdicts(Arc<Verdicts>),
+    /// The service refuses the keys of a reload.
+    KeysRefused,
     /// Whether the service answers at all.
     Reached(bool),
     /// Whether an account's gate is open, so that its new charges may go to this service first.

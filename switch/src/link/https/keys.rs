@@ -6,11 +6,13 @@
 use super::http::{Answer, Line, Link, News, Sent, host_time, nonce};
 use crate::channel::{Http, HttpRequest};
 use crate::engine::{Verdicts, signer};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::{info, warn};
 
@@ -20,6 +22,8 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_
 const RENEWED_AFTER: Duration = Duration::from_secs(12 * 3_600);
 /// Shortest interval between fetches that an unknown signing key triggers.
 const UNKNOWN_AFTER: Duration = Duration::from_secs(60);
+/// Accounts that are probed at the same time.
+const PROBES_MAX: usize = 16;
 
 /// Why keys are not confirmed.
 #[derive(Debug, thiserror::Error)]
@@ -30,6 +34,18 @@ enum Unproven {
     Refused(String),
 }
 
+/// An account, and whether the service has confirmed its keys.
+type Verdict = (String, Result<(), Unproven>);
+
+fn with_keys(
+    service: &dyn Http,
+    account: &str,
+    fetched: &Answer,
+) -> Result<Rc<dyn Http>, Unproven> {
+    let read = fetched.heard(|heard| service.with_keys(account, heard, host_time()));
+    read.map(Rc::from).map_err(Unproven::Refused)
+}
+
 impl Link {
     /// Confirms, replaces and renews the keys until the link stops.
     pub(super) async fn keep_keys(
@@ -37,14 +53,17 @@ impl Link {
         mut fresh: mpsc::UnboundedReceiver<Rc<dyn Http>>,
     ) {
         let (mut pause, mut renewed, mut told) = (PAUSE.0, Instant::now(), None);
-        let mut not_before = renewed;
+        let (mut not_before, mut pending) = (renewed, None);
         loop {
+            if let Some(service) = pending.take() {
+                pending = self.replace(service, pause >= PAUSE.1).await;
+            }
             let verdicts = Arc::new(self.prove_missing(pause >= PAUSE.1).await);
             let missing = verdicts.confirmed.len() < self.service.borrow().accounts().len();
             if told.replace(Arc::clone(&verdicts)).as_ref() != Some(&verdicts) {
                 self.tell(News::Verdicts(verdicts));
             }
-            let missing = self.stays_away().await || missing;
+            let missing = self.stays_away().await || missing || pending.is_some();
             let next = if missing { Instant::now() + pause } else { renewed + RENEWED_AFTER };
             pause = if missing { (pause * 2).min(PAUSE.1) } else { PAUSE.0 };
             let unknown = async {
@@ -53,7 +72,7 @@ impl Link {
             };
             tokio::select! {
                 replaced = timeout_at(next, fresh.recv()) => match replaced {
-                    Ok(Some(service)) => self.replace(service).await,
+                    Ok(Some(service)) => (pending, pause) = (Some(service), PAUSE.0),
                     Ok(None) => return,
                     // An account that is never confirmed must not block key renewal for others.
                     Err(_) if Instant::now() < renewed + RENEWED_AFTER => {}
@@ -69,28 +88,52 @@ impl Link {
     }
 
     /// Asks the service to confirm the keys of all unconfirmed accounts.
-    async fn prove_missing(&self, tells: bool) -> Verdicts {
+    async fn prove_missing(self: &Rc<Self>, tells: bool) -> Verdicts {
         let (name, mut open) = (&self.settings.name, BTreeSet::new());
-        let accounts = self.service.borrow().accounts();
-        for account in accounts {
-            if self.proven.borrow().contains(&signer(&account)) {
+        for (account, verdict) in self.prove_all(&self.service, self.unproven()).await {
+            let Err(why) = verdict else {
+                self.proven.borrow_mut().insert(signer(&account));
                 continue;
-            }
-            let service = Rc::clone(&self.service.borrow());
-            match self.prove(service, &account).await {
-                Ok(service) => {
-                    self.service.replace(service);
-                    self.proven.borrow_mut().insert(signer(&account));
-                }
-                Err(why) => {
-                    open.extend(matches!(why, Unproven::Unasked).then(|| signer(&account)));
-                    if tells {
-                        warn!("channel {name}: {account} takes no new charge: {why}");
-                    }
-                }
+            };
+            open.extend(matches!(why, Unproven::Unasked).then(|| signer(&account)));
+            if tells {
+                warn!("channel {name}: {account} takes no new charge: {why}");
             }
         }
         Verdicts { confirmed: self.proven.borrow().clone(), open }
+    }
+
+    /// The accounts in use whose keys the service has not confirmed.
+    fn unproven(&self) -> Vec<String> {
+        let mut accounts = self.service.borrow().accounts();
+        accounts.retain(|account| !self.proven.borrow().contains(&signer(account)));
+        accounts
+    }
+
+    /// Probes accounts side by side, and puts the service's fetched keys into `service`.
+    async fn prove_all(
+        self: &Rc<Self>,
+        service: &RefCell<Rc<dyn Http>>,
+        accounts: Vec<String>,
+    ) -> Vec<Verdict> {
+        let (mut accounts, mut probes, mut verdicts) =
+            (accounts.into_iter(), JoinSet::new(), vec![]);
+        loop {
+            for account in accounts.by_ref().take(PROBES_MAX - probes.len()) {
+                let (link, service) = (Rc::clone(self), Rc::clone(&service.borrow()));
+                probes.spawn_local(async move { (link.prove(service, &account).await, account) });
+            }
+            let Some(probe) = probes.join_next().await else { return verdicts };
+            let (proven, account) = probe.expect("a probe does not panic");
+            // Other probes have changed the adapter meanwhile, so the keys are read once more.
+            let verdict = proven.and_then(|fetched| {
+                let Some(fetched) = fetched else { return Ok(()) };
+                let renewed = with_keys(&**service.borrow(), &account, &fetched)?;
+                service.replace(renewed);
+                Ok(())
+            });
+            verdicts.push((account, verdict));
+        }
     }
 
     /// Probes an unreachable service, which may get no other traffic. True if it is still down.
@@ -105,17 +148,17 @@ impl Link {
     }
 
     /// Fetches the service's keys where it has no fixed ones, then asks for a charge that
-    /// does not exist: a verified answer proves keys, number and clock.
+    /// does not exist: a verified answer proves keys, number and clock. Returns the answer that
+    /// holds the fetched keys.
     async fn prove(
         &self,
         mut service: Rc<dyn Http>,
         account: &str,
-    ) -> Result<Rc<dyn Http>, Unproven> {
+    ) -> Result<Option<Answer>, Unproven> {
         let nonce = nonce().ok_or(Unproven::Unasked)?;
+        let mut fetched = None;
         if let Some(request) = service.keys_request(account, host_time(), &nonce) {
-            let answer = self.ask(&request).await?;
-            let read = answer.heard(|heard| service.with_keys(account, heard, host_time()));
-            service = read.map_err(Unproven::Refused)?.into();
+            service = with_keys(&*service, account, fetched.insert(self.ask(&request).await?))?;
         }
         let request = service.probe(account, host_time(), &nonce);
         let request = request.map_err(|why| Unproven::Refused(why.to_string()))?;
@@ -123,7 +166,7 @@ impl Link {
         answer
             .heard(|heard| service.proves(account, heard, host_time()))
             .map_err(Unproven::Refused)?;
-        Ok(service)
+        Ok(fetched)
     }
 
     async fn ask(&self, request: &HttpRequest) -> Result<Answer, Unproven> {
@@ -136,32 +179,40 @@ impl Link {
         }
     }
 
-    /// Switches to new keys once the service has confirmed all of them.
-    async fn replace(&self, mut service: Rc<dyn Http>) {
-        let name = &self.settings.name;
-        let accounts = service.accounts();
-        for account in &accounts {
-            match self.prove(service, account).await {
-                Ok(proven) => service = proven,
-                Err(why) => {
-                    return warn!("channel {name}: {account}: {why}; the keys in use stay");
-                }
+    /// Switches to new keys once the service has confirmed them. Returns them if the service could
+    /// not be asked. An account that is unconfirmed already loses nothing, and holds up no other.
+    async fn replace(self: &Rc<Self>, service: Rc<dyn Http>, tells: bool) -> Option<Rc<dyn Http>> {
+        let (name, unproven) = (&self.settings.name, self.unproven());
+        let mut accounts = service.accounts();
+        accounts.retain(|account| !unproven.contains(account));
+        let (signers, service) = (accounts.iter().map(|it| signer(it)).collect(), service.into());
+        let mut is_unasked = false;
+        for (account, verdict) in self.prove_all(&service, accounts).await {
+            if let Err(Unproven::Refused(why)) = &verdict {
+                warn!("channel {name}: {account}: {why}; the keys in use stay");
+                self.tell(News::KeysRefused);
+                return None;
             }
+            is_unasked |= verdict.is_err();
         }
-        self.service.replace(service);
-        self.proven.replace(accounts.iter().map(|account| signer(account)).collect());
+        if is_unasked {
+            if tells {
+                warn!("channel {name}: the keys read at SIGHUP wait: {}", Unproven::Unasked);
+            }
+            return Some(service.into_inner());
+        }
+        self.service.swap(&service);
+        self.proven.replace(signers);
         info!("channel {name}: uses the keys read now");
+        None
     }
 
     /// Fetches the service's keys again. If that fails, the current keys stay in use.
-    async fn renew(&self) {
-        let name = &self.settings.name;
-        let accounts = self.service.borrow().accounts();
-        for account in accounts {
-            let service = Rc::clone(&self.service.borrow());
-            match self.prove(service, &account).await {
-                Ok(service) => drop(self.service.replace(service)),
-                Err(why) => warn!("channel {name}: {account}: the service's keys: {why}"),
+    async fn renew(self: &Rc<Self>) {
+        let (name, accounts) = (&self.settings.name, self.service.borrow().accounts());
+        for (account, verdict) in self.prove_all(&self.service, accounts).await {
+            if let Err(why) = verdict {
+                warn!("channel {name}: {account}: the service's keys: {why}");
             }
         }
     }

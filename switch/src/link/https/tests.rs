@@ -1,5 +1,7 @@
 //! Tests the link against a mock service, over TLS on loopback.
 
+mod keys;
+
 use super::*;
 use crate::channel::wechatpay;
 use crate::channel::{
@@ -187,6 +189,10 @@ impl World {
     }
 
     fn unconfirmed(played: &Played, access: Vec<Access>, connections: u16) -> Self {
+        Self::with(Box::new(Plain), played, access, connections)
+    }
+
+    fn with(keys: Box<dyn Http>, played: &Played, access: Vec<Access>, connections: u16) -> Self {
         let tls = rustls::ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .unwrap()
@@ -201,7 +207,7 @@ impl World {
             tls: Arc::new(tls),
         };
         let (sender, news) = mpsc::unbounded_channel();
-        Self { link: start(settings, Box::new(Plain), sender).unwrap(), news }
+        Self { link: start(settings, keys, sender).unwrap(), news }
     }
 
     fn ask(&self, operation: Operation, sequence: u64) {

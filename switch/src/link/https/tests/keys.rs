@@ -1,0 +1,123 @@
+//! Confirming and replacing the keys of several accounts.
+
+use super::*;
+use crate::serve::testing::eventually_async;
+use std::sync::atomic::AtomicU64;
+
+/// [`Plain`] with these accounts. The mock service refuses the one named `bad`.
+struct Keys {
+    accounts: Vec<&'static str>,
+    /// The service's behaviour for the other accounts' probes.
+    probed: Arc<AtomicU64>,
+}
+
+fn keys(accounts: &[&'static str], probed: u64) -> Box<Keys> {
+    Box::new(Keys { accounts: accounts.to_vec(), probed: Arc::new(probed.into()) })
+}
+
+impl Http for Keys {
+    fn accounts(&self) -> Vec<String> {
+        self.accounts.iter().map(ToString::to_string).collect()
+    }
+
+    fn probe(&self, account: &str, now: HostTime, nonce: &[u8; 16]) -> Result<HttpRequest, Unsent> {
+        let does = if account == "bad" { REDIRECTS } else { self.probed.load(Ordering::Relaxed) };
+        Ok(HttpRequest { path: format!("/{does}"), ..Plain.probe(account, now, nonce)? })
+    }
+
+    fn proves(&self, account: &str, heard: &Heard<'_>, now: HostTime) -> Result<(), String> {
+        Plain.proves(account, heard, now)
+    }
+
+    fn keys_request(&self, _: &str, _: HostTime, _: &[u8; 16]) -> Option<HttpRequest> {
+        None
+    }
+
+    fn with_keys(&self, _: &str, _: &Heard<'_>, _: HostTime) -> Result<Box<dyn Http>, String> {
+        unreachable!("they are fixed")
+    }
+
+    fn product(&self) -> &'static Product {
+        Plain.product()
+    }
+
+    fn request(&self, _: &Asked<'_>, _: HostTime, _: &[u8; 16]) -> Result<HttpRequest, Unsent> {
+        unreachable!("nobody pays")
+    }
+
+    fn answer(&self, _: &Asked<'_>, _: &Heard<'_>, _: HostTime, _: &[u8; 16]) -> Said {
+        unreachable!("nobody pays")
+    }
+
+    fn notice(&self, _: &Heard<'_>, _: HostTime) -> Result<Notice, Unverified> {
+        unreachable!("nobody pays")
+    }
+}
+
+impl World {
+    fn of(keys: Box<Keys>, played: &Played) -> Self {
+        Self::with(keys, played, vec![played.access.clone()], 1)
+    }
+
+    async fn confirms(&mut self, accounts: &[&str]) {
+        eventually_async("the accounts are confirmed", || {
+            let Ok(News::Verdicts(verdicts)) = self.news.try_recv() else { return false };
+            verdicts.confirmed.iter().map(|it| it.as_str()).eq(accounts.iter().copied())
+        })
+        .await;
+    }
+}
+
+#[test]
+fn accounts_are_probed_side_by_side() {
+    run(async {
+        let played = play().await;
+        let mut world = World::of(keys(&["a", "b", "c"], WAITS), &played);
+        eventually_async("none waits for another", || {
+            let is_told = matches!(world.news.try_recv(), Ok(News::Verdicts(_) | News::Reached(_)));
+            assert!(!is_told, "probes have timed out");
+            played.connections.load(Ordering::Relaxed) >= 3
+        })
+        .await;
+    });
+}
+
+#[test]
+fn new_keys_wait_for_a_service_that_is_away() {
+    run(async {
+        let played = play().await;
+        let mut world = World::of(keys(&["a"], ANSWERS), &played);
+        world.confirms(&["a"]).await;
+        let (new, before) = (keys(&["a", "b"], ENDS), played.connections.load(Ordering::Relaxed));
+        let probed = Arc::clone(&new.probed);
+        world.link.replace(new);
+        let connections = || played.connections.load(Ordering::Relaxed);
+        eventually_async("they are probed in vain", || connections() > before).await;
+        probed.store(ANSWERS, Ordering::Relaxed);
+        world.confirms(&["a", "b"]).await;
+    });
+}
+
+#[test]
+fn an_account_that_was_refused_already_does_not_hold_up_new_keys() {
+    run(async {
+        let played = play().await;
+        let mut world = World::of(keys(&["a", "bad"], ANSWERS), &played);
+        world.confirms(&["a"]).await;
+        world.link.replace(keys(&["a", "bad", "c"], ANSWERS));
+        world.confirms(&["a", "c"]).await;
+    });
+}
+
+#[test]
+fn new_keys_that_the_service_refuses_are_reported_and_not_used() {
+    run(async {
+        let played = play().await;
+        let mut world = World::of(keys(&["a"], ANSWERS), &played);
+        world.confirms(&["a"]).await;
+        world.link.replace(keys(&["bad"], ANSWERS));
+        assert!(matches!(world.news.recv().await, Some(News::KeysRefused)));
+        world.link.replace(keys(&["b"], ANSWERS));
+        assert_eq!(world.verdicts().await.confirmed.len(), 1, "nothing was told in between");
+    });
+}
