@@ -249,6 +249,10 @@ impl Replica {
         self.config.shard
     }
 
+    pub fn timing(&self) -> Timing {
+        self.config.timing
+    }
+
     pub fn term(&self) -> u64 {
         self.node.raft.term
     }

@@ -98,6 +98,8 @@ const PACKETS_PER_TURN: usize = 256;
 
 /// Applied entries kept in memory per shard for sites that are a little behind.
 pub(super) const TAIL_BYTES_MAX: usize = 8 << 20;
+/// The same for all shards together.
+const TAILS_BYTES_MAX: usize = 256 << 20;
 
 /// Payments that leave a shard's memory in one turn.
 const RELEASED_PER_TURN: u32 = 256;
@@ -160,7 +162,7 @@ impl WorkerSettings {
             witnesses: config.witnesses(),
             cluster: config.cluster,
             timing: config.timing(),
-            tail_bytes_max: TAIL_BYTES_MAX,
+            tail_bytes_max: TAIL_BYTES_MAX.min(TAILS_BYTES_MAX / usize::from(config.shards)),
             checkpoint_bytes: u64::from(config.log.checkpoint_mib) << 20,
             keep_bytes: u64::from(config.log.keep_mib) << 20,
             archive_bytes: config.log.archive_mib.map(|mib| u64::from(mib) << 20),

@@ -13,7 +13,8 @@ use crate::engine::{Input, Level, Now};
 
 /// How long a new log waits for the announcements of all its sites, microseconds.
 const BEGIN_MAX_US: u64 = 10_000_000;
-/// Time limit for applying the open proposals while requests wait, microseconds.
+/// Time limit for applying the open proposals while requests wait, microseconds. Distant sites get
+/// half an election time-out, which is four round trips.
 const DRAIN_MAX_US: u64 = 100_000;
 /// Delay before the next attempt, microseconds.
 const AGAIN_US: u64 = 1_000_000;
@@ -91,7 +92,8 @@ impl Shard {
 
     fn next_rise(&mut self, wanted: Level, now: Now) -> Rise {
         let (level, may_propose) = (self.engine.level(), self.replica.may_propose());
-        let drains = Rise::Drains { until_us: now.mono_us + DRAIN_MAX_US };
+        let drain_us = DRAIN_MAX_US.max(self.replica.timing().election_us() / 2);
+        let drains = Rise::Drains { until_us: now.mono_us + drain_us };
         let is_wanted = wanted > level && may_propose;
         match self.rise {
             Rise::Rests { until_us } if is_wanted && now.mono_us >= until_us => drains,

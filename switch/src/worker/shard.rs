@@ -19,6 +19,9 @@ use crate::engine::{Engine, Input, Now};
 use crate::queues::exchange::Item;
 use crate::replica::{self, Base, Fitness, Replica, Step};
 
+/// `Shard::grown` of a shard whose checkpoint compaction waits for.
+const CALLED: u64 = u64::MAX / 2;
+
 /// Maximum number of read barriers in flight. One per round trip is enough; more only shorten the
 /// wait of queries that just missed one.
 const BARRIERS_MAX: usize = 4;
@@ -102,7 +105,12 @@ impl Shard {
 
     /// Makes the shard's checkpoint due at once.
     pub(super) fn call_for_checkpoint(&mut self) {
-        self.grown = u64::MAX / 2;
+        self.grown = CALLED;
+    }
+
+    /// Higher goes first. Shards that compaction waits for are equal, however busy they are.
+    pub(super) fn checkpoint_urgency(&self) -> (bool, u64) {
+        (self.replica.wants_checkpoint(), self.grown.min(CALLED))
     }
 
     /// Tells the replica whether this site can lead, and follow. `stores_nothing`: checkpoints

@@ -366,7 +366,9 @@ impl<D: Disk> Checkpointer<D> {
             (is_due || is_wanted || is_only) && !held.contains(at) && shard.gap.is_none()
         };
         let due = shards.iter_mut().enumerate().filter(due);
-        let due = due.max_by_key(|(_, shard)| (shard.replica.wants_checkpoint(), shard.grown));
+        let due = due.max_by_key(|(at, shard)| {
+            (shard.checkpoint_urgency(), std::cmp::Reverse(begun.get(*at)))
+        });
         let Some((at, shard)) = due else { return };
         let Some(base) = shard.replica.base() else { return };
         let number = shard.replica.shard();

@@ -78,6 +78,17 @@ fn shards_are_written_one_after_the_other_the_most_grown_first() {
     assert_eq!(restored, [false, true, true]);
 }
 
+/// Otherwise a quiet shard would keep all segments of the log.
+#[test]
+fn of_the_shards_that_compaction_waits_for_the_longest_waiting_goes_first() {
+    let mut scene = Scene::new(2);
+    scene.checkpointer.appended = vec![100, 200];
+    scene.shards.iter_mut().for_each(Shard::call_for_checkpoint);
+    scene.shards[1].grown += 5_000;
+    scene.checkpointer.run(&mut scene.shards, (300, Space::Ok), scene.now);
+    assert_eq!(scene.checkpointer.active.as_ref().map(|active| active.at), Some(0));
+}
+
 #[test]
 fn slices_leave_the_payments_their_time() {
     let mut scene = Scene::new(1);

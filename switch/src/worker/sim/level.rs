@@ -135,6 +135,27 @@ fn a_level_rises_alone_and_what_comes_meanwhile_waits() {
 }
 
 #[test]
+fn a_busy_shard_waits_for_distant_sites_before_its_level_rises() {
+    const ROUND_TRIP_US: u64 = 160_000;
+    let mut sites = Sites::with(3, crate::serve::testing::history, |setup| {
+        (setup.levels, setup.timing) = (OLD, crate::replica::Timing::of_round_trip(ROUND_TRIP_US));
+    });
+    lead(&mut sites);
+    with_merchants(&mut sites);
+    let pay = sites.pay(0, 20);
+    sites.push(0, vec![pay]);
+    sites.turn(0);
+    sites.push(0, vec![(0, Item::RaiseLevel(9, ShortText::new(b"ops").unwrap()))]);
+    // The other sites' answers are under way.
+    let answered_us = sites.clock.get() + ROUND_TRIP_US;
+    while sites.clock.get() < answered_us {
+        sites.turn(0);
+    }
+    assert!(sites.process(0).worker.shards[0].is_rising());
+    sites.until(|sites| sites.process(0).worker.shards[0].engine.level() == Level::NEWEST);
+}
+
+#[test]
 fn a_site_whose_link_was_lost_has_to_say_again_what_it_can_read() {
     let mut sites = led(3, OLD);
     with_merchants(&mut sites);
