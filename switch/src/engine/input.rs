@@ -32,7 +32,7 @@ pub struct Waiter {
 }
 
 /// The fields common to every request. The gateway front has already checked signature, gateway
-/// identity and address against the merchant directory (see `Effect::MerchantChanged`).
+/// identity and address against the merchant directory.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
     /// Where the answer goes.
@@ -391,6 +391,15 @@ pub enum Input<'a> {
         waiter: Waiter,
         /// The gateway: it gets events of the merchants it is allowed for.
         gateway: u16,
+    },
+    /// A subscription's stream is full, or has drained.
+    PauseEvents {
+        /// `Waiter::connection`.
+        connection: u64,
+        /// `Waiter::stream`.
+        stream: u32,
+        /// It is full.
+        paused: bool,
     },
     /// A subscription ended, its connection lives on.
     Unsubscribe {

@@ -87,7 +87,7 @@ pub(crate) use directory::FoldHasher;
 pub use entry::{Effect, Existing};
 pub use input::{Input, Now};
 pub use level::Level;
-pub use outbox::{GivenUpEvents, event_shard};
+pub use outbox::{GIVEN_UP_MAX, GivenUpEvents, event_shard};
 pub use output::{Done, NotDone, Outputs};
 pub use settled::{Wanted, digest_of, put_row, rows};
 pub use signers::{Verdicts, signer};
@@ -284,6 +284,9 @@ impl Engine {
             Input::Subscribe { waiter, gateway } => self.subscribe(waiter, gateway, now, out),
             Input::Unsubscribe { connection, stream } => {
                 self.outbox.unsubscribe(connection, stream);
+            }
+            Input::PauseEvents { connection, stream, paused } => {
+                self.outbox.set_paused(connection, stream, paused);
             }
             Input::EventAck { event_id, waiter } => self.event_ack(event_id, &waiter, now, out),
             Input::ConnectionClosed { connection } => self.connection_closed(connection),

@@ -18,7 +18,7 @@ mod row;
 mod shares;
 mod subscribers;
 
-pub use given_up::GivenUpEvents;
+pub use given_up::{GIVEN_UP_MAX, GivenUpEvents};
 
 use super::Engine;
 use super::directory::FoldHasher;
@@ -112,7 +112,7 @@ pub(super) struct Outbox {
     shares: Shares,
     /// The events that were given up, oldest first.
     given_up: Row,
-    given_up_count: usize,
+    pub(super) given_up_count: usize,
     /// Events ever given up, from the level on that lists them.
     pub(super) given_up_total: u64,
     /// Created and not offered yet.
@@ -125,6 +125,8 @@ pub(super) struct Outbox {
     /// The rescan after such a change: its position in the slab, and the slots left to scan.
     look_at: u32,
     look_left: u32,
+    /// No backlog is offered until then, monotonic microseconds.
+    rests_until_us: u64,
     /// When the leader last warned of events that it gives up, Unix milliseconds.
     warned_ms: u64,
     /// Events of the operator's command that is being applied.
@@ -148,6 +150,7 @@ impl Outbox {
             edition: 1,
             look_at: 0,
             look_left: 0,
+            rests_until_us: 0,
             warned_ms: 0,
             sent_again: 0,
         }
@@ -172,7 +175,7 @@ impl Outbox {
     fn add(&mut self, event: UndeliveredEvent) -> u32 {
         let place = self.events.insert(event);
         self.shares.add(&mut self.events, place);
-        // Ids repeat after 1023 events of one payment.
+        // Ids repeat after 1024 events of one payment.
         if let Some(before) = self.places.insert(self.id(&event), place) {
             self.take_out(before);
             self.events.remove(before);

@@ -288,7 +288,10 @@ impl Engine {
             waiters: u64::from(self.waiters.count()),
             outbox: self.outbox.len() as u64,
             outbox_since_ms: self.outbox.oldest_ms().unwrap_or_default(),
-            events_given_up: self.outbox.given_up_total,
+            events_given_up: match self.level.lists_given_up_events() {
+                true => self.outbox.given_up_count as u64,
+                false => self.outbox.given_up_total,
+            },
             refunds: u64::from(self.orders.refunds.used()),
             ignored_records: self.counters.ignored_records,
             unmatched: self.counters.unmatched,

@@ -14,6 +14,7 @@ use crate::gateway::Connection;
 use crate::gateway::stream::stamp_age_us;
 use crate::metrics::{Metrics, Op};
 use crate::queues::cluster_view::ClusterView;
+use crate::queues::inbox::Inbox;
 use crate::queues::overload::Load;
 
 struct Slot {
@@ -120,9 +121,9 @@ impl Connections {
     }
 
     /// Sends an event to a subscriber. If that one has gone, another gets the event later.
-    pub fn tell(&self, waiter: &Waiter, event: &Event, moved: Option<Moved>) {
+    pub fn tell(&self, waiter: &Waiter, event: &Event, moved: Option<Moved>, inbox: &Inbox) {
         if let Some(connection) = self.find(waiter.connection)
-            && connection.event(waiter, event, moved, &mut self.dirty.borrow_mut())
+            && connection.event(waiter, event, moved, inbox, &mut self.dirty.borrow_mut())
         {
             self.metrics.events.add(1);
         }

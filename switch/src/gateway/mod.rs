@@ -54,6 +54,11 @@ pub const GO_AWAY_MAX: Duration = Duration::from_secs(10);
 const GO_AWAY_MIN: Duration = Duration::from_secs(2);
 /// Unread answers of one stream before its connection is closed, bytes.
 const UNREAD_MAX: usize = 1 << 20;
+/// Unwritten events of one stream before its subscription is paused, bytes.
+const EVENTS_PAUSE: usize = 256 << 10;
+/// Room for the events that the engines offer until they hear of the pause, bytes. Beyond it an
+/// event is left to its next repeat.
+const EVENTS_MAX: usize = 8 << 20;
 
 /// A gateway's connection.
 pub struct Connection {
@@ -106,10 +111,18 @@ impl Connection {
         waiter: &Waiter,
         event: &Event,
         moved: Option<Moved>,
+        inbox: &Inbox,
         dirty: &mut Vec<Rc<Connection>>,
     ) -> bool {
         let Some(stream) = self.streams.get(stream_slot(waiter.stream)) else { return false };
         if stream.name != waiter.stream || !stream.subscribed.get() {
+            return false;
+        }
+        let unwritten = stream.buffer.borrow().len();
+        if unwritten > EVENTS_PAUSE && !stream.paused.replace(true) {
+            inbox.push_for_all(Item::PauseEvents(self.id, stream.name, true));
+        }
+        if unwritten > EVENTS_MAX {
             return false;
         }
         encode_event(waiter.correlation, event, moved, &mut stream.buffer.borrow_mut());
@@ -125,12 +138,13 @@ impl Connection {
         }
     }
 
-    /// Closes the connection if the stream's unwritten output exceeds `UNREAD_MAX`.
+    /// Closes the connection if the stream's unwritten answers exceed `UNREAD_MAX`.
     fn bound_unread(&self, stream: &Stream) {
+        let events = if stream.paused.get() { EVENTS_MAX } else { 0 };
         if stream.closed.get() {
             // The stream's write side has ended, so discard its output.
             stream.buffer.take();
-        } else if stream.buffer.borrow().len() > UNREAD_MAX {
+        } else if stream.buffer.borrow().len() > UNREAD_MAX + events {
             self.close(CloseCode::SlowPeer, "answers are not read");
         }
     }
@@ -561,6 +575,9 @@ impl Front {
                     break;
                 }
                 continue;
+            }
+            if stream.paused.replace(false) {
+                self.inbox.push_for_all(Item::PauseEvents(connection.id, stream.name, false));
             }
             if stream.finished.get() && stream.pending.get() == 0 {
                 // Fails only when the stream is already gone.

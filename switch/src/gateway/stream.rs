@@ -25,6 +25,8 @@ pub struct Stream {
     pub closed: Cell<bool>,
     /// Events flow on it.
     pub subscribed: Cell<bool>,
+    /// The engines were told to offer it no events until its buffer has drained.
+    pub paused: Cell<bool>,
     /// When the bytes being processed were read, monotonic microseconds; 0: nothing was read.
     pub read_us: Cell<u64>,
     /// When an unfinished frame began, monotonic microseconds; 0: none.
@@ -45,6 +47,7 @@ impl Stream {
             finished: Cell::new(false),
             closed: Cell::new(false),
             subscribed: Cell::new(false),
+            paused: Cell::new(false),
             read_us: Cell::new(0),
             partial_since_us: Cell::new(0),
             dirty: Cell::new(false),

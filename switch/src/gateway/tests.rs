@@ -432,18 +432,18 @@ fn a_subscription_ends_with_its_stream_and_its_events_reach_no_other() {
         assert_eq!(stream.slot, stream_slot(ended[0].stream));
         let mut dirty = Vec::new();
         for waiter in &ended {
-            assert!(!connection.event(waiter, &event(1), None, &mut dirty));
+            assert!(!connection.event(waiter, &event(1), None, &site.front.inbox, &mut dirty));
         }
         assert!(stream.buffer.borrow().is_empty() && dirty.is_empty());
         let waiter = Waiter { stream: stream.name, ..ended[0] };
         for moved in [None, Some(Moved(60))] {
-            assert!(connection.event(&waiter, &event(1), moved, &mut dirty));
+            assert!(connection.event(&waiter, &event(1), moved, &site.front.inbox, &mut dirty));
             let frame = stream.buffer.take();
             let (told, parts) = Event::decode_with_parts(&frame[HEADER_LEN..]).unwrap();
             assert_eq!((told, Moved::of(parts)), (event(1), moved));
         }
         stream.subscribed.set(false);
-        assert!(!connection.event(&waiter, &event(1), None, &mut dirty));
+        assert!(!connection.event(&waiter, &event(1), None, &site.front.inbox, &mut dirty));
         assert!(stream.buffer.borrow().is_empty(), "unsubscribed meanwhile");
     });
 }

@@ -269,7 +269,7 @@ impl Metrics {
             ("outbox_events", "Undelivered events.", |s| &s.outbox),
             ("outbox_events_max", "How many there may be.", |s| &s.outbox_max),
             ("outbox_age_seconds", "Age of the oldest of them.", |s| &s.outbox_age_s),
-            ("events_given_up", "Events given up.", |s| &s.events_given_up),
+            ("events_given_up", "Events given up and not sent again.", |s| &s.events_given_up),
             ("checkpoint_index", "Last block in its checkpoint.", |s| &s.checkpoint_index),
             ("checkpoint_age_seconds", "Age of its checkpoint.", |s| &s.checkpoint_age_s),
             ("shard_beyond_log", "Sites that only a checkpoint can help.", |s| &s.beyond_log),

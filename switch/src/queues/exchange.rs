@@ -34,6 +34,8 @@ pub enum Item {
     Subscribe(Waiter, u16),
     /// A subscription ended, named by its stream, while its connection lives on. For every shard.
     Unsubscribe(u64, u32),
+    /// A subscription's stream is full (`true`), or has drained. For every shard.
+    PauseEvents(u64, u32, bool),
     /// The event id's sender tells the shard.
     EventAck(u64, Waiter),
     /// For every shard.

@@ -16,6 +16,7 @@ use crate::gateway::connections::Connections;
 use crate::link::links::Links;
 use crate::merchants::Merchants;
 use crate::queues::exchange::{Exchange, OutBatch};
+use crate::queues::inbox::Inbox;
 
 /// The pause between two checks of requests that wait for a lease.
 const GATE_PAUSE: Duration = Duration::from_millis(5);
@@ -24,6 +25,8 @@ const GATE_PAUSE: Duration = Duration::from_millis(5);
 pub struct Dispatcher {
     /// The queues to the worker.
     pub exchange: Arc<Exchange>,
+    /// The way back to the worker, for subscriptions that must pause.
+    pub inbox: Rc<Inbox>,
     /// The gateways' connections, which get the answers.
     pub connections: Rc<Connections>,
     /// The links that carry requests to payment services.
@@ -101,7 +104,7 @@ impl Dispatcher {
             }
         }
         for (waiter, event, moved) in &out.events {
-            self.connections.tell(waiter, event, *moved);
+            self.connections.tell(waiter, event, *moved, &self.inbox);
         }
         for (ticket, result) in &out.admin {
             self.control.answer(*ticket, result.clone());

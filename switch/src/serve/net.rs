@@ -104,6 +104,7 @@ impl Net {
         }
         let dispatcher = Dispatcher {
             exchange: Arc::clone(self.control.exchange()),
+            inbox: Rc::clone(&front.inbox),
             connections: Rc::clone(&front.connections),
             links: Rc::clone(&self.links),
             merchants: Rc::clone(&front.merchants),

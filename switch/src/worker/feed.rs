@@ -58,6 +58,7 @@ impl<D: Disk> Worker<D> {
             match item {
                 Item::Subscribe(..)
                 | Item::Unsubscribe(..)
+                | Item::PauseEvents(..)
                 | Item::ConnectionClosed(_)
                 | Item::ChannelUp(..)
                 | Item::ChannelOpen(..)
@@ -177,6 +178,9 @@ pub(super) fn handle(shard: &mut Shard, item: &Item, arena: &[u8], now: Now) {
         Item::Subscribe(waiter, gateway) => Input::Subscribe { waiter: *waiter, gateway: *gateway },
         Item::Unsubscribe(connection, stream) => {
             Input::Unsubscribe { connection: *connection, stream: *stream }
+        }
+        &Item::PauseEvents(connection, stream, paused) => {
+            Input::PauseEvents { connection, stream, paused }
         }
         Item::EventAck(event_id, waiter) => {
             Input::EventAck { event_id: *event_id, waiter: *waiter }

@@ -13,7 +13,7 @@ use protocol::id::{MchId, ShortText};
 use protocol::message::Event;
 
 /// Most events that the list holds; the oldest leave it.
-pub(in crate::engine) const LIST_MAX: usize = 10_000;
+pub const GIVEN_UP_MAX: usize = 10_000;
 /// After this long without a given-up event, a merchant's next one raises the alarm again.
 const QUIET_MS: u64 = 3_600_000;
 /// Shortest time between two such alarms of one shard.
@@ -54,14 +54,14 @@ impl Outbox {
         }
         self.given_up.push(&mut self.events, place, BY_TURN);
         self.given_up_count += 1;
-        if self.given_up_count > LIST_MAX {
+        if self.given_up_count > GIVEN_UP_MAX {
             self.remove(self.given_up.first);
         }
     }
 
     /// Restores a given-up event from a checkpoint; `false` if the list is full or its id taken.
     pub(in crate::engine) fn restore_given_up(&mut self, event: UndeliveredEvent) -> bool {
-        if self.given_up_count == LIST_MAX || !self.restore(event) {
+        if self.given_up_count == GIVEN_UP_MAX || !self.restore(event) {
             return false;
         }
         if let Some(&place) = self.places.get(&self.id(&event)) {

@@ -5,6 +5,9 @@
 //! continues the old one's back-off. An event that no subscriber may receive waits without a timer.
 //! When a gateway subscribes, or a merchant's gateways change, the leader rescans all events in
 //! batches.
+//!
+//! The site pauses a subscription whose stream is full, and resumes it when the stream has drained.
+//! So a backlog leaves as fast as its subscribers read.
 
 use super::row::BY_TURN;
 use super::{Outbox, Stage, UndeliveredEvent};
@@ -24,6 +27,11 @@ const LIFE_MS: u64 = 24 * 3_600_000;
 /// Most events that one call offers, scans or gives up, each counted separately: a backlog must not
 /// stall the shard.
 pub(super) const PER_CALL: usize = 1024;
+/// The rest after a large batch of a backlog, microseconds. The site needs that time to pause a
+/// subscription whose stream is full.
+const REST_US: u64 = 20_000;
+
+type Batch = fn(&mut Engine, Now, &mut Outputs);
 
 /// The pause of an event that is offered at this age. Offers at 0, 15, 45, 105 s and so on
 /// have pauses of 15, 30, 60, 120 s.
@@ -51,12 +59,14 @@ impl Outbox {
 
     /// When the leader has something to do.
     pub(in crate::engine) fn next_due(&self) -> Option<u64> {
-        let looks = self.look_left > 0 && !self.subscribers.is_empty();
-        if looks || !self.fresh.is_empty() || self.is_over_full() {
+        if !self.fresh.is_empty() || self.is_over_full() {
             return Some(0);
         }
+        if self.look_left > 0 && self.subscribers.any_open() {
+            return Some(self.rests_until_us);
+        }
         let rows = self.offered.iter().filter_map(|row| self.events.get(row.first));
-        rows.map(|event| event.due_us).min()
+        rows.map(|event| event.due_us.max(self.rests_until_us)).min()
     }
 
     /// Ends every subscription of a connection. Its unacknowledged events go to other subscribers.
@@ -70,6 +80,14 @@ impl Outbox {
     pub(in crate::engine) fn unsubscribe(&mut self, connection: u64, stream: u32) {
         let itself = (connection, stream);
         if self.subscribers.remove(|s| (s.waiter.connection, s.waiter.stream) == itself) {
+            self.look_again();
+        }
+    }
+
+    /// Pauses or resumes a subscription. Its acknowledgements count in both states.
+    pub(in crate::engine) fn set_paused(&mut self, connection: u64, stream: u32, paused: bool) {
+        self.subscribers.set_paused(connection, stream, paused);
+        if !paused {
             self.look_again();
         }
     }
@@ -161,7 +179,7 @@ impl Engine {
     ) {
         if self.outbox.subscribers.add(waiter, gateway) && self.term.is_some() {
             self.outbox.look_again();
-            self.look_over(now, out);
+            self.deliver_backlog(now, out, Self::look_over);
         }
     }
 
@@ -203,16 +221,32 @@ impl Engine {
     /// Offers again the events that were not acknowledged in time.
     pub(in crate::engine) fn deliver_due(&mut self, now: Now, out: &mut Outputs) {
         self.deliver_new(now, out);
+        self.deliver_backlog(now, out, Self::repeat_due);
+        self.deliver_backlog(now, out, Self::look_over);
+    }
+
+    /// Runs one batch, unless the outbox rests after the last one.
+    fn deliver_backlog(&mut self, now: Now, out: &mut Outputs, batch: Batch) {
+        if now.mono_us < self.outbox.rests_until_us {
+            return;
+        }
+        let before = out.events.len();
+        batch(self, now, out);
+        if out.events.len() - before > PER_CALL / 8 {
+            self.outbox.rests_until_us = now.mono_us + REST_US;
+        }
+    }
+
+    fn repeat_due(&mut self, now: Now, out: &mut Outputs) {
         for _ in 0..PER_CALL {
             let Some(place) = self.outbox.pop_due(now.mono_us) else { break };
             self.offer(place, true, now, out);
         }
-        self.look_over(now, out);
     }
 
     /// Continues the rescan: offers events that had no eligible subscriber, or lost theirs.
     fn look_over(&mut self, now: Now, out: &mut Outputs) {
-        if self.outbox.subscribers.is_empty() {
+        if !self.outbox.subscribers.any_open() {
             return;
         }
         for _ in 0..PER_CALL {

@@ -11,6 +11,8 @@ pub(super) struct Subscription {
     pub(super) waiter: Waiter,
     /// Unique within this site; later subscriptions have higher numbers.
     pub(super) serial: u32,
+    /// Its stream has more unwritten events than it should buffer.
+    paused: bool,
 }
 
 impl Subscription {
@@ -27,6 +29,12 @@ struct Gateway {
     turn: usize,
 }
 
+impl Gateway {
+    fn is_open(&self) -> bool {
+        self.subscriptions.iter().any(|known| !known.paused)
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Subscribers {
     /// By the gateway's number.
@@ -38,8 +46,15 @@ pub(super) struct Subscribers {
 }
 
 impl Subscribers {
-    pub(super) fn is_empty(&self) -> bool {
-        self.count == 0
+    /// Whether any subscription takes events.
+    pub(super) fn any_open(&self) -> bool {
+        self.gateways.iter().any(Gateway::is_open)
+    }
+
+    pub(super) fn set_paused(&mut self, connection: u64, stream: u32, paused: bool) {
+        let all = self.gateways.iter_mut().flat_map(|gateway| &mut gateway.subscriptions);
+        all.filter(|known| (known.waiter.connection, known.waiter.stream) == (connection, stream))
+            .for_each(|known| known.paused = paused);
     }
 
     /// `false` when there are too many.
@@ -54,7 +69,8 @@ impl Subscribers {
         }
         self.serial += 1;
         self.count += 1;
-        self.gateways[at].subscriptions.push(Subscription { waiter, serial: self.serial });
+        let subscription = Subscription { waiter, serial: self.serial, paused: false };
+        self.gateways[at].subscriptions.push(subscription);
         true
     }
 
@@ -69,8 +85,8 @@ impl Subscribers {
         self.count < all
     }
 
-    /// The next subscription of the first gateway, counted from `first` on, that may receive the
-    /// event.
+    /// The next open subscription of the first gateway, counted from `first` on, that may receive
+    /// the event.
     pub(super) fn choose(
         &mut self,
         first: usize,
@@ -79,10 +95,11 @@ impl Subscribers {
         let count = self.gateways.len();
         let at = (0..count)
             .map(|step| (first + step) % count)
-            .find(|at| !self.gateways[*at].subscriptions.is_empty() && may_have(*at as u16))?;
+            .find(|at| self.gateways[*at].is_open() && may_have(*at as u16))?;
         self.turn = at + 1;
         let Gateway { subscriptions, turn } = &mut self.gateways[at];
-        *turn = (*turn + 1) % subscriptions.len();
+        let mut turns = (1..=subscriptions.len()).map(|step| (*turn + step) % subscriptions.len());
+        *turn = turns.find(|turn| !subscriptions[*turn].paused)?;
         Some((at as u16, subscriptions[*turn]))
     }
 

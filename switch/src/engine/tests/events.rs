@@ -167,6 +167,43 @@ fn a_subscription_that_ended_gets_nothing_more() {
 }
 
 #[test]
+fn a_backlog_leaves_in_batches_and_waits_while_its_subscription_is_paused() {
+    let mut config = shipped();
+    (config.outbox_max, config.orders_max) = (3_000, 3_000);
+    let mut world = World::with(config);
+    for number in 0..2_500 {
+        world.paid(&number.to_string(), 500);
+    }
+    world.give(Input::Subscribe { waiter: on(9), gateway: 1 });
+    world.pass(1_000);
+    assert_eq!(world.out.events.len(), 1_024, "the site has time to pause it");
+    let pause = |paused| Input::PauseEvents { connection: 9, stream: 1, paused };
+    world.give(pause(true));
+    acknowledge(&mut world);
+    world.paid("new", 500);
+    world.pass(HOUR);
+    assert_eq!((world.out.events.len(), world.engine.stats().outbox), (0, 1_477));
+    world.give(pause(false));
+    world.pass(SECOND);
+    assert_eq!(world.out.events.len(), 1_477, "each once");
+}
+
+#[test]
+fn other_subscriptions_get_the_events_of_a_paused_one() {
+    let mut world = as_shipped();
+    for (connection, gateway) in [(7, 1), (8, 1), (9, 2)] {
+        world.give(Input::Subscribe { waiter: on(connection), gateway });
+    }
+    for connection in [7, 9] {
+        world.give(Input::PauseEvents { connection, stream: 1, paused: true });
+    }
+    for number in ["a", "b", "c"] {
+        world.paid(number, 500);
+        assert_eq!(heard(&mut world), [(8, number.to_owned())]);
+    }
+}
+
+#[test]
 fn a_subscriber_gets_its_events_whoever_led_when_it_came() {
     let mut world = World::new();
     let waiter = Waiter { connection: 9, stream: 1, kind: 0x20, correlation: 5 };
@@ -416,6 +453,16 @@ fn operators_send_events_again_one_of_a_merchant_or_all() {
 }
 
 #[test]
+fn events_that_were_sent_again_no_longer_count_as_given_up() {
+    let mut world = with_given_up();
+    world.give(Input::Subscribe { waiter: on(9), gateway: 1 });
+    acknowledge(&mut world);
+    let (event, _) = world.engine.given_up_events(None, 1)[0];
+    send_again(&mut world, GivenUpEvents::One(event.event_id)).expect("listed");
+    assert_eq!(world.engine.stats().events_given_up, 3);
+}
+
+#[test]
 fn a_late_acknowledgement_takes_an_event_off_the_list() {
     let mut world = as_shipped();
     world.give(Input::Subscribe { waiter: on(1), gateway: 1 });
@@ -464,7 +511,8 @@ fn the_list_holds_the_newest_ten_thousand() {
     let list = given_up(&world.engine);
     assert_eq!((list.len(), list[0].as_str()), (10_000, "10001"));
     assert_eq!(list.last().map(String::as_str), Some("2"));
-    assert_eq!(world.engine.stats().events_given_up, 10_002);
+    assert_eq!(world.engine.outbox.given_up_total, 10_002);
+    assert_eq!(world.engine.stats().events_given_up, 10_000);
 
     // The payment of an event that leaves the list is settled, but not for a checkpoint under way.
     let hash = world.engine.state_hash();
