@@ -11,6 +11,7 @@ pub use user::User;
 use crate::engine::merchant::{KeyKind, Merchant, MerchantKey};
 use crate::hex;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, Nonce, RandomizedNonceKey};
+use aws_lc_rs::hmac;
 use protocol::id::MchId;
 use std::path::{Path, PathBuf};
 
@@ -194,7 +195,10 @@ fn folder(path: &Path) -> &Path {
 }
 
 /// The key-encryption key of a deployment: AES-256-GCM.
-pub struct Kek(RandomizedNonceKey);
+pub struct Kek {
+    key: RandomizedNonceKey,
+    check_value: String,
+}
 
 const WRAP_VERSION: u8 = 1;
 const NONCE_LEN: usize = 12;
@@ -207,8 +211,15 @@ pub const SECRET_MAX: usize = WRAPPED_MAX - 1 - NONCE_LEN - TAG_LEN;
 impl Kek {
     /// From 32 random bytes.
     pub fn new(key: &[u8; 32]) -> Self {
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), b"payswitch key check value");
+        let check_value = hex::encode(&tag.as_ref()[..8]);
         // The algorithm's key length is 32: no other error exists.
-        Self(RandomizedNonceKey::new(&AES_256_GCM, key).expect("32-byte key"))
+        Self { key: RandomizedNonceKey::new(&AES_256_GCM, key).expect("32-byte key"), check_value }
+    }
+
+    /// The key check value: it tells keys apart, and reveals nothing about them.
+    pub fn check_value(&self) -> &str {
+        &self.check_value
     }
 
     /// Reads the key from a file of 64 hex digits that only its owner may read.
@@ -239,7 +250,7 @@ impl Kek {
         let mut sealed = material.expose().to_vec();
         let aad = Aad::from(binding(mch_id, key_id, kind));
         let nonce =
-            self.0.seal_in_place_append_tag(aad, &mut sealed).map_err(|_| SecretError::Random)?;
+            self.key.seal_in_place_append_tag(aad, &mut sealed).map_err(|_| SecretError::Random)?;
         let mut wrapped = Vec::with_capacity(1 + NONCE_LEN + sealed.len());
         wrapped.push(WRAP_VERSION);
         wrapped.extend_from_slice(nonce.as_ref());
@@ -266,8 +277,11 @@ impl Kek {
             Nonce::try_assume_unique_for_key(&head[1..]).map_err(|_| SecretError::Unwrap)?;
         let aad = Aad::from(binding(mch_id, key.key_id, key.kind));
         let mut opened = Secret::new(sealed.to_vec());
-        let clear_len =
-            self.0.open_in_place(nonce, aad, &mut opened.0).map_err(|_| SecretError::Unwrap)?.len();
+        let clear_len = self
+            .key
+            .open_in_place(nonce, aad, &mut opened.0)
+            .map_err(|_| SecretError::Unwrap)?
+            .len();
         opened.0.truncate(clear_len);
         Ok(opened)
     }

@@ -139,11 +139,14 @@ fn a_site_with_another_key_encryption_key_is_not_ready_and_says_so() {
     let (deployment, _channel, switch) = Deployment::serving(20);
     let order = pay(&merchant(&deployment, 0), "once", 100);
     assert!(!is_known(&deployment, &order));
-    assert!(switch.stop().success());
+    assert!(!text(&deployment.check(1)).contains("kek.key"));
     // Restored from a copy, beside the key of a new `init`.
     let kek = deployment.file("kek.key");
     let right = fs::read_to_string(&kek).unwrap();
     fs::write(&kek, "ab".repeat(32)).unwrap();
+    let check = text(&deployment.check(1));
+    assert!(check.contains("kek.key is not the key that the running site has"), "{check}");
+    assert!(switch.stop().success());
     let check = text(&deployment.check(1));
     assert!(check.contains("20 of 20 merchants have no key that"), "{check}");
 
@@ -155,6 +158,7 @@ fn a_site_with_another_key_encryption_key_is_not_ready_and_says_so() {
         ready().is_ok_and(|(status, body)| status == 503 && body.contains("no key that"))
     });
     assert_eq!(deployment.metric("merchants_locked_out"), 20);
+    wait_until("check says so", || text(&deployment.check(1)).contains("have no key that"));
     switch.says("cannot be unwrapped");
     let told = switch.printed().matches("cannot be unwrapped").count();
     assert!((1..20).contains(&told), "one message for many merchants: {told}");
@@ -168,4 +172,13 @@ fn a_site_with_another_key_encryption_key_is_not_ready_and_says_so() {
     fs::write(&kek, right).unwrap();
     let check = text(&deployment.check(1));
     assert!(check.contains("20 of 20 merchants have no key that"), "{check}");
+}
+
+#[test]
+fn check_compares_the_cluster_with_that_of_the_running_site() {
+    let (deployment, _channel, _switch) = Deployment::serving(1);
+    deployment.edit(&deployment.config()["cluster"].to_string(), "\"abc\"");
+    let check = deployment.check(1);
+    assert_eq!(check.status.code(), Some(2), "{}", text(&check));
+    assert!(text(&check).contains("the configuration says 0000000000000abc"), "{}", text(&check));
 }

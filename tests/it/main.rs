@@ -22,6 +22,7 @@ mod history;
 mod http;
 mod http_refusals;
 mod limits;
+mod lists;
 mod members;
 mod messages;
 mod names;

@@ -8,6 +8,9 @@ pub use status::*;
 
 use serde::{Deserialize, Serialize};
 
+/// The most lines of a list that a site returns.
+pub const LINES_MAX: usize = 10_000;
+
 /// A payment in doubt or in front of an operator.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct InDoubt {

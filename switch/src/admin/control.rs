@@ -7,6 +7,7 @@ use crate::engine::input::AdminCommand;
 use crate::engine::merchant::Merchant;
 use crate::metrics::Metrics;
 use protocol::id::{MchId, OutTradeNo, ShortText};
+use std::collections::BTreeSet;
 use tokio::sync::oneshot;
 
 /// A kind of work that a site may be ready for.
@@ -69,9 +70,10 @@ pub trait Control: Send + Sync + 'static {
         member: bool,
     ) -> Answer<MemberProgress>;
 
-    /// Payments that are in doubt or wait for an operator, oldest first, at most `limit`. For
-    /// shards led elsewhere, the list shows this site's possibly stale state.
-    fn in_doubt(&self, limit: usize) -> Answer<Vec<InDoubt>>;
+    /// Payments that are in doubt or wait for an operator, oldest first, at most `limit`, of
+    /// `only` these shards or of all. For shards led elsewhere, the list shows this site's possibly
+    /// stale state.
+    fn in_doubt(&self, only: Option<BTreeSet<u16>>, limit: usize) -> Answer<Vec<InDoubt>>;
 
     /// Events whose delivery was given up, newest first, at most `limit`, of one merchant or of
     /// all. For shards led elsewhere, the list shows this site's possibly stale state.

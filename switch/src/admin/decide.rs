@@ -92,7 +92,7 @@ fn word(request: &DecideRequest) -> Result<Word, Refusal> {
 
 /// Lists the payments and refunds in doubt, each with its open proposal.
 pub(super) async fn in_doubt(State(site): Site, query: Query) -> Routed {
-    let mut list = wait(site.control.in_doubt(query.limit()?)).await?;
+    let mut list = wait(site.control.in_doubt(query.shards()?, query.limit()?)).await?;
     let (proposals, now) = (proposals(&site), Instant::now());
     for item in &mut list {
         item.proposed = matter_of(item).and_then(|matter| {

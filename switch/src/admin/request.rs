@@ -1,5 +1,6 @@
 //! Extractors and responses of the handlers: operators, queries, bodies and refusals.
 
+use super::api::LINES_MAX;
 use super::api::{ErrorBody, ErrorDetail};
 use super::control::{Answer, ControlError};
 use crate::config::{Problem, quotes_a_value};
@@ -17,6 +18,7 @@ use http_body_util::LengthLimitError;
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -26,7 +28,6 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default length of a list, if the request gives no limit.
 const LINES_DEFAULT: usize = 100;
-const LINES_MAX: usize = 10_000;
 
 pub(super) type Routed = Result<Response, Refusal>;
 
@@ -243,6 +244,13 @@ impl Query {
     pub(super) fn since(&self) -> Result<u64, Refusal> {
         let since = self.optional("since")?.map_or(Ok(0), |since| since.parse());
         since.map_err(|_| Refusal::bad_request("since: Unix seconds"))
+    }
+
+    /// The `shards` parameter: numbers, separated by commas.
+    pub(super) fn shards(&self) -> Result<Option<BTreeSet<u16>>, Refusal> {
+        let Some(text) = self.optional("shards")? else { return Ok(None) };
+        let shards = text.split(',').map(str::parse).collect::<Result<_, _>>();
+        shards.map(Some).map_err(|_| Refusal::bad_request("shards: numbers, separated by commas"))
     }
 
     pub(super) fn limit(&self) -> Result<usize, Refusal> {

@@ -2,7 +2,7 @@
 
 use super::api::{
     AccountRequest, AskRequest, ChannelRequest, Done, DrainRequest, MemberRequest, MemberStep,
-    RaiseRequest, ResendRequest, Status, SuspendRequest, TransferRequest,
+    RaiseRequest, RaisedAlarm, ResendRequest, SiteState, Status, SuspendRequest, TransferRequest,
 };
 use super::control::{Answer, Control, Work};
 use super::decisions::Proposals;
@@ -13,8 +13,10 @@ use super::request::{
 };
 use super::{decide, merchants, page};
 use crate::channel::is_account;
+use crate::clock;
 use crate::engine::GivenUpEvents;
 use crate::engine::input::{AccountOf, AdminCommand};
+use crate::metrics::alarms::Alarm;
 use crate::secret::Kek;
 use axum::Router;
 use axum::extract::{Extension, State};
@@ -95,18 +97,40 @@ async fn ready(State(site): Site, query: Query) -> Routed {
     Ok((status, [(CONTENT_TYPE, TEXT)], text).into_response())
 }
 
-/// Lists this site's alarms, then those of the other sites that answer.
+/// Lists this site's alarms, then those of the other sites. A site that is there and does not tell
+/// its alarms gets a line of its own, because silence would pass for health.
 async fn alarms(State(site): Site) -> Response {
-    let mut all = site.live.status().alarms.unwrap_or_default();
-    let others = site.neighbours.ask("/status").await.into_iter();
-    let theirs =
-        others.filter_map(|other| serde_json::from_value::<Status>(other.sample?).ok()?.alarms);
-    for alarm in theirs.flatten() {
-        if !all.iter().any(|known| known.text == alarm.text) {
-            all.push(alarm);
+    let Status { site: own, alarms, sites, .. } = site.live.status();
+    let mut all = alarms.unwrap_or_default();
+    let mut answers = site.neighbours.ask("/status").await;
+    for other in sites.iter().filter(|other| other.site != own) {
+        let at = answers.iter().position(|answer| answer.site == other.site);
+        let theirs = match alarms_of(at.map(|at| answers.swap_remove(at))) {
+            Ok(theirs) => theirs,
+            Err(_) if matches!(other.state, SiteState::Away | SiteState::NoMember) => continue,
+            Err(why) => vec![RaisedAlarm {
+                name: Alarm::SiteSilent.row().name.to_owned(),
+                severity: "ticket".to_owned(),
+                text: format!("the alarms of site {} are unknown ({why})", other.site),
+                since_ms: clock::now().wall_us / 1000,
+                command: format!("payswitch admin status, at site {}", other.site),
+            }],
+        };
+        for alarm in theirs {
+            if !all.iter().any(|known| known.text == alarm.text) {
+                all.push(alarm);
+            }
         }
     }
     json(&all)
+}
+
+/// The alarms in another site's answer to `GET /status`, or why there are none.
+fn alarms_of(answer: Option<page::Other>) -> Result<Vec<RaisedAlarm>, String> {
+    let answer = answer.ok_or("its [[sites]] entry has no `admin`")?;
+    let status = answer.sample.ok_or(answer.why.unwrap_or_default())?;
+    let status: Status = serde_json::from_value(status).map_err(|error| error.to_string())?;
+    status.alarms.ok_or_else(|| "it has an earlier version".to_owned())
 }
 
 async fn metrics(State(site): Site) -> Response {

@@ -136,7 +136,11 @@ impl Control for MadeUp {
         now(Ok("done so".to_owned()))
     }
 
-    fn in_doubt(&self, limit: usize) -> Answer<Vec<InDoubt>> {
+    fn in_doubt(
+        &self,
+        _: Option<std::collections::BTreeSet<u16>>,
+        limit: usize,
+    ) -> Answer<Vec<InDoubt>> {
         let item = |at: usize| InDoubt {
             mch_id: "M1".to_owned(),
             out_trade_no: at.to_string(),
@@ -657,6 +661,7 @@ fn bad_requests_get_clear_errors() {
     assert_eq!(get("/v1/merchant?mch=%zz").2, "mch: bad percent encoding");
     assert_eq!(get("/v1/merchant?mch=M9").1, "not_found");
     assert_eq!(get("/v1/in-doubt?limit=0").0, 400);
+    assert_eq!(get("/v1/in-doubt?shards=1,x").0, 400);
     assert_eq!(get("/v1/explain?mch=M404&out_trade_no=1").0, 404);
     let (status, code, message) = get("/v1/explain?mch=M602&out_trade_no=1");
     assert_eq!((status, code.as_str()), (421, "not_leader"));

@@ -4,11 +4,13 @@
 
 mod ready;
 mod status;
+#[cfg(test)]
+mod tests;
 
 pub use ready::Hindrance;
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -37,9 +39,10 @@ use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::{Exchange, Item};
 use crate::queues::inbox::Inbox;
 use crate::replica::{By, ChangeError, Replica, Stage};
+use crate::secret::Kek;
 use crate::worker::Shared;
 
-/// Commands waiting for the network thread; more are refused as busy.
+/// Commands waiting for the network thread, besides one for each shard; more are refused as busy.
 const COMMANDS_MAX: usize = 256;
 
 /// Answer of an engine to an operator's command.
@@ -48,6 +51,8 @@ pub type CommandAnswer = oneshot::Receiver<Done>;
 /// The node.
 pub struct NodeControl {
     site: u16,
+    cluster: u64,
+    kek_check: String,
     shards: u16,
     log_dir: PathBuf,
     segment_bytes: u64,
@@ -77,10 +82,12 @@ pub struct NodeControl {
 
 impl NodeControl {
     /// Reads the state that the worker shares.
-    pub fn new(config: &Config, shared: Arc<Shared>, started: Instant) -> Self {
-        let (commands, inbox) = mpsc::channel(COMMANDS_MAX);
+    pub fn new(config: &Config, kek: &Kek, shared: Arc<Shared>, started: Instant) -> Self {
+        let (commands, inbox) = mpsc::channel(COMMANDS_MAX + usize::from(config.shards));
         Self {
             site: config.site,
+            cluster: config.cluster,
+            kek_check: kek.check_value().to_owned(),
             shards: config.shards,
             log_dir: config.data_dir.join("worker-0"),
             segment_bytes: u64::from(config.log.segment_mib) << 20,
@@ -246,32 +253,35 @@ impl NodeControl {
 
     /// Runs `look` on an engine, on its worker's thread.
     fn inspect(&self, shard: u16, look: impl FnOnce(&Engine) + Send + 'static) -> bool {
-        self.commands.try_send((shard, Item::Inspect(Cell::new(Some(Box::new(look)))))).is_ok()
+        self.commands.try_send((shard, inspection(look))).is_ok()
     }
 
-    /// What `look` finds on each engine, in one list: highest `rank` first, at most `limit`.
-    fn of_all_shards<T: Send + 'static>(
+    /// Runs `look` on the engines of these shards, and `merge` on the results. The answer covers
+    /// all of them or none: a shorter list would pass for a whole one.
+    fn inspect_all<T: Send + 'static, U: Send + 'static>(
         &self,
-        limit: usize,
-        look: impl Fn(&Engine) -> Vec<T> + Clone + Send + 'static,
-        rank: fn(&T) -> u64,
-    ) -> Answer<Vec<T>> {
+        shards: impl ExactSizeIterator<Item = u16>,
+        look: impl Fn(&Engine) -> T + Clone + Send + 'static,
+        merge: impl FnOnce(Vec<T>) -> U + Send + 'static,
+    ) -> Answer<U> {
+        let Ok(permits) = self.commands.try_reserve_many(shards.len()) else {
+            return refused(ControlError::Busy);
+        };
+        let mut parts = Vec::new();
+        for (permit, shard) in permits.zip(shards) {
+            let ((part, answer), look) = (oneshot::channel(), look.clone());
+            permit.send((shard, inspection(move |engine| drop(part.send(look(engine))))));
+            parts.push(answer);
+        }
         let (sender, receiver) = oneshot::channel();
-        let parts: Vec<_> = (0..self.shards)
-            .filter_map(|shard| {
-                let ((part, answer), look) = (oneshot::channel(), look.clone());
-                let look = move |engine: &Engine| drop(part.send(look(engine)));
-                self.inspect(shard, look).then_some(answer)
-            })
-            .collect();
         tokio::spawn(async move {
             let mut all = Vec::new();
             for part in parts {
-                all.extend(part.await.unwrap_or_default());
+                // The node stops; so does our sender then.
+                let Ok(part) = part.await else { return };
+                all.push(part);
             }
-            all.sort_by_key(|item| std::cmp::Reverse(rank(item)));
-            all.truncate(limit);
-            drop(sender.send(Ok(all)));
+            drop(sender.send(Ok(merge(all))));
         });
         receiver
     }
@@ -322,6 +332,18 @@ fn progress(
         Err(error) => return Err(ControlError::Refused(error.to_string())),
     };
     Ok(MemberProgress { shard, done, text })
+}
+
+fn inspection(look: impl FnOnce(&Engine) + Send + 'static) -> Item {
+    Item::Inspect(Cell::new(Some(Box::new(look))))
+}
+
+/// Joins the shards' lists: highest `rank` first, at most `limit`.
+fn ranked<T>(lists: Vec<Vec<T>>, limit: usize, rank: fn(&T) -> u64) -> Vec<T> {
+    let mut all: Vec<T> = lists.into_iter().flatten().collect();
+    all.sort_by_key(|item| std::cmp::Reverse(rank(item)));
+    all.truncate(limit);
+    all
 }
 
 fn refused<T>(error: ControlError) -> Answer<T> {
@@ -468,37 +490,24 @@ impl Control for NodeControl {
         receiver
     }
 
-    fn in_doubt(&self, limit: usize) -> Answer<Vec<InDoubt>> {
+    fn in_doubt(&self, only: Option<BTreeSet<u16>>, limit: usize) -> Answer<Vec<InDoubt>> {
+        let is_wanted = |shard: &u16| only.as_ref().is_none_or(|only| only.contains(shard));
+        let shards: Vec<u16> = (0..self.shards).filter(is_wanted).collect();
         let look = move |engine: &Engine| doubt::in_doubt(engine, limit);
-        self.of_all_shards(limit, look, |item| item.age_s)
+        self.inspect_all(shards.into_iter(), look, move |all| ranked(all, limit, |it| it.age_s))
     }
 
     fn given_up_events(&self, mch_id: Option<MchId>, limit: usize) -> Answer<Vec<GivenUpEvent>> {
         let look = move |engine: &Engine| explain::given_up_events(engine, mch_id.as_ref(), limit);
-        self.of_all_shards(limit, look, |item| item.given_up_at_ms)
+        self.inspect_all(0..self.shards, look, move |all| {
+            ranked(all, limit, |it| it.given_up_at_ms)
+        })
     }
 
     fn channels(&self) -> Answer<Vec<KnownChannel>> {
-        let (sender, receiver) = oneshot::channel();
-        let parts: Vec<_> = (0..self.shards)
-            .filter_map(|shard| {
-                let (part, answer) = oneshot::channel();
-                let look = move |engine: &Engine| drop(part.send(engine.channel_uses()));
-                self.inspect(shard, look).then_some(answer)
-            })
-            .collect();
-        if parts.len() < usize::from(self.shards) {
-            return refused(ControlError::Busy);
-        }
         let metrics = Arc::clone(self.metrics());
-        tokio::spawn(async move {
-            let mut shards = Vec::new();
-            for part in parts {
-                shards.push(part.await.unwrap_or_default());
-            }
-            drop(sender.send(Ok(known::with_configured(known::merge(shards), &metrics))));
-        });
-        receiver
+        let merge = move |all| known::with_configured(known::merge(all), &metrics);
+        self.inspect_all(0..self.shards, Engine::channel_uses, merge)
     }
 
     fn explain(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> Answer<Explain> {

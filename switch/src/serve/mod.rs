@@ -153,7 +153,7 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     let sites = tls.sites.take().and_then(Shown::fit);
     let peering =
         Peering::start(&config, &keys, sites, &shared, &net_wake, &recovery, events.clone())?;
-    let control = Arc::new(NodeControl::new(&config, Arc::clone(&shared), started));
+    let control = Arc::new(NodeControl::new(&config, &kek, Arc::clone(&shared), started));
     control.certificates.replace(certificates);
     reload::say_refused(&control.certificates);
     let front = match (config.this_site().witness, control.certificates.without_gateways()) {

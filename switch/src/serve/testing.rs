@@ -211,7 +211,7 @@ pub fn net(
 }
 
 /// The operators' interface of a site that has no worker.
-fn control(config: &Config, shared: &PeerShared) -> NodeControl {
+pub fn control(config: &Config, shared: &PeerShared) -> NodeControl {
     let of_worker = Arc::new(Shared {
         exchange: Arc::clone(&shared.exchange),
         metrics: Arc::clone(&shared.metrics),
@@ -222,5 +222,5 @@ fn control(config: &Config, shared: &PeerShared) -> NodeControl {
         log_is_empty: Arc::default(),
         report: Mutex::default(),
     });
-    NodeControl::new(config, of_worker, Instant::now())
+    NodeControl::new(config, &Kek::load(&config.keys.kek).unwrap(), of_worker, Instant::now())
 }

@@ -7,6 +7,12 @@ use serde::{Deserialize, Serialize};
 pub struct Status {
     /// This site.
     pub site: u16,
+    /// The cluster's id, 16 hex digits; absent: its version does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
+    /// The check value of its key-encryption key; absent: its version does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kek_check: Option<String>,
     /// Version of the binary.
     pub version: String,
     /// Seconds since start.
@@ -136,7 +142,7 @@ pub struct ShardStatus {
     /// Seconds since the oldest of them waits.
     #[serde(default)]
     pub events_age_s: u64,
-    /// Events that were given up.
+    /// Events that were given up, and not sent again since.
     #[serde(default)]
     pub events_given_up: u64,
 }

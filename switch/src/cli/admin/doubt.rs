@@ -3,14 +3,11 @@
 
 use super::Failure;
 use super::show::{Screen, amount, now_ms, table, time};
-use crate::admin::api::{InDoubt, Said, Status};
+use crate::admin::api::{InDoubt, LINES_MAX, Said, Status};
 use crate::admin::client::Client;
 use crate::cli::tell;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io::Write;
-
-/// The most lines that a site returns.
-const LINES_MAX: usize = 10_000;
 
 /// The payments in doubt, with remarks on how complete the list is.
 #[derive(Debug, Default, PartialEq)]
@@ -35,29 +32,31 @@ pub(super) fn run<W: Write>(
 /// Fetches each shard's entries from its leader. Only the leader knows the open proposals and the
 /// pending requests to the channel.
 fn gather(client: &Client, limit: usize) -> Result<List, Failure> {
-    // Fetch one extra line to learn whether there are more.
-    let path = format!("/v1/in-doubt?limit={}", (limit + 1).min(LINES_MAX));
+    // One more than is shown tells whether there are more.
+    let most = (limit + 1).min(LINES_MAX);
     let status: Status = client.get("/status")?;
-    let mut items: Vec<InDoubt> = client.get(&path)?;
-    let mut remarks = Vec::new();
-    let leads = |site: u16, item: &InDoubt| {
-        let shard = status.shards.iter().find(|shard| shard.shard == item.shard);
-        shard.is_some_and(|shard| shard.leader == site)
-    };
-    let leaders: BTreeSet<_> = status.shards.iter().map(|shard| shard.leader).collect();
-    for site in leaders.into_iter().filter(|site| ![0, status.site].contains(site)) {
-        let there = client.at(site).map(|there| there.get::<Vec<InDoubt>>(&path));
-        let Some(Ok(theirs)) = there else {
+    let mut by_leader = BTreeMap::<u16, Vec<u16>>::new();
+    for shard in &status.shards {
+        by_leader.entry(shard.leader).or_default().push(shard.shard);
+    }
+    let (mut items, mut remarks, mut is_cut) = (Vec::new(), Vec::new(), false);
+    for (site, shards) in by_leader {
+        let numbers: Vec<_> = shards.iter().map(u16::to_string).collect();
+        let path = format!("/v1/in-doubt?limit={most}&shards={}", numbers.join(","));
+        let is_other = ![0, status.site].contains(&site);
+        let theirs = is_other.then(|| client.at(site)?.get(&path).ok()).flatten();
+        if is_other && theirs.is_none() {
             remarks.push(format!(
                 "site {site} was not reached: what was proposed about its payments is not shown"
             ));
-            continue;
-        };
-        items.retain(|item| !leads(site, item));
-        items.extend(theirs.into_iter().filter(|item| leads(site, item)));
+        }
+        let part: Vec<InDoubt> = theirs.map_or_else(|| client.get(&path), Ok)?;
+        is_cut |= part.len() >= most;
+        // A site of version 0.1.0 answers for all shards.
+        items.extend(part.into_iter().filter(|item| shards.contains(&item.shard)));
     }
     items.sort_by_key(|item| std::cmp::Reverse(item.age_s));
-    if items.len() > limit || items.len() >= LINES_MAX {
+    if is_cut || items.len() > limit {
         remarks.push(format!("there are more: these are the oldest {limit} (--limit)"));
     }
     items.truncate(limit);

@@ -1,9 +1,10 @@
 //! `payswitch admin events`: outcome events that were given up, and sending them again.
 
 use super::show::{Screen, amount, percent_encode, table, time};
-use crate::admin::api::{Done, GivenUpEvent, ResendRequest, Status};
+use crate::admin::api::{Done, GivenUpEvent, LINES_MAX, ResendRequest, Status};
 use crate::admin::client::Client;
-use crate::cli::Failure;
+use crate::cli::{Failure, tell};
+use crate::engine::GIVEN_UP_MAX;
 use clap::{Args, Subcommand};
 use std::io::Write;
 
@@ -49,8 +50,30 @@ pub(super) fn run<W: Write>(
         return resend(screen, client, which);
     }
     let of = args.mch.map_or_else(String::new, |mch| format!("&mch={}", percent_encode(&mch)));
-    let list: Vec<GivenUpEvent> = client.get(&format!("/v1/events?limit={}{of}", args.limit))?;
+    // One more than is shown tells whether there are more. The site refuses a wrong limit.
+    let most = args.limit + usize::from((1..LINES_MAX).contains(&args.limit));
+    let mut list: Vec<GivenUpEvent> = client.get(&format!("/v1/events?limit={most}{of}"))?;
+    if list.len() == most {
+        tell(format_args!(
+            "payswitch: there are more: these are the last {} (--limit)",
+            args.limit
+        ));
+    }
+    list.truncate(args.limit);
+    warn_of_full_lists(&client.get("/status")?);
     screen.show(&list, |list| events_table(list))
+}
+
+fn warn_of_full_lists(status: &Status) {
+    let full = status.shards.iter().filter(|shard| shard.events_given_up >= GIVEN_UP_MAX as u64);
+    let full: Vec<_> = full.map(|shard| shard.shard.to_string()).collect();
+    if !full.is_empty() {
+        tell(format_args!(
+            "payswitch: shards {} keep only their last {GIVEN_UP_MAX} events that were given up: \
+             merchants must query older payments",
+            full.join(", ")
+        ));
+    }
 }
 
 /// Each shard has its own list, so `--all` sends a request to each shard with events, in turn.
@@ -60,8 +83,9 @@ fn resend<W: Write>(
     Which { event, mch, all }: Which,
 ) -> Result<(), Failure> {
     let mut requests = vec![ResendRequest { event_id: event, mch, shard: None }];
+    let status: Status = client.get("/status")?;
+    warn_of_full_lists(&status);
     if all {
-        let status: Status = client.get("/status")?;
         let of = |shard: u16| ResendRequest { shard: Some(shard), ..ResendRequest::default() };
         let listing = status.shards.iter().filter(|shard| shard.events_given_up > 0);
         requests = listing.map(|shard| of(shard.shard)).collect();

@@ -18,9 +18,10 @@ pub(super) fn raise<W: Write>(screen: &mut Screen<'_, W>, client: &Client) -> Re
     let started = Instant::now();
     loop {
         let status: Status = client.get("/status")?;
-        // Shard 0 gets the new level first.
-        let level = status.shards.iter().map(|shard| shard.level).max();
-        let behind = status.shards.iter().filter(|shard| Some(shard.level) < level);
+        // The status may be older than the answer, and show no shard at the new level yet.
+        let levels = status.shards.iter().map(|shard| shard.level);
+        let level = levels.fold(status.level.possible, u16::max);
+        let behind = status.shards.iter().filter(|shard| shard.level < level);
         let behind: Vec<_> = behind.map(|shard| shard.shard.to_string()).collect();
         if behind.is_empty() {
             return screen.done(&done);

@@ -11,6 +11,7 @@ use crate::admin::client::{Client, ClientError};
 use crate::config::Config;
 use crate::engine::{ChannelNames, Misfit};
 use crate::merchants::Keyed;
+use crate::metrics::alarms::Alarm;
 use crate::secret::Kek;
 use crate::serve::{self, FromLog, NotRead, Unfit};
 use protocol::id::ShortText;
@@ -20,19 +21,19 @@ use protocol::id::ShortText;
 /// # Errors
 /// The reason why a start would be refused.
 pub(super) fn warnings(config: &Config, kek: &Kek) -> Result<Vec<String>, Failure> {
-    match known(config) {
-        Ok(FromLog { channels, merchants }) => {
-            let mut warnings = compare(config, &channels);
-            let mut keyed = Keyed::default();
-            for merchant in merchants.iter().filter(|merchant| !merchant.keys.is_empty()) {
-                keyed.merchants += 1;
-                keyed.locked_out += usize::from(!kek.opens(merchant));
-            }
-            if keyed.locked_out > 0 {
-                warnings.push(keyed.describe(&config.keys.kek));
-            }
-            Ok(warnings)
-        }
+    // Without a log there is nothing to compare, and no running site to ask.
+    if !serve::has_log(config) {
+        return Ok(Vec::new());
+    }
+    let asked = Client::new(config)
+        .and_then(|client| Ok((client.get("/status")?, client.get::<Vec<_>>("/v1/channel")?)));
+    let warnings = match asked {
+        Ok((status, channels)) => of_running_site(config, kek, &status, &channels),
+        Err(ClientError::Unreachable { .. } | ClientError::NotConfigured(_)) => of_log(config, kek),
+        Err(error) => Err(NotRead::Unreadable(error.to_string())),
+    };
+    match warnings {
+        Ok(warnings) => Ok(warnings),
         Err(NotRead::Unfit(reason)) => Err(Failure::new(Exit::Usage, reason)),
         Err(NotRead::Unreadable(error)) => {
             Ok(vec![format!("channels were not compared with the log: {error}")])
@@ -40,26 +41,58 @@ pub(super) fn warnings(config: &Config, kek: &Kek) -> Result<Vec<String>, Failur
     }
 }
 
-fn known(config: &Config) -> Result<FromLog, NotRead> {
-    if !serve::has_log(config) {
-        // Without a log there is nothing to compare, and no running site to ask.
-        return Ok(FromLog::default());
+fn of_log(config: &Config, kek: &Kek) -> Result<Vec<String>, NotRead> {
+    let FromLog { channels, merchants } = serve::read_log(config)?;
+    let mut warnings = compare(config, &channels);
+    let mut keyed = Keyed::default();
+    for merchant in merchants.iter().filter(|merchant| !merchant.keys.is_empty()) {
+        keyed.merchants += 1;
+        keyed.locked_out += usize::from(!kek.opens(merchant));
     }
-    let asked = Client::new(config).and_then(|client| {
-        let status: Status = client.get("/status")?;
-        Ok((status.shards.len(), client.get("/v1/channel")?))
-    });
-    match asked {
-        Ok((made, _)) if made > 0 && made != usize::from(config.shards) => {
-            let (configured, made) = (config.shards, made as u16);
-            Err(NotRead::Unfit(Unfit::Shards { configured, made }.to_string()))
-        }
-        Ok((_, channels)) => Ok(FromLog { channels, ..FromLog::default() }),
-        Err(ClientError::Unreachable { .. } | ClientError::NotConfigured(_)) => {
-            serve::read_log(config)
-        }
-        Err(error) => Err(NotRead::Unreadable(error.to_string())),
+    if keyed.locked_out > 0 {
+        warnings.push(keyed.describe(&config.keys.kek));
     }
+    Ok(warnings)
+}
+
+fn of_running_site(
+    config: &Config,
+    kek: &Kek,
+    status: &Status,
+    channels: &[KnownChannel],
+) -> Result<Vec<String>, NotRead> {
+    let (configured, made) = (config.shards, status.shards.len() as u16);
+    if made > 0 && made != configured {
+        return Err(NotRead::Unfit(Unfit::Shards { configured, made }.to_string()));
+    }
+    let found = status.cluster.as_deref().and_then(|hex| u64::from_str_radix(hex, 16).ok());
+    if let Some(found) = found.filter(|found| *found != config.cluster) {
+        let cause = storage::DamageCause::Cluster { found, configured: config.cluster };
+        return Err(NotRead::Unfit(format!("the running site {cause}")));
+    }
+    let mut warnings = compare(config, channels);
+    warnings.extend(key_warning(config, kek, status));
+    Ok(warnings)
+}
+
+fn key_warning(config: &Config, kek: &Kek, status: &Status) -> Option<String> {
+    let file = config.keys.kek.display();
+    let Some(running) = &status.kek_check else {
+        return Some(format!(
+            "cluster and {file} were not compared with the log: the running site has an earlier \
+             version. Check again when it has stopped"
+        ));
+    };
+    if running != kek.check_value() {
+        return Some(format!(
+            "{file} is not the key that the running site has: after a restart, merchants' keys \
+             that it did not wrap are lost to this site"
+        ));
+    }
+    let name = Alarm::MerchantsLockedOut.row().name;
+    status.alarms.iter().flatten().any(|alarm| alarm.name == name).then(|| {
+        format!("merchants have no key that {file} unwraps: `payswitch admin status` counts them")
+    })
 }
 
 fn compare(config: &Config, known: &[KnownChannel]) -> Vec<String> {
