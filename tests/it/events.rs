@@ -1,9 +1,13 @@
 //! Outcome events of a merchant whose receiver is down, from the operator's view.
 
-use protocol::code::OrderState;
-use protocol::message::{Event, Pay, Subscribe, kind};
+use std::collections::HashSet;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+
+use protocol::code::{Code, OrderState};
+use protocol::message::{Event, OrderReply, Pay, Subscribe, kind};
 use tests::gateway::{Gateway, merchant, pay, signed_pay};
-use tests::{Deployment, done, wait_until};
+use tests::{Deployment, Process, done, wait_until};
 
 use crate::front::until;
 use crate::run;
@@ -34,6 +38,8 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
         for number in 0..4 {
             assert!(given_up().contains(&format!("\"away-{number}\"")), "{}", given_up());
         }
+        assert!(events(&deployment, &["--limit", "3"]).contains("there are more"));
+        assert!(!events(&deployment, &["--limit", "4"]).contains("there are more"));
         assert!(events(&deployment, &["--mch", "M000002"]).contains("no event was given up"));
         let status = deployment.status().unwrap();
         let shards = status["shards"].as_array().unwrap();
@@ -69,5 +75,92 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
         })
         .await;
         assert!(events(&deployment, &[]).contains("no event was given up"));
+        wait_until("the alarm ends", || {
+            !done(&deployment.admin(&["status"])).contains("given up,")
+        });
     });
+}
+
+/// More than a stream's buffer takes of answers, and than a subscription remembers by id.
+const BACKLOG: usize = 40_000;
+
+/// Makes the events of a day on which nobody listened. None is repeated within the test.
+fn with_backlog() -> (Deployment, Process) {
+    let deployment = Deployment::init(20);
+    deployment.edit("[engine]", "[engine]\nevent_retry_ms = 3600000");
+    let channel = deployment.channel(&[]);
+    let switch = deployment.serve();
+    let merchants: Vec<_> = (0..20).map(|at| merchant(&deployment, at)).collect();
+    run(async {
+        let mut gateway = Gateway::open(&deployment).await;
+        for first in (0..BACKLOG).step_by(200) {
+            let frames = (first..first + 200).flat_map(|at| {
+                let m = &merchants[at % merchants.len()];
+                let order = Pay { notify: b"shop", ..pay(m, &format!("{at:032}"), 100) };
+                signed_pay(m, &order, at as u64)
+            });
+            gateway.write(&frames.collect::<Vec<u8>>()).await;
+            for _ in 0..200 {
+                let reply = OrderReply::decode(&gateway.read().await.unwrap().1).unwrap();
+                assert_eq!(reply.code, Code::Ok);
+            }
+        }
+    });
+    wait_until("all have their event", || waiting(&deployment) == BACKLOG as u64);
+    assert!(switch.stop().success());
+    (deployment, channel)
+}
+
+fn waiting(deployment: &Deployment) -> u64 {
+    let status = deployment.status().unwrap();
+    status["shards"].as_array().unwrap().iter().filter_map(|it| it["events"].as_u64()).sum()
+}
+
+#[test]
+fn a_subscriber_gets_a_backlog_as_fast_as_it_reads() {
+    let (deployment, _channel) = with_backlog();
+    let _switch = deployment.serve();
+    run(async {
+        let (mut receiver, mut frame) = (Gateway::open(&deployment).await, Vec::new());
+        Subscribe.encode_frame(9, &mut frame);
+        receiver.write(&frame).await;
+        receiver.read().await.unwrap();
+        until("the site has more than fits", || deployment.metric("events_total") > 10_000).await;
+        let mut heard = HashSet::new();
+        while heard.len() < BACKLOG {
+            let (_, body) = receiver.read().await.unwrap();
+            assert!(heard.insert(Event::decode(&body).unwrap().event_id), "sent twice");
+        }
+    });
+}
+
+#[test]
+fn a_webhook_gets_a_backlog_without_waiting_for_repeats() {
+    let (deployment, _channel) = with_backlog();
+    let shop = TcpListener::bind("127.0.0.1:0").unwrap();
+    let webhook = format!(
+        "[[webhooks]]\nname = \"shop\"\nurl = \"http://{}/\"\nmerchants = [\"*\"]\n\
+         secret = \"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\"\n\n[[tokens]]",
+        shop.local_addr().unwrap()
+    );
+    deployment.edit("[[tokens]]", &webhook);
+    std::thread::spawn(move || {
+        for connection in shop.incoming().flatten() {
+            std::thread::spawn(|| take_all(connection));
+        }
+    });
+    let _switch = deployment.serve();
+    wait_until("all were taken", || waiting(&deployment) == 0);
+}
+
+/// Answers each request of a connection with 204. A message's JSON ends with `}}`.
+fn take_all(mut connection: TcpStream) {
+    let (mut request, mut piece) = (Vec::new(), [0; 2048]);
+    while let Ok(length @ 1..) = connection.read(&mut piece) {
+        request.extend_from_slice(&piece[..length]);
+        if request.ends_with(b"}}") {
+            request.clear();
+            drop(connection.write_all(b"HTTP/1.1 204 No Content\r\n\r\n"));
+        }
+    }
 }

@@ -61,7 +61,7 @@ pub use config::{ClientConfig, Site};
 pub use error::{ClientError, ConnectError, LinkError};
 pub use reply::WithParts;
 pub use signer::Signer;
-pub use subscription::Subscription;
+pub use subscription::{Receipt, Subscription};
 pub use tls::{TlsError, Transport};
 
 use crate::code::Code;

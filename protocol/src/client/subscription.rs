@@ -34,6 +34,13 @@ pub struct Subscription {
     _readers: JoinSet<()>,
 }
 
+/// Names an event and the site that sent it. If an event comes twice, use the later receipt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    event_id: u64,
+    site: usize,
+}
+
 /// A message from a site's task.
 enum Told {
     Opened(usize, Answers),
@@ -76,6 +83,17 @@ impl Subscription {
     /// listening to the other sites and retries that one. [`ClientError::ShutDown`]: the client is
     /// gone.
     pub async fn next(&mut self) -> Result<Event, ClientError> {
+        let (event, receipt) = self.next_with_receipt().await?;
+        self.came.from(event.event_id, receipt.site);
+        Ok(event)
+    }
+
+    /// As [`Self::next`], for callers that hold more than 32,768 events at a time: the subscription
+    /// remembers no more than that by id. Cancel-safe.
+    ///
+    /// # Errors
+    /// As [`Self::next`].
+    pub async fn next_with_receipt(&mut self) -> Result<(Event, Receipt), ClientError> {
         loop {
             let told = match self.early.pop_front() {
                 Some(told) => told,
@@ -86,8 +104,7 @@ impl Subscription {
                 Told::Lost(site) => self.opened(site, None),
                 Told::Refused(code) => return Err(ClientError::Refused(code)),
                 Told::Event(site, event) => {
-                    self.came.from(event.event_id, site);
-                    return Ok(event);
+                    return Ok((event, Receipt { event_id: event.event_id, site }));
                 }
             }
         }
@@ -99,11 +116,19 @@ impl Subscription {
     /// [`ClientError::ConnectionLost`]: the event will come again.
     pub async fn acknowledge(&mut self, event_id: u64) -> Result<(), ClientError> {
         let site = self.came.site_of(event_id).ok_or(ClientError::ConnectionLost)?;
-        let answers = self.answers.get_mut(site).and_then(Option::as_mut);
-        let answers = answers.ok_or(ClientError::ConnectionLost)?;
-        answers.acknowledge(event_id).await.ok_or(ClientError::ConnectionLost)?;
+        self.acknowledge_receipt(Receipt { event_id, site }).await?;
         self.came.done(event_id);
         Ok(())
+    }
+
+    /// Acknowledges an event of [`Self::next_with_receipt`]. Cancel-safe.
+    ///
+    /// # Errors
+    /// [`ClientError::ConnectionLost`]: the event will come again.
+    pub async fn acknowledge_receipt(&mut self, receipt: Receipt) -> Result<(), ClientError> {
+        let answers = self.answers.get_mut(receipt.site).and_then(Option::as_mut);
+        let answers = answers.ok_or(ClientError::ConnectionLost)?;
+        answers.acknowledge(receipt.event_id).await.ok_or(ClientError::ConnectionLost)
     }
 
     async fn hear(&mut self) -> Result<Told, ClientError> {

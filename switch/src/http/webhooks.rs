@@ -16,18 +16,17 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use protocol::client::{ClientError, Subscription};
+use protocol::client::{ClientError, Receipt, Subscription};
 use protocol::id::MchId;
 use protocol::message::Event;
 use protocol::sign::HmacKey;
 use rustls::crypto::aws_lc_rs::default_provider;
-use std::collections::HashSet;
+use std::collections::{HashMap, VecDeque};
 use std::fmt::Write;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -35,7 +34,7 @@ use tracing::{info, warn};
 /// Limits per webhook on requests in flight and on waiting events, so that a slow webhook holds up
 /// no other. An event that finds no room is redelivered later.
 const REQUESTS_MAX: usize = 64;
-const WAITING_MAX: usize = 4_096;
+const WAITING_MAX: usize = 131_072;
 /// How long a webhook may take. The sites repeat an event later than that.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// Limits for reading an answer's body, which is read only so that the connection can be reused.
@@ -58,10 +57,10 @@ struct Webhook {
     url: Uri,
     key: HmacKey,
     merchants: Merchants,
-    room: Arc<Semaphore>,
-    turns: Semaphore,
     taken: AtomicU64,
     not_taken: AtomicU64,
+    /// Events that found no room to wait.
+    deferred: AtomicU64,
     /// Whether the last delivery failed. Only changes are logged.
     is_failing: AtomicBool,
 }
@@ -83,10 +82,10 @@ impl Webhooks {
         self.list.is_empty()
     }
 
-    /// The webhook of a merchant: one that names it comes before one for all.
-    fn of(&self, mch_id: &MchId) -> Option<&Arc<Webhook>> {
-        let covering = self.list.iter().filter(|webhook| webhook.merchants.cover(mch_id));
-        covering.min_by_key(|webhook| webhook.merchants == Merchants::All)
+    /// The index of a merchant's webhook: one that names it comes before one for all.
+    fn of(&self, mch_id: &MchId) -> Option<usize> {
+        let covering = (0..self.list.len()).filter(|at| self.list[*at].merchants.cover(mch_id));
+        covering.min_by_key(|at| self.list[*at].merchants == Merchants::All)
     }
 
     pub(super) fn render(&self, text: &mut String) {
@@ -96,11 +95,15 @@ impl Webhooks {
         // Writing to a String cannot fail.
         let _ = writeln!(
             text,
-            "# HELP payswitch_http_webhooks_total Events sent to webhooks: taken with a 2xx, or not.\n\
+            "# HELP payswitch_http_webhooks_total Events for webhooks: taken with a 2xx, not taken, or deferred for lack of room.\n\
              # TYPE payswitch_http_webhooks_total counter"
         );
         for webhook in &self.list {
-            let results = [("taken", &webhook.taken), ("not_taken", &webhook.not_taken)];
+            let results = [
+                ("taken", &webhook.taken),
+                ("not_taken", &webhook.not_taken),
+                ("deferred", &webhook.deferred),
+            ];
             for (result, count) in results {
                 let (name, count) = (&webhook.name, count.load(Ordering::Relaxed));
                 let labels = format!("webhook=\"{name}\",result=\"{result}\"");
@@ -143,36 +146,88 @@ pub(super) async fn run(front: Arc<Front>) {
 
 /// Sends events until their client is gone.
 async fn pass_on(webhooks: &Webhooks, mut events: Subscription) {
-    let mut sending = JoinSet::new();
-    let mut under_way = HashSet::new();
+    let mut deliveries = Deliveries::new(webhooks);
     loop {
         tokio::select! {
-            event = events.next() => match event {
-                Ok(event) => {
-                    // An event of another front's merchant stays in the switch's outbox.
-                    let Some(webhook) = webhooks.of(&event.mch_id) else { continue };
-                    let Ok(room) = Arc::clone(&webhook.room).try_acquire_owned() else { continue };
-                    // Skip a redelivery of an event that is still being sent.
-                    if under_way.insert(event.event_id) {
-                        let (webhook, http) = (Arc::clone(webhook), webhooks.http.clone());
-                        sending.spawn(async move {
-                            let _room = room;
-                            (event.event_id, webhook.send(&http, &event).await)
-                        });
-                    }
-                }
+            event = events.next_with_receipt() => match event {
+                Ok((event, receipt)) => deliveries.add(&event, receipt),
                 Err(ClientError::Refused(code)) => {
                     warn!("a site does not tell the HTTP front events: {}", code.name());
                 }
                 Err(_) => return,
             },
-            Some(Ok((event_id, is_taken))) = sending.join_next() => {
-                under_way.remove(&event_id);
-                if is_taken {
+            Some(Ok(sent)) = deliveries.sending.join_next() => {
+                if let Some(receipt) = deliveries.end(sent) {
                     // If this fails, the event is redelivered, and receivers deduplicate by its id.
-                    let _ = events.acknowledge(event_id).await;
+                    let _ = events.acknowledge_receipt(receipt).await;
                 }
             }
+        }
+    }
+}
+
+/// The events of one subscription that wait for their webhook or are being sent.
+struct Deliveries<'a> {
+    webhooks: &'a Webhooks,
+    /// One for each webhook.
+    queues: Vec<Queue>,
+    /// By event id.
+    receipts: HashMap<u64, Receipt>,
+    sending: JoinSet<Sent>,
+}
+
+#[derive(Clone, Default)]
+struct Queue {
+    waiting: VecDeque<Event>,
+    in_flight: usize,
+}
+
+#[derive(Clone, Copy)]
+struct Sent {
+    webhook: usize,
+    event_id: u64,
+    is_taken: bool,
+}
+
+impl<'a> Deliveries<'a> {
+    fn new(webhooks: &'a Webhooks) -> Self {
+        let queues = vec![Queue::default(); webhooks.list.len()];
+        Self { webhooks, queues, receipts: HashMap::new(), sending: JoinSet::new() }
+    }
+
+    fn add(&mut self, event: &Event, receipt: Receipt) {
+        // An event of another front's merchant stays in the switch's outbox.
+        let Some(at) = self.webhooks.of(&event.mch_id) else { return };
+        if let Some(known) = self.receipts.get_mut(&event.event_id) {
+            // A repeat, perhaps by a new leader.
+            *known = receipt;
+        } else if self.queues[at].waiting.len() >= WAITING_MAX {
+            self.webhooks.list[at].deferred.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.receipts.insert(event.event_id, receipt);
+            self.queues[at].waiting.push_back(*event);
+            self.send_next(at);
+        }
+    }
+
+    /// Returns the receipt of an event that its webhook took.
+    fn end(&mut self, sent: Sent) -> Option<Receipt> {
+        self.queues[sent.webhook].in_flight -= 1;
+        self.send_next(sent.webhook);
+        self.receipts.remove(&sent.event_id).filter(|_| sent.is_taken)
+    }
+
+    fn send_next(&mut self, at: usize) {
+        let queue = &mut self.queues[at];
+        if queue.in_flight < REQUESTS_MAX
+            && let Some(event) = queue.waiting.pop_front()
+        {
+            queue.in_flight += 1;
+            let (webhook, http) = (Arc::clone(&self.webhooks.list[at]), self.webhooks.http.clone());
+            self.sending.spawn(async move {
+                let is_taken = webhook.send(&http, &event).await;
+                Sent { webhook: at, event_id: event.event_id, is_taken }
+            });
         }
     }
 }
@@ -184,18 +239,15 @@ impl Webhook {
             url: section.url.0.clone(),
             key: HmacKey::new(section.secret.expose()),
             merchants: section.merchants.clone(),
-            room: Arc::new(Semaphore::new(WAITING_MAX)),
-            turns: Semaphore::new(REQUESTS_MAX),
             taken: AtomicU64::new(0),
             not_taken: AtomicU64::new(0),
+            deferred: AtomicU64::new(0),
             is_failing: AtomicBool::new(false),
         }
     }
 
     /// Sends an event; whether it was taken.
     async fn send(&self, http: &Http, event: &Event) -> bool {
-        // The semaphore is never closed.
-        let _turn = self.turns.acquire().await;
         let asking = async {
             let answer = http.request(self.request(event)).await.map_err(|error| {
                 // hyper's own message is generic. Its source names the actual failure.
