@@ -8,7 +8,7 @@ use std::path::Path;
 use protocol::code::{OrderState, Reason};
 use protocol::id::{MchId, OutTradeNo};
 use protocol::message::Event;
-use storage::{VerifyError, WholeLog};
+use storage::{Frame, FrameKind, VerifyError, WholeLog};
 
 use super::doubt::said_of_charge;
 use super::log_time::places_of;
@@ -110,28 +110,55 @@ fn places(log: &mut WholeLog, subject: &Subject) -> Result<Option<BTreeSet<u64>>
     Ok(Some(places))
 }
 
+/// The records about a subject, in the blocks that consensus has not replaced.
+#[derive(Default)]
+struct Found {
+    /// Each with the end of the number's cancel, if it is that.
+    records: Vec<(ExplainRecord, Option<u64>)>,
+    /// The sequence number belongs to another payment, which was never committed.
+    is_foreign: bool,
+}
+
+impl Found {
+    fn take(&mut self, frame: &Frame<'_>, subject: &Subject) {
+        let last_kept = match frame.kind {
+            FrameKind::Block => frame.index.saturating_sub(1),
+            FrameKind::Base => frame.index,
+            _ => return,
+        };
+        while self.records.pop_if(|(record, _)| record.index > last_kept).is_some() {}
+        if frame.kind == FrameKind::Base {
+            // A snapshot replaces uncommitted blocks without saying which.
+            self.is_foreign = false;
+            return;
+        }
+        let records = Records::new(frame.payload).into_iter().flatten().flatten();
+        for stamped in records.filter(|stamped| subject.is_subject_of(&stamped.record)) {
+            let mut shut_until_ms = None;
+            match (&stamped.record, subject) {
+                (Record::Begin(begin), Subject::Payment(it)) => {
+                    self.is_foreign =
+                        (begin.mch_id, begin.out_trade_no) != (it.mch_id, it.out_trade_no);
+                }
+                (Record::Shut(shut), _) => shut_until_ms = Some(shut.until_ms),
+                _ => {}
+            }
+            if !self.is_foreign {
+                self.records.push((line(frame.index, frame.term, &stamped), shut_until_ms));
+            }
+        }
+    }
+}
+
 /// Reads the log for every record about a merchant's number. `None`: no record of it was found.
 ///
 /// # Errors
 /// The log's error, as text for people.
 pub fn time_line(log_dir: &Path, shard: u16, subject: &Subject) -> Result<Option<Explain>, String> {
-    let mut records: Vec<ExplainRecord> = Vec::new();
-    let (mut starts_with_it, mut last_shut_ms) = (false, None);
+    let mut found = Found::default();
     let mut take = |at: storage::FrameAt<'_>| {
-        let frame = at.frame;
-        if frame.kind != storage::FrameKind::Block || frame.shard != shard {
-            return ControlFlow::Continue(());
-        }
-        // The engine has applied these very blocks: they can be read.
-        for stamped in Records::new(frame.payload).into_iter().flatten().flatten() {
-            if subject.is_subject_of(&stamped.record) {
-                starts_with_it |= records.is_empty()
-                    && matches!(stamped.record, Record::Begin(_) | Record::Shut(_));
-                if let Record::Shut(shut) = &stamped.record {
-                    last_shut_ms = Some(shut.until_ms);
-                }
-                records.push(line(frame.index, frame.term, &stamped));
-            }
+        if at.frame.shard == shard {
+            found.take(&at.frame, subject);
         }
         ControlFlow::Continue(())
     };
@@ -146,6 +173,9 @@ pub fn time_line(log_dir: &Path, shard: u16, subject: &Subject) -> Result<Option
         Ok(places.is_some())
     };
     let excerpt = read().map_err(|error| error.to_string())?;
+    let last_shut_ms = found.records.iter().rev().find_map(|(_, shut_until_ms)| *shut_until_ms);
+    let records: Vec<_> = found.records.into_iter().map(|(record, _)| record).collect();
+    let starts_with_it = records.first().is_some_and(|it| matches!(&*it.kind, "begin" | "shut"));
     let explain = Explain {
         shard,
         // The first records' segments were deleted, so the state comes from a checkpoint.
@@ -203,20 +233,23 @@ fn line(index: u64, term: u64, stamped: &Stamped<'_>) -> ExplainRecord {
 mod tests {
     use protocol::id::TransactionId;
     use protocol::money::Currency;
-    use storage::{CHAIN_START, Checkpoint, Frame, FrameKind, Log, LogConfig, Notify, chain_next};
+    use storage::{CHAIN_START, Checkpoint, Log, LogConfig, Notify, chain_next};
 
     use super::*;
     use crate::engine::record::{Shut, append};
+
+    fn small_log(dir: &Path) -> Log {
+        let sizes =
+            LogConfig { segment_bytes: 1 << 20, reserve_bytes: 0, ..LogConfig::new(dir, 7, 0) };
+        let config = LogConfig { batch_max_bytes: 64 << 10, ..sizes };
+        Log::open(config, Notify::new().unwrap(), &mut |_| Ok(())).unwrap().0
+    }
 
     /// The engine forgets it within minutes, the log does not.
     #[test]
     fn a_number_that_was_cancelled_long_ago_is_told_from_one_that_nobody_used() {
         let dir = tempfile::tempdir().unwrap();
-        let sizes =
-            LogConfig { segment_bytes: 1 << 20, reserve_bytes: 0, ..LogConfig::new("", 7, 0) };
-        let config = LogConfig { dir: dir.path().join("log"), batch_max_bytes: 64 << 10, ..sizes };
-        let (log_dir, notify) = (config.dir.clone(), Notify::new().unwrap());
-        let (mut log, _) = Log::open(config, notify, &mut |_| Ok(())).unwrap();
+        let mut log = small_log(dir.path());
         let mch_id = MchId::parse(b"merchant").unwrap();
         let [used, unused] = [&b"early"[..], b"never"].map(|no| OutTradeNo::parse(no).unwrap());
         let shut = Shut { mch_id, out_trade_no: used, signed_ms: 0, until_ms: 5 };
@@ -228,12 +261,52 @@ mod tests {
         log.close().unwrap();
         let explain = |out_trade_no| {
             let subject = Subject::Number { mch_id, out_trade_no, shut_until_ms: None };
-            time_line(&log_dir, 3, &subject).unwrap()
+            time_line(dir.path(), 3, &subject).unwrap()
         };
         let told = explain(used).expect("it was cancelled");
         assert_eq!((told.state.as_str(), told.shut_until_ms), ("CLOSED", Some(5)));
         assert_eq!((told.records.len(), told.beginning_gone), (1, false));
         assert_eq!(explain(unused), None);
+    }
+
+    /// Payment 7 of shard 3, which began and ended in this second.
+    fn payment(second: u64) -> Subject {
+        Subject::Payment(Box::new(OrderView {
+            transaction_id: TransactionId::new(3, 7),
+            mch_id: MchId::parse(b"merchant").unwrap(),
+            out_trade_no: OutTradeNo::parse(b"one").unwrap(),
+            sequence: 7,
+            state: OrderState::Paid,
+            reason: Reason::None,
+            amount: 1,
+            currency: Currency::new(*b"CNY").unwrap(),
+            refunded: 0,
+            reserved: 0,
+            created_at_ms: second * 1_000,
+            finished_at_ms: second * 1_000,
+            time_expire_ms: 0,
+            attempts: Vec::new(),
+            refunds: Vec::new(),
+        }))
+    }
+
+    /// A new leader gives the same sequence number to another payment.
+    #[test]
+    fn blocks_that_consensus_replaced_are_left_out() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut log, mut chains) = (small_log(dir.path()), vec![CHAIN_START]);
+        for (term, index, sequence) in [(1, 1, 7), (1, 2, 7), (1, 3, 7), (2, 2, 8), (2, 3, 7)] {
+            let mut payload = Vec::new();
+            append(&mut payload, 1, &Record::Doubt { sequence, attempt: 1 });
+            chains.truncate(index as usize);
+            let (kind, chain) = (FrameKind::Block, chain_next(chains.last().unwrap(), &payload));
+            chains.push(chain);
+            log.append(&Frame { kind, shard: 3, term, index, chain, payload: &payload }).unwrap();
+        }
+        log.close().unwrap();
+        let told = time_line(dir.path(), 3, &payment(1)).unwrap().unwrap();
+        let blocks: Vec<_> = told.records.iter().map(|it| (it.term, it.index)).collect();
+        assert_eq!(blocks, [(1, 1), (2, 3)]);
     }
 
     /// A block a second, three of them in a segment, and the older half is compressed.
@@ -270,25 +343,7 @@ mod tests {
         release.archive(0, &mut || ()).unwrap();
         release.run().unwrap();
         for (second, near) in [(20, 10..35), (90, 80..101)] {
-            let payment = OrderView {
-                transaction_id: TransactionId::new(3, 7),
-                mch_id: MchId::parse(b"merchant").unwrap(),
-                out_trade_no: OutTradeNo::parse(b"one").unwrap(),
-                sequence: 7,
-                state: OrderState::Paid,
-                reason: Reason::None,
-                amount: 1,
-                currency: Currency::new(*b"CNY").unwrap(),
-                refunded: 0,
-                reserved: 0,
-                created_at_ms: second * 1_000,
-                finished_at_ms: second * 1_000,
-                time_expire_ms: 0,
-                attempts: Vec::new(),
-                refunds: Vec::new(),
-            };
-            let subject = Subject::Payment(Box::new(payment));
-            let told = time_line(dir.path(), 3, &subject).unwrap().unwrap();
+            let told = time_line(dir.path(), 3, &payment(second)).unwrap().unwrap();
             let seconds: Vec<u64> =
                 told.records.iter().map(|record| record.at_ms / 1_000).collect();
             assert!(told.excerpt && seconds.contains(&second), "{seconds:?}");
