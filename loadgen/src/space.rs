@@ -60,11 +60,11 @@ impl Work<'_> {
     }
 
     fn setting(&self, name: &str) -> Option<f64> {
-        let value = |(_, to): &(String, String)| {
-            let (key, value) = to.split_once('=')?;
+        let value = |line: &str| {
+            let (key, value) = line.split_once('=')?;
             (key.trim() == name).then(|| value.trim().parse().ok())?
         };
-        self.settings.iter().find_map(value)
+        self.settings.iter().flat_map(|(_, to)| to.lines()).find_map(value)
     }
 }
 
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn sites_that_take_less_ahead_need_less() {
         let settings = [("reserve_mib", 16), ("segment_mib", 1)]
-            .map(|(key, value)| (format!("# {key} = 0"), format!("{key} = {value}")));
+            .map(|(key, value)| ("[log]".to_owned(), format!("[log]\n{key} = {value}")));
         let small = Work { settings: &settings, requests: 0.0, ..half_an_hour(0.0) };
         assert!((small.bytes() - 3.0 * 19.0 * MIB).abs() < 1.0);
     }

@@ -164,8 +164,8 @@ impl Audit {
         }
         if checked.waited + checked.cancels > 0 {
             println!(
-                "late      {} payments waited for their payer, {} were open when a cancel was \
-                 confirmed",
+                "late      {} payments waited for their payer, {} had something to undo when \
+                 their cancel was confirmed",
                 checked.waited, checked.cancels
             );
         }

@@ -87,8 +87,9 @@ impl FaultArgs {
             .map(|plan| plan.faults)
             .map_err(|error| {
                 let text = error.to_string();
-                let first = text.lines().next().unwrap_or_default();
-                first.trim_start_matches("error: ").to_owned()
+                // The first paragraph: a missing argument is named on its second line.
+                let lines = text.lines().map(str::trim).take_while(|line| !line.is_empty());
+                lines.collect::<Vec<_>>().join(" ").trim_start_matches("error: ").to_owned()
             })
     }
 
@@ -139,8 +140,9 @@ mod tests {
         assert_eq!(FaultArgs::parse("").unwrap().faults(1), Faults::none());
         let plan = FaultArgs::parse("--payer-after=5s\n--payer-never=10%").unwrap().faults(1);
         assert_eq!((plan.payers, plan.payers_never), (Slow::parse("100%:5s").ok(), 0.1));
-        for bad in ["--payer-never=10%", "--latency=soon", "--colour=1", "--drop-reply=101%", "no"]
-        {
+        let missing = FaultArgs::parse("--payer-never=10%").unwrap_err();
+        assert!(missing.ends_with("not provided: --payers <PAYERS>"), "{missing}");
+        for bad in ["--latency=soon", "--colour=1", "--drop-reply=101%", "no"] {
             let reason = FaultArgs::parse(bad).err().unwrap();
             assert!(!reason.contains('\n') && !reason.is_empty(), "{reason}");
         }
