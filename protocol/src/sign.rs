@@ -66,7 +66,7 @@ impl MerchantKey {
         Self::Hmac(HmacKey::new(secret))
     }
 
-    /// A public key; `None` when the 32 bytes are not a point of the curve.
+    /// A public key; `None` unless it is 32 bytes, a point of the curve, and not a weak key.
     pub fn ed25519(public: &[u8]) -> Option<Self> {
         let key = VerifyingKey::from_bytes(public.try_into().ok()?).ok()?;
         (!key.is_weak()).then(|| Self::Ed25519(Box::new(key)))

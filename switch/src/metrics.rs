@@ -355,7 +355,7 @@ pub struct Metrics {
     pub requests: Table<{ Op::ALL.len() }>,
     /// Replies sent, by operation.
     pub replies: Table<{ Op::ALL.len() }>,
-    /// Replies by code other than OK.
+    /// Replies by code, OK included; the metric shows the others.
     pub refusals: CodeCounters,
     /// Payment and refund states sent in answers.
     pub outcomes: OutcomeCounters,

@@ -143,8 +143,8 @@ pub trait Source {
     fn load_released(&mut self) -> Result<Option<Vec<u8>>, DiskError>;
     /// All segment files in ascending order.
     fn segments(&mut self) -> Result<Vec<SegmentFile>, DiskError>;
-    /// Reads `segments` from `from` to the end, in order. A read error is not an
-    /// end: the block is reported as unreadable.
+    /// Reads `segments` from `from` to the end, in order. A bad block is reported as
+    /// unreadable; any other read error ends the scan.
     fn scan(
         &mut self,
         from: Position,

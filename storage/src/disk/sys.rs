@@ -78,7 +78,7 @@ pub(crate) fn become_realtime() -> io::Result<()> {
     Ok(())
 }
 
-/// Lowest priority for the calling thread; best effort.
+/// A low priority for the calling thread; best effort.
 pub fn become_background() {
     // SAFETY: plain integers; a failure leaves the priority as it was.
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, 10) };

@@ -128,7 +128,7 @@ pub struct GatewayConfig {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AdminConfig {
-    /// Plain HTTP on a loopback address: `/ready`, `/status`, `/metrics` only.
+    /// Plain HTTP on a loopback address: the page, `/ready`, `/status`, `/alarms`, `/metrics`.
     #[serde(deserialize_with = "address")]
     pub listen: SocketAddr,
     /// HTTPS with client certificates of the role admin: everything.

@@ -147,7 +147,6 @@ impl Engine {
         let names_it = number_fits && currency == order.currency;
         let amount = if names_it || !self.level.keeps_what_moved() { amount } else { 0 };
         let (class, reason) = match status {
-            // A confirmed reversal names no money that moved; the number decides.
             ChannelStatus::Success if number_fits && money_fits => (Class::Success, Reason::None),
             ChannelStatus::Success => (Class::Integrity, Reason::Integrity),
             _ if !number_fits => {

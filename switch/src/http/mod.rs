@@ -1,7 +1,7 @@
 //! The HTTP front: takes JSON and speaks `payswitch/1` to the sites, as any gateway does.
 //!
-//! It keeps nothing: every answer is a site's. Of the switch it knows `config` and `tls`
-//! only; the sites cannot tell it from another gateway. It runs inside `payswitch serve` or
+//! It keeps nothing: every answer is a site's. It knows nothing of the running site, and
+//! the sites cannot tell it from another gateway. It runs inside `payswitch serve` or
 //! as a process of its own. Tested by the system tests.
 
 mod caller;

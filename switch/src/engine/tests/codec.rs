@@ -330,7 +330,6 @@ proptest! {
         prop_assert_eq!(read(&block).expect("whole"), expected);
     }
 
-    /// A cut block is an error, or ends at a record's border with what was before.
     #[test]
     fn a_block_in_parts_reads_as_the_whole(
         list in prop::collection::vec((records(b"c"), 0_u64..9_000_000), 1..12),
@@ -354,6 +353,7 @@ proptest! {
         prop_assert_eq!(read_parts, read(&whole).unwrap());
     }
 
+    /// A cut block is an error, or ends at a record's border with what was before.
     #[test]
     fn a_cut_block_never_yields_a_wrong_record(record in records(b"c"), other in records(b"d")) {
         let mut block = Vec::new();
