@@ -275,11 +275,11 @@ impl Load {
 /// Parses an answer; `None` if it does not give the payment's outcome.
 fn told(body: &[u8]) -> Option<(Code, Business)> {
     #[derive(Deserialize)]
-    struct Told {
+    struct AnswerBody {
         state: Option<String>,
         code: Option<String>,
     }
-    let Told { state, code } = serde_json::from_slice(body).ok()?;
+    let AnswerBody { state, code } = serde_json::from_slice(body).ok()?;
     if let Some(code) = code {
         let known = Code::ALL.iter().find(|known| known.name() == code);
         return known.map(|code| (*code, Business::Order(OrderState::None)));

@@ -6,7 +6,7 @@
 
 use crate::audit::Audit;
 use crate::cluster::SITES_MAX;
-use crate::drill::{self, Told};
+use crate::drill::{self, ScenarioResult};
 use crate::drive::{Outcome, Phase};
 use crate::exit::{self, Exit, Failure};
 use crate::interrupt::{self, Stop, Watch};
@@ -121,11 +121,11 @@ pub(crate) async fn demo(args: &DemoArgs, stop: &Stop) -> Result<(), Failure> {
 async fn summed_up(
     args: &DemoArgs,
     stage: Stage,
-    told: Told,
+    told: ScenarioResult,
     origin: Origin,
     stop: &Stop,
 ) -> Result<(), Failure> {
-    let Told { outcome, phase, events, unsettled: left, mut broke } = told;
+    let ScenarioResult { outcome, phase, events, unsettled: left, mut broke } = told;
     if broke.is_none() {
         println!("3. Drain: every payment without a final answer was asked for until it had one.");
         if left > 0 {
@@ -185,12 +185,16 @@ fn default_page() -> PathBuf {
 }
 
 /// The single-site scenario: the site is killed and restarted under load.
-async fn killed_and_restarted(stage: &Stage, span: Duration, stop: &Stop) -> Result<Told, Failure> {
+async fn killed_and_restarted(
+    stage: &Stage,
+    span: Duration,
+    stop: &Stop,
+) -> Result<ScenarioResult, Failure> {
     let live = Progress::Always;
     let (outcome, kill) = round(stage, span, span.mul_f64(0.4), live, stop).await?;
     let kill = match kill {
         Ok(kill) => kill,
-        Err(failure) => return Ok(Told::broken(outcome, stage.phase(span), failure)),
+        Err(failure) => return Ok(ScenarioResult::broken(outcome, stage.phase(span), failure)),
     };
     println!(
         "   killed at {:.2} s, ready again {} ms later with every acknowledged payment.",
@@ -199,7 +203,7 @@ async fn killed_and_restarted(stage: &Stage, span: Duration, stop: &Stop) -> Res
     );
     let left = match stage.settle(stop).await {
         Ok(left) => left,
-        Err(failure) => return Ok(Told::broken(outcome, stage.phase(span), failure)),
+        Err(failure) => return Ok(ScenarioResult::broken(outcome, stage.phase(span), failure)),
     };
     let mark = Mark {
         at_ms: kill.at.as_millis() as u64,
@@ -209,7 +213,7 @@ async fn killed_and_restarted(stage: &Stage, span: Duration, stop: &Stop) -> Res
     };
     let events = Events { marks: vec![mark], ..Events::default() };
     let phase = stage.phase(span);
-    Ok(Told { outcome, phase, events, unsettled: left, broke: None })
+    Ok(ScenarioResult { outcome, phase, events, unsettled: left, broke: None })
 }
 
 /// Runs the soak.

@@ -408,7 +408,7 @@ impl Stage {
     }
 
     /// Whether a site has caught up: it has applied everything that the others had a moment ago.
-    pub(crate) async fn is_level(&self, site: u8) -> bool {
+    pub(crate) async fn is_caught_up(&self, site: u8) -> bool {
         let mut wanted = vec![0; self.deployment.gateway.shards.into()];
         for other in self.deployment.places().filter(|other| *other != site) {
             let Some(status) = self.deployment.status(other).await else { continue };

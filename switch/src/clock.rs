@@ -50,9 +50,9 @@ pub fn host_ahead_us() -> i64 {
 }
 
 /// The handle through which one worker steers the carried clock.
-pub struct Carried(Now);
+pub struct SlewedClock(Now);
 
-impl Carried {
+impl SlewedClock {
     /// Starts from the current value of the shared clock.
     pub fn start() -> Self {
         Self(now())

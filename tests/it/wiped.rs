@@ -80,7 +80,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Whether `site` has caught up: it has applied everything that `with` knows as committed.
-fn is_level(cluster: &Cluster, site: u8, with: u8) -> bool {
+fn is_caught_up(cluster: &Cluster, site: u8, with: u8) -> bool {
     let [own, others] = [site, with].map(|site| cluster.status(site)["shards"].clone());
     let (Some(own), Some(others)) = (own.as_array(), others.as_array()) else { return false };
     let mut pairs = own.iter().zip(others);
@@ -107,7 +107,7 @@ fn a_site_whose_disk_went_back_ends_and_does_not_start_again() {
     copy(&data, &old);
     cluster.bring_up(3);
     pay(&cluster, "after");
-    wait_until("it has confirmed them", || is_level(&cluster, 3, 1));
+    wait_until("it has confirmed them", || is_caught_up(&cluster, 3, 1));
     cluster.kill(3);
     fs::remove_dir_all(&data).expect("its disk is exchanged");
     fs::rename(&old, &data).expect("for what it was once");

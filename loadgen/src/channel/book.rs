@@ -108,7 +108,7 @@ pub(crate) struct Book {
 
 /// The context in which the book decides a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Circumstances {
+pub(crate) struct RequestContext {
     /// Unix milliseconds.
     pub(crate) now_ms: u64,
     /// The plan declines this charge.
@@ -186,7 +186,7 @@ impl Book {
         request: &ChannelRequest,
         charge: Number,
         refund: Option<Number>,
-        around: Circumstances,
+        around: RequestContext,
         change: &mut impl FnMut(&Entry),
     ) -> Answer {
         match (request.kind, refund) {
@@ -202,7 +202,7 @@ impl Book {
         &mut self,
         request: &ChannelRequest,
         number: Number,
-        around: Circumstances,
+        around: RequestContext,
         change: &mut impl FnMut(&Entry),
     ) -> Answer {
         if let Some(known) = self.charges.get(&number) {
@@ -245,7 +245,7 @@ impl Book {
         &mut self,
         request: &ChannelRequest,
         number: Number,
-        around: Circumstances,
+        around: RequestContext,
         change: &mut impl FnMut(&Entry),
     ) -> Answer {
         let stands = self.charges.get(&number).is_some_and(|charge| match charge.status {
@@ -265,7 +265,7 @@ impl Book {
         request: &ChannelRequest,
         number: Number,
         refund: Number,
-        around: Circumstances,
+        around: RequestContext,
         change: &mut impl FnMut(&Entry),
     ) -> Answer {
         if self.refunds.contains_key(&refund) {
@@ -351,7 +351,7 @@ fn entry(
     charge: Number,
     refund: Option<Number>,
     (status, detail): (ChannelStatus, u16),
-    around: Circumstances,
+    around: RequestContext,
 ) -> Entry {
     Entry {
         operation: request.kind,
@@ -388,12 +388,12 @@ pub(crate) mod tests {
     struct Bench {
         book: Book,
         entries: Vec<Entry>,
-        around: Circumstances,
+        around: RequestContext,
     }
 
     impl Bench {
         fn new() -> Self {
-            let around = Circumstances { now_ms: 500, declines: false, wait: None };
+            let around = RequestContext { now_ms: 500, declines: false, wait: None };
             Self { book: Book::new(), entries: Vec::new(), around }
         }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// How long the channel takes to answer.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Law {
+pub(crate) enum Distribution {
     /// At once.
     None,
     /// Always the same, nanoseconds.
@@ -21,7 +21,7 @@ pub(crate) enum Law {
     Exponential(u64),
 }
 
-impl Law {
+impl Distribution {
     /// Reads `none`, `2ms`, `uniform:1ms..5ms` or `exp:3ms`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let usage = || format!("{text:?}: write none, 2ms, uniform:1ms..5ms or exp:3ms");
@@ -102,7 +102,7 @@ pub(crate) struct Faults {
     /// Chooses which operations are hit.
     pub(crate) seed: u64,
     /// How long an answer takes.
-    pub(crate) latency: Law,
+    pub(crate) latency: Distribution,
     /// Charges declined for good.
     pub(crate) decline: f64,
     /// Requests that are lost before anything happens.
@@ -137,7 +137,7 @@ impl Faults {
     pub(crate) fn none() -> Self {
         Self {
             seed: 1,
-            latency: Law::None,
+            latency: Distribution::None,
             decline: 0.0,
             drop_request: 0.0,
             drop_reply: 0.0,
@@ -161,7 +161,7 @@ impl Faults {
             || self.duplicate > 0.0
             || self.wrong_amount > 0.0
             || self.late.is_some()
-            || self.latency != Law::None
+            || self.latency != Distribution::None
     }
 
     /// Whether charge `number` is declined: a property of the charge, not of
@@ -191,7 +191,7 @@ impl Faults {
         }
         let late = self.late.filter(|late| hit(4, late.share)).map_or(0, |late| late.delay_ns);
         let latency = match self.latency {
-            Law::None => 0,
+            Distribution::None => 0,
             law => law.sample(Stream::new(self.seed, 5).draw(number ^ u64::from(count) << 48)),
         };
         Fate {
@@ -279,15 +279,15 @@ mod tests {
 
     #[test]
     fn laws_are_parsed_and_sampled() {
-        assert_eq!(Law::parse("2ms"), Ok(Law::Constant(2_000_000)));
-        let uniform = Law::parse("uniform:1ms..5ms").unwrap();
+        assert_eq!(Distribution::parse("2ms"), Ok(Distribution::Constant(2_000_000)));
+        let uniform = Distribution::parse("uniform:1ms..5ms").unwrap();
         let mean = (0..10_000).map(|n| uniform.sample(mix64(n))).sum::<u64>() / 10_000;
         assert!((2_900_000..3_100_000).contains(&mean), "{mean}");
-        let exponential = Law::parse("exp:3ms").unwrap();
+        let exponential = Distribution::parse("exp:3ms").unwrap();
         let mean = (0..10_000).map(|n| exponential.sample(mix64(n))).sum::<u64>() / 10_000;
         assert!((2_850_000..3_150_000).contains(&mean), "{mean}");
         for bad in ["", "2", "uniform:5ms..1ms", "uniform:1ms", "exp:"] {
-            assert!(Law::parse(bad).is_err(), "{bad}");
+            assert!(Distribution::parse(bad).is_err(), "{bad}");
         }
         assert!(Late::parse("1%").is_err() && Outage::parse("8:5").is_err());
     }

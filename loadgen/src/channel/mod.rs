@@ -21,7 +21,7 @@ use crate::exit::Failure;
 use crate::interrupt::Stop;
 use crate::socket;
 use crate::tls::{self, ALPN_CHANNEL, Credentials};
-use book::{Book, Circumstances};
+use book::{Book, RequestContext};
 use bytes::{Bytes, BytesMut};
 use clap::Args;
 use faults::Rate;
@@ -462,7 +462,7 @@ impl State {
     }
 
     /// Draws the outcome and delay of an incoming charge or refund.
-    fn around(&self, operation: &Operation, now_ms: u64) -> Circumstances {
+    fn around(&self, operation: &Operation, now_ms: u64) -> RequestContext {
         let (number, request) = (operation.charge.spread(), &operation.request);
         let declines = self.faults.declines(number);
         let wait = match (request.kind, operation.refund) {
@@ -475,7 +475,7 @@ impl State {
             }
             _ => None,
         };
-        Circumstances { now_ms, declines, wait }
+        RequestContext { now_ms, declines, wait }
     }
 
     /// Carries one request out and appends its reply; `None` when there is

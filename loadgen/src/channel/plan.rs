@@ -2,7 +2,7 @@
 //!
 //! Pure but for reading. Tested on good plans and bad ones.
 
-use super::faults::{Faults, Late, Law, Outage};
+use super::faults::{Distribution, Faults, Late, Outage};
 use super::waiting::Slow;
 use super::wechatpay::WechatFaults;
 use crate::exit::Failure;
@@ -14,8 +14,8 @@ use std::path::Path;
 #[derive(Args, Clone, Debug)]
 pub(crate) struct FaultArgs {
     /// How long an answer takes: none, 2ms, uniform:1ms..5ms, exp:3ms (to about 1 ms).
-    #[arg(long, default_value = "none", value_parser = Law::parse)]
-    pub(crate) latency: Law,
+    #[arg(long, default_value = "none", value_parser = Distribution::parse)]
+    pub(crate) latency: Distribution,
     /// Charges declined for good, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) decline: f64,
@@ -134,7 +134,7 @@ mod tests {
     fn a_plan_file_is_read_as_arguments_and_mistakes_are_told_in_a_line() {
         let plan = "# slow\n--latency=2ms\n\n--late=1%:300\n--outage=0:5\n--payers=9%:1s\n";
         let faults = FaultArgs::parse(plan).unwrap().faults(7);
-        assert_eq!((faults.seed, faults.latency), (7, Law::Constant(2_000_000)));
+        assert_eq!((faults.seed, faults.latency), (7, Distribution::Constant(2_000_000)));
         assert_eq!(faults.late, Late::parse("1%:300").ok());
         assert_eq!(faults.payers, Slow::parse("9%:1s").ok());
         assert_eq!(FaultArgs::parse("").unwrap().faults(1), Faults::none());

@@ -3,7 +3,7 @@
 //!
 //! Pure. Tested on shares and on `time_expire`, and with the book.
 
-use super::faults::{Faults, Law};
+use super::faults::{Distribution, Faults};
 use super::number::Number;
 use crate::goal::parse_percent;
 use crate::rng::Stream;
@@ -29,7 +29,7 @@ const REFUNDS: u64 = 10;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Slow {
     share: f64,
-    time: Law,
+    time: Distribution,
 }
 
 impl Slow {
@@ -37,7 +37,7 @@ impl Slow {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let share = |(share, time)| Some((parse_percent(share).ok()?, time));
         let (share, time) = text.split_once(':').and_then(share).unwrap_or((1.0, text));
-        let time = Law::parse(time).map_err(|_| {
+        let time = Distribution::parse(time).map_err(|_| {
             format!("{text:?}: write PERCENT:TIME, such as 30%:uniform:1s..5s, or a time")
         })?;
         Ok(Self { share, time })

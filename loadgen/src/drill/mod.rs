@@ -353,7 +353,7 @@ struct Driven {
     outcome: Outcome,
     phase: Phase,
     /// The script's record and its end time.
-    told: Result<(script::Told, Instant), Failure>,
+    told: Result<(script::ScriptRecord, Instant), Failure>,
 }
 
 /// A script that was played under load.
@@ -441,7 +441,7 @@ async fn pass_on(
 fn played(
     stage: &Stage,
     (mut outcome, phase): (Outcome, Phase),
-    (mut told, ended): (script::Told, Instant),
+    (mut told, ended): (script::ScriptRecord, Instant),
     unsettled: usize,
 ) -> Played {
     // The script stopped the load, which is no interruption.
@@ -482,7 +482,7 @@ async fn under<T>(
 }
 
 /// The result of a demo scenario.
-pub(crate) struct Told {
+pub(crate) struct ScenarioResult {
     /// The load's outcome.
     pub(crate) outcome: Outcome,
     /// The load.
@@ -495,7 +495,7 @@ pub(crate) struct Told {
     pub(crate) broke: Option<Failure>,
 }
 
-impl Told {
+impl ScenarioResult {
     /// The result of a scenario that ended early.
     pub(crate) fn broken(outcome: Outcome, phase: Phase, why: Failure) -> Self {
         Self { outcome, phase, events: Events::default(), unsettled: 0, broke: Some(why) }
@@ -508,7 +508,7 @@ pub(crate) async fn story(
     seed: u64,
     span: Duration,
     stop: &Stop,
-) -> Result<Told, Failure> {
+) -> Result<ScenarioResult, Failure> {
     let script = Script::new(stage, seed, 0, span);
     let (load, course) = ((stage.phase(span).rate, Progress::Always), Course::One(Action::Kill));
     let Driven { outcome, phase, told } = drive(stage, &course, script, load, stop).await?;
@@ -518,13 +518,13 @@ pub(crate) async fn story(
     };
     let (told, unsettled) = match settled {
         Ok(settled) => settled,
-        Err(failure) => return Ok(Told::broken(outcome, phase, failure)),
+        Err(failure) => return Ok(ScenarioResult::broken(outcome, phase, failure)),
     };
     let played = played(stage, (outcome, phase), told, unsettled);
     println!("   {}", played.repetition);
     let events = played.repetition.events();
     let Played { outcome, phase, unsettled, .. } = played;
-    Ok(Told { outcome, phase, events, unsettled, broke: None })
+    Ok(ScenarioResult { outcome, phase, events, unsettled, broke: None })
 }
 
 #[cfg(test)]

@@ -84,7 +84,7 @@ impl Fault {
 }
 
 /// The record of a played script.
-pub(super) struct Told {
+pub(super) struct ScriptRecord {
     /// The faults.
     pub(super) faults: Vec<Fault>,
     /// The leader of each shard at the end.
@@ -171,7 +171,7 @@ impl<'a> Script<'a> {
     }
 
     /// Plays a course of faults.
-    pub(super) async fn play(self, course: &Course) -> Result<Told, Failure> {
+    pub(super) async fn play(self, course: &Course) -> Result<ScriptRecord, Failure> {
         let started = Instant::now();
         let Timing { lead, hold } = self.timing;
         let mut found = Found::default();
@@ -230,7 +230,7 @@ impl<'a> Script<'a> {
         let over = faults.iter().map(Fault::over);
         let tail = over.max().map_or(TAIL, |healed| TAIL.saturating_sub(healed.elapsed()));
         tokio::time::sleep(rest.max(tail)).await;
-        Ok(Told { faults, leaders: self.steady().await?, found })
+        Ok(ScriptRecord { faults, leaders: self.steady().await?, found })
     }
 
     /// Plays timed faults. They may overlap, but not at the same place.
@@ -352,7 +352,7 @@ impl<'a> Script<'a> {
     /// As [`Self::level`], for a site that replaces another.
     pub(super) async fn level_of(&self, site: u8, fault: &mut Fault) -> Result<(), Failure> {
         self.stage.session.note(format!("site {site} is back"));
-        while !self.stage.is_level(site).await {
+        while !self.stage.is_caught_up(site).await {
             if fault.healed.elapsed() > RECOVERY_MAX {
                 let bound = RECOVERY_MAX.as_secs();
                 let text = format_args!("site {site} has not caught up after {bound} s");

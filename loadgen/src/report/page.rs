@@ -46,7 +46,7 @@ pub(crate) struct ReportArgs {
 
 /// The data that the page's scripts read.
 #[derive(Serialize)]
-struct Told<'a, T> {
+struct PageData<'a, T> {
     results: &'a [T],
     /// Names of two results that are compared.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -73,17 +73,17 @@ pub(crate) fn run(args: &ReportArgs) -> Result<(), Failure> {
     }
     let name = |file: &PathBuf| file.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let files = (results.len() == 2 && !summary).then(|| args.files.iter().map(name).collect());
-    save(&Told { results: &results, files, summary }, &args.out)
+    save(&PageData { results: &results, files, summary }, &args.out)
 }
 
 /// Writes the page of a result that was just made, and tells where.
 pub(crate) fn write_page(result: &impl Serialize, path: &Path) -> Result<(), Failure> {
-    save(&Told { results: &[result], files: None, summary: false }, path)
+    save(&PageData { results: &[result], files: None, summary: false }, path)
 }
 
 /// Writes the page that sums up drills that were just played, and tells where.
 pub(crate) fn write_summary(drills: &[impl Serialize], path: &Path) -> Result<(), Failure> {
-    save(&Told { results: drills, files: None, summary: true }, path)
+    save(&PageData { results: drills, files: None, summary: true }, path)
 }
 
 /// The kind of a result; `None` if the JSON is not a result.
@@ -114,7 +114,7 @@ fn load(path: &Path) -> Result<Value, Failure> {
     }
 }
 
-fn save(told: &Told<'_, impl Serialize>, path: &Path) -> Result<(), Failure> {
+fn save(told: &PageData<'_, impl Serialize>, path: &Path) -> Result<(), Failure> {
     let page = render(told).map_err(std::io::Error::from);
     page.and_then(|page| std::fs::write(path, page)).map_err(|error| {
         Failure::environment(format_args!("cannot write {}: {error}", path.display()))
@@ -124,7 +124,7 @@ fn save(told: &Told<'_, impl Serialize>, path: &Path) -> Result<(), Failure> {
 }
 
 /// Renders the page. Its Content Security Policy allows only the two scripts, by hash.
-fn render(told: &Told<'_, impl Serialize>) -> Result<String, serde_json::Error> {
+fn render(told: &PageData<'_, impl Serialize>) -> Result<String, serde_json::Error> {
     // In JSON `<` occurs only in strings. Escaping it keeps them from closing the element.
     let json = serde_json::to_string(told)?.replace('<', "\\u003c");
     let [uplot, script] =

@@ -15,28 +15,28 @@ const BYTES_MAX: usize = 64 << 20;
 /// How often the idle thread checks whether it should exit.
 const IDLE: Duration = Duration::from_millis(200);
 
-struct Held {
+struct Delayed {
     due: Instant,
     order: u64,
     port: Arc<Port>,
     packet: Packet,
 }
 
-impl PartialEq for Held {
+impl PartialEq for Delayed {
     fn eq(&self, other: &Self) -> bool {
         self.order == other.order
     }
 }
 
-impl Eq for Held {}
+impl Eq for Delayed {}
 
-impl PartialOrd for Held {
+impl PartialOrd for Delayed {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Held {
+impl Ord for Delayed {
     /// Reversed, so that the heap yields the earliest packet first.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.due, other.order).cmp(&(self.due, self.order))
@@ -45,7 +45,7 @@ impl Ord for Held {
 
 #[derive(Default)]
 struct Queue {
-    held: BinaryHeap<Held>,
+    held: BinaryHeap<Delayed>,
     bytes: usize,
     order: u64,
 }
@@ -97,7 +97,7 @@ impl Line {
         queue.bytes += packet.bytes.len();
         queue.order += 1;
         let (order, port) = (queue.order, Arc::clone(port));
-        queue.held.push(Held { due, order, port, packet });
+        queue.held.push(Delayed { due, order, port, packet });
         drop(queue);
         self.changed.notify_one();
     }

@@ -24,12 +24,12 @@ const UNACKNOWLEDGED_MAX: usize = 1 << 15;
 /// connection the client subscribes again. The subscription ends with the client.
 pub struct Subscription {
     shared: Arc<Shared>,
-    told: mpsc::Receiver<Told>,
+    told: mpsc::Receiver<SiteMessage>,
     /// Messages received while waiting for the first site; later calls handle them.
-    early: VecDeque<Told>,
+    early: VecDeque<SiteMessage>,
     /// Where acknowledgements go, by site in the order of the settings.
     answers: Vec<Option<Answers>>,
-    came: Came,
+    came: Unacknowledged,
     /// Ends with the subscription.
     _readers: JoinSet<()>,
 }
@@ -42,7 +42,7 @@ pub struct Receipt {
 }
 
 /// A message from a site's task.
-enum Told {
+enum SiteMessage {
     Opened(usize, Answers),
     Event(usize, Event),
     Lost(usize),
@@ -64,13 +64,13 @@ impl Subscription {
             told,
             early: VecDeque::new(),
             answers: (0..sites).map(|_| None).collect(),
-            came: Came::default(),
+            came: Unacknowledged::default(),
             _readers: readers,
         };
         let first = subscription.hear().await?;
         subscription.early.push_back(first);
         match subscription.early.front() {
-            Some(Told::Refused(code)) => Err(ClientError::Refused(*code)),
+            Some(SiteMessage::Refused(code)) => Err(ClientError::Refused(*code)),
             _ => Ok(subscription),
         }
     }
@@ -100,10 +100,10 @@ impl Subscription {
                 None => self.hear().await?,
             };
             match told {
-                Told::Opened(site, answers) => self.opened(site, Some(answers)),
-                Told::Lost(site) => self.opened(site, None),
-                Told::Refused(code) => return Err(ClientError::Refused(code)),
-                Told::Event(site, event) => {
+                SiteMessage::Opened(site, answers) => self.opened(site, Some(answers)),
+                SiteMessage::Lost(site) => self.opened(site, None),
+                SiteMessage::Refused(code) => return Err(ClientError::Refused(code)),
+                SiteMessage::Event(site, event) => {
                     return Ok((event, Receipt { event_id: event.event_id, site }));
                 }
             }
@@ -131,7 +131,7 @@ impl Subscription {
         answers.acknowledge(receipt.event_id).await.ok_or(ClientError::ConnectionLost)
     }
 
-    async fn hear(&mut self) -> Result<Told, ClientError> {
+    async fn hear(&mut self) -> Result<SiteMessage, ClientError> {
         if self.shared.stopped() {
             // Messages that were already read can still be delivered.
             return self.told.try_recv().map_err(|_| ClientError::ShutDown);
@@ -150,7 +150,7 @@ impl Subscription {
 
 /// The source site of each unacknowledged event.
 #[derive(Default)]
-struct Came {
+struct Unacknowledged {
     /// By event: site, and number of its arrival.
     sites: HashMap<u64, (usize, u64)>,
     /// Events by arrival, with those that were acknowledged since.
@@ -158,7 +158,7 @@ struct Came {
     arrivals: u64,
 }
 
-impl Came {
+impl Unacknowledged {
     fn from(&mut self, event_id: u64, site: usize) {
         self.arrivals += 1;
         self.sites.insert(event_id, (site, self.arrivals));
@@ -194,7 +194,7 @@ impl Came {
 
 /// Keeps an event stream open at one site and forwards its events, until the subscription or the
 /// client ends.
-async fn follow(shared: Arc<Shared>, site: usize, tell: mpsc::Sender<Told>) {
+async fn follow(shared: Arc<Shared>, site: usize, tell: mpsc::Sender<SiteMessage>) {
     let mut changes = shared.changes.subscribe();
     let mut back_off = BACK_OFF.0;
     while !shared.stopped() {
@@ -208,17 +208,17 @@ async fn follow(shared: Arc<Shared>, site: usize, tell: mpsc::Sender<Told>) {
         let opening = open(&link.quic, correlation);
         let told = match timeout(shared.config.connect_timeout, opening).await {
             Ok(Ok((answers, events))) => {
-                if tell.send(Told::Opened(site, answers)).await.is_err() {
+                if tell.send(SiteMessage::Opened(site, answers)).await.is_err() {
                     return;
                 }
                 if pass_on(site, events, &tell).await {
                     back_off = BACK_OFF.0;
                 }
-                Some(Told::Lost(site))
+                Some(SiteMessage::Lost(site))
             }
             Ok(Err(Some(code))) if !code.retryable() => {
                 back_off = BACK_OFF.1;
-                Some(Told::Refused(code))
+                Some(SiteMessage::Refused(code))
             }
             Ok(Err(_)) | Err(_) => None,
         };
@@ -233,11 +233,11 @@ async fn follow(shared: Arc<Shared>, site: usize, tell: mpsc::Sender<Told>) {
 }
 
 /// Forwards events until the stream or the subscription ends. Returns whether any came.
-async fn pass_on(site: usize, mut events: Events, tell: &mpsc::Sender<Told>) -> bool {
+async fn pass_on(site: usize, mut events: Events, tell: &mpsc::Sender<SiteMessage>) -> bool {
     let mut any = false;
     while let Some(event) = events.next().await {
         any = true;
-        if tell.send(Told::Event(site, event)).await.is_err() {
+        if tell.send(SiteMessage::Event(site, event)).await.is_err() {
             break;
         }
     }
@@ -339,7 +339,7 @@ mod tests {
 
     #[test]
     fn where_events_came_from_is_remembered_within_bounds() {
-        let mut came = Came::default();
+        let mut came = Unacknowledged::default();
         came.from(7, 0);
         came.from(8, 1);
         came.from(7, 1);

@@ -2,7 +2,7 @@
 //! doubt.
 
 use super::api::{DecideRequest, Done, InDoubt, Proposed};
-use super::decisions::{Matter, PROPOSAL_LIFE, Proposals, Verdict};
+use super::decisions::{DecisionTarget, PROPOSAL_LIFE, Proposals, Verdict};
 use super::request::{
     Json, Query, Refusal, Routed, json, mch_id, out_refund_no, out_trade_no, text, wait,
 };
@@ -24,7 +24,7 @@ pub(super) async fn decide(
     Extension(operator): Operator,
     Json(request): Json<DecideRequest>,
 ) -> Routed {
-    let matter = Matter {
+    let matter = DecisionTarget {
         mch_id: mch_id(&request.mch)?,
         out_trade_no: out_trade_no(&request.out_trade_no)?,
         out_refund_no: request.out_refund_no.as_deref().map(out_refund_no).transpose()?,
@@ -66,13 +66,18 @@ fn proposals(context: &Context) -> MutexGuard<'_, Proposals> {
     context.proposals.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn weighed(matter: Matter, word: Word) -> AdminCommand {
-    let Matter { mch_id, out_trade_no, out_refund_no } = matter;
+fn weighed(matter: DecisionTarget, word: Word) -> AdminCommand {
+    let DecisionTarget { mch_id, out_trade_no, out_refund_no } = matter;
     AdminCommand::Weigh { mch_id, out_trade_no, out_refund_no, word }
 }
 
-fn decided(matter: Matter, word: Word, second: ShortText, notes: [ShortText; 2]) -> AdminCommand {
-    let Matter { mch_id, out_trade_no, out_refund_no } = matter;
+fn decided(
+    matter: DecisionTarget,
+    word: Word,
+    second: ShortText,
+    notes: [ShortText; 2],
+) -> AdminCommand {
+    let DecisionTarget { mch_id, out_trade_no, out_refund_no } = matter;
     AdminCommand::Decide { mch_id, out_trade_no, out_refund_no, word, second, notes }
 }
 
@@ -95,9 +100,9 @@ pub(super) async fn in_doubt(State(site): Site, query: Query) -> Routed {
     let mut list = wait(site.control.in_doubt(query.shards()?, query.limit()?)).await?;
     let (proposals, now) = (proposals(&site), Instant::now());
     for item in &mut list {
-        item.proposed = matter_of(item).and_then(|matter| {
+        item.proposed = target_of(item).and_then(|matter| {
             // A proposal without a refund number also decides a refund that undoes the payment.
-            let payment = Matter { out_refund_no: None, ..matter };
+            let payment = DecisionTarget { out_refund_no: None, ..matter };
             let proposal =
                 proposals.about(&matter, now).or_else(|| proposals.about(&payment, now))?;
             let left_ms = proposal.expires.duration_since(now).as_millis() as u64;
@@ -112,8 +117,8 @@ pub(super) async fn in_doubt(State(site): Site, query: Query) -> Routed {
     Ok(json(&list))
 }
 
-fn matter_of(item: &InDoubt) -> Option<Matter> {
-    Some(Matter {
+fn target_of(item: &InDoubt) -> Option<DecisionTarget> {
+    Some(DecisionTarget {
         mch_id: mch_id(&item.mch_id).ok()?,
         out_trade_no: out_trade_no(&item.out_trade_no).ok()?,
         out_refund_no: item.out_refund_no.as_deref().map(out_refund_no).transpose().ok()?,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// A payment, or one of its refunds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Matter {
+pub(super) struct DecisionTarget {
     pub(super) mch_id: MchId,
     pub(super) out_trade_no: OutTradeNo,
     pub(super) out_refund_no: Option<OutRefundNo>,
@@ -52,7 +52,7 @@ pub(super) struct Proposal {
 
 /// Open proposals, bounded in number and age.
 #[derive(Default)]
-pub(super) struct Proposals(HashMap<Matter, Proposal>);
+pub(super) struct Proposals(HashMap<DecisionTarget, Proposal>);
 
 /// How long a proposal waits for the second operator.
 pub(super) const PROPOSAL_LIFE: Duration = Duration::from_secs(15 * 60);
@@ -61,7 +61,7 @@ const PROPOSALS_MAX: usize = 10_000;
 
 impl Proposals {
     /// The unexpired proposal for a payment or refund.
-    pub(super) fn about(&self, matter: &Matter, now: Instant) -> Option<&Proposal> {
+    pub(super) fn about(&self, matter: &DecisionTarget, now: Instant) -> Option<&Proposal> {
         self.0.get(matter).filter(|proposal| proposal.expires > now)
     }
 
@@ -69,7 +69,7 @@ impl Proposals {
     /// same effect. If the channel has since reported another amount, the second is a new proposal.
     pub(super) fn say(
         &mut self,
-        (matter, word): (Matter, Word),
+        (matter, word): (DecisionTarget, Word),
         outlook: &str,
         (operator, note): (ShortText, ShortText),
         now: Instant,
@@ -105,8 +105,8 @@ mod tests {
 
     const MOVED: Word = Word::Moved(None);
 
-    fn decision(number: &str, word: Word) -> (Matter, Word) {
-        let matter = Matter {
+    fn decision(number: &str, word: Word) -> (DecisionTarget, Word) {
+        let matter = DecisionTarget {
             mch_id: MchId::parse(b"M1").unwrap(),
             out_trade_no: OutTradeNo::parse(number.as_bytes()).unwrap(),
             out_refund_no: None,

@@ -24,12 +24,12 @@ const BODY_MAX: usize = 4 << 20;
 
 /// How a request treats merchants that already exist.
 #[derive(Clone, Copy)]
-struct Wish {
+struct PutMode {
     keep: bool,
     replace: bool,
 }
 
-impl Wish {
+impl PutMode {
     /// By default, a request replaces whole entries.
     fn of(query: &Query) -> Result<Self, Refusal> {
         let keep = query.flag("only_if_absent")?.unwrap_or(false);
@@ -56,11 +56,11 @@ pub(super) async fn put(
     query: Query,
     Json(spec): Json<MerchantSpec>,
 ) -> Routed {
-    let put = sealed(&site, Wish::of(&query)?, &spec)?;
+    let put = sealed(&site, PutMode::of(&query)?, &spec)?;
     command(&site, operator, put).await
 }
 
-fn sealed(context: &Context, wish: Wish, spec: &MerchantSpec) -> Result<AdminCommand, Refusal> {
+fn sealed(context: &Context, wish: PutMode, spec: &MerchantSpec) -> Result<AdminCommand, Refusal> {
     let merchant = spec.seal(&context.kek).map_err(|problems| invalid(&problems))?;
     Ok(AdminCommand::PutMerchant { merchant, existing: wish.about(spec) })
 }
@@ -72,7 +72,7 @@ pub(super) async fn put_many(
     query: Query,
     Json(MerchantsRequest { merchants }): Json<MerchantsRequest, BODY_MAX>,
 ) -> Routed {
-    let wish = Wish::of(&query)?;
+    let wish = PutMode::of(&query)?;
     let mut answers = Vec::with_capacity(merchants.len());
     let mut open = VecDeque::new();
     for spec in merchants {

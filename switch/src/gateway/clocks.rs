@@ -139,9 +139,9 @@ impl Clocks {
         })
     }
 
-    /// Checks the clocks for as long as the site runs. Passes `hinder` the reason, if any, why they
-    /// keep the site from being ready.
-    pub async fn watch(&self, hinder: impl Fn(Option<String>)) {
+    /// Checks the clocks for as long as the site runs. Passes `set_not_ready` the reason, if any,
+    /// why they keep the site from being ready.
+    pub async fn watch(&self, set_not_ready: impl Fn(Option<String>)) {
         let mut said = vec![false; usize::from(self.cluster_view.sites()) + 1];
         loop {
             for (site, ahead_ms) in self.other_clocks() {
@@ -154,7 +154,7 @@ impl Clocks {
                     say(site, ahead_ms, is_off);
                 }
             }
-            hinder(self.refuses_for_clocks());
+            set_not_ready(self.refuses_for_clocks());
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }

@@ -215,11 +215,11 @@ impl Metrics {
         page.gauge("history_damaged", "1 once damage was found in it.", &self.history_damaged);
         let help = "Shards whose settled payments are still to be copied from other sites.";
         page.gauge("history_incomplete_shards", help, &self.history_incomplete);
-        let help = "States that reached a site whose log ended too early.";
+        let help = "Snapshots that reached a site whose log ended too early.";
         page.counter("snapshots_sent_total", help, &self.snapshots_sent);
-        let help = "States of other sites that this one went on from.";
+        let help = "Snapshots of other sites that this one installed.";
         page.counter("snapshots_installed_total", help, &self.snapshots_installed);
-        let help = "States given up on their way between sites, and sent anew.";
+        let help = "Snapshots given up on their way between sites, and sent anew.";
         page.counter("snapshot_failures_total", help, &self.snapshot_failures);
         page.gauge("log_bytes", "Bytes of the log's segments.", &self.log_bytes);
         page.gauge("log_segments", "Segment files of the log.", &self.log_segments);

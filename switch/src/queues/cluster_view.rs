@@ -36,11 +36,12 @@ pub enum Traffic {
     Forwards = 3,
     Answers = 4,
     /// Snapshots.
-    States = 5,
+    Snapshots = 5,
 }
 
 impl Traffic {
-    const ALL: [Self; 5] = [Self::Urgent, Self::Bulk, Self::Forwards, Self::Answers, Self::States];
+    const ALL: [Self; 5] =
+        [Self::Urgent, Self::Bulk, Self::Forwards, Self::Answers, Self::Snapshots];
 
     /// Longest packet. One bulk packet carries blocks of several shards.
     pub fn packet_max(self) -> usize {
@@ -157,8 +158,8 @@ impl Route {
     }
 
     /// Offers a chunk of a snapshot. Dropped when the link is down or behind; it is sent again.
-    pub fn offer_state(&self, packet: Vec<u8>) -> bool {
-        self.is_up() && self.queue(Traffic::States).push(packet).is_ok()
+    pub fn offer_snapshot(&self, packet: Vec<u8>) -> bool {
+        self.is_up() && self.queue(Traffic::Snapshots).push(packet).is_ok()
     }
 
     /// Offers forwarded requests.
@@ -182,7 +183,7 @@ impl Route {
             // Another process may answer next.
             self.set_clock(NO_CLOCK);
             self.lost_ms.store(clock::now().wall_us / 1000, Ordering::Relaxed);
-            for traffic in [Traffic::Urgent, Traffic::Bulk, Traffic::Forwards, Traffic::States] {
+            for traffic in [Traffic::Urgent, Traffic::Bulk, Traffic::Forwards, Traffic::Snapshots] {
                 while self.queue(traffic).take().is_some() {}
             }
             // Last: a reader of the new count knows that no earlier packet is left.

@@ -42,7 +42,7 @@ pub enum Stage {
     /// The site lacks this many blocks.
     Behind(u64),
     /// The site leads, and transfers leadership first.
-    HandsOver,
+    TransfersLeadership,
 }
 
 impl Replica {
@@ -122,7 +122,7 @@ impl Replica {
             false if !self.members.contains(site) => return Ok(Stage::Done),
             false if site == self.config.site => {
                 self.transfer_to_best();
-                return Ok(Stage::HandsOver);
+                return Ok(Stage::TransfersLeadership);
             }
             false => (voters & !bit(site), learners & !bit(site)),
         };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use protocol::id::{MchId, ShortText};
 use tracing::warn;
 
-use super::control::{CommandAnswer, Hindrance, NodeControl};
+use super::control::{CommandAnswer, NodeControl, NotReadyReason};
 use crate::config::{Config, merchants};
 use crate::engine::input::{AdminCommand, AdminInput};
 use crate::engine::merchant::Merchant;
@@ -81,7 +81,7 @@ impl Way {
     /// Whether this site may propose merchants of a shard. It waits while their keys would be
     /// wrapped with a key that is not the log's.
     fn is_open(&self, shard: u16) -> bool {
-        self.known.judges(shard) && !self.control.is_hindered(Hindrance::Keys)
+        self.known.judges(shard) && !self.control.is_hindered(NotReadyReason::Keys)
     }
 
     fn propose(&self, merchant: &Merchant) -> CommandAnswer {

@@ -7,7 +7,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-pub use ready::Hindrance;
+pub use ready::NotReadyReason;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -75,7 +75,7 @@ pub struct NodeControl {
     bootstrapped: AtomicBool,
     draining: AtomicBool,
     /// With the reason, for operators.
-    hindrances: Mutex<BTreeMap<Hindrance, String>>,
+    not_ready: Mutex<BTreeMap<NotReadyReason, String>>,
     /// The key-encryption key's file, where requests are judged by merchants' keys.
     kek: Option<PathBuf>,
 }
@@ -108,7 +108,7 @@ impl NodeControl {
             listening: AtomicBool::new(false),
             bootstrapped: AtomicBool::new(false),
             draining: AtomicBool::new(false),
-            hindrances: Mutex::default(),
+            not_ready: Mutex::default(),
             kek: {
                 let signed = config.gateways.iter().any(|gateway| !gateway.trust_certificate);
                 let judges = signed && !config.this_site().witness;
@@ -248,7 +248,7 @@ impl NodeControl {
         self.metrics().merchants_locked_out.set(keyed.locked_out as u64);
         let Some(kek) = &self.kek else { return };
         let reason = keyed.is_foreign().then(|| keyed.describe(kek));
-        self.hinder(Hindrance::Keys, reason);
+        self.set_not_ready(NotReadyReason::Keys, reason);
     }
 
     /// Runs `look` on an engine, on its worker's thread.
@@ -326,7 +326,7 @@ fn progress(
             (false, text.into())
         }
         Ok(Stage::Behind(blocks)) => (false, format!("catching up, {blocks} blocks behind")),
-        Ok(Stage::HandsOver) => (false, "handing over before it leaves".into()),
+        Ok(Stage::TransfersLeadership) => (false, "handing over before it leaves".into()),
         Err(ChangeError::NotLeader) => return Err(ControlError::NoLeader),
         Err(ChangeError::Busy) => return Err(ControlError::Busy),
         Err(error) => return Err(ControlError::Refused(error.to_string())),

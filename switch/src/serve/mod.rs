@@ -62,7 +62,7 @@ use crate::tls::{self, EndpointKeys, FrontTls, PeerTls, Shown, SiteTls};
 use crate::udp::{any_address, bind_udp, say_granted};
 pub use crate::worker::Unfit;
 use crate::worker::{Recovering, Report, Shared, Worker, WorkerError, WorkerSettings};
-use control::{Hindrance, NodeControl};
+use control::{NodeControl, NotReadyReason};
 pub use known::{FromLog, NotRead, has_log, read_log, replay};
 pub use log_time::stamp_from;
 use net::Net;
@@ -72,7 +72,7 @@ use reload::Reload;
 const CHANNELS_TRIED_MAX: Duration = Duration::from_millis(500);
 
 /// How long a stopping node tries to hand its shards to other sites.
-const HAND_OVER_MAX: Duration = Duration::from_secs(3);
+const TRANSFER_MAX: Duration = Duration::from_secs(3);
 
 /// How long the log of a stopping node may take to be sealed: a disk that takes nothing more
 /// must not keep the process.
@@ -450,7 +450,7 @@ async fn net_main(
     net.start(net_wake);
     let (clocks, hindered) = (Rc::clone(&net.front.clocks), Arc::clone(&control));
     tokio::task::spawn_local(async move {
-        clocks.watch(|reason| hindered.hinder(Hindrance::Clocks, reason)).await;
+        clocks.watch(|reason| hindered.set_not_ready(NotReadyReason::Clocks, reason)).await;
     });
     let (front, inbox) = (Rc::clone(&net.front), &net.front.inbox);
     bootstrap.start(inbox, &front.merchants, &control);
@@ -571,13 +571,13 @@ async fn say_listening(links: Rc<Links>, control: Arc<NodeControl>) {
 }
 
 /// Hands the shards led here to the other sites, while requests go on.
-async fn hand_over(control: &NodeControl) {
+async fn transfer_leadership(control: &NodeControl) {
     if control.cluster_view().sites() == 1 {
         return;
     }
     control.leave();
     let started = Instant::now();
-    while control.leads_any() && started.elapsed() < HAND_OVER_MAX {
+    while control.leads_any() && started.elapsed() < TRANSFER_MAX {
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
@@ -586,7 +586,7 @@ async fn hand_over(control: &NodeControl) {
 async fn drain(front: &Front, control: &NodeControl) {
     let in_flight = front.load.outstanding.get();
     info!(in_flight, "stopping: {in_flight} requests in flight");
-    hand_over(control).await;
+    transfer_leadership(control).await;
     front.load.draining.set(true);
     control.draining();
     for connection in front.connections.all() {

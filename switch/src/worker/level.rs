@@ -14,7 +14,7 @@ use tracing::info;
 
 use super::Worker;
 use super::shard::Shard;
-use super::snapshot::Able;
+use super::snapshot::Capabilities;
 use crate::config::LevelSettings;
 use crate::engine::{Done, Level, NotDone, Now};
 use crate::queues::cluster_view::{ClusterView, Route};
@@ -121,8 +121,8 @@ impl Levels {
     }
 
     /// Records another site's announcement of its readable level and its clock.
-    pub(super) fn heard(&mut self, site: u8, able: Able, now: Now) {
-        let Able { level, wall_ms } = able;
+    pub(super) fn heard(&mut self, site: u8, able: Capabilities, now: Now) {
+        let Capabilities { level, wall_ms } = able;
         let route = self.cluster_view.route(site);
         if let Some(route) = route.filter(|_| wall_ms > 0) {
             route.set_clock(wall_ms.wrapping_sub(now.wall_us / 1_000) as i64);
@@ -198,8 +198,8 @@ impl Levels {
             };
             let (losses, peer) = (Route::losses(route), &mut self.peers[usize::from(site) - 1]);
             let again = |(at_us, lost)| now.mono_us >= at_us + TELL_EVERY_US || lost != losses;
-            let able = Able { level: Level::NEWEST.number(), wall_ms: now.wall_us / 1_000 };
-            if peer.told.is_none_or(again) && route.offer_state(able.packet()) {
+            let able = Capabilities { level: Level::NEWEST.number(), wall_ms: now.wall_us / 1_000 };
+            if peer.told.is_none_or(again) && route.offer_snapshot(able.packet()) {
                 peer.told = Some((now.mono_us, losses));
             }
         }

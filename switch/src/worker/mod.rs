@@ -69,7 +69,7 @@ use storage::disk::Disk;
 use storage::{FileDisk, Log, LogError, Lsn};
 use tracing::info;
 
-use crate::clock::Carried;
+use crate::clock::SlewedClock;
 use crate::config::{Config, LevelSettings};
 use crate::engine::{ApplyError, ChannelNames, EngineConfig, Input, Misfit, Now};
 use crate::metrics::Metrics;
@@ -84,7 +84,7 @@ pub use fixed::Unfit;
 use level::Levels;
 use limits::Limits;
 use load::LoadLimit;
-use parking::Looks;
+use parking::Lookups;
 use peer_outbox::PeerOutbox;
 pub use recover::Recovering;
 use release::Releaser;
@@ -258,7 +258,7 @@ pub struct Worker<D: Disk = FileDisk> {
     /// `None` where no other site can be behind.
     catch_up: Option<CatchUp>,
     checkpoints: Option<Checkpointer<D>>,
-    looks: Option<Looks>,
+    looks: Option<Lookups>,
     /// `None` where there is no other site.
     snapshots: Option<Snapshots<D::Files>>,
     releaser: Releaser,
@@ -326,7 +326,7 @@ impl Worker {
         let archiver = archiver.transpose()?;
         let mut worker = Self::over(shards, log, catch_up, shared, settings);
         worker.archiver = archiver;
-        worker.looks = Some(Looks::start(history, &worker.shared.exchange)?);
+        worker.looks = Some(Lookups::start(history, &worker.shared.exchange)?);
         (worker.checkpoints, worker.snapshots) = (Some(checkpoints), snapshots);
         Ok(worker)
     }
@@ -336,7 +336,7 @@ impl Worker {
     /// # Errors
     /// [`WorkerError`]; the caller ends the process.
     pub fn run(mut self) -> Result<(), WorkerError> {
-        let mut clock = Carried::start();
+        let mut clock = SlewedClock::start();
         loop {
             let now = clock.now();
             let busy = self.turn(now)?;

@@ -36,7 +36,7 @@ const RETRY_MS: u32 = 20;
 /// Lookup threads. Each waits for the disk most of the time.
 const READERS: usize = 4;
 /// Lookups that may be queued for one thread.
-const LOOKS_MAX: usize = 64;
+const LOOKUPS_MAX: usize = 64;
 /// Delay before a failed lookup is retried, microseconds.
 const AGAIN_US: u64 = 1_000_000;
 
@@ -249,7 +249,7 @@ fn keep(item: &Item, arena: &[u8]) -> Option<Parked> {
 }
 
 /// A lookup in the store.
-pub(super) struct Look {
+pub(super) struct Lookup {
     at: usize,
     shard: u16,
     wanted: Wanted,
@@ -264,7 +264,7 @@ type Row = Option<(u64, Vec<u8>)>;
 pub(super) struct Reading(Arc<dyn History>);
 
 impl Reading {
-    fn read(&self, look: &Look) -> Result<Row, HistoryError> {
+    fn read(&self, look: &Lookup) -> Result<Row, HistoryError> {
         let state = |sequence| self.0.state(look.shard, sequence).map(Option::unwrap_or_default);
         match look.wanted {
             Wanted::Payment(sequence) => Ok(Some((sequence, state(sequence)?))),
@@ -280,17 +280,17 @@ impl Reading {
 }
 
 impl Runner for Reading {
-    type Job = Look;
-    type Done = (Look, Result<Row, HistoryError>);
+    type Job = Lookup;
+    type Done = (Lookup, Result<Row, HistoryError>);
 
-    fn run(&mut self, look: Look) -> Option<Self::Done> {
+    fn run(&mut self, look: Lookup) -> Option<Self::Done> {
         let row = self.read(&look);
         Some((look, row))
     }
 }
 
 /// The lookups of a worker's shards.
-pub(super) struct Looks {
+pub(super) struct Lookups {
     readers: Vec<JobQueue<Reading>>,
     /// The reader and the shard whose turn it is.
     turn: (usize, usize),
@@ -301,7 +301,7 @@ pub(super) struct Looks {
     fails: bool,
 }
 
-impl Looks {
+impl Lookups {
     /// Starts the reading threads. They end with the worker.
     ///
     /// # Errors
@@ -311,14 +311,14 @@ impl Looks {
         exchange: &Arc<Exchange>,
     ) -> std::io::Result<Self> {
         let reader =
-            |_| JobQueue::thread("history", Reading(Arc::clone(history)), LOOKS_MAX, exchange);
+            |_| JobQueue::thread("history", Reading(Arc::clone(history)), LOOKUPS_MAX, exchange);
         (0..READERS).map(reader).collect::<Result<_, _>>().map(Self::over)
     }
 
     /// Lookups without threads: the test harness runs them.
     #[cfg(test)]
     pub(super) fn here(history: &Arc<dyn History>) -> Self {
-        Self::over(vec![JobQueue::here(Reading(Arc::clone(history)), LOOKS_MAX)])
+        Self::over(vec![JobQueue::here(Reading(Arc::clone(history)), LOOKUPS_MAX)])
     }
 
     fn over(readers: Vec<JobQueue<Reading>>) -> Self {
@@ -373,7 +373,8 @@ impl Looks {
             if let Some(wanted) = parking.fresh.pop_front() {
                 let (shard, edition) = (engine.shard(), engine.stored_edition());
                 *reader = (*reader + 1) % self.readers.len();
-                let offered = self.readers[*reader].offer(Look { at: *at, shard, wanted, edition });
+                let offered =
+                    self.readers[*reader].offer(Lookup { at: *at, shard, wanted, edition });
                 if let Err(NotTaken::Full(_)) = offered {
                     return parking.fresh.push_front(wanted);
                 }
@@ -409,7 +410,7 @@ mod tests {
         let (mut shards, _) = recovering.finish(&history());
         shards[0].parking.fresh.extend((0..1_000).map(Wanted::Payment));
         shards[1].parking.fresh.push_back(Wanted::Payment(1));
-        Looks::here(&history()).hand_in(&mut shards);
-        assert_eq!([0, 1].map(|at| shards[at].parking.fresh.len()), [1_001 - LOOKS_MAX, 0]);
+        Lookups::here(&history()).hand_in(&mut shards);
+        assert_eq!([0, 1].map(|at| shards[at].parking.fresh.len()), [1_001 - LOOKUPS_MAX, 0]);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Pure.
 
-use super::super::script::{Fault, Found, Home, Told};
+use super::super::script::{Fault, Found, Home, ScriptRecord};
 use super::{Counts, Spread};
 use crate::drive::Outcome;
 use crate::host::Host;
@@ -121,7 +121,7 @@ impl Repetition {
     /// Reads the trace of a load that was stopped at `ended`.
     pub(in crate::drill) fn new(
         outcome: &Outcome,
-        told: &Told,
+        told: &ScriptRecord,
         ended: Instant,
         shards: u16,
         unsettled: usize,

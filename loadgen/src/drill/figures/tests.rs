@@ -4,7 +4,7 @@ use super::super::all::tests::args;
 use super::super::before::Prepared;
 use super::super::catalogue;
 use super::super::maximum::{Distance, Maximum};
-use super::super::script::{Fault, Found, Home, Told};
+use super::super::script::{Fault, Found, Home, ScriptRecord};
 use super::*;
 use crate::drive::Outcome;
 use crate::measure::Measure;
@@ -44,7 +44,7 @@ fn of_faults(faults: &[(u8, u64, u64)], trace: Vec<Done>, unsettled: usize) -> R
     let at = |ms| start + Duration::from_millis(ms);
     let outcome = Outcome { trace, start, ..outcome_of(Measure::new(0, u64::MAX)) };
     let faults = faults.iter().map(|one| fault(one, start)).collect();
-    let told = Told { faults, leaders: vec![1, 2], found: Found::default() };
+    let told = ScriptRecord { faults, leaders: vec![1, 2], found: Found::default() };
     Repetition::new(&outcome, &told, at(4_000), 2, unsettled)
 }
 

@@ -109,7 +109,7 @@ impl Core {
         let (answers, mut forwards) = quic.accept_bi().await.map_err(|e| e.to_string())?;
         let (_, log) = self.greeted(site, &mut forwards, &[Traffic::Forwards]).await?;
         // They come in any order, each once.
-        let mut missing = vec![Traffic::Urgent, Traffic::Bulk, Traffic::States];
+        let mut missing = vec![Traffic::Urgent, Traffic::Bulk, Traffic::Snapshots];
         let mut streams = Vec::new();
         while !missing.is_empty() {
             let mut stream = quic.accept_uni().await.map_err(|error| error.to_string())?;
@@ -165,7 +165,7 @@ impl Core {
             read = self.read(site, link, Traffic::Forwards, forwards) => overlong(&quic, read),
             read = self.read(site, link, Traffic::Urgent, urgent) => overlong(&quic, read),
             read = self.read(site, link, Traffic::Bulk, bulk) => overlong(&quic, read),
-            read = self.read(site, link, Traffic::States, states) => overlong(&quic, read),
+            read = self.read(site, link, Traffic::Snapshots, states) => overlong(&quic, read),
         };
         // A stream may have ended first.
         self.was_closed(site, &quic);

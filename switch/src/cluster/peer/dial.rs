@@ -149,7 +149,7 @@ impl Core {
             (&mut forwards, Traffic::Forwards),
             (&mut urgent, Traffic::Urgent),
             (&mut bulk, Traffic::Bulk),
-            (&mut states, Traffic::States),
+            (&mut states, Traffic::Snapshots),
         ] {
             let greeting = hello.encode(traffic);
             stream.write_all(&greeting).await.map_err(|error| lost(error.to_string()))?;
@@ -188,7 +188,7 @@ impl Core {
                 ended(&quic)
             }
             () = self.write(site, route.queue(Traffic::Bulk), bulk, false) => ended(&quic),
-            () = self.write(site, route.queue(Traffic::States), states, false) => ended(&quic),
+            () = self.write(site, route.queue(Traffic::Snapshots), states, false) => ended(&quic),
             () = self.write(site, route.queue(Traffic::Forwards), forwards, false) => {
                 ended(&quic)
             }

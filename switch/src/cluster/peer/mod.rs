@@ -424,7 +424,7 @@ impl Core {
             metrics.bytes_received.add(bytes.len() as u64);
         }
         let arrival = match traffic {
-            Traffic::Urgent | Traffic::Bulk | Traffic::States => {
+            Traffic::Urgent | Traffic::Bulk | Traffic::Snapshots => {
                 // Consensus repeats lost messages, and a worker that is behind must not make its
                 // peers look dead.
                 if self.shared.exchange.push_packet(Packet { from, bytes }).is_err()

@@ -262,12 +262,12 @@ fn closed_with(error: &ConnectionError) -> Option<(u64, String)> {
 
 #[test]
 fn who_is_not_the_site_that_it_claims_is_refused_with_a_code() {
-    use Traffic::{Answers, Bulk, Forwards, States, Urgent};
+    use Traffic::{Answers, Bulk, Forwards, Snapshots, Urgent};
     let cluster = Cluster::new(3);
     let one = cluster.start(1);
     let address = cluster.peer(1);
     let right = Hello { site: 2, ..Settings::new(cluster.config(2), 2).hello };
-    let all = |hello| [(hello, Forwards), (hello, Urgent), (hello, Bulk), (hello, States)];
+    let all = |hello| [(hello, Forwards), (hello, Urgent), (hello, Bulk), (hello, Snapshots)];
     let wrong_site = CloseCode::WrongSite;
     let table = [
         ("gw-1", all(right), CloseCode::NotAuthorised, "role gateway"),
@@ -278,10 +278,30 @@ fn who_is_not_the_site_that_it_claims_is_refused_with_a_code() {
         ("site-2", all(Hello { shards: 5, ..right }), wrong_site, "5 shards"),
         ("site-2", all(Hello { voters: 0b1010, ..right }), wrong_site, "(voter)"),
         ("site-2", all(Hello { election_us: 480_000, ..right }), wrong_site, "is 480 ms"),
-        ("site-2", [Urgent, Urgent, Bulk, States].map(|kind| (right, kind)), wrong_site, "kind 1"),
-        ("site-2", [Forwards, Bulk, Bulk, States].map(|kind| (right, kind)), wrong_site, "kind 2"),
-        ("site-2", [Forwards, Answers, Bulk, States].map(|it| (right, it)), wrong_site, "kind 4"),
-        ("site-2", [Forwards, States, Bulk, States].map(|it| (right, it)), wrong_site, "kind 5"),
+        (
+            "site-2",
+            [Urgent, Urgent, Bulk, Snapshots].map(|kind| (right, kind)),
+            wrong_site,
+            "kind 1",
+        ),
+        (
+            "site-2",
+            [Forwards, Bulk, Bulk, Snapshots].map(|kind| (right, kind)),
+            wrong_site,
+            "kind 2",
+        ),
+        (
+            "site-2",
+            [Forwards, Answers, Bulk, Snapshots].map(|it| (right, it)),
+            wrong_site,
+            "kind 4",
+        ),
+        (
+            "site-2",
+            [Forwards, Snapshots, Bulk, Snapshots].map(|it| (right, it)),
+            wrong_site,
+            "kind 5",
+        ),
     ];
     runtime().block_on(async {
         for (name, greetings, code, word) in table {
@@ -365,7 +385,7 @@ fn a_packet_over_the_bound_closes_the_connection() {
     let one = cluster.start(1);
     let address = cluster.peer(1);
     let hello = Settings::new(cluster.config(2), 2).hello;
-    let kinds = [Traffic::Forwards, Traffic::Urgent, Traffic::Bulk, Traffic::States];
+    let kinds = [Traffic::Forwards, Traffic::Urgent, Traffic::Bulk, Traffic::Snapshots];
     for (at, traffic) in kinds.into_iter().enumerate() {
         runtime().block_on(async {
             let greetings = kinds.map(|kind| (hello, kind));

@@ -958,7 +958,7 @@ fn must_be_caught(mutation: Mutation) {
 }
 
 #[test]
-fn every_weakened_rule_is_caught() {
+fn every_mutated_rule_is_caught() {
     for mutation in [
         Mutation::TimeoutIsDecline,
         Mutation::NotFoundIsFinal,

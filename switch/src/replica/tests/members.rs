@@ -262,7 +262,7 @@ fn a_site_is_replaced() {
 #[test]
 fn a_leader_hands_over_before_it_is_removed() {
     let mut cluster = Cluster::led(3);
-    assert_eq!(cluster.site(1).replica.seek_member(1, false, BY), Ok(Stage::HandsOver));
+    assert_eq!(cluster.site(1).replica.seek_member(1, false, BY), Ok(Stage::TransfersLeadership));
     cluster.seek(1, false);
     assert!(cluster.members(1).removed == 1 << 1, "it knows");
     cluster.goes_on(&[2, 3]);

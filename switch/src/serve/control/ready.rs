@@ -18,7 +18,7 @@ const TURN_MAX_US: u64 = 1_000_000;
 
 /// A reason why an otherwise healthy site is not ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Hindrance {
+pub enum NotReadyReason {
     /// Merchants' keys cannot be unwrapped.
     Keys,
     /// Requests are refused because a clock is off.
@@ -27,26 +27,26 @@ pub enum Hindrance {
 
 impl NodeControl {
     /// Sets or clears a reason why the site is not ready, and logs the change.
-    pub fn hinder(&self, by: Hindrance, reason: Option<String>) {
-        let Ok(mut hindrances) = self.hindrances.lock() else { return };
-        match (reason, hindrances.contains_key(&by)) {
+    pub fn set_not_ready(&self, by: NotReadyReason, reason: Option<String>) {
+        let Ok(mut not_ready) = self.not_ready.lock() else { return };
+        match (reason, not_ready.contains_key(&by)) {
             (Some(reason), known) => {
                 if !known {
                     warn!("not ready: {reason}");
                 }
-                hindrances.insert(by, reason);
+                not_ready.insert(by, reason);
             }
             (None, true) => {
-                info!("ready again, as far as this goes: {}", hindrances[&by]);
-                hindrances.remove(&by);
+                info!("ready again, as far as this goes: {}", not_ready[&by]);
+                not_ready.remove(&by);
             }
             (None, false) => {}
         }
     }
 
     /// Whether this keeps the site from being ready.
-    pub fn is_hindered(&self, by: Hindrance) -> bool {
-        self.hindrances.lock().is_ok_and(|hindrances| hindrances.contains_key(&by))
+    pub fn is_hindered(&self, by: NotReadyReason) -> bool {
+        self.not_ready.lock().is_ok_and(|not_ready| not_ready.contains_key(&by))
     }
 
     /// Why the site does not do this work.
@@ -76,7 +76,7 @@ impl NodeControl {
             "the history is incomplete, and no other site leads in place of this one"
         } else if let Some(site) = self.leader_away() {
             return Some(format!("site {site}, which leads a shard, is out of reach"));
-        } else if let Some(reason) = self.hindrances.lock().ok()?.values().next() {
+        } else if let Some(reason) = self.not_ready.lock().ok()?.values().next() {
             return Some(reason.clone());
         } else if !self.listening.load(Ordering::Acquire) {
             "the gateway port is not open, or its channels were not tried yet"

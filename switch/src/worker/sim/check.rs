@@ -111,7 +111,7 @@ impl Checker {
         self.shadow(key.shard).order_view(&key.mch_id, &key.out_trade_no)
     }
 
-    /// Looks at a site after a turn: elections, logs, states.
+    /// Checks a site after a turn: elections, logs, states.
     pub(super) fn follow(&mut self, site: u8, process: &mut Process, now_us: u64, setup: &Setup) {
         for (at, shard) in process.worker.shards.iter_mut().enumerate() {
             let replica = &shard.replica;

@@ -102,10 +102,10 @@ impl Sites {
                 self.turn(site);
                 let shared = Arc::clone(&self.process(site).shared);
                 for to in shared.cluster_view.others() {
-                    for traffic in [Traffic::Urgent, Traffic::Bulk, Traffic::States] {
+                    for traffic in [Traffic::Urgent, Traffic::Bulk, Traffic::Snapshots] {
                         let queue = shared.cluster_view.route(to).unwrap().queue(traffic);
                         while let Some(packet) = queue.take() {
-                            if traffic == Traffic::States && self.released == Some(site) {
+                            if traffic == Traffic::Snapshots && self.released == Some(site) {
                                 continue;
                             }
                             let packet =

@@ -23,7 +23,7 @@ use crate::queues::exchange::{Exchange, Item, Listen};
 use crate::replica::HardState;
 use crate::worker::archive::Archiver;
 use crate::worker::checkpoint::Checkpointer;
-use crate::worker::parking::Looks;
+use crate::worker::parking::Lookups;
 use crate::worker::snapshot::Snapshots;
 use crate::worker::{Recovering, Report, Shared, Worker};
 
@@ -172,7 +172,7 @@ impl Site {
         let archiver = settings.archive_bytes.map(Archiver::here);
         let mut worker = Worker::over(shards, log, None, Arc::clone(&shared), settings);
         worker.archiver = archiver;
-        worker.looks = Some(Looks::here(&history));
+        worker.looks = Some(Lookups::here(&history));
         if (u32::from(self.number) + self.life) % 2 == 1 {
             // As under load: new input waits for the next proposal, if one is prepared.
             worker.proposals.busy_bytes = 0;

@@ -40,8 +40,8 @@ use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::Exchange;
 use handling::{Done, Handling, Job, Which};
-pub(super) use packet::{Able, is_snapshot};
 use packet::{Body, SnapshotPacket, Unreadable};
+pub(super) use packet::{Capabilities, is_snapshot};
 use receiver::{Arrived, Receiver};
 use repair::{Repair, can_fill};
 use sender::Sender;
@@ -52,7 +52,7 @@ const ORDERS_MAX: usize = 32;
 const QUEUED_PER_SITE: usize = 4096;
 
 /// The job queue, the routes to the other sites, and the metrics.
-pub(super) struct Clerk<F: Files> {
+pub(super) struct SnapshotIo<F: Files> {
     jobs: JobQueue<Handling<F>>,
     /// Jobs that must not be dropped and wait for room in the queue. They are few and small.
     owed: VecDeque<Job>,
@@ -62,7 +62,7 @@ pub(super) struct Clerk<F: Files> {
     first_id: u64,
 }
 
-impl<F: Files> Clerk<F> {
+impl<F: Files> SnapshotIo<F> {
     /// Submits a job; `false` if the queue is full.
     fn order(&mut self, order: Job) -> bool {
         self.owed.is_empty() && self.jobs.offer(order).is_ok()
@@ -85,14 +85,14 @@ impl<F: Files> Clerk<F> {
     /// Sends a packet. The transfer resends lost packets.
     fn post(&self, site: u8, packet: &SnapshotPacket) {
         if let Some(route) = self.cluster_view.route(site) {
-            route.offer_state(packet.encode());
+            route.offer_snapshot(packet.encode());
         }
     }
 }
 
 /// Snapshots of one worker, both ways.
 pub(super) struct Snapshots<F: Files = DirFiles> {
-    clerk: Clerk<F>,
+    io: SnapshotIo<F>,
     sender: Sender,
     receiver: Receiver,
     repair: Repair,
@@ -130,7 +130,7 @@ impl<F: Files> Snapshots<F> {
         let (cluster_view, metrics, owed) =
             (Arc::clone(cluster_view), Arc::clone(metrics), VecDeque::new());
         Self {
-            clerk: Clerk { jobs, owed, cluster_view, metrics, first_id: 0 },
+            io: SnapshotIo { jobs, owed, cluster_view, metrics, first_id: 0 },
             sender: Sender::new(sites),
             receiver: Receiver::new(sites),
             repair: Repair::new(history),
@@ -157,7 +157,7 @@ impl<F: Files> Snapshots<F> {
     /// The job queue, for the test harness.
     #[cfg(test)]
     pub(super) fn jobs(&mut self) -> &mut JobQueue<Handling<F>> {
-        &mut self.clerk.jobs
+        &mut self.io.jobs
     }
 
     /// Queues snapshots for the shard's followers that need one.
@@ -171,9 +171,13 @@ impl<F: Files> Snapshots<F> {
     ///
     /// # Errors
     /// [`Unreadable`].
-    pub(super) fn receive(&mut self, from: u8, packet: &Bytes) -> Result<Option<Able>, Unreadable> {
+    pub(super) fn receive(
+        &mut self,
+        from: u8,
+        packet: &Bytes,
+    ) -> Result<Option<Capabilities>, Unreadable> {
         match SnapshotPacket::decode(packet)? {
-            SnapshotPacket { body: Body::Able(able), .. } => return Ok(Some(able)),
+            SnapshotPacket { body: Body::Capabilities(able), .. } => return Ok(Some(able)),
             packet => self.packets.push_back((from, packet)),
         }
         Ok(None)
@@ -190,22 +194,22 @@ impl<F: Files> Snapshots<F> {
         space: Space,
         now: Now,
     ) -> Result<(), WorkerError> {
-        if self.clerk.first_id == 0 {
-            self.clerk.first_id = now.wall_us;
+        if self.io.first_id == 0 {
+            self.io.first_id = now.wall_us;
         }
-        self.clerk.pay();
+        self.io.pay();
         self.unpack(shards, space, checkpoints, now.mono_us);
-        while let Some(done) = self.clerk.jobs.take() {
+        while let Some(done) = self.io.jobs.take() {
             if let Some(arrived) = self.take_done(done, shards, now.mono_us) {
                 self.install(arrived, shards, checkpoints, now)?;
             }
         }
-        self.receiver.run(shards, space, &mut self.clerk, now.mono_us);
+        self.receiver.run(shards, space, &mut self.io, now.mono_us);
         // An incoming snapshot fills the gap itself.
         let waits = |at| space != Space::Ok || self.receiver.held().any(|held| held == at);
-        self.repair.run(shards, waits, &self.clerk, now.mono_us);
+        self.repair.run(shards, waits, &self.io, now.mono_us);
         let last = |at| checkpoints.last(at);
-        self.sender.run(shards, last, &mut self.clerk, now.mono_us);
+        self.sender.run(shards, last, &mut self.io, now.mono_us);
         // A long transfer must not pin new payments in memory. A retry sends only the rest.
         let sent = self.sender.held(now.mono_us);
         let sent = sent.filter(|at| !shards[*at].engine.has_many_unstored());
@@ -221,7 +225,7 @@ impl<F: Files> Snapshots<F> {
         checkpoints: &Checkpointer<D>,
         now_us: u64,
     ) {
-        let clerk = &mut self.clerk;
+        let io = &mut self.io;
         for (site, SnapshotPacket { shard, id, body }) in self.packets.drain(..) {
             let (which, at) = (Which { site, id }, usize::from(shard));
             match body {
@@ -231,43 +235,43 @@ impl<F: Files> Snapshots<F> {
                     let index = checkpoints.last(at).index;
                     let since = shards.get(at).map_or(0, |it| self.repair.whole_until(it, index));
                     let (what, here) = ((term, base, bytes), (space == Space::Ok, since));
-                    self.receiver.begin(which, shard, what, shards, here, clerk, now_us);
+                    self.receiver.begin(which, shard, what, shards, here, io, now_us);
                 }
                 Body::Chunk { number, bytes } => {
-                    self.receiver.chunk(which, shard, (number, bytes), clerk, now_us);
+                    self.receiver.chunk(which, shard, (number, bytes), io, now_us);
                 }
                 Body::Taken { chunks, since } => self.sender.taken(which, chunks, since, now_us),
                 Body::Want { gap, from } => {
                     if shards.get_mut(at).is_some_and(|shard| can_fill(gap, shard, checkpoints)) {
-                        clerk.order(Job::ReadRows { to: which, shard, since: gap.since, from });
+                        io.order(Job::ReadRows { to: which, shard, since: gap.since, from });
                     }
                 }
                 Body::Rows { from, next, chunk } => {
-                    self.repair.came(which, (from, next), chunk, clerk)
+                    self.repair.came(which, (from, next), chunk, io)
                 }
-                Body::Refused => self.sender.refused(which, shards, clerk, now_us),
+                Body::Refused => self.sender.refused(which, shards, io, now_us),
                 // Handled in `receive`.
-                Body::Able(_) => {}
+                Body::Capabilities(_) => {}
             }
         }
     }
 
     fn take_done(&mut self, done: Done, shards: &mut [Shard], now_us: u64) -> Option<Arrived> {
-        let clerk = &mut self.clerk;
+        let io = &mut self.io;
         match done {
-            Done::Chunk { to, chunk } => self.sender.chunk(to, chunk, clerk, now_us),
-            Done::NotRead { to, why } => self.sender.not_read(to, &why, shards, clerk),
-            Done::Taken { from } => self.receiver.taken(from, clerk),
-            Done::NotTaken { from, why } => self.receiver.give_up(from, &why, clerk),
+            Done::Chunk { to, chunk } => self.sender.chunk(to, chunk, io, now_us),
+            Done::NotRead { to, why } => self.sender.not_read(to, &why, shards, io),
+            Done::Taken { from } => self.receiver.taken(from, io),
+            Done::NotTaken { from, why } => self.receiver.give_up(from, &why, io),
             Done::Dropped { from } => self.receiver.ended(from),
             Done::RowsRead { to, shard, from, read: Ok((chunk, next)) } => {
                 let body = Body::Rows { from, next, chunk };
-                clerk.post(to.site, &SnapshotPacket { shard, id: to.id, body });
+                io.post(to.site, &SnapshotPacket { shard, id: to.id, body });
             }
             Done::RowsRead { shard, read: Err(error), .. } => repair::failed(shard, &error),
-            Done::RowsWritten { id, rows } => self.repair.written(id, rows, clerk, now_us),
+            Done::RowsWritten { id, rows } => self.repair.written(id, rows, io, now_us),
             Done::Received { from, engine, bytes } => {
-                return self.receiver.received(from, (engine, bytes), clerk);
+                return self.receiver.received(from, (engine, bytes), io);
             }
         }
         None
@@ -283,10 +287,10 @@ impl<F: Files> Snapshots<F> {
         let Arrived { at, from, term, base, engine, bytes } = arrived;
         let Some(shard) = shards.get_mut(at) else { return Ok(()) };
         if let Some(old) = shard.install(from, term, &base, *engine, now)? {
-            self.clerk.must(Job::Forget { engine: Box::new(old) });
+            self.io.must(Job::Forget { engine: Box::new(old) });
             shard.set_gap(None);
             checkpoints.installed(at, base, bytes);
-            self.clerk.metrics.snapshots_installed.add(1);
+            self.io.metrics.snapshots_installed.add(1);
             let number = shard.replica.shard();
             info!(
                 shard = number,

@@ -18,8 +18,8 @@
 //! block up to which the receiver's history is whole u64. Want: the two blocks of a gap in the
 //! history and the first sequence, u64 each. Rows: that sequence and the next one to ask for (0:
 //! none), u64 each, then a chunk of rows.
-//! Able (shard and number 0): the highest format level that the site can read u16, what its
-//! clock says u64 (Unix milliseconds; absent: not told); readers skip what stands behind it.
+//! Capabilities (shard and number 0): the highest format level that the site can read u16,
+//! its clock u64 (Unix milliseconds; absent: not told); readers skip what stands behind it.
 //! Replica messages have kinds below 128, so that a packet shows what it is.
 //! Tested on noise and round trips.
 
@@ -66,12 +66,12 @@ pub(super) enum Body {
     /// The receiver refuses or has dropped the transfer.
     Refused,
     /// The sender's readable level and clock.
-    Able(Able),
+    Capabilities(Capabilities),
 }
 
 /// A site's announcement about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::worker) struct Able {
+pub(in crate::worker) struct Capabilities {
     /// The highest format level that it can read.
     pub(in crate::worker) level: u16,
     /// The site's clock, Unix milliseconds; 0: not given.
@@ -87,10 +87,10 @@ pub(in crate::worker) fn is_snapshot(packet: &[u8]) -> bool {
     packet.get(KIND_AT).is_some_and(|kind| *kind >= BEGIN)
 }
 
-impl Able {
+impl Capabilities {
     /// Encodes the announcement as a packet.
     pub(in crate::worker) fn packet(self) -> Vec<u8> {
-        SnapshotPacket { shard: 0, id: 0, body: Body::Able(self) }.encode()
+        SnapshotPacket { shard: 0, id: 0, body: Body::Capabilities(self) }.encode()
     }
 }
 
@@ -109,7 +109,7 @@ impl SnapshotPacket {
             Body::Want { .. } => WANT,
             Body::Rows { .. } => ROWS,
             Body::Refused => REFUSED,
-            Body::Able(_) => ABLE,
+            Body::Capabilities(_) => ABLE,
         };
         let mut out = vec![0, 0, 0, 0, kind, 0];
         out.extend_from_slice(&self.shard.to_le_bytes());
@@ -138,7 +138,7 @@ impl SnapshotPacket {
                 out.extend_from_slice(chunk);
             }
             Body::Refused => {}
-            Body::Able(Able { level, wall_ms }) => {
+            Body::Capabilities(Capabilities { level, wall_ms }) => {
                 out.extend_from_slice(&level.to_le_bytes());
                 put_words(&mut out, &[*wall_ms]);
             }
@@ -191,7 +191,7 @@ impl SnapshotPacket {
             ABLE => {
                 let (level, rest) = body.split_first_chunk().ok_or(Unreadable)?;
                 let wall_ms = rest.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-                Body::Able(Able { level: u16::from_le_bytes(*level), wall_ms })
+                Body::Capabilities(Capabilities { level: u16::from_le_bytes(*level), wall_ms })
             }
             _ => return Err(Unreadable),
         };
@@ -238,7 +238,7 @@ mod tests {
             Body::Rows { from: 17, next: Some(19), chunk: Bytes::from_static(b"rows") },
             Body::Rows { from: 19, next: None, chunk: Bytes::new() },
             Body::Refused,
-            Body::Able(Able { level: 2, wall_ms: 1_764_000_000_000 }),
+            Body::Capabilities(Capabilities { level: 2, wall_ms: 1_764_000_000_000 }),
         ];
         body.into_iter().map(|body| SnapshotPacket { shard: 11, id: u64::MAX - 5, body }).collect()
     }

@@ -10,7 +10,7 @@ use storage::Space;
 use storage::disk::Files;
 use tracing::{info, warn};
 
-use super::Clerk;
+use super::SnapshotIo;
 use super::handling::{Job, Which};
 use super::packet::{Body, SnapshotPacket};
 use crate::engine::Engine;
@@ -94,7 +94,7 @@ impl Receiver {
         &mut self,
         shards: &[Shard],
         space: Space,
-        clerk: &mut Clerk<F>,
+        io: &mut SnapshotIo<F>,
         now_us: u64,
     ) {
         for (site, lane) in (1..).zip(&mut self.lanes) {
@@ -105,7 +105,7 @@ impl Receiver {
                     || shard.is_some_and(|shard| shard.replica.term() > coming.term)
             };
             if let Some(coming) = lane.active.take_if(over) {
-                clerk.must(Job::Drop { from: Which { site, id: coming.id } });
+                io.must(Job::Drop { from: Which { site, id: coming.id } });
             }
         }
     }
@@ -119,7 +119,7 @@ impl Receiver {
         (term, base, bytes): (u64, Base, u64),
         shards: &mut [Shard],
         (has_space, since): (bool, u64),
-        clerk: &mut Clerk<F>,
+        io: &mut SnapshotIo<F>,
         now_us: u64,
     ) {
         let answer =
@@ -128,7 +128,7 @@ impl Receiver {
             // A repeated announcement: the answer was lost.
             coming.heard_us = now_us;
             let taken = coming.taken;
-            return clerk.post(from.site, &answer(taken));
+            return io.post(from.site, &answer(taken));
         }
         let at = shards.iter().position(|it| it.replica.shard() == shard);
         let at = at.filter(|at| {
@@ -141,13 +141,13 @@ impl Receiver {
             if let Some(shard) = shards.iter_mut().find(|it| it.replica.shard() == shard) {
                 shard.replica.has_already(u64::from(from.site), term, &base);
             }
-            return clerk.post(from.site, &refused(shard, from));
+            return io.post(from.site, &refused(shard, from));
         };
         // A newer snapshot from the same site replaces the active one.
         if let Some(coming) = self.lane(from.site).and_then(|lane| lane.active.take()) {
-            clerk.must(Job::Drop { from: Which { id: coming.id, ..from } });
+            io.must(Job::Drop { from: Which { id: coming.id, ..from } });
         }
-        if !clerk.order(Job::Receive { from, shard, base }) {
+        if !io.order(Job::Receive { from, shard, base }) {
             // The sender will announce it again.
             return;
         }
@@ -161,7 +161,7 @@ impl Receiver {
         if let Some(lane) = self.lane(from.site) {
             lane.active = Some(coming);
         }
-        clerk.post(from.site, &answer(0));
+        io.post(from.site, &answer(0));
     }
 
     /// Whether another site is already sending a snapshot of the shard.
@@ -176,7 +176,7 @@ impl Receiver {
         from: Which,
         shard: u16,
         (number, chunk): (u32, Bytes),
-        clerk: &mut Clerk<F>,
+        io: &mut SnapshotIo<F>,
         now_us: u64,
     ) {
         let taken =
@@ -184,15 +184,15 @@ impl Receiver {
         let whole = self.lane(from.site).and_then(|lane| lane.whole);
         let Some(coming) = self.active(from) else {
             return match whole.filter(|(id, _)| *id == from.id) {
-                Some((_, chunks)) => clerk.post(from.site, &taken(chunks)),
+                Some((_, chunks)) => io.post(from.site, &taken(chunks)),
                 // The transfer was dropped, or belongs to an earlier run of this process.
-                None => clerk.post(from.site, &refused(shard, from)),
+                None => io.post(from.site, &refused(shard, from)),
             };
         };
         coming.heard_us = now_us;
         if number < coming.ordered {
             let chunks = coming.taken;
-            return clerk.post(from.site, &taken(chunks));
+            return io.post(from.site, &taken(chunks));
         }
         if number > coming.ordered {
             // An earlier chunk was lost, and the sender will resend it.
@@ -201,22 +201,22 @@ impl Receiver {
         // Settled payments do not count towards the announced size.
         let bytes = if is_rows(&chunk) { 0 } else { chunk.len() as u64 };
         let Some(left) = coming.left.checked_sub(bytes) else {
-            return self.give_up(from, "it is longer than announced", clerk);
+            return self.give_up(from, "it is longer than announced", io);
         };
         let is_last = chunk.is_empty();
         let order = if is_last { Job::Finish { from } } else { Job::Take { from, chunk } };
-        if clerk.order(order) {
+        if io.order(order) {
             coming.left = left;
             coming.ordered += 1;
         }
     }
 
     /// Acknowledges a stored chunk.
-    pub(super) fn taken<F: Files>(&mut self, from: Which, clerk: &mut Clerk<F>) {
+    pub(super) fn taken<F: Files>(&mut self, from: Which, io: &mut SnapshotIo<F>) {
         let Some(coming) = self.active(from) else { return };
         coming.taken += 1;
         let (shard, chunks) = (coming.shard, coming.taken);
-        clerk.post(
+        io.post(
             from.site,
             &SnapshotPacket { shard, id: from.id, body: Body::Taken { chunks, since: 0 } },
         );
@@ -227,10 +227,10 @@ impl Receiver {
         &mut self,
         from: Which,
         (engine, bytes): (Box<Engine>, u64),
-        clerk: &mut Clerk<F>,
+        io: &mut SnapshotIo<F>,
     ) -> Option<Arrived> {
         self.ended(from);
-        self.taken(from, clerk);
+        self.taken(from, io);
         self.active(from)?;
         let lane = self.lane(from.site)?;
         let Incoming { id, at, term, base, taken, .. } = lane.active.take()?;
@@ -239,7 +239,7 @@ impl Receiver {
     }
 
     /// Drops an unusable snapshot and tells the sender.
-    pub(super) fn give_up<F: Files>(&mut self, from: Which, why: &str, clerk: &mut Clerk<F>) {
+    pub(super) fn give_up<F: Files>(&mut self, from: Which, why: &str, io: &mut SnapshotIo<F>) {
         if self.active(from).is_none() {
             return;
         }
@@ -249,9 +249,9 @@ impl Receiver {
             shard,
             "shard {shard}: the state at block {index} of site {} is dropped: {why}", from.site
         );
-        clerk.must(Job::Drop { from });
-        clerk.metrics.snapshot_failures.add(1);
-        clerk.post(from.site, &refused(shard, from));
+        io.must(Job::Drop { from });
+        io.metrics.snapshot_failures.add(1);
+        io.post(from.site, &refused(shard, from));
     }
 }
 

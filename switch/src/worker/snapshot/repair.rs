@@ -14,7 +14,7 @@ use history::{History, HistoryError};
 use storage::disk::{Disk, Files};
 use tracing::{error, info, warn};
 
-use super::Clerk;
+use super::SnapshotIo;
 use super::handling::{Job, Which};
 use super::packet::{Body, SnapshotPacket};
 use crate::worker::checkpoint::Checkpointer;
@@ -73,20 +73,19 @@ impl Repair {
         &mut self,
         shards: &mut [Shard],
         waits: impl Fn(usize) -> bool,
-        clerk: &Clerk<F>,
+        io: &SnapshotIo<F>,
         now_us: u64,
     ) {
         self.transfers.retain_mut(|transfer| {
             let at = usize::from(transfer.shard);
             let wanted = shards[at].gap.is_some() && !waits(at);
-            wanted && transfer.go_on(&mut shards[at], &*self.history, clerk, now_us)
+            wanted && transfer.go_on(&mut shards[at], &*self.history, io, now_us)
         });
         for (shard, gap) in shards.iter().filter_map(|it| Some((it.replica.shard(), it.gap?))) {
             let runs = self.transfers.iter().any(|transfer| transfer.shard == shard);
             if !runs && !waits(shard.into()) && self.transfers.len() < AT_ONCE {
-                self.last_id = (self.last_id + 1).max(clerk.first_id);
-                let (id, site) =
-                    (self.last_id, (shard % u16::from(clerk.cluster_view.sites())) as u8);
+                self.last_id = (self.last_id + 1).max(io.first_id);
+                let (id, site) = (self.last_id, (shard % u16::from(io.cluster_view.sites())) as u8);
                 let stage = Stage::Asking(Rows::new(&self.history, shard, gap.through));
                 self.transfers.push(Transfer { id, shard, gap, site, from: 0, stage, due_us: 0 });
             }
@@ -99,7 +98,7 @@ impl Repair {
         Which { site, id }: Which,
         (from, next): (u64, Option<u64>),
         chunk: Bytes,
-        clerk: &mut Clerk<F>,
+        io: &mut SnapshotIo<F>,
     ) {
         let asks = |it: &&mut Transfer| {
             (it.id, it.from) == (id, from) && matches!(it.stage, Stage::Asking(_))
@@ -108,7 +107,7 @@ impl Repair {
             && let Stage::Asking(rows) = std::mem::replace(&mut transfer.stage, Stage::Writing)
         {
             (transfer.site, transfer.from) = (site, next.unwrap_or(from));
-            clerk.must(Job::WriteRows { id, rows, chunk, is_last: next.is_none() });
+            io.must(Job::WriteRows { id, rows, chunk, is_last: next.is_none() });
         }
     }
 
@@ -117,14 +116,14 @@ impl Repair {
         &mut self,
         id: u64,
         rows: Result<Option<Rows>, HistoryError>,
-        clerk: &Clerk<F>,
+        io: &SnapshotIo<F>,
         now_us: u64,
     ) {
         let Some(transfer) = self.transfers.iter_mut().find(|it| it.id == id) else { return };
         transfer.due_us = now_us + RETRY_US;
         transfer.stage = match rows {
             Ok(Some(rows)) => {
-                transfer.ask(clerk, now_us);
+                transfer.ask(io, now_us);
                 Stage::Asking(rows)
             }
             Ok(None) => Stage::Counting,
@@ -142,7 +141,7 @@ impl Transfer {
         &mut self,
         shard: &mut Shard,
         history: &dyn History,
-        clerk: &Clerk<F>,
+        io: &SnapshotIo<F>,
         now_us: u64,
     ) -> bool {
         let number = self.shard;
@@ -156,11 +155,11 @@ impl Transfer {
             Stage::Writing => true,
             _ if now_us < self.due_us => true,
             Stage::Asking(_) => {
-                let view = &clerk.cluster_view;
+                let view = &io.cluster_view;
                 let up =
                     view.others().filter(|site| view.route(*site).is_some_and(|to| to.is_up()));
                 self.site = up.min_by_key(|site| (*site <= self.site, *site)).unwrap_or(self.site);
-                self.ask(clerk, now_us);
+                self.ask(io, now_us);
                 true
             }
             Stage::Counting => {
@@ -172,9 +171,9 @@ impl Transfer {
         }
     }
 
-    fn ask<F: Files>(&mut self, clerk: &Clerk<F>, now_us: u64) {
+    fn ask<F: Files>(&mut self, io: &SnapshotIo<F>, now_us: u64) {
         let body = Body::Want { gap: self.gap, from: self.from };
-        clerk.post(self.site, &SnapshotPacket { shard: self.shard, id: self.id, body });
+        io.post(self.site, &SnapshotPacket { shard: self.shard, id: self.id, body });
         self.due_us = now_us + SILENT_US;
     }
 }

@@ -12,7 +12,7 @@ use tracing::{info, warn};
 
 use super::handling::{Job, Which};
 use super::packet::{Body, SnapshotPacket};
-use super::{Clerk, QUEUED_PER_SITE};
+use super::{QUEUED_PER_SITE, SnapshotIo};
 use crate::replica::Sending;
 use crate::worker::checkpoint::Last;
 use crate::worker::shard::Shard;
@@ -104,20 +104,20 @@ impl Sender {
         &mut self,
         shards: &mut [Shard],
         last: impl Fn(usize) -> Last,
-        clerk: &mut Clerk<F>,
+        io: &mut SnapshotIo<F>,
         now_us: u64,
     ) {
         for at in 0..self.lanes.len() {
             let site = at as u8 + 1;
             if let Some(out) = &mut self.lanes[at].active {
-                out.go_on(site, shards, clerk, now_us);
+                out.go_on(site, shards, io, now_us);
                 if out.is_over(shards, now_us) {
-                    self.end(site, shards, clerk, "nothing is heard of it");
+                    self.end(site, shards, io, "nothing is heard of it");
                 }
             }
             while self.lanes[at].active.is_none() && now_us >= self.lanes[at].rests_until_us {
                 let Some((place, sending)) = self.lanes[at].waiting.pop_front() else { break };
-                self.begin(site, place, sending, shards, &last, clerk, now_us);
+                self.begin(site, place, sending, shards, &last, io, now_us);
             }
         }
     }
@@ -130,7 +130,7 @@ impl Sender {
         sending: Sending,
         shards: &mut [Shard],
         last: &impl Fn(usize) -> Last,
-        clerk: &mut Clerk<F>,
+        io: &mut SnapshotIo<F>,
         now_us: u64,
     ) {
         let Some(shard) = shards.get_mut(at) else { return };
@@ -138,12 +138,11 @@ impl Sender {
         if !shard.replica.awaits(&sending) {
             return;
         }
-        self.last_id = (self.last_id + 1).max(clerk.first_id);
+        self.last_id = (self.last_id + 1).max(io.first_id);
         let (id, index, number) = (self.last_id, sending.base.index, shard.replica.shard());
         let to = Which { site, id };
         let is_newest = found.index == index;
-        if !is_newest || shard.gap.is_some() || !clerk.order(Job::Open { to, shard: number, index })
-        {
+        if !is_newest || shard.gap.is_some() || !io.order(Job::Open { to, shard: number, index }) {
             // The checkpoint was replaced, its settled payments are missing, or the thread is busy.
             return shard.replica.not_sent(&sending);
         }
@@ -165,26 +164,26 @@ impl Sender {
             sent_us: now_us,
             heard_us: now_us,
         };
-        clerk.post(site, &out.begin());
+        io.post(site, &out.begin());
         if let Some(lane) = self.lane(site) {
             lane.active = Some(out);
         }
     }
 
-    fn end<F: Files>(&mut self, site: u8, shards: &mut [Shard], clerk: &mut Clerk<F>, why: &str) {
+    fn end<F: Files>(&mut self, site: u8, shards: &mut [Shard], io: &mut SnapshotIo<F>, why: &str) {
         let Some(out) = self.lane(site).and_then(|lane| lane.active.take()) else { return };
-        clerk.must(Job::Close { to: Which { site, id: out.id } });
+        io.must(Job::Close { to: Which { site, id: out.id } });
         let Some(shard) = shards.get_mut(out.at) else { return };
         let (number, index) = (out.shard, out.sending.base.index);
         if shard.replica.awaits(&out.sending) {
             shard.replica.not_sent(&out.sending);
-            clerk.metrics.snapshot_failures.add(1);
+            io.metrics.snapshot_failures.add(1);
             warn!(
                 shard = number,
                 "shard {number}: the state at block {index} is not at site {site}: {why}"
             );
         } else if shard.replica.is_at(&out.sending) {
-            clerk.metrics.snapshots_sent.add(1);
+            io.metrics.snapshots_sent.add(1);
             info!(shard = number, "shard {number}: the state at block {index} is at site {site}");
         }
     }
@@ -198,7 +197,7 @@ impl Sender {
         &mut self,
         to: Which,
         chunk: Bytes,
-        clerk: &mut Clerk<F>,
+        io: &mut SnapshotIo<F>,
         now_us: u64,
     ) {
         // Ignores read-ahead past the last chunk.
@@ -208,7 +207,7 @@ impl Sender {
         out.whole = chunk.is_empty();
         // Time spent reading the local disk does not count as the receiver's silence.
         (out.sent_us, out.heard_us) = (now_us, now_us);
-        clerk.post(to.site, &out.chunk(number, chunk.clone()));
+        io.post(to.site, &out.chunk(number, chunk.clone()));
         out.kept.push_back((number, chunk));
     }
 
@@ -218,7 +217,7 @@ impl Sender {
         to: Which,
         why: &str,
         shards: &mut [Shard],
-        clerk: &mut Clerk<F>,
+        io: &mut SnapshotIo<F>,
     ) {
         let Some(out) = self.active(to) else { return };
         if let Some(shard) = shards.get_mut(out.at) {
@@ -226,7 +225,7 @@ impl Sender {
             // A quiet shard writes another one too.
             shard.grown = shard.grown.max(1);
         }
-        self.end(to.site, shards, clerk, why);
+        self.end(to.site, shards, io, why);
     }
 
     /// Handles the receiver's acknowledgement of `chunks` chunks.
@@ -252,11 +251,11 @@ impl Sender {
         &mut self,
         to: Which,
         shards: &mut [Shard],
-        clerk: &mut Clerk<F>,
+        io: &mut SnapshotIo<F>,
         now_us: u64,
     ) {
         if self.active(to).is_some() {
-            self.end(to.site, shards, clerk, "it is refused there");
+            self.end(to.site, shards, io, "it is refused there");
         }
         if let Some(lane) = self.lane(to.site) {
             lane.rests_until_us = now_us + REFUSED_US;
@@ -287,7 +286,7 @@ impl Outgoing {
         &mut self,
         site: u8,
         shards: &mut [Shard],
-        clerk: &mut Clerk<F>,
+        io: &mut SnapshotIo<F>,
         now_us: u64,
     ) {
         let awaited = shards.get(self.at).is_some_and(|it| it.replica.awaits(&self.sending));
@@ -298,7 +297,7 @@ impl Outgoing {
         while self.heard
             && !self.whole
             && self.asked - self.taken < WINDOW
-            && clerk.order(Job::Read { to, since: self.since })
+            && io.order(Job::Read { to, since: self.since })
         {
             self.asked += 1;
         }
@@ -307,10 +306,10 @@ impl Outgoing {
         }
         self.sent_us = now_us;
         if !self.heard {
-            clerk.post(site, &self.begin());
+            io.post(site, &self.begin());
         }
         for (number, bytes) in &self.kept {
-            clerk.post(site, &self.chunk(*number, bytes.clone()));
+            io.post(site, &self.chunk(*number, bytes.clone()));
         }
     }
 

@@ -94,7 +94,7 @@ impl Scene {
                 break;
             }
         }
-        let queue = self.cluster_view.route(1).unwrap().queue(Traffic::States);
+        let queue = self.cluster_view.route(1).unwrap().queue(Traffic::Snapshots);
         let answers = std::iter::from_fn(|| queue.take());
         answers.map(|packet| SnapshotPacket::decode(&packet.into()).unwrap().body).collect()
     }

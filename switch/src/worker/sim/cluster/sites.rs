@@ -127,7 +127,7 @@ impl Cluster {
             return self.doom(number);
         }
         for to in (1..=self.setup.sites).filter(|to| *to != number) {
-            for traffic in [Traffic::Urgent, Traffic::Bulk, Traffic::States] {
+            for traffic in [Traffic::Urgent, Traffic::Bulk, Traffic::Snapshots] {
                 while let Some(packet) =
                     shared.cluster_view.route(to).and_then(|route| route.queue(traffic).take())
                 {
