@@ -53,8 +53,7 @@ async fn accepted(channel: &quinn::Endpoint) -> quinn::Connection {
 }
 
 /// The sequence of the first request of a stream.
-async fn first(quic: &quinn::Connection) -> u64 {
-    let (_answers, mut requests) = quic.accept_bi().await.unwrap();
+async fn first(requests: &mut quinn::RecvStream) -> u64 {
     let mut splitter = Splitter::new();
     let mut seen = None;
     while seen.is_none() {
@@ -145,8 +144,11 @@ fn what_a_channel_does_not_take_in_time_never_reaches_it() {
             assert!(link.send(&charge(sequence)));
         }
         link.wake_streams();
+        let mut open = Vec::new();
         for _ in 0..STREAMS {
-            assert!(first(&next).await > MANY, "a request of before reached it");
+            let (answers, mut requests) = next.accept_bi().await.unwrap();
+            assert!(first(&mut requests).await > MANY, "a request of before reached it");
+            open.push((answers, requests));
         }
         // The engines must learn that all earlier requests are in doubt.
         tokio::task::spawn_local(inbox.run());

@@ -5,9 +5,11 @@ use std::sync::atomic::Ordering;
 use super::NodeControl;
 use crate::admin::api::{ChannelStatus, LevelStatus, LogStatus, ShardStatus, Status};
 use crate::admin::control::Work;
+use crate::clock;
+use crate::messages;
+use crate::replica;
 use crate::serve::sites;
 use crate::worker::Report;
-use crate::{clock, messages, replica};
 
 impl NodeControl {
     /// The worker's last report, with the gauges set to it: they are refreshed only when read.

@@ -46,8 +46,8 @@ fn c9_a_refund_number_moves_money_once() {
     world.paid("a", 100);
     let first = world.refund("a", "r1", 40);
     let twin = world.refund("a", "r1", 40);
-    assert_eq!(refund_code(&mut world, "a", "r1", 41), Code::IdempotencyConflict);
     world.settle();
+    assert_eq!(refund_code(&mut world, "a", "r1", 41), Code::IdempotencyConflict);
     let send = world.sent(Operation::Refund);
     world.nothing_sent();
     world.answer(&send, ChannelStatus::Success);
