@@ -120,7 +120,9 @@ impl Engine {
         let is_first = order.live.cancelling == CancelCause::None;
         let reversing = open && reversible && !ends && is_first;
         let attempt = order.attempt.ordinal;
-        self.orders[sequence].live.cancelling = cause;
+        let live = &mut self.orders[sequence].live;
+        live.cancelling = cause;
+        live.reversing |= reversing;
         let record = CancelStart { sequence, attempt, cause, reversing, counted };
         self.propose(now, &Record::CancelStart(record), out);
     }

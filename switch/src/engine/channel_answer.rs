@@ -86,7 +86,13 @@ impl Engine {
             return self.late((sequence, ordinal), asked, &statement, now, out);
         }
         if self.orders[sequence].live.ending {
-            if matches!(statement.class, Class::Success | Class::Integrity) {
+            let moves_money = matches!(statement.class, Class::Success | Class::Integrity);
+            // These may contradict an outcome that ends the order. They leave half the room free.
+            let may_contradict =
+                matches!(statement.class, Class::Declined | Class::Reversed | Class::Pending)
+                    && self.orders[sequence].live.settling
+                    && self.deferred.len() < DEFERRED_MAX / 2;
+            if moves_money || may_contradict {
                 self.defer(operation, evidence);
             }
             return;
@@ -239,10 +245,8 @@ impl Engine {
     /// The newest attempt's state as it will stand once proposals are applied.
     fn state_with_proposals(&self, order: &Order) -> AttemptState {
         let state = order.attempt.state;
-        let reversible = self.channel(order.attempt.channel).is_some_and(|c| c.reversible);
         let open = !state.is_definitive() && state != AttemptState::Manual;
-        let reverses = reversible && !self.lacks_offer(order);
-        if order.live.cancelling != CancelCause::None && open && reverses {
+        if order.live.reversing && open {
             return AttemptState::Reversing;
         }
         // Doubt is known before its record is applied.

@@ -52,8 +52,13 @@ impl Engine {
     /// Whether a successful charge is refunded under this cancel. An offer that was paid in time
     /// stays paid, even if the switch learns of it after the expiry.
     pub(super) fn goes_back(&self, order: &Order, wish: CancelCause) -> bool {
-        let expired = wish == CancelCause::Expired && self.brings_offers(order.attempt.channel);
-        wish.is_cancel() && !expired
+        // Also while the channel waits for its new name: a merchant's cancel needs its own record.
+        let brings_offers = || {
+            let at = usize::from(order.attempt.channel).wrapping_sub(1);
+            let service = self.config.channels.get(at).and_then(|it| it.service.as_ref());
+            service.is_some_and(|service| service.offers)
+        };
+        wish.is_cancel() && !(wish == CancelCause::Expired && brings_offers())
     }
 
     /// Drops the payment's offer.

@@ -279,6 +279,8 @@ pub(super) struct Live {
     pub(super) waiter_count: u8,
     /// Cancel that is proposed.
     pub(super) cancelling: CancelCause,
+    /// A proposed cancel reverses the newest attempt.
+    pub(super) reversing: bool,
     /// A waiter is to be answered as soon as BEGIN is durable.
     pub(super) overdue: bool,
     /// An outcome is proposed.
@@ -298,6 +300,7 @@ impl Live {
         case: NIL,
         waiter_count: 0,
         cancelling: CancelCause::None,
+        reversing: false,
         overdue: false,
         ending: false,
         settling: false,

@@ -4,9 +4,10 @@
 //! Volatile state of the leader. Tested in `tests/settled.rs`.
 
 use super::Engine;
+use super::channel_answer::raise;
 use super::input::{Now, OrderInput, RefundInput};
 use super::mutation::Mutation;
-use super::output::{Outputs, Reply};
+use super::output::{AlarmKind, Outputs, Reply};
 use super::waiter::Wait;
 use protocol::code::Code;
 
@@ -52,7 +53,11 @@ impl Engine {
                 Postponed::Refund(refund) => refund.origin.waiter,
                 Postponed::Reverse(reverse) => reverse.origin.waiter,
                 Postponed::Waited(_, wait) => wait.waiter,
-                Postponed::Orphan(_) => continue,
+                Postponed::Orphan((sequence, ordinal)) => {
+                    // No other leader hears of the charge, so operators must give it back.
+                    raise(out, AlarmKind::Conflict, sequence, ordinal);
+                    continue;
+                }
             };
             out.replies.push(Reply::refusal(waiter, Code::NotLeader, 0));
         }

@@ -286,6 +286,8 @@ impl Engine {
         self.answer_settled(sequence, now, out);
         self.deliver_new(now, out);
         if self.orders[sequence].state == OrderState::Processing {
+            // The outcome may be an operators' decision that cancels the payment.
+            self.answer_overdue(Owner::Order(sequence), out);
             self.advance(sequence, now, out);
         }
         self.cancel_if_asked(sequence, now, out);
@@ -396,6 +398,7 @@ impl Engine {
         if order.live.cancelling == cancel.cause {
             order.live.cancelling = CancelCause::None;
         }
+        order.live.reversing &= !cancel.reversing;
         let is_final = order.state.is_final();
         let is_first =
             !order.cancel.is_cancel() || outranks && order.cancel == CancelCause::Expired;

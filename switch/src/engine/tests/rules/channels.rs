@@ -28,7 +28,7 @@ fn restart_with(world: &mut World, channels: Vec<ChannelConfig>) {
 }
 
 /// Renames a channel and returns the operator's answer.
-fn rename(world: &mut World, channel: u16, name: &str) -> Result<String, String> {
+pub(super) fn rename(world: &mut World, channel: u16, name: &str) -> Result<String, String> {
     let command = AdminCommand::RenameChannel { channel, name: short(name) };
     world.give(Input::Admin(AdminInput { ticket: 77, operator: short("anna"), command }));
     world.settle();
@@ -283,4 +283,20 @@ fn answers_that_do_not_come_in_time_are_counted() {
         world.pass(5 * SECOND + 3 * SECOND / 4);
         assert_eq!(world.engine.take_timeouts().next(), Some((1, 1)), "{waits_for}");
     }
+}
+
+/// A record that no replica can apply would stop all sites, at every restart.
+#[test]
+fn a_rename_during_a_proposed_cancel_leaves_a_log_that_can_be_applied() {
+    let mut world = World::new();
+    let charge = world.charged("a", 100);
+    let command = AdminCommand::RenameChannel { channel: 1, name: short("other") };
+    world.give(Input::Admin(AdminInput { ticket: 77, operator: short("anna"), command }));
+    let block = std::mem::take(&mut world.out.block);
+    world.close("a");
+    world.log.push(block.clone());
+    world.give(Input::Committed { index: world.log.len() as u64, term: world.term, block: &block });
+    world.answer(&charge, ChannelStatus::Pending);
+    assert_eq!(world.view("a").state, OrderState::Processing);
+    world.assert_follower_agrees();
 }

@@ -359,3 +359,16 @@ fn c5_a_refund_that_moved_other_money_is_not_given_twice() {
     say(&mut world, Some("r1"), Word::Moved(None)).expect("decided");
     assert_eq!(world.query("a").refunded, 40);
 }
+
+#[test]
+fn an_overdue_close_is_answered_when_a_decision_cancels_the_payment() {
+    let (mut world, _) = took(60);
+    world.decide_as(None, Word::GiveBack(None), "ben");
+    world.wait_us = 1_000;
+    let close = world.close("a");
+    world.jump(world.now.mono_us + 2_000);
+    world.give(Input::Tick);
+    assert!(world.order_reply(close).is_none(), "no cancel is durable yet");
+    world.settle();
+    assert_eq!(world.order_reply(close).expect("answered").code, Code::Ok);
+}

@@ -306,3 +306,29 @@ fn an_orphan_in_front_of_an_operator_is_shown_with_its_own_channel() {
     let shown: Vec<_> = doubts.iter().map(|doubt| (doubt.state, doubt.channel)).collect();
     assert_eq!(shown, [(RefundState::Manual.name(), 1)]);
 }
+
+#[test]
+fn c8_a_decline_that_crosses_a_proposed_success_is_a_conflict() {
+    let mut world = World::new();
+    let charge = world.charged("a", 100);
+    world.give(Input::Evidence { operation: charge.operation, evidence: success(&charge, 100) });
+    world.answer(&charge, ChannelStatus::Declined);
+    assert_eq!(world.view("a").state, OrderState::Paid);
+    assert!(has_alarm(&world, AlarmKind::Conflict));
+    world.sent(Operation::Query);
+}
+
+#[test]
+fn c8_an_orphan_that_a_leader_can_no_longer_refund_raises_an_alarm() {
+    let mut world = world_of(|_| {});
+    let first = world.charged("a", 100);
+    world.answer(&first, ChannelStatus::Declined);
+    let second = world.sent(Operation::Charge);
+    for charge in [second, first] {
+        let evidence = success(&charge, 100);
+        world.give(Input::Evidence { operation: charge.operation, evidence });
+    }
+    assert!(world.out.alarms.is_empty(), "its refund waits for the outcome's commit");
+    world.give(Input::StepDown);
+    assert!(has_alarm(&world, AlarmKind::Conflict));
+}

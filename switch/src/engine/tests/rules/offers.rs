@@ -338,3 +338,17 @@ fn below_their_level_details_are_not_sent_and_offers_not_recorded() {
     offer(&mut world, &charge, "code");
     assert_eq!(asked_now(&mut world, "a"), (OrderState::WaitPayer, None));
 }
+
+#[test]
+fn a_cancel_of_an_expired_order_is_recorded_while_its_channel_has_another_name() {
+    let mut world = world_with(vec![orders(1)]);
+    let question = paid_at_the_last_moment(&mut world);
+    super::channels::rename(&mut world, 1, "other").unwrap();
+    world.close("a");
+    world.settle();
+    super::channels::rename(&mut world, 1, "channel-1").unwrap();
+    world.out.sends.clear();
+    world.answer(&question, ChannelStatus::Success);
+    assert_eq!(world.view("a").state, OrderState::Processing);
+    world.sent(Operation::Refund);
+}
