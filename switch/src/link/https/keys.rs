@@ -180,20 +180,22 @@ impl Link {
     }
 
     /// Switches to new keys once the service has confirmed them. Returns them if the service could
-    /// not be asked. An account that is unconfirmed already loses nothing, and holds up no other.
+    /// not be asked.
     async fn replace(self: &Rc<Self>, service: Rc<dyn Http>, tells: bool) -> Option<Rc<dyn Http>> {
-        let (name, unproven) = (&self.settings.name, self.unproven());
-        let mut accounts = service.accounts();
-        accounts.retain(|account| !unproven.contains(account));
-        let (signers, service) = (accounts.iter().map(|it| signer(it)).collect(), service.into());
-        let mut is_unasked = false;
+        let (name, accounts, service) = (&self.settings.name, service.accounts(), service.into());
+        let (mut proven, mut is_unasked) = (BTreeSet::new(), false);
         for (account, verdict) in self.prove_all(&service, accounts).await {
-            if let Err(Unproven::Refused(why)) = &verdict {
-                warn!("channel {name}: {account}: {why}; the keys in use stay");
-                self.tell(News::KeysRefused);
-                return None;
+            match verdict {
+                Ok(()) => proven.extend([signer(&account)]),
+                Err(Unproven::Unasked) => is_unasked = true,
+                // It loses nothing by the new keys, so it holds up no other account.
+                Err(Unproven::Refused(_)) if self.is_refused_anyway(&account).await => {}
+                Err(why) => {
+                    warn!("channel {name}: {account}: {why}; the keys in use stay");
+                    self.tell(News::KeysRefused);
+                    return None;
+                }
             }
-            is_unasked |= verdict.is_err();
         }
         if is_unasked {
             if tells {
@@ -202,9 +204,16 @@ impl Link {
             return Some(service.into_inner());
         }
         self.service.swap(&service);
-        self.proven.replace(signers);
+        self.proven.replace(proven);
         info!("channel {name}: uses the keys read now");
         None
+    }
+
+    /// Whether the keys in use have this account, and the service refuses them.
+    async fn is_refused_anyway(&self, account: &str) -> bool {
+        let service = Rc::clone(&self.service.borrow());
+        service.accounts().iter().any(|known| known == account)
+            && matches!(self.prove(service, account).await, Err(Unproven::Refused(_)))
     }
 
     /// Fetches the service's keys again. If that fails, the current keys stay in use.

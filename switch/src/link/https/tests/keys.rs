@@ -9,10 +9,13 @@ struct Keys {
     accounts: Vec<&'static str>,
     /// The service's behaviour for the other accounts' probes.
     probed: Arc<AtomicU64>,
+    /// It refuses the one named `closed`, too.
+    is_closed: Arc<AtomicBool>,
 }
 
 fn keys(accounts: &[&'static str], probed: u64) -> Box<Keys> {
-    Box::new(Keys { accounts: accounts.to_vec(), probed: Arc::new(probed.into()) })
+    let (probed, is_closed) = (Arc::new(probed.into()), Arc::default());
+    Box::new(Keys { accounts: accounts.to_vec(), probed, is_closed })
 }
 
 impl Http for Keys {
@@ -21,7 +24,12 @@ impl Http for Keys {
     }
 
     fn probe(&self, account: &str, now: HostTime, nonce: &[u8; 16]) -> Result<HttpRequest, Unsent> {
-        let does = if account == "bad" { REDIRECTS } else { self.probed.load(Ordering::Relaxed) };
+        let is_closed = account == "closed" && self.is_closed.load(Ordering::Relaxed);
+        let does = if account == "bad" || is_closed {
+            REDIRECTS
+        } else {
+            self.probed.load(Ordering::Relaxed)
+        };
         Ok(HttpRequest { path: format!("/{does}"), ..Plain.probe(account, now, nonce)? })
     }
 
@@ -118,6 +126,38 @@ fn new_keys_that_the_service_refuses_are_reported_and_not_used() {
         world.link.replace(keys(&["bad"], ANSWERS));
         assert!(matches!(world.news.recv().await, Some(News::KeysRefused)));
         world.link.replace(keys(&["b"], ANSWERS));
-        assert_eq!(world.verdicts().await.confirmed.len(), 1, "nothing was told in between");
+        let confirmed = world.verdicts().await.confirmed.clone();
+        assert!(confirmed.iter().map(|it| it.as_str()).eq(["b"]), "{confirmed:?}");
+    });
+}
+
+#[test]
+fn keys_that_wait_for_the_service_are_not_replaced_by_unchecked_ones() {
+    run(async {
+        let played = play().await;
+        let (old, new) = (keys(&["a"], ENDS), keys(&["a"], REDIRECTS));
+        let probed = Arc::clone(&old.probed);
+        let mut world = World::of(old, &played);
+        assert_eq!(world.verdicts().await.open.len(), 1);
+        let before = played.connections.load(Ordering::Relaxed);
+        world.link.replace(new);
+        let connections = || played.connections.load(Ordering::Relaxed);
+        eventually_async("the link has taken them up", || connections() > before + 2).await;
+        probed.store(ANSWERS, Ordering::Relaxed);
+        world.confirms(&["a"]).await;
+    });
+}
+
+#[test]
+fn an_account_that_the_service_has_closed_does_not_hold_up_new_keys() {
+    run(async {
+        let played = play().await;
+        let old = keys(&["a", "closed"], ANSWERS);
+        let is_closed = Arc::clone(&old.is_closed);
+        let mut world = World::of(old, &played);
+        world.confirms(&["a", "closed"]).await;
+        is_closed.store(true, Ordering::Relaxed);
+        world.link.replace(Box::new(Keys { is_closed, ..*keys(&["a", "c", "closed"], ANSWERS) }));
+        world.confirms(&["a", "c"]).await;
     });
 }
