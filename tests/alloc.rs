@@ -84,6 +84,7 @@ fn config() -> EngineConfig {
         outbox_max: 1_000,
         event_retry_us: 1_000_000,
         event_tries_max: 15,
+        event_batch_max: 1_024,
         gateways: Vec::new(),
         channels: vec![channel],
         routes: Vec::new(),

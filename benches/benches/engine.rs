@@ -32,6 +32,7 @@ fn config() -> EngineConfig {
         outbox_max: 1 << 20,
         event_retry_us: 5 * SECOND,
         event_tries_max: 10,
+        event_batch_max: 1_024,
         gateways: Vec::new(),
         channels: vec![ChannelConfig {
             number: 1,

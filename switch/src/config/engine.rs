@@ -13,6 +13,8 @@ pub const HOLD_US: u64 = 500_000;
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
 const HOUR: u64 = 3_600_000_000;
+/// Events of a backlog that all shards together offer at a time.
+const EVENT_BATCHES_MAX: usize = 16_384;
 
 impl Config {
     /// The settings of `shard`'s engine.
@@ -33,6 +35,7 @@ impl Config {
             outbox_max: engine.outbox_max_per_shard as usize,
             event_retry_us: engine.event_retry_ms.unwrap_or(0) * MS,
             event_tries_max: engine.event_tries_max.unwrap_or(0),
+            event_batch_max: (EVENT_BATCHES_MAX / usize::from(self.shards)).min(1_024),
             gateways: self
                 .gateways
                 .iter()

@@ -35,6 +35,8 @@ pub struct EngineConfig {
     pub event_retry_us: u64,
     /// Deliveries before an event is given up; 0: it is given up after a day.
     pub event_tries_max: u8,
+    /// Most events of a backlog that are offered at a time. All shards share a subscriber's buffer.
+    pub event_batch_max: usize,
     /// Names of the gateways, indexed by `Origin::gateway` - 1: merchants name
     /// the gateways that get their events.
     pub gateways: Vec<ShortText>,

@@ -245,6 +245,13 @@ impl Context<'_> {
         self.stream.subscribed.set(true);
         let waiter = Waiter { stream: self.stream.name, ..self.waiter };
         self.front.inbox.push_for_all(Item::Subscribe(waiter, self.connection.gateway));
+        if self.stream.paused.get() {
+            self.front.inbox.push_for_all(Item::PauseEvents(
+                waiter.connection,
+                waiter.stream,
+                true,
+            ));
+        }
         let out = &mut self.stream.buffer.borrow_mut();
         Subscribe::reply_frame(self.waiter.correlation, out);
         true

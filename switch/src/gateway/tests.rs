@@ -387,6 +387,28 @@ fn an_acknowledgement_counts_only_where_events_flow() {
 }
 
 #[test]
+fn a_full_stream_pauses_its_subscription_also_when_that_is_renewed() {
+    with_site(async |site| {
+        let connection = site.registered(&[1]).await.remove(0);
+        let stream = connection.streams.open().unwrap();
+        site.take(&connection, &stream, &subscribe(3));
+        let waiter =
+            Waiter { connection: connection.id, stream: stream.name, kind: 0, correlation: 3 };
+        while connection.event(&waiter, &event(1), None, &site.front.inbox, &mut Vec::new()) {}
+        assert!(!connection.gone.get(), "events close no connection");
+        site.take(&connection, &stream, &subscribe(4));
+        let mut items = Vec::new();
+        eventually_async("the batch is handed over", || {
+            items.extend(site.handed_in());
+            !items.is_empty()
+        })
+        .await;
+        let pauses = |item: &Item| matches!(item, Item::PauseEvents(_, _, true));
+        assert_eq!(items.iter().map(pauses).collect::<Vec<_>>(), [false, true, false, true]);
+    });
+}
+
+#[test]
 fn a_subscription_ends_with_its_stream_and_its_events_reach_no_other() {
     with_site(async |site| {
         site.serve();

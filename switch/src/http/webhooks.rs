@@ -149,7 +149,7 @@ async fn pass_on(webhooks: &Webhooks, mut events: Subscription) {
     let mut deliveries = Deliveries::new(webhooks);
     loop {
         tokio::select! {
-            event = events.next_with_receipt() => match event {
+            event = events.next_with_receipt(), if deliveries.has_room() => match event {
                 Ok((event, receipt)) => deliveries.add(&event, receipt),
                 Err(ClientError::Refused(code)) => {
                     warn!("a site does not tell the HTTP front events: {}", code.name());
@@ -193,6 +193,12 @@ impl<'a> Deliveries<'a> {
     fn new(webhooks: &'a Webhooks) -> Self {
         let queues = vec![Queue::default(); webhooks.list.len()];
         Self { webhooks, queues, receipts: HashMap::new(), sending: JoinSet::new() }
+    }
+
+    /// While no webhook has room the front reads nothing, and the sites keep the events. One full
+    /// queue does not stop it, because that would hold up the other webhooks.
+    fn has_room(&self) -> bool {
+        self.queues.iter().any(|queue| queue.waiting.len() < WAITING_MAX)
     }
 
     fn add(&mut self, event: &Event, receipt: Receipt) {

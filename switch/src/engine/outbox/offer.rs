@@ -31,7 +31,8 @@ pub(super) const PER_CALL: usize = 1024;
 /// subscription whose stream is full.
 const REST_US: u64 = 20_000;
 
-type Batch = fn(&mut Engine, Now, &mut Outputs);
+/// Handles one event of a backlog; `None`: there is none.
+type Step = fn(&mut Engine, Now, &mut Outputs) -> Option<()>;
 
 /// The pause of an event that is offered at this age. Offers at 0, 15, 45, 105 s and so on
 /// have pauses of 15, 30, 60, 120 s.
@@ -62,7 +63,7 @@ impl Outbox {
         if !self.fresh.is_empty() || self.is_over_full() {
             return Some(0);
         }
-        if self.look_left > 0 && self.subscribers.any_open() {
+        if self.is_looking() {
             return Some(self.rests_until_us);
         }
         let rows = self.offered.iter().filter_map(|row| self.events.get(row.first));
@@ -158,6 +159,10 @@ impl Outbox {
         }
     }
 
+    fn is_looking(&self) -> bool {
+        self.look_left > 0 && self.subscribers.any_open()
+    }
+
     /// The next slab index of the rescan.
     fn next_look(&mut self) -> Option<u32> {
         self.look_left = self.look_left.checked_sub(1)?;
@@ -225,39 +230,42 @@ impl Engine {
         self.deliver_backlog(now, out, Self::look_over);
     }
 
-    /// Runs one batch, unless the outbox rests after the last one.
-    fn deliver_backlog(&mut self, now: Now, out: &mut Outputs, batch: Batch) {
+    /// Takes steps until one finds no work or the batch is full, unless the outbox rests.
+    fn deliver_backlog(&mut self, now: Now, out: &mut Outputs, step: Step) {
         if now.mono_us < self.outbox.rests_until_us {
             return;
         }
-        let before = out.events.len();
-        batch(self, now, out);
-        if out.events.len() - before > PER_CALL / 8 {
+        let (before, most) = (out.events.len(), self.config.event_batch_max);
+        for _ in 0..PER_CALL {
+            if out.events.len() - before >= most || step(self, now, out).is_none() {
+                break;
+            }
+        }
+        if out.events.len() - before > most / 8 {
             self.outbox.rests_until_us = now.mono_us + REST_US;
         }
     }
 
-    fn repeat_due(&mut self, now: Now, out: &mut Outputs) {
-        for _ in 0..PER_CALL {
-            let Some(place) = self.outbox.pop_due(now.mono_us) else { break };
-            self.offer(place, true, now, out);
-        }
+    fn repeat_due(&mut self, now: Now, out: &mut Outputs) -> Option<()> {
+        let place = self.outbox.pop_due(now.mono_us)?;
+        self.offer(place, true, now, out);
+        Some(())
     }
 
-    /// Continues the rescan: offers events that had no eligible subscriber, or lost theirs.
-    fn look_over(&mut self, now: Now, out: &mut Outputs) {
-        if !self.outbox.subscribers.any_open() {
-            return;
+    /// Continues the rescan: offers an event that had no eligible subscriber, or lost its own.
+    fn look_over(&mut self, now: Now, out: &mut Outputs) -> Option<()> {
+        if !self.outbox.is_looking() {
+            return None;
         }
-        for _ in 0..PER_CALL {
-            let Some(place) = self.outbox.next_look() else { return };
-            let Some(event) = self.outbox.events.get(place) else { continue };
+        let place = self.outbox.next_look()?;
+        if let Some(event) = self.outbox.events.get(place) {
             let lasts = self.outbox.subscribers.lasts(event.gateway, event.subscription);
             if matches!(event.stage, Stage::Offered { .. }) && !lasts {
                 self.outbox.take_back(place);
             }
             self.offer(place, false, now, out);
         }
+        Some(())
     }
 
     /// Offers an idle event. `again`: its pause is over.

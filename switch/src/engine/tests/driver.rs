@@ -61,6 +61,7 @@ pub(super) fn config(channels: Vec<ChannelConfig>) -> EngineConfig {
         outbox_max: 1000,
         event_retry_us: 2 * SECOND,
         event_tries_max: 3,
+        event_batch_max: 1_024,
         gateways: vec![ShortText::new(b"gw-1").expect("short")],
         default_route: channels.iter().map(|c| c.number).collect(),
         channels,

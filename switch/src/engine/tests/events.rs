@@ -169,23 +169,23 @@ fn a_subscription_that_ended_gets_nothing_more() {
 #[test]
 fn a_backlog_leaves_in_batches_and_waits_while_its_subscription_is_paused() {
     let mut config = shipped();
-    (config.outbox_max, config.orders_max) = (3_000, 3_000);
+    (config.outbox_max, config.orders_max, config.event_batch_max) = (3_000, 3_000, 500);
     let mut world = World::with(config);
     for number in 0..2_500 {
         world.paid(&number.to_string(), 500);
     }
     world.give(Input::Subscribe { waiter: on(9), gateway: 1 });
     world.pass(1_000);
-    assert_eq!(world.out.events.len(), 1_024, "the site has time to pause it");
+    assert_eq!(world.out.events.len(), 500, "the site has time to pause it");
     let pause = |paused| Input::PauseEvents { connection: 9, stream: 1, paused };
     world.give(pause(true));
     acknowledge(&mut world);
     world.paid("new", 500);
     world.pass(HOUR);
-    assert_eq!((world.out.events.len(), world.engine.stats().outbox), (0, 1_477));
+    assert_eq!((world.out.events.len(), world.engine.stats().outbox), (0, 2_001));
     world.give(pause(false));
     world.pass(SECOND);
-    assert_eq!(world.out.events.len(), 1_477, "each once");
+    assert_eq!(world.out.events.len(), 2_001, "each once");
 }
 
 #[test]

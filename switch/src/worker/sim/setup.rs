@@ -241,6 +241,7 @@ impl Setup {
             outbox_max: 1_000,
             event_retry_us: 400 * MS,
             event_tries_max: 250,
+            event_batch_max: 1_024,
             gateways: vec![ShortText::new(b"gw-1").unwrap()],
             channels: self.channels.clone(),
             routes: Vec::new(),
