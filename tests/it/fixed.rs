@@ -159,6 +159,10 @@ fn a_site_with_another_key_encryption_key_is_not_ready_and_says_so() {
     });
     assert_eq!(deployment.metric("merchants_locked_out"), 20);
     wait_until("check says so", || text(&deployment.check(1)).contains("have no key that"));
+    fs::write(&kek, &right).unwrap();
+    let check = text(&deployment.check(1));
+    assert!(check.contains("replaces a key that locks merchants out"), "{check}");
+    fs::write(&kek, "ab".repeat(32)).unwrap();
     switch.says("cannot be unwrapped");
     let told = switch.printed().matches("cannot be unwrapped").count();
     assert!((1..20).contains(&told), "one message for many merchants: {told}");

@@ -15,7 +15,7 @@ pub(crate) enum Known {
     Waits,
     /// A payment that was acknowledged as paid.
     Paid,
-    /// A payment with another final answer, or refused before it existed.
+    /// A payment with another final answer, refused before it existed, or being reversed.
     Over,
 }
 

@@ -83,16 +83,22 @@ fn key_warning(config: &Config, kek: &Kek, status: &Status) -> Option<String> {
              version. Check again when it has stopped"
         ));
     };
-    if running != kek.check_value() {
-        return Some(format!(
-            "{file} is not the key that the running site has: after a restart, merchants' keys \
-             that it did not wrap are lost to this site"
-        ));
-    }
     let name = Alarm::MerchantsLockedOut.row().name;
-    status.alarms.iter().flatten().any(|alarm| alarm.name == name).then(|| {
-        format!("merchants have no key that {file} unwraps: `payswitch admin status` counts them")
-    })
+    let is_locked_out = status.alarms.iter().flatten().any(|alarm| alarm.name == name);
+    match (running == kek.check_value(), is_locked_out) {
+        (true, false) => None,
+        (true, true) => Some(format!(
+            "merchants have no key that {file} unwraps: `payswitch admin status` counts them"
+        )),
+        (false, false) => Some(format!(
+            "{file} is not the key that the running site has: put that key back, or a restart \
+             refuses the merchants' signed requests"
+        )),
+        (false, true) => Some(format!(
+            "{file} replaces a key that locks merchants out. Stop the site and check again, to \
+             compare it with the log"
+        )),
+    }
 }
 
 fn compare(config: &Config, known: &[KnownChannel]) -> Vec<String> {
