@@ -126,6 +126,7 @@ impl Connection {
             return false;
         }
         encode_event(waiter.correlation, event, moved, &mut stream.buffer.borrow_mut());
+        stream.event_bytes.update(|bytes| bytes + stream.buffer.borrow().len() - unwritten);
         self.touch(&stream, dirty);
         true
     }
@@ -140,11 +141,10 @@ impl Connection {
 
     /// Closes the connection if the stream's unwritten answers exceed `UNREAD_MAX`.
     fn bound_unread(&self, stream: &Stream) {
-        let events = if stream.paused.get() { EVENTS_MAX } else { 0 };
         if stream.closed.get() {
             // The stream's write side has ended, so discard its output.
             stream.buffer.take();
-        } else if stream.buffer.borrow().len() > UNREAD_MAX + events {
+        } else if stream.buffer.borrow().len() > UNREAD_MAX + stream.event_bytes.get() {
             self.close(CloseCode::SlowPeer, "answers are not read");
         }
     }
@@ -570,6 +570,7 @@ impl Front {
     ) {
         while !stream.closed.get() {
             let bytes = std::mem::take(&mut *stream.buffer.borrow_mut());
+            stream.event_bytes.set(0);
             if !bytes.is_empty() {
                 if send.write_chunk(Bytes::from(bytes)).await.is_err() {
                     break;

@@ -27,6 +27,8 @@ pub struct Stream {
     pub subscribed: Cell<bool>,
     /// The engines were told to offer it no events until its buffer has drained.
     pub paused: Cell<bool>,
+    /// The bytes of `buffer` that are events.
+    pub event_bytes: Cell<usize>,
     /// When the bytes being processed were read, monotonic microseconds; 0: nothing was read.
     pub read_us: Cell<u64>,
     /// When an unfinished frame began, monotonic microseconds; 0: none.
@@ -48,6 +50,7 @@ impl Stream {
             closed: Cell::new(false),
             subscribed: Cell::new(false),
             paused: Cell::new(false),
+            event_bytes: Cell::new(0),
             read_us: Cell::new(0),
             partial_since_us: Cell::new(0),
             dirty: Cell::new(false),

@@ -409,6 +409,25 @@ fn a_full_stream_pauses_its_subscription_also_when_that_is_renewed() {
 }
 
 #[test]
+fn a_paused_subscription_leaves_no_more_room_for_unread_answers() {
+    with_site(async |site| {
+        let connection = site.registered(&[1]).await.remove(0);
+        let stream = connection.streams.open().unwrap();
+        stream.subscribed.set(true);
+        let waiter =
+            Waiter { connection: connection.id, stream: stream.name, kind: 0, correlation: 3 };
+        while !stream.paused.get() {
+            connection.event(&waiter, &event(1), None, &site.front.inbox, &mut Vec::new());
+        }
+        for (answers, is_closed) in [(UNREAD_MAX, false), (1, true)] {
+            stream.buffer.borrow_mut().extend(std::iter::repeat_n(0, answers));
+            connection.bound_unread(&stream);
+            assert_eq!(connection.gone.get(), is_closed);
+        }
+    });
+}
+
+#[test]
 fn a_subscription_ends_with_its_stream_and_its_events_reach_no_other() {
     with_site(async |site| {
         site.serve();
