@@ -19,7 +19,7 @@ impl Level {
     /// The level of every log that does not say otherwise.
     pub const FIRST: Self = Self(1);
     /// The highest level that this program reads and writes.
-    pub const NEWEST: Self = Self(4);
+    pub const NEWEST: Self = Self(5);
 
     /// The level of this number, if this program knows it.
     pub fn known(number: u16) -> Option<Self> {
@@ -92,6 +92,17 @@ impl Level {
     /// carries a copy of its payment.
     pub(crate) fn forgets(self) -> bool {
         self.0 >= 4
+    }
+
+    /// Operators' "moved" makes an order PAID that had only expired, as the service's success does.
+    pub(super) fn pays_expired_orders(self) -> bool {
+        self.0 >= 5
+    }
+
+    /// A payment that ends unpaid frees its amount in the day that counted it, also after the
+    /// merchant's UTC offset has changed.
+    pub(super) fn frees_caps_where_counted(self) -> bool {
+        self.0 >= 5
     }
 
     /// Daily caps apply per currency, and payments that end unpaid free their amount. Limits have a

@@ -294,12 +294,34 @@ impl World {
         if self.out.block.is_empty() {
             return false;
         }
-        let block = std::mem::take(&mut self.out.block);
-        self.out.block_records = 0;
-        self.log.push(block.clone());
-        let index = self.log.len() as u64;
-        self.give(Input::Committed { index, term: self.term, block: &block });
+        let block = self.propose();
+        self.apply(&block);
         true
+    }
+
+    /// The open block goes to consensus. Further records join the next one.
+    pub(super) fn propose(&mut self) -> Vec<u8> {
+        self.out.block_records = 0;
+        std::mem::take(&mut self.out.block)
+    }
+
+    /// Commits and applies a block of [`Self::propose`].
+    pub(super) fn apply(&mut self, block: &[u8]) {
+        self.log.push(block.to_vec());
+        self.give(Input::Committed { index: self.log.len() as u64, term: self.term, block });
+    }
+
+    /// The leader steps down, and the next one takes over. `kept`: the open block had reached it.
+    pub(super) fn hand_over(&mut self, kept: bool) {
+        let block = self.propose();
+        self.give(Input::StepDown);
+        if kept {
+            self.apply(&block);
+        }
+        self.term += 1;
+        self.out.sends.clear();
+        self.lead();
+        self.settle();
     }
 
     /// Commits until nothing is proposed any more.
@@ -483,6 +505,16 @@ impl World {
     /// The channel answers a request truthfully in number, amount, currency.
     pub(super) fn answer(&mut self, send: &Send, status: ChannelStatus) {
         self.answer_as(send.operation, send, status, 0);
+    }
+
+    /// As [`Self::answer`], but nothing is committed.
+    pub(super) fn says(&mut self, send: &Send, status: ChannelStatus) {
+        let amount = if status == ChannelStatus::Success { send.request.amount.minor() } else { 0 };
+        let mut evidence = success(send, amount);
+        if let Evidence::Answered { status: said, .. } = &mut evidence {
+            *said = status;
+        }
+        self.give(Input::Evidence { operation: send.operation, evidence });
     }
 
     pub(super) fn answer_as(
