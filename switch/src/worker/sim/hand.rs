@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use history::History;
+use protocol::channel::ChannelStatus;
+use protocol::code::OrderState;
 use protocol::id::ShortText;
 use storage::disk::Tear;
 
@@ -15,11 +17,14 @@ use super::setup::{SECOND, Setup, Shape};
 use super::site::{Process, Site};
 use crate::config::LevelSettings;
 use crate::engine::Existing;
-use crate::engine::input::{AdminCommand, AdminInput};
+use crate::engine::input::{AdminCommand, AdminInput, Evidence, PayInput};
+use crate::engine::output::Fields;
 use crate::queues::cluster_view::Traffic;
-use crate::queues::exchange::{Item, Packet};
+use crate::queues::exchange::{Item, OutBatch, Packet};
 
 const STEP_US: u64 = 250;
+/// Every kind of message between sites.
+pub(super) const ALL: [Traffic; 3] = [Traffic::Urgent, Traffic::Bulk, Traffic::Snapshots];
 
 pub(super) struct Sites {
     pub(super) clock: Rc<Cell<u64>>,
@@ -102,7 +107,7 @@ impl Sites {
                 self.turn(site);
                 let shared = Arc::clone(&self.process(site).shared);
                 for to in shared.cluster_view.others() {
-                    for traffic in [Traffic::Urgent, Traffic::Bulk, Traffic::Snapshots] {
+                    for traffic in ALL {
                         let queue = shared.cluster_view.route(to).unwrap().queue(traffic);
                         while let Some(packet) = queue.take() {
                             if traffic == Traffic::Snapshots && self.released == Some(site) {
@@ -143,4 +148,75 @@ impl Sites {
         };
         (0..count).map(record).collect()
     }
+}
+
+/// A turn of each of these sites. Only this traffic arrives, and only among them. Returns why
+/// sites have stopped.
+pub(super) fn round(
+    sites: &mut Sites,
+    among: &[usize],
+    arrives: &[Traffic],
+) -> Vec<(usize, String)> {
+    let mut stopped = Vec::new();
+    for &site in among {
+        sites.clock.set(sites.clock.get() + STEP_US);
+        let now_us = sites.clock.get();
+        let process = sites.process(site);
+        let turn = process.worker.turn(process.clocks(now_us));
+        stopped.extend(turn.err().map(|error| (site, error.to_string())));
+        let shared = Arc::clone(&process.shared);
+        for (to, traffic) in shared.cluster_view.others().flat_map(|to| ALL.map(|t| (to, t))) {
+            let queue = shared.cluster_view.route(to).unwrap().queue(traffic);
+            while let Some(packet) = queue.take() {
+                let to = usize::from(to) - 1;
+                if among.contains(&to) && arrives.contains(&traffic) {
+                    let packet = Packet { from: site as u8 + 1, bytes: Bytes::from(packet) };
+                    drop(sites.process(to).shared.exchange.push_packet(packet));
+                }
+            }
+        }
+    }
+    stopped
+}
+
+/// Runs these sites until the first of them has an output that `take` wants.
+pub(super) fn next<T>(
+    sites: &mut Sites,
+    among: &[usize],
+    take: impl Fn(&OutBatch) -> Option<T>,
+) -> T {
+    loop {
+        assert!(sites.clock.get() < 40 * SECOND, "it never comes");
+        assert_eq!(round(sites, among, &ALL), []);
+        sites.work(among[0]);
+        while let Some(out) = sites.process(among[0]).shared.exchange.pop_out() {
+            if let Some(taken) = take(&out) {
+                return taken;
+            }
+        }
+    }
+}
+
+/// A payment of shard 0 without events, which the first of these sites tells as PAID. Returns its
+/// position among the setup's keys.
+pub(super) fn paid(sites: &mut Sites, among: &[usize]) -> usize {
+    let key = sites.setup.keys.iter().position(|key| key.shard == 0).unwrap();
+    let Item::Pay(pay, content) = item(key, Ask::Pay { minor: 100 }, 1, &sites.setup) else {
+        panic!("a pay")
+    };
+    let pay = Item::Pay(PayInput { notify: false, ..pay }, content);
+    sites.push(among[0], vec![(0, Item::ChannelUp(1, true)), (0, pay)]);
+    let charge = next(sites, among, |out| out.sends.first().cloned());
+    let evidence = Evidence::Answered {
+        status: ChannelStatus::Success,
+        detail: 0,
+        charge_no: charge.request.charge_no,
+        amount: 100,
+        currency: charge.request.currency,
+        channel_ref: ShortText::EMPTY,
+    };
+    sites.push(among[0], vec![(0, Item::Evidence(charge.operation, evidence))]);
+    let told = next(sites, among, |out| Some(out.replies.first()?.body.fields));
+    assert!(matches!(told, Fields::Order(reply) if reply.state == OrderState::Paid));
+    key
 }
