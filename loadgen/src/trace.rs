@@ -82,7 +82,9 @@ pub(crate) struct Availability {
 }
 
 impl Availability {
-    /// The availability of `shard` in a phase that ended at `end_ns`.
+    /// The availability of `shard` in a phase that ended at `end_ns`. A request planned after that
+    /// begins no gap, but its success ends one: otherwise a last request that waits for the channel
+    /// would look like a shard that answers nothing.
     pub(crate) fn new(trace: &[Done], shard: u16, end_ns: u64) -> Self {
         let of_shard = || trace.iter().filter(|done| done.shard == shard);
         let ok = of_shard().filter(|done| done.is_ok());
@@ -90,7 +92,7 @@ impl Availability {
         completed.sort_unstable();
         let mut asked = vec![u64::MAX; completed.len() + 1];
         let mut planned = Vec::new();
-        for done in of_shard() {
+        for done in of_shard().filter(|done| done.planned_ns < end_ns) {
             let gap = completed.partition_point(|at| *at <= done.planned_ns);
             asked[gap] = asked[gap].min(done.planned_ns);
             planned.push(done.planned_ns);

@@ -137,7 +137,7 @@ impl Repetition {
         let trace: Vec<Done> =
             outcome.trace.iter().filter(|done| done.planned_ns < end_ns).copied().collect();
         let shards: Vec<Availability> =
-            (0..shards).map(|shard| Availability::new(&trace, shard, end_ns)).collect();
+            (0..shards).map(|shard| Availability::new(&outcome.trace, shard, end_ns)).collect();
         let covers = covers(&told.faults, at, end_ns);
         let affected = |done: &Done| {
             let meets = |span: &Span| done.planned_ns < span.1 && done.done_ns >= span.0;

@@ -108,6 +108,26 @@ fn a_takeover_is_measured_for_the_shards_of_the_victim() {
 }
 
 #[test]
+fn a_request_that_waits_for_the_channel_at_the_end_of_the_load_is_no_unavailability() {
+    // The last request that counts loses its reply. The shard answers those behind it at once.
+    let mut lost = trace(80);
+    let last = lost.iter_mut().find(|done| done.shard == 0 && done.planned_ns == 3_898 * MS);
+    last.unwrap().done_ns = (3_898 + 1_105) * MS;
+    let one = repetition(lost, 0);
+    assert_eq!(one.worst_ms(), repetition(trace(80), 0).worst_ms());
+    assert_eq!(one.windows.len(), 1, "{:?}", one.windows);
+}
+
+#[test]
+fn a_shard_that_stalls_at_the_end_of_the_load_is_unavailable_until_it_answers() {
+    let mut stalled = trace(80);
+    for done in stalled.iter_mut().filter(|done| done.shard == 0 && done.planned_ns >= 3_898 * MS) {
+        done.done_ns = (3_898 + 1_105) * MS;
+    }
+    assert_eq!(repetition(stalled, 0).worst_ms(), 1_105.0);
+}
+
+#[test]
 fn a_fault_elsewhere_does_not_end_what_a_killed_site_s_shards_meet() {
     // The site returns at 3,000 ms, and its shard is not answered for 300 ms then.
     let mut silent = trace(0);
