@@ -30,7 +30,8 @@ impl Books {
     pub(crate) fn asked(&mut self, number: Number, account: &str) {
         // `bookings` reports payments that the log does not have.
         let Some(at) = self.table.find(&number.digest) else { return };
-        let refund = self.refunds.get(&(at, number.ordinal)).filter(|_| number.kind != b'P');
+        let ordinal = self.refund_ordinal(at, &number).filter(|_| number.kind != b'P');
+        let refund = ordinal.and_then(|ordinal| self.refunds.get(&(at, ordinal)));
         let attempt = refund.map_or(number.ordinal, |refund| refund.attempt);
         let named = self.accounts.get(&(at, attempt)).map_or("", |named| &**named);
         // The log also names the merchant's own application.

@@ -85,7 +85,9 @@ impl Books {
     }
 
     fn channel_refund(&mut self, at: u32, entry: &Entry, refund: Number) {
-        let Some(line) = self.refunds.get_mut(&(at, refund.ordinal)) else {
+        let known = self.refund_ordinal(at, &refund);
+        let found = known.and_then(|it| Some((it, self.refunds.get_mut(&(at, it))?)));
+        let Some((ordinal, line)) = found else {
             let detail = format!("the channel has {} and the log no such refund", named(entry));
             return self.about(9, at, detail);
         };
@@ -93,10 +95,10 @@ impl Books {
         let (amount, attempt, begun_ms) = (line.amount, line.attempt, line.begun_ms);
         self.judge_time(at, entry, begun_ms);
         if before == Some(ChannelStatus::Success) {
-            self.about(9, at, format!("refund {} moved money twice", refund.ordinal));
+            self.about(9, at, format!("refund {ordinal} moved money twice"));
         }
         if attempt != entry.charge.ordinal || refund.digest != entry.charge.digest {
-            let detail = format!("refund {} of another charge than its own", refund.ordinal);
+            let detail = format!("refund {ordinal} of another charge than its own");
             self.about(9, at, detail);
         }
         if entry.status != ChannelStatus::Success {
@@ -109,13 +111,15 @@ impl Books {
                 format!("the channel refunded {} {told} instead of {amount}", entry.amount);
             self.about(9, at, detail);
         }
-        if refund.ordinal > ORPHAN_ORDINAL {
+        if ordinal > ORPHAN_ORDINAL {
             self.orphan_refund(at, attempt, entry.amount);
         } else {
             let totals = self.totals.entry(at).or_default();
             totals.channel_refunded += entry.amount;
             let back = totals.channel_refunded;
-            let paid = self.counted(at);
+            // A service that does not check pays out refunds of a charge that it has reversed.
+            let stands = self.table.charge(at, attempt) == Charge::Stands;
+            let paid = if stands { self.counted(at) } else { 0 };
             if back > paid {
                 self.about(8, at, format!("the channel gave back {back} of {paid}"));
             }

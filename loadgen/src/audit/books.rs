@@ -10,6 +10,7 @@ use super::events::Noticed;
 use super::late::Late;
 use super::limits::{Edit, Merchants, Pay};
 use super::log::{Ending, Fact, Line};
+use super::numbers::Numbers;
 use super::shut::Shut;
 use super::table::{ATTEMPTS_MAX, Attempt, Cancel, Payment, State, Table};
 use crate::channel::number::REVERSAL_ORDINAL;
@@ -85,6 +86,8 @@ pub(super) struct RefundLine {
     pub(super) begun_ms: u64,
     pub(super) amount: i64,
     pub(super) attempt: u8,
+    /// Of its number at the service; 0 if the ordinal numbers it there.
+    pub(super) hash: u32,
     pub(super) state: RefundState,
     pub(super) channel: Option<ChannelStatus>,
 }
@@ -143,6 +146,7 @@ pub(crate) struct Books {
     /// The account that each attempt charges, if the log names one.
     pub(super) accounts: HashMap<(u32, u8), Box<str>>,
     pub(super) late: Late,
+    pub(super) numbers: Numbers,
     pub(super) shut: Shut,
     pub(super) checked: Checked,
     violations: Vec<Violation>,
@@ -165,6 +169,7 @@ impl Books {
             later: HashMap::new(),
             accounts: HashMap::new(),
             late: Late::default(),
+            numbers: Numbers::default(),
             shut: Shut::new(),
             checked: Checked::default(),
             violations: Vec::new(),
@@ -250,6 +255,7 @@ impl Books {
         match line.fact {
             Fact::Begin { .. } => return self.begin(line),
             Fact::Shut { .. } => return self.shut(line),
+            Fact::IdOffset(offset) => return self.offsets_ids(shard, offset),
             _ => {}
         }
         if line.sequence == 0 {
@@ -287,11 +293,12 @@ impl Books {
             Fact::RouteEnd { said } => self.route_end(at, line.at_us, said),
             Fact::Awaiting => self.awaits(at),
             Fact::Cancel(cause) => self.cancel(at, cause),
-            Fact::Refund { ordinal, attempt, amount, out_refund_no } => {
+            Fact::Refund { ordinal, attempt, amount, out_refund_no, refund_no } => {
                 let line = RefundLine {
                     begun_ms: line.at_us / 1_000,
                     amount,
                     attempt,
+                    hash: self.names_refund(at, ordinal, refund_no),
                     state: RefundState::Processing,
                     channel: None,
                 };

@@ -3,6 +3,7 @@
 mod accounts;
 mod events;
 mod late;
+mod numbers;
 mod rare;
 mod shut;
 
@@ -123,7 +124,13 @@ impl History {
     }
 
     fn begin_refund(&mut self, ordinal: u8, amount: i64, number: &str) {
-        self.record(Fact::Refund { ordinal, attempt: 1, amount, out_refund_no: number });
+        self.record(Fact::Refund {
+            ordinal,
+            attempt: 1,
+            amount,
+            out_refund_no: number,
+            refund_no: "",
+        });
     }
 
     fn refund_number(&self) -> String {
@@ -159,8 +166,8 @@ impl History {
         let digest = self.run.digest(self.k);
         self.books.entry(&Entry {
             operation,
-            charge: Number { digest, kind: b'P', ordinal: attempt },
-            refund: (ordinal > 0).then_some(Number { digest, kind: b'R', ordinal }),
+            charge: Number::new(digest, b'P', attempt),
+            refund: (ordinal > 0).then_some(Number::new(digest, b'R', ordinal)),
             status,
             detail: 0,
             steps: 0,
@@ -258,8 +265,8 @@ fn a_route_that_ends_and_a_late_charge_that_is_undone_are_clean() {
     history.record(Fact::Cancel(Cancel::Merchant));
     let (attempt, ending) = (1, Ending::Succeeded);
     history.record(Fact::End { attempt, ending, goes_on: false, said: State::Processing });
-    history.refunded(100, "", amount);
     history.charge(1, ChannelStatus::Success, amount);
+    history.refunded(100, "", amount);
     history.told(OrderState::Closed);
     assert_eq!(history.broken(), CLEAN);
 }

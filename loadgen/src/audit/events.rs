@@ -17,7 +17,6 @@ use crate::acks::flag;
 use crate::channel::number::REVERSAL_ORDINAL;
 use crate::plan::Op;
 use protocol::code::RefundState;
-use protocol::id::TransactionId;
 use std::collections::BTreeSet;
 
 /// Rule of events.
@@ -57,8 +56,7 @@ impl Books {
                 format!("event {id:x}: merchant, currency or refund are not the payment's");
             self.about(EVENTS, at, detail);
         }
-        let payment = self.table.get(at);
-        let transaction = TransactionId::new(payment.shard, payment.sequence).as_u64();
+        let transaction = self.transaction(at);
         if ack.transaction != transaction {
             let detail =
                 format!("event {id:x}: transaction {}, not {transaction}", ack.transaction);

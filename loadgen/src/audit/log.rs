@@ -107,6 +107,8 @@ pub(crate) enum Fact<'a> {
         amount: i64,
         /// The merchant's number; empty for our own.
         out_refund_no: &'a str,
+        /// Its hashed number at the service; empty if the ordinal numbers it there.
+        refund_no: &'a str,
     },
     /// A refund ended.
     RefundEnd {
@@ -153,6 +155,8 @@ pub(crate) enum Fact<'a> {
     },
     /// The shard's records are made by the rules of this format level from here on.
     Level(u16),
+    /// The shard's later payments have ids that are so much above their sequences.
+    IdOffset(u64),
     /// Says nothing about money.
     Other,
 }
@@ -221,6 +225,10 @@ pub(super) struct Raw<'a> {
     pub(super) time_expire_ms: u64,
     #[serde(default)]
     pub(super) out_refund_no: &'a str,
+    #[serde(default)]
+    pub(super) refund_no: &'a str,
+    #[serde(default)]
+    pub(super) offset: u64,
     #[serde(default)]
     pub(super) cause: &'a str,
     #[serde(default)]
@@ -307,6 +315,7 @@ pub(crate) fn parse(line: &str) -> Result<Line<'_>, String> {
             attempt: raw.attempt,
             amount: raw.amount,
             out_refund_no: raw.out_refund_no,
+            refund_no: raw.refund_no,
         },
         "refund_end" => Fact::RefundEnd { ordinal: raw.ordinal, ending: ending()? },
         "decided" => decided(&raw),
@@ -336,6 +345,7 @@ pub(crate) fn parse(line: &str) -> Result<Line<'_>, String> {
             until_ms: raw.until_ms,
         },
         "level" => Fact::Level(raw.level),
+        "ids" => Fact::IdOffset(raw.offset),
         _ => Fact::Other,
     };
     // Check only free text. One in ten merchant and channel numbers would look like a card number
@@ -552,6 +562,10 @@ mod tests {
         assert_eq!(parse(end).unwrap().fact, expected);
         let refund = r#"{"shard":11,"index":335,"term":1,"record":0,"at_us":5,"kind":"refund","sequence":1,"ordinal":1,"attempt":1,"amount":6455,"out_refund_no":"R1"}"#;
         assert!(matches!(parse(refund).unwrap().fact, Fact::Refund { amount: 6455, .. }));
+        let hashed = refund.replace('}', r#","refund_no":"N"}"#);
+        assert!(matches!(parse(&hashed).unwrap().fact, Fact::Refund { refund_no: "N", .. }));
+        let ids = r#"{"shard":1,"index":7,"term":2,"record":0,"at_us":5,"kind":"ids","offset":64}"#;
+        assert_eq!(parse(ids).unwrap().fact, Fact::IdOffset(64));
         let merchant = r#"{"shard":0,"index":1,"term":1,"record":0,"at_us":1,"kind":"merchant","operator":"boot\"strap","mch_id":"M1","status":"Limited","keys":1,"limits":{"pay_per_minute":60,"query_per_minute":9,"refund_per_minute":9,"burst":1,"daily_cap":7,"single_max":5,"second_signature_from":0}}"#;
         let limits = Limits {
             pay_per_minute: 60,

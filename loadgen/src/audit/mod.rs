@@ -17,6 +17,7 @@ mod late;
 mod limits;
 mod log;
 mod merge;
+mod numbers;
 mod quick;
 #[cfg(test)]
 mod several_tests;

@@ -93,6 +93,8 @@ fn field<'a>(scan: &mut Scan<'a>, key: &str, raw: &mut Raw<'a>) -> Option<u32> {
         32 give_back boolean,
         33 second_note text,
         34 account string,
+        35 refund_no string,
+        36 offset number,
     })
 }
 

@@ -8,7 +8,7 @@ use crate::acks::{Ack, flag};
 use crate::plan::{Op, Plan};
 use protocol::channel::order_digest;
 use protocol::code::{Code, OrderState, RefundState};
-use protocol::id::{MchId, TransactionId};
+use protocol::id::MchId;
 
 /// A run whose acknowledgements are taken.
 pub(crate) struct Run {
@@ -126,8 +126,7 @@ impl Books {
                 format!("request {} was acknowledged and the log has no such payment", ack.n);
             return self.violation(6, Some(digest), detail);
         };
-        let payment = self.table.get(at);
-        let transaction = TransactionId::new(payment.shard, payment.sequence).as_u64();
+        let transaction = self.transaction(at);
         if ack.transaction != transaction {
             let told = ack.transaction;
             let detail = format!("transaction {told} was told, the log has {transaction}");

@@ -1,7 +1,7 @@
 //! The channel's book: the state of every charge and refund.
 //!
 //! Pure and idempotent per number: a repeated charge gives the same result, a reversed number is
-//! fenced for ever, and refunds never exceed their charge. If a payer's action races with a
+//! fenced for ever, and refunds never exceed their charge unless the plan says so. If a payer's action races with a
 //! reversal, the earlier one wins. Changes come out as ledger entries, and replaying the entries
 //! rebuilds the same book. Never knows faults or sockets. Tested on these rules.
 
@@ -69,6 +69,7 @@ impl Charge {
 #[derive(Clone, Copy)]
 struct Refund {
     amount: i64,
+    currency: [u8; 3],
     status: ChannelStatus,
 }
 
@@ -115,6 +116,8 @@ pub(crate) struct RequestContext {
     pub(crate) declines: bool,
     /// How a new charge or refund will end, if it does not complete at once.
     pub(crate) wait: Option<Wait>,
+    /// The plan has this charge's refunds paid out, whatever became of it.
+    pub(crate) unchecked: bool,
 }
 
 impl Book {
@@ -157,12 +160,14 @@ impl Book {
 
     /// The entry that completes a pending operation; `None` if it was already reversed.
     fn ended(&self, due: &Due) -> Option<Entry> {
-        let charge = self.charges.get(&due.charge)?;
-        let (operation, status, amount) = match due.refund {
-            None => (kind::CHARGE, charge.status, charge.amount),
+        let (operation, status, amount, currency) = match due.refund {
+            None => {
+                let charge = self.charges.get(&due.charge)?;
+                (kind::CHARGE, charge.status, charge.amount, charge.currency)
+            }
             Some(refund) => {
                 let refund = self.refunds.get(&refund)?;
-                (kind::REFUND, refund.status, refund.amount)
+                (kind::REFUND, refund.status, refund.amount, refund.currency)
             }
         };
         let end = if due.detail == 0 { ChannelStatus::Success } else { ChannelStatus::Declined };
@@ -174,7 +179,7 @@ impl Book {
             detail: due.detail,
             steps: 0,
             amount,
-            currency: charge.currency,
+            currency,
             at_ms: due.at_ms,
         })
     }
@@ -276,7 +281,7 @@ impl Book {
                 && charge.currency == request.currency.bytes()
                 && charge.refunded + request.amount.minor() <= charge.amount
         });
-        let result = match (fits, around.wait) {
+        let result = match (fits || around.unchecked, around.wait) {
             (true, Some(wait)) => (ChannelStatus::Pending, wait.detail),
             (true, None) => (ChannelStatus::Success, 0),
             (false, _) => (ChannelStatus::Declined, Reason::ChannelDeclined.wire()),
@@ -300,8 +305,8 @@ impl Book {
     /// Applies a change: a new one, or one read from the ledger.
     pub(crate) fn apply(&mut self, entry: &Entry) {
         if let Some(refund) = entry.refund {
-            let (amount, status) = (entry.amount, entry.status);
-            let before = self.refunds.insert(refund, Refund { amount, status });
+            let Entry { amount, currency, status, .. } = *entry;
+            let before = self.refunds.insert(refund, Refund { amount, currency, status });
             // Pending refunds count too, so that all refunds together fit in their charge.
             let taken = |status| match status {
                 ChannelStatus::Success | ChannelStatus::Pending => amount,
@@ -393,7 +398,8 @@ pub(crate) mod tests {
 
     impl Bench {
         fn new() -> Self {
-            let around = RequestContext { now_ms: 500, declines: false, wait: None };
+            let around =
+                RequestContext { now_ms: 500, declines: false, wait: None, unchecked: false };
             Self { book: Book::new(), entries: Vec::new(), around }
         }
 
@@ -461,6 +467,25 @@ pub(crate) mod tests {
         assert_eq!(bench.ask(kind::QUERY_REFUND, 9, 40), (ChannelStatus::NotFound, 0));
         // A charge with refunds stands.
         assert_eq!(bench.ask(kind::REVERSE, 0, 100), (ChannelStatus::Success, 100));
+    }
+
+    #[test]
+    fn an_unchecked_refund_is_paid_out_once_whatever_became_of_its_charge() {
+        for before in [&[][..], &[kind::CHARGE], &[kind::CHARGE, kind::REVERSE]] {
+            let mut bench = Bench::new();
+            for kind in before {
+                bench.ask(*kind, 0, 100);
+            }
+            bench.around.unchecked = true;
+            for _ in 0..2 {
+                assert_eq!(bench.ask(kind::REFUND, 1, 101), (ChannelStatus::Success, 101));
+            }
+            assert_eq!(bench.entries.len(), before.len() + 1);
+            bench.around.wait = Some(Wait { steps: 3, detail: 0 });
+            assert_eq!(bench.ask(kind::REFUND, 2, 7), (ChannelStatus::Pending, 0));
+            bench.around.now_ms = 800;
+            assert_eq!(bench.ask(kind::QUERY_REFUND, 2, 7), (ChannelStatus::Success, 7));
+        }
     }
 
     #[test]

@@ -158,7 +158,7 @@ mod tests {
             let mut digest = [7; 16];
             // Neither part of the tag nor of the table's choice.
             digest[7] = last;
-            Number { digest, kind: b'P', ordinal }
+            Number::new(digest, b'P', ordinal)
         };
         let mut charges = Charges::new();
         let numbers: Vec<Number> =
@@ -180,7 +180,7 @@ mod tests {
             let mixed = (n ^ n >> 31).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let mixed = (mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9);
             let digest = (u128::from(mixed ^ mixed >> 32) | u128::from(mixed) << 64).to_le_bytes();
-            Number { digest, kind: b'P', ordinal: 1 }
+            Number::new(digest, b'P', 1)
         };
         let mut charges = Charges::new();
         let places = |it: &Charges| it.tables.iter().map(|it| it.places.len()).sum::<usize>();
@@ -209,7 +209,7 @@ mod tests {
             let mut digest = [0; 16];
             digest[..8].copy_from_slice(&hash);
             digest[8..].copy_from_slice(&hash);
-            Number { digest, kind: b'P', ordinal: 1 }
+            Number::new(digest, b'P', 1)
         };
         let count = ROWS as u64 * 2 + 1;
         (0..count).for_each(|n| charges.insert(number(n), charge(n as i64)));

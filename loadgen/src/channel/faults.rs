@@ -8,6 +8,10 @@ use crate::goal::{parse_duration_ns, parse_percent};
 use crate::rng::{Stream, unit};
 use std::time::Duration;
 
+/// Streams of the seed, behind those of `waiting`.
+const STRAGGLERS: (u64, u64) = (11, 12);
+const UNCHECKED: u64 = 13;
+
 /// How long the channel takes to answer.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Distribution {
@@ -111,6 +115,8 @@ pub(crate) struct Faults {
     pub(crate) drop_reply: f64,
     /// Replies that come late.
     pub(crate) late: Option<Late>,
+    /// Replies that each take their own time, so that they overtake each other.
+    pub(crate) stragglers: Option<Slow>,
     /// Replies sent twice.
     pub(crate) duplicate: f64,
     /// Replies to charges that name another amount.
@@ -127,6 +133,8 @@ pub(crate) struct Faults {
     pub(crate) payers_never: f64,
     /// Refunds that the service works on.
     pub(crate) slow_refunds: Option<Slow>,
+    /// Charges whose refunds are paid out unchecked.
+    pub(crate) unchecked_refunds: f64,
     /// Most operations per second; more are answered as unavailable.
     pub(crate) rate_limit: Option<u64>,
 }
@@ -142,6 +150,7 @@ impl Faults {
             drop_request: 0.0,
             drop_reply: 0.0,
             late: None,
+            stragglers: None,
             duplicate: 0.0,
             wrong_amount: 0.0,
             outage: None,
@@ -150,6 +159,7 @@ impl Faults {
             payers_last: 0.0,
             payers_never: 0.0,
             slow_refunds: None,
+            unchecked_refunds: 0.0,
             rate_limit: None,
         }
     }
@@ -161,6 +171,7 @@ impl Faults {
             || self.duplicate > 0.0
             || self.wrong_amount > 0.0
             || self.late.is_some()
+            || self.stragglers.is_some()
             || self.latency != Distribution::None
     }
 
@@ -168,6 +179,12 @@ impl Faults {
     /// the request.
     pub(crate) fn declines(&self, number: u64) -> bool {
         self.decline > 0.0 && Stream::new(self.seed, 0).unit(number) < self.decline
+    }
+
+    /// Whether the refunds of charge `number` are paid out unchecked.
+    pub(super) fn is_unchecked(&self, number: u64) -> bool {
+        let share = self.unchecked_refunds;
+        share > 0.0 && Stream::new(self.seed, UNCHECKED).unit(number) < share
     }
 
     /// Whether everything is refused at this moment.
@@ -182,9 +199,9 @@ impl Faults {
 
     /// The faults for the `count`-th request about `number`.
     pub(crate) fn fate(&self, number: u64, count: u32, since_start: Duration) -> Fate {
+        let request = number ^ u64::from(count) << 48;
         let hit = |kind: u64, share: f64| {
-            share > 0.0
-                && Stream::new(self.seed, kind).unit(number ^ u64::from(count) << 48) < share
+            share > 0.0 && Stream::new(self.seed, kind).unit(request) < share
         };
         if self.is_out(since_start) {
             return Fate { request_lost: true, ..Fate::NONE };
@@ -192,14 +209,15 @@ impl Faults {
         let late = self.late.filter(|late| hit(4, late.share)).map_or(0, |late| late.delay_ns);
         let latency = match self.latency {
             Distribution::None => 0,
-            law => law.sample(Stream::new(self.seed, 5).draw(number ^ u64::from(count) << 48)),
+            law => law.sample(Stream::new(self.seed, 5).draw(request)),
         };
+        let straggles = self.stragglers.and_then(|slow| slow.nanos(self.seed, STRAGGLERS, request));
         Fate {
             request_lost: hit(1, self.drop_request),
             reply_lost: hit(2, self.drop_reply),
             reply_twice: hit(3, self.duplicate),
             wrong_amount: hit(6, self.wrong_amount),
-            delay_ns: late.saturating_add(latency),
+            delay_ns: late.saturating_add(latency).saturating_add(straggles.unwrap_or(0)),
         }
     }
 }

@@ -118,8 +118,7 @@ fn offset(records: u64) -> u64 {
 }
 
 fn encode(entry: &Entry, out: &mut Vec<u8>) {
-    let (refund_kind, refund_ordinal) =
-        entry.refund.map_or((0, 0), |refund| (refund.kind, refund.ordinal));
+    let [refund_kind, refund_ordinal, rest @ ..] = encode_refund(entry.refund);
     let mut record = [0; RECORD_LEN];
     record[..16].copy_from_slice(&entry.charge.digest);
     record[16..21].copy_from_slice(&[
@@ -133,11 +132,29 @@ fn encode(entry: &Entry, out: &mut Vec<u8>) {
     // `steps` is split over the record's two spare bytes.
     [record[21], record[43]] = entry.steps.to_le_bytes();
     record[24..32].copy_from_slice(&entry.amount.to_le_bytes());
-    record[32..40].copy_from_slice(&entry.at_ms.to_le_bytes());
+    record[32..38].copy_from_slice(&entry.at_ms.to_le_bytes()[..6]);
+    record[38..40].copy_from_slice(&rest);
     record[40..43].copy_from_slice(&entry.currency);
     let crc = crc32c::crc32c(&record[..RECORD_LEN - 4]);
     record[RECORD_LEN - 4..].copy_from_slice(&crc.to_le_bytes());
     out.extend_from_slice(&record);
+}
+
+/// A refund's kind and ordinal, or its hash, whose first byte is below every letter.
+fn encode_refund(refund: Option<Number>) -> [u8; 4] {
+    match refund {
+        None => [0; 4],
+        Some(Number { kind, ordinal, hash: 0, .. }) => [kind, ordinal, 0, 0],
+        Some(Number { hash, .. }) => hash.to_be_bytes(),
+    }
+}
+
+fn decode_refund(digest: [u8; 16], bytes: [u8; 4]) -> Option<Number> {
+    match bytes {
+        [0, ..] => None,
+        [kind @ b'A'..=b'Z', ordinal, ..] => Some(Number::new(digest, kind, ordinal)),
+        _ => Some(Number::hashed(digest, u32::from_be_bytes(bytes))),
+    }
 }
 
 fn decode(record: &[u8; RECORD_LEN]) -> Option<Entry> {
@@ -154,16 +171,15 @@ fn decode(record: &[u8; RECORD_LEN]) -> Option<Entry> {
     digest.copy_from_slice(&body[..16]);
     let operation = body[19];
     let known = matches!(operation, kind::CHARGE | kind::REVERSE | kind::REFUND);
-    let refund = Number { digest, kind: body[17], ordinal: body[18] };
     known.then_some(Entry {
         operation,
-        charge: Number { digest, kind: b'P', ordinal: body[16] },
-        refund: (body[17] != 0).then_some(refund),
+        charge: Number::new(digest, b'P', body[16]),
+        refund: decode_refund(digest, [body[17], body[18], body[38], body[39]]),
         status: ChannelStatus::from_wire(body[20])?,
         detail: u16::from_le_bytes([body[22], body[23]]),
         steps: u16::from_le_bytes([body[21], body[43]]),
         amount: word(24) as i64,
-        at_ms: word(32),
+        at_ms: word(32) & ((1 << 48) - 1),
         currency: [body[40], body[41], body[42]],
     })
 }
@@ -174,17 +190,19 @@ mod tests {
 
     fn entry(n: u8) -> Entry {
         let digest = [n; 16];
-        let refund = Number { digest, kind: b'R', ordinal: 3 };
+        let hash = u32::from(n).wrapping_mul(0x9e37_79b9) >> 7;
+        let refund =
+            if n % 4 == 1 { Number::hashed(digest, hash) } else { Number::new(digest, b'R', 3) };
         Entry {
             operation: if n.is_multiple_of(2) { kind::CHARGE } else { kind::REFUND },
-            charge: Number { digest, kind: b'P', ordinal: 1 },
+            charge: Number::new(digest, b'P', 1),
             refund: (n % 2 == 1).then_some(refund),
             status: ChannelStatus::Success,
             detail: 4,
             steps: 0x1234,
             amount: 12_345,
             currency: *b"CNY",
-            at_ms: 99,
+            at_ms: 1_767_225_600_000,
         }
     }
 

@@ -470,12 +470,10 @@ impl State {
                 let left_ms = request.time_expire_ms.saturating_sub(now_ms);
                 self.faults.payer(number, declines, left_ms)
             }
-            (kind::REFUND, Some(refund)) => {
-                self.faults.refund(refund.spread() ^ u64::from(refund.ordinal))
-            }
+            (kind::REFUND, Some(refund)) => self.faults.refund(refund.spread() ^ refund.suffix()),
             _ => None,
         };
-        RequestContext { now_ms, declines, wait }
+        RequestContext { now_ms, declines, wait, unchecked: self.faults.is_unchecked(number) }
     }
 
     /// Carries one request out and appends its reply; `None` when there is
@@ -542,8 +540,7 @@ impl State {
             return Fate::NONE;
         }
         let count = if self.counts { self.book.count(charge) } else { 0 };
-        let ordinal = refund.map_or(charge.ordinal, |refund| refund.ordinal);
-        let salt = u64::from(request.kind) << 8 | u64::from(ordinal);
+        let salt = (u64::from(request.kind) << 8) ^ refund.unwrap_or(charge).suffix();
         self.faults.fate(charge.spread() ^ salt, count, elapsed)
     }
 
@@ -591,7 +588,7 @@ fn parse(header: Header, body: &[u8]) -> Option<Operation> {
 fn reference(number: &Number) -> ShortText {
     const HEX: &[u8; 16] = b"0123456789abcdef";
     let mut text = [number.kind; 13];
-    let value = number.spread() ^ u64::from(number.ordinal) << 56;
+    let value = number.spread() ^ u64::from(number.ordinal) << 56 ^ u64::from(number.hash) << 16;
     for (at, slot) in text[1..].iter_mut().enumerate() {
         *slot = HEX[(value >> (60 - 4 * at) & 15) as usize];
     }

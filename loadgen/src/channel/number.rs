@@ -1,5 +1,5 @@
-//! Channel numbers in 18 bytes: the digest, the kind and the ordinal that
-//! their 29 characters of base32 spell.
+//! Channel numbers as values: the digest, the kind and the ordinal that 29 characters of base32
+//! spell. A refund's number may have 32 characters instead, with a hash in place of the ordinal.
 //!
 //! Pure. Tested against the writer in the protocol.
 
@@ -9,6 +9,9 @@ use protocol::id::ChannelNo;
 /// merchant numbered.
 pub(crate) const REVERSAL_ORDINAL: u8 = 100;
 
+/// Set above the 25 bits of a hash, so that no hash is zero.
+const HASHED: u32 = 1 << 25;
+
 /// A charge's or refund's number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Number {
@@ -16,8 +19,10 @@ pub(crate) struct Number {
     pub(crate) digest: [u8; 16],
     /// P charge, R refund, V reversal, X orphan.
     pub(crate) kind: u8,
-    /// Attempt or refund ordinal.
+    /// Attempt or refund ordinal; 0 beside a hash.
     pub(crate) ordinal: u8,
+    /// The last five characters of a hashed refund number, which are opaque; 0 for other numbers.
+    pub(crate) hash: u32,
 }
 
 impl std::hash::Hash for Number {
@@ -25,12 +30,27 @@ impl std::hash::Hash for Number {
         // Other bytes than `spread`, which may have chosen the table already.
         let mut word = [0; 8];
         word.copy_from_slice(&self.digest[..8]);
-        let own = u64::from(self.kind) << 8 | u64::from(self.ordinal);
+        let own = u64::from(self.kind) << 32 | self.suffix();
         state.write_u64(u64::from_le_bytes(word) ^ own.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     }
 }
 
 impl Number {
+    /// A number of 29 characters.
+    pub(crate) const fn new(digest: [u8; 16], kind: u8, ordinal: u8) -> Self {
+        Self { digest, kind, ordinal, hash: 0 }
+    }
+
+    /// A refund's number of 32 characters.
+    pub(crate) const fn hashed(digest: [u8; 16], hash: u32) -> Self {
+        Self { digest, kind: b'R', ordinal: 0, hash: hash | HASHED }
+    }
+
+    /// The ordinal or the hash: what tells a payment's numbers of one kind apart.
+    pub(crate) fn suffix(&self) -> u64 {
+        u64::from(self.hash) | u64::from(self.ordinal)
+    }
+
     /// Eight bytes of the digest: evenly spread.
     pub(crate) fn spread(&self) -> u64 {
         let mut word = [0; 8];
@@ -52,33 +72,36 @@ impl Number {
 
     /// Reads a number as text.
     pub(crate) fn parse_text(text: &[u8]) -> Option<Self> {
-        let text: &[u8; 29] = text.try_into().ok()?;
-        // The first character carries three bits only, so 26 hold 8 + 60 + 60:
-        // shifts stay within 64.
-        let top = [DIGITS[usize::from(text[0])], DIGITS[usize::from(text[1])]];
-        let ((middle, all_middle), (low, all_low)) = (twelve(&text[2..14]), twelve(&text[14..26]));
-        if top[0] > 7 || (top[1] | all_middle | all_low) > 31 {
-            return None;
+        let (head, tail) = text.split_first_chunk()?;
+        let (digest, (&kind, suffix)) = (digest(head)?, tail.split_first()?);
+        match (kind, suffix.len()) {
+            (b'P' | b'R' | b'V' | b'X', 2) => {
+                Some(Self::new(digest, kind, base32(suffix)?.try_into().ok()?))
+            }
+            (b'R', 5) => Some(Self::hashed(digest, base32(suffix)? as u32)),
+            _ => None,
         }
-        let mut digest = [0; 16];
-        let first = u64::from(top[0] << 5 | top[1]);
-        digest[..8].copy_from_slice(&(first << 56 | middle >> 4).to_be_bytes());
-        digest[8..].copy_from_slice(&(middle << 60 | low).to_be_bytes());
-        let (high, low) = (DIGITS[usize::from(text[27])], DIGITS[usize::from(text[28])]);
-        if high > 7 || low > 31 || !matches!(text[26], b'P' | b'R' | b'V' | b'X') {
-            return None;
-        }
-        Some(Self { digest, kind: text[26], ordinal: high << 5 | low })
     }
 }
 
-/// The 60 bits of twelve characters, and the bitwise OR of their values. The OR is above 31 if a
-/// character is outside the alphabet.
-fn twelve(text: &[u8]) -> (u64, u8) {
-    text.iter().fold((0, 0), |(bits, all), byte| {
+/// The digest that 26 characters spell.
+fn digest(text: &[u8; 26]) -> Option<[u8; 16]> {
+    // The first character carries three bits only, so 26 hold 8 + 60 + 60: shifts stay within 64.
+    let first = u8::try_from(base32(&text[..2])?).ok()?;
+    let (middle, low) = (base32(&text[2..14])?, base32(&text[14..])?);
+    let mut digest = [0; 16];
+    digest[..8].copy_from_slice(&(u64::from(first) << 56 | middle >> 4).to_be_bytes());
+    digest[8..].copy_from_slice(&(middle << 60 | low).to_be_bytes());
+    Some(digest)
+}
+
+/// The value of up to twelve characters; `None` if one is outside the alphabet.
+fn base32(text: &[u8]) -> Option<u64> {
+    let (bits, all) = text.iter().fold((0, 0), |(bits, all), byte| {
         let digit = DIGITS[usize::from(*byte)];
         (bits << 5 | u64::from(digit), all | digit)
-    })
+    });
+    (all < 32).then_some(bits)
 }
 
 /// Value of a base32 character, 255 for others.
@@ -104,8 +127,20 @@ mod tests {
             let digest: [u8; 16] = std::array::from_fn(|at| seed.wrapping_mul(31) ^ at as u8);
             for kind in [NumberKind::Charge, NumberKind::Refund, NumberKind::Orphan] {
                 let number = Number::parse(&channel_number(&digest, kind, seed)).unwrap();
-                assert_eq!(number, Number { digest, kind: kind as u8, ordinal: seed });
+                assert_eq!(number, Number::new(digest, kind as u8, seed));
             }
+        }
+    }
+
+    #[test]
+    fn only_a_refund_has_a_hashed_number_and_no_hash_is_an_ordinal() {
+        let short = channel_number(&[7; 16], NumberKind::Refund, 0);
+        let read = |tail| Number::parse_text(format!("{}{tail}", &short.as_str()[..26]).as_bytes());
+        assert_eq!(read("RZZZZZ"), Some(Number::hashed([7; 16], (1 << 25) - 1)));
+        assert_eq!(read("R00000"), Some(Number::hashed([7; 16], 0)));
+        assert_ne!(read("R00000"), Number::parse(&short));
+        for other in ["P00001", "V00001", "X00001", "R0001", "R000001", "R0000U", "R80", ""] {
+            assert_eq!(read(other), None, "{other}");
         }
     }
 

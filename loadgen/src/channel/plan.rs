@@ -28,6 +28,10 @@ pub(crate) struct FaultArgs {
     /// Replies that come late: PERCENT:MILLISECONDS.
     #[arg(long, value_parser = Late::parse)]
     pub(crate) late: Option<Late>,
+    /// Replies that each take their own time and overtake each other: PERCENT:TIME, with TIME as
+    /// for --latency. They say what was true when their request came.
+    #[arg(long, value_parser = Slow::parse)]
+    pub(crate) stragglers: Option<Slow>,
     /// Replies sent twice, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) duplicate: f64,
@@ -60,6 +64,10 @@ pub(crate) struct FaultArgs {
     /// Refunds that are pending at first, and for how long: PERCENT:TIME.
     #[arg(long, value_parser = Slow::parse)]
     pub(crate) slow_refunds: Option<Slow>,
+    /// Charges of which every refund is paid out, in percent: also of a reversed or unknown one, or
+    /// beyond its amount. WeChat Pay still needs the order to exist.
+    #[arg(long, default_value = "0%", value_parser = parse_percent)]
+    pub(crate) unchecked_refunds: f64,
     /// Most operations per second; more are answered as unavailable.
     #[arg(long)]
     pub(crate) rate_limit: Option<u64>,
@@ -113,6 +121,7 @@ impl FaultArgs {
             drop_request: self.drop_request,
             drop_reply: self.drop_reply,
             late: self.late,
+            stragglers: self.stragglers,
             duplicate: self.duplicate,
             wrong_amount: self.wrong_amount,
             outage: self.outage,
@@ -121,6 +130,7 @@ impl FaultArgs {
             payers_last: self.payers_last,
             payers_never: self.payers_never,
             slow_refunds: self.slow_refunds,
+            unchecked_refunds: self.unchecked_refunds,
             rate_limit: self.rate_limit,
         }
     }

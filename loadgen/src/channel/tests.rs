@@ -15,9 +15,11 @@ impl Bench {
     }
 
     fn ask(&self, kind: u8, n: u8) -> (Option<Fate>, Vec<ChannelReply>) {
+        self.send(&ChannelRequest { time_expire_ms: u64::MAX, ..request(kind, n, 0, 100) })
+    }
+
+    fn send(&self, asked: &ChannelRequest) -> (Option<Fate>, Vec<ChannelReply>) {
         let mut frame = Vec::new();
-        let mut asked = request(kind, n, 0, 100);
-        asked.time_expire_ms = u64::MAX;
         asked.encode_frame(77, &mut frame);
         let (mut replies, mut decoded) = (Vec::new(), Vec::new());
         let mut fate = None;
@@ -89,6 +91,36 @@ fn late_replies_wait_and_foreign_numbers_are_ignored() {
     let header = |length| Header { length, kind: kind::CHARGE, flags: 0, correlation: 1 };
     assert!(parse(header(body.len() as u32), &body).is_none());
     assert!(parse(header(9), &body[..9]).is_none());
+}
+
+#[test]
+fn stragglers_overtake_each_other_and_say_what_was_true_when_they_were_made() {
+    let bench = Bench::new(FaultArgs::parse("--stragglers=50%:uniform:2s..9s").unwrap().faults(1));
+    bench.ask(kind::CHARGE, 1);
+    let delay_ms = |_| {
+        let (fate, replies) = bench.ask(kind::QUERY, 1);
+        assert_eq!(replies[0].status, ChannelStatus::Success);
+        fate.unwrap().delay_ns / 1_000_000
+    };
+    let late: Vec<u64> = (0..100).map(delay_ms).filter(|ms| *ms > 0).collect();
+    assert!((35..65).contains(&late.len()), "{late:?}");
+    assert!(late.iter().all(|ms| (2_000..9_000).contains(ms)) && !late.is_sorted(), "{late:?}");
+}
+
+#[test]
+fn hashed_refund_numbers_are_told_apart_and_paid_out_unchecked_if_the_plan_says_so() {
+    let refunds = |plan| {
+        let bench = Bench::new(FaultArgs::parse(plan).unwrap().faults(1));
+        bench.ask(kind::CHARGE, 1);
+        ["R0000Z", "R0000Z", "RZ0000", "R7QK2M"].map(|tail| {
+            let mut asked = request(kind::REFUND, 1, 1, 50);
+            let no = format!("{}{tail}", &asked.charge_no.as_str()[..26]);
+            asked.refund_no = protocol::id::ChannelNo::parse(no.as_bytes()).ok();
+            bench.send(&asked).1[0].amount
+        })
+    };
+    assert_eq!(refunds(""), [50, 50, 50, 0]);
+    assert_eq!(refunds("--unchecked-refunds=100%"), [50; 4]);
 }
 
 #[test]

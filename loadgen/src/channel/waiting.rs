@@ -44,10 +44,15 @@ impl Slow {
     }
 
     /// Steps that number `n` takes, one at least; `None`: it is done at once.
-    pub(super) fn steps(&self, seed: u64, (which, times): (u64, u64), n: u64) -> Option<u64> {
+    pub(super) fn steps(&self, seed: u64, streams: (u64, u64), n: u64) -> Option<u64> {
+        let ms = self.nanos(seed, streams, n)? / 1_000_000;
+        Some(ms.div_ceil(STEP_MS).max(1))
+    }
+
+    /// As [`Self::steps`], in nanoseconds.
+    pub(super) fn nanos(&self, seed: u64, (which, times): (u64, u64), n: u64) -> Option<u64> {
         let hit = Stream::new(seed, which).unit(n) < self.share;
-        let ms = || self.time.sample(Stream::new(seed, times).draw(n)) / 1_000_000;
-        hit.then(|| ms().div_ceil(STEP_MS).max(1))
+        hit.then(|| self.time.sample(Stream::new(seed, times).draw(n)))
     }
 }
 

@@ -39,8 +39,14 @@ const LATE_PAYERS: [&str; 5] = [
 const PAYERS_TIME: Duration = Duration::from_secs(8);
 /// The request mix with late payers: gateways close or reverse some payments.
 const LATE_MIX: Mix = Mix { close: 4, reverse: 2, ..Mix::of(74, 15, 5) };
+/// Answers that outlive their payment, from a service that refuses no refund.
+const STRAGGLERS: [&str; 2] = ["--stragglers=40%:uniform:1s..8s", "--unchecked-refunds=100%"];
+/// The load goes on until the last of them has come.
+const STRAGGLERS_FOR: Duration = Duration::from_secs(7);
+/// The request mix with stragglers: many closes overtake an answer about their payment.
+const CLOSING_MIX: Mix = Mix { close: 25, reverse: 5, ..Mix::of(55, 10, 5) };
 /// Settings of the simulated WeChat Pay: payers, faults and notice delivery.
-const WECHATPAY: [&str; 25] = [
+const WECHATPAY: [&str; 27] = [
     "--latency=exp:20ms",
     "--decline=3%",
     "--wrong-amount=1%",
@@ -58,6 +64,8 @@ const WECHATPAY: [&str; 25] = [
     "--drop-reply=1%",
     "--drop-request=1%",
     "--late=1%:2000",
+    "--stragglers=1%:uniform:1s..4s",
+    "--unchecked-refunds=50%",
     "--duplicate=5%",
     "--system-error=1%",
     "--bad-signature=1%",
@@ -297,6 +305,9 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
         case(["channel-late", "a fifth of the channel's replies comes after 1.5 s, when it was asked again",
  "requests in doubt"],
  channel(&["--late=20%:1500"]), added(20.0)),
+        Case { mix: CLOSING_MIX, channel: words(&STRAGGLERS[1..]), ..case(["channel-stragglers", "four of the channel's replies in ten take 1 to 8 s and overtake each other, while gateways close payments; it pays out every refund",
+ "that no old reply makes money go back twice"],
+ planned(&[(2, STRAGGLERS_FOR, Action::Channel(words(&STRAGGLERS)))], 18), Targets { recovered, ..no_failure() }) },
         case(["channel-lost", "a fifth of the channel's replies and a twentieth of the requests is lost",
  "requests in doubt"],
  channel(&["--drop-reply=20%", "--drop-request=5%"]), added(20.0)),

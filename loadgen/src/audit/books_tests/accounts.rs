@@ -9,7 +9,7 @@ fn questions_go_to_the_account_that_the_record_names() {
         let mut history = History::paid();
         history.refunded(1, &history.refund_number(), history.refund_amount());
         history.books.names_account(0, 1, named);
-        history.books.asked(Number { digest: history.digest(), kind, ordinal }, asked);
+        history.books.asked(Number::new(history.digest(), kind, ordinal), asked);
         history.broken()
     };
     assert_eq!(broken("19", b'P', 1, "19"), CLEAN);
@@ -41,6 +41,7 @@ fn who_paid_has_paid_or_gets_his_money_back() {
                 attempt: 1,
                 amount: history.amount(),
                 out_refund_no: "",
+                refund_no: "",
             };
             history.record(back);
             history.record(Fact::RefundEnd { ordinal: 111, ending });

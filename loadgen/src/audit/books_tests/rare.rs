@@ -352,8 +352,8 @@ fn rule_9_a_refund_is_of_its_payments_charge_and_currency() {
         let digest = history.run.digest(history.k);
         let mut entry = Entry {
             operation: kind::REFUND,
-            charge: Number { digest, kind: b'P', ordinal: 1 },
-            refund: Some(Number { digest, kind: b'R', ordinal: 1 }),
+            charge: Number::new(digest, b'P', 1),
+            refund: Some(Number::new(digest, b'R', 1)),
             status: ChannelStatus::Success,
             detail: 0,
             steps: 0,
@@ -368,7 +368,7 @@ fn rule_9_a_refund_is_of_its_payments_charge_and_currency() {
     assert_eq!(broken(|_| {}), CLEAN);
     assert_eq!(broken(|entry| entry.currency = *b"USD"), [9]);
     let foreign = |entry: &mut Entry| {
-        entry.refund = Some(Number { digest: [7; 16], kind: b'R', ordinal: 1 });
+        entry.refund = Some(Number::new([7; 16], b'R', 1));
     };
     assert_eq!(broken(foreign), [9]);
 }

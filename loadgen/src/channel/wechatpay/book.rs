@@ -226,7 +226,16 @@ impl Book {
         Ok(at.filter(|at| *owner(at) == party.sub_mchid).ok_or(RESOURCE_NOT_EXISTS)?)
     }
 
-    /// Validates a refund of an order. Returns its index if it is already known.
+    /// As [`Self::known`], for a refund of an order.
+    pub(super) fn known_refund(&self, at: u32, asked: &Refund) -> Result<Option<u32>, Refused> {
+        let key = key(&self.order(at).pay.party.mchid, &asked.out_refund_no);
+        let Some(known) = self.refund_places.get(&key) else { return Ok(None) };
+        let refund = self.refund(*known);
+        let same = refund.order == at && refund.amount == asked.refund;
+        if same { Ok(Some(*known)) } else { Err(REENTRY.into()) }
+    }
+
+    /// Validates a new refund of an order.
     ///
     /// # Errors
     /// The refund is invalid, or comes less than `pause_ms` after the order's last one.
@@ -235,14 +244,8 @@ impl Book {
         at: u32,
         asked: &Refund,
         (now_ms, pause_ms): (u64, u64),
-    ) -> Result<Option<u32>, Refused> {
+    ) -> Result<(), Refused> {
         let order = self.order(at);
-        let known = self.refund_places.get(&key(&order.pay.party.mchid, &asked.out_refund_no));
-        if let Some(known) = known {
-            let refund = self.refund(*known);
-            let same = refund.order == at && refund.amount == asked.refund;
-            return if same { Ok(Some(*known)) } else { Err(REENTRY.into()) };
-        }
         let no = |issue| Err(Refused::because(INVALID_REQUEST, issue));
         if order.state != State::Success || now_ms > order.paid_ms + REFUNDABLE_MS {
             return no("the order is not in a refundable state");
@@ -250,13 +253,13 @@ impl Book {
         if asked.total != order.pay.total {
             return no("amount.total is not the order's");
         }
-        if order.refunded + asked.refund > order.pay.total || order.refunds == REFUNDS_MAX {
+        if order.refunded + asked.refund > order.pay.total || order.refunds >= REFUNDS_MAX {
             return no("more refunds than the order has room for");
         }
         if order.refunds > 0 && now_ms < order.refund_ms + pause_ms {
             return Err(FREQUENCY_LIMITED.into());
         }
-        Ok(None)
+        Ok(())
     }
 
     /// Takes a new refund.
@@ -366,7 +369,7 @@ impl Book {
             return;
         }
         order.refunded += entry.amount;
-        order.refunds += 1;
+        order.refunds = order.refunds.saturating_add(1);
         order.refund_ms = entry.at_ms;
         let place = self.refunds.len() as u32;
         self.refunds.push(Returned {

@@ -165,9 +165,12 @@ impl Service {
 
     fn refund(&mut self, asked: &Refund, party: &Party, now_ms: u64) -> Result<Done, Refused> {
         let order = self.book.find(&asked.order, party)?;
-        let pause_ms = REFUNDS_PAUSE_MS / u64::from(self.plan.time_lapse);
-        if let Some(at) = self.book.judge_refund(order, asked, (now_ms, pause_ms))? {
+        if let Some(at) = self.book.known_refund(order, asked)? {
             return Ok(Done::shows(&view::refund(&self.book, at)));
+        }
+        if !self.faults.is_unchecked(fold(self.book.order(order).pay.out_trade_no.as_bytes())) {
+            let pause_ms = REFUNDS_PAUSE_MS / u64::from(self.plan.time_lapse);
+            self.book.judge_refund(order, asked, (now_ms, pause_ms))?;
         }
         let number = fold(asked.out_refund_no.as_bytes());
         if self.is_unfunded(number, now_ms) {

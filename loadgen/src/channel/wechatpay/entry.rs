@@ -126,6 +126,6 @@ fn number(text: &str, kind: u8) -> Number {
         let mut digest = [0; 16];
         digest[..8].copy_from_slice(&halves[0].to_le_bytes());
         digest[8..].copy_from_slice(&halves[1].to_le_bytes());
-        Number { digest, kind, ordinal: 1 }
+        Number::new(digest, kind, 1)
     })
 }

@@ -283,6 +283,22 @@ fn a_refund_number_gives_back_once() {
 }
 
 #[test]
+fn an_unchecked_refund_of_a_reversed_payment_is_paid_out_and_booked_by_its_hashed_number() {
+    let mut bench = Bench::new("");
+    let no = charge_number(&[7; 16], 1);
+    let (no, refund_no) = (no.as_str(), format!("{}R0000Z", &no.as_str()[..26]));
+    bench.scan(no, 100);
+    bench.cancel(no, "reverse");
+    assert_eq!(code(&bench.refund(no, &refund_no, 100)), (400, "INVALID_REQUEST"));
+    bench.plan("--unchecked-refunds=100%");
+    assert_eq!(bench.refund(no, &refund_no, 100).0, 200);
+    bench.passes(SECOND);
+    let last = bench.booked().pop().unwrap();
+    let hashed = crate::channel::number::Number::hashed([7; 16], 31);
+    assert_eq!((last.refund, last.status), (Some(hashed), ChannelStatus::Success));
+}
+
+#[test]
 fn refunds_wait_for_money_or_for_another_account_or_fail() {
     let mut bench = Bench::new("--refund-unfunded=10s\n--refund-abnormal=60s");
     bench.scan("no-1", 100);

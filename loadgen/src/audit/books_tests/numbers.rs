@@ -1,0 +1,88 @@
+//! Hashed refund numbers, ids with an offset, and money that goes back twice.
+
+use super::*;
+
+impl History {
+    /// The payment's refund number with this end.
+    fn refund_no(&self, tail: &str) -> String {
+        format!("{}{tail}", &charge_number(&self.digest(), 1).as_str()[..26])
+    }
+
+    /// The log has a refund of 1 under a hashed number.
+    fn logs_hashed(&mut self, ordinal: u8, refund_no: &str) {
+        self.record(Fact::Refund { ordinal, attempt: 1, amount: 1, out_refund_no: "", refund_no });
+        self.record(Fact::RefundEnd { ordinal, ending: Ending::Succeeded });
+    }
+
+    /// The service has paid out 1 under this number.
+    fn books_refund(&mut self, refund_no: &str) {
+        let refund = Number::parse_text(refund_no.as_bytes());
+        self.books.entry(&Entry {
+            operation: kind::REFUND,
+            charge: Number::new(self.digest(), b'P', 1),
+            refund,
+            status: ChannelStatus::Success,
+            detail: 0,
+            steps: 0,
+            amount: 1,
+            currency: *b"CNY",
+            at_ms: AT_US / 1_000 + 1,
+        });
+        self.books.asked(refund.unwrap(), "19");
+    }
+}
+
+#[test]
+fn the_service_must_know_a_refund_by_the_number_that_its_record_names() {
+    let broken = |logged: &[&str], booked: &[&str]| {
+        let mut history = History::paid();
+        history.books.names_account(0, 1, "19");
+        for (ordinal, tail) in (1..).zip(logged) {
+            history.logs_hashed(ordinal, &history.refund_no(tail));
+        }
+        booked.iter().for_each(|tail| history.books_refund(&history.refund_no(tail)));
+        history.broken()
+    };
+    assert_eq!(broken(&["R7QK2M", "R00001"], &["R00001", "R7QK2M"]), CLEAN);
+    for booked in [&["R7QK2N"][..], &["R01"], &["R7QK2M", "R7QK2M"], &["R7QK2M", "R01"]] {
+        assert!(broken(&["R7QK2M"], booked).contains(&9), "{booked:?}");
+    }
+    assert!(broken(&["R7QK2M", "R7QK2M"], &["R7QK2M"]).contains(&9), "one number, two refunds");
+    assert!(broken(&["R01"], &["R01"]).contains(&9), "that is no hashed number");
+}
+
+#[test]
+fn only_payments_that_begin_behind_an_offset_carry_it() {
+    let broken = |before: &[u64], behind: &[u64], told: u64| {
+        let mut history = History::new();
+        before.iter().for_each(|offset| history.record(Fact::IdOffset(*offset)));
+        history.begin();
+        behind.iter().for_each(|offset| history.record(Fact::IdOffset(*offset)));
+        history.end(1, Ending::Succeeded, false);
+        history.charge(1, ChannelStatus::Success, history.amount());
+        let ack = history.ack(history.k, Code::Ok, OrderState::Paid.wire());
+        let transaction = TransactionId::new(2, told).as_u64();
+        history.books.ack(&history.run, &Ack { transaction, ..ack });
+        history.broken()
+    };
+    assert_eq!(broken(&[100, 300], &[700], 301), CLEAN);
+    assert_eq!(broken(&[], &[700], 1), CLEAN);
+    assert_eq!(broken(&[100], &[], 1), [4]);
+    assert_eq!(broken(&[], &[700], 701), [4]);
+}
+
+#[test]
+fn a_refund_of_a_reversed_charge_gives_money_back_twice() {
+    for (ordinal, ending) in [(111, Ending::Reversed), (100, Ending::Succeeded)] {
+        let mut history = History::new();
+        let amount = history.amount();
+        history.begin();
+        history.record(Fact::Cancel(Cancel::Merchant));
+        let said = if ordinal == 100 { State::Processing } else { State::Closed };
+        history.record(Fact::End { attempt: 1, ending, goes_on: false, said });
+        history.charge(1, ChannelStatus::Success, amount);
+        history.book(kind::REVERSE, 1, 0, ChannelStatus::Reversed, amount);
+        history.refunded(ordinal, "", amount);
+        assert!(history.broken().contains(&8), "refund {ordinal}");
+    }
+}
