@@ -10,6 +10,7 @@ pub mod keys;
 pub mod wechatpay;
 
 use crate::engine::ACCOUNT_MAX;
+use crate::engine::config::Rules;
 use crate::engine::input::OperationId;
 use data_encoding::BASE32_NOPAD;
 use first::First;
@@ -47,18 +48,27 @@ pub fn is_account(kind: &str, account: &str) -> bool {
     fits && kind == wechatpay::CODE.kind && wechatpay::Merchant::parse(account).is_some()
 }
 
-/// A product's guarantees (docs/STATES.md, C11). No product may be charged twice under one number,
-/// and every product can be queried.
+/// A product's guarantees and rules (docs/STATES.md, C11 and C16).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contract {
+    /// A charge may be sent again under its number, and does not charge twice.
+    pub idempotent: bool,
+    /// Charges and refunds can be queried.
+    pub queryable: bool,
     /// Charges can be undone.
     pub reversible: bool,
     /// A reversed number can never be charged.
     pub fences: bool,
     /// Longest time that a request may be in transit before the service acts on it, milliseconds.
     pub max_msg_life_ms: u64,
-    /// The payer needs an [`Offer`] and must act on it to pay.
-    pub offers: bool,
+    /// How long a charge stays in doubt before it is reversed, unless the configuration says
+    /// otherwise; milliseconds.
+    pub reverse_after_ms: u64,
+    /// Delays between queries about a refund, unless the configuration says otherwise;
+    /// milliseconds. The last repeats.
+    pub refund_plan_ms: &'static [u64],
+    /// How the engine reads its statements.
+    pub rules: Rules,
 }
 
 /// The host's current time, Unix milliseconds. The engine's clock is unsuitable: it follows a step

@@ -1,7 +1,7 @@
 //! Converts the file's settings to the engine's: microseconds and parsed ids.
 
-use super::{ChannelSection, Config, RouteSection};
-use crate::engine::config::{ChannelConfig, EngineConfig, RouteRule, ServiceConfig};
+use super::{ChannelSection, Config, RouteSection, under_contract};
+use crate::engine::config::{ChannelConfig, EngineConfig, RouteRule, Rules};
 use protocol::code::Method;
 use protocol::id::{MchId, ShortText};
 use protocol::money::Currency;
@@ -53,7 +53,7 @@ impl Config {
         let lease_us = if self.sites.len() > 1 { self.timing().lease_us() } else { 0 };
         let own_us = lease_us + HOLD_US + section.link_idle_ms() * MS;
         let life_us = section.max_msg_life_ms * MS;
-        ChannelConfig {
+        let channel = ChannelConfig {
             number: section.number,
             name: section.name.clone(),
             // A repeated charge could not carry the payer's details.
@@ -72,13 +72,13 @@ impl Config {
             manual_after_us: section.manual_after_ms * MS,
             in_flight_max: section.in_flight_max,
             resolver_per_second: section.resolver_per_second,
-            service: section.service().map(|product| ServiceConfig {
-                kind: ShortText::new(product.kind.as_bytes()).unwrap_or_default(),
-                offers: product.contract.offers,
-                reverse_not_before_us: if product.contract.offers { 0 } else { 15 * SECOND },
-                refund_plan_us: section.refund_plan_ms.iter().map(|delay| delay * MS).collect(),
-                keys: section.keys.display().to_string(),
-            }),
+            refund_plan_us: section.refund_plan_ms.iter().map(|delay| delay * MS).collect(),
+            rules: Rules { hashed_refund_numbers: section.hashed_refund_numbers, ..Rules::NATIVE },
+            service: None,
+        };
+        match section.service() {
+            Some(product) => under_contract(channel, product, section.keys.display().to_string()),
+            None => channel,
         }
     }
 }

@@ -23,6 +23,7 @@ pub use address::{Access, Address};
 pub use engine::HOLD_US;
 pub use levels::LevelSettings;
 pub use sections::*;
+pub use services::under_contract;
 
 use crate::engine::Level;
 use crate::replica::Timing;

@@ -70,7 +70,7 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
     };
     let Some(notices) = &config.notices else {
         let offers = |channel: &&super::ChannelSection| {
-            channel.service().is_some_and(|product| product.contract.offers)
+            channel.service().is_some_and(|product| product.contract.rules.offers)
         };
         if let Some(channel) = config.channels.iter().find(offers) {
             let (name, product) = (&channel.name, &channel.product);

@@ -359,6 +359,10 @@ pub struct ChannelSection {
     /// Of a native channel: a charge carries the payer's details, and is sent only once.
     #[serde(default)]
     pub details: bool,
+    /// Of a native channel: it takes refund numbers of 32 characters, which follow from the
+    /// merchant's number and so keep their meaning after a restore.
+    #[serde(default)]
+    pub hashed_refund_numbers: bool,
     /// A repeated charge with the same number does not charge twice.
     pub idempotent_pay: bool,
     /// Charges can be queried.

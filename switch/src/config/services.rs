@@ -5,11 +5,14 @@
 
 use crate::channel::Product;
 use crate::channel::product;
+use crate::engine::config::{ChannelConfig, ServiceConfig};
+use protocol::id::ShortText;
 use toml::{Table, Value};
 
 /// Keys that only a native channel has.
-const NATIVE: [&str; 10] = [
+const NATIVE: [&str; 11] = [
     "details",
+    "hashed_refund_numbers",
     "address",
     "server_name",
     "cert",
@@ -56,8 +59,25 @@ pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
     Ok(())
 }
 
+/// The engine's channel for a product: its contract, with the times and budgets of `channel`.
+/// `keys` names the file of its accounts.
+pub fn under_contract(channel: ChannelConfig, product: &Product, keys: String) -> ChannelConfig {
+    let contract = &product.contract;
+    let kind = ShortText::new(product.kind.as_bytes()).unwrap_or_default();
+    ChannelConfig {
+        idempotent_pay: contract.idempotent,
+        queryable: contract.queryable,
+        reversible: contract.reversible,
+        fence_on_cancel: contract.fences,
+        rules: contract.rules,
+        service: Some(ServiceConfig { kind, keys }),
+        ..channel
+    }
+}
+
 fn defaults(product: &Product) -> [(&'static str, Value); 15] {
     let contract = &product.contract;
+    let refund_plan = contract.refund_plan_ms.iter().map(|ms| Value::from(*ms as i64));
     [
         // Placeholders: a payment service is reached through `access`.
         ("address", "0.0.0.0:443".into()),
@@ -66,8 +86,8 @@ fn defaults(product: &Product) -> [(&'static str, Value); 15] {
         ("key", "".into()),
         // Empty: public roots.
         ("ca", "".into()),
-        ("idempotent_pay", false.into()),
-        ("queryable", true.into()),
+        ("idempotent_pay", contract.idempotent.into()),
+        ("queryable", contract.queryable.into()),
         ("reversible", contract.reversible.into()),
         ("fence_on_cancel", contract.fences.into()),
         ("max_msg_life_ms", (contract.max_msg_life_ms as i64).into()),
@@ -76,7 +96,7 @@ fn defaults(product: &Product) -> [(&'static str, Value); 15] {
         ("connections", 256.into()),
         ("first_query_after_ms", 5_000.into()),
         ("query_plan_ms", Value::Array(vec![5_000.into()])),
-        ("refund_plan_ms", vec![10_000, 60_000, 300_000, 1_800_000].into()),
-        ("reverse_after_ms", 45_000.into()),
+        ("refund_plan_ms", Value::Array(refund_plan.collect())),
+        ("reverse_after_ms", (contract.reverse_after_ms as i64).into()),
     ]
 }

@@ -334,11 +334,11 @@ channels = [2]
     let channel = &config.engine(0).channels[1];
     assert!(channel.service.is_some() && !channel.idempotent_pay && channel.queryable);
     assert_eq!(channel.reverse_after_us, 45_000_000);
-    assert!(!channel.service.as_ref().unwrap().offers);
+    assert!(!channel.rules.offers);
     let notices = "[notices]\nlisten = \"127.0.0.1:7480\"\npublic = \"https://pay.example.com\"\n";
     let orders = text.replace("\"code\"", "\"order\"").replace("MICROPAY", "QR_CODE");
     let channel = &parse(&(orders + notices)).unwrap().engine(0).channels[1];
-    assert!(channel.service.as_ref().unwrap().offers);
+    assert!(channel.rules.offers);
     assert_eq!(channel.payer_plan_us, [10_000_000, 30_000_000]);
     let cases = [
         ("\"code\"", "\"refund\"", "channels[1]: product: \"refund\"; allowed: code, order"),

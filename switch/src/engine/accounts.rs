@@ -188,7 +188,8 @@ impl Engine {
 
     /// The time of the first query about a charge that the channel is still processing.
     pub(super) fn first_question_us(&self, channel: u16, now: Now) -> u64 {
-        let pause = self.service(channel).map(|_| self.contract(channel).first_query_after_us);
+        let contract = self.contract(channel);
+        let pause = contract.rules.first_query_waits.then_some(contract.first_query_after_us);
         now.mono_us.saturating_add(pause.unwrap_or_default())
     }
 
@@ -196,7 +197,7 @@ impl Engine {
     pub(super) fn reverses_too_soon(&self, sequence: u64, now: Now) -> bool {
         let attempt = &self.orders[sequence].attempt;
         let age_us = now.wall_us.saturating_sub(attempt.began_ms.saturating_mul(1000));
-        self.service(attempt.channel).is_some_and(|service| age_us < service.reverse_not_before_us)
+        age_us < self.contract(attempt.channel).rules.reverse_not_before_us
     }
 
     /// Validates a command that sets a merchant's account or the default account.

@@ -273,7 +273,7 @@ impl Engine {
             reopens: self.level.reopens() && order.attempt.class == Class::BudgetSpent,
             reversal_started: order.attempt.reversal_started,
             void_by_reversal: false,
-            settled_by_state: channel.service.is_some(),
+            settled_by_state: channel.rules.settled_by_state,
         }
     }
 

@@ -150,6 +150,8 @@ pub(super) fn no_contract() -> ChannelConfig {
         manual_after_us: 120 * MINUTE_US,
         in_flight_max: 0,
         resolver_per_second: 0,
+        refund_plan_us: Vec::new(),
+        rules: super::config::Rules::NATIVE,
         service: None,
         details: false,
     }

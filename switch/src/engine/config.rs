@@ -84,6 +84,11 @@ pub struct ChannelConfig {
     pub in_flight_max: u32,
     /// Resolver operations per second and shard (the channel's query budget).
     pub resolver_per_second: u32,
+    /// Delays between queries about a refund, microseconds; the last repeats. Empty: those of
+    /// `query_plan_us`, which grow while the channel works on the refund.
+    pub refund_plan_us: Vec<u64>,
+    /// How its statements are to be read.
+    pub rules: Rules,
     /// Set for a payment service, `None` for a native channel.
     pub service: Option<ServiceConfig>,
     /// Whether this native channel receives payer details.
@@ -97,21 +102,46 @@ impl ChannelConfig {
     }
 }
 
-/// The settings of a payment service. Unlike a native channel it charges a merchant's own account,
-/// receives the payer details once, and confirms a reversal only through the state of the charge.
+/// The rules in which payment services differ (docs/STATES.md, C16). Each product states them all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rules {
+    /// The answer to a charge brings an offer, and the payer can pay only through it.
+    pub offers: bool,
+    /// Only the state of a charge settles a reversal, so reversals and queries take turns. The
+    /// payer may still confirm a charge that the channel does not know yet.
+    pub settled_by_state: bool,
+    /// A refund whose repeat is refused has failed, once a later query finds nothing.
+    pub refused_repeat_counts: bool,
+    /// The first query about a charge waits even if the channel has answered "busy".
+    pub first_query_waits: bool,
+    /// Another channel may be tried when an attempt here has ended without money.
+    pub may_fail_over: bool,
+    /// A charge is not reversed sooner than this after it began, microseconds.
+    pub reverse_not_before_us: u64,
+    /// It takes refund numbers of 32 characters, which follow from the merchant's number.
+    pub hashed_refund_numbers: bool,
+}
+
+impl Rules {
+    /// The rules of the native channel protocol (docs/WIRE.md).
+    pub const NATIVE: Self = Self {
+        offers: false,
+        settled_by_state: false,
+        refused_repeat_counts: false,
+        first_query_waits: false,
+        may_fail_over: true,
+        reverse_not_before_us: 0,
+        hashed_refund_numbers: false,
+    };
+}
+
+/// The accounts of a payment service. Unlike a native channel it charges a merchant's own account.
 #[derive(Clone, Debug)]
 pub struct ServiceConfig {
     /// Kind of its accounts.
     pub kind: ShortText,
     /// The file with their keys, for messages.
     pub keys: String,
-    /// The answer to a charge brings an offer for the payer to act on. If `false`, the service
-    /// charges the payer's single-use code, so no other channel is tried afterwards.
-    pub offers: bool,
-    /// A charge is not reversed sooner than this after it began, microseconds.
-    pub reverse_not_before_us: u64,
-    /// Delays between queries about a refund, microseconds; the last repeats.
-    pub refund_plan_us: Vec<u64>,
 }
 
 /// One routing rule. An empty or zero field matches everything.

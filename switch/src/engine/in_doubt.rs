@@ -285,7 +285,8 @@ impl Engine {
             Subject::Refund(place) => {
                 let refund = self.orders.refunds.get(place);
                 let manual = refund.is_some_and(|refund| refund.state == RefundState::Manual);
-                (false, manual || open.known && self.service(open.channel).is_none())
+                let has_own_plan = !self.contract(open.channel).refund_plan_us.is_empty();
+                (false, manual || open.known && !has_own_plan)
             }
         };
         let refund = matches!(open.subject, Subject::Refund(_));
@@ -295,8 +296,10 @@ impl Engine {
         }
         let plan = match channel {
             // An accepted reversal proves nothing; only the state of the charge does.
-            Some(channel) if open.ask_charge && channel.service.is_some() => return 1000,
-            Some(ChannelConfig { service: Some(service), .. }) if refund => &service.refund_plan_us,
+            Some(channel) if open.ask_charge && channel.rules.settled_by_state => return 1000,
+            Some(channel) if refund && !channel.refund_plan_us.is_empty() => {
+                &channel.refund_plan_us
+            }
             Some(channel) if payer => &channel.payer_plan_us,
             Some(channel) => &channel.query_plan_us,
             None => return PAUSE_MAX_US,
@@ -413,7 +416,7 @@ impl Engine {
     /// nothing about the earlier request.
     pub(super) fn hear_refusal(&mut self, case: u32, evidence: &Evidence, now: Now) {
         let channel = self.resolver.cases.get(case).map_or(0, |open| open.channel);
-        if self.service(channel).is_none() {
+        if !self.contract(channel).rules.refused_repeat_counts {
             return;
         }
         if let Evidence::Answered { status: ChannelStatus::Unavailable, detail, .. } = evidence

@@ -22,6 +22,10 @@ pub(crate) enum Mutation {
     LeadsTooEarly,
     LeavesUnstored,
     RefundsDoNotWait,
+    /// An answer to a query from before the reversal shows that the charge stands.
+    StaleQueryShowsCharge,
+    /// An order that its payer has seen ends like one that nobody can pay.
+    ShownOfferEndsUnseen,
     /// As after a forced quorum: a stored row holds a change that no record has.
     RowAheadOfLog,
 }

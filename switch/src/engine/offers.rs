@@ -12,13 +12,14 @@ use super::Engine;
 use super::attempt::Step;
 use super::channel_answer::Statement;
 use super::input::Operation;
+use super::mutation::Mutation;
 use super::order::{AttemptState, CancelCause, Class, Order};
 use super::output::Outputs;
 
 impl Engine {
     /// Whether this channel answers a charge with an offer.
     pub(super) fn brings_offers(&self, channel: u16) -> bool {
-        self.service(channel).is_some_and(|service| service.offers)
+        self.contract(channel).rules.offers
     }
 
     /// Whether the newest attempt still has no offer, so that the payer cannot pay it.
@@ -36,6 +37,9 @@ impl Engine {
         statement: &Statement,
         wanted: bool,
     ) -> bool {
+        if self.mutated(Mutation::ShownOfferEndsUnseen) && step == Step::Wait {
+            return self.brings_offers(order.attempt.channel);
+        }
         let is_open = matches!(step, Step::Doubt | Step::To(AttemptState::Awaiting));
         is_open && self.lacks_offer(order) && !(wanted && statement.offer.is_some())
     }
@@ -55,8 +59,7 @@ impl Engine {
         // Also while the channel waits for its new name: a merchant's cancel needs its own record.
         let brings_offers = || {
             let at = usize::from(order.attempt.channel).wrapping_sub(1);
-            let service = self.config.channels.get(at).and_then(|it| it.service.as_ref());
-            service.is_some_and(|service| service.offers)
+            self.config.channels.get(at).is_some_and(|channel| channel.rules.offers)
         };
         wish.is_cancel() && !(wish == CancelCause::Expired && brings_offers())
     }

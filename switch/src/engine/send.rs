@@ -14,8 +14,7 @@ impl Engine {
     /// The next channel of the order's route that was not tried yet.
     pub(super) fn next_channel(&self, sequence: u64) -> Result<u16, Code> {
         let order = &self.orders[sequence];
-        // A payer's code works once.
-        let is_last = self.service(order.attempt.channel).is_some_and(|service| !service.offers);
+        let is_last = !self.contract(order.attempt.channel).rules.may_fail_over;
         if order.attempt.ordinal >= ATTEMPTS_MAX || is_last {
             return Err(Code::NoRoute);
         }

@@ -127,7 +127,7 @@ impl Question<'_> {
         let request = &self.asked.request;
         match request.kind {
             kind::REVERSE => Some(Said::nothing(request.currency)),
-            kind::CHARGE if self.product.contract.offers => self.prepaid(body),
+            kind::CHARGE if self.product.contract.rules.offers => self.prepaid(body),
             kind::CHARGE | kind::QUERY => {
                 let paid: Transaction<'_> = serde_json::from_slice(body).ok()?;
                 let ours = paid.out_trade_no == request.charge_no.as_str();
@@ -236,7 +236,7 @@ impl Transaction<'_> {
             // Paid, then refunded in full or in part outside the switch. The amount that remains
             // charged is unknown.
             "REFUND" => Said { status: ChannelStatus::Success, amount: 0, ..nothing },
-            "NOTPAY" | "USERPAYING" | "ACCEPT" if product.contract.offers => {
+            "NOTPAY" | "USERPAYING" | "ACCEPT" if product.contract.rules.offers => {
                 Said { status: ChannelStatus::Pending, ..nothing }
             }
             "NOTPAY" | "USERPAYING" | "ACCEPT" => nothing,

@@ -18,6 +18,7 @@ use super::keys::{KeyError, SealingKey, SigningKey};
 use super::{
     Asked, Contract, Heard, HostTime, Http, HttpRequest, Notice, Product, Said, Unsent, Unverified,
 };
+use crate::engine::config::Rules;
 use codes::Meaning;
 use protocol::code::Method;
 use std::collections::HashMap;
@@ -27,7 +28,16 @@ use std::sync::Arc;
 pub static CODE: Product = Product {
     kind: "wechatpay",
     name: "code",
-    contract: Contract { reversible: true, fences: true, max_msg_life_ms: 60_000, offers: false },
+    contract: Contract {
+        rules: Rules {
+            offers: false,
+            // A payer's code works once.
+            may_fail_over: false,
+            reverse_not_before_us: 15_000_000,
+            ..ORDER.contract.rules
+        },
+        ..ORDER.contract
+    },
     methods: &[Method::Micropay],
 };
 
@@ -35,7 +45,25 @@ pub static CODE: Product = Product {
 pub static ORDER: Product = Product {
     kind: "wechatpay",
     name: "order",
-    contract: Contract { reversible: true, fences: true, max_msg_life_ms: 60_000, offers: true },
+    contract: Contract {
+        // A repeated charge could not carry the payer's details.
+        idempotent: false,
+        queryable: true,
+        reversible: true,
+        fences: true,
+        max_msg_life_ms: 60_000,
+        reverse_after_ms: 45_000,
+        refund_plan_ms: &[10_000, 60_000, 300_000, 1_800_000],
+        rules: Rules {
+            offers: true,
+            settled_by_state: true,
+            refused_repeat_counts: true,
+            first_query_waits: true,
+            may_fail_over: true,
+            reverse_not_before_us: 0,
+            hashed_refund_numbers: true,
+        },
+    },
     methods: &[Method::QrCode, Method::Wallet],
 };
 

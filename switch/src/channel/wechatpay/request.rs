@@ -55,7 +55,7 @@ impl Way {
 
 /// Chooses how this product makes the payment; `None` if it cannot.
 pub(super) fn way(product: &Product, first: &First<'_>) -> Option<Way> {
-    if !product.contract.offers {
+    if !product.contract.rules.offers {
         return (first.method == Method::Micropay).then_some(Way::Codepay);
     }
     match (first.method, first.scene) {
@@ -214,7 +214,7 @@ pub(super) fn call(
             Some(sub) => format!("{order}?sp_mchid={}&sub_mchid={sub}", merchant.mchid),
             None => format!("{order}?mchid={}", merchant.mchid),
         }),
-        kind::REVERSE if product.contract.offers => {
+        kind::REVERSE if product.contract.rules.offers => {
             Call::post(format!("{order}/close"), &Who::of(merchant, None))
         }
         kind::REVERSE => {

@@ -98,7 +98,7 @@ impl Engine {
         let Some(operation) = self.next_operation(case, channel, now) else {
             return self.schedule_deadline(case, now);
         };
-        let takes_turns = channel.service.is_some();
+        let takes_turns = channel.rules.settled_by_state;
         let Some(open) = self.resolver.cases.get_mut(case) else { return };
         let again = open.sent;
         match operation {

@@ -1,7 +1,7 @@
 //! One engine with a log that commits when told, a channel that is scripted,
 //! and a clock that is moved by hand.
 
-use crate::engine::config::{ChannelConfig, EngineConfig};
+use crate::engine::config::{ChannelConfig, EngineConfig, Rules};
 use crate::engine::input::{
     AccountOf, AdminCommand, AdminInput, Evidence, Input, Now, Operation, OperationId, OrderInput,
     Origin, PayInput, QueryRefundInput, RefundInput, Waiter, Word,
@@ -42,6 +42,8 @@ pub(super) fn channel(number: u16) -> ChannelConfig {
         manual_after_us: 7200 * SECOND,
         in_flight_max: 1000,
         resolver_per_second: 1000,
+        refund_plan_us: Vec::new(),
+        rules: Rules::NATIVE,
         service: None,
         details: false,
     }

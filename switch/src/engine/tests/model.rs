@@ -8,7 +8,9 @@
 
 use super::driver::*;
 use super::replicas::Replicas;
-use crate::engine::config::{ChannelConfig, ServiceConfig};
+use crate::channel::wechatpay;
+use crate::config::under_contract;
+use crate::engine::config::ChannelConfig;
 use crate::engine::input::{
     AdminCommand, AdminInput, Evidence, Input, Operation, OperationId, PayInput, Waiter, Word,
 };
@@ -132,15 +134,8 @@ const KEYS: usize = 5;
 
 /// Turns a native channel into a payment service with offers.
 fn brings_offers(channel: &mut ChannelConfig) {
-    (channel.reversible, channel.queryable) = (true, true);
-    (channel.idempotent_pay, channel.fence_on_cancel) = (false, true);
-    channel.service = Some(ServiceConfig {
-        kind: ShortText::new(b"wechatpay").expect("short"),
-        offers: true,
-        reverse_not_before_us: 0,
-        keys: String::new(),
-        refund_plan_us: vec![10 * SECOND, 60 * SECOND],
-    });
+    *channel = under_contract(channel.clone(), &wechatpay::ORDER, String::new());
+    channel.refund_plan_us = vec![10 * SECOND, 60 * SECOND];
 }
 
 impl Model {

@@ -313,6 +313,8 @@ fn channel(number: u16, own_us: u64, patient: bool, random: &mut Random) -> Chan
         manual_after_us: if patient { 86_400 * SECOND } else { random.between(300, 1_500) * MS },
         in_flight_max: 1_000,
         resolver_per_second: 50,
+        refund_plan_us: Vec::new(),
+        rules: crate::engine::config::Rules::NATIVE,
         service: None,
         details: false,
     }

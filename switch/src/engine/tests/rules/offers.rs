@@ -14,11 +14,7 @@ use std::sync::Arc;
 
 /// A channel as orders at WeChat Pay are configured.
 pub(super) fn orders(number: u16) -> ChannelConfig {
-    let mut channel = service(number);
-    if let Some(service) = &mut channel.service {
-        (service.offers, service.reverse_not_before_us) = (true, 0);
-    }
-    channel
+    ChannelConfig { rules: crate::channel::wechatpay::ORDER.contract.rules, ..service(number) }
 }
 
 pub(super) fn qr_code(text: &str) -> Arc<Offer> {

@@ -2,7 +2,8 @@
 //! and reversals that only the state of a charge settles.
 
 use super::*;
-use crate::engine::config::ServiceConfig;
+use crate::channel::wechatpay;
+use crate::config::under_contract;
 use crate::engine::input::Input;
 use crate::engine::order::AttemptState;
 use crate::engine::record::{AccountPut, Begin, ForService, NextAttempt, Record, Records, append};
@@ -19,20 +20,14 @@ pub(super) fn short(text: &str) -> ShortText {
 
 /// A channel as code payments at WeChat Pay are configured.
 pub(super) fn service(number: u16) -> ChannelConfig {
-    ChannelConfig {
-        idempotent_pay: false,
+    let times = ChannelConfig {
         first_query_after_us: 3 * SECOND,
         query_plan_us: vec![5 * SECOND],
         reverse_after_us: 45 * SECOND,
-        service: Some(ServiceConfig {
-            kind: short("wechatpay"),
-            offers: false,
-            reverse_not_before_us: 15 * SECOND,
-            keys: String::new(),
-            refund_plan_us: vec![10 * SECOND, 60 * SECOND, 300 * SECOND, 1_800 * SECOND],
-        }),
+        refund_plan_us: vec![10 * SECOND, 60 * SECOND, 300 * SECOND, 1_800 * SECOND],
         ..channel(number)
-    }
+    };
+    under_contract(times, &wechatpay::CODE, String::new())
 }
 
 /// The shop has an account at the service behind these channels.
