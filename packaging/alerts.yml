@@ -182,6 +182,15 @@ groups:
           summary: "a channel contradicted its final word; the outcome stays"
           command: "payswitch admin in-doubt"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#conflict
+      - alert: PayswitchUnverified
+        expr: "increase(payswitch_alarms_total{kind=\"unverified\"}[10m]) > 0"
+        for: 0s
+        labels:
+          severity: ticket
+        annotations:
+          summary: "a channel spoke of money that no record counts; the switch does not follow that up"
+          command: "payswitch admin in-doubt"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#unverified
       - alert: PayswitchEventsGivenUp
         expr: "sum(max by (shard) (payswitch_events_given_up)) > 0"
         for: 0s

@@ -102,6 +102,7 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
         AlarmKind::InDoubtTooLong,
         AlarmKind::OrphanSuccess,
         AlarmKind::Conflict,
+        AlarmKind::Unverified,
     ] {
         if is_recent(kind) {
             raise(kind.into(), &[], &"");

@@ -230,7 +230,7 @@ pub fn spelled(id: OperationId) -> String {
 /// Reads what [`spelled`] wrote.
 pub fn operation(spelled: &str) -> Option<OperationId> {
     let bytes = BASE32_NOPAD.decode(spelled.as_bytes()).ok()?;
-    OperationId::unpack(u64::from_be_bytes(bytes.try_into().ok()?))
+    Some(OperationId::unpack(u64::from_be_bytes(bytes.try_into().ok()?)))
 }
 
 /// A verified notice about a charge or refund.
@@ -314,7 +314,7 @@ pub trait Http: Send + Sync {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::input::Operation;
+    use crate::engine::input::{Operation, Phase};
 
     #[test]
     fn the_address_of_a_notice_names_its_operation() {
@@ -323,6 +323,7 @@ mod tests {
             sequence: (1 << 44) - 1,
             operation: Operation::Charge,
             ordinal: 16,
+            phase: Phase::Open,
         };
         let text = spelled(id);
         assert_eq!((text.len(), operation(&text)), (13, Some(id)));

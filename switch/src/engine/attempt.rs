@@ -25,8 +25,7 @@ pub(super) struct Facts {
     pub(super) fences: bool,
     /// The order is neither cancelled nor expired.
     pub(super) wanted: bool,
-    /// The channel can no longer act on any earlier request, and no earlier answer is still in
-    /// transit.
+    /// The channel gave this answer when the charge could no longer reach it.
     pub(super) lifetime_over: bool,
     /// The channel has said that it has the charge. A later "no such number" is then stale or a
     /// contradiction.
@@ -39,7 +38,7 @@ pub(super) struct Facts {
     pub(super) reopens: bool,
     /// A reversal was started in the attempt's life.
     pub(super) reversal_started: bool,
-    /// The attempt became void by a confirmed reversal.
+    /// The attempt became void behind a reversal, so a success may be older than that.
     pub(super) void_by_reversal: bool,
     /// Only the state of the charge settles the attempt, and the payer may still confirm a charge
     /// that the service does not know yet. So a deadline decides when to reverse it.

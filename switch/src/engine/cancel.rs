@@ -41,7 +41,12 @@ impl Engine {
         let (waiter, owner) = (input.origin.waiter, Owner::Order(sequence));
         let order = &self.orders[sequence];
         if order.state == OrderState::Paid && waiter.kind == kind::REVERSE {
-            return self.reverse_paid(sequence, Some(input), now, out);
+            let started = self.reverse_paid(sequence, Some(input), now, out);
+            if started.is_err_and(|refused| self.rests_on_proposal(sequence, refused)) {
+                self.postponed.push(Postponed::Reverse(*input));
+                return Ok(());
+            }
+            return started;
         }
         let again = order.cancel_wish() == CancelCause::Merchant;
         if order.state.is_final() {
@@ -106,7 +111,10 @@ impl Engine {
         let waits = order.live.ending && cause != CancelCause::Merchant;
         let outranks = cause == CancelCause::Merchant && !self.goes_back(order, known);
         let repeats = known.is_cancel() && cause.is_cancel() && !outranks;
-        if repeats || waits || order.live.settling {
+        // The switch's own wish must not take the place of a proposed cancel. The attempt is looked
+        // at again when that one is applied.
+        let yields = cause == CancelCause::GaveUp && order.live.cancelling != CancelCause::None;
+        if repeats || waits || yields || order.live.settling {
             return;
         }
         let open = matches!(
@@ -229,6 +237,10 @@ impl Engine {
             .any(|(_, r)| r.kind == RefundKind::Reversal && r.state == RefundState::Failed);
         let started =
             if refused_before { Ok(()) } else { self.reverse_paid(sequence, None, now, out) };
+        if started.is_err_and(|refused| self.rests_on_proposal(sequence, refused)) {
+            self.postponed.push(Postponed::Waited(sequence, wait));
+            return;
+        }
         let reversal = self
             .orders
             .refunds_of(sequence)

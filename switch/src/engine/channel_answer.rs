@@ -6,7 +6,7 @@
 
 use super::Engine;
 use super::attempt::{Asked, Facts, Step, step};
-use super::input::{Evidence, Now, Operation, OperationId};
+use super::input::{Evidence, Now, Operation, OperationId, Phase};
 use super::mutation::Mutation;
 use super::order::{AttemptState, CancelCause, Class, Order};
 use super::output::{Alarm, AlarmKind, Outputs};
@@ -25,17 +25,22 @@ pub(super) struct Statement {
     pub(super) channel_ref: ShortText,
     /// The offer that the payer must act on.
     pub(super) offer: Option<Arc<Offer>>,
+    /// When its question was sent.
+    pub(super) phase: Phase,
 }
 
 impl Statement {
     pub(super) const fn plain(class: Class, reason: Reason) -> Self {
-        Self { class, reason, amount: 0, channel_ref: ShortText::EMPTY, offer: None }
+        Self {
+            class,
+            reason,
+            amount: 0,
+            channel_ref: ShortText::EMPTY,
+            offer: None,
+            phase: Phase::Open,
+        }
     }
 }
-
-/// Most statements deferred while an outcome is proposed. Further ones are dropped, as the network
-/// might have dropped them.
-const DEFERRED_MAX: usize = 4096;
 
 impl Engine {
     pub(super) fn evidence(
@@ -46,7 +51,7 @@ impl Engine {
         out: &mut Outputs,
     ) {
         if self.term.is_none() {
-            return;
+            return self.overhear(operation, evidence, out);
         }
         if operation.shard != self.config.shard
             || self.orders.committed(operation.sequence).is_none()
@@ -86,16 +91,7 @@ impl Engine {
             return self.late((sequence, ordinal), asked, &statement, now, out);
         }
         if self.orders[sequence].live.ending {
-            let moves_money = matches!(statement.class, Class::Success | Class::Integrity);
-            // These may contradict an outcome that ends the order. They leave half the room free.
-            let may_contradict =
-                matches!(statement.class, Class::Declined | Class::Reversed | Class::Pending)
-                    && self.orders[sequence].live.settling
-                    && self.deferred.len() < DEFERRED_MAX / 2;
-            if moves_money || may_contradict {
-                self.defer(operation, evidence);
-            }
-            return;
+            return self.defer(operation, evidence, statement.class, out);
         }
         self.decide(sequence, asked, &statement, now, out);
     }
@@ -110,7 +106,7 @@ impl Engine {
             order.live.in_flight = false;
             self.release_in_flight(channel);
         } else {
-            self.case_answered(case, operation.operation, is_answer(evidence));
+            self.case_answered(case, operation, is_answer(evidence));
         }
         if is_answer(evidence) {
             self.channel_answers(channel, now);
@@ -165,7 +161,7 @@ impl Engine {
             ChannelStatus::Reversed => (Class::Reversed, Reason::Cancelled),
             ChannelStatus::Unavailable => (Class::Silent, Reason::None),
         };
-        Some(Statement { class, reason, amount, channel_ref, offer })
+        Some(Statement { class, reason, amount, channel_ref, offer, phase: operation.phase })
     }
 
     /// Looks up a statement about the open newest attempt in the table, and takes the step.
@@ -186,7 +182,7 @@ impl Engine {
         }
         let order = &self.orders[sequence];
         let state = self.state_with_proposals(order);
-        let facts = self.facts(order, now);
+        let facts = self.facts(order, statement.phase, now);
         let sound = step(state, asked, statement.class, &facts);
         if self.stays_unseen(order, sound, statement, facts.wanted) {
             let unseen = Statement::plain(Class::Silent, Reason::None);
@@ -256,10 +252,10 @@ impl Engine {
         state
     }
 
-    fn facts(&self, order: &Order, now: Now) -> Facts {
+    fn facts(&self, order: &Order, phase: Phase, now: Now) -> Facts {
         let Some(channel) = self.channel(order.attempt.channel) else { return Facts::default() };
         let case = order.live.case;
-        let (lifetime_over, reversal_refused) = self.case_facts(case, channel, now);
+        let (lifetime_over, reversal_refused) = self.case_facts(case, phase, channel, now);
         Facts {
             idempotent_pay: channel.idempotent_pay,
             reversible: channel.reversible,
@@ -306,7 +302,7 @@ impl Engine {
             _ => {}
         }
         let live = &mut self.orders[sequence].live;
-        (live.ending, live.settling) = (true, order_state.is_final());
+        (live.ending, live.settling, live.becomes) = (true, order_state.is_final(), Some(to));
         self.propose(now, &Record::Outcome(outcome), out);
         let over = matches!(to, AttemptState::Declined | AttemptState::Void);
         if over
@@ -378,24 +374,6 @@ impl Engine {
             }
             AttemptState::Void => (OrderState::Failed, Reason::NotSent),
             _ => (OrderState::Failed, statement.reason),
-        }
-    }
-
-    /// Defers a statement until the proposed outcome is applied, because it might contradict that
-    /// outcome.
-    pub(super) fn defer(&mut self, operation: OperationId, evidence: &Evidence) {
-        if self.deferred.len() < DEFERRED_MAX {
-            self.deferred.push((operation, evidence.clone()));
-        }
-    }
-
-    /// Processes the deferred statements again; those with a proposed outcome stay deferred.
-    pub(super) fn hear_deferred(&mut self, now: Now, out: &mut Outputs) {
-        if self.deferred.is_empty() {
-            return;
-        }
-        for (operation, evidence) in std::mem::take(&mut self.deferred) {
-            self.evidence(operation, &evidence, now, out);
         }
     }
 }

@@ -7,12 +7,13 @@
 //! opens its own cases.
 
 mod ask;
+mod quiet;
 mod silence;
 
 use super::Engine;
 use super::channel_answer::decline_reason;
 use super::config::ChannelConfig;
-use super::input::{Evidence, Now, Operation};
+use super::input::{Evidence, Now, Operation, OperationId, Phase};
 use super::order::AttemptState;
 use super::output::Outputs;
 use super::record::Record;
@@ -21,6 +22,7 @@ use super::slab::{NIL, Slab};
 use super::timer::Heap;
 use protocol::channel::ChannelStatus;
 use protocol::code::{OrderState, Reason, RefundState};
+use quiet::Quiet;
 
 /// The attempt or refund of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,8 +52,9 @@ pub(super) struct Case {
     pub(super) heard_us: u64,
     /// The newest moment of a question that timed out.
     pub(super) silent_us: u64,
-    /// When the charge was last sent, or may have been.
-    last_send_us: u64,
+    quiet: Quiet,
+    /// Names its newest timer.
+    timer: u64,
     /// Place in the plan.
     step: u16,
     /// The channel has said that it has the charge, or works on the refund.
@@ -84,6 +87,8 @@ pub(super) struct Resolver {
 /// Refused reversals after which a success that the channel still reports is
 /// taken as standing.
 const REFUSALS_MAX: u8 = 3;
+/// Timers of no use that a sweep is not worth.
+const STALE_TIMERS: usize = 64;
 /// Where pauses grow they double up to this.
 const PAUSE_MAX_US: u64 = 3_600_000_000;
 
@@ -109,7 +114,19 @@ impl Resolver {
         let generation = self.cases.generation(case);
         if let Some(open) = self.cases.get_mut(case) {
             open.due_us = due_us;
-            self.due.push(due_us, (case, generation));
+            open.timer = self.due.push(due_us, (case, generation));
+        }
+        self.sweep();
+    }
+
+    /// Drops timers that were replaced or whose case is closed, once they are the most. Such a
+    /// timer may be set for `time_expire`, a week ahead.
+    fn sweep(&mut self) {
+        if self.due.len() > 2 * self.cases.used() as usize + STALE_TIMERS {
+            let cases = &self.cases;
+            self.due.retain(|timer, (case, generation)| {
+                cases.live(case, generation).is_some_and(|open| open.timer == timer)
+            });
         }
     }
 }
@@ -142,7 +159,8 @@ impl Engine {
             unheard_us: 0,
             heard_us: 0,
             silent_us: 0,
-            last_send_us: now.mono_us,
+            quiet: Quiet::since(now),
+            timer: 0,
             step: 0,
             known: false,
             took: 0,
@@ -179,11 +197,16 @@ impl Engine {
             self.release_in_flight(closed.channel);
         }
         self.link_case(closed.subject, NIL);
+        self.resolver.sweep();
     }
 
     /// Ends the case's operation; `answered`: the channel said something about it.
-    pub(super) fn case_answered(&mut self, case: u32, operation: Operation, answered: bool) {
+    pub(super) fn case_answered(&mut self, case: u32, id: OperationId, answered: bool) {
         let Some(open) = self.resolver.cases.get_mut(case) else { return };
+        let operation = id.operation;
+        if answered {
+            open.quiet.answered(id.phase);
+        }
         if operation == Operation::Reverse {
             open.reversals = open.reversals.saturating_sub(u8::from(answered));
         } else if answered {
@@ -200,18 +223,18 @@ impl Engine {
         }
     }
 
-    /// Whether nothing sent before can be acted on or answered any more, and
-    /// whether the reversal was refused for good.
-    ///
-    /// The bound is twice the channel's message life: a request may wander for
-    /// one before it is acted on, and the answer at hand may have been given
-    /// that long ago. A reversal without answer may be carried out yet, and makes
-    /// a success that was said before it worthless.
-    pub(super) fn case_facts(&self, case: u32, channel: &ChannelConfig, now: Now) -> (bool, bool) {
+    /// Whether an answer to a request of this phase was given when the charge could no longer
+    /// arrive, and whether the reversal was refused for good. A reversal without answer may be
+    /// carried out yet, and makes a success that was said before it worthless.
+    pub(super) fn case_facts(
+        &self,
+        case: u32,
+        phase: Phase,
+        channel: &ChannelConfig,
+        now: Now,
+    ) -> (bool, bool) {
         let Some(open) = self.resolver.cases.get(case) else { return (false, false) };
-        let life = channel.max_msg_life_us;
-        let over =
-            life > 0 && now.mono_us > open.last_send_us.saturating_add(life.saturating_mul(2));
+        let over = open.quiet.is_proof(phase, channel.max_msg_life_us, now);
         (over, open.refused >= REFUSALS_MAX && open.asked != Some(Operation::Reverse))
     }
 

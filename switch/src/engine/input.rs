@@ -150,49 +150,71 @@ pub struct OperationId {
     /// Attempt number (charge, query, reverse) or refund ordinal (refund,
     /// query-refund) within the payment, from 1 (below 128).
     pub ordinal: u8,
+    /// When the request was sent, which is all that is known of its answer's age.
+    pub phase: Phase,
+}
+
+/// The part of an attempt's life in which a query or reversal was sent. An answer is as old as its
+/// question, however late it comes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Phase {
+    /// The charge could still reach the channel. All other operations have this phase, too.
+    Open,
+    /// The charge could not reach the channel any more.
+    Quiet,
+    /// Queries only: the attempt was definitive, so the channel had given its final word.
+    Ended,
 }
 
 /// Operations at a channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u8)]
 pub enum Operation {
     /// Charge the payer.
-    Charge = 0,
+    Charge,
     /// Ask for a charge's state.
-    Query = 1,
+    Query,
     /// Undo a charge or fence its number.
-    Reverse = 2,
+    Reverse,
     /// Give money back.
-    Refund = 3,
+    Refund,
     /// Ask for a refund's state.
-    QueryRefund = 4,
+    QueryRefund,
 }
 
+/// Operation and phase, by their three bits in a packed id. Services keep such ids in the addresses
+/// of notices, so no code changes its meaning.
+const CODES: [(Operation, Phase); 8] = [
+    (Operation::Charge, Phase::Open),
+    (Operation::Query, Phase::Open),
+    (Operation::Reverse, Phase::Open),
+    (Operation::Refund, Phase::Open),
+    (Operation::QueryRefund, Phase::Open),
+    (Operation::Query, Phase::Quiet),
+    (Operation::Reverse, Phase::Quiet),
+    (Operation::Query, Phase::Ended),
+];
+
 impl OperationId {
-    /// Packs into 64 bits: shard 10, operation 3, ordinal 7, sequence 44.
+    /// Packs into 64 bits: shard 10, operation and phase 3, ordinal 7, sequence 44.
     pub fn pack(self) -> u64 {
+        let code = CODES.iter().position(|code| *code == (self.operation, self.phase));
+        debug_assert!(code.is_some(), "{self:?} has no code");
         u64::from(self.shard) << 54
-            | u64::from(self.operation as u8) << 51
+            | (code.unwrap_or_default() as u64) << 51
             | u64::from(self.ordinal) << 44
             | self.sequence
     }
 
-    /// Reads a packed id; `None` when the operation is not in the table.
-    pub fn unpack(raw: u64) -> Option<Self> {
-        let operation = match raw >> 51 & 7 {
-            0 => Operation::Charge,
-            1 => Operation::Query,
-            2 => Operation::Reverse,
-            3 => Operation::Refund,
-            4 => Operation::QueryRefund,
-            _ => return None,
-        };
-        Some(Self {
+    /// Reads a packed id.
+    pub fn unpack(raw: u64) -> Self {
+        let (operation, phase) = CODES[(raw >> 51 & 7) as usize];
+        Self {
             shard: (raw >> 54) as u16,
             sequence: raw & ((1 << 44) - 1),
             operation,
             ordinal: (raw >> 44 & 127) as u8,
-        })
+            phase,
+        }
     }
 }
 

@@ -1,19 +1,23 @@
 //! Late statements about definitive attempts (docs/STATES.md, C8). The leader records them,
 //! verifies them by query, or refunds the charge. None changes an outcome.
 //!
+//! An answer is as old as its question. So a statement that an honest channel may have made before
+//! its final word only starts a query, and only that query's answer counts.
+//!
 //! The state of these queries is volatile, bounded, and kept apart from the orders: contradictions
-//! are rare, and a new leader begins without any.
+//! are rare, and a new leader begins without any. A leader that drops one raises an alarm.
 
 use super::Engine;
 use super::attempt::{Asked, Facts, Step, step};
 use super::channel_answer::{Statement, raise};
-use super::input::{Now, Operation};
+use super::input::{Evidence, Now, Operation, OperationId, Phase};
 use super::mutation::Mutation;
-use super::order::{Class, RefundKind};
+use super::order::{AttemptState, Class, RefundKind};
 use super::output::{AlarmKind, Outputs};
 use super::postponed::Postponed;
 use super::record::{Outcome, Record};
 use super::timer::Heap;
+use protocol::channel::{ChannelStatus, charge_number};
 use protocol::code::OrderState;
 use std::collections::BTreeMap;
 
@@ -28,8 +32,9 @@ pub(super) struct Contradictions {
 }
 
 struct Contradiction {
-    /// A statement received from this time on was made after the first contradicting one.
-    fresh_us: u64,
+    /// From this time on a success is believed: a channel may need a moment until all its servers
+    /// know of a reversal.
+    believed_us: u64,
     /// Queries that may still be sent.
     left: u8,
     /// No further query is needed.
@@ -51,25 +56,22 @@ impl Contradictions {
         Self { known: BTreeMap::new(), due: Heap::new() }
     }
 
-    pub(super) fn clear(&mut self) {
-        self.known.clear();
-        self.due.clear();
-    }
-
     pub(super) fn next_due(&self) -> Option<u64> {
         self.due.first().map(|(due, _)| due)
     }
 
     /// Remembers a contradicted attempt; `false` when it is known.
-    fn learn(&mut self, key: Key, fresh_us: u64) -> bool {
+    fn learn(&mut self, key: Key, believed_us: u64, out: &mut Outputs) -> bool {
         if self.known.contains_key(&key) {
             return false;
         }
-        if self.known.len() >= KNOWN_MAX {
-            self.known.pop_first();
+        if self.known.len() >= KNOWN_MAX
+            && let Some((oldest, contradiction)) = self.known.pop_first()
+        {
+            contradiction.give_up(oldest, out);
         }
         let left = QUESTIONS_MAX - 1;
-        self.known.insert(key, Contradiction { fresh_us, left, settled: false, noted: false });
+        self.known.insert(key, Contradiction { believed_us, left, settled: false, noted: false });
         true
     }
 
@@ -85,8 +87,17 @@ impl Contradictions {
         }
     }
 
-    fn is_fresh(&self, key: Key, now: Now) -> bool {
-        self.known.get(&key).is_some_and(|known| now.mono_us >= known.fresh_us)
+    fn believes(&self, key: Key, now: Now) -> bool {
+        self.known.get(&key).is_some_and(|known| now.mono_us >= known.believed_us)
+    }
+}
+
+impl Contradiction {
+    /// Leaves an open question to operators.
+    fn give_up(&self, (sequence, ordinal): Key, out: &mut Outputs) {
+        if !self.settled {
+            raise(out, AlarmKind::Unverified, sequence, ordinal);
+        }
     }
 }
 
@@ -103,8 +114,10 @@ impl Engine {
         let key = (sequence, ordinal);
         let Some(attempt) = self.orders.attempt(sequence, ordinal) else { return };
         let state = attempt.state;
-        let facts =
-            Facts { void_by_reversal: attempt.class == Class::Reversed, ..Facts::default() };
+        // Operators may have ended an attempt whose reversal the channel carried out in silence.
+        let may_be_reversed = attempt.reversal_started && self.verifiable(key).is_some();
+        let void_by_reversal = attempt.class == Class::Reversed || may_be_reversed;
+        let facts = Facts { void_by_reversal, ..Facts::default() };
         match step(state, asked, statement.class, &facts) {
             Step::Orphan if self.mutated(Mutation::LateSuccessFlipsClosed) => {
                 self.orders[sequence].state = OrderState::Paid;
@@ -113,25 +126,24 @@ impl Engine {
             Step::Residue => self.residue(key, asked, statement, now, out),
             // The payer cannot pay an offer that was never shown.
             Step::Watch if attempt.class == Class::Silent => {}
-            Step::Watch => self.watch(key, now),
+            Step::Watch => self.watch(key, statement.phase, now, out),
             Step::Conflict => {
                 let life_us = self.verifiable(key).unwrap_or_default();
-                let first = self.contradictions.learn(key, now.mono_us.saturating_add(life_us));
+                let first =
+                    self.contradictions.learn(key, now.mono_us.saturating_add(life_us), out);
                 self.note(key, statement, now, out);
                 if first {
                     self.contradictions.settle(key);
                     self.ask_what_stands(key, out);
                 }
             }
-            _ if asked == Asked::Query => self.nothing_stands(key, statement.class, now),
+            _ if statement.phase == Phase::Ended => self.nothing_stands(key, statement.class),
             _ => {}
         }
     }
 
-    /// Handles a success for a charge that was reversed. An answer to the charge itself most likely
-    /// predates the reversal, so the leader verifies it by query. An answer to a query proves that
-    /// the charge stands, unless it is stale too. A stale answer can no longer arrive once the
-    /// channel's message life has passed since the first such statement.
+    /// Handles a success for a charge that was reversed. Only the answer to a query that was sent
+    /// after the attempt's end shows that the charge stands; any other starts such a query.
     fn residue(
         &mut self,
         key: Key,
@@ -140,42 +152,49 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        let is_word = asked == Asked::Query;
-        if is_word && self.contradictions.is_fresh(key, now) {
+        let stands = statement.phase == Phase::Ended
+            || asked == Asked::Query && self.mutated(Mutation::StaleQueryShowsCharge);
+        if stands && self.contradictions.believes(key, now) {
             self.note(key, statement, now, out);
             self.contradictions.settle(key);
             return self.compensate(key, now, out);
         }
         let Some(life_us) = self.verifiable(key) else { return };
-        let fresh_us = now.mono_us.saturating_add(life_us);
-        if self.contradictions.learn(key, fresh_us) {
+        let believed_us = now.mono_us.saturating_add(life_us);
+        if self.contradictions.learn(key, believed_us, out) {
             self.ask_what_stands(key, out);
-            self.contradictions.due.push(fresh_us, key);
+            self.contradictions.due.push(believed_us, key);
         }
-        if is_word {
+        if stands {
             self.note(key, statement, now, out);
         }
     }
 
     /// Watches an ended attempt that the payer can still pay. Until the order expires, every
-    /// pending answer renews the query budget.
-    fn watch(&mut self, key: Key, now: Now) {
+    /// pending answer to the watch renews its budget.
+    fn watch(&mut self, key: Key, phase: Phase, now: Now, out: &mut Outputs) {
         let Some(life_us) = self.verifiable(key) else { return };
-        if self.contradictions.learn(key, now.mono_us.saturating_add(life_us)) {
+        if self.contradictions.learn(key, now.mono_us.saturating_add(life_us), out) {
             self.contradictions.due.push(now.mono_us.saturating_add(PAUSE_US), key);
-        } else if !self.orders[key.0].expired(now.wall_us)
+        } else if phase == Phase::Ended
+            && !self.orders[key.0].expired(now.wall_us)
             && let Some(known) = self.contradictions.known.get_mut(&key)
         {
             known.left = QUESTIONS_MAX - 1;
         }
     }
 
-    /// Stops querying if a query's answer shows that no charge stands. "Reversed" always does,
-    /// because it cannot predate the reversal.
-    fn nothing_stands(&mut self, key: Key, class: Class, now: Now) {
-        let absent = matches!(class, Class::Declined | Class::NotFound);
-        if class == Class::Reversed || absent && self.contradictions.is_fresh(key, now) {
-            self.contradictions.settle(key);
+    /// Stops querying if an answer from after the attempt's end says that no charge stands. A
+    /// success that this answer has overtaken moves no money.
+    fn nothing_stands(&mut self, key: Key, class: Class) {
+        let is_sound = !self.mutated(Mutation::StaleQueryShowsCharge);
+        if matches!(class, Class::Reversed | Class::Declined | Class::NotFound)
+            && let Some(known) = self.contradictions.known.get_mut(&key)
+        {
+            known.settled = true;
+            if is_sound {
+                known.believed_us = u64::MAX;
+            }
         }
     }
 
@@ -221,7 +240,7 @@ impl Engine {
     fn ask_what_stands(&self, (sequence, ordinal): Key, out: &mut Outputs) {
         let Some(attempt) = self.orders.attempt(sequence, ordinal) else { return };
         if self.channel(attempt.channel).is_some_and(|channel| channel.queryable) {
-            self.send(attempt.channel, sequence, Operation::Query, ordinal, out);
+            self.send_in(Phase::Ended, attempt.channel, (sequence, ordinal), Operation::Query, out);
         }
     }
 
@@ -238,8 +257,8 @@ impl Engine {
                 continue;
             }
             if known.left == 0 {
+                known.give_up(key, out);
                 known.settled = true;
-                raise(out, AlarmKind::Conflict, sequence, ordinal);
                 continue;
             }
             known.left -= u8::from(room);
@@ -251,12 +270,47 @@ impl Engine {
         }
     }
 
+    /// On step-down, leaves to operators what the next leader will not know of.
+    pub(super) fn give_up_contradictions(&mut self, out: &mut Outputs) {
+        let Contradictions { known, .. } =
+            std::mem::replace(&mut self.contradictions, Contradictions::new());
+        known.into_iter().for_each(|(key, contradiction)| contradiction.give_up(key, out));
+        let proposed =
+            self.proposed_refunds.iter().filter_map(|(_, at)| self.orders.refunds.get(*at));
+        for orphan in proposed.filter(|refund| refund.kind == RefundKind::Orphan) {
+            // Operators were told that it goes back, and its record may be lost.
+            raise(out, AlarmKind::Conflict, orphan.sequence, orphan.attempt);
+        }
+    }
+
+    /// Handles a statement that reaches a site which no longer leads. The next leader asks about
+    /// what is open, but not about an attempt that has ended unpaid.
+    pub(super) fn overhear(&self, id: OperationId, evidence: &Evidence, out: &mut Outputs) {
+        let Evidence::Answered { status: ChannelStatus::Success, charge_no, .. } = evidence else {
+            return;
+        };
+        let key @ (sequence, ordinal) = (id.sequence, id.ordinal);
+        let order = self.orders.committed(sequence).filter(|_| id.shard == self.config.shard);
+        let (Some(order), Some(attempt)) = (order, self.orders.attempt(sequence, ordinal)) else {
+            return;
+        };
+        let is_about_it = matches!(id.operation, Operation::Charge | Operation::Query)
+            && *charge_no == charge_number(&order.digest, ordinal);
+        let is_unpaid = matches!(attempt.state, AttemptState::Declined | AttemptState::Void);
+        let is_overtaken = attempt.class == Class::Reversed && id.phase != Phase::Ended;
+        if is_about_it && is_unpaid && !is_overtaken && !self.is_compensated(key) {
+            raise(out, AlarmKind::Unverified, sequence, ordinal);
+        }
+    }
+
+    fn is_compensated(&self, (sequence, ordinal): Key) -> bool {
+        let mut refunds = self.orders.refunds_of(sequence);
+        refunds.any(|(_, refund)| refund.kind == RefundKind::Orphan && refund.attempt == ordinal)
+    }
+
     /// Refunds an orphan success, once per attempt.
     pub(super) fn compensate(&mut self, (sequence, ordinal): Key, now: Now, out: &mut Outputs) {
-        let done = |(_, refund): (u32, &super::order::Refund)| {
-            refund.kind == RefundKind::Orphan && refund.attempt == ordinal
-        };
-        if self.orders.refunds_of(sequence).any(done) {
+        if self.is_compensated((sequence, ordinal)) {
             return;
         }
         if self.is_settling(sequence) {

@@ -22,7 +22,8 @@
 //! | `offers` | QR codes and other data that payers must act on |
 //! | `decision` | what operators say about money, judged and applied |
 //! | `send` | requests to channels |
-//! | `channel_answer`, `attempt`, `late_answer` | channel statements; the transition table; what comes too late |
+//! | `channel_answer`, `attempt` | channel statements; the transition table |
+//! | `deferred`, `late_answer` | statements that cross an outcome; those that come after it |
 //! | `in_doubt`, `deadline`, `timer` | what is open: what is asked, what time decides, what is due when |
 //! | `apply`, `record` | committed records; their bytes |
 //! | `checkpoint` | the whole state as bytes, in slices, and back |
@@ -53,6 +54,7 @@ mod checkpoint;
 mod daily;
 mod deadline;
 mod decision;
+mod deferred;
 mod directory;
 mod entry;
 mod in_doubt;
@@ -94,9 +96,9 @@ pub use signers::{Verdicts, signer};
 pub use view::{AttemptView, ChannelStats, ChargeView, DoubtView, OrderView, RefundView, Stats};
 
 use accounts::{AccountTexts, Accounts};
+use deferred::Deferred;
 use directory::Directory;
 use in_doubt::Resolver;
-use input::{Evidence, OperationId};
 use late_answer::Contradictions;
 use orders::Orders;
 use outbox::Outbox;
@@ -152,7 +154,7 @@ pub struct Engine {
     tickets: VecDeque<u64>,
     /// Statements that came while another outcome of their attempt or refund
     /// was proposed and that might contradict it.
-    deferred: Vec<(OperationId, Evidence)>,
+    deferred: Vec<Deferred>,
     /// Work that waits for an outcome that may settle its payment.
     postponed: Vec<Postponed>,
     contradictions: Contradictions,
@@ -470,6 +472,8 @@ impl Engine {
         });
         self.forget_proposed_shut(out);
         self.refuse_postponed(out);
+        self.give_up_deferred(out);
+        self.give_up_contradictions(out);
         if self.mutated(mutation::Mutation::StepDownKeepsProposals) {
             return;
         }
@@ -489,7 +493,7 @@ impl Engine {
             self.orders[sequence].live = order::Live::NONE;
             let mut at = self.orders[sequence].refunds;
             while let Some(refund) = self.orders.refunds.get_mut(at) {
-                (refund.case, refund.ending) = (slab::NIL, false);
+                (refund.case, refund.ending, refund.becomes) = (slab::NIL, false, None);
                 (refund.waiters, refund.waiter_count) = (slab::NIL, 0);
                 at = refund.next;
             }
@@ -502,8 +506,6 @@ impl Engine {
         }
         self.resolver = Resolver::new();
         self.payers.clear();
-        self.deferred.clear();
-        self.contradictions.clear();
         self.draining = 0;
         self.outbox.forget_offers();
         for ticket in self.tickets.drain(..) {

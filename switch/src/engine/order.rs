@@ -287,6 +287,8 @@ pub(super) struct Live {
     pub(super) ending: bool,
     /// That outcome ends the order.
     pub(super) settling: bool,
+    /// The attempt's state in that outcome, unless operators have decided it.
+    pub(super) becomes: Option<AttemptState>,
     /// A next attempt is proposed.
     pub(super) starting: bool,
     /// The charge is without answer and inside its time-out.
@@ -304,6 +306,7 @@ impl Live {
         overdue: false,
         ending: false,
         settling: false,
+        becomes: None,
         starting: false,
         in_flight: false,
     };
@@ -426,6 +429,8 @@ pub(super) struct Refund {
     pub(super) proposed: bool,
     /// Volatile: an outcome is proposed.
     pub(super) ending: bool,
+    /// Volatile: its state in that outcome, unless operators have decided it.
+    pub(super) becomes: Option<RefundState>,
     /// Volatile: open case.
     pub(super) case: u32,
     /// Volatile: first waiter.

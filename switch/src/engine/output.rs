@@ -262,6 +262,8 @@ pub enum AlarmKind {
     OrphanSuccess,
     /// A definitive state was contradicted.
     Conflict,
+    /// A channel spoke of money that no record counts, and no leader follows that up.
+    Unverified,
     /// Events of a merchant begin to be given up.
     EventsGivenUp,
     /// A limit is reached that stops service for all merchants. The worker raises this one.

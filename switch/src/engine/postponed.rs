@@ -1,9 +1,11 @@
-//! Refunds that wait while a proposed outcome may settle their payment. A refund's record carries a
-//! copy of a settled payment, so the refund waits for that one commit.
+//! Refunds that wait for a commit. A refund's record carries a copy of a settled payment, so it
+//! waits while a proposed outcome may settle that. A refusal that means "never" waits while the
+//! refund that it rests on can still be lost.
 //!
 //! Volatile state of the leader. Tested in `tests/settled.rs`.
 
 use super::Engine;
+use super::admit::Refused;
 use super::channel_answer::raise;
 use super::input::{Now, OrderInput, RefundInput};
 use super::mutation::Mutation;
@@ -11,7 +13,7 @@ use super::output::{AlarmKind, Outputs, Reply};
 use super::waiter::Wait;
 use protocol::code::Code;
 
-/// Work that is retried once no outcome of its payment is proposed.
+/// Work that is retried after the next commit.
 pub(super) enum Postponed {
     Refund(RefundInput),
     /// A reverse of a paid payment.
@@ -30,6 +32,19 @@ impl Engine {
             self.orders[sequence].live.settling || refunds.any(|(_, refund)| refund.ending)
         };
         self.level.forgets() && settles() && !self.mutated(Mutation::RefundsDoNotWait)
+    }
+
+    /// Whether a refusal may rest on a refund or reversal that is only proposed.
+    pub(super) fn rests_on_proposal(&self, sequence: u64, Refused(code, _): Refused) -> bool {
+        let counts_refunds = matches!(
+            code,
+            Code::HasRefund
+                | Code::OrderCancelling
+                | Code::RefundExceedsPaid
+                | Code::RefundTooMany
+                | Code::IdempotencyConflict
+        );
+        counts_refunds && self.orders.refunds_of(sequence).any(|(_, refund)| refund.proposed)
     }
 
     /// Retries the postponed work.

@@ -4,7 +4,7 @@
 use super::Engine;
 use super::admit::{Refused, TOO_MANY_ASK};
 use super::channel_answer::{Statement, decline_reason, is_answer, raise};
-use super::input::{Evidence, Now, Operation, OperationId, QueryRefundInput, RefundInput};
+use super::input::{Evidence, Now, Operation, OperationId, Phase, QueryRefundInput, RefundInput};
 use super::mutation::Mutation;
 use super::order::{CancelCause, Class, REVERSAL_ORDINAL, Refund, RefundKind};
 use super::output::{AlarmKind, Outputs, Reply, Send};
@@ -40,7 +40,12 @@ impl Engine {
             self.postponed.push(Postponed::Refund(*input));
             return Ok(());
         }
-        self.judge_refundable(sequence, input, now, out)?;
+        let judged = self.judge_refundable(sequence, input, now, out);
+        if judged.is_err_and(|refused| self.rests_on_proposal(sequence, refused)) {
+            self.postponed.push(Postponed::Refund(*input));
+            return Ok(());
+        }
+        judged?;
         self.take_refund_rate(merchant, now)?;
         let attempt = self.orders[sequence].attempt.ordinal;
         let place = self.propose_refund(
@@ -104,7 +109,9 @@ impl Engine {
             OrderState::Paid => {}
             OrderState::Failed | OrderState::Closed => return Err(Code::NotPaid.into()),
             _ => {
-                self.ask_soon(sequence, now, out);
+                if self.take_query_rate(&input.origin, false, now).is_ok() {
+                    self.ask_soon(sequence, now, out);
+                }
                 return Err(Code::OrderNotFinal.into());
             }
         }
@@ -237,6 +244,7 @@ impl Engine {
                 sequence: refund.sequence,
                 operation,
                 ordinal: refund.ordinal,
+                phase: Phase::Open,
             },
             request: ChannelRequest {
                 kind,
@@ -267,7 +275,7 @@ impl Engine {
             self.counters.unmatched += 1;
             return;
         };
-        self.case_answered(case, operation.operation, is_answer(evidence));
+        self.case_answered(case, operation, is_answer(evidence));
         if is_answer(evidence)
             && let Some(attempt) = self.orders.attempt(operation.sequence, attempt)
         {
@@ -288,12 +296,7 @@ impl Engine {
             return;
         }
         if ending {
-            let settles =
-                matches!(statement.class, Class::Success | Class::Declined | Class::Integrity);
-            if settles {
-                self.defer(operation, evidence);
-            }
-            return;
+            return self.defer_about_refund(place, operation, evidence, statement.class, out);
         }
         let asked_refund = operation.operation == Operation::Refund;
         if asked_refund {
@@ -383,7 +386,7 @@ impl Engine {
         out: &mut Outputs,
     ) {
         let Some(refund) = self.orders.refunds.get_mut(place) else { return };
-        refund.ending = true;
+        (refund.ending, refund.becomes) = (true, Some(state));
         let (sequence, ordinal) = (refund.sequence, refund.ordinal);
         match statement.class {
             Class::Integrity => raise(out, AlarmKind::Integrity, sequence, ordinal),
@@ -450,6 +453,7 @@ pub(super) fn refund_of(record: &RefundStart<'_>, created_ms: u64) -> Refund {
         next: NIL,
         proposed: false,
         ending: false,
+        becomes: None,
         case: NIL,
         waiters: NIL,
         waiter_count: 0,

@@ -1,7 +1,7 @@
 //! Requests to a channel about an attempt, and the choice of the next channel.
 
 use super::Engine;
-use super::input::{Operation, OperationId};
+use super::input::{Operation, OperationId, Phase};
 use super::output::{Outputs, Send};
 use protocol::channel::{ChannelRequest, charge_number, kind};
 use protocol::code::Code;
@@ -34,13 +34,25 @@ impl Engine {
         self.send(attempt.channel, sequence, Operation::Charge, attempt.ordinal, out);
     }
 
-    /// Emits a request about an attempt.
+    /// Emits a request about an attempt, whose answer may be as old as the attempt.
     pub(super) fn send(
         &self,
         channel: u16,
         sequence: u64,
         operation: Operation,
         ordinal: u8,
+        out: &mut Outputs,
+    ) {
+        self.send_in(Phase::Open, channel, (sequence, ordinal), operation, out);
+    }
+
+    /// Emits a request about an attempt that is in this phase.
+    pub(super) fn send_in(
+        &self,
+        phase: Phase,
+        channel: u16,
+        (sequence, ordinal): (u64, u8),
+        operation: Operation,
         out: &mut Outputs,
     ) {
         let order = &self.orders[sequence];
@@ -57,7 +69,13 @@ impl Engine {
             // `Engine::handle` fills in these two for all sends of an input.
             term: 0,
             since_us: 0,
-            operation: OperationId { shard: self.config.shard, sequence, operation, ordinal },
+            operation: OperationId {
+                shard: self.config.shard,
+                sequence,
+                operation,
+                ordinal,
+                phase,
+            },
             request: ChannelRequest {
                 kind,
                 charge_no: charge_number(&order.digest, ordinal),

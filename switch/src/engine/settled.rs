@@ -225,9 +225,6 @@ impl Engine {
     /// Evicts at most `count` payments while more than `keep` are in memory. Returns whether it
     /// used up `count`.
     pub fn release(&mut self, keep: u64, count: u32, now: Now) -> bool {
-        if !self.deferred.is_empty() || !self.postponed.is_empty() {
-            return false;
-        }
         // Settled payments must not fill the shard.
         let keep = keep.min(self.config.orders_max / 2);
         for _ in 0..count {
@@ -260,13 +257,15 @@ impl Engine {
         }
     }
 
-    /// Whether this leader still has work or waiters on a settled payment.
+    /// Whether this leader still has work or waiters on a settled payment. Deferred statements and
+    /// postponed work wait for a proposal about their payment.
     fn is_used(&self, sequence: u64) -> bool {
         let Some(Order { live, .. }) = self.orders.get(sequence) else { return false };
         let refunds = &mut self.orders.refunds_of(sequence);
         live.waiters != NIL
             || live.case != NIL
             || live.in_flight
+            || live.ending
             || refunds.any(|(_, r)| r.proposed || r.ending || r.waiters != NIL || r.case != NIL)
             || self.contradictions.is_about(sequence)
     }

@@ -49,9 +49,20 @@ impl<T: Copy + Ord> Heap<T> {
         Self { entries: BinaryHeap::new(), made: 0 }
     }
 
-    pub(super) fn push(&mut self, key: u64, entry: T) {
+    /// Returns a number that no other entry has.
+    pub(super) fn push(&mut self, key: u64, entry: T) -> u64 {
         self.made += 1;
         self.entries.push(Reverse((key, self.made, entry)));
+        self.made
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Keeps the entries that `keep` wants, given the number from [`Self::push`].
+    pub(super) fn retain(&mut self, keep: impl Fn(u64, T) -> bool) {
+        self.entries.retain(|Reverse((_, number, entry))| keep(*number, *entry));
     }
 
     pub(super) fn first(&self) -> Option<(u64, T)> {

@@ -93,7 +93,13 @@ mod tests {
     use crate::engine::input::{Operation, OperationId};
 
     fn send(shard: u16, sequence: u64, since_us: u64) -> Send {
-        let operation = OperationId { shard, sequence, operation: Operation::Charge, ordinal: 1 };
+        let operation = OperationId {
+            shard,
+            sequence,
+            operation: Operation::Charge,
+            ordinal: 1,
+            phase: crate::engine::input::Phase::Open,
+        };
         let request = ChannelRequest {
             kind: kind::CHARGE,
             charge_no: charge_number(&[7; 16], 1),

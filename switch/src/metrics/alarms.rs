@@ -151,6 +151,10 @@ alarms! {
         "increase(payswitch_alarms_total{kind=\"conflict\"}[10m]) > 0"
         "a channel contradicted its final word; the outcome stays"
         "payswitch admin in-doubt"
+    Unverified Ticket 0
+        "increase(payswitch_alarms_total{kind=\"unverified\"}[10m]) > 0"
+        "a channel spoke of money that no record counts; the switch does not follow that up"
+        "payswitch admin in-doubt"
     EventsGivenUp Ticket 0
         "sum(max by (shard) (payswitch_events_given_up)) > 0"
         "outcome events were given up, because their receiver was away"
@@ -211,6 +215,7 @@ impl From<AlarmKind> for Alarm {
             AlarmKind::Integrity => Self::Integrity,
             AlarmKind::OrphanSuccess => Self::OrphanSuccess,
             AlarmKind::Conflict => Self::Conflict,
+            AlarmKind::Unverified => Self::Unverified,
             AlarmKind::EventsGivenUp => Self::EventsGivenUp,
             AlarmKind::LimitReached => Self::LimitReached,
         }

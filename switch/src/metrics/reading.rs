@@ -12,7 +12,7 @@ pub struct Reading {
     /// Replies by code, in the order of `Code::ALL`.
     refusals: Vec<u64>,
     /// Alarms, by kind.
-    alarms: [u64; 7],
+    alarms: [u64; 8],
     /// Times that gateways were told to send less.
     pub throttles: u64,
     /// Checkpoints given up.

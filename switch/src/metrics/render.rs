@@ -33,12 +33,13 @@ const fn bounds<const N: usize>(first_bits: u32) -> [u64; N] {
     bounds
 }
 
-const ALARMS: [(AlarmKind, &str); 7] = [
+const ALARMS: [(AlarmKind, &str); 8] = [
     (AlarmKind::InDoubtTooLong, "in_doubt_too_long"),
     (AlarmKind::Manual, "manual"),
     (AlarmKind::Integrity, "integrity"),
     (AlarmKind::OrphanSuccess, "orphan_success"),
     (AlarmKind::Conflict, "conflict"),
+    (AlarmKind::Unverified, "unverified"),
     (AlarmKind::EventsGivenUp, "events_given_up"),
     (AlarmKind::LimitReached, "limit_reached"),
 ];

@@ -9,8 +9,13 @@ use axum::body::Body;
 use protocol::channel::charge_number;
 use tower::ServiceExt;
 
-const CHARGE: OperationId =
-    OperationId { shard: 3, sequence: 7, operation: Operation::Charge, ordinal: 1 };
+const CHARGE: OperationId = OperationId {
+    shard: 3,
+    sequence: 7,
+    operation: Operation::Charge,
+    ordinal: 1,
+    phase: crate::engine::input::Phase::Open,
+};
 
 fn link() -> HttpLink {
     let nobody = Access { host: "localhost".into(), port: 1 };

@@ -358,8 +358,13 @@ mod tests {
     #[test]
     fn answers_of_channels_take_no_room_from_new_payments() {
         let exchange = Exchange::new(4, Notify::new().unwrap(), Arc::default());
-        let charge =
-            OperationId { shard: 0, sequence: 1, operation: Operation::Charge, ordinal: 1 };
+        let charge = OperationId {
+            shard: 0,
+            sequence: 1,
+            operation: Operation::Charge,
+            ordinal: 1,
+            phase: crate::engine::input::Phase::Open,
+        };
         let mut batch = exchange.batch();
         batch.items.push((0, Item::Evidence(charge, Evidence::Lost)));
         batch.items.push((0, Item::ConnectionClosed(7)));

@@ -78,7 +78,13 @@ fn asked(kind: u8) -> Asked<'static> {
     let refund = matches!(kind, kind::REFUND | kind::QUERY_REFUND);
     let number = |text: &[u8]| ChannelNo::parse(text).unwrap();
     Asked {
-        id: OperationId { shard: 3, sequence: 7, operation: Operation::Charge, ordinal: 1 },
+        id: OperationId {
+            shard: 3,
+            sequence: 7,
+            operation: Operation::Charge,
+            ordinal: 1,
+            phase: crate::engine::input::Phase::Open,
+        },
         request: ChannelRequest {
             kind,
             charge_no: number(b"SW20260101000000000001"),

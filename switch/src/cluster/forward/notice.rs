@@ -37,7 +37,7 @@ impl Forwarder {
 
     /// Handles a notice that another site forwarded.
     pub(super) fn told(&self, request: &Request<'_>) -> Result<(), Malformed> {
-        let operation = OperationId::unpack(request.ticket).ok_or(Malformed)?;
+        let operation = OperationId::unpack(request.ticket);
         let said = ChannelReply::decode(KIND, request.body).map_err(|_| Malformed)?;
         let evidence = Evidence::Answered {
             status: said.status,

@@ -182,7 +182,7 @@ impl Engine {
         if at.leads {
             time_stage(Stage::End, sequence, at, now, out);
             let live = &mut self.orders[sequence].live;
-            (live.ending, live.settling) = (false, false);
+            (live.ending, live.settling, live.becomes) = (false, false, None);
             self.follow_outcome(sequence, now, out);
         }
         Ok(())

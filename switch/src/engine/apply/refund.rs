@@ -111,7 +111,7 @@ impl Engine {
     fn settle_refund(&mut self, place: u32, outcome: &RefundOutcome, at: At) {
         let keeps = !self.mutated(Mutation::DoubtDropsReservation);
         let Some(refund) = self.orders.refunds.get_mut(place) else { return };
-        refund.ending = false;
+        (refund.ending, refund.becomes) = (false, None);
         if !refund.is_open() {
             self.counters.ignored_records += 1;
             return;

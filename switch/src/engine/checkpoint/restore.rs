@@ -472,6 +472,7 @@ fn read_refund(b: &mut Body<'_>, sequence: u64, level: Level) -> Option<Refund> 
         next: NIL,
         proposed: false,
         ending: false,
+        becomes: None,
         case: NIL,
         waiters: NIL,
         waiter_count: 0,

@@ -98,11 +98,11 @@ impl Engine {
         let Some(operation) = self.next_operation(case, channel, now) else {
             return self.schedule_deadline(case, now);
         };
-        let takes_turns = channel.rules.settled_by_state;
+        let (takes_turns, life_us) = (channel.rules.settled_by_state, channel.max_msg_life_us);
         let Some(open) = self.resolver.cases.get_mut(case) else { return };
-        let again = open.sent;
+        let (again, phase) = (open.sent, open.quiet.send(operation, life_us, now));
         match operation {
-            Operation::Charge => (open.resend, open.last_send_us) = (false, now.mono_us),
+            Operation::Charge => open.resend = false,
             Operation::Refund => (open.resend, open.sent) = (false, true),
             Operation::Query => open.ask_charge = false,
             Operation::Reverse => {
@@ -122,7 +122,7 @@ impl Engine {
         match subject {
             Subject::Attempt(sequence) => {
                 let ordinal = self.orders[sequence].attempt.ordinal;
-                self.send(number, sequence, operation, ordinal, out);
+                self.send_in(phase, number, (sequence, ordinal), operation, out);
             }
             Subject::Refund(place) => self.send_refund(number, place, operation, again, out),
         }

@@ -6,6 +6,7 @@ use crate::engine::input::Input;
 use crate::engine::merchant::{
     Amounts, Limits, LimitsChange, Merchant, MerchantStatus, TEMPORARY_MAX,
 };
+use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
 use protocol::money::Currency;
 
@@ -297,4 +298,26 @@ fn capacity_and_channels_bound_admission() {
     assert!(world.order_reply(asked).is_none(), "not durable yet");
     world.commit();
     assert_eq!(world.order_reply(asked).expect("durable").state, OrderState::Processing);
+}
+
+/// C15: rates count requests, and so bound what one merchant makes a channel do.
+/// A refund of an open payment asks the channel, so it must use a rate.
+#[test]
+fn refunds_of_an_open_payment_ask_the_channel_within_the_merchants_rates() {
+    let mut world = World::new();
+    let limits = Limits { query_per_minute: 1, refund_per_minute: 1, burst: 1, ..limits() };
+    world.put_merchant(Merchant { limits, ..merchant() });
+    world.settle();
+    let charge = world.charged("a", 100);
+    world.answer(&charge, ChannelStatus::Pending);
+    let mut questions = 0;
+    for _ in 0..500 {
+        world.refund("a", "r1", 10);
+        for question in std::mem::take(&mut world.out.sends) {
+            questions += 1;
+            world.answer(&question, ChannelStatus::Pending);
+        }
+        world.pass(SECOND / 500);
+    }
+    assert!(questions <= 2, "{questions} questions in a second, at rates of one a minute");
 }

@@ -8,6 +8,7 @@ mod driver;
 mod events;
 mod happy;
 mod limits;
+mod memory;
 mod merchants;
 mod model;
 mod replicas;

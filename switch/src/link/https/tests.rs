@@ -229,7 +229,13 @@ impl World {
             again: false,
             payer: None,
         };
-        let operation = OperationId { shard: 0, sequence, operation, ordinal: 1 };
+        let operation = OperationId {
+            shard: 0,
+            sequence,
+            operation,
+            ordinal: 1,
+            phase: crate::engine::input::Phase::Open,
+        };
         let service = Some(Arc::new(service));
         let send = Send { channel: 1, operation, term: 1, since_us: 0, request, service };
         let hold = Duration::from_secs(if sequence == LATE { 0 } else { 20 });

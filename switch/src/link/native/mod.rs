@@ -387,10 +387,10 @@ impl Link {
 
     fn answer(&self, kind: u8, correlation: u64, body: &[u8]) {
         let operation = OperationId::unpack(correlation);
-        let Some(operation) = operation.filter(|id| id.shard < self.shards) else {
+        if operation.shard >= self.shards {
             self.count(|channel| channel.unmatched.add(1));
             return;
-        };
+        }
         if operation.sequence % SAMPLE == 0
             && let Some(took) = self.sampled(correlation)
         {

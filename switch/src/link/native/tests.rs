@@ -21,7 +21,13 @@ use crate::tls::{ALPN_CHANNEL, Credentials};
 const MANY: u64 = 4_000;
 
 fn charge(sequence: u64) -> Send {
-    let operation = OperationId { shard: 0, sequence, operation: Operation::Charge, ordinal: 1 };
+    let operation = OperationId {
+        shard: 0,
+        sequence,
+        operation: Operation::Charge,
+        ordinal: 1,
+        phase: crate::engine::input::Phase::Open,
+    };
     let request = ChannelRequest {
         kind: kind::CHARGE,
         charge_no: charge_number(&[7; 16], 1),
@@ -59,7 +65,7 @@ async fn first(requests: &mut quinn::RecvStream) -> u64 {
     while seen.is_none() {
         let chunk = requests.read_chunk(65_536, true).await.unwrap().unwrap();
         let look = |header: protocol::frame::Header, _: &[u8]| {
-            let operation = OperationId::unpack(header.correlation).unwrap();
+            let operation = OperationId::unpack(header.correlation);
             seen.get_or_insert(operation.sequence);
         };
         splitter.push(&chunk.bytes, look).unwrap();

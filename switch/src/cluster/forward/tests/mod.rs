@@ -44,7 +44,13 @@ fn a_request_is_answered_through_its_leader_with_a_hint() {
 fn what_a_payment_service_tells_goes_to_the_leader() {
     with_sites(2, 1_000, |_cluster, sites, _gateway| async move {
         let operation = Operation::Charge;
-        let charge = OperationId { shard: shard(), sequence: 7, operation, ordinal: 1 };
+        let charge = OperationId {
+            shard: shard(),
+            sequence: 7,
+            operation,
+            ordinal: 1,
+            phase: crate::engine::input::Phase::Open,
+        };
         let evidence = Evidence::Answered {
             status: ChannelStatus::Success,
             detail: 0,

@@ -53,7 +53,6 @@ fn c10_reverse_of_a_paid_order_is_a_full_refund_and_excludes_others() {
     let mut world = World::new();
     world.paid("a", 100);
     let asked = world.reverse("a");
-    assert_eq!(refund_code(&mut world, "a", "r1", 1), Code::OrderCancelling);
     world.settle();
     assert_eq!(refund_code(&mut world, "a", "r1", 1), Code::OrderCancelling);
     let refund = world.sent(Operation::Refund);
@@ -64,6 +63,7 @@ fn c10_reverse_of_a_paid_order_is_a_full_refund_and_excludes_others() {
     world.paid("b", 100);
     assert_eq!(refund_code(&mut world, "b", "r1", 1), Code::Ok);
     let asked = world.reverse("b");
+    world.settle();
     assert_eq!(world.order_reply(asked).expect("refused").code, Code::HasRefund);
     world.settle();
     world.assert_follower_agrees();

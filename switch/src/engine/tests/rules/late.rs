@@ -120,14 +120,13 @@ fn c8_a_charge_that_stands_although_it_was_reversed_is_given_back_once() {
     world.answer(&send, ChannelStatus::Success);
     let query = world.sent(Operation::Query);
     assert!(!has_alarm(&world, AlarmKind::Conflict), "expected residue");
-    // This answer may still predate the reversal.
+    // The channel may not have told all its servers yet.
     world.answer(&query, ChannelStatus::Success);
     assert!(has_alarm(&world, AlarmKind::Conflict), "but it is no residue of the charge");
     let noted = world.log.len();
     world.answer(&query, ChannelStatus::Success);
     world.nothing_sent();
     assert_eq!(world.log.len(), noted, "put on record once");
-    // After the message life, an answer can no longer predate the reversal.
     world.pass(61 * SECOND);
     let query = world.sent(Operation::Query);
     world.answer(&query, ChannelStatus::Success);
@@ -172,7 +171,7 @@ fn c8_an_old_answer_to_a_query_gives_nothing_back() {
     world.answer(&reverse, ChannelStatus::Reversed);
     world.answer(&old, ChannelStatus::Success);
     world.answer(&send, ChannelStatus::Success);
-    assert!(has_alarm(&world, AlarmKind::Conflict));
+    assert_eq!(world.out.alarms, []);
     let query = world.sent(Operation::Query);
     world.nothing_sent();
     world.answer(&query, ChannelStatus::Reversed);
@@ -196,7 +195,7 @@ fn c8_a_question_that_stays_without_answer_is_asked_again_and_ends_in_an_alarm()
     let asked = std::mem::take(&mut world.out.sends);
     assert!((2..20).contains(&asked.len()), "asked {} times", asked.len());
     assert!(asked.iter().all(|send| send.operation.operation == Operation::Query));
-    assert!(has_alarm(&world, AlarmKind::Conflict));
+    assert!(has_alarm(&world, AlarmKind::Unverified));
     world.pass(600 * SECOND);
     world.nothing_sent();
     // The last answer still counts.

@@ -8,11 +8,14 @@ mod doubt;
 mod duplicates;
 mod late;
 mod offers;
+mod overtaken;
+mod proposals;
 mod refunds;
 mod refusals;
 mod services;
 mod shut;
 mod slow;
+mod step_downs;
 mod takeovers;
 
 use super::driver::*;

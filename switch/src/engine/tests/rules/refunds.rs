@@ -26,12 +26,10 @@ fn c9_refunds_are_refused_by_state_and_sum() {
     world.paid("a", 100);
     assert_eq!(refund_code(&mut world, "a", "r1", 101), Code::RefundExceedsPaid);
     assert_eq!(refund_code(&mut world, "a", "r1", 60), Code::Ok);
-    assert_eq!(
-        refund_code(&mut world, "a", "r2", 41),
-        Code::RefundExceedsPaid,
-        "sees the proposal"
-    );
+    let behind = world.refund("a", "r2", 41);
     world.settle();
+    let reply = world.refund_reply(behind).expect("answered");
+    assert_eq!(reply.code, Code::RefundExceedsPaid, "sees the proposal");
     assert_eq!(refund_code(&mut world, "a", "r2", 41), Code::RefundExceedsPaid);
     let send = world.sent(Operation::Refund);
     world.answer_as(send.operation, &send, ChannelStatus::Declined, 4);
@@ -79,6 +77,7 @@ fn c9_count_and_window_are_bounded() {
     for at in 0..5 {
         assert_eq!(refund_code(&mut world, "a", &format!("r{at}"), 1), Code::Ok);
     }
+    world.settle();
     assert_eq!(refund_code(&mut world, "a", "r6", 1), Code::RefundTooMany);
     world.paid_late("b");
     assert_eq!(refund_code(&mut world, "b", "r1", 1), Code::WindowClosed);
