@@ -178,6 +178,7 @@ fn pay(block: &mut Vec<u8>, now_us: u64, sequence: u64, mch_id: MchId) {
         notify: false,
         second_signature: false,
         behind_cancel: false,
+        hashed_refunds: false,
         service: None,
         content: &[],
     };

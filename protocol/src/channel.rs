@@ -12,7 +12,7 @@
 use crate::code::{Code, Method, Scene};
 use crate::frame;
 use crate::hash;
-use crate::id::{ChannelNo, MchId, OutTradeNo, ShortText};
+use crate::id::{ChannelNo, MchId, OutRefundNo, OutTradeNo, ShortText};
 use crate::message::{Parts, Tags};
 use crate::money::{Amount, Currency};
 use crate::wire::{
@@ -167,6 +167,23 @@ pub fn charge_number(digest: &[u8; 16], attempt: u8) -> ChannelNo {
 /// The number of the payment's refund `ordinal` (from 1).
 pub fn refund_number(digest: &[u8; 16], kind: NumberKind, ordinal: u8) -> ChannelNo {
     channel_number(digest, kind, ordinal)
+}
+
+/// The number of a merchant's refund that follows from `out_refund_no`: the digest as in
+/// [`channel_number`], `R`, and the first 25 bits of SHA-256(digest, `out_refund_no`) as five more
+/// characters. Two refunds of one payment may collide; the switch refuses the second.
+pub fn hashed_refund_number(digest: &[u8; 16], out_refund_no: &OutRefundNo) -> ChannelNo {
+    let (no, mut hashed) = (out_refund_no.as_bytes(), [0; 48]);
+    hashed[..16].copy_from_slice(digest);
+    hashed[16..16 + no.len()].copy_from_slice(no);
+    let hash = hash::of(&hashed[..16 + no.len()]);
+    let bits = u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]);
+    let mut text = [0; 32];
+    text[..29].copy_from_slice(channel_number(digest, NumberKind::Refund, 0).as_bytes());
+    for (at, character) in text[27..].iter_mut().enumerate() {
+        *character = CROCKFORD[(bits >> (27 - 5 * at) & 31) as usize];
+    }
+    ChannelNo::from_base32(&text)
 }
 
 fn channel_no(reader: &mut Reader<'_>, field: &'static str) -> Result<ChannelNo, DecodeError> {

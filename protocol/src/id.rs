@@ -237,7 +237,7 @@ text_id!(
 impl ChannelNo {
     /// Takes text that `channel_number` built from the base32 alphabet.
     #[inline]
-    pub(crate) fn from_base32(text: &[u8; 29]) -> Self {
+    pub(crate) fn from_base32<const N: usize>(text: &[u8; N]) -> Self {
         debug_assert!(Self::parse(text).is_ok());
         Self(ShortText::copied(text))
     }

@@ -39,7 +39,7 @@ fn listed(deployment: &Deployment, limit: usize) -> (usize, bool) {
 fn a_site_with_the_most_shards_answers_for_all_of_them() {
     let deployment = Deployment::init(PAYMENTS as u32);
     deployment.edit("shards = 12", "shards = 900");
-    deployment.edit("first_level = 4", "first_level = 3");
+    deployment.edit("first_level = 5", "first_level = 3");
     let _channel = deployment.channel(&["--drop-reply", "100%"]);
     let _switch = deployment.serve();
     leave_in_doubt(&deployment, 1);

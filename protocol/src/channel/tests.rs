@@ -130,3 +130,10 @@ fn statuses_read_back_and_nothing_else_reads() {
         assert_eq!(ChannelStatus::from_wire(raw).map(ChannelStatus::wire), expected);
     }
 }
+
+#[test]
+fn a_hashed_refund_number_is_as_the_protocol_says() {
+    let out_refund_no = crate::id::OutRefundNo::parse(b"r-1").unwrap();
+    let number = hashed_refund_number(&[0; 16], &out_refund_no);
+    assert_eq!(number.as_str(), "00000000000000000000000000RYSM1H");
+}

@@ -236,6 +236,7 @@ impl Engine {
             device_hash: pay.device_hash,
             notify: pay.notify,
             second_signature: pay.second_signature,
+            hashed_refunds: self.hashes_refunds(channel),
             behind_cancel: before == CancelBefore::OfEarlier,
             service: service
                 .as_ref()
@@ -320,12 +321,9 @@ impl Engine {
     ) -> Result<u64, Refused> {
         let found = match order {
             OrderRef::OutTradeNo(no) => self.orders.find(digest, merchant, no),
-            OrderRef::TransactionId(id) if id.shard() == self.config.shard => self
-                .orders
-                .get(id.sequence())
-                .filter(|order| order.merchant == merchant)
-                .map(|_| id.sequence()),
-            OrderRef::TransactionId(_) => None,
+            OrderRef::TransactionId(id) => self.sequence_of(*id).filter(|sequence| {
+                self.orders.get(*sequence).is_some_and(|order| order.merchant == merchant)
+            }),
         };
         found.ok_or(Code::OrderNotFound.into())
     }
@@ -356,7 +354,7 @@ pub(super) fn order_of(begin: &Begin<'_>, merchant: u32) -> Order {
         cancel: CancelCause::None,
         notify: begin.notify,
         refund_count: 0,
-        attempt: new_attempt(1, begin.channel),
+        attempt: Attempt { hashed_refunds: begin.hashed_refunds, ..new_attempt(1, begin.channel) },
         live: Live::NONE,
     }
 }
@@ -375,6 +373,7 @@ pub(super) fn new_attempt(ordinal: u8, channel: u16) -> Attempt {
         class: Class::Silent,
         noted: false,
         reversal_started: false,
+        hashed_refunds: false,
     }
 }
 

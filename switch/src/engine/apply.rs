@@ -195,6 +195,10 @@ impl Engine {
                 Ok(())
             }
             Record::Level(number) => self.apply_level(*number, now, out),
+            Record::FirstId(first) => {
+                self.ids.begin_at(*first, self.orders.committed);
+                Ok(())
+            }
             Record::Shut(shut) => self.apply_shut(shut, (at.us, at.leads), out),
         }
     }

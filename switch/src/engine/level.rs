@@ -105,6 +105,12 @@ impl Level {
         self.0 >= 5
     }
 
+    /// Numbers keep their meaning when a part of the log is lost: refunds' numbers follow from the
+    /// merchant's, and a record moves later ids.
+    pub fn survives_restores(self) -> bool {
+        self.0 >= 5
+    }
+
     /// Daily caps apply per currency, and payments that end unpaid free their amount. Limits have a
     /// UTC offset and per-currency amounts. Records hold changes to limits, not the resulting
     /// limits.

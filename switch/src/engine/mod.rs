@@ -28,6 +28,7 @@
 //! | `apply`, `record` | committed records; their bytes |
 //! | `checkpoint` | the whole state as bytes, in slices, and back |
 //! | `outbox`, `waiter` | outcome events; requests that wait for an answer |
+//! | `ids` | the ids of payments and events, which survive a restore |
 //! | `level` | which rules records are applied by |
 //! | `order`, `orders`, `index`, `slab`, `directory`, `limit`, `daily` | the state's data structures |
 //!
@@ -57,6 +58,7 @@ mod decision;
 mod deferred;
 mod directory;
 mod entry;
+mod ids;
 mod in_doubt;
 mod index;
 mod late_answer;
@@ -87,6 +89,7 @@ pub use checkpoint::{CHUNK_BYTES_MAX, Restore, RestoreError, Slice};
 pub use config::EngineConfig;
 pub(crate) use directory::FoldHasher;
 pub use entry::{Effect, Existing};
+pub use ids::first_id;
 pub use input::{Input, Now};
 pub use level::Level;
 pub use outbox::{GIVEN_UP_MAX, GivenUpEvents, event_shard};
@@ -121,6 +124,7 @@ pub struct Engine {
     shut: ShutNumbers,
     outbox: Outbox,
     counters: Counters,
+    ids: ids::Ids,
     /// Sites that shall not lead, a bit per number; kept in shard 0.
     drained: u64,
     /// Those of which this leader has proposed it.
@@ -223,6 +227,7 @@ impl Engine {
             shut: ShutNumbers::default(),
             outbox: Outbox::new(config.shard, config.outbox_max),
             counters: Counters::default(),
+            ids: ids::Ids::default(),
             drained: 0,
             draining: 0,
             level: Level::FIRST,
@@ -290,7 +295,9 @@ impl Engine {
             Input::PauseEvents { connection, stream, paused } => {
                 self.outbox.set_paused(connection, stream, paused);
             }
-            Input::EventAck { event_id, waiter } => self.event_ack(event_id, &waiter, now, out),
+            Input::EventAck { event_id, waiter } => {
+                self.event_ack(self.outbox.logged_id(event_id), &waiter, now, out);
+            }
             Input::ConnectionClosed { connection } => self.connection_closed(connection),
             Input::Evidence { operation, ref evidence } => {
                 self.evidence(operation, evidence, now, out);

@@ -259,6 +259,9 @@ pub(super) struct Attempt {
     pub(super) noted: bool,
     /// A reversal was started: its request may stay in transit for long.
     pub(super) reversal_started: bool,
+    /// The numbers of its refunds follow from the merchant's. The form never changes, or a lost
+    /// refund that is sent again would get another number.
+    pub(super) hashed_refunds: bool,
 }
 
 /// An attempt that a later one replaced.

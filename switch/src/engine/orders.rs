@@ -8,8 +8,8 @@ use super::index::Index;
 use super::order::{Attempt, EarlierAttempt, Order, Refund, RefundKind};
 use super::prefetch::prefetch;
 use super::slab::{Bitmap, Chunked, NIL, Slab};
-use protocol::channel::refund_number;
-use protocol::id::{ChannelNo, OutTradeNo};
+use protocol::channel::{hashed_refund_number, refund_number};
+use protocol::id::{ChannelNo, OutRefundNo, OutTradeNo};
 use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
 
@@ -272,8 +272,20 @@ impl Orders {
 
     /// The channel's number of a refund.
     pub(super) fn refund_number(&self, refund: &Refund) -> ChannelNo {
-        let order = &self[refund.sequence];
-        refund_number(&order.digest, refund.kind.number_kind(), refund.ordinal)
+        let digest = &self[refund.sequence].digest;
+        let by_ordinal = || refund_number(digest, refund.kind.number_kind(), refund.ordinal);
+        let of_merchant =
+            Some(&refund.out_refund_no).filter(|_| refund.kind == RefundKind::Merchant);
+        of_merchant
+            .and_then(|no| self.hashed_number(refund.sequence, no))
+            .unwrap_or_else(by_ordinal)
+    }
+
+    /// The channel's number of a merchant's refund, if it follows from the merchant's number. Such
+    /// refunds are of the newest attempt, and that has succeeded.
+    pub(super) fn hashed_number(&self, sequence: u64, no: &OutRefundNo) -> Option<ChannelNo> {
+        let order = &self[sequence];
+        order.attempt.hashed_refunds.then(|| hashed_refund_number(&order.digest, no))
     }
 }
 

@@ -24,7 +24,7 @@ use super::Engine;
 use super::directory::FoldHasher;
 use super::slab::Slab;
 use protocol::code::{OrderState, Reason, RefundState};
-use protocol::id::{ShortText, TransactionId};
+use protocol::id::ShortText;
 use protocol::message::{Event, Moved};
 use row::{BY_TURN, Link, Row};
 use shares::Shares;
@@ -59,6 +59,8 @@ pub(super) struct UndeliveredEvent {
     /// The refund's slab index, if the event is about a refund.
     pub(super) refund: Option<u32>,
     pub(super) refund_state: RefundState,
+    /// Stands for payment and number in the id that gateways see; 0: nothing does.
+    pub(super) alias: u64,
     merchant: u32,
     by_age: Link,
     by_turn: Link,
@@ -90,6 +92,7 @@ impl UndeliveredEvent {
             reason,
             refund,
             refund_state,
+            alias: 0,
             merchant,
             by_age: Link::NONE,
             by_turn: Link::NONE,
@@ -108,6 +111,8 @@ pub(super) struct Outbox {
     max: usize,
     events: Slab<UndeliveredEvent>,
     places: HashMap<u64, u32, BuildHasherDefault<FoldHasher>>,
+    /// The ids in the log of the events that have an alias, by the id that gateways see.
+    aliases: HashMap<u64, u64, BuildHasherDefault<FoldHasher>>,
     /// The events that wait.
     shares: Shares,
     /// The events that were given up, oldest first.
@@ -140,6 +145,7 @@ impl Outbox {
             max,
             events: Slab::new(),
             places: HashMap::default(),
+            aliases: HashMap::default(),
             shares: Shares::default(),
             given_up: Row::EMPTY,
             given_up_count: 0,
@@ -167,14 +173,26 @@ impl Outbox {
         events.map(|event| event.since_ms).min()
     }
 
+    /// The event's id in the log.
     fn id(&self, event: &UndeliveredEvent) -> u64 {
         event_id(self.shard, event.payment, event.number)
+    }
+
+    /// The event's id for gateways and operators. No event of a payment has the number 0.
+    fn shown_id(&self, event: &UndeliveredEvent) -> u64 {
+        if event.alias == 0 { self.id(event) } else { event_id(self.shard, event.alias, 0) }
+    }
+
+    /// The log's id of the event that gateways know by `shown`.
+    pub(super) fn logged_id(&self, shown: u64) -> u64 {
+        self.aliases.get(&shown).copied().unwrap_or(shown)
     }
 
     /// Adds a new event and returns its slab index.
     fn add(&mut self, event: UndeliveredEvent) -> u32 {
         let place = self.events.insert(event);
         self.shares.add(&mut self.events, place);
+        self.note_alias(&event);
         // Ids repeat after 1024 events of one payment.
         if let Some(before) = self.places.insert(self.id(&event), place) {
             self.take_out(before);
@@ -183,11 +201,20 @@ impl Outbox {
         place
     }
 
+    fn note_alias(&mut self, event: &UndeliveredEvent) {
+        if event.alias > 0 {
+            self.aliases.insert(self.shown_id(event), self.id(event));
+        }
+    }
+
     /// Forgets an event.
     fn remove(&mut self, place: u32) {
         self.take_out(place);
         if let Some(event) = self.events.remove(place) {
             self.places.remove(&self.id(&event));
+            if event.alias > 0 {
+                self.aliases.remove(&self.shown_id(&event));
+            }
         }
     }
 
@@ -291,14 +318,15 @@ impl Engine {
         let order = &self.orders[sequence];
         let reason = about.map_or(order.reason, |refund| refund.reason);
         let refund_state = about.map_or(RefundState::None, |refund| refund.state);
-        let place = self.outbox.add(UndeliveredEvent::new(
+        let event = UndeliveredEvent::new(
             (sequence, order.events),
             order.merchant,
             (order.state, reason),
             refund,
             refund_state,
             at_ms,
-        ));
+        );
+        let place = self.outbox.add(UndeliveredEvent { alias: self.ids.take_alias(), ..event });
         if self.term.is_some() {
             self.outbox.fresh.push_back(place);
         }
@@ -314,11 +342,11 @@ impl Engine {
         let order = &self.orders[event.payment];
         let refund = event.refund.and_then(|place| self.orders.refunds.get(place));
         Event {
-            event_id: self.outbox.id(event),
+            event_id: self.outbox.shown_id(event),
             sequence: event.number,
             mch_id: self.merchants.at(order.merchant).merchant.mch_id,
             out_trade_no: order.out_trade_no,
-            transaction_id: TransactionId::new(self.config.shard, event.payment),
+            transaction_id: self.transaction_id(event.payment),
             state: event.state,
             reason: event.reason,
             out_refund_no: refund

@@ -31,7 +31,7 @@ use super::channels::ChannelName;
 use super::merchant::{Limits, LimitsChange, Merchant};
 use super::order::{AttemptState, CancelCause, Class, RefundKind};
 use protocol::code::{Method, OrderState, Reason, RefundState, Scene};
-use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
+use protocol::id::{ChannelNo, MchId, OutRefundNo, OutTradeNo, ShortText};
 use protocol::message::Offer;
 use protocol::money::{Amount, Currency};
 use std::sync::Arc;
@@ -101,6 +101,8 @@ pub struct Begin<'a> {
     pub second_signature: bool,
     /// Its number was shut for an earlier pay, but this pay was signed after the cancel.
     pub behind_cancel: bool,
+    /// The numbers of the attempt's refunds follow from the merchant's. From level 5 on.
+    pub hashed_refunds: bool,
     /// Set where a payment service may charge it. From level 3 on.
     pub service: Option<ForService<'a>>,
     /// Remaining content, opaque.
@@ -127,6 +129,8 @@ pub struct NextAttempt<'a> {
     pub channel: u16,
     /// The account that it charges; empty: the channel has no accounts. From level 3 on.
     pub account: &'a str,
+    /// As [`Begin::hashed_refunds`].
+    pub hashed_refunds: bool,
 }
 
 /// E or Y: evidence, and the resulting states of attempt and order.
@@ -199,6 +203,9 @@ pub struct RefundStart<'a> {
     pub out_refund_no: OutRefundNo,
     /// It counts in the merchant's refund rate.
     pub counted: bool,
+    /// The channel's number of the refund, if it follows from the merchant's; for readers of the
+    /// log. From level 5 on.
+    pub refund_no: Option<ChannelNo>,
     /// A copy of the payment, for replicas that do not have it in memory; empty if the payment was
     /// open. From level 4 on.
     pub state: &'a [u8],
@@ -442,6 +449,9 @@ pub enum Record<'a> {
     Level(u16),
     /// Z.
     Shut(Shut),
+    /// I: a part of the log may be lost, so the ids of later payments and events count from this
+    /// number. From level 5 on.
+    FirstId(u64),
 }
 
 /// A record with its time.
@@ -477,6 +487,7 @@ mod kind {
     pub(super) const MEMBERS: u8 = b'C';
     pub(super) const LEVEL: u8 = b'V';
     pub(super) const SHUT: u8 = b'Z';
+    pub(super) const FIRST_ID: u8 = b'I';
     pub(super) const CHANNEL_NAMED: u8 = b'K';
 }
 
@@ -530,6 +541,7 @@ impl Record<'_> {
             Self::ChannelNamed(_) => "channel",
             Self::Level(_) => "level",
             Self::Shut(_) => "shut",
+            Self::FirstId(_) => "ids",
         }
     }
 
@@ -557,6 +569,7 @@ impl Record<'_> {
             | Self::Members(_)
             | Self::ChannelNamed(_)
             | Self::Level(_)
+            | Self::FirstId(_)
             | Self::Shut(_) => None,
         }
     }

@@ -139,7 +139,22 @@ impl Engine {
         if taken + input.amount.minor() > order.counted() {
             return Err(Code::RefundExceedsPaid.into());
         }
+        if self.collides(sequence, &input.out_refund_no) {
+            return Err(Code::IdempotencyConflict.into());
+        }
         self.judge_channel(sequence, now)
+    }
+
+    /// Whether the channel would take a new refund for another one of the payment.
+    fn collides(&self, sequence: u64, no: &OutRefundNo) -> bool {
+        let mut refunds = self.orders.refunds_of(sequence).peekable();
+        let number = refunds.peek().and_then(|_| self.orders.hashed_number(sequence, no));
+        number.is_some_and(|number| refunds.any(|(_, r)| self.orders.refund_number(r) == number))
+    }
+
+    /// Whether the refunds of an attempt that begins at this channel get hashed numbers.
+    pub(super) fn hashes_refunds(&self, channel: u16) -> bool {
+        self.level.survives_restores() && self.contract(channel).rules.hashed_refund_numbers
     }
 
     /// Takes a refund's slot and proposes its record. A refund of our own is
@@ -155,14 +170,24 @@ impl Engine {
         let order = &self.orders[sequence];
         let ordinal = kind.ordinal(order.refund_count, attempt);
         let own = || refund_number(&order.digest, kind.number_kind(), ordinal);
+        let refund_no = out_refund_no.and_then(|no| self.orders.hashed_number(sequence, &no));
         let out_refund_no = out_refund_no.unwrap_or_else(|| {
             OutRefundNo::parse(own().as_bytes())
                 .unwrap_or_else(|_| unreachable!("a channel number is a refund number"))
         });
         let Some(amount) = Amount::new(minor) else { return NIL };
         let state = &self.brought_along(sequence);
-        let record =
-            RefundStart { sequence, ordinal, kind, attempt, amount, out_refund_no, counted, state };
+        let record = RefundStart {
+            sequence,
+            ordinal,
+            kind,
+            attempt,
+            amount,
+            out_refund_no,
+            counted,
+            refund_no,
+            state,
+        };
         let mut refund = refund_of(&record, 0);
         refund.proposed = true;
         if kind != RefundKind::Orphan {

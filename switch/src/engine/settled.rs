@@ -121,7 +121,7 @@ impl Engine {
         perhaps: impl FnOnce(&[u8; 16]) -> bool,
     ) -> Option<Wanted> {
         match order {
-            OrderRef::TransactionId(id) => self.wants_payment(id.sequence()),
+            OrderRef::TransactionId(id) => self.wants_payment(self.sequence_of(*id)?),
             OrderRef::OutTradeNo(no) => self.wants_number(mch_id, (no, digest), perhaps),
         }
     }

@@ -190,7 +190,7 @@ impl Engine {
             replayed,
             state: order.state,
             reason: order.reason,
-            transaction_id: Some(TransactionId::new(self.config.shard, sequence)),
+            transaction_id: Some(self.transaction_id(sequence)),
             amount: order.counted(),
             currency: Some(order.currency),
             refunded: order.refunded,
@@ -221,7 +221,7 @@ impl Engine {
             replayed,
             state: refund.state,
             reason: refund.reason,
-            transaction_id: Some(TransactionId::new(self.config.shard, refund.sequence)),
+            transaction_id: Some(self.transaction_id(refund.sequence)),
             amount: refund.amount,
             currency: Some(order.currency),
             refunded: order.refunded,
@@ -261,7 +261,7 @@ impl Engine {
             // There is no refund to report, so report the payment's sums.
             Fields::Refund(fields) => {
                 let order = &self.orders[sequence];
-                fields.transaction_id = Some(TransactionId::new(self.config.shard, sequence));
+                fields.transaction_id = Some(self.transaction_id(sequence));
                 fields.currency = Some(order.currency);
                 (fields.refunded, fields.refunding) = (order.refunded, order.reserved);
             }
@@ -343,7 +343,7 @@ impl Engine {
             .collect();
         refunds.reverse();
         Some(OrderView {
-            transaction_id: TransactionId::new(self.config.shard, sequence),
+            transaction_id: self.transaction_id(sequence),
             mch_id: self.merchants.at(order.merchant).merchant.mch_id,
             out_trade_no: order.out_trade_no,
             sequence,

@@ -116,6 +116,7 @@ idempotent_pay = true               # a repeated charge number does not charge t
 queryable = true                    # charges can be queried
 reversible = true                   # charges can be undone
 fence_on_cancel = true              # an undone number can never be charged
+hashed_refund_numbers = true        # it takes refund numbers of 32 characters, safe after a restore
 reply_timeout_ms = 1000
 first_query_after_ms = 100
 query_plan_ms = [200, 400, 800, 1500, 3000, 6000, 15000, 60000]

@@ -234,6 +234,8 @@ idempotent_pay = false              # a repeated charge number does not charge t
 queryable = false                   # charges can be queried
 reversible = false                  # charges can be undone
 fence_on_cancel = false             # an undone number can never be charged
+# Say false if the service takes only numbers of 29 characters.
+hashed_refund_numbers = true        # refund numbers of 32 characters, safe after a restore
 
 [keys]
 kek = "kek.key"                     # wraps merchants' secrets; the same at all sites

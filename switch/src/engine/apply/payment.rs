@@ -130,7 +130,9 @@ impl Engine {
         let place = self.orders.earlier.insert(EarlierAttempt { attempt: before, next: rest });
         let order = &mut self.orders[next.sequence];
         order.earlier = place;
-        order.attempt = Attempt { account, began_ms, ..new_attempt(next.ordinal, next.channel) };
+        let (hashed_refunds, started) =
+            (next.hashed_refunds, new_attempt(next.ordinal, next.channel));
+        order.attempt = Attempt { account, began_ms, hashed_refunds, ..started };
         order.live.starting = false;
         order.live.in_flight = at.leads;
         self.forget_offer(next.sequence);
@@ -331,7 +333,8 @@ impl Engine {
         }
         let account = self.account(self.orders[sequence].merchant, channel);
         let account = account.map_or("", |account| &**account);
-        let next = NextAttempt { sequence, ordinal, channel, account };
+        let hashed_refunds = self.hashes_refunds(channel);
+        let next = NextAttempt { sequence, ordinal, channel, account, hashed_refunds };
         self.propose(now, &Record::NextAttempt(next), out);
     }
 

@@ -36,6 +36,9 @@ impl Engine {
         if self.level.names_accounts() {
             accounts(b, &self.accounts_of_all);
         }
+        if self.level.survives_restores() {
+            self.ids.encode(b);
+        }
     }
 
     /// Encodes a payment with its attempts, refunds and undelivered events, as committed: proposals
@@ -97,7 +100,8 @@ impl Engine {
             attempt.class as u8,
             u8::from(attempt.noted)
                 | u8::from(attempt.reversal_started) << 1
-                | u8::from(offer.is_some()) << 2,
+                | u8::from(offer.is_some()) << 2
+                | u8::from(attempt.hashed_refunds) << 3,
         ]);
         put_u16(b, attempt.channel);
         put_u16(b, attempt.reason.wire());
@@ -167,6 +171,9 @@ impl Engine {
         put_u16(b, event.reason.wire());
         put_u16(b, nth.map_or(0, |nth| nth as u16 + 1));
         b.extend_from_slice(&[event.state.wire(), event.refund_state.wire()]);
+        if self.level.survives_restores() {
+            put_u64(b, event.alias);
+        }
     }
 
     /// Slab indexes of the payment's committed refunds, oldest first.

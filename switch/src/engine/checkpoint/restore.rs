@@ -6,6 +6,7 @@ use super::{CHUNK_BYTES_MAX, HEADER_LEN, Kind, MAGIC, SUMMED_LEN};
 use crate::engine::accounts::{AccountTexts, Accounts};
 use crate::engine::daily::{Daily, DailySum, Sum, Sums};
 use crate::engine::directory::Entry;
+use crate::engine::ids::{IDS_END, Ids};
 use crate::engine::level::Level;
 use crate::engine::limit::{Gcra, Usage};
 use crate::engine::merchant::{Merchant, Suspension, Temporary};
@@ -228,6 +229,9 @@ impl Restore {
         if self.engine.level.names_accounts() {
             self.engine.accounts_of_all = read_accounts(b)?;
         }
+        if self.engine.level.survives_restores() {
+            self.engine.ids = Ids::read(b)?;
+        }
         if self.engine.level.forgets() {
             self.engine.orders.begin_at(self.payments + 1);
         }
@@ -298,7 +302,7 @@ impl Restore {
         let order = self.engine.orders.committed(payment)?;
         let (events, merchant) = (order.events, order.merchant);
         let refunds = self.engine.committed_refunds(payment);
-        let event = read_event(b, payment, merchant, &refunds)?;
+        let event = read_event(b, payment, merchant, &refunds, self.engine.level)?;
         let sound = self.engine.level.lists_given_up_events()
             && (1..=events).contains(&event.number)
             && self.engine.outbox.restore_given_up(event);
@@ -354,7 +358,7 @@ impl Engine {
         }
         orders.settle_busy(sequence);
         for _ in 0..b.u16()? {
-            let event = read_event(b, sequence, merchant, &places)?;
+            let event = read_event(b, sequence, merchant, &places, level)?;
             if !(oldest_held(events)..=events).contains(&event.number)
                 || !self.outbox.restore(event)
             {
@@ -440,6 +444,7 @@ fn read_attempt(
         class,
         noted: flags & 1 != 0,
         reversal_started: flags & 2 != 0,
+        hashed_refunds: flags & 8 != 0 && level.survives_restores(),
         channel: b.u16()?,
         reason: b.reason()?,
         channel_ref: b.short()?,
@@ -452,7 +457,8 @@ fn read_attempt(
         attempt.account = accounts.place(account);
     }
     let offer = if flags & 4 != 0 && level.keeps_offers() { Some(b.offer()?) } else { None };
-    (flags & !3 == u8::from(offer.is_some()) << 2).then_some((attempt, offer))
+    let known = u8::from(offer.is_some()) << 2 | u8::from(attempt.hashed_refunds) << 3;
+    (flags & !3 == known).then_some((attempt, offer))
 }
 
 fn read_refund(b: &mut Body<'_>, sequence: u64, level: Level) -> Option<Refund> {
@@ -488,6 +494,7 @@ fn read_event(
     payment: u64,
     merchant: u32,
     refunds: &[u32],
+    level: Level,
 ) -> Option<UndeliveredEvent> {
     let (number, since_ms, reason) = (b.u32()?, b.u64()?, b.reason()?);
     let refund = match b.u16()? {
@@ -496,7 +503,11 @@ fn read_event(
     };
     let (state, refund_state) = (OrderState::from_wire(b.u8()?)?, RefundState::from_wire(b.u8()?)?);
     let (about, told) = ((payment, number), (state, reason));
-    Some(UndeliveredEvent::new(about, merchant, told, refund, refund_state, since_ms))
+    let mut event = UndeliveredEvent::new(about, merchant, told, refund, refund_state, since_ms);
+    if level.survives_restores() {
+        event.alias = b.u64().filter(|alias| *alias < IDS_END)?;
+    }
+    Some(event)
 }
 
 fn flag(b: &mut Body<'_>) -> Option<bool> {

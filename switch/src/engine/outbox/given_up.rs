@@ -141,7 +141,7 @@ impl Engine {
             GivenUpEvents::One(_) | GivenUpEvents::All(_) => None,
         };
         let wanted = |event: &&UndeliveredEvent| match which {
-            GivenUpEvents::One(event_id) => self.outbox.id(event) == event_id,
+            GivenUpEvents::One(event_id) => self.outbox.shown_id(event) == event_id,
             GivenUpEvents::Of(_) => Some(event.merchant) == merchant,
             GivenUpEvents::All(_) => true,
         };
@@ -181,9 +181,9 @@ impl Engine {
                 let told = (event.state, event.reason);
                 let (refund, refund_state) = (event.refund, event.refund_state);
                 let about = (event.payment, event.number);
-                let event =
+                let again =
                     UndeliveredEvent::new(about, event.merchant, told, refund, refund_state, at_ms);
-                let place = outbox.add(event);
+                let place = outbox.add(UndeliveredEvent { alias: event.alias, ..again });
                 if leads {
                     outbox.sent_again += 1;
                     outbox.fresh.push_back(place);

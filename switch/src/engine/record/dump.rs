@@ -1,7 +1,7 @@
 //! Records as JSON for dumps and time lines. Tests check that the payer's content never appears.
 
 use super::members;
-use super::{Begin, Decision, Members, Money, Outcome, Record, Stamped};
+use super::{Begin, Decision, Members, Money, Outcome, Record, RefundStart, Stamped};
 use crate::engine::merchant::{Amounts, Limits, LimitsChange};
 use crate::engine::order::{AttemptState, Class, RefundKind};
 use protocol::code::{OrderState, RefundState};
@@ -36,21 +36,7 @@ impl Stamped<'_> {
                 r.cause.name(),
                 r.reversing
             ),
-            Record::RefundStart(r) => {
-                // A refund of our own has no number of the merchant's.
-                let number = match r.kind {
-                    RefundKind::Merchant => r.out_refund_no.as_str(),
-                    RefundKind::Reversal | RefundKind::Orphan => "",
-                };
-                write!(
-                    out,
-                    ",\"ordinal\":{},\"for\":\"{}\",\"attempt\":{},\"amount\":{},\"out_refund_no\":\"{number}\"",
-                    r.ordinal,
-                    r.kind.name(),
-                    r.attempt,
-                    r.amount.minor(),
-                )
-            }
+            Record::RefundStart(r) => write_refund_json(r, out),
             Record::RefundOutcome(r) => write!(
                 out,
                 ",\"ordinal\":{},\"class\":\"{}\",\"ending\":\"{}\",\"reason\":\"{}\",\"channel_ref\":\"{}\"",
@@ -132,6 +118,7 @@ impl Stamped<'_> {
                 r.name.renames
             ),
             Record::Level(level) => write!(out, ",\"level\":{level}"),
+            Record::FirstId(first) => write!(out, ",\"first_id\":{first}"),
             Record::Shut(r) => write!(
                 out,
                 ",\"mch_id\":\"{}\",\"out_trade_no\":\"{}\",\"signed_ms\":{},\"until_ms\":{}",
@@ -144,6 +131,23 @@ impl Stamped<'_> {
 /// Writes the charged account, if the channel has accounts.
 fn write_account(account: &str, out: &mut String) -> std::fmt::Result {
     if account.is_empty() { Ok(()) } else { write!(out, ",\"account\":\"{account}\"") }
+}
+
+fn write_refund_json(r: &RefundStart<'_>, out: &mut String) -> std::fmt::Result {
+    // A refund of our own has no number of the merchant's.
+    let number = match r.kind {
+        RefundKind::Merchant => r.out_refund_no.as_str(),
+        RefundKind::Reversal | RefundKind::Orphan => "",
+    };
+    write!(
+        out,
+        ",\"ordinal\":{},\"for\":\"{}\",\"attempt\":{},\"amount\":{},\"out_refund_no\":\"{number}\"",
+        r.ordinal,
+        r.kind.name(),
+        r.attempt,
+        r.amount.minor(),
+    )?;
+    r.refund_no.map_or(Ok(()), |refund_no| write!(out, ",\"refund_no\":\"{refund_no}\""))
 }
 
 fn write_decision_json(r: &Decision, out: &mut String) -> std::fmt::Result {

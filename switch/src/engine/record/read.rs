@@ -11,13 +11,14 @@ use super::{
 };
 use crate::engine::accounts::is_account;
 use crate::engine::channels::ChannelName;
+use crate::engine::ids::IDS_END;
 use crate::engine::merchant::{
     AddressRange, Amounts, CURRENCIES_MAX, KeyKind, Limits, LimitsChange, Merchant, MerchantKey,
     MerchantStatus,
 };
 use crate::engine::order::{AttemptState, CancelCause, Class, RefundKind};
 use protocol::code::{Method, OrderState, Reason, RefundState, Scene};
-use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
+use protocol::id::{ChannelNo, MchId, OutRefundNo, OutTradeNo, ShortText};
 use protocol::message::{Offer, Parts};
 use protocol::money::{Amount, Currency};
 use std::sync::Arc;
@@ -171,6 +172,7 @@ fn is_kind(kind: u8) -> bool {
             | b'V'
             | b'W'
             | b'Z'
+            | b'I'
     )
 }
 
@@ -256,10 +258,11 @@ impl<'a> Body<'a> {
 
 fn known_flags(kind: u8) -> u8 {
     match kind {
-        kind::BEGIN | kind::DECISION => 15,
-        kind::CANCEL_START | kind::REFUND_START => 3,
-        kind::NEXT_ATTEMPT
-        | kind::EVIDENCE
+        kind::BEGIN => 31,
+        kind::DECISION => 15,
+        kind::REFUND_START => 7,
+        kind::CANCEL_START | kind::NEXT_ATTEMPT => 3,
+        kind::EVIDENCE
         | kind::CANCEL_RESULT
         | kind::DELIVERED
         | kind::MEMBERS
@@ -278,6 +281,7 @@ fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
             ordinal: b.u8()?,
             channel: b.u16()?,
             account: if flags & 1 != 0 { b.account().filter(|text| !text.is_empty())? } else { "" },
+            hashed_refunds: flags & 2 != 0,
         }),
         kind::CANCEL_START => Record::CancelStart(CancelStart {
             sequence: b.u64()?,
@@ -294,6 +298,7 @@ fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
             amount: b.amount()?,
             out_refund_no: OutRefundNo::parse(b.text()?).ok()?,
             counted: flags & 1 != 0,
+            refund_no: if flags & 4 != 0 { Some(ChannelNo::parse(b.text()?).ok()?) } else { None },
             state: if flags & 2 != 0 { b.rest()? } else { &[] },
         }),
         kind::REFUND_OUTCOME => Record::RefundOutcome(RefundOutcome {
@@ -304,6 +309,7 @@ fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
             reason: b.reason()?,
             channel_ref: b.short()?,
         }),
+        kind::FIRST_ID => Record::FirstId(b.u64().filter(|first| *first < IDS_END)?),
         kind::DOUBT => Record::Doubt { sequence: b.u64()?, attempt: b.u8()? },
         kind::DELIVERED => Record::Delivered { event_id: b.u64()?, taken: flags & 1 != 0 },
         kind::SENT_AGAIN => Record::SentAgain { event_id: b.u64()?, operator: b.short()? },
@@ -450,6 +456,7 @@ fn read_begin(flags: u8, mut b: Body<'_>) -> Option<Record<'_>> {
         notify: flags & 1 != 0,
         second_signature: flags & 2 != 0,
         behind_cancel: flags & 4 != 0,
+        hashed_refunds: flags & 16 != 0,
         service: if flags & 8 != 0 {
             Some(ForService { account: b.account()?, client_ip: b.array()? })
         } else {

@@ -1,7 +1,7 @@
 //! Encodes records into a block. Tested together with decoding.
 
 use super::kind;
-use super::{Begin, HEADER_LEN, Record, STAMP_LEN};
+use super::{Begin, HEADER_LEN, Record, RefundStart, STAMP_LEN};
 use crate::engine::channels::ChannelName;
 use crate::engine::merchant::{Amounts, Limits, LimitsChange, Merchant};
 use protocol::id::MchId;
@@ -49,8 +49,14 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
     match record {
         Record::Begin(r) => {
             write_begin(b, r);
-            let flags = [r.notify, r.second_signature, r.behind_cancel, r.service.is_some()];
-            (kind::BEGIN, flags.iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(*flag)))
+            let flags = [
+                r.notify,
+                r.second_signature,
+                r.behind_cancel,
+                r.service.is_some(),
+                r.hashed_refunds,
+            ];
+            (kind::BEGIN, bits(flags))
         }
         Record::NextAttempt(r) => {
             put_u64(b, r.sequence);
@@ -59,7 +65,7 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
             if !r.account.is_empty() {
                 put_text(b, r.account.as_bytes());
             }
-            (kind::NEXT_ATTEMPT, u8::from(!r.account.is_empty()))
+            (kind::NEXT_ATTEMPT, u8::from(!r.account.is_empty()) | u8::from(r.hashed_refunds) << 1)
         }
         Record::Outcome(r) => {
             put_u64(b, r.sequence);
@@ -84,12 +90,8 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
             (kind::CANCEL_START, u8::from(r.reversing) | u8::from(r.counted) << 1)
         }
         Record::RefundStart(r) => {
-            put_u64(b, r.sequence);
-            b.extend_from_slice(&[r.ordinal, r.kind as u8, r.attempt]);
-            put_u64(b, r.amount.minor() as u64);
-            put_text(b, r.out_refund_no.as_bytes());
-            b.extend_from_slice(r.state);
-            (kind::REFUND_START, u8::from(r.counted) | u8::from(!r.state.is_empty()) << 1)
+            write_refund(b, r);
+            (kind::REFUND_START, bits([r.counted, !r.state.is_empty(), r.refund_no.is_some()]))
         }
         Record::RefundOutcome(r) => {
             put_u64(b, r.sequence);
@@ -195,7 +197,27 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
             put_u64(b, r.until_ms);
             (kind::SHUT, 0)
         }
+        Record::FirstId(first) => {
+            put_u64(b, *first);
+            (kind::FIRST_ID, 0)
+        }
     }
+}
+
+/// Flags as bits, the first one lowest.
+fn bits<const N: usize>(flags: [bool; N]) -> u8 {
+    flags.iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(*flag))
+}
+
+fn write_refund(b: &mut Vec<u8>, r: &RefundStart<'_>) {
+    put_u64(b, r.sequence);
+    b.extend_from_slice(&[r.ordinal, r.kind as u8, r.attempt]);
+    put_u64(b, r.amount.minor() as u64);
+    put_text(b, r.out_refund_no.as_bytes());
+    if let Some(refund_no) = &r.refund_no {
+        put_text(b, refund_no.as_bytes());
+    }
+    b.extend_from_slice(r.state);
 }
 
 fn write_begin(b: &mut Vec<u8>, r: &Begin<'_>) {

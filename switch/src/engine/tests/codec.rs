@@ -116,7 +116,7 @@ fn offers() -> impl Strategy<Value = Arc<Offer>> {
 fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
     let number = "[0-9A-Za-z_|*-]{1,32}";
     let begin = (
-        (any::<[u64; 4]>(), any::<[u8; 32]>(), any::<[u16; 2]>(), any::<[bool; 3]>()),
+        (any::<[u64; 4]>(), any::<[u8; 32]>(), any::<[u16; 2]>(), any::<[bool; 4]>()),
         prop::option::of((prop_oneof![Just(""), Just("1900000109/19")], any::<[u8; 16]>())),
         (mch(), number, 1..=Amount::MAX, "[A-Z]{3}"),
         (one_of(Method::ALL), one_of(Scene::ALL)),
@@ -148,6 +148,7 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
                     notify: flags[0],
                     second_signature: flags[1],
                     behind_cancel: flags[2],
+                    hashed_refunds: flags[3],
                     service: service.map(|(account, client_ip)| ForService { account, client_ip }),
                     content,
                 })
@@ -184,8 +185,8 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
     );
     let kinds = one_of(&[RefundKind::Merchant, RefundKind::Reversal, RefundKind::Orphan]);
     let refund =
-        (any::<u64>(), any::<[u8; 2]>(), kinds, 1..=Amount::MAX, number, any::<[bool; 2]>())
-            .prop_map(|(sequence, small, kind, minor, no, [counted, brings])| {
+        (any::<u64>(), any::<[u8; 2]>(), kinds, 1..=Amount::MAX, number, any::<[bool; 3]>())
+            .prop_map(|(sequence, small, kind, minor, no, [counted, brings, hashed])| {
                 Record::RefundStart(RefundStart {
                     sequence,
                     ordinal: small[0],
@@ -194,6 +195,7 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
                     amount: Amount::new(minor).expect("range"),
                     out_refund_no: OutRefundNo::parse(no.as_bytes()).expect("alphabet"),
                     counted,
+                    refund_no: hashed.then(|| super::driver::charge_no("a", small[0])),
                     state: if brings { b"a payment" } else { b"" },
                 })
             });
@@ -240,10 +242,16 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
     );
     prop_oneof![
         begin,
-        (any::<u64>(), any::<u8>(), any::<u16>(), any::<bool>()).prop_map(
-            |(sequence, ordinal, channel, named)| {
+        (any::<u64>(), any::<u8>(), any::<u16>(), any::<[bool; 2]>()).prop_map(
+            |(sequence, ordinal, channel, [named, hashed_refunds])| {
                 let account = if named { "1900000109" } else { "" };
-                Record::NextAttempt(NextAttempt { sequence, ordinal, channel, account })
+                Record::NextAttempt(NextAttempt {
+                    sequence,
+                    ordinal,
+                    channel,
+                    account,
+                    hashed_refunds,
+                })
             }
         ),
         (short(), prop::option::of(mch()), "[!#-Z^-~]{0,70}").prop_map(
@@ -253,6 +261,7 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
                 Record::AccountPut(AccountPut { operator, mch_id, kind, account })
             }
         ),
+        (0..1_u64 << 44).prop_map(Record::FirstId),
         outcome,
         cancel,
         refund,

@@ -12,6 +12,7 @@ mod memory;
 mod merchants;
 mod model;
 mod replicas;
+mod restores;
 mod rules;
 mod settled;
 mod table;

@@ -228,7 +228,13 @@ fn a_record_about_a_settled_payment_does_the_same_with_and_without_it() {
     let records = [
         outcome(Class::Success),
         outcome(Class::Noted),
-        Record::NextAttempt(NextAttempt { sequence, ordinal: 2, channel: 1, account: "" }),
+        Record::NextAttempt(NextAttempt {
+            sequence,
+            ordinal: 2,
+            channel: 1,
+            account: "",
+            hashed_refunds: false,
+        }),
         Record::CancelStart(cancel),
         Record::RefundOutcome(refund_end),
         Record::Doubt { sequence, attempt: 1 },
@@ -274,7 +280,8 @@ const PACKED: &str = "\
 
 #[test]
 fn a_settled_payment_keeps_its_bytes() {
-    let mut world = World::new();
+    let level = crate::engine::Level::known(4).expect("released");
+    let mut world = World::at_level(level, config(vec![channel(1)]), None);
     paid(&mut world, &["a"]);
     world.refund("a", "r", 40);
     world.settle();
@@ -291,6 +298,7 @@ fn a_settled_payment_keeps_its_bytes() {
     let before = format!("{:?}", world.view("a"));
     world.forget();
     assert_eq!(world.engine.held(), 0);
+    world.raise(crate::engine::Level::NEWEST);
     assert!(world.engine.recall(1, state, world.now));
     assert_eq!(format!("{:?}", world.view("a")), before);
 }

@@ -128,7 +128,13 @@ fn records_of_level_3_have_these_bytes() {
         assert_eq!(&block[8..], expected, "{record:?}");
         assert_eq!(Records::new(&block).unwrap().next().unwrap().unwrap().record, record);
     };
-    let attempt = |account| NextAttempt { sequence: 7, ordinal: 2, channel: 1, account };
+    let attempt = |account| NextAttempt {
+        sequence: 7,
+        ordinal: 2,
+        channel: 1,
+        account,
+        hashed_refunds: false,
+    };
     let fields = [7, 0, 0, 0, 0, 0, 0, 0, 2, 1, 0];
     let plain = [&[b'A', 0, 11, 0, 0, 0, 0, 0][..], &fields].concat();
     check(Record::NextAttempt(attempt("")), &plain);
@@ -159,6 +165,7 @@ fn records_of_level_3_have_these_bytes() {
             notify: false,
             second_signature: false,
             behind_cancel: false,
+            hashed_refunds: false,
             service,
             content: b"rest",
         })

@@ -1,0 +1,115 @@
+//! The ids that leave the switch: `transaction_id` and the ids of events (docs/STATES.md, C18).
+//!
+//! They follow from a payment's sequence until a part of the log is lost. Sequences are then used
+//! again, so an I record moves all later ids beyond any that the lost part can have issued. Records
+//! keep naming payments and events by sequence. Tested in `tests/restores.rs`.
+
+use super::Engine;
+use super::record::{Body, put_u16, put_u64};
+use protocol::id::TransactionId;
+
+/// All ids of a shard stay below this. The bits above it are free to tell clusters apart.
+pub(super) const IDS_END: u64 = 1 << 44;
+/// 2026-01-01, Unix milliseconds.
+const EPOCH_MS: u64 = 1_767_225_600_000;
+/// Ids that a shard may use in a millisecond, on average since its last I record. At this rate they
+/// last until 2060.
+const IDS_PER_MS: u64 = 16;
+/// Ids that stay free behind the highest first one.
+const HEADROOM: u64 = 1 << 38;
+
+/// The first id of a log that goes on at this time, Unix milliseconds. Only the clock tells two
+/// restores of one backup apart. `None`: the clock is wrong.
+pub fn first_id(now_ms: u64) -> Option<u64> {
+    let first = now_ms.checked_sub(EPOCH_MS)?.checked_mul(IDS_PER_MS)?;
+    (1..IDS_END - HEADROOM).contains(&first).then_some(first)
+}
+
+/// The payments from `sequence` on, up to the next run, have the ids from `id` on.
+#[derive(Clone, Copy)]
+struct Run {
+    sequence: u64,
+    id: u64,
+}
+
+/// What a shard's I records have said.
+#[derive(Default)]
+pub(super) struct Ids {
+    /// Ascending in both fields. Payments before the first have their sequence as id.
+    runs: Vec<Run>,
+    /// The id of the next event; 0: events are named by payment and number.
+    next_event: u64,
+}
+
+impl Ids {
+    /// Applies an I record that stands before payment `sequence`. Ids never go back.
+    pub(super) fn begin_at(&mut self, first: u64, sequence: u64) {
+        let id = first.max(self.id(sequence));
+        self.runs.pop_if(|unused| unused.sequence == sequence);
+        self.runs.push(Run { sequence, id });
+        self.next_event = self.next_event.max(id);
+    }
+
+    /// The highest id that this log is about to issue, with `sequence` as its next payment.
+    fn next(&self, sequence: u64) -> u64 {
+        self.id(sequence).max(self.next_event)
+    }
+
+    #[inline]
+    fn id(&self, sequence: u64) -> u64 {
+        let run = self.runs.iter().rfind(|run| run.sequence <= sequence);
+        run.map_or(sequence, |run| run.id + (sequence - run.sequence))
+    }
+
+    /// `None`: the id was skipped, and may have been a lost payment's.
+    fn sequence(&self, id: u64) -> Option<u64> {
+        let run = self.runs.iter().rfind(|run| run.id <= id);
+        let sequence = run.map_or(id, |run| run.sequence + (id - run.id));
+        (self.id(sequence) == id).then_some(sequence)
+    }
+
+    /// The alias of a new event; 0: it needs none. An old payment may have had an event of the same
+    /// number in the lost log, so events are counted by themselves.
+    #[inline]
+    pub(super) fn take_alias(&mut self) -> u64 {
+        let alias = self.next_event;
+        self.next_event += u64::from(alias > 0);
+        alias
+    }
+
+    pub(super) fn encode(&self, b: &mut Vec<u8>) {
+        put_u64(b, self.next_event);
+        put_u16(b, self.runs.len() as u16);
+        for run in &self.runs {
+            put_u64(b, run.sequence);
+            put_u64(b, run.id);
+        }
+    }
+
+    pub(super) fn read(b: &mut Body<'_>) -> Option<Self> {
+        let number = |b: &mut Body<'_>| b.u64().filter(|number| *number < IDS_END);
+        let next_event = number(b)?;
+        let count = b.u16()?;
+        let run = |_| Some(Run { sequence: number(b)?, id: number(b)? });
+        let runs: Vec<Run> = (0..count).map(run).collect::<Option<_>>()?;
+        let ascend = runs.is_sorted_by(|a, b| a.sequence < b.sequence && a.id < b.id);
+        ascend.then_some(Self { runs, next_event })
+    }
+}
+
+impl Engine {
+    #[inline]
+    pub(super) fn transaction_id(&self, sequence: u64) -> TransactionId {
+        TransactionId::new(self.config.shard, self.ids.id(sequence))
+    }
+
+    /// The sequence that a payment with this id has or would get.
+    pub(super) fn sequence_of(&self, id: TransactionId) -> Option<u64> {
+        self.ids.sequence(id.sequence()).filter(|_| id.shard() == self.config.shard)
+    }
+
+    /// No id of a payment or an event has reached this number.
+    pub fn next_id(&self) -> u64 {
+        self.ids.next(self.orders.committed)
+    }
+}
