@@ -282,13 +282,13 @@ fn charge_anywhere(cluster: &Cluster, no: &str) -> (Code, OrderState) {
     })
 }
 
-/// Three sites of the first release, whose `payswitch` is named by `PAYSWITCH_TEST_RELEASED`.
-/// Without it they are today's, with logs of the first level.
+/// Three sites with logs of the first level. They run the release whose `payswitch` is named by
+/// `PAYSWITCH_TEST_RELEASED`, or else today's.
 fn released_cluster() -> Cluster {
     let earlier = std::env::var_os("PAYSWITCH_TEST_RELEASED").map(PathBuf::from);
-    let is_todays = earlier.is_none();
     let cluster = Cluster::of(Setup { earlier, founders: 3, merchants: 12, ..Setup::default() });
-    for site in cluster.sites().filter(|_| is_todays) {
+    let names_level = cluster.deployment.config()["log"].get("first_level").is_some();
+    for site in cluster.sites().filter(|_| names_level) {
         cluster.deployment.edit_site(site, "\nfirst_level = ", "\n# first_level = ");
     }
     cluster

@@ -1,17 +1,22 @@
 //! Data directories of released versions (`tests/released`): they are opened whole, served
 //! from, raised to the newest format level, and opened again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::process::Command;
 
-use protocol::code::{Code, OrderState};
+use protocol::code::{Code, OrderState, RefundState};
 use protocol::id::{MchId, OutTradeNo};
-use protocol::message::{OrderRef, kind};
-use tests::gateway::{Merchant, merchant, pay, signed_order, signed_pay};
+use protocol::message::{Ack, Event, OrderRef, Subscribe, kind};
+use serde_json::Value;
+use switch::engine::Level;
+use tests::gateway::{Gateway, Merchant, merchant, pay, signed_order, signed_pay, signed_refund};
 use tests::{Deployment, done, text, wait_until};
 
-use crate::{ask, ask_all};
+use crate::{ask, ask_all, run};
+
+/// Of every released data directory.
+const SHARDS: u64 = 64;
 
 /// A deployment of the current version over the data of an earlier one.
 pub fn released(archive: &str) -> Deployment {
@@ -29,27 +34,35 @@ pub fn released(archive: &str) -> Deployment {
     let (own, cluster) = (text(&deployment.config(), "cluster"), text(&config, "cluster"));
     deployment.edit(&own, &cluster);
     deployment.edit("shards = 12", &format!("shards = {}", config["shards"]));
-    // Its configuration had no such line.
-    deployment.edit("\nfirst_level = ", "\n# first_level = ");
+    let level = config["log"].get("first_level").map(|level| format!("first_level = {level} "));
+    deployment.edit("\nfirst_level = ", &format!("\n{}# ", level.unwrap_or_default()));
     deployment.small_segments();
     deployment
 }
 
-/// Every payment of the log, with its merchant.
-fn payments(deployment: &Deployment) -> Vec<(MchId, OutTradeNo)> {
+/// The records of this kind, from segments and archives.
+fn records(deployment: &Deployment, kind: &str) -> Vec<Value> {
     let log = deployment.log_dir();
     let dump = deployment.payswitch(&["log", "dump", log.to_str().unwrap()]);
     assert!(dump.status.success(), "{}", text(&dump));
     let records = String::from_utf8(dump.stdout).unwrap();
-    let records = records.lines().map(serde_json::from_str::<serde_json::Value>);
-    let begun = records.map(Result::unwrap).filter(|record| record["kind"] == "begin");
-    let name = |record: &serde_json::Value, key| record[key].as_str().unwrap().to_owned();
-    begun
-        .map(|record| {
-            let (mch, no) = (name(&record, "mch_id"), name(&record, "out_trade_no"));
-            (MchId::parse(mch.as_bytes()).unwrap(), OutTradeNo::parse(no.as_bytes()).unwrap())
-        })
-        .collect()
+    let records = records.lines().map(serde_json::from_str::<Value>);
+    records.map(Result::unwrap).filter(|record| record["kind"] == kind).collect()
+}
+
+/// The merchant and the number of a `begin` record.
+fn names(begin: &Value) -> (MchId, OutTradeNo) {
+    let name = |key| begin[key].as_str().unwrap().as_bytes();
+    (MchId::parse(name("mch_id")).unwrap(), OutTradeNo::parse(name("out_trade_no")).unwrap())
+}
+
+/// Every payment of the log, with its merchant.
+fn payments(deployment: &Deployment) -> Vec<(MchId, OutTradeNo)> {
+    records(deployment, "begin").iter().map(names).collect()
+}
+
+fn owner(deployment: &Deployment, mch: MchId) -> Merchant {
+    (0..2).map(|at| merchant(deployment, at)).find(|merchant| merchant.id == mch).unwrap()
 }
 
 /// The state of each payment, and the amount given back.
@@ -57,10 +70,8 @@ fn told(
     deployment: &Deployment,
     payments: &[(MchId, OutTradeNo)],
 ) -> BTreeMap<String, (OrderState, i64)> {
-    let merchants: Vec<Merchant> = (0..2).map(|at| merchant(deployment, at)).collect();
     let query = |(number, (mch, no)): (u64, &(MchId, OutTradeNo))| {
-        let merchant = merchants.iter().find(|merchant| merchant.id == *mch).unwrap();
-        signed_order(merchant, kind::QUERY, OrderRef::OutTradeNo(*no), number)
+        signed_order(&owner(deployment, *mch), kind::QUERY, OrderRef::OutTradeNo(*no), number)
     };
     let replies = ask_all(deployment, (1..).zip(payments).map(query));
     assert!(replies.iter().all(|reply| reply.code == Code::Ok), "{replies:?}");
@@ -73,15 +84,32 @@ fn sum(deployment: &Deployment, key: &str) -> u64 {
     status["shards"].as_array().unwrap().iter().map(|shard| shard[key].as_u64().unwrap()).sum()
 }
 
-fn raise(deployment: &Deployment) -> String {
-    done(&deployment.admin(&["level", "raise"]))
+fn in_memory(deployment: &Deployment) -> u64 {
+    let held =
+        |shard| deployment.labelled_metric("orders_in_memory", &format!("shard=\"{shard}\""));
+    (0..SHARDS).map(held).sum()
+}
+
+/// Raises the format level to the newest.
+fn raise(deployment: &Deployment) {
+    let said = done(&deployment.admin(&["level", "raise"]));
+    assert!(
+        said.contains(&format!("format level {} is in force", Level::NEWEST.number())),
+        "{said}"
+    );
+}
+
+fn is_at_newest_level(deployment: &Deployment) -> bool {
+    sum(deployment, "level") == u64::from(Level::NEWEST.number()) * SHARDS
 }
 
 #[test]
-fn the_configuration_of_the_first_released_version_is_accepted() {
-    let deployment = released("level-1.tar.gz");
-    fs::copy(deployment.file("released/site-1.toml"), deployment.site_file(1)).unwrap();
-    done(&deployment.check(1));
+fn the_configurations_of_released_versions_are_accepted() {
+    for archive in ["level-1.tar.gz", "level-4.tar.gz"] {
+        let deployment = released(archive);
+        fs::copy(deployment.file("released/site-1.toml"), deployment.site_file(1)).unwrap();
+        done(&deployment.check(1));
+    }
 }
 
 #[test]
@@ -101,11 +129,10 @@ fn the_data_of_the_first_released_version_is_opened_whole_raised_and_opened_agai
     assert!(count(OrderState::Paid) > 100 && count(OrderState::Failed) > 0, "{before:?}");
     assert!(before.values().any(|(_, refunded)| *refunded > 0));
 
-    assert!(raise(&deployment).contains("format level 4 is in force"));
-    assert!(raise(&deployment).contains("format level 4 is in force"), "it may be said twice");
-    let held =
-        |shard| deployment.labelled_metric("orders_in_memory", &format!("shard=\"{shard}\""));
-    wait_until("old payments leave memory", || (0..64).map(held).sum::<u64>() < 50);
+    raise(&deployment);
+    // It may be said twice.
+    raise(&deployment);
+    wait_until("old payments leave memory", || in_memory(&deployment) < 50);
     let m = merchant(&deployment, 0);
     let new = pay(&m, "new-1", 900);
     let paid = ask(&deployment, &signed_pay(&m, &new, 1));
@@ -113,6 +140,138 @@ fn the_data_of_the_first_released_version_is_opened_whole_raised_and_opened_agai
     assert!(switch.stop().success());
 
     let _switch = deployment.serve();
-    assert_eq!((sum(&deployment, "orders"), sum(&deployment, "level")), (154, 4 * 64));
+    assert_eq!(sum(&deployment, "orders"), 154);
+    assert!(is_at_newest_level(&deployment));
     assert_eq!(told(&deployment, &old), before, "nothing of before is told otherwise");
+}
+
+/// The data of the release that brought history and archives.
+fn with_history() -> Deployment {
+    let deployment = released("level-4.tar.gz");
+    // Its payments grow older with every day.
+    deployment.edit("[engine]", "[history]\nrecent_mib = 0\n[engine]\nrefund_window_h = 87600");
+    deployment
+}
+
+/// Refunds 1 of a payment, and returns all that it has given back.
+fn refund(deployment: &Deployment, (mch, no): (MchId, OutTradeNo), refund_no: &str) -> i64 {
+    let request = signed_refund(&owner(deployment, mch), OrderRef::OutTradeNo(no), refund_no, 1, 1);
+    run(async {
+        let mut gateway = Gateway::open(deployment).await;
+        loop {
+            let reply = gateway.refund(&request).await;
+            if reply.state != RefundState::Processing {
+                assert_eq!(reply.state, RefundState::Success, "{reply:?}");
+                return reply.refunded;
+            }
+        }
+    })
+}
+
+/// The payment that the log's first refund is of, among the oldest.
+fn first_refunded(deployment: &Deployment) -> (MchId, OutTradeNo) {
+    let first = records(deployment, "refund").remove(0);
+    let is_its = |begin: &&Value| ["shard", "sequence"].iter().all(|key| begin[key] == first[key]);
+    names(records(deployment, "begin").iter().find(is_its).unwrap())
+}
+
+#[test]
+fn released_history_is_opened_whole_raised_refunded_from_and_opened_again() {
+    let deployment = with_history();
+    let (old, oldest) = (payments(&deployment), first_refunded(&deployment));
+    let amount = |refund: &Value| refund["amount"].as_i64().unwrap();
+    let given_back: i64 = records(&deployment, "refund").iter().map(amount).sum();
+    let switch = deployment.serve();
+    assert_eq!((old.len(), sum(&deployment, "orders"), sum(&deployment, "open")), (458, 458, 8));
+    assert_eq!(deployment.status().unwrap()["level"]["in_force"], 4);
+    assert!(in_memory(&deployment) < 200, "most are only in the history");
+    let _channel = deployment.channel(&[]);
+    wait_until("what was open has ended", || sum(&deployment, "open") == 0);
+    let mut before = told(&deployment, &old);
+    let count = |wanted| before.values().filter(|(state, _)| *state == wanted).count();
+    assert!(count(OrderState::Paid) >= 402 && count(OrderState::Failed) >= 48, "{before:?}");
+    assert_eq!(before.values().map(|(_, refunded)| refunded).sum::<i64>(), given_back);
+
+    raise(&deployment);
+    wait_until("every shard has followed", || is_at_newest_level(&deployment));
+    assert!(switch.stop().success());
+    let switch = deployment.serve();
+    let (_, refunded) = before.get_mut(&format!("{} {}", oldest.0, oldest.1)).unwrap();
+    *refunded += 1;
+    assert_eq!(refund(&deployment, oldest, "after-the-rise"), *refunded);
+    assert!(deployment.metric("history_reads_total") > 0, "it had left memory");
+    switch.kill();
+
+    let _switch = deployment.serve();
+    assert!(is_at_newest_level(&deployment));
+    assert_eq!(told(&deployment, &old), before, "nothing else is told otherwise");
+    wait_until("the scrub is through", || deployment.metric("history_scrubs_total") > 0);
+    assert_eq!(deployment.metric("history_damaged"), 0);
+    pay_more_and_audit(&deployment);
+}
+
+/// Adds payments and refunds, and audits the whole log against the service's whole ledger.
+fn pay_more_and_audit(deployment: &Deployment) {
+    let [dir, gateway, acks] =
+        ["", "gateway.toml", "acks"].map(|name| deployment.file(name).display().to_string());
+    let config = fs::read_to_string(&gateway).unwrap();
+    fs::write(&gateway, config.replace("shards = 12", &format!("shards = {SHARDS}"))).unwrap();
+    let load = ["--mix=pay=3,refund=1", "--rate=40", "--duration=3", "--warmup=0"];
+    let ran =
+        deployment.loadgen(&[&["run", "--config", &gateway, "--acks", &acks], &load[..]].concat());
+    // A busy machine may make the generator late.
+    assert!(matches!(ran.status.code(), Some(0 | 5)), "{}", text(&ran));
+    wait_until("every payment has ended", || sum(deployment, "open") == 0);
+    done(&deployment.loadgen(&["audit", &dir]));
+}
+
+#[test]
+fn released_archives_are_verified_explained_and_copied_from() {
+    let deployment = with_history();
+    let verified = done(&deployment.verify_log(1));
+    assert!(verified.contains("archived segments 2"), "{verified}");
+    let (mch, no) = first_refunded(&deployment);
+    let old = payments(&deployment);
+    let _channel = deployment.channel(&[]);
+    let switch = deployment.serve();
+    let explained = done(&deployment.admin(&["explain", mch.as_str(), no.as_str()]));
+    let first = records(&deployment, "refund").remove(0);
+    assert!(explained.contains(first["out_refund_no"].as_str().unwrap()), "{explained}");
+    wait_until("what was open has ended", || sum(&deployment, "open") == 0);
+    let before = told(&deployment, &old);
+    assert!(switch.stop().success());
+
+    // A copy is made of the log alone, so it has the oldest payments from the archives.
+    let (copy, history) = (deployment.file("copy"), deployment.file("data/site-1/history"));
+    done(&deployment.configured(1, "history", &["copy", copy.to_str().unwrap()]));
+    fs::remove_dir_all(&history).unwrap();
+    fs::rename(copy.join("history"), history).unwrap();
+    let _switch = deployment.serve();
+    assert_eq!(told(&deployment, &old), before);
+}
+
+#[test]
+fn events_that_a_release_could_not_deliver_come_after_the_rise() {
+    let deployment = with_history();
+    let begun = records(&deployment, "begin");
+    let wanted = begun.iter().filter(|begin| begin["notify"] == true);
+    let mut due: BTreeSet<String> = wanted.map(|begin| names(begin).1.to_string()).collect();
+    let _switch = deployment.serve();
+    assert_eq!((due.len(), sum(&deployment, "events")), (9, 9));
+    raise(&deployment);
+    run(async {
+        let (mut receiver, mut frame) = (Gateway::open(&deployment).await, Vec::new());
+        Subscribe.encode_frame(9, &mut frame);
+        receiver.write(&frame).await;
+        receiver.read().await.unwrap();
+        while !due.is_empty() {
+            let (_, body) = receiver.read().await.unwrap();
+            let event = Event::decode(&body).unwrap();
+            due.remove(event.out_trade_no.as_str());
+            frame.clear();
+            Ack { event_id: event.event_id }.encode_frame(10, &mut frame);
+            receiver.write(&frame).await;
+        }
+        crate::front::until("all were taken", || sum(&deployment, "events") == 0).await;
+    });
 }
