@@ -115,6 +115,12 @@ fn nothing_happens_for_a_while_and_that_is_counted() {
 }
 
 #[test]
+fn closes_overtake_old_answers_and_no_money_goes_back_twice() {
+    let (printed, result) = played(&["channel-stragglers", "--rate", "800"]);
+    assert!(result["audit"]["checked"]["cancels"].as_u64().unwrap() > 50, "{printed}");
+}
+
+#[test]
 fn a_site_with_a_damaged_log_is_replaced_under_load() {
     let (printed, result) = played(&["damaged-middle", "--quick", "--duration", "3"]);
     let repetition = &result["repetitions"][0];
