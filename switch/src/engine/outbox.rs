@@ -127,8 +127,10 @@ pub(super) struct Outbox {
     subscribers: Subscribers,
     /// Counts the changes to subscriptions and to merchants' allowed gateways.
     edition: u32,
-    /// The rescan after such a change: its position in the slab, and the slots left to scan.
+    /// The rescan after such a change: its position in the slab, the slab's size when it began, and
+    /// the slots left to scan.
     look_at: u32,
+    look_end: u32,
     look_left: u32,
     /// No backlog is offered until then, monotonic microseconds.
     rests_until_us: u64,
@@ -155,6 +157,7 @@ impl Outbox {
             subscribers: Subscribers::default(),
             edition: 1,
             look_at: 0,
+            look_end: 0,
             look_left: 0,
             rests_until_us: 0,
             warned_ms: 0,

@@ -97,7 +97,8 @@ impl Outbox {
     /// subscription holds is offered again.
     pub(in crate::engine) fn look_again(&mut self) {
         self.edition += 1;
-        self.look_left = self.events.places();
+        self.look_end = self.events.places();
+        self.look_left = self.look_end;
     }
 
     /// Resets the delivery state on step-down. The next leader offers the events anew.
@@ -166,8 +167,9 @@ impl Outbox {
     /// The next slab index of the rescan.
     fn next_look(&mut self) -> Option<u32> {
         self.look_left = self.look_left.checked_sub(1)?;
-        // The position wraps around, so that repeated rescans starve no event.
-        self.look_at = if self.look_at + 1 < self.events.places() { self.look_at + 1 } else { 0 };
+        // The position wraps around, so that repeated rescans starve no event. Slots that were added
+        // since the rescan began would use up the steps of older ones; `fresh` has their events.
+        self.look_at = if self.look_at + 1 < self.look_end { self.look_at + 1 } else { 0 };
         Some(self.look_at)
     }
 }

@@ -6,6 +6,7 @@ use crate::engine::merchant::Merchant;
 use crate::engine::output::AlarmKind;
 use crate::engine::record::{Record, Records};
 use crate::engine::{Engine, GivenUpEvents};
+use proptest::prelude::*;
 use protocol::channel::{ChannelStatus, order_digest};
 use protocol::code::OrderState;
 use protocol::id::{MchId, ShortText};
@@ -186,6 +187,77 @@ fn a_backlog_leaves_in_batches_and_waits_while_its_subscription_is_paused() {
     world.give(pause(false));
     world.pass(SECOND);
     assert_eq!(world.out.events.len(), 2_001, "each once");
+}
+
+/// Acknowledges events for as long as any come.
+fn acknowledge_all(world: &mut World) {
+    world.pass(HOUR);
+    while !world.out.events.is_empty() {
+        acknowledge(world);
+        world.pass(HOUR);
+    }
+}
+
+#[test]
+fn a_backlog_is_offered_whole_while_new_events_come() {
+    let mut config = shipped();
+    config.outbox_max = 100_000;
+    let mut world = World::with(config);
+    for number in 0..2_000 {
+        world.paid(&format!("n{number}"), 100);
+    }
+    world.give(Input::Subscribe { waiter: on(1), gateway: 1 });
+    world.paid("new", 100);
+    acknowledge_all(&mut world);
+    let stats = world.engine.stats();
+    assert_eq!((stats.outbox, stats.events_given_up), (0, 0));
+}
+
+proptest! {
+    /// Whatever happens in the middle of a rescan, the subscribers that are left get every event.
+    #[test]
+    fn no_event_waits_while_a_subscriber_may_have_it(
+        steps in prop::collection::vec((0..11, 1_u16..=2), 1..40),
+    ) {
+        let mut config = shipped();
+        config.event_batch_max = 1;
+        let mut world = World::with(config);
+        // By gateway: whether its subscription is paused, if it has one.
+        let (mut paused, mut allowed) = ([None; 3], 1..=2);
+        for (number, (step, gateway)) in steps.into_iter().enumerate() {
+            let (connection, own) = (u64::from(gateway), &mut paused[usize::from(gateway)]);
+            match step {
+                0 | 1 => {
+                    *own = Some(false);
+                    world.give(Input::Subscribe { waiter: on(connection), gateway });
+                }
+                2 => {
+                    *own = None;
+                    world.give(Input::ConnectionClosed { connection });
+                }
+                3 => {
+                    *own = own.map(|paused| !paused);
+                    let paused = *own == Some(true);
+                    world.give(Input::PauseEvents { connection, stream: 1, paused });
+                }
+                4 => {
+                    allowed = gateway..=gateway;
+                    let gateways = vec![short(&format!("gw-{gateway}"))];
+                    world.put_merchant(Merchant { gateways, ..merchant() });
+                    world.settle();
+                }
+                5 => world.hand_over(false),
+                6 => acknowledge(&mut world),
+                7 => world.pass(SECOND / 50),
+                _ => drop(world.paid(&number.to_string(), 100)),
+            }
+        }
+        if allowed.any(|gateway| paused[usize::from(gateway)] == Some(false)) {
+            acknowledge_all(&mut world);
+            let stats = world.engine.stats();
+            prop_assert_eq!((stats.outbox, stats.events_given_up), (0, 0));
+        }
+    }
 }
 
 #[test]
