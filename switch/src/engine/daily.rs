@@ -9,6 +9,7 @@
 //! clock may be the wrong one, and a cap must not be spent twice. This module reads no clock.
 //! Tested here against a plain model, and through the engine.
 
+use super::level::Level;
 use super::merchant::Limits;
 use protocol::money::Currency;
 use smallvec::SmallVec;
@@ -71,9 +72,12 @@ impl Daily {
     }
 
     /// Subtracts a payment that was accepted at `created_ms` and ended unpaid.
-    pub(super) fn give_back(&mut self, created_ms: u64, money: (i64, Currency)) {
-        if let Self::ByCurrency(sums) = self {
+    pub(super) fn give_back(&mut self, created_ms: u64, money: (i64, Currency), level: Level) {
+        let Self::ByCurrency(sums) = self else { return };
+        if level.frees_caps_where_counted() {
             sums.give_back(created_ms, money);
+        } else {
+            sums.give_back_by_stamp(created_ms, money);
         }
     }
 
@@ -126,6 +130,15 @@ impl Sum {
     fn covers(&self, currency: Currency) -> bool {
         self.currency.is_none_or(|own| own == currency)
     }
+
+    /// Whether a payment with this stamp can be part of the sum.
+    fn spans(&self, at_ms: u64) -> bool {
+        at_ms.checked_sub(self.stamped).is_some_and(|since| since < DAY_MS)
+    }
+
+    fn is_over(&self, at_ms: u64) -> bool {
+        self.day.saturating_add(DAY_MS) <= at_ms
+    }
 }
 
 /// The sums of a merchant, oldest first.
@@ -144,9 +157,8 @@ impl Sums {
     fn settle(&mut self, now_ms: u64, utc_offset_min: i16) -> u64 {
         let today = day_of(now_ms, utc_offset_min);
         for sum in &mut self.0 {
-            let is_over = sum.day.saturating_add(DAY_MS) <= now_ms;
             let begins_soon = sum.day > now_ms && sum.day - now_ms <= HOUR_MS;
-            if sum.stamped == today || !is_over && !begins_soon {
+            if sum.stamped == today || !sum.is_over(now_ms) && !begins_soon {
                 sum.day = today;
             }
         }
@@ -171,20 +183,36 @@ impl Sums {
         self.0.push(sum);
     }
 
-    /// Subtracts from the currency's own sums first, and the remainder from the level 1 sum. The
-    /// sums of other currencies stay untouched.
+    /// Subtracts a payment from the day that counted it.
+    ///
+    /// After a change of the UTC offset several sums span its stamp. Those that were over at that
+    /// time did not count it, unless its clock was wrong. The oldest of the others counts for the
+    /// same day as the payment's own sum, because [`Self::settle`] moved them together. Within that
+    /// day only the total matters.
     fn give_back(&mut self, created_ms: u64, (amount, currency): (i64, Currency)) {
+        let spanning = self.0.iter().filter(|sum| sum.covers(currency) && sum.spans(created_ms));
+        let oldest = spanning.min_by_key(|sum| sum.is_over(created_ms));
+        let Some(day) = oldest.map(|sum| sum.day) else { return };
+        let left = self.subtract(amount, currency, |sum| sum.day == day && sum.spans(created_ms));
+        self.subtract(left, currency, |sum| sum.day == day);
+    }
+
+    /// The rule before level 5: the oldest sum that spans the stamp is taken for the payment's.
+    fn give_back_by_stamp(&mut self, created_ms: u64, (amount, currency): (i64, Currency)) {
+        self.subtract(amount, currency, |sum| sum.spans(created_ms));
+    }
+
+    /// Subtracts from the chosen sums: first from the currency's own, then from the level 1 sum.
+    /// The sums of other currencies stay untouched. Returns what is left of the amount.
+    fn subtract(&mut self, amount: i64, currency: Currency, chosen: impl Fn(&Sum) -> bool) -> i64 {
         let mut left = amount;
         for own in [Some(currency), None] {
-            let of_then = |sum: &&mut Sum| {
-                sum.currency == own
-                    && created_ms.checked_sub(sum.stamped).is_some_and(|t| t < DAY_MS)
-            };
-            for sum in self.0.iter_mut().filter(of_then) {
+            for sum in self.0.iter_mut().filter(|sum| sum.currency == own && chosen(sum)) {
                 let part = left.min(sum.sum).max(0);
                 (sum.sum, left) = (sum.sum - part, left - part);
             }
         }
+        left
     }
 }
 

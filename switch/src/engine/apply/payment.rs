@@ -256,9 +256,9 @@ impl Engine {
         let order = &self.orders[sequence];
         let (created_ms, money) = (order.created_ms, (order.amount, order.currency));
         let entry = self.merchants.at_mut(order.merchant);
-        entry.applied.daily.give_back(created_ms, money);
+        entry.applied.daily.give_back(created_ms, money, self.level);
         if at.leads {
-            entry.admitted.daily.give_back(created_ms, money);
+            entry.admitted.daily.give_back(created_ms, money, self.level);
         }
     }
 

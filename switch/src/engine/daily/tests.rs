@@ -117,6 +117,33 @@ proptest! {
         }
     }
 
+    /// Around a change of the UTC offset, a payment that ends unpaid leaves the total that it would
+    /// have left had it been over nothing.
+    #[test]
+    fn what_is_given_back_was_never_counted(
+        offsets in [-720_i16..=840, -720_i16..=840],
+        change_at in 0_usize..8,
+        steps in prop::collection::vec((0..8 * HOUR_MS, 1_i64..1000, any::<bool>()), 1..9),
+        newest_first: bool,
+    ) {
+        let (mut sums, mut without, cny) = (Sums::default(), Sums::default(), currency(b"CNY"));
+        let (mut now, mut offset, mut unpaid) = (MIDNIGHT_MS, offsets[0], Vec::new());
+        for (at, (passed, amount, is_paid)) in steps.into_iter().enumerate() {
+            (now, offset) = (now + passed, offsets[usize::from(at >= change_at)]);
+            sums.add(now, (amount, cny), offset);
+            without.add(now, (if is_paid { amount } else { 0 }, cny), offset);
+            unpaid.extend((!is_paid).then_some((now, amount)));
+        }
+        if newest_first {
+            unpaid.reverse();
+        }
+        for (at, amount) in unpaid {
+            sums.give_back(at, (amount, cny));
+        }
+        let [left, expected] = [sums, without].map(|mut sums| used(&mut sums, now, b"CNY", offset));
+        prop_assert_eq!(left, expected);
+    }
+
     /// A payment stamped by a clock that was briefly ahead counts for the day on which the clock is
     /// right again, for the day of its stamp, and for no other. If it ends unpaid, it is subtracted
     /// from both.

@@ -3,7 +3,7 @@
 use super::driver::*;
 use crate::engine::Level;
 use crate::engine::input::{Input, Operation};
-use crate::engine::merchant::{Limits, Merchant};
+use crate::engine::merchant::{Limits, LimitsChange, Merchant};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
 use protocol::money::Currency;
@@ -219,4 +219,43 @@ fn a_payment_of_before_the_level_gives_its_part_back() {
     assert_eq!(code(&mut world, "c", 70), Code::Ok);
     world.settle();
     world.assert_follower_agrees();
+}
+
+/// Moves the merchant's midnight to 16:00 UTC.
+fn move_day(world: &mut World) {
+    let offset = LimitsChange { utc_offset_min: Some(480), ..LimitsChange::default() };
+    world.change_limits(offset, 0).expect("done");
+}
+
+#[test]
+fn a_decline_frees_its_cap_after_the_merchants_day_has_moved() {
+    let before = Level::known(4).expect("released");
+    for (level, expected) in [(Level::NEWEST, Code::Ok), (before, Code::DailyCapExceeded)] {
+        let mut world = World::at_level(level, config(vec![channel(1)]), None);
+        cap(&mut world, 0);
+        to_midnight(&mut world, 10 * HOUR);
+        world.paid("a", 90);
+        move_day(&mut world);
+        world.paid("b", 10);
+        // 01:00 of the merchant's next day.
+        world.jump(world.now.mono_us + 7 * HOUR);
+        declined(&mut world, "c", 80);
+        assert_eq!(code(&mut world, "d", 80), expected, "{level:?}");
+        world.settle();
+        world.assert_follower_agrees();
+    }
+}
+
+/// The payments of both offsets count for one day, so it does not matter which of them ends first.
+#[test]
+fn payments_from_before_and_after_a_move_of_the_day_free_all_that_they_took() {
+    let mut world = world();
+    to_midnight(&mut world, 16 * HOUR - SECOND);
+    let before = world.charged("a", 30);
+    world.jump(world.now.mono_us + 2 * SECOND);
+    move_day(&mut world);
+    declined(&mut world, "b", 70);
+    world.answer(&before, ChannelStatus::Declined);
+    assert_eq!(code(&mut world, "c", 100), Code::Ok);
+    assert_eq!(code(&mut world, "d", 1), Code::DailyCapExceeded);
 }
