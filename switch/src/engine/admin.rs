@@ -1,7 +1,6 @@
 //! Operator commands: the leader validates them, proposes their records, and answers on commit. The
 //! caller has already authenticated the operator.
 
-use super::entry::Effect;
 use super::in_doubt::Subject;
 use super::input::{AccountOf, AdminCommand, AdminInput, Now, Word};
 use super::merchant::{CURRENCIES_MAX, Limits, Merchant};
@@ -32,10 +31,8 @@ impl Engine {
         let operator = admin.operator;
         let record = match admin.command {
             AdminCommand::PutMerchant { merchant, existing } => {
-                if self.judge_entry(&merchant, existing)? == Effect::Kept {
-                    return Ok(Some(format!("merchant {} kept as it is", merchant.mch_id)));
-                }
-                Record::MerchantPut(Box::new(MerchantPut { operator, merchant }))
+                let put = MerchantPut { operator, merchant };
+                return self.put_entry(put, (existing, admin.ticket), now, out);
             }
             AdminCommand::SuspendMerchant { mch_id, note, suspended } => {
                 let wish = Suspend { operator, mch_id, note, suspended };

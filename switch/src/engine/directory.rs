@@ -8,7 +8,7 @@ use super::level::Level;
 use super::limit::{Gcra, Usage};
 use super::merchant::Merchant;
 use protocol::id::MchId;
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 
 pub(super) struct Entry {
@@ -31,10 +31,21 @@ impl Entry {
     }
 }
 
+/// An entry that this leader has proposed.
+pub(super) struct ProposedEntry {
+    pub(super) merchant: Merchant,
+    /// The ticket of its command.
+    pub(super) ticket: u64,
+    /// How many commands wait behind that ticket to hear that the entry is kept.
+    pub(super) kept: usize,
+}
+
 #[derive(Default)]
 pub(super) struct Directory {
     by_id: HashMap<MchId, u32, BuildHasherDefault<FoldHasher>>,
     entries: Vec<Entry>,
+    /// Volatile, in log order.
+    pub(super) proposed: VecDeque<ProposedEntry>,
 }
 
 impl Directory {
@@ -70,8 +81,9 @@ impl Directory {
         &self.at(place).merchant
     }
 
-    /// Resets admitted usage to applied usage: a new leader starts from the log.
+    /// Forgets what was admitted or proposed and not applied: a new leader starts from the log.
     pub(super) fn forget_admitted(&mut self) {
+        self.proposed.clear();
         for entry in &mut self.entries {
             entry.admitted.clone_from(&entry.applied);
         }

@@ -6,9 +6,11 @@
 use super::Engine;
 use super::admin::check_limits;
 use super::apply::ApplyError;
+use super::directory::ProposedEntry;
+use super::input::Now;
 use super::merchant::{Merchant, MerchantStatus, Suspension};
 use super::output::Outputs;
-use super::record::{KEY_MATERIAL_MAX, KEYS_MAX, MerchantPut, RANGES_MAX, Suspend};
+use super::record::{KEY_MATERIAL_MAX, KEYS_MAX, MerchantPut, RANGES_MAX, Record, Suspend};
 use protocol::id::{MchId, ShortText};
 
 /// How a new entry treats an existing entry of the same merchant.
@@ -43,12 +45,14 @@ impl Engine {
         self.merchants.find(mch_id).map(|place| &self.merchants.at(place).merchant)
     }
 
-    /// Validates an entry and returns the effect that it would have.
+    /// Validates an entry and returns the effect that it would have behind those that are proposed.
     ///
     /// # Errors
     /// The reason why the entry is refused.
     pub fn judge_entry(&self, merchant: &Merchant, existing: Existing) -> Result<Effect, String> {
-        let known = self.merchant(&merchant.mch_id);
+        let proposed = self.merchants.proposed.iter().map(|entry| &entry.merchant);
+        let newest = proposed.rev().find(|known| known.mch_id == merchant.mch_id);
+        let known = newest.or_else(|| self.merchant(&merchant.mch_id));
         if known.is_some() && existing == Existing::Kept {
             return Ok(Effect::Kept);
         }
@@ -71,6 +75,39 @@ impl Engine {
         Ok(Effect::Replaced)
     }
 
+    /// Proposes an entry, unless the existing one is kept. `Ok(None)`: the answer comes with a
+    /// record's commit.
+    pub(super) fn put_entry(
+        &mut self,
+        put: MerchantPut,
+        (existing, ticket): (Existing, u64),
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<Option<String>, String> {
+        if self.judge_entry(&put.merchant, existing)? == Effect::Kept {
+            return Ok(self.keep_entry(&put.merchant.mch_id, ticket));
+        }
+        let merchant = put.merchant.clone();
+        self.merchants.proposed.push_back(ProposedEntry { merchant, ticket, kept: 0 });
+        self.tickets.push_back(ticket);
+        self.propose(now, &Record::MerchantPut(Box::new(put)), out);
+        Ok(None)
+    }
+
+    /// Answers that a merchant is kept. If it is still being created, a change of leader can lose
+    /// it, so the ticket waits behind that of its creation.
+    fn keep_entry(&mut self, mch_id: &MchId, ticket: u64) -> Option<String> {
+        if self.merchants.find(mch_id).is_some() {
+            return Some(kept(mch_id));
+        }
+        let mut proposed = self.merchants.proposed.iter_mut();
+        let creation = proposed.find(|entry| entry.merchant.mch_id == *mch_id)?;
+        let at = self.tickets.iter().position(|waiting| *waiting == creation.ticket)?;
+        self.tickets.insert(at + 1, ticket);
+        creation.kept += 1;
+        None
+    }
+
     pub(super) fn apply_merchant_put(&mut self, put: &MerchantPut, leads: bool, out: &mut Outputs) {
         let mch_id = put.merchant.mch_id;
         let before = self.merchants.find(&mch_id);
@@ -87,6 +124,10 @@ impl Engine {
         out.merchants.push(merchant.clone());
         self.need_keys_of_all();
         self.answer_ticket(leads, out, || format!("merchant {mch_id} {answer}"));
+        let proposed = self.merchants.proposed.pop_front();
+        for _ in 0..proposed.map_or(0, |entry| entry.kept) {
+            self.answer_ticket(leads, out, || kept(&mch_id));
+        }
     }
 
     /// Validates a suspend or resume command. `Ok(Some)`: the merchant is already in that state.
@@ -136,6 +177,10 @@ impl Engine {
         });
         Ok(())
     }
+}
+
+fn kept(mch_id: &MchId) -> String {
+    format!("merchant {mch_id} kept as it is")
 }
 
 /// Names the settings that the merchant would lose because the new entry omits them.

@@ -2,8 +2,8 @@
 
 use super::driver::*;
 use crate::engine::input::{AdminCommand, AdminInput, Input, Operation};
-use crate::engine::merchant::{KeyKind, Merchant, MerchantKey, MerchantStatus};
-use crate::engine::{Effect, Engine, Existing};
+use crate::engine::merchant::{KeyKind, Limits, Merchant, MerchantKey, MerchantStatus};
+use crate::engine::{Effect, Engine, Existing, NotDone};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
 use protocol::id::{MchId, ShortText};
@@ -163,4 +163,53 @@ fn one_site_is_left_that_may_lead() {
     assert_eq!(say(&mut world, "anna", drain(2, false)), Ok("site 2 may lead again".into()));
     assert!(say(&mut world, "anna", drain(3, true)).is_ok());
     world.assert_follower_agrees();
+}
+
+/// Puts an entry with this `single_max`, which is also its ticket. Nothing is committed.
+fn put(world: &mut World, mch_id: &str, single_max: u64, existing: Existing) -> MchId {
+    let mch_id = MchId::parse(mch_id.as_bytes()).expect("valid");
+    let limits = Limits { single_max: single_max as i64, ..limits() };
+    let merchant = Merchant { mch_id, limits, ..merchant() };
+    let command = AdminCommand::PutMerchant { merchant, existing };
+    world.give(Input::Admin(AdminInput { ticket: single_max, operator: short("ops"), command }));
+    mch_id
+}
+
+#[test]
+fn only_if_absent_keeps_a_merchant_that_is_being_created() {
+    let mut world = World::new();
+    world.out.admin.clear();
+    let new = put(&mut world, "new", 1, Existing::Replaced);
+    put(&mut world, "other", 2, Existing::Kept);
+    put(&mut world, "new", 3, Existing::Kept);
+    put(&mut world, "new", 4, Existing::Kept);
+    assert_eq!(world.out.admin, [], "nothing is told before it is durable");
+    world.settle();
+    assert_eq!(world.engine.merchant(&new).expect("created").limits.single_max, 1);
+    world.out.admin.sort_by_key(|(ticket, _)| *ticket);
+    let told = ["new created", "other created", "new kept as it is", "new kept as it is"];
+    let told: Vec<_> = (1..).zip(told.map(|told| Ok(format!("merchant {told}")))).collect();
+    assert_eq!(world.out.admin, told);
+}
+
+#[test]
+fn a_merchant_whose_creation_is_lost_is_not_told_as_kept() {
+    let mut world = World::new();
+    world.out.admin.clear();
+    put(&mut world, "new", 1, Existing::Replaced);
+    put(&mut world, "new", 2, Existing::Kept);
+    world.hand_over(false);
+    assert_eq!(world.out.admin, [(1, Err(NotDone::Moved)), (2, Err(NotDone::Moved))]);
+    let new = put(&mut world, "new", 3, Existing::Kept);
+    world.settle();
+    assert_eq!(world.engine.merchant(&new).expect("created").limits.single_max, 3);
+}
+
+#[test]
+fn a_merchant_that_is_being_created_does_not_lose_its_limits() {
+    let mut world = World::new();
+    let new = put(&mut world, "new", 1, Existing::Replaced);
+    put(&mut world, "new", 2, Existing::Guarded { names_limits: false });
+    world.settle();
+    assert_eq!(world.engine.merchant(&new).expect("created").limits.single_max, 1);
 }
