@@ -15,7 +15,7 @@ use super::output::{AlarmKind, Outputs};
 use super::record::{Decision, Money, Outcome, Record, RefundOutcome};
 use protocol::code::{OrderState, Reason, RefundState};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo};
-use protocol::money::Currency;
+use protocol::money::{Amount, Currency};
 
 impl Attempt {
     /// Whether the channel reported a charge, of any amount, that has not been undone.
@@ -121,12 +121,23 @@ impl Engine {
         let order = &self.orders[sequence];
         let moved = money.map_or(order.amount, |money| money.moved);
         let [moved, asked] = [moved, order.amount].map(|minor| order.currency.display(minor));
-        let goes_back = order.cancel.is_cancel() || matches!(word, Word::GiveBack(_));
+        let goes_back = self.cancel_undoes(sequence) || matches!(word, Word::GiveBack(_));
         match (word, goes_back) {
-            (Word::NotMoved, true) => "the payment becomes CLOSED".into(),
-            (Word::NotMoved, false) => "the payment becomes FAILED".into(),
+            (Word::NotMoved, _) if order.cancel.is_cancel() => "the payment becomes CLOSED".into(),
+            (Word::NotMoved, _) => "the payment becomes FAILED".into(),
             (_, true) => format!("{moved} go back, then the payment becomes CLOSED"),
             (_, false) => format!("the payment becomes PAID over {moved} (asked: {asked})"),
+        }
+    }
+
+    /// Whether the payment's cancel gives back a charge that operators confirm. This is
+    /// [`Self::goes_back`] by the log alone, because the sites' configurations may differ.
+    fn cancel_undoes(&self, sequence: u64) -> bool {
+        match self.orders[sequence].cancel {
+            CancelCause::Expired if self.level.pays_expired_orders() => {
+                !self.offers.contains_key(&sequence)
+            }
+            cancel => cancel.is_cancel(),
         }
     }
 
@@ -294,14 +305,17 @@ impl Engine {
         let (sequence, money) = (decision.sequence, decision.money);
         let order = self.committed_mut(sequence, decision.ordinal)?;
         let waits = order.attempt.state == AttemptState::Manual;
-        if waits && money.is_some_and(|money| money.give_back) && !order.cancel.is_cancel() {
-            order.cancel = CancelCause::Operators;
+        if waits && money.is_some_and(|money| money.give_back) && !self.cancel_undoes(sequence) {
+            self.orders[sequence].cancel = CancelCause::Operators;
         }
-        let (attempt_state, order_state) = match (decision.success, order.cancel.is_cancel()) {
-            (true, false) => (AttemptState::Succeeded, OrderState::Paid),
-            (true, true) => (AttemptState::Succeeded, OrderState::Processing),
-            (false, false) => (AttemptState::Void, OrderState::Failed),
-            (false, true) => (AttemptState::Void, OrderState::Closed),
+        let order = &self.orders[sequence];
+        let (attempt_state, order_state) = match decision.success {
+            true if self.cancel_undoes(sequence) => {
+                (AttemptState::Succeeded, OrderState::Processing)
+            }
+            true => (AttemptState::Succeeded, OrderState::Paid),
+            false if order.cancel.is_cancel() => (AttemptState::Void, OrderState::Closed),
+            false => (AttemptState::Void, OrderState::Failed),
         };
         let outcome = Outcome {
             sequence,
@@ -368,6 +382,14 @@ fn weigh_charge(
             ));
         }
         (None, 0) => asked,
+        // No refund could carry it.
+        (None, said) if Amount::new(said).is_none() => {
+            return Err(format!(
+                "the channel says that it took {}, which no payment can have: find out there how \
+                 much it took and name it with --amount, in minor units",
+                currency.display(said)
+            ));
+        }
         (None, said) => said,
     };
     Ok(Money { said, moved, give_back })

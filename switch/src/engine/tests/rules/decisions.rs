@@ -1,13 +1,16 @@
 //! Operators' decisions about money (C5), and their effects.
 
 use super::has_alarm;
+use super::offers::{orders, qr_code};
 use super::refund_code;
+use super::services::service;
+use crate::engine::config::ChannelConfig;
 use crate::engine::input::{Evidence, Input, Operation, Waiter, Word};
 use crate::engine::order::AttemptState;
 use crate::engine::output::{AlarmKind, Send};
 use crate::engine::record::{Money, Record, Records};
 use crate::engine::tests::driver::*;
-use crate::engine::{Level, OrderView};
+use crate::engine::{Engine, Level, OrderView};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::message::{Moved, kind};
@@ -371,4 +374,83 @@ fn an_overdue_close_is_answered_when_a_decision_cancels_the_payment() {
     assert!(world.order_reply(close).is_none(), "no cancel is durable yet");
     world.settle();
     assert_eq!(world.order_reply(close).expect("answered").code, Code::Ok);
+}
+
+/// No refund could carry such an amount, so the payment would never end.
+#[test]
+fn c5_an_amount_that_no_payment_can_have_has_to_be_named() {
+    for said in [Amount::MAX + 1, i64::MAX, -1] {
+        let (mut world, _) = took(said);
+        for word in [Word::GiveBack(None), Word::Moved(None)] {
+            let refused = say(&mut world, None, word).expect_err("how much?");
+            assert!(refused.contains("--amount"), "{refused}");
+        }
+        assert_eq!(world.engine.doubt_views(10).len(), 1);
+        say(&mut world, None, Word::GiveBack(amount(100))).expect("decided");
+        let refund = world.sent(Operation::Refund);
+        world.answer(&refund, ChannelStatus::Success);
+        assert_eq!(ended(&world.view("a")), (OrderState::Closed, Reason::Operator, 100));
+    }
+}
+
+/// A MANUAL order of 100 that expired while it waited for its payer. The service fell silent then.
+fn expired(level: Level, mut channel: ChannelConfig) -> World {
+    channel.reverse_after_us = 0;
+    let offers = channel.service.as_ref().is_some_and(|service| service.offers);
+    let mut world = World::at_level(level, config(vec![channel]), None);
+    world.put_account(Some(mch()), "1900000109").expect("done");
+    let charge = world.charged("a", 100);
+    if offers {
+        let (charge_no, offer) = (charge.request.charge_no, qr_code("qr"));
+        world.evidence(charge.operation, Evidence::Offered { charge_no, offer });
+    } else {
+        world.answer(&charge, ChannelStatus::Pending);
+    }
+    while world.out.sends.iter().all(|send| send.operation.operation != Operation::Reverse) {
+        for question in std::mem::take(&mut world.out.sends) {
+            world.answer(&question, ChannelStatus::Pending);
+        }
+        world.pass(SECOND);
+    }
+    world.pass(3 * 3600 * SECOND);
+    assert_eq!(world.view("a").state, OrderState::Manual);
+    world.out.sends.clear();
+    world
+}
+
+#[test]
+fn c16_an_order_that_had_only_expired_is_paid_when_operators_say_moved() {
+    let mut world = expired(Level::NEWEST, orders(1));
+    // A leader that began at a checkpoint decides as one that has read the log.
+    let mut chunks = Vec::new();
+    world.engine.checkpoint(&mut |chunk| chunks.push(chunk.to_vec()));
+    world.engine = Engine::restore(world.config.clone(), chunks).expect("sound");
+    world.lead();
+    let told = say(&mut world, None, Word::Moved(None)).expect("decided");
+    assert!(told.contains("becomes PAID over 1.00"), "{told}");
+    let view = world.view("a");
+    assert_eq!((view.state, view.refunds.len()), (OrderState::Paid, 0));
+    world.assert_follower_agrees();
+}
+
+#[test]
+fn c16_every_other_expired_payment_gives_back_what_moved() {
+    let mut closed = expired(Level::NEWEST, orders(1));
+    closed.close("a");
+    closed.settle();
+    let (moved, before) = (Word::Moved(None), Level::known(4).expect("released"));
+    for (mut world, word, reason) in [
+        (closed, moved, Reason::Cancelled),
+        (expired(Level::NEWEST, orders(1)), Word::GiveBack(None), Reason::Operator),
+        (expired(Level::NEWEST, service(1)), moved, Reason::Expired),
+        (expired(before, orders(1)), moved, Reason::Expired),
+        (expired(before, orders(1)), Word::GiveBack(None), Reason::Expired),
+    ] {
+        let told = say(&mut world, None, word).expect("decided");
+        assert!(told.contains("go back"), "{told}");
+        let refund = world.sent(Operation::Refund);
+        world.answer(&refund, ChannelStatus::Success);
+        assert_eq!(ended(&world.view("a")), (OrderState::Closed, reason, 100));
+        world.assert_follower_agrees();
+    }
 }
