@@ -126,7 +126,8 @@ impl Shard {
             Item::QueryRefund(of) => named(&of.origin, &of.order, &of.digest),
             Item::Evidence(operation, _) => engine.wants_payment(operation.sequence),
             Item::Admin(admin) => match &admin.command {
-                AdminCommand::Decide { mch_id, out_trade_no, .. } => {
+                AdminCommand::Weigh { mch_id, out_trade_no, .. }
+                | AdminCommand::Decide { mch_id, out_trade_no, .. } => {
                     let digest = order_digest(mch_id, out_trade_no);
                     engine.wants_number(mch_id, (out_trade_no, &digest), perhaps)
                 }

@@ -38,6 +38,7 @@ mod faults;
 mod hand;
 mod history;
 mod level;
+mod operators;
 mod random;
 mod setup;
 mod site;
