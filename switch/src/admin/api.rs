@@ -187,6 +187,7 @@ pub struct RaiseRequest {}
 
 /// `POST /v1/decide`. The first operator's request is a proposal (status 202);
 /// it is carried out when another operator sends the same decision.
+/// `POST /v1/decide/check` only tells whether it would be accepted.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DecideRequest {

@@ -2,7 +2,7 @@
 //! doubt.
 
 use super::api::{DecideRequest, Done, InDoubt, Proposed};
-use super::decisions::{DecisionTarget, PROPOSAL_LIFE, Proposals, Verdict};
+use super::decisions::{DecisionTarget, Objection, PROPOSAL_LIFE, Proposals, Verdict};
 use super::request::{
     Json, Query, Refusal, Routed, json, mch_id, out_refund_no, out_trade_no, text, wait,
 };
@@ -24,19 +24,9 @@ pub(super) async fn decide(
     Extension(operator): Operator,
     Json(request): Json<DecideRequest>,
 ) -> Routed {
-    let matter = DecisionTarget {
-        mch_id: mch_id(&request.mch)?,
-        out_trade_no: out_trade_no(&request.out_trade_no)?,
-        out_refund_no: request.out_refund_no.as_deref().map(out_refund_no).transpose()?,
-    };
-    let (word, note) = (word(&request)?, text("note", &request.note)?);
-    // Proposals are local to a site, so both operators must send theirs to the shard's leader.
-    if let Some(elsewhere) = site.control.led_elsewhere(matter.mch_id) {
-        return Err(elsewhere.into());
-    }
-    let outlook = wait(site.control.command(operator, weighed(matter, word))).await?;
+    let Weighed { matter, word, note, outlook } = weigh(&site, operator, &request).await?;
     let verdict = proposals(&site).say((matter, word), &outlook, (operator, note), Instant::now());
-    match verdict {
+    match verdict? {
         Verdict::Agreed { first, note: first_note } => {
             let decided = decided(matter, word, operator, [first_note, note]);
             command(&site, first, decided).await
@@ -48,16 +38,63 @@ pub(super) async fn decide(
             );
             Ok((StatusCode::ACCEPTED, json(&Done { done })).into_response())
         }
-        Verdict::Contradicted { first, word } => Err(Refusal::new(
-            StatusCode::CONFLICT,
-            "contradicted",
-            format!("{first} proposed {word}; {first} can replace that by deciding again"),
-        )),
-        Verdict::Full => Err(Refusal::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "busy",
-            "too many open proposals: confirm some, or wait until they expire",
-        )),
+    }
+}
+
+/// Refuses what [`decide`] would refuse, and else tells the decision's effect. It proposes and
+/// decides nothing.
+pub(super) async fn check(
+    State(site): Site,
+    Extension(operator): Operator,
+    Json(request): Json<DecideRequest>,
+) -> Routed {
+    let Weighed { matter, word, outlook, .. } = weigh(&site, operator, &request).await?;
+    proposals(&site).check((matter, word), operator, Instant::now())?;
+    Ok(json(&Done { done: outlook }))
+}
+
+/// A decision that the shard's leader would accept.
+struct Weighed {
+    matter: DecisionTarget,
+    word: Word,
+    note: ShortText,
+    /// The effect that it would have.
+    outlook: String,
+}
+
+async fn weigh(
+    site: &Context,
+    operator: ShortText,
+    request: &DecideRequest,
+) -> Result<Weighed, Refusal> {
+    let matter = DecisionTarget {
+        mch_id: mch_id(&request.mch)?,
+        out_trade_no: out_trade_no(&request.out_trade_no)?,
+        out_refund_no: request.out_refund_no.as_deref().map(out_refund_no).transpose()?,
+    };
+    let (word, note) = (word(request)?, text("note", &request.note)?);
+    // Proposals are local to a site, so both operators must send theirs to the shard's leader.
+    if let Some(elsewhere) = site.control.led_elsewhere(matter.mch_id) {
+        return Err(elsewhere.into());
+    }
+    let outlook = wait(site.control.command(operator, weighed(matter, word))).await?;
+    Ok(Weighed { matter, word, note, outlook })
+}
+
+impl From<Objection> for Refusal {
+    fn from(objection: Objection) -> Self {
+        match objection {
+            Objection::Contradicted { first, word } => Self::new(
+                StatusCode::CONFLICT,
+                "contradicted",
+                format!("{first} proposed {word}; {first} can replace that by deciding again"),
+            ),
+            Objection::Full => Self::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "busy",
+                "too many open proposals: confirm some, or wait until they expire",
+            ),
+        }
     }
 }
 

@@ -29,6 +29,11 @@ pub(super) enum Verdict {
         /// Their evidence.
         note: ShortText,
     },
+}
+
+/// Why an operator's decision is not taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Objection {
     /// The other operator proposed something else.
     Contradicted {
         /// The operator who made the proposal.
@@ -65,6 +70,28 @@ impl Proposals {
         self.0.get(matter).filter(|proposal| proposal.expires > now)
     }
 
+    /// Checks that an operator's decision would be taken.
+    pub(super) fn check(
+        &mut self,
+        (matter, word): (DecisionTarget, Word),
+        operator: ShortText,
+        now: Instant,
+    ) -> Result<(), Objection> {
+        if let Some(known) = self.about(&matter, now)
+            && known.operator != operator
+            && known.word != word
+        {
+            return Err(Objection::Contradicted { first: known.operator, word: known.word });
+        }
+        if self.0.len() >= PROPOSALS_MAX {
+            self.0.retain(|_, proposal| proposal.expires > now);
+        }
+        if self.0.len() >= PROPOSALS_MAX && !self.0.contains_key(&matter) {
+            return Err(Objection::Full);
+        }
+        Ok(())
+    }
+
     /// Submits an operator's decision. Two decisions agree only if both operators were shown the
     /// same effect. If the channel has since reported another amount, the second is a new proposal.
     pub(super) fn say(
@@ -73,28 +100,19 @@ impl Proposals {
         outlook: &str,
         (operator, note): (ShortText, ShortText),
         now: Instant,
-    ) -> Verdict {
+    ) -> Result<Verdict, Objection> {
+        self.check((matter, word), operator, now)?;
         if let Some(known) = self.about(&matter, now)
             && known.operator != operator
+            && known.outlook == outlook
         {
             let (first, note) = (known.operator, known.note);
-            if known.word != word {
-                return Verdict::Contradicted { first, word: known.word };
-            }
-            if known.outlook == outlook {
-                self.0.remove(&matter);
-                return Verdict::Agreed { first, note };
-            }
-        }
-        if self.0.len() >= PROPOSALS_MAX {
-            self.0.retain(|_, proposal| proposal.expires > now);
-        }
-        if self.0.len() >= PROPOSALS_MAX && !self.0.contains_key(&matter) {
-            return Verdict::Full;
+            self.0.remove(&matter);
+            return Ok(Verdict::Agreed { first, note });
         }
         let (outlook, expires) = (outlook.to_owned(), now + PROPOSAL_LIFE);
         self.0.insert(matter, Proposal { word, outlook, operator, note, expires });
-        Verdict::Proposed
+        Ok(Verdict::Proposed)
     }
 }
 
@@ -125,17 +143,17 @@ mod tests {
         let mut say = |number, word, who, note| {
             proposals.say(decision(number, word), "PAID", (who, text(note)), now)
         };
-        assert_eq!(say("1", MOVED, ann, "a"), Verdict::Proposed);
-        assert_eq!(say("1", MOVED, ann, "b"), Verdict::Proposed);
-        assert_eq!(say("2", MOVED, lee, "c"), Verdict::Proposed);
+        assert_eq!(say("1", MOVED, ann, "a"), Ok(Verdict::Proposed));
+        assert_eq!(say("1", MOVED, ann, "b"), Ok(Verdict::Proposed));
+        assert_eq!(say("2", MOVED, lee, "c"), Ok(Verdict::Proposed));
         let other_amount = Word::Moved(Amount::new(60));
         for other in [Word::NotMoved, other_amount, Word::GiveBack(None)] {
-            let contradicted = Verdict::Contradicted { first: ann, word: MOVED };
+            let contradicted = Err(Objection::Contradicted { first: ann, word: MOVED });
             assert_eq!(say("1", other, lee, "d"), contradicted);
         }
-        let agreed = Verdict::Agreed { first: ann, note: text("b") };
+        let agreed = Ok(Verdict::Agreed { first: ann, note: text("b") });
         assert_eq!(say("1", MOVED, lee, "e"), agreed);
-        assert_eq!(say("1", MOVED, lee, "f"), Verdict::Proposed);
+        assert_eq!(say("1", MOVED, lee, "f"), Ok(Verdict::Proposed));
     }
 
     #[test]
@@ -143,9 +161,9 @@ mod tests {
         let (mut proposals, now) = (Proposals::default(), Instant::now());
         let (ann, lee, note) = (text("ann"), text("lee"), text("n"));
         let mut say = |outlook, who| proposals.say(decision("1", MOVED), outlook, (who, note), now);
-        assert_eq!(say("PAID over 60", ann), Verdict::Proposed);
-        assert_eq!(say("PAID over 70", lee), Verdict::Proposed);
-        assert_eq!(say("PAID over 70", ann), Verdict::Agreed { first: lee, note });
+        assert_eq!(say("PAID over 60", ann), Ok(Verdict::Proposed));
+        assert_eq!(say("PAID over 70", lee), Ok(Verdict::Proposed));
+        assert_eq!(say("PAID over 70", ann), Ok(Verdict::Agreed { first: lee, note }));
     }
 
     #[test]
@@ -154,12 +172,15 @@ mod tests {
         let (ann, lee, note) = (text("ann"), text("lee"), text("n"));
         for number in 0..PROPOSALS_MAX {
             let decision = decision(&number.to_string(), MOVED);
-            assert_eq!(proposals.say(decision, "", (ann, note), now), Verdict::Proposed);
+            assert_eq!(proposals.say(decision, "", (ann, note), now), Ok(Verdict::Proposed));
         }
-        assert_eq!(proposals.say(decision("x", MOVED), "", (ann, note), now), Verdict::Full);
+        assert_eq!(proposals.say(decision("x", MOVED), "", (ann, note), now), Err(Objection::Full));
         assert!(proposals.about(&decision("1", MOVED).0, now).is_some());
         let later = now + PROPOSAL_LIFE;
         assert!(proposals.about(&decision("1", MOVED).0, later).is_none());
-        assert_eq!(proposals.say(decision("1", MOVED), "", (lee, note), later), Verdict::Proposed);
+        assert_eq!(
+            proposals.say(decision("1", MOVED), "", (lee, note), later),
+            Ok(Verdict::Proposed)
+        );
     }
 }

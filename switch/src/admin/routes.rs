@@ -53,6 +53,7 @@ pub(super) fn app(context: Context) -> Router {
         .route("/v1/limit", post(merchants::limit))
         .route("/v1/account", post(carry_out::<AccountRequest>))
         .route("/v1/decide", post(decide::decide))
+        .route("/v1/decide/check", post(decide::check))
         .route("/v1/channel", get(channels).post(carry_out::<ChannelRequest>))
         .route("/v1/drain", post(drain))
         .route("/v1/transfer", post(transfer))
