@@ -37,6 +37,11 @@ pub(super) fn read(bytes: &[u8], note: Option<&str>) -> Result<Vec<DecideRequest
             let at = columns.iter().position(|column| *column == name)?;
             record.get(at).filter(|cell| !cell.is_empty())
         };
+        let mut cells = columns.iter().zip(&record);
+        if let Some((_, stray)) = cells.find(|(name, cell)| name.is_empty() && !cell.is_empty()) {
+            problems.push(format!("line {line}: {stray:?} is in a column without a name"));
+            continue;
+        }
         match decision(cell, note) {
             Ok(request) => {
                 let (mch, number) = (request.mch.clone(), request.out_trade_no.clone());
@@ -77,7 +82,9 @@ fn text(bytes: &[u8]) -> Result<String, String> {
 }
 
 fn columns(head: &csv::StringRecord) -> Result<Vec<&'static str>, String> {
-    let known = |name: &str| COLUMNS.into_iter().find(|known| name.eq_ignore_ascii_case(known));
+    // A separator at the end of each line makes a column without a name.
+    let names = || COLUMNS.into_iter().chain([""]);
+    let known = |name: &str| names().find(|known| name.eq_ignore_ascii_case(known));
     let columns: Result<Vec<_>, _> = head.iter().map(|name| known(name).ok_or(name)).collect();
     let allowed = COLUMNS.join(", ");
     let columns = columns.map_err(|name| format!("column {name:?}; allowed: {allowed}"))?;
@@ -165,6 +172,16 @@ mod tests {
         ] {
             assert_eq!(read(&saved, Some("OPS-8")), Ok(requests()), "{saved:?}");
         }
+    }
+
+    #[test]
+    fn a_column_without_a_name_is_ignored_if_it_is_empty() {
+        let table = PLAIN.replace('\n', ",,\n");
+        assert_eq!(read(table.as_bytes(), Some("OPS-8")), Ok(requests()));
+        let refused = read(b"merchant,out_trade_no,decision,\nM1,1,moved,60\n", Some("n"));
+        assert!(
+            refused.expect_err("60 of what?").contains("line 2: \"60\" is in a column without")
+        );
     }
 
     #[test]
