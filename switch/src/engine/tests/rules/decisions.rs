@@ -396,7 +396,7 @@ fn c5_an_amount_that_no_payment_can_have_has_to_be_named() {
 /// A MANUAL order of 100 that expired while it waited for its payer. The service fell silent then.
 fn expired(level: Level, mut channel: ChannelConfig) -> World {
     channel.reverse_after_us = 0;
-    let offers = channel.service.as_ref().is_some_and(|service| service.offers);
+    let offers = channel.rules.offers;
     let mut world = World::at_level(level, config(vec![channel]), None);
     world.put_account(Some(mch()), "1900000109").expect("done");
     let charge = world.charged("a", 100);
