@@ -28,12 +28,14 @@ impl Recovering {
             return Err(ForceError::Witness);
         }
         let (last, last_term) = self.last();
+        // A start goes by these. The blocks behind them may be those of an interrupted attempt.
+        let committed = self.members;
         self.state.commit = last;
         while self.next_committed().is_some() {}
-        if self.members.is_alone(site) {
+        if committed.is_alone(site) && self.members.is_alone(site) {
             return Ok(Vec::new());
         }
-        if !self.members.is_voter(site) {
+        if !committed.is_voter(site) && !self.members.is_voter(site) {
             return Err(ForceError::NotVoter(shard));
         }
         let by = By { at_us, forced: true, ..By::default() };

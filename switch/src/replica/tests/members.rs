@@ -495,6 +495,47 @@ fn a_survivor_goes_on_alone_by_decree_and_new_sites_come_to_the_same_members() {
     }
 }
 
+/// The log holds the end of the change, but the other site died before it confirmed that.
+#[test]
+fn a_survivor_whose_uncommitted_blocks_leave_it_alone_is_forced_too() {
+    let mut cluster = Cluster::led(2);
+    let joint = cluster.site(1).replica.last() + 1;
+    cluster.site(1).replica.change_members(&[1], &[], BY).unwrap();
+    cluster.settle_but(|message| message.from == 2 && message.index > joint);
+    assert!(cluster.members(1).is_joint() && cluster.site(1).replica.last() == joint + 1);
+    cluster.cut = vec![2];
+    cluster.site(1).decree(config(1, 2));
+    cluster.ticks(100);
+    assert_eq!(cluster.leader_of(&[1]), Some(1));
+}
+
+#[test]
+fn forcing_that_was_cut_short_at_any_frame_is_finished_by_forcing_again() {
+    // In a change that removes site 3, and without a change.
+    for (survivor, joint) in [(2, false), (2, true), (3, true)] {
+        let mut cluster = Cluster::led(3);
+        cluster.commit(1, b"acknowledged");
+        if joint {
+            cluster.site(1).replica.change_members(&[1, 2], &[], BY).unwrap();
+            while !cluster.members(survivor).is_joint() {
+                cluster.step();
+            }
+        }
+        let site = cluster.site(survivor);
+        let before = site.durable;
+        site.decree(config(survivor, 3));
+        for durable in before..site.log.len() {
+            site.durable = durable;
+            let mut again = site.restarted(config(survivor, 3));
+            again.decree(config(survivor, 3));
+            again.turn();
+            again.turn();
+            assert!(again.leads.is_some(), "site {survivor}, {} frames", durable - before);
+            assert!(again.applied.iter().any(|(.., block)| block == b"acknowledged"));
+        }
+    }
+}
+
 #[test]
 fn a_site_without_a_vote_is_not_forced() {
     let learner = Recovering::new(config(4, 3)).force_alone(1);
