@@ -51,14 +51,15 @@ pub(super) fn run(
         let text = format!("no log in {}: nothing to recover", log_config.dir.display());
         return Err(Failure::new(Exit::Usage, text));
     }
+    let unavailable = |error: std::io::Error| Failure::new(Exit::Environment, error);
+    let notify = Notify::new().map_err(unavailable)?;
+    // Locks first: the history is cut by what the replay finds, and a running site adds to both.
+    let closed = Closed::lock(&log_config, notify.clone())?;
     // Recovery writes to the log, so it must refuse everything that a start refuses.
     let replayed = serve::replay(&config);
     if let Err(NotRead::Unfit(reason)) = replayed {
         return Err(Failure::new(Exit::Usage, reason));
     }
-    let unavailable = |error: std::io::Error| Failure::new(Exit::Environment, error);
-    let notify = Notify::new().map_err(unavailable)?;
-    let closed = Closed::lock(&log_config, notify.clone())?;
     let mut read = ReadBack(begin(out, &config, closed.checkpoints())?);
     let (mut log, _) = closed.open_judged(&mut read)?;
     let ReadBack(shards) = read;
@@ -67,16 +68,14 @@ pub(super) fn run(
     let replayed = replayed.map_err(|error| Failure::new(Exit::Usage, error))?;
     let history = survivor::whole_history(&config, &replayed)?;
     tell(out, &config, &shards)?;
+    let frames = force(shards)?;
     confirm(out, input, &config)?;
     let begun: Vec<u64> = replayed.engines().map(|engine| engine.stats().orders).collect();
     let cut = survivor::cut(history, &config.data_dir.join(HISTORY), config.cluster, &begun);
     cut.map_err(|error| Failure::new(Exit::Environment, error))?;
-    let at_us = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
-    let mut forced = 0;
-    for (number, shard) in (0..).zip(shards) {
-        let frames = shard.force_alone(at_us).map_err(|error| Failure::new(Exit::Usage, error))?;
-        forced += u64::from(!frames.is_empty());
-        for frame in &frames {
+    let forced = frames.iter().filter(|frames| !frames.is_empty()).count();
+    for (number, frames) in (0..).zip(&frames) {
+        for frame in frames {
             put(&mut log, &notify, number, frame)?;
         }
     }
@@ -90,6 +89,13 @@ pub(super) fn run(
             next_steps(&config)
         ),
     )
+}
+
+/// The frames of every shard. One that cannot be forced ends the command before any is changed.
+fn force(shards: Vec<Recovering>) -> Result<Vec<Vec<Append>>, Failure> {
+    let at_us = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
+    let frames = shards.into_iter().map(|shard| shard.force_alone(at_us));
+    frames.collect::<Result<_, _>>().map_err(|error| Failure::new(Exit::Usage, error))
 }
 
 fn replica(config: &Config, shard: u16) -> ReplicaConfig {
@@ -296,6 +302,11 @@ mod tests {
     use crate::init::{InitOptions, init};
 
     fn three_sites() -> (tempfile::TempDir, Config) {
+        one_of_three(1, false)
+    }
+
+    /// With `witness`, site 3 is one.
+    fn one_of_three(site: u8, witness: bool) -> (tempfile::TempDir, Config) {
         let dir = tempfile::tempdir().unwrap();
         let options = InitOptions {
             dir: dir.path().to_owned(),
@@ -303,10 +314,10 @@ mod tests {
             merchants: 1,
             port_base: 7400,
             force: false,
-            witness: false,
+            witness,
         };
         init(&options).unwrap();
-        let config = Config::load(&dir.path().join("site-1.toml")).unwrap();
+        let config = Config::load(&dir.path().join(format!("site-{site}.toml"))).unwrap();
         (dir, config)
     }
 
@@ -324,6 +335,34 @@ mod tests {
         let mut out = Vec::new();
         let result = run(&mut out, &mut typed.as_bytes(), &config.path);
         (result, String::from_utf8(out).unwrap())
+    }
+
+    #[test]
+    fn a_site_that_cannot_be_forced_is_refused_before_the_confirmation() {
+        let (_dir, config) = one_of_three(3, true);
+        open(&config).0.close().unwrap();
+        let (result, text) = recover(&config, "");
+        assert!(text.contains("shard 0: last block 0") && !text.contains("To go on"), "{text}");
+        assert_eq!(result.unwrap_err().exit, Exit::Usage);
+    }
+
+    /// A site that is still stopping would settle payments that the replay has not seen, and they
+    /// would be cut out of the history.
+    #[test]
+    fn the_log_is_locked_before_it_is_replayed() {
+        let (_dir, config) = three_sites();
+        open(&config).0.close().unwrap();
+        // The replay begins with this file. A pipe holds it there.
+        let peers = config.data_dir.join("peers");
+        rustix::fs::mkfifoat(rustix::fs::CWD, &peers, rustix::fs::Mode::RWXU).unwrap();
+        let path = config.path.clone();
+        let command =
+            std::thread::spawn(move || run(&mut Vec::new(), &mut &b""[..], &path).is_ok());
+        let pipe = std::fs::File::create(&peers).unwrap();
+        let is_locked = Closed::lock(&config.worker_log(), Notify::new().unwrap()).is_err();
+        drop(pipe);
+        assert!(!command.join().unwrap(), "an empty list of peers is damaged");
+        assert!(is_locked);
     }
 
     #[test]
