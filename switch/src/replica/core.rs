@@ -389,6 +389,9 @@ impl Replica {
         } else {
             let answers = message.get_msg_type() == MessageType::MsgAppendResponse;
             let from = message.from;
+            if answers {
+                self.release_empty_appends(from);
+            }
             // The library refuses messages of foreign or removed replicas.
             drop(self.node.step(message));
             if answers {
@@ -424,6 +427,15 @@ impl Replica {
             self.released.push(message);
             self.asked |= 1 << from;
         }
+    }
+
+    /// An answer may move a follower's next index. The library would add the entries from there to
+    /// an empty message that names the old one, and the follower would refuse the whole packet.
+    fn release_empty_appends(&mut self, to: u64) {
+        let is_empty = |one: &mut Message| {
+            one.to == to && one.get_msg_type() == MessageType::MsgAppend && one.entries.is_empty()
+        };
+        self.released.extend(self.node.raft.msgs.extract_if(.., is_empty));
     }
 
     /// Resends entries when a follower answers an empty probe, because the earlier ones were lost.
@@ -517,7 +529,7 @@ impl Replica {
         }
     }
 
-    /// When `token` comes back, this replica has applied all that any site had committed before
+    /// When `token` comes back, this replica has applied all that any leader had applied before
     /// this call. `false`: it does not lead.
     pub fn read_barrier(&mut self, token: u64) -> bool {
         let leads = self.leads();

@@ -193,3 +193,29 @@ fn a_follower_far_behind_gets_what_memory_no_longer_holds() {
     assert_eq!(cluster.blocks(3).len(), 40);
     assert_eq!(cluster.sites[2].applied, cluster.sites[0].applied);
 }
+
+/// The answer to a heartbeat makes the leader ask without entries. The library would add the
+/// entries that a rejection calls for to that question, which names a later index.
+#[test]
+fn blocks_that_are_sent_again_follow_the_index_of_their_message() {
+    let mut cluster = Cluster::led(3);
+    cluster.cut = vec![2];
+    cluster.commit(1, b"lost");
+    cluster.site(1).replica.propose(b"early".to_vec()).unwrap();
+    for sent in cluster.site(1).turn().into_iter().filter(|sent| sent.to == 2) {
+        cluster.site(2).replica.receive(sent);
+    }
+    let rejection = cluster.site(2).turn().pop().filter(|answer| answer.reject).unwrap();
+    let leader = cluster.site(1);
+    leader.replica.receive(message(MessageType::MsgHeartbeatResponse, 2, 1, rejection.term));
+    leader.replica.receive(rejection);
+    let mut packet = Vec::new();
+    for sent in leader.turn().iter().filter(|sent| sent.to == 2) {
+        message::encode(0, sent, &mut packet);
+    }
+    let mut packet = Bytes::from(packet);
+    while let Some((_, sent)) = message::decode(&mut packet).unwrap() {
+        cluster.site(2).replica.receive(sent);
+    }
+    assert_eq!(cluster.site(2).replica.last(), cluster.site(1).replica.last());
+}
