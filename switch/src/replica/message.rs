@@ -112,6 +112,10 @@ pub fn decode(packet: &mut Bytes) -> Result<Option<(u16, Message)>, MessageError
     for _ in 0..entries {
         list.push(decode_entry(&mut rest)?);
     }
+    if message.term == 0 {
+        // The library would take it for a message of this site, and skip its checks.
+        return Err(MessageError::Field("term"));
+    }
     check_order(&message, &list)?;
     message.set_entries(list.into());
     if !rest.is_empty() {
@@ -218,7 +222,7 @@ mod tests {
     fn messages_of_several_shards_share_a_packet() {
         let mut response = Message::default();
         response.set_msg_type(MessageType::MsgHeartbeatResponse);
-        (response.from, response.to, response.reject) = (2, 1, true);
+        (response.from, response.to, response.term, response.reject) = (2, 1, 9, true);
         response.deprecated_priority = u64::MAX;
         response.context = Bytes::from_static(&[5; 8]);
         let mut vote = Message::default();
@@ -258,6 +262,15 @@ mod tests {
         let mut vote = append(vec![entry(42, 7, Bytes::new())]);
         vote.set_msg_type(MessageType::MsgRequestVote);
         assert_eq!(refused(&vote), MessageError::Field("number of entries"));
+    }
+
+    #[test]
+    fn a_message_without_a_term_is_refused() {
+        let mut heartbeat = Message { from: 1, to: 2, commit: 9, ..Message::default() };
+        heartbeat.set_msg_type(MessageType::MsgHeartbeat);
+        let mut packet = Vec::new();
+        encode(0, &heartbeat, &mut packet);
+        assert_eq!(decode(&mut Bytes::from(packet)), Err(MessageError::Field("term")));
     }
 
     proptest! {
