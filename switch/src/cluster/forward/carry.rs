@@ -42,9 +42,8 @@ impl Forwarder {
         if !self.is_newest(site, from, link) {
             return;
         }
-        let read = self.carry_out_all(site, from, packet);
-        if let (Err(Malformed), Some(metrics)) = (read, self.around.metrics.peer(from)) {
-            metrics.malformed.add(1);
+        if self.carry_out_all(site, from, packet).is_err() {
+            self.count_malformed(from);
         }
     }
 

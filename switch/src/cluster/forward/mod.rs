@@ -367,17 +367,22 @@ impl Forwarder {
     fn answers(&self, from: u8, packet: &Bytes) {
         let mut rest: &[u8] = packet;
         loop {
-            let answered = match Answer::take(&mut rest) {
-                Ok(Some(answer)) => self.answered(from, &answer),
+            match Answer::take(&mut rest) {
+                // Its envelope is whole, so the answers behind it can be read.
+                Ok(Some(answer)) => {
+                    if self.answered(from, &answer).is_err() {
+                        self.count_malformed(from);
+                    }
+                }
                 Ok(None) => return,
-                Err(malformed) => Err(malformed),
-            };
-            if answered.is_err()
-                && let Some(metrics) = self.around.metrics.peer(from)
-            {
-                metrics.malformed.add(1);
-                return;
+                Err(envelope::Malformed) => return self.count_malformed(from),
             }
+        }
+    }
+
+    fn count_malformed(&self, from: u8) {
+        if let Some(metrics) = self.around.metrics.peer(from) {
+            metrics.malformed.add(1);
         }
     }
 

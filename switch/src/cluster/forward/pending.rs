@@ -1,6 +1,8 @@
 //! Unanswered requests of gateways with their frames, so that another site can get a request when
 //! the one that had it fails. Slots and their memory are reused.
 
+use std::hash::{BuildHasher, RandomState};
+
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::message::kind;
 
@@ -44,15 +46,16 @@ pub struct PendingRequest {
 
 impl PendingRequest {
     /// Whether an answer ends the request. `NOT_LEADER` never does. If an earlier leader had the
-    /// request, neither does a temporary refusal (load, limits, room): "no money moved" would hold
-    /// for the last attempt only. An engine's answer about the number itself holds for all
-    /// attempts, because the engine has applied everything committed before its term.
+    /// request, neither does a temporary refusal (load, limits, room, an unreadable history): "no
+    /// money moved" would hold for the last attempt only. An engine's answer about the number
+    /// itself holds for all attempts, because the engine has applied everything committed before
+    /// its term.
     pub fn is_ended_by(&self, body: &ReplyBody) -> bool {
         let (code, nothing) = match &body.fields {
             Fields::Order(fields) => (fields.code, fields.state == OrderState::None),
             Fields::Refund(fields) => (fields.code, fields.state == RefundState::None),
         };
-        let momentary = nothing && matches!(code.wire(), 400..=599);
+        let momentary = nothing && (matches!(code.wire(), 400..=599) || code == Code::Internal);
         let reads = matches!(self.incoming.waiter.kind, kind::QUERY | kind::QUERY_REFUND);
         match code {
             Code::NotLeader | Code::NoLeader => false,
@@ -69,12 +72,20 @@ struct Slot {
 
 /// The requests by ticket: slot, and attempt in the upper half. Each site that gets a request gets
 /// a new attempt, so that an earlier site's late answer finds nothing.
-#[derive(Default)]
 pub struct Pending {
     slots: Vec<Slot>,
     free: Vec<u32>,
     attempts: u32,
     bytes: usize,
+}
+
+impl Default for Pending {
+    /// Attempts count from a random number, because answers for the site's last process may still
+    /// arrive.
+    fn default() -> Self {
+        let attempts = RandomState::new().hash_one(0) as u32;
+        Self { slots: Vec::new(), free: Vec::new(), attempts, bytes: 0 }
+    }
 }
 
 impl Pending {
@@ -197,7 +208,7 @@ mod tests {
         let nothing = OrderState::None;
         for &code in Code::ALL {
             let leads = !matches!(code, Code::NotLeader | Code::NoLeader);
-            let momentary = matches!(code.wire(), 400..=599);
+            let momentary = matches!(code.wire(), 400..=599) || code == Code::Internal;
             for kind in [kind::PAY, kind::REFUND, kind::CLOSE, kind::REVERSE] {
                 assert_eq!(ends(false, kind, code, nothing), leads, "{code:?}");
                 assert_eq!(ends(true, kind, code, nothing), leads && !momentary, "{code:?}");

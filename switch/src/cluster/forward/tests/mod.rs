@@ -8,10 +8,17 @@ use super::*;
 use crate::engine::input::{Evidence, Operation, OperationId};
 use crate::engine::merchant::Merchant;
 use crate::serve::testing::eventually_async;
-use played::{Gateway, Mode, idle, merchant, shard, with_sites};
+use played::{Gateway, Mode, Site, idle, merchant, shard, with_sites};
 
 fn raw(kind: u8, body: &[u8]) -> Request<'_> {
     Request { ticket: 1, authority: 0, wait_ms: 0, gateway: 1, kind, second: false, body }
+}
+
+/// Appends a leader's answer to a forwarded request.
+fn put_answer(waiter: Waiter, code: Code, packet: &mut Vec<u8>) {
+    let start = Answer::begin(waiter.correlation, waiter.kind | kind::REPLY, packet);
+    Reply::refusal(waiter, code, 0).body.encode(packet);
+    Answer::end(start, packet);
 }
 
 #[test]
@@ -555,5 +562,52 @@ fn while_leaders_move_and_links_die_every_request_is_answered_once() {
         // No second answer was on its way: the next frame answers the next request.
         gateway.query(u64::MAX, 0).await;
         assert_eq!(gateway.answer().await.0, u64::MAX);
+    });
+}
+
+/// The leader's network thread learns of a new connection after the peer thread, so answers for the
+/// old one may travel on it.
+#[test]
+fn an_answer_for_the_last_process_of_a_site_finds_no_request_of_the_next() {
+    with_sites(2, 1_000, |cluster, mut sites, mut gateway| async move {
+        sites.iter().for_each(|site| site.believe(2));
+        sites[1].worker().mode = Mode::Keep;
+        gateway.refund(1).await;
+        sites[1].sees(1).await;
+        let old = sites[1].worker().kept[0];
+        sites[0].die().await;
+        sites[0] = Site::start(&cluster, 1, 1_000);
+        sites[0].believe(2);
+        sites[0].is_patient();
+        let mut gateway = Gateway::connect(&cluster, &sites[0]).await;
+        let linked = || sites[0].cluster_view.route(2).unwrap().is_up();
+        eventually_async("the link comes up", linked).await;
+        gateway.refund(2).await;
+        sites[1].sees(2).await;
+        let mut packet = Vec::new();
+        put_answer(old, Code::NotPaid, &mut packet);
+        sites[1].cluster_view.route(1).unwrap().offer_answers(packet).unwrap();
+        sites[1].worker().mode = Mode::Answer;
+        assert_eq!(gateway.answer().await, (2, Code::Ok, 2, 2, 0));
+    });
+}
+
+/// A later version may answer with a code that this one does not know.
+#[test]
+fn an_answer_that_cannot_be_read_takes_no_others_with_it() {
+    with_sites(2, 1_000, |_cluster, sites, mut gateway| async move {
+        sites.iter().for_each(|site| site.believe(2));
+        sites[1].worker().mode = Mode::Keep;
+        gateway.queries(1..=2, 0).await;
+        sites[1].sees(2).await;
+        let kept = sites[1].worker().kept.clone();
+        let mut packet = Vec::new();
+        let start = Answer::begin(kept[0].correlation, kind::QUERY | kind::REPLY, &mut packet);
+        packet.extend_from_slice(&[0xff; 4]);
+        Answer::end(start, &mut packet);
+        put_answer(kept[1], Code::OrderNotFound, &mut packet);
+        sites[0].forward().answers(2, &packet.into());
+        assert_eq!(sites[0].net.metrics.peer(2).unwrap().malformed.value(), 1);
+        assert_eq!(sites[0].forward().site(2).unwrap().asked.get(), 1, "the second is answered");
     });
 }
