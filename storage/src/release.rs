@@ -192,13 +192,17 @@ impl<F: Files, P: Pages> Release<F, P> {
         self.files.append(&bytes)?;
         self.files.sync()?;
         self.files.rename(RELEASED_TEMPORARY, RELEASED_FILE)?;
-        self.files.sync_dir()?;
         remove_before(&mut self.files, self.first)
     }
 }
 
-/// Deletes the segments before `first`, oldest first.
+/// Makes the recorded beginning `first` durable and deletes the segments before it, oldest first.
+/// A start may find a record whose writer ended before it synced the directory.
 pub(crate) fn remove_before<F: Files>(files: &mut F, first: u64) -> Result<(), DiskError> {
+    if first == 1 {
+        return Ok(());
+    }
+    files.sync_dir()?;
     let names = files.list()?;
     let numbered = names.iter().filter_map(|name| Some((segment_of(name)?, name)));
     let mut old: Vec<_> = numbered.filter(|(segment, _)| *segment < first).collect();
@@ -216,8 +220,12 @@ pub(crate) fn segment_name(segment: u64) -> String {
 
 /// The segment number of a file name.
 pub(crate) fn segment_of(name: &str) -> Option<u64> {
-    let digits = name.strip_suffix(".wal").filter(|digits| digits.len() == 16)?;
-    u64::from_str_radix(digits, 16).ok()
+    number_of(name.strip_suffix(".wal")?)
+}
+
+/// The number in a file name, if it is written as the log writes it. Any other file is foreign.
+pub(crate) fn number_of(digits: &str) -> Option<u64> {
+    u64::from_str_radix(digits, 16).ok().filter(|number| format!("{number:016x}") == digits)
 }
 
 /// The recorded beginning of the log of `identity`, when there is one.

@@ -101,6 +101,9 @@ pub(crate) struct Scanner<'a> {
     identity: Identity,
     path: &'a dyn Fn(u64) -> PathBuf,
     verified: Verified,
+    /// The scan starts at a recorded beginning, which is recorded only when its first batch is
+    /// durable.
+    begins_durable: bool,
     tail: Option<Tail>,
     /// Unconsumed bytes of the segment being read, from `pos` on.
     window: Vec<u8>,
@@ -202,6 +205,7 @@ impl<'a> Scanner<'a> {
             identity,
             path,
             verified,
+            begins_durable: matches!(begin, Begin::Released(_)),
             tail: None,
             window: Vec::new(),
             pos: Position::default(),

@@ -16,6 +16,8 @@ pub(super) struct Tail {
     written: Vec<(u64, u64, u64)>,
     /// The first block that the device could not read.
     unreadable: Option<Position>,
+    /// Where the first bad batch ends, if its header is sound.
+    batch_end: Option<Position>,
 }
 
 impl Scanner<'_> {
@@ -23,7 +25,7 @@ impl Scanner<'_> {
         let unreadable = self.unreadable.iter().any(|at| *at >= self.pos.offset);
         let cause = if unreadable { DamageCause::Unreadable } else { cause };
         let (at, written, unreadable) = (self.pos, Vec::new(), None);
-        self.tail = Some(Tail { at, cause, record, written, unreadable });
+        self.tail = Some(Tail { at, cause, record, written, unreadable, batch_end: None });
     }
 
     /// A block behind the first bad place: zeros, torn data, proof, or unknown.
@@ -95,7 +97,7 @@ impl Scanner<'_> {
         self.enter_segment(header, block)
     }
 
-    fn tail_batch(&self, header: &BatchHeader) -> Result<(), ScanError> {
+    fn tail_batch(&mut self, header: &BatchHeader) -> Result<(), ScanError> {
         if header.log != self.identity.log {
             return Err(self.damage(self.pos, DamageCause::Foreign, None));
         }
@@ -104,6 +106,10 @@ impl Scanner<'_> {
         }
         let at_home = header.segment == self.pos.segment && header.offset == self.pos.offset;
         if at_home && header.batch == self.verified.next_batch {
+            if let Some(tail) = &mut self.tail {
+                let offset = self.pos.offset + header.disk_bytes();
+                tail.batch_end = Some(Position { offset, ..self.pos });
+            }
             return Ok(());
         }
         Err(self.damage(self.pos, DamageCause::Misplaced, None))
@@ -121,8 +127,7 @@ impl Scanner<'_> {
     /// Decides the case where nothing later was proven durable. The data after the end must be
     /// within reach of the one write that may have been in flight.
     pub(super) fn judge(&mut self) -> Result<Option<Cut>, ScanError> {
-        // A beginning is recorded only when its first batch is durable.
-        if self.verified.first_segment > 1 && self.verified.batches == 0 {
+        if self.begins_durable && self.verified.batches == 0 {
             return Err(self.proven(self.verified.next_batch));
         }
         let Some(tail) = &self.tail else { return Ok(None) };
@@ -148,6 +153,10 @@ impl Scanner<'_> {
         if let Some(&(segment, offset, _)) = written.get(1) {
             let at = Position { segment, offset };
             return Err(self.damage(at, DamageCause::UnexpectedData, None));
+        }
+        if tail.batch_end.is_some_and(|end| Position { segment, offset: to } > end) {
+            // Only a later write reaches there, and it began when this one was durable.
+            return Err(self.proven(self.verified.next_batch));
         }
         Ok(Some(Cut {
             file: (self.path)(segment),

@@ -297,6 +297,26 @@ fn damaged_last_batch_without_a_seal_is_cut_and_told() {
     });
 }
 
+/// A sound header says how long its write was. Data behind that is of a later write, even if
+/// nothing of it can be decoded.
+#[test]
+fn damage_to_the_last_batch_and_to_its_seal_is_no_torn_write() {
+    for_each_seed("batch and seal", |seed| {
+        let (mut node, mut log) = Node::grown(seed);
+        let record = Record::other(FrameKind::Note, 0, vec![1; 100]);
+        log.append(&record.frame()).unwrap();
+        node.appended.push(record);
+        log.submit().unwrap();
+        node.poll(&mut log).unwrap();
+        log.close().unwrap();
+        let [.., last, seal] = node.batches()[..] else { panic!("too few batches") };
+        flip_in(&node, &last, 128, 228);
+        flip_in(&node, &seal, 0, 128);
+        let damage = node.refused();
+        assert!(last.holds(&damage) || seal.holds(&damage), "{last:?}: {damage}");
+    });
+}
+
 #[test]
 fn a_damaged_seal_loses_nothing() {
     for_each_seed("seal damaged", |seed| {

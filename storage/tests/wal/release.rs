@@ -375,6 +375,28 @@ fn a_vote_in_flight_does_not_release_the_one_before() {
     }
 }
 
+/// The process ends when `released` has its name but the directory is not synced. The power goes
+/// during the next start.
+#[test]
+fn a_start_deletes_nothing_for_a_beginning_that_is_not_durable() {
+    for trial in 0..24 {
+        let (mut node, log, mut release) = about_to_release();
+        node.disk.fail_files_after(4);
+        assert!(release.run().is_err());
+        drop(log);
+        node.disk.fail_files_after(1 + trial % 2);
+        let open =
+            || Log::with_disk(node.disk.clone(), settings(SEGMENT, 8 << 10), &mut |_| Ok(()));
+        assert!(open().is_err(), "ends while it deletes");
+        for _ in 0..trial {
+            node.disk.toss();
+        }
+        node.disk.crash(Tear::Nothing);
+        let (log, _) = open().expect("a crash never refuses");
+        drop(node.crash(log));
+    }
+}
+
 #[test]
 fn a_release_that_failed_can_be_run_again() {
     for failing in 0..6 {
