@@ -68,8 +68,12 @@ pub(crate) fn kept_from<F: Files>(files: &mut F) -> Result<Option<u64>, DiskErro
 
 /// Removes the oldest archives until the rest fit in `max_bytes`, except those that must be kept.
 fn trim<F: Files>(files: &mut F, max_bytes: u64) -> Result<(), DiskError> {
-    // A note that cannot be read must not keep the log from being released.
-    let kept = kept_from(files).map_or(0, |kept| kept.unwrap_or(u64::MAX));
+    let kept = match kept_from(files) {
+        Ok(Some(kept)) => kept,
+        Ok(None) if files.size(KEPT_FROM) == Ok(None) => u64::MAX,
+        // A note that cannot be read keeps all archives, and does not hold up the release.
+        Ok(None) | Err(_) => 0,
+    };
     let (mut all, mut spare) = (0_u64, 0);
     for segment in archives(files)? {
         all += files.size(&archive_name(segment))?.unwrap_or(0);

@@ -437,6 +437,11 @@ pub(crate) fn encode_frame(frame: &Frame<'_>, out: &mut [u8]) -> usize {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FrameFault;
 
+/// The length of the payload behind a frame's header, unchecked.
+pub(crate) fn payload_bytes(header: &[u8; FRAME_HEADER_BYTES]) -> usize {
+    u32::from_le_bytes(std::array::from_fn(|i| header[4 + i])) as usize
+}
+
 /// Reads the frame at the start of `bytes`; returns it with the bytes used.
 /// The checksum is compared only when `check` is set: inside a batch whose body
 /// checksum holds it says nothing new.
@@ -444,7 +449,7 @@ pub(crate) fn decode_frame(bytes: &[u8], check: bool) -> Result<(Frame<'_>, usiz
     let (header, rest) = bytes.split_first_chunk::<FRAME_HEADER_BYTES>().ok_or(FrameFault)?;
     let word = |at: usize| u64::from_le_bytes(std::array::from_fn(|i| header[at + i]));
     let half = |at: usize| u32::from_le_bytes(std::array::from_fn(|i| header[at + i]));
-    let payload = rest.get(..half(4) as usize).ok_or(FrameFault)?;
+    let payload = rest.get(..payload_bytes(header)).ok_or(FrameFault)?;
     let total = FRAME_HEADER_BYTES + payload.len();
     if check && half(0) != crc32c::crc32c(&bytes[4..total]) {
         return Err(FrameFault);

@@ -6,16 +6,21 @@
 //! sequence. The first segment of a gap gets them all. Tested by `tests/archive.rs`.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, Read};
 use std::ops::{ControlFlow, RangeInclusive};
 
+use zstd::stream::read::Decoder;
+
 use crate::chain::CHAIN_HISTORY;
+use crate::config::BATCH_BYTES_LIMIT;
 use crate::disk::{DiskError, DiskOp, Files, Source};
 use crate::error::{Damage, DamageCause, VerifyError};
-use crate::format::{FRAME_HEADER_BYTES, decode_frame, encode_frame};
+use crate::format::{FRAME_HEADER_BYTES, decode_frame, encode_frame, payload_bytes};
 use crate::frame::{CHAIN_START, Frame, FrameKind, Lsn, chain_next};
+use crate::release::number_of;
 use crate::scan::Position;
 use crate::verify::FrameAt;
-use crate::whole::WholeLog;
+use crate::whole::{Stored, WholeLog, is_of_process};
 
 const SUFFIX: &str = ".blocks.zst";
 /// Segments of one gap: their blocks are held in memory.
@@ -41,7 +46,7 @@ pub(crate) fn patch_name(segment: u64) -> String {
 
 /// The segments that have a patch, oldest first.
 pub(crate) fn patches<F: Files>(files: &mut F) -> Result<Vec<u64>, DiskError> {
-    let number = |name: &String| u64::from_str_radix(name.strip_suffix(SUFFIX)?, 16).ok();
+    let number = |name: &String| number_of(name.strip_suffix(SUFFIX)?);
     let mut all: Vec<u64> = files.list()?.iter().filter_map(number).collect();
     all.sort_unstable();
     Ok(all)
@@ -54,23 +59,44 @@ pub(crate) fn read<F: Files>(
     each: &mut dyn FnMut(FrameAt<'_>) -> ControlFlow<()>,
 ) -> Result<ControlFlow<()>, VerifyError> {
     let name = patch_name(segment);
-    let mut packed = vec![0; files.size(&name).map_err(VerifyError::Disk)?.unwrap_or(0) as usize];
-    files.read(&name, 0, &mut packed).map_err(VerifyError::Disk)?;
     let damaged = || {
         let (file, cause) = (files.dir().join(&name), DamageCause::Archive);
-        Box::new(Damage { file, offset: 0, batch: 0, record: None, cause, durable: None })
+        VerifyError::Damage(Box::new(Damage {
+            file,
+            offset: 0,
+            batch: 0,
+            record: None,
+            cause,
+            durable: None,
+        }))
     };
-    let bytes = zstd::decode_all(&packed[..]).map_err(|_| damaged())?;
-    let mut offset = 0;
-    while offset < bytes.len() {
-        let (frame, length) = decode_frame(&bytes[offset..], true).map_err(|_| damaged())?;
-        let at = Position { segment, offset: offset as u64 };
+    let failed = |error: io::Error| match is_of_process(&error) {
+        true => VerifyError::Disk(DiskError::io(DiskOp::Read, &error)),
+        false => damaged(),
+    };
+    let mut decoder = Decoder::new(Stored::new(files.clone(), name.clone())).map_err(failed)?;
+    let (mut bytes, mut offset) = (Vec::new(), 0);
+    while next_frame(&mut decoder, &mut bytes).map_err(failed)? {
+        let (frame, length) = decode_frame(&bytes, true).map_err(|_| damaged())?;
+        let at = Position { segment, offset };
         if each(FrameAt { lsn: Lsn(0), batch: 0, at, frame }).is_break() {
             return Ok(ControlFlow::Break(()));
         }
-        offset += length;
+        offset += length as u64;
     }
     Ok(ControlFlow::Continue(()))
+}
+
+/// Reads the bytes of one frame, unchecked; `false` at the end. A damaged length gets no more than
+/// a batch can hold.
+fn next_frame(from: &mut impl Read, bytes: &mut Vec<u8>) -> io::Result<bool> {
+    bytes.clear();
+    from.by_ref().take(FRAME_HEADER_BYTES as u64).read_to_end(bytes)?;
+    if let Some(header) = bytes.first_chunk() {
+        let payload = payload_bytes(header).min(BATCH_BYTES_LIMIT);
+        from.take(payload as u64).read_to_end(bytes)?;
+    }
+    Ok(!bytes.is_empty())
 }
 
 /// A block of the other site.
@@ -87,7 +113,7 @@ struct Taken {
 struct Edges {
     /// Indexes and chain values of its last blocks before the gap. Some may be uncommitted.
     before: VecDeque<(u64, [u8; 32])>,
-    /// Index, chain value and payload of its first block behind the gap.
+    /// Index, chain value and payload of its first block behind the gap that was not replaced.
     behind: Option<(u64, [u8; 32], Vec<u8>)>,
     /// The shard restarts from a snapshot after the gap, so the gap's blocks cannot be verified.
     begins_anew: bool,
@@ -105,7 +131,8 @@ impl Edges {
             self.before.push_back((frame.index, frame.chain));
         } else if frame.kind == FrameKind::Base {
             self.begins_anew = true;
-        } else if self.behind.is_none() && !self.begins_anew {
+        } else if !self.begins_anew && self.behind.as_ref().is_none_or(|it| frame.index <= it.0) {
+            // A block that was replaced may follow one that no other site ever had.
             self.behind = Some((frame.index, frame.chain, frame.payload.to_vec()));
             self.look_if_closed();
         }

@@ -138,11 +138,15 @@ impl<S: Source, F: Files> WholeLog<S, F> {
     /// Writes a file beside the log. It has its name when it is whole and durable.
     pub(crate) fn put(&mut self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
         let temporary = format!("{name}.tmp");
-        self.files.create(&temporary)?;
-        self.files.append(bytes)?;
-        self.files.sync()?;
-        self.files.rename(&temporary, name)?;
-        self.files.sync_dir()
+        let files = &mut self.files;
+        files.create(&temporary)?;
+        let written = files.append(bytes).and_then(|()| files.sync());
+        if let Err(error) = written.and_then(|()| files.rename(&temporary, name)) {
+            // The disk may be full, and a running node needs the space.
+            let _ = files.remove(&temporary);
+            return Err(error);
+        }
+        files.sync_dir()
     }
 
     /// Verifies these segments and hands their frames to `each`, in order and once, until
@@ -224,7 +228,7 @@ impl<S: Source, F: Files> WholeLog<S, F> {
             _ if first == 1 => Begin::Log,
             Some(released) if first == begins => Begin::Released(released),
             _ => match self.first_block(first)? {
-                Some(block) if is_zero(&block) => return Ok(None),
+                Some(block) if is_zero(&block) && self.is_spare(first, begins) => return Ok(None),
                 Some(block) => {
                     header = self.header(first, &block)?;
                     Begin::Segment(&header)
@@ -233,6 +237,8 @@ impl<S: Source, F: Files> WholeLog<S, F> {
                 None => return Err(self.damage(first, DamageCause::MissingSegment)),
             },
         };
+        // Read before the scan: from then on the part's last segment no longer grows.
+        let following = last.and_then(|last| self.sound_header(last + 1));
         let mut run = Run::new(&mut self.source, &self.files, first, last);
         let mut visit = |found: Found, frame: Frame<'_>| {
             let Found { lsn, batch, at } = found;
@@ -247,6 +253,11 @@ impl<S: Source, F: Files> WholeLog<S, F> {
             // The log continued after this segment, so this is not a torn write.
             Ok((_, Some(_))) if last.is_some_and(|last| last < begins) => {
                 Err(self.damage(at, DamageCause::BatchBody))
+            }
+            Ok((verified, _))
+                if following.is_some_and(|next| next.prev_hash != verified.last_hash) =>
+            {
+                Err(self.damage(at, DamageCause::BatchHeader))
             }
             Ok((verified, _)) => {
                 report.segments += verified.segments;
@@ -264,15 +275,30 @@ impl<S: Source, F: Files> WholeLog<S, F> {
         Ok(!self.own_segments()?.contains(&segment) && segment < self.first_segment()?)
     }
 
+    /// Whether a segment whose first block was zero has never been written, or else lost its header.
+    fn is_spare(&mut self, segment: u64, begins: u64) -> bool {
+        // In this order: a running node may have written both meanwhile.
+        segment > begins
+            && (self.sound_header(segment + 1).is_none() || self.sound_header(segment).is_some())
+    }
+
+    /// The header of a segment, if it has a sound one. Its damage is told when it is read itself.
+    fn sound_header(&mut self, segment: u64) -> Option<SegmentHeader> {
+        let header = SegmentHeader::decode(&self.first_block(segment).ok()??).ok()?;
+        (header.identity == self.identity && header.segment == segment).then_some(header)
+    }
+
     /// The first block of a segment; `None` when there is no such segment.
     fn first_block(&mut self, segment: u64) -> Result<Option<Vec<u8>>, VerifyError> {
-        let mut block = Vec::new();
+        let (mut block, mut is_unreadable) = (Vec::new(), false);
         let file = SegmentFile { id: segment, bytes: BLOCK_BYTES as u64 };
         let there = pieces(&mut self.source, &self.files, file, 0, &mut |piece| {
             block.extend_from_slice(&piece.bytes[..BLOCK_BYTES]);
+            is_unreadable = piece.unreadable.contains(&0);
             ControlFlow::Break(())
         });
         match there {
+            Ok(_) if is_unreadable => Err(self.damage(segment, DamageCause::Unreadable)),
             Ok(there) => Ok(there.then_some(block)),
             Err(DAMAGED) => Err(self.damage(segment, DamageCause::Archive)),
             Err(error) => Err(VerifyError::Disk(error)),
@@ -438,7 +464,7 @@ fn unpack<F: Files>(
     visit: &mut VisitPiece<'_>,
 ) -> Result<bool, DiskError> {
     let failed = |error: io::Error| DiskError::io(DiskOp::Read, &error);
-    let stored = Stored { files, name: archive_name(segment.id), offset: 0 };
+    let stored = Stored::new(files, archive_name(segment.id));
     let mut decoder = Decoder::new(stored).map_err(failed)?;
     let mut buffer = vec![0; segment.bytes.min(PIECE_BYTES) as usize];
     let mut at = 0;
@@ -461,15 +487,21 @@ fn unpack<F: Files>(
 }
 
 /// Whether the error says nothing about the file's content.
-fn is_of_process(error: &io::Error) -> bool {
+pub(crate) fn is_of_process(error: &io::Error) -> bool {
     error.raw_os_error().is_some() && !crate::disk::is_bad_block(error)
 }
 
 /// A file, read from its beginning.
-struct Stored<F> {
+pub(crate) struct Stored<F> {
     files: F,
     name: String,
     offset: u64,
+}
+
+impl<F> Stored<F> {
+    pub(crate) fn new(files: F, name: String) -> Stored<F> {
+        Stored { files, name, offset: 0 }
+    }
 }
 
 impl<F: Files> Read for Stored<F> {

@@ -4,10 +4,10 @@
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use storage::disk::{Files, SimDisk, Tear};
+use storage::disk::{Fault, Files, SimDisk, Tear};
 use storage::{
-    CHAIN_START, Checkpoint, DamageCause, FillError, Frame, FrameKind, Log, LogConfig, LogRelease,
-    Notify, Settings, VerifyError, WholeLog, WholeReport, chain_next,
+    BLOCK_BYTES, CHAIN_START, Checkpoint, DamageCause, FillError, Frame, FrameKind, Log, LogConfig,
+    LogRelease, Notify, Position, Settings, VerifyError, WholeLog, WholeReport, chain_next,
 };
 
 const SEGMENT: u64 = 32 << 10;
@@ -203,8 +203,8 @@ fn a_segment_that_cannot_be_read_goes_without_an_archive() {
     let (mut node, mut log) = Node::new(3);
     node.write(&mut log, 120);
     let mut release = node.release(&mut log, 100).unwrap();
-    let at = storage::Position { segment: 2, offset: 8 << 10 };
-    node.disk.inject(storage::disk::Fault::Unreadable { at });
+    let at = Position { segment: 2, offset: 8 << 10 };
+    node.disk.inject(Fault::Unreadable { at });
     assert_eq!(release.archive(0, &mut || ()).unwrap(), [2]);
     release.run().unwrap();
     assert_eq!(node.read().0.unwrap().gaps, [2..=2]);
@@ -341,4 +341,151 @@ fn archives_that_a_copy_needs_stay_beyond_their_bound() {
     release.archive(1, &mut || ()).unwrap();
     release.run().unwrap();
     assert_eq!(node.read().0.unwrap().gaps, [1..=3]);
+}
+
+#[test]
+fn a_damaged_note_of_what_a_copy_needs_keeps_all_archives() {
+    let (mut node, mut log) = with_detours(1, 1, 100);
+    whole(&node).keep_archives_from(4).unwrap();
+    node.disk.edit_file("keep-archives-from", |bytes| bytes.fill(0));
+    node.write(&mut log, 30);
+    let mut release = node.release(&mut log, 85).unwrap();
+    release.archive(1, &mut || ()).unwrap();
+    release.run().unwrap();
+    node.check();
+}
+
+/// Changes a segment inside its archive, as if it was damaged before it was compressed.
+fn edit_archive(node: &Node, segment: u64, change: impl FnOnce(&mut Vec<u8>)) {
+    node.disk.edit_file(&format!("{segment:016x}.wal.zst"), |packed| {
+        let mut bytes = zstd::decode_all(&packed[..]).unwrap();
+        change(&mut bytes);
+        *packed = zstd::bulk::compress(&bytes, 1).unwrap();
+    });
+}
+
+/// Where the last batch of a segment begins.
+fn last_batch(segment: &[u8]) -> usize {
+    let mut blocks = segment.chunks(BLOCK_BYTES);
+    blocks.rposition(|block| block.starts_with(b"PSWB")).unwrap() * BLOCK_BYTES
+}
+
+fn assert_damaged(node: &Node, read: std::ops::RangeInclusive<u64>, segment: u64) {
+    let report = node.read_some(read).0;
+    let Err(VerifyError::Damage(damage)) = report else { panic!("{segment}: {report:?}") };
+    assert!(damage.file.to_string_lossy().contains(&format!("{segment:016x}.wal")), "{damage}");
+}
+
+#[test]
+fn a_segment_whose_header_is_lost_is_not_the_end_of_the_log() {
+    let node = archived(0);
+    edit_archive(&node, 2, |bytes| bytes[..BLOCK_BYTES].fill(0));
+    assert_damaged(&node, 2..=u64::MAX, 2);
+
+    let (mut node, mut log) = Node::new(3);
+    node.write(&mut log, 40);
+    node.disk.edit(2, |bytes| bytes[..BLOCK_BYTES].fill(0));
+    assert_damaged(&node, 2..=u64::MAX, 2);
+    let segment = log.stats().segment;
+    assert_eq!(node.read_some(segment + 1..=u64::MAX).0.unwrap().segments, 0, "a spare");
+    node.disk.inject(Fault::Unreadable { at: Position { segment, offset: 0 } });
+    assert_damaged(&node, segment..=u64::MAX, segment);
+}
+
+/// The header of the next segment says where a segment ends, also if that one is not asked for.
+#[test]
+fn a_lost_end_of_the_last_segment_that_is_asked_for_is_noticed() {
+    let lose_end = |bytes: &mut Vec<u8>| {
+        let at = last_batch(bytes);
+        bytes[at..].fill(0);
+    };
+    let node = archived(0);
+    let last = sizes(&node).len() as u64;
+    edit_archive(&node, last, lose_end);
+    assert_damaged(&node, 1..=last, last);
+
+    let (mut node, mut log) = Node::new(3);
+    node.write(&mut log, 40);
+    node.disk.edit(2, lose_end);
+    assert_damaged(&node, 2..=2, 2);
+    node.disk.edit(3, |bytes| {
+        let at = last_batch(bytes);
+        bytes[at + 40] ^= 1;
+    });
+    assert_damaged(&node, 3..=3, 3);
+}
+
+#[test]
+fn a_torn_write_that_opens_a_segment_is_no_damage_wherever_the_read_begins() {
+    let (mut node, mut log) = Node::new(3);
+    while log.stats().segment < 3 {
+        node.write(&mut log, 1);
+    }
+    node.disk.edit(3, |bytes| bytes[BLOCK_BYTES..][..512].fill(0));
+    assert_eq!(node.read().1.last(), Some(&(node.last() - 1)));
+    let (report, indexes) = node.read_some(3..=u64::MAX);
+    assert_eq!((report.unwrap().segments, indexes), (0, vec![]));
+}
+
+#[test]
+fn files_with_names_like_ours_are_neither_read_nor_deleted() {
+    let foreign = ["+000000000000001.wal", "000000000000000A.wal.zst", "2.blocks.zst"];
+    let dir = tempfile::tempdir().unwrap();
+    let (segment_bytes, batch_max_bytes) = (8 << 10, 4 << 10);
+    let config = LogConfig::new(dir.path(), 7, 1);
+    let config = LogConfig { segment_bytes, batch_max_bytes, reserve_bytes: 0, ..config };
+    let open = || Log::open(config.clone(), Notify::new().unwrap(), &mut |_| Ok(())).unwrap().0;
+    // Each start fills a segment with its seal.
+    (0..3).for_each(|_| drop(open()));
+    let mut log = open();
+    foreign.iter().for_each(|name| std::fs::write(dir.path().join(name), b"foreign").unwrap());
+    log.plan_release(&[]).unwrap().unwrap().run().unwrap();
+    let report = WholeLog::open(dir.path()).unwrap().read(ALL, &mut |_| ControlFlow::Continue(()));
+    assert_eq!(report.unwrap().gaps, [1..=3]);
+    assert!(foreign.iter().all(|name| dir.path().join(name).exists()));
+}
+
+#[test]
+fn a_repair_that_fails_takes_no_space() {
+    let ((other, _), (mut node, _log)) = (with_detours(1, 3, 4), with_detours(1, 1, 100));
+    Files::remove(&mut node.disk, &format!("{:016x}.wal.zst", 2)).unwrap();
+    let before = Files::list(&mut node.disk).unwrap();
+    node.disk.fail_one_file_after(2);
+    assert!(whole(&node).fill(2..=2, &mut whole(&other)).is_err());
+    assert_eq!(Files::list(&mut node.disk).unwrap(), before);
+}
+
+/// A leader's last blocks were never committed, and the gap ends in their middle. No other site has
+/// what the first block behind the gap follows.
+#[test]
+fn a_gap_that_ends_among_replaced_blocks_is_filled() {
+    let (other, _) = with_detours(1, 3, 4);
+    let (mut node, mut log) = Node::new(5);
+    let mut write = |index: u64, before: &[u8; 32], byte: u8| {
+        let (kind, payload) = (FrameKind::Block, &[byte; 900]);
+        let chain = chain_next(before, payload);
+        log.append(&Frame { kind, shard: 0, term: 1, index, chain, payload }).unwrap();
+        log.submit().unwrap();
+        while log.poll().unwrap().is_none() {}
+        (chain, log.stats().segment)
+    };
+    let mut stale = other.chains[11];
+    for index in 1..=40 {
+        if index == 12 {
+            let mut segments = Vec::new();
+            for index in 12..=15 {
+                let (chain, segment) = write(index, &stale, 9);
+                stale = chain;
+                segments.push(segment);
+            }
+            assert_eq!(segments, [2, 2, 3, 3]);
+        }
+        write(index, &other.chains[index as usize - 1], 1);
+    }
+    node.chains.clone_from(&other.chains);
+    let mut release = node.release(&mut log, 35).unwrap();
+    release.archive(0, &mut || ()).unwrap();
+    release.run().unwrap();
+    Files::remove(&mut node.disk, &format!("{:016x}.wal.zst", 2)).unwrap();
+    assert_eq!(whole(&node).fill(2..=2, &mut whole(&other)).unwrap(), (7..=11).count());
 }
