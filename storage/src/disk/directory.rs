@@ -5,7 +5,7 @@
 //! failed flush the cache may show what the medium never got.
 
 use std::collections::VecDeque;
-use std::fs::{File, OpenOptions};
+use std::fs::{DirEntry, File, OpenOptions};
 use std::io::{self, ErrorKind, Read};
 use std::ops::ControlFlow;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -14,7 +14,7 @@ use std::sync::mpsc;
 
 use super::{Buffer, DiskError, DiskOp, Piece, SegmentFile, Source, VisitPiece, segment_path};
 use crate::format::{BLOCK_BYTES, RELEASED_BYTES_MAX, encode_prepared};
-use crate::release::RELEASED_FILE;
+use crate::release::{RELEASED_FILE, segment_of};
 use crate::scan::Position;
 
 /// Bytes per read while scanning.
@@ -237,14 +237,21 @@ fn deliver(
 }
 
 fn list(dir: &Path) -> io::Result<Vec<SegmentFile>> {
+    segments_among(std::fs::read_dir(dir)?)
+}
+
+fn segments_among(
+    entries: impl IntoIterator<Item = io::Result<DirEntry>>,
+) -> io::Result<Vec<SegmentFile>> {
     let mut segments = Vec::new();
-    for entry in std::fs::read_dir(dir)? {
+    for entry in entries {
         let entry = entry?;
-        let name = entry.file_name();
-        let number = name.to_str().and_then(|name| name.strip_suffix(".wal"));
-        let Some(id) = number.and_then(|hex| u64::from_str_radix(hex, 16).ok()) else { continue };
-        if segment_path(dir, id) == entry.path() {
-            segments.push(SegmentFile { id, bytes: entry.metadata()?.len() });
+        let Some(id) = entry.file_name().to_str().and_then(segment_of) else { continue };
+        match entry.metadata() {
+            Ok(metadata) => segments.push(SegmentFile { id, bytes: metadata.len() }),
+            // A running node has deleted it meanwhile.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
         }
     }
     segments.sort_by_key(|segment| segment.id);
@@ -385,5 +392,17 @@ mod tests {
         assert_eq!(scan(1, 2 * BLOCK_BYTES as u64), (0, Err(DiskError::short(DiskOp::Read))));
         let (seen, failed) = scan(2, BLOCK_BYTES as u64);
         assert_eq!((seen, failed.unwrap_err().errno), (0, Some(libc::EISDIR)));
+    }
+
+    #[test]
+    fn a_segment_that_is_deleted_while_it_is_listed_is_left_out() {
+        let dir = tempfile::tempdir().unwrap();
+        for segment in [1, 2] {
+            std::fs::write(segment_path(dir.path(), segment), b"").unwrap();
+        }
+        let entries: Vec<_> = std::fs::read_dir(dir.path()).unwrap().collect();
+        std::fs::remove_file(segment_path(dir.path(), 1)).unwrap();
+        let listed = segments_among(entries).unwrap();
+        assert_eq!(listed, [SegmentFile { id: 2, bytes: 0 }]);
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::Read;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::blocking::BlockingWriter;
 use super::directory::{Directory, make_dir};
 use super::files::DirFiles;
 use super::pages::FilePages;
-use super::prepare::{Plan, Prepared, Preparer, fill_up, open_for_writing};
+use super::prepare::{Plan, Prepared, Preparer, fill_up, is_full, open_for_writing};
 use super::uring::UringWriter;
 use super::{
     BackendKind, Buffer, Disk, DiskError, DiskFacts, DiskOp, Fallback, Room, SegmentFile, Source,
@@ -23,7 +23,7 @@ use super::{
 };
 use crate::config::{Backend, LogConfig};
 use crate::error::LogError;
-use crate::format::BLOCK_BYTES;
+use crate::format::{BLOCK_BYTES, decode_prepared};
 use crate::notify::Notify;
 use crate::scan::Position;
 
@@ -99,6 +99,20 @@ impl FileDisk {
         Ok(())
     }
 
+    /// Counts a segment that an earlier run named and did not count. Its loss would go unnoticed,
+    /// and a log without any count is refused.
+    fn count_segments(&mut self, last: u64) -> Result<(), DiskError> {
+        let counted = self.load_prepared()?.and_then(|block| decode_prepared(&block).ok());
+        if counted.unwrap_or(0) >= last {
+            return Ok(());
+        }
+        match self.directory.store_prepared(last) {
+            // A full disk must not keep a site from finishing what is open.
+            Err(error) if is_full(&error) && counted.is_some() => Ok(()),
+            stored => stored.map_err(|error| DiskError::io(DiskOp::Directory, &error)),
+        }
+    }
+
     fn open_segment(&self, segment: u64) -> Result<File, DiskError> {
         open_for_writing(&segment_path(self.directory.path(), segment), self.direct)
             .map_err(|error| DiskError::io(DiskOp::Open, &error))
@@ -124,7 +138,7 @@ fn lock(config: &LogConfig) -> Result<File, LogError> {
 fn remove_leftovers_and_probe(dir: &std::path::Path) -> std::io::Result<bool> {
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "tmp") {
+        if path.extension().is_some_and(|extension| extension == "tmp") && !path.is_dir() {
             std::fs::remove_file(path)?;
         }
     }
@@ -255,6 +269,7 @@ impl Disk for FileDisk {
         self.existing = spares.iter().copied().collect();
         self.fill_up_spares()?;
         let last = spares.last().or(current.as_ref()).map_or(0, |segment| segment.id);
+        self.count_segments(last)?;
         let plan = Plan {
             dir: self.directory.dir(),
             segment_bytes: self.segment_bytes,
@@ -284,6 +299,10 @@ impl Disk for FileDisk {
             let metadata = file.metadata().map_err(|error| DiskError::io(DiskOp::Open, &error))?;
             if metadata.len() != segment.bytes {
                 return Err(DiskError::short(DiskOp::Prepare));
+            }
+            // A deleted file takes writes while it is open, and loses them afterwards.
+            if metadata.nlink() == 0 {
+                return Err(DiskError { op: DiskOp::Open, errno: Some(libc::ENOENT) });
             }
         }
         Ok(prepared.map(|prepared| {
@@ -344,6 +363,36 @@ impl Disk for FileDisk {
             realtime,
             fallback: self.fallback,
             spares: self.preparer.as_ref().map_or(0, Preparer::ready),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A run ended between naming a segment and counting it. With two spares no other segment is
+    /// prepared, as on a full disk.
+    #[test]
+    fn segments_are_counted_before_they_are_used() {
+        for counted in [None, Some(1)] {
+            let dir = tempfile::tempdir().unwrap();
+            let config = LogConfig {
+                segment_bytes: 8 << 10,
+                reserve_bytes: 0,
+                ..LogConfig::new(dir.path(), 7, 1)
+            };
+            for segment in [1, 2] {
+                std::fs::write(segment_path(dir.path(), segment), [0; 8 << 10]).unwrap();
+            }
+            let mut disk = FileDisk::open(&config, Notify::new().unwrap()).unwrap();
+            if let Some(counted) = counted {
+                disk.directory.store_prepared(counted).unwrap();
+            }
+            let spares = disk.segments().unwrap();
+            disk.begin(None, &spares).unwrap();
+            let block = disk.load_prepared().unwrap();
+            assert_eq!(block.map(|block| decode_prepared(&block)), Some(Ok(2)));
         }
     }
 }

@@ -6,9 +6,9 @@
 //! that and feeds the log from the reserve.
 
 use std::cell::Cell;
-use std::fs::{File, OpenOptions};
+use std::fs::{File, Metadata, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
@@ -36,6 +36,8 @@ const FILL_RATE_MIN: u64 = 64;
 const WATCH: Duration = Duration::from_millis(250);
 /// Free bytes left to others on the file system.
 const MARGIN_BYTES: u64 = 1 << 20;
+/// The unit in which `stat` counts the space of a file.
+const STAT_BLOCK_BYTES: u64 = 512;
 
 /// The settings of the preparing thread.
 #[derive(Debug, Clone)]
@@ -194,6 +196,7 @@ struct Work {
 impl Work {
     fn run(mut self) {
         sys::become_background();
+        self.drop_hollow_reserve();
         while !self.stopped() {
             match self.round() {
                 Ok(true) => {}
@@ -322,6 +325,17 @@ impl Work {
         self.plan.dir.join("reserve")
     }
 
+    /// Empties a reserve with holes, as a restored backup may have, so that it is filled again.
+    /// Only once: on a file system that compresses, zeros never take space.
+    fn drop_hollow_reserve(&self) {
+        let path = self.reserve_path();
+        let is_hollow = |file: Metadata| file.blocks() * STAT_BLOCK_BYTES < file.len();
+        if std::fs::metadata(&path).is_ok_and(is_hollow) {
+            // A reserve that cannot be changed is no reason to stop the log.
+            let _ = File::create(&path);
+        }
+    }
+
     fn reserve_kept(&self) -> u64 {
         std::fs::metadata(self.reserve_path()).map_or(0, |metadata| metadata.len())
     }
@@ -378,7 +392,7 @@ impl Work {
     }
 }
 
-fn is_full(error: &io::Error) -> bool {
+pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT))
 }
 
@@ -431,8 +445,6 @@ pub(super) fn open_for_writing(path: &Path, direct: bool) -> io::Result<File> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::MetadataExt;
-
     use super::*;
 
     const SEGMENT: u64 = 128 << 10;
@@ -440,8 +452,7 @@ mod tests {
 
     type Allocate = fn(&File, u64) -> io::Result<()>;
 
-    fn prepared(allocate: Allocate, count: u64) -> tempfile::TempDir {
-        let dir = tempfile::tempdir().unwrap();
+    fn prepare_in(dir: &tempfile::TempDir, allocate: Allocate, count: u64) {
         let notify = Notify::new().unwrap();
         let plan = Plan {
             dir: dir.path().to_owned(),
@@ -466,7 +477,21 @@ mod tests {
             assert_eq!(prepared.file.metadata().unwrap().len(), SEGMENT);
         }
         assert_eq!((preparer.failure(), preparer.space()), (None, Space::Ok));
-        dir
+    }
+
+    fn assert_reserve_takes_space(dir: &tempfile::TempDir) {
+        let reserve = std::fs::metadata(dir.path().join("reserve")).unwrap();
+        assert_eq!(reserve.len(), RESERVE);
+        assert!(reserve.blocks() * 512 >= RESERVE, "{} blocks", reserve.blocks());
+    }
+
+    /// A copy may make holes of space that was allocated and never written.
+    #[test]
+    fn a_reserve_that_came_back_from_a_backup_takes_space_again() {
+        let dir = tempfile::tempdir().unwrap();
+        File::create(dir.path().join("reserve")).unwrap().set_len(RESERVE).unwrap();
+        prepare_in(&dir, sys::allocate, 1);
+        assert_reserve_takes_space(&dir);
     }
 
     /// The reserve occupies real space there too: it is written if it cannot be allocated.
@@ -474,10 +499,9 @@ mod tests {
     fn file_systems_that_take_no_space_ahead_hold_a_log_too() {
         let refuse: Allocate = |_, _| Err(io::Error::from_raw_os_error(libc::EOPNOTSUPP));
         for allocate in [sys::allocate, refuse] {
-            let dir = prepared(allocate, 4);
-            let reserve = std::fs::metadata(dir.path().join("reserve")).unwrap();
-            assert_eq!(reserve.len(), RESERVE);
-            assert!(reserve.blocks() * 512 >= RESERVE, "{} blocks", reserve.blocks());
+            let dir = tempfile::tempdir().unwrap();
+            prepare_in(&dir, allocate, 4);
+            assert_reserve_takes_space(&dir);
         }
     }
 

@@ -535,6 +535,52 @@ fn a_spare_cut_short_ends_the_log_before_anything_is_written_to_it() {
     }
 }
 
+/// A deleted file that is still open takes writes, and loses them when the process ends.
+#[test]
+fn a_spare_that_was_deleted_ends_the_log_before_anything_is_written_to_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut writer, ..) = open_with(config(dir.path(), Backend::Blocking)).unwrap();
+    while writer.log.stats().disk.spares < 2 {
+        writer.notify.wait(50_000);
+    }
+    std::fs::remove_file(segment(dir.path(), 2)).unwrap();
+    let error = loop {
+        writer.append(&[3; 9_000]);
+        match writer.log.submit() {
+            Ok(started) => assert!(started),
+            Err(error) => break error,
+        }
+        writer.finish();
+        assert_eq!(writer.log.stats().segment, 1, "acknowledged in a file that is gone");
+    };
+    assert!(matches!(error, LogError::Poisoned(_)), "{error}");
+}
+
+#[test]
+fn a_foreign_directory_does_not_stop_a_start() {
+    let dir = tempfile::tempdir().unwrap();
+    written(dir.path(), Backend::Blocking, 3);
+    std::fs::create_dir(dir.path().join("copy.tmp")).unwrap();
+    assert_eq!(open_with(config(dir.path(), Backend::Blocking)).unwrap().2.len(), 3);
+}
+
+/// A patch is read frame by frame, whatever its file's length.
+#[test]
+fn a_patch_of_any_length_is_read_in_part_only() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut writer, ..) = open_with(config(dir.path(), Backend::Blocking)).unwrap();
+    (1..=40).for_each(|n| writer.write(&payload(n)));
+    let (shard, index, chain) = (WRITTEN, writer.index, writer.chain);
+    let checkpoint = storage::Checkpoint { shard, index, term: 1, chain };
+    writer.log.plan_release(&[checkpoint]).unwrap().unwrap().run().unwrap();
+    let patch = dir.path().join(format!("{:016x}.blocks.zst", 1));
+    std::fs::File::create(&patch).unwrap().set_len(1 << 42).unwrap();
+    let mut whole = storage::WholeLog::open(dir.path()).unwrap();
+    let read = whole.read(1..=1, &mut |_| std::ops::ControlFlow::Continue(()));
+    let Err(storage::VerifyError::Damage(damage)) = read else { panic!("{read:?}") };
+    assert_eq!((damage.file, damage.cause), (patch, DamageCause::Archive));
+}
+
 #[test]
 fn why_no_segment_can_be_prepared_is_told() {
     let dir = tempfile::tempdir().unwrap();
