@@ -78,21 +78,23 @@ pub(super) fn run(out: &mut impl Write, command: LogCommand) -> Result<(), Failu
     }
 }
 
-/// The logs in `dir`: itself, or its workers'. None at all is an error: an empty
+/// The logs in `dir`: its workers', or else itself. None at all is an error: an empty
 /// answer must not look like a sound log.
 fn logs(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let unreadable =
         |error| Failure::new(Exit::Usage, format_args!("cannot read {}: {error}", dir.display()));
-    let mut workers = Vec::new();
+    let (mut workers, mut has_segments) = (Vec::new(), false);
     for entry in std::fs::read_dir(dir).map_err(unreadable)? {
         let path = entry.map_err(unreadable)?.path();
-        if path.extension().is_some_and(|extension| extension == "wal") {
-            return Ok(vec![dir.to_owned()]);
-        }
+        has_segments |= path.extension().is_some_and(|extension| extension == "wal");
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if name.starts_with("worker-") && path.is_dir() {
+        let number = name.strip_prefix("worker-").and_then(|number| number.parse::<u16>().ok());
+        if number.is_some() && path.is_dir() {
             workers.push(path);
         }
+    }
+    if workers.is_empty() && has_segments {
+        return Ok(vec![dir.to_owned()]);
     }
     if workers.is_empty() {
         let dir = dir.display();
@@ -606,6 +608,17 @@ mod tests {
         let place = ".wal at offset ";
         assert!(failure.message.contains(place), "{}", failure.message);
         assert!(failure.message.contains("block 1 of shard 3"), "{}", failure.message);
+    }
+
+    #[test]
+    fn what_operators_leave_in_the_data_directory_is_no_log() {
+        let data = tempfile::tempdir().unwrap();
+        write_log(&data.path().join("worker-0"), 1);
+        write_log(&data.path().join("worker-0.old"), 1);
+        assert_eq!(logs(data.path()).unwrap(), [data.path().join("worker-0")]);
+        // What `unzstd` makes of an archive.
+        std::fs::write(data.path().join("0000000000000001.wal"), b"").unwrap();
+        assert_eq!(logs(data.path()).unwrap(), [data.path().join("worker-0")]);
     }
 
     #[test]
