@@ -10,11 +10,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 use crate::filter::Filter;
-use crate::store::{EPOCH_BYTES, Scrub, Store};
-use crate::{Extent, History, HistoryError, Row, covered, files};
+use crate::store::{EPOCH_BYTES, Store};
+use crate::{Extent, History, HistoryError, Notice, Row, Scrub, covered, files, foreign};
 
 /// The store's subdirectory, and its temporary name during creation.
 const NAMES: [&str; 2] = ["store", "store.new"];
+/// The subdirectory that takes other programs' files.
+const FOREIGN: &str = "foreign";
 /// Free space required before a store is reopened: after a failed reopen nothing could be read.
 const SPACE: usize = 16 << 20;
 
@@ -35,6 +37,16 @@ pub struct DiskHistory {
     extents: Mutex<HashMap<u16, Extent>>,
     /// Held during a put. `false`: the last put failed.
     sound: Mutex<bool>,
+    notices: Notices,
+}
+
+#[derive(Default)]
+struct Notices(Mutex<Vec<Notice>>);
+
+impl Notices {
+    fn lock(&self) -> MutexGuard<'_, Vec<Notice>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl DiskHistory {
@@ -55,7 +67,8 @@ impl DiskHistory {
         if !name.try_exists()? {
             create(&new, &name, cluster, epoch_bytes)?;
         }
-        let store = open(&name, epoch_bytes)?;
+        let notices = Notices::default();
+        let store = open(dir, epoch_bytes, &notices)?;
         let mut extents = store.extents();
         for (shard, block) in covered::read(&name, cluster)? {
             extents.entry(shard).or_default().covered = block;
@@ -69,16 +82,50 @@ impl DiskHistory {
             extents: Mutex::new(extents),
             store: RwLock::new(Some(store)),
             sound: Mutex::new(true),
+            notices,
         })
     }
 
-    /// Reads the next part of the tables, so that their checksums reveal damage. Returns the bytes
+    /// Reads the next part of the files, so that their checksums reveal damage. Returns the bytes
     /// read; `None` at the end.
     ///
     /// # Errors
     /// [`HistoryError`].
     pub fn scrub(&self, scrub: &mut Scrub) -> Result<Option<usize>, HistoryError> {
-        self.ask(|store| store.scrub(scrub))
+        scrub.step(&self.dir.join(NAMES[0]), self.cluster).inspect_err(|error| self.note(error))
+    }
+
+    /// Scrubs a whole store at full speed, from the disk and not from the page cache. Does not open
+    /// the store, so it also names the damaged file of one that does not open.
+    ///
+    /// # Errors
+    /// [`HistoryError`].
+    pub fn verify(dir: &Path, cluster: u64) -> Result<(), HistoryError> {
+        let (store, mut scrub) = (dir.join(NAMES[0]), Scrub::from_disk());
+        while scrub.step(&store, cluster)?.is_some() {}
+        Ok(())
+    }
+
+    /// What has happened since the last call. May wait for a put.
+    pub fn take_notices(&self) -> Vec<Notice> {
+        self.note_failed_merge(&self.store.read().unwrap_or_else(PoisonError::into_inner));
+        std::mem::take(&mut self.notices.lock())
+    }
+
+    /// Whether the store is open and merges its tables.
+    pub(crate) fn merges(&self) -> bool {
+        self.ask(Store::merges).is_ok()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn waiting(&self) -> usize {
+        self.ask(|store| Ok(store.waiting())).unwrap()
+    }
+
+    fn note_failed_merge(&self, store: &Option<Store>) {
+        if store.as_ref().is_some_and(Store::take_failed_merge) {
+            self.notices.lock().push(Notice::MergeFailed);
+        }
     }
 
     fn extents(&self) -> MutexGuard<'_, HashMap<u16, Extent>> {
@@ -110,16 +157,19 @@ impl DiskHistory {
         let _ = fs::remove_file(&probe);
         space?;
         let mut store = self.store.write().unwrap_or_else(PoisonError::into_inner);
+        self.note_failed_merge(&store);
         // The old instance must close before the new one opens.
         drop(store.take());
-        *store = Some(open(&self.dir.join(NAMES[0]), self.epoch_bytes)?);
+        *store = Some(open(&self.dir, self.epoch_bytes, &self.notices)?);
         Ok(())
     }
 }
 
-fn open(dir: &Path, epoch_bytes: u64) -> Result<Store, HistoryError> {
-    files::check(dir)?;
-    Store::open(dir, epoch_bytes)
+fn open(dir: &Path, epoch_bytes: u64, notices: &Notices) -> Result<Store, HistoryError> {
+    let store = dir.join(NAMES[0]);
+    files::check(&store)?;
+    foreign::clear(&store, &dir.join(FOREIGN), |notice| notices.lock().push(notice))?;
+    Store::open(&store, epoch_bytes)
 }
 
 /// Creates an empty store. It is renamed once complete, so a file missing later was lost.
@@ -142,7 +192,7 @@ impl History for DiskHistory {
         rows: &mut dyn Iterator<Item = Row>,
     ) -> Result<(), HistoryError> {
         let mut sound = self.sound.lock().unwrap_or_else(PoisonError::into_inner);
-        if !*sound || self.ask(Store::merges).is_err() {
+        if !*sound || !self.merges() {
             self.open_again().inspect_err(|error| self.note(error))?;
         }
         *sound = false;

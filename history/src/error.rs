@@ -1,8 +1,8 @@
-//! A store's errors, worded for operators.
+//! A store's errors and notices, worded for operators.
 
 use std::error::Error;
-use std::io;
 use std::path::PathBuf;
+use std::{fmt, io};
 
 /// Why a store could not be opened, written or read.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +24,9 @@ pub enum HistoryError {
     /// The store is another cluster's. It would treat this cluster's order numbers as new.
     #[error("the history is that of cluster {0:016x}")]
     Foreign(u64),
+    /// Another program's file or directory keeps the store from opening.
+    #[error("{} is no part of the history, and cannot be moved: {}. Remove it", .0.display(), .1)]
+    InTheWay(PathBuf, #[source] io::Error),
     /// Stored data is damaged. Damage is never reported as a missing payment.
     #[error("the history is damaged: {0}")]
     Damaged(Damage),
@@ -55,12 +58,44 @@ pub enum Damage {
     /// A file does not match its checksum.
     #[error("{} does not match its checksum", .0.display())]
     Checksum(PathBuf),
+    /// The disk cannot read a file.
+    #[error("{} cannot be read: {}", .0.display(), .1)]
+    Unreadable(PathBuf, #[source] io::Error),
     /// A table is corrupt.
     #[error("{0}")]
     Table(#[source] fjall::Error),
     /// A row passes its checksum but has invalid content.
     #[error("a row is missing or has a wrong form")]
     Row,
+}
+
+/// Something that operators should know, and that failed no call.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// Another program's file or directory was in the way.
+    Moved {
+        /// Where it was.
+        from: PathBuf,
+        /// Where it is.
+        to: PathBuf,
+    },
+    /// Merging tables failed in the background. The next put starts it again.
+    MergeFailed,
+}
+
+impl fmt::Display for Notice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Moved { from, to } => {
+                let (from, to) = (from.display(), to.display());
+                write!(f, "{from} is no part of the history: it is moved to {to}")
+            }
+            Self::MergeFailed => f.write_str(
+                "the history could not merge its tables, and tries again with its next write: its \
+                 disk is full or fails, or a table is damaged",
+            ),
+        }
+    }
 }
 
 impl From<Damage> for HistoryError {

@@ -1,51 +1,129 @@
-//! Checks a store's files before the library opens them.
+//! Checks a store's files without the library.
 //!
 //! The library treats a directory without a table list as new, deletes the tables that the list
 //! does not name, and does not verify the list's checksum. So a lost or damaged list would silently
-//! lose payments. Tested by `tests/damage.rs`.
+//! lose payments. Its errors name no file either. Tested by `tests/damage.rs` and `tests/scrub.rs`.
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::error::{Damage, HistoryError};
+use crate::sections::{self, take};
 
 /// Numbers of the library's own list of keyspaces, and of those that `store` opens.
-const KEYSPACES: std::ops::RangeInclusive<u32> = 0..=4;
+pub(crate) const KEYSPACES: std::ops::RangeInclusive<u64> = 0..=4;
+/// The journal is empty. Without it the library forgets which of two rows is the newer one.
+pub(crate) const JOURNAL: &str = "0.jnl";
+/// The content of the file `version`.
+const VERSION: &[u8] = b"FJL\x03";
 
-/// Checks that every table list exists and matches its checksum.
-pub(crate) fn check(store: &Path) -> Result<(), HistoryError> {
-    // The journal is empty. Without it the library forgets which of two rows is the newer one.
-    for name in ["version", "0.jnl"] {
-        let file = store.join(name);
-        if !file.try_exists()? {
-            return Err(Damage::Missing(file).into());
+/// A table that a list names.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Table {
+    keyspace: PathBuf,
+    number: u64,
+    /// The checksum of the whole file.
+    pub(crate) sum: u128,
+}
+
+impl Table {
+    pub(crate) fn path(&self) -> PathBuf {
+        self.keyspace.join(format!("tables/{}", self.number))
+    }
+
+    /// Calls `open` with the table's file. `None`: a merge has replaced the table.
+    pub(crate) fn open<T>(
+        &self,
+        open: impl FnOnce(&Path) -> Result<T, HistoryError>,
+    ) -> Result<Option<T>, HistoryError> {
+        match open(&self.path()) {
+            Err(_) if !listed(&self.keyspace)?.contains(self) => Ok(None),
+            opened => opened.map(Some),
         }
     }
-    let keyspaces = store.join("keyspaces");
-    KEYSPACES.into_iter().try_for_each(|number| check_list(&keyspaces.join(number.to_string())))
+}
+
+/// Checks what the library would take on trust when it opens the store.
+pub(crate) fn check(store: &Path) -> Result<(), HistoryError> {
+    // The library allocates by a table's directory before it has verified it.
+    tables(store)?.iter().try_for_each(|table| table.open(sections::read).map(drop))
+}
+
+/// Checks the files that are no tables, and returns the tables. The store may be open.
+pub(crate) fn tables(store: &Path) -> Result<Vec<Table>, HistoryError> {
+    let version = store.join("version");
+    if read(&version)? != VERSION {
+        return Err(Damage::Checksum(version).into());
+    }
+    for file in [JOURNAL, "lock"].map(|name| store.join(name)) {
+        fs::metadata(&file).map_err(|error| failed(&file, error))?;
+    }
+    let mut tables = Vec::new();
+    for number in KEYSPACES {
+        tables.extend(listed(&store.join(format!("keyspaces/{number}")))?);
+    }
+    Ok(tables)
 }
 
 pub(crate) fn read(file: &Path) -> Result<Vec<u8>, HistoryError> {
-    match fs::read(file) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            Err(Damage::Missing(file.to_owned()).into())
+    fs::read(file).map_err(|error| failed(file, error))
+}
+
+/// The error for a file of the store that cannot be read. Damage names the file.
+pub(crate) fn failed(file: &Path, error: io::Error) -> HistoryError {
+    match error.kind() {
+        io::ErrorKind::NotFound => Damage::Missing(file.to_owned()).into(),
+        _ if error.raw_os_error() == Some(libc::EIO) => {
+            Damage::Unreadable(file.to_owned(), error).into()
         }
-        read => Ok(read?),
+        _ => error.into(),
+    }
+}
+
+/// The tables of a keyspace.
+fn listed(keyspace: &Path) -> Result<Vec<Table>, HistoryError> {
+    let file = keyspace.join("current");
+    loop {
+        let current = read(&file)?;
+        let tables = read_list(keyspace, &current);
+        // A put or a merge may have replaced the list meanwhile.
+        if tables.is_ok() || read(&file)? == current {
+            return tables;
+        }
     }
 }
 
 /// `current` holds the number of the list in force, its checksum, and the checksum's kind.
-fn check_list(keyspace: &Path) -> Result<(), HistoryError> {
-    let current = keyspace.join("current");
-    let bytes = read(&current)?;
-    let Some((number, rest)) = bytes.split_first_chunk() else {
-        return Err(Damage::Checksum(current).into());
+fn read_list(keyspace: &Path, current: &[u8]) -> Result<Vec<Table>, HistoryError> {
+    let Some((number, sum)) = current.split_first_chunk() else {
+        return Err(Damage::Checksum(keyspace.join("current")).into());
     };
-    let list = keyspace.join(format!("v{}", u64::from_le_bytes(*number)));
-    let sum = xxhash_rust::xxh3::xxh3_128(&read(&list)?);
-    if rest == [&sum.to_le_bytes()[..], &[0]].concat() {
-        return Ok(());
+    let file = keyspace.join(format!("v{}", u64::from_le_bytes(*number)));
+    let list = read(&file)?;
+    let is_sound = sum == [&xxh3_128(&list).to_le_bytes()[..], &[0]].concat();
+    let tables = is_sound.then(|| decode_list(keyspace, &list)).flatten();
+    Ok(tables.ok_or(Damage::Checksum(file))?)
+}
+
+/// A list has levels, a level has runs, and a run has tables.
+fn decode_list(keyspace: &Path, list: &[u8]) -> Option<Vec<Table>> {
+    let (_, section) =
+        sections::decode(list, 0)?.into_iter().find(|(name, _)| name == b"tables")?;
+    let rest = &mut list.get(section.start as usize..section.end as usize)?;
+    let mut tables = Vec::new();
+    for _level in 0..u8::from_le_bytes(take(rest)?) {
+        for _run in 0..u8::from_le_bytes(take(rest)?) {
+            for _table in 0..u32::from_le_bytes(take(rest)?) {
+                let number = u64::from_le_bytes(take(rest)?);
+                let _sum_kind: [u8; 1] = take(rest)?;
+                let sum = u128::from_le_bytes(take(rest)?);
+                let _sequence: [u8; 8] = take(rest)?;
+                tables.push(Table { keyspace: keyspace.to_owned(), number, sum });
+            }
+        }
     }
-    Err(Damage::Checksum(list).into())
+    rest.is_empty().then_some(tables)
 }

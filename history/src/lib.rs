@@ -15,17 +15,20 @@ mod epochs;
 mod error;
 mod files;
 mod filter;
+mod foreign;
 mod hints;
 mod memory;
 mod page;
+mod scrub;
+mod sections;
 mod store;
 #[cfg(test)]
 mod tests;
 
 pub use disk::DiskHistory;
-pub use error::{Damage, HistoryError};
+pub use error::{Damage, HistoryError, Notice};
 pub use memory::MemoryHistory;
-pub use store::Scrub;
+pub use scrub::Scrub;
 
 /// Longest state of a payment in bytes.
 pub const STATE_BYTES_MAX: usize = u16::MAX as usize;

@@ -17,9 +17,10 @@
 
 use std::collections::HashMap;
 use std::iter::Peekable;
-use std::ops::{Bound, RangeInclusive};
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ const FILES_MAX: usize = 256;
 const MERGE_NICE: i32 = 10;
 /// Number of waiting tables at which a keyspace is merged. Each merge rewrites its whole epoch, so
 /// few merges of many tables cost least.
-const MERGED_AT: u8 = 64;
+pub(crate) const MERGED_AT: u8 = 64;
 /// Waiting tables at which a put blocks. The library never blocks, and its format ends at 255.
 const WAITING_MAX: usize = 160;
 /// Size at which an epoch ends: 6 million keys. Smaller ones cost less to merge; larger ones are
@@ -59,21 +60,13 @@ const KEY_BYTES: u64 = 21;
 /// Key in `saved` of the note that describes the saved filter.
 const NOTE: [u8; 1] = [0];
 
-/// Bytes that a scrub reads at once.
-const SCRUB_BYTES: usize = 256 << 10;
-
-/// How far a scrub has come.
-#[derive(Debug, Default)]
-pub struct Scrub {
-    keyspace: usize,
-    behind: Option<Slice>,
-}
-
 pub(crate) struct Store {
     pages: Epochs,
     late: Epochs,
     keys: Epochs,
     saved: Keyspace,
+    /// The failure of a merge has been reported.
+    reported: AtomicBool,
     /// Last, because its threads end with it.
     db: Database,
 }
@@ -145,6 +138,7 @@ impl Store {
             late: Epochs::open(&db, "late", options, LATE * epoch_bytes)?,
             keys: Epochs::open(&db, "keys", options, epoch_bytes)?,
             saved: db.keyspace("saved", saved_options)?,
+            reported: AtomicBool::new(false),
             db,
         })
     }
@@ -154,29 +148,23 @@ impl Store {
         Ok(self.db.persist(PersistMode::Buffer)?)
     }
 
+    /// Whether merging has stopped. `true` only once.
+    pub(crate) fn take_failed_merge(&self) -> bool {
+        self.merges().is_err() && !self.reported.swap(true, Ordering::Relaxed)
+    }
+
     fn keyspaces(&self) -> [&Keyspace; 4] {
         [&self.pages.keyspace, &self.late.keyspace, &self.keys.keyspace, &self.saved]
     }
 
-    pub(crate) fn scrub(&self, scrub: &mut Scrub) -> Result<Option<usize>, HistoryError> {
-        let Some(&keyspace) = self.keyspaces().get(scrub.keyspace) else { return Ok(None) };
-        let from = scrub.behind.clone().map_or(Bound::Unbounded, Bound::Excluded);
-        let mut bytes = 0;
-        for row in keyspace.range::<Slice, _>((from, Bound::Unbounded)) {
-            let (key, value) = row.into_inner()?;
-            bytes += key.len() + value.len();
-            if bytes >= SCRUB_BYTES {
-                scrub.behind = Some(key);
-                return Ok(Some(bytes));
-            }
-        }
-        *scrub = Scrub { keyspace: scrub.keyspace + 1, behind: None };
-        Ok(Some(bytes))
+    /// The most tables that wait for a merge in any keyspace.
+    pub(crate) fn waiting(&self) -> usize {
+        self.keyspaces().into_iter().map(Keyspace::l0_table_count).max().unwrap_or(0)
     }
 
     /// Waits until merging has caught up.
     fn wait(&self) -> Result<(), HistoryError> {
-        while self.keyspaces().iter().any(|keyspace| keyspace.l0_table_count() > WAITING_MAX) {
+        while self.waiting() > WAITING_MAX {
             self.merges()?;
             thread::sleep(Duration::from_millis(5));
         }

@@ -1,10 +1,13 @@
 //! Test payments. Each is fully determined by its shard and sequence.
 
 mod damage;
+mod foreign;
 mod full;
 mod kill;
+mod merge;
 mod model;
 mod parts;
+mod scrub;
 
 use crate::Row;
 

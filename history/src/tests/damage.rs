@@ -9,7 +9,7 @@ use crate::{Damage, DiskHistory, History, HistoryError, Scrub};
 const PAYMENTS: u64 = 1500;
 
 /// A store with tables of all kinds, closed.
-fn store(dir: &Path) {
+pub(super) fn store(dir: &Path) {
     let history = DiskHistory::open_with(dir, CLUSTER, SMALL).unwrap();
     for first in (0..PAYMENTS).step_by(100) {
         let late = (first.saturating_sub(150)..first).step_by(7);
@@ -28,7 +28,7 @@ fn newest(sequence: u64) -> u64 {
 }
 
 /// Asks for everything. Errors are fine, wrong answers are not.
-fn ask(dir: &Path) -> Result<(), HistoryError> {
+pub(super) fn ask(dir: &Path) -> Result<(), HistoryError> {
     let history = DiskHistory::open_with(dir, CLUSTER, SMALL)?;
     let mut result = Ok(());
     for sequence in 0..PAYMENTS {
@@ -54,7 +54,7 @@ fn ask(dir: &Path) -> Result<(), HistoryError> {
     rows.and(result)
 }
 
-fn files(dir: &Path) -> Vec<PathBuf> {
+pub(super) fn files(dir: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
         match entry.file_type().unwrap().is_dir() {
@@ -66,7 +66,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn copy(from: &Path, to: &Path) {
+pub(super) fn copy(from: &Path, to: &Path) {
     for file in files(from).iter().filter(|file| !file.ends_with("0.jnl")) {
         let to = to.join(file.strip_prefix(from).unwrap());
         fs::create_dir_all(to.parent().unwrap()).unwrap();
@@ -149,7 +149,10 @@ fn a_scrub_finds_what_nobody_asks_for() {
             (DiskHistory::open(dir.path(), CLUSTER).unwrap(), Scrub::default());
         std::iter::from_fn(|| history.scrub(&mut scrub).transpose()).sum()
     };
-    assert!(scrubbed().unwrap() > 50_000 * 80);
+    let bytes = scrubbed().unwrap();
+    let all =
+        files(dir.path()).into_iter().filter(|file| file.parent().unwrap().ends_with("tables"));
+    assert_eq!(bytes as u64, all.map(|table| fs::metadata(table).unwrap().len()).sum::<u64>());
     let table = files(&dir.path().join("store/keyspaces/1/tables")).remove(0);
     let mut bytes = fs::read(&table).unwrap();
     let middle = bytes.len() / 2;
