@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 
-use super::{Exit, Failure};
+use super::{Exit, Failure, tell};
 use crate::config::Config;
 use crate::worker::{CopyError, copy_history};
 
 #[derive(Subcommand, Debug)]
 pub(super) enum HistoryCommand {
-    /// Make a copy of the history from the log, or bring one up to date. The site may serve
-    /// meanwhile, and its own history may be damaged or gone.
+    /// Make a copy of the history from the log, or bring one up to date, and verify it. The site
+    /// may serve meanwhile, and its own history may be damaged or gone.
     Copy {
         /// Where the copy lies, best on another disk.
         dir: PathBuf,
@@ -25,13 +25,16 @@ pub(super) fn run(
     HistoryCommand::Copy { dir }: HistoryCommand,
 ) -> Result<(), Failure> {
     let config = Config::load(config)?;
-    let payments = copy_history(&config, &dir).map_err(|error| {
-        let exit = match &error {
-            CopyError::Checkpoint(_) | CopyError::Directory(_) => Exit::Environment,
-            CopyError::History(error) if !error.is_damage() => Exit::Environment,
-            _ => Exit::Usage,
+    let warn = |notice| tell(format_args!("warning: {notice}"));
+    let payments = copy_history(&config, &dir, warn).map_err(|error| {
+        let (exit, state) = match &error {
+            CopyError::Checkpoint(_) | CopyError::Directory(_) | CopyError::History(_) => {
+                (Exit::Environment, "brought up to date")
+            }
+            CopyError::Damaged(_) => (Exit::Usage, "a sound copy"),
+            _ => (Exit::Usage, "brought up to date"),
         };
-        Failure::new(exit, format_args!("{} is not brought up to date: {error}", dir.display()))
+        Failure::new(exit, format_args!("{} is not {state}: {error}", dir.display()))
     })?;
     let dir = dir.display();
     writeln!(out, "{dir} has {payments} settled payments; newer ones are in the site's log")

@@ -3,7 +3,11 @@
 //! The copy has its own checkpoints. From those it replays the site's log up to the site's newest
 //! checkpoints, and must reach the same states. It never opens the site's history. So it can be
 //! made while the site serves, inherits no damage, and can still be updated when that history is
-//! lost. Tested by `tests/it/history.rs`.
+//! lost.
+//!
+//! Each run reads the whole copy back, while the site's history can still replace a damaged one.
+//! Only a sound copy lets the site give up archives. Tested by `backup/tests.rs` and
+//! `tests/it/history.rs`.
 
 use std::fs;
 use std::io;
@@ -11,9 +15,11 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use history::{DiskHistory, History, HistoryError};
+use history::{DiskHistory, History, HistoryError, Notice};
+use rustix::io::Errno;
 use storage::{
-    CHAIN_START, CheckpointError, Checkpoints, Frame, FrameKind, VerifyError, WholeLog, chain_next,
+    CHAIN_START, CheckpointError, CheckpointFault, Checkpoints, Frame, FrameKind, VerifyError,
+    WholeLog, chain_next,
 };
 
 use super::WorkerSettings;
@@ -56,9 +62,28 @@ pub enum CopyError {
     /// The log cannot be read.
     #[error("{0} (docs/HISTORY.md says what to do about a damaged archive)")]
     Log(#[from] VerifyError),
-    /// The copy's history cannot be used.
+    /// The copy's history is damaged.
+    #[error(
+        "{0}. Check the copy's disk, move the copy away, and begin a new one while the site's own \
+         history is sound (docs/HISTORY.md)"
+    )]
+    Damaged(HistoryError),
+    /// A checkpoint of the copy was damaged, and is set aside.
+    #[error(
+        "its checkpoint of shard {shard} at block {index} is damaged, and is set aside: {error}. \
+         Check the copy's disk, and run the command again"
+    )]
+    DamagedCheckpoint {
+        /// Shard.
+        shard: u16,
+        /// Block.
+        index: u64,
+        /// The damage.
+        error: CheckpointError,
+    },
+    /// The copy's history cannot be used for another reason than damage.
     #[error(transparent)]
-    History(#[from] HistoryError),
+    History(HistoryError),
     /// The copy's checkpoints cannot be written.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
@@ -67,11 +92,18 @@ pub enum CopyError {
     Directory(#[from] io::Error),
 }
 
-/// Brings the copy in `dir` up to date. Returns how many settled payments it has.
+impl From<HistoryError> for CopyError {
+    fn from(error: HistoryError) -> Self {
+        if error.is_damage() { Self::Damaged(error) } else { Self::History(error) }
+    }
+}
+
+/// Brings the copy in `dir` up to date, and verifies it. Returns how many settled payments it has.
+/// `tell` gets the notices of the copy's history.
 ///
 /// # Errors
-/// [`CopyError`]; the copy can be continued.
-pub fn copy_history(config: &Config, dir: &Path) -> Result<u64, CopyError> {
+/// [`CopyError`]; the site keeps the archives that the copy needed before.
+pub fn copy_history(config: &Config, dir: &Path, tell: fn(Notice)) -> Result<u64, CopyError> {
     let log_dir = config.worker_log().dir;
     let mut log = WholeLog::open(&log_dir)?;
     // All blocks after the checkpoints that are read next are in this segment or later ones.
@@ -83,13 +115,49 @@ pub fn copy_history(config: &Config, dir: &Path) -> Result<u64, CopyError> {
     let goals = goals(config, theirs.clone())?;
     let own_dir = dir.join("checkpoints");
     fs::create_dir_all(&own_dir)?;
-    let own = theirs.in_dir(own_dir);
-    let history: Arc<dyn History> =
-        Arc::new(DiskHistory::open(&dir.join(HISTORY), config.cluster)?);
-    let mut shards = shards(config, &own, goals, &history)?;
+    let mut own = theirs.in_dir(own_dir);
+    verify_checkpoints(&mut own)?;
+    // The update comes first: a damaged copy may be all that is left, and a site does not start
+    // with an older one.
+    let updated = update(config, dir, &mut log, &own, goals, tell);
+    if matches!(updated, Ok(_) | Err(CopyError::Damaged(_))) {
+        DiskHistory::verify(&dir.join(HISTORY), config.cluster)?;
+    }
+    let payments = updated?;
+    verify_checkpoints(&mut own)?;
+    fs::write(dir.join(NEXT_SEGMENT), next_segment.to_string())?;
+    log.keep_archives_from(next_segment).map_err(CheckpointError::from)?;
+    Ok(payments)
+}
+
+/// Replays the log into the copy, and closes its history. Returns how many payments that has.
+fn update(
+    config: &Config,
+    dir: &Path,
+    log: &mut WholeLog,
+    own: &Checkpoints,
+    goals: Vec<Option<Restored>>,
+    tell: fn(Notice),
+) -> Result<u64, CopyError> {
+    let disk = Arc::new(DiskHistory::open(&dir.join(HISTORY), config.cluster)?);
+    disk.take_notices().into_iter().for_each(tell);
+    let history: Arc<dyn History> = disk.clone();
+    let mut shards = shards(config, own, goals, &history)?;
     let first = fs::read_to_string(dir.join(NEXT_SEGMENT)).ok().and_then(|text| text.parse().ok());
+    match replay(log, first.unwrap_or(1), &mut shards) {
+        // The segment is too late for a shard that lost its newest checkpoint.
+        Err(CopyError::TooOld(_)) if first > Some(1) => replay(log, 1, &mut shards),
+        replayed => replayed,
+    }?;
+    shards.into_iter().flatten().try_for_each(|shard| shard.finish(own))?;
+    disk.take_notices().into_iter().for_each(tell);
+    Ok((0..config.shards).map(|shard| history.extent(shard).payments).sum())
+}
+
+/// Applies the blocks from a segment on, until each shard has reached its goal.
+fn replay(log: &mut WholeLog, first: u64, shards: &mut [Option<Copied>]) -> Result<(), CopyError> {
     let mut applied = Ok(());
-    log.read(first.unwrap_or(1)..=u64::MAX, &mut |at| {
+    log.read(first..=u64::MAX, &mut |at| {
         if let Some(Some(shard)) = shards.get_mut(usize::from(at.frame.shard)) {
             applied = shard.apply(&at.frame);
         }
@@ -97,10 +165,25 @@ pub fn copy_history(config: &Config, dir: &Path) -> Result<u64, CopyError> {
         if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     applied?;
-    shards.into_iter().flatten().try_for_each(|shard| shard.finish(&own))?;
-    fs::write(dir.join(NEXT_SEGMENT), next_segment.to_string())?;
-    log.keep_archives_from(next_segment).map_err(CheckpointError::from)?;
-    Ok((0..config.shards).map(|shard| history.extent(shard).payments).sum())
+    let behind = shards.iter().flatten().find(|shard| shard.is_behind());
+    behind.map_or(Ok(()), |shard| Err(CopyError::TooOld(shard.engine.shard())))
+}
+
+/// Reads the copy's checkpoints. Sets a damaged one aside, so that the next run goes on without it.
+fn verify_checkpoints(own: &mut Checkpoints) -> Result<(), CopyError> {
+    for (shard, index) in own.list_all().map_err(CheckpointError::from)? {
+        let Err(error) = own.read(shard, index, &mut |_| {}) else { continue };
+        match &error {
+            CheckpointError::Bad { fault: CheckpointFault::Damaged, .. } => {}
+            CheckpointError::Disk(disk) if disk.errno == Some(Errno::IO.raw_os_error()) => {}
+            // `restore_all` judges those of another log or version.
+            CheckpointError::Bad { .. } => continue,
+            _ => return Err(error.into()),
+        }
+        own.set_aside(shard, index).map_err(CheckpointError::from)?;
+        return Err(CopyError::DamagedCheckpoint { shard, index, error });
+    }
+    Ok(())
 }
 
 /// The site's newest checkpoints.
@@ -191,9 +274,6 @@ impl Copied {
 
     fn finish(mut self, own: &Checkpoints) -> Result<(), CopyError> {
         let (shard, base) = (self.engine.shard(), self.goal.base);
-        if self.is_behind() {
-            return Err(CopyError::TooOld(shard));
-        }
         if self.chain != base.chain || self.engine.state_hash() != self.goal.engine.state_hash() {
             return Err(CopyError::Foreign(shard));
         }
@@ -212,3 +292,6 @@ impl Copied {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;
