@@ -237,12 +237,12 @@ groups:
           command: "payswitch admin status"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#peer-too-far
       - alert: PayswitchCheckpointFails
-        expr: "increase(payswitch_checkpoint_failures_total[10m]) > 0"
+        expr: "increase(payswitch_checkpoint_failures_total[10m]) > 0 or increase(payswitch_history_merge_failures_total[10m]) > 0"
         for: 0s
         labels:
           severity: ticket
         annotations:
-          summary: "site {{ $labels.site }} cannot write checkpoints"
+          summary: "site {{ $labels.site }} cannot write checkpoints, or cannot merge the tables of its history"
           command: "df -h"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#checkpoint-fails
       - alert: PayswitchHistoryIncomplete

@@ -383,6 +383,8 @@ pub struct Metrics {
     pub history_reads: Counter,
     /// Those that failed.
     pub history_failures: Counter,
+    /// Merges of the history's tables that failed.
+    pub history_merge_failures: Counter,
     /// Times that all of the history was read and found sound.
     pub history_scrubs: Counter,
     /// 1 once damage was found in it.
@@ -509,6 +511,7 @@ impl Metrics {
             checkpoint_failures: Counter::default(),
             history_reads: Counter::default(),
             history_failures: Counter::default(),
+            history_merge_failures: Counter::default(),
             history_scrubs: Counter::default(),
             history_damaged: Gauge::default(),
             history_incomplete: Gauge::default(),

@@ -176,8 +176,8 @@ alarms! {
         "the link from site {site} to site {peer} is slower than configured"
         "payswitch admin status"
     CheckpointFails Ticket 0
-        "increase(payswitch_checkpoint_failures_total[10m]) > 0"
-        "site {site} cannot write checkpoints"
+        "increase(payswitch_checkpoint_failures_total[10m]) > 0 or increase(payswitch_history_merge_failures_total[10m]) > 0"
+        "site {site} cannot write checkpoints, or cannot merge the tables of its history"
         "df -h"
     HistoryIncomplete Ticket 0
         "payswitch_history_incomplete_shards > 0"

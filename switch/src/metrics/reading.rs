@@ -15,7 +15,7 @@ pub struct Reading {
     alarms: [u64; 8],
     /// Times that gateways were told to send less.
     pub throttles: u64,
-    /// Checkpoints given up.
+    /// Checkpoints given up, and merges of the history that failed.
     pub checkpoint_failures: u64,
     /// Payments of all sites; 0 until the log is read.
     pub payments: u64,
@@ -46,7 +46,8 @@ impl Metrics {
             refusals: Code::ALL.iter().map(refused).collect(),
             alarms: self.alarms.values(),
             throttles: self.throttles.value(),
-            checkpoint_failures: self.checkpoint_failures.value(),
+            checkpoint_failures: self.checkpoint_failures.value()
+                + self.history_merge_failures.value(),
             payments: self.shards.iter().map(|shard| shard.orders.value()).sum(),
             reloads: self.tls_reloads.value(),
             reloads_refused: self.tls_reloads_refused.value(),

@@ -211,6 +211,8 @@ impl Metrics {
         page.counter("history_reads_total", help, &self.history_reads);
         let help = "Those that failed.";
         page.counter("history_failures_total", help, &self.history_failures);
+        let help = "Merges of the history's tables that failed: disk full, write error, damage.";
+        page.counter("history_merge_failures_total", help, &self.history_merge_failures);
         let help = "Times that all of the history was read and found sound.";
         page.counter("history_scrubs_total", help, &self.history_scrubs);
         page.gauge("history_damaged", "1 once damage was found in it.", &self.history_damaged);

@@ -1,13 +1,15 @@
-//! The site's history: how it is opened, and the scrub that looks for damage in it.
+//! The site's history: how it is opened, the scrub that looks for damage in it, and the thread that
+//! tells operators of its background work.
 //!
-//! Tested by `tests/it/history.rs`.
+//! Tested here and by `tests/it/history.rs`.
 
 use std::path::Path;
+use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use std::{fs, thread};
+use std::{fs, io, thread};
 
-use history::{DiskHistory, History, HistoryError, Scrub};
+use history::{DiskHistory, History, HistoryError, Notice, Scrub};
 use storage::disk::become_background;
 use tracing::{error, warn};
 
@@ -19,10 +21,12 @@ use crate::worker::Recovering;
 
 /// From the end of one scrub to the next.
 const SCRUB_PAUSE: Duration = Duration::from_secs(24 * 3600);
+/// From one look at the history's notices to the next.
+const WATCH_PAUSE: Duration = Duration::from_secs(1);
 /// The remedy for a single site with a damaged or incomplete history.
 const RESTORE: &str = "`payswitch history copy DIR` makes one from the log: see docs/HISTORY.md";
 
-/// Opens the history, and starts its scrub. With other sites it need not be whole.
+/// Opens the history, and starts its threads. With other sites it need not be whole.
 pub(super) fn open(
     config: &Config,
     recovering: &Recovering,
@@ -47,13 +51,39 @@ pub(super) fn open(
         }
         warn!("{lacks}: this site copies them from the others, which lead meanwhile");
     }
-    if let mib_s @ 1.. = config.history.scrub_mib_s {
-        let (history, metrics) = (Arc::downgrade(&history), Arc::clone(metrics));
-        let thread = thread::Builder::new().name("history-scrub".into());
-        let started = thread.spawn(move || scrub(&history, mib_s, &metrics));
-        started.map_err(|error| ServeError::Environment(format!("no thread: {error}")))?;
-    }
+    let started = start_threads(&history, config.history.scrub_mib_s, metrics);
+    started.map_err(|error| ServeError::Environment(format!("no thread: {error}")))?;
     Ok(history)
+}
+
+/// The threads end when the history is closed.
+fn start_threads(history: &Arc<DiskHistory>, mib_s: u32, metrics: &Arc<Metrics>) -> io::Result<()> {
+    let named = |name: &str| thread::Builder::new().name(name.into());
+    let (scrub_now, called) = mpsc::sync_channel(1);
+    if mib_s > 0 {
+        let (history, metrics) = (Arc::downgrade(history), Arc::clone(metrics));
+        named("history-scrub").spawn(move || scrub(&history, mib_s, &metrics, &called))?;
+    }
+    let (history, metrics) = (Arc::downgrade(history), Arc::clone(metrics));
+    named("history-watch").spawn(move || watch(&history, &metrics, &scrub_now)).map(drop)
+}
+
+/// Logs the history's notices. A merge does not say why it failed, so a scrub looks for damage.
+fn watch(history: &Weak<DiskHistory>, metrics: &Metrics, scrub_now: &SyncSender<()>) {
+    while let Some(notices) = history.upgrade().map(|history| history.take_notices()) {
+        for notice in notices {
+            match notice {
+                Notice::Moved { .. } => warn!("{notice}"),
+                Notice::MergeFailed => {
+                    error!("{notice}: see docs/RUNBOOK.md, Checkpoint fails");
+                    metrics.history_merge_failures.add(1);
+                    // Refused when a scrub is due already, or none runs.
+                    let _ = scrub_now.try_send(());
+                }
+            }
+        }
+        thread::sleep(WATCH_PAUSE);
+    }
 }
 
 /// Starts an empty history. The damaged one is kept, as the other sites' may be damaged too.
@@ -64,8 +94,9 @@ fn begin_anew(dir: &Path, cluster: u64, error: &HistoryError) -> Result<DiskHist
     DiskHistory::open(dir, cluster)
 }
 
-/// Reads all of the history again and again, until it is closed or found damaged.
-fn scrub(history: &Weak<DiskHistory>, mib_s: u32, metrics: &Metrics) {
+/// Reads all of the history again and again, until it is closed or found damaged. A call ends the
+/// pause between two scrubs.
+fn scrub(history: &Weak<DiskHistory>, mib_s: u32, metrics: &Metrics, called: &Receiver<()>) {
     become_background();
     let mut scrub = Scrub::default();
     while let Some(read) = history.upgrade().map(|history| history.scrub(&mut scrub)) {
@@ -74,7 +105,8 @@ fn scrub(history: &Weak<DiskHistory>, mib_s: u32, metrics: &Metrics) {
             Ok(None) => {
                 metrics.history_scrubs.add(1);
                 scrub = Scrub::default();
-                SCRUB_PAUSE
+                let _ = called.recv_timeout(SCRUB_PAUSE);
+                continue;
             }
             Err(error) if error.is_damage() => {
                 error!("{error}: see docs/RUNBOOK.md, History damaged");
@@ -82,5 +114,53 @@ fn scrub(history: &Weak<DiskHistory>, mib_s: u32, metrics: &Metrics) {
             }
             Err(_) => Duration::from_secs(60),
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use history::Row;
+
+    use super::*;
+    use crate::serve::testing::{Cluster, eventually};
+
+    fn opened(dir: &Path) -> (Arc<DiskHistory>, Arc<Metrics>) {
+        let metrics = Metrics::new(Cluster::new(1).config(1));
+        (Arc::new(DiskHistory::open(dir, 7).unwrap()), Arc::new(metrics))
+    }
+
+    #[test]
+    fn a_failed_merge_is_counted_and_calls_for_a_scrub() {
+        let dir = tempfile::tempdir().unwrap();
+        let (history, metrics) = opened(dir.path());
+        let (scrub_now, called) = mpsc::sync_channel(1);
+        let (watched, counted) = (Arc::downgrade(&history), Arc::clone(&metrics));
+        thread::spawn(move || watch(&watched, &counted, &scrub_now));
+        let put = |number: u64| {
+            // A page for each, so that no put reads an earlier one.
+            let row = Row { sequence: number * 64, digest: [number as u8; 16], state: vec![1] };
+            history.put(0, 1, &mut [row].into_iter())
+        };
+        (0..20).try_for_each(put).unwrap();
+        let table = dir.path().join("store/keyspaces/1/tables/15");
+        let mut bytes = fs::read(&table).unwrap();
+        bytes[40] ^= 1;
+        fs::write(table, bytes).unwrap();
+        // A merge begins when 64 tables wait. A put after its failure may meet the damage too.
+        drop((20..80).try_for_each(put));
+        eventually("a scrub is called for", || called.try_recv().is_ok());
+        assert!(metrics.history_merge_failures.value() > 0);
+    }
+
+    #[test]
+    fn a_call_ends_the_pause_between_two_scrubs() {
+        let dir = tempfile::tempdir().unwrap();
+        let (history, metrics) = opened(dir.path());
+        let (scrub_now, called) = mpsc::sync_channel(1);
+        let (scrubbed, counted) = (Arc::downgrade(&history), Arc::clone(&metrics));
+        thread::spawn(move || scrub(&scrubbed, 100, &counted, &called));
+        scrub_now.send(()).unwrap();
+        eventually("two scrubs end", || metrics.history_scrubs.value() == 2);
+        drop(history);
     }
 }
