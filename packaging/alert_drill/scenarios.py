@@ -211,6 +211,21 @@ def late_answer_contradicts_a_query(it: Deployment) -> Steps:
     it.channel_faults()
 
 
+@causes("Unverified")
+def late_success_is_never_verified(it: Deployment) -> Steps:
+    it.init(channels="reverse_after_ms = 100")
+    it.edit("site-1.toml", r"^query_plan_ms = .*$", "query_plan_ms = [200]")
+    it.start_all()
+    yield
+    it.channel_faults("--late=100%:15000")
+    it.pay()
+    # The charge, the query and the first reversal.
+    it.wait_for("channel_timeouts_total", 3)
+    it.channel_faults()
+    it.wait_for("channel_outcomes_total", 1)
+    it.channel_faults("--drop-reply=100%")
+
+
 @causes("LimitReached")
 def channel_has_too_many_requests(it: Deployment) -> Steps:
     it.up(channels="in_flight_max = 4")

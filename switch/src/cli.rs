@@ -53,12 +53,16 @@ enum Command {
     Check,
     /// Ask or command a running site.
     Admin(Box<admin::AdminArgs>),
-    /// Let this site go on alone after a majority of the sites was lost for good.
-    /// Acknowledged payments may be lost. The site itself must not run.
+    /// Let this site go on although a part of the log is lost, with acknowledged payments in it.
+    /// The site itself must not run.
+    #[command(group = clap::ArgGroup::new("loss").required(true))]
     Recover {
-        /// Without a majority: there is no other way to recover yet.
-        #[arg(long, required = true)]
+        /// A majority of the sites is lost for good: go on alone.
+        #[arg(long, group = "loss")]
         force_quorum: bool,
+        /// The backup of a site that is alone was put back: keep lost ids from returning.
+        #[arg(long, group = "loss")]
+        restored: bool,
     },
     /// Check or print a log.
     #[command(subcommand)]
@@ -152,7 +156,8 @@ impl Cli {
             Command::Http => run_http(&config()?),
             Command::Check => check::check(out, &config()?),
             Command::Admin(args) => admin::run(out, &config()?, *args),
-            Command::Recover { force_quorum: _ } => {
+            Command::Recover { restored: true, .. } => recover::restored(out, &config()?),
+            Command::Recover { .. } => {
                 recover::run(out, &mut std::io::stdin().lock(), &config()?)
             }
             Command::Log(command) => log::run(out, command),

@@ -39,6 +39,7 @@ mod released;
 mod reload;
 mod report;
 mod restart;
+mod restore;
 mod signals;
 mod snapshot;
 mod watching;

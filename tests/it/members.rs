@@ -101,6 +101,8 @@ fn a_site_is_replaced_and_then_a_majority_is_lost_for_good() {
     wait_until("the channel is up", || deployment.channel_is_up());
     assert_eq!(paid(&deployment, old), [true; 20], "what this site held is answered");
     assert_eq!(paid(&deployment, new), [false; 20], "new payments work");
+    let dump = deployment.payswitch(&["log", "dump", deployment.log_dir().to_str().unwrap()]);
+    assert_eq!(text(&dump).matches("\"kind\":\"ids\"").count(), 12, "lost ids do not return");
     let _fifth = deployment.start_site(5);
     member(&deployment, "add", 5);
     for site in [1, 5] {

@@ -1,18 +1,24 @@
-//! `payswitch recover --force-quorum`: runs on a surviving site after a majority of the sites was
-//! lost for good. It shows what this site has and what may be missing, requires a typed
-//! confirmation, and writes into the log that this site is the only voter. It cannot run beside the
-//! site's process, which locks the log.
+//! `payswitch recover`: lets a site go on although a part of its cluster's log is lost.
+//!
+//! `--force-quorum` runs on a surviving site after a majority of the sites was lost for good. It
+//! shows what this site has and what may be missing, requires a typed confirmation, and writes into
+//! the log that this site is the only voter. `--restored` runs on a site alone whose backup was put
+//! back. Both move later ids. Neither can run beside the site's process, which locks the log.
 
+mod ids;
 mod survivor;
 
 use super::finish;
 use super::print;
 use super::{Exit, Failure};
-use crate::config::{Config, HISTORY};
+use crate::config::Config;
+use crate::engine::record::Records;
 use crate::replica::{
     Append, Base, HardState, Recovering, ReplicaConfig, Timing, preference, sites,
 };
 use crate::serve::{self, NotRead};
+use crate::worker;
+use ids::NewIds;
 use std::io::{BufRead, Read, Write};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -39,48 +45,25 @@ impl From<LogError> for Failure {
     }
 }
 
-/// Runs the command; the confirmation comes from `input`.
+/// Runs `--force-quorum`; the confirmation comes from `input`.
 pub(super) fn run(
     out: &mut impl Write,
     input: &mut impl BufRead,
     config: &Path,
 ) -> Result<(), Failure> {
     let config = Config::load(config)?;
-    let log_config = config.worker_log();
-    if !log_config.dir.is_dir() {
-        let text = format!("no log in {}: nothing to recover", log_config.dir.display());
-        return Err(Failure::new(Exit::Usage, text));
-    }
-    let unavailable = |error: std::io::Error| Failure::new(Exit::Environment, error);
-    let notify = Notify::new().map_err(unavailable)?;
-    // Locks first: the history is cut by what the replay finds, and a running site adds to both.
-    let closed = Closed::lock(&log_config, notify.clone())?;
-    // Recovery writes to the log, so it must refuse everything that a start refuses.
-    let replayed = serve::replay(&config);
-    if let Err(NotRead::Unfit(reason)) = replayed {
-        return Err(Failure::new(Exit::Usage, reason));
-    }
-    let mut read = ReadBack(begin(out, &config, closed.checkpoints())?);
-    let (mut log, _) = closed.open_judged(&mut read)?;
-    let ReadBack(shards) = read;
-    // Opening the log has cut off what a crash left of its last write.
-    let replayed = replayed.or_else(|_| serve::replay(&config));
-    let replayed = replayed.map_err(|error| Failure::new(Exit::Usage, error))?;
+    let (log, read, replayed) = open(out, &config)?;
     let history = survivor::whole_history(&config, &replayed)?;
-    tell(out, &config, &shards)?;
-    let frames = force(shards)?;
+    tell(out, &config, &read.shards)?;
+    let frames = force(read.shards)?;
+    let ids = NewIds::at(now_us(), &replayed)?;
+    print(out, format_args!("{}", ids.warning()))?;
     confirm(out, input, &config)?;
-    let begun: Vec<u64> = replayed.engines().map(|engine| engine.stats().orders).collect();
-    let cut = survivor::cut(history, &config.data_dir.join(HISTORY), config.cluster, &begun);
-    cut.map_err(|error| Failure::new(Exit::Environment, error))?;
+    survivor::fit_history(history, &config, &replayed)?;
+    log.finish(&frames)?;
     let forced = frames.iter().filter(|frames| !frames.is_empty()).count();
-    for (number, frames) in (0..).zip(&frames) {
-        for frame in frames {
-            put(&mut log, &notify, number, frame)?;
-        }
-    }
-    flush(&mut log, &notify)?;
-    log.close()?;
+    let (log, read) = Writer::lock(&config)?.read(out, &config)?;
+    log.finish(&ids.frames(read.shards)?)?;
     print(
         out,
         format_args!(
@@ -91,9 +74,93 @@ pub(super) fn run(
     )
 }
 
+/// Runs `--restored`.
+pub(super) fn restored(out: &mut impl Write, config: &Path) -> Result<(), Failure> {
+    let config = Config::load(config)?;
+    let (log, read, replayed) = open(out, &config)?;
+    let ids = NewIds::at(now_us(), &replayed)?;
+    let frames = ids.frames(read.shards)?;
+    let history = survivor::whole_history(&config, &replayed)?;
+    survivor::fit_history(history, &config, &replayed)?;
+    log.finish(&frames)?;
+    let end = jiff::Timestamp::from_second((read.newest_us / 1_000_000) as i64).unwrap_or_default();
+    print(
+        out,
+        format_args!(
+            "the log ends at {end}: payments, refunds and changes of later times are lost\n\
+             later payments and events get ids that no lost one has had\n{}\
+             next: payswitch serve --config {}\n\
+             Then send lost payments and refunds again (OPERATIONS.md, Backup and restore).\n",
+            ids.warning(),
+            config.path.display()
+        ),
+    )
+}
+
+/// Opens the log for writing, with its shards as consensus and as the engines see them.
+fn open(
+    out: &mut impl Write,
+    config: &Config,
+) -> Result<(Writer<Log>, ReadBack, worker::Recovering), Failure> {
+    // Locks first: the history is cut by what the replay finds, and a running site adds to both.
+    let locked = Writer::lock(config)?;
+    // Recovery writes to the log, so it must refuse everything that a start refuses.
+    let replayed = serve::replay(config);
+    if let Err(NotRead::Unfit(reason)) = replayed {
+        return Err(Failure::new(Exit::Usage, reason));
+    }
+    let (log, read) = locked.read(out, config)?;
+    // Opening the log has cut off what a crash left of its last write.
+    let replayed = replayed.or_else(|_| serve::replay(config));
+    Ok((log, read, replayed.map_err(|error| Failure::new(Exit::Usage, error))?))
+}
+
+/// The locked log, closed or open.
+struct Writer<L> {
+    log: L,
+    notify: Notify,
+}
+
+impl Writer<Closed> {
+    fn lock(config: &Config) -> Result<Self, Failure> {
+        let log_config = config.worker_log();
+        if !log_config.dir.is_dir() {
+            let text = format!("no log in {}: nothing to recover", log_config.dir.display());
+            return Err(Failure::new(Exit::Usage, text));
+        }
+        let notify = Notify::new().map_err(|error| Failure::new(Exit::Environment, error))?;
+        Ok(Self { log: Closed::lock(&log_config, notify.clone())?, notify })
+    }
+
+    fn read(self, out: &mut impl Write, config: &Config) -> Result<(Writer<Log>, ReadBack), Failure> {
+        let shards = begin(out, config, self.log.checkpoints())?;
+        let mut read = ReadBack { shards, newest_us: 0 };
+        let (log, _) = self.log.open_judged(&mut read)?;
+        Ok((Writer { log, notify: self.notify }, read))
+    }
+}
+
+impl Writer<Log> {
+    /// Makes every shard's frames durable, and closes the log.
+    fn finish(mut self, frames: &[Vec<Append>]) -> Result<(), Failure> {
+        for (number, frames) in (0..).zip(frames) {
+            for frame in frames {
+                put(&mut self.log, &self.notify, number, frame)?;
+            }
+        }
+        flush(&mut self.log, &self.notify)?;
+        self.log.close()?;
+        Ok(())
+    }
+}
+
+fn now_us() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64
+}
+
 /// The frames of every shard. One that cannot be forced ends the command before any is changed.
 fn force(shards: Vec<Recovering>) -> Result<Vec<Vec<Append>>, Failure> {
-    let at_us = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
+    let at_us = now_us();
     let frames = shards.into_iter().map(|shard| shard.force_alone(at_us));
     frames.collect::<Result<_, _>>().map_err(|error| Failure::new(Exit::Usage, error))
 }
@@ -156,15 +223,22 @@ fn newest(
 }
 
 /// The shards while the log is read.
-struct ReadBack(Vec<Recovering>);
+struct ReadBack {
+    shards: Vec<Recovering>,
+    /// The stamp of the newest block, Unix microseconds.
+    newest_us: u64,
+}
 
 impl Replay for ReadBack {
     fn frame(&mut self, frame: Frame<'_>) -> Result<(), ReplayError> {
-        take(&mut self.0, &frame).map_err(ReplayError::new)
+        if let (FrameKind::Block, Ok(records)) = (frame.kind, Records::new(frame.payload)) {
+            self.newest_us = self.newest_us.max(records.stamp());
+        }
+        take(&mut self.shards, &frame).map_err(ReplayError::new)
     }
 
     fn end(&mut self, ends: &[ShardEnd]) -> Result<(), ReplayError> {
-        for (number, shard) in (0..).zip(&mut self.0) {
+        for (number, shard) in (0..).zip(&mut self.shards) {
             let end = ends.iter().find(|end| end.shard == number);
             let checked = shard.check(end.map(|end| end.index));
             checked.map_err(|error| ReplayError::new(error.to_string()))?;
@@ -366,6 +440,17 @@ mod tests {
     }
 
     #[test]
+    fn one_site_of_several_is_not_restored() {
+        let (_dir, config) = three_sites();
+        open(&config).0.close().unwrap();
+        let refused = restored(&mut Vec::new(), &config.path).unwrap_err();
+        assert_eq!(refused.exit, Exit::Usage);
+        let (log, _, shards) = open(&config);
+        assert!(shards.iter().all(|shard| shard.last().0 == 0), "nothing is written");
+        log.close().unwrap();
+    }
+
+    #[test]
     fn only_the_typed_phrase_forces_and_then_the_site_is_alone() {
         let (_dir, config) = three_sites();
         let (result, _) = recover(&config, "");
@@ -402,7 +487,7 @@ mod tests {
             assert!(shard.members().is_alone(1));
             assert_eq!(shard.committed(), shard.last().0, "what it has counts");
         }
-        assert_eq!(shards[5].last(), (5, 5));
+        assert_eq!(shards[5].last(), (7, 6), "members, level and ids");
         log.close().unwrap();
         let (result, text) = recover(&config, &phrase);
         result.unwrap();

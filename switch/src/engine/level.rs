@@ -18,6 +18,8 @@ pub struct Level(u16);
 impl Level {
     /// The level of every log that does not say otherwise.
     pub const FIRST: Self = Self(1);
+    /// The first level that [survives restores](Self::survives_restores).
+    pub const RESTORES: Self = Self(5);
     /// The highest level that this program reads and writes.
     pub const NEWEST: Self = Self(5);
 
@@ -108,7 +110,7 @@ impl Level {
     /// Numbers keep their meaning when a part of the log is lost: refunds' numbers follow from the
     /// merchant's, and a record moves later ids.
     pub fn survives_restores(self) -> bool {
-        self.0 >= 5
+        self >= Self::RESTORES
     }
 
     /// Daily caps apply per currency, and payments that end unpaid free their amount. Limits have a

@@ -51,6 +51,8 @@ pub enum Item {
     Admin(Box<AdminInput>),
     /// Leadership transfer: ticket of the answer, and site.
     Transfer(u64, u16),
+    /// A final refusal that waits in the worker for proof that its shard still leads.
+    Refusal(Reply),
     /// Ticket of the answer, and operator.
     RaiseLevel(u64, ShortText),
     /// A command to the replica, which answers by itself; taken once.
@@ -68,6 +70,7 @@ impl Item {
             Item::Query(order) | Item::Close(order) | Item::Reverse(order) => order.origin.waiter,
             Item::Refund(refund) => refund.origin.waiter,
             Item::QueryRefund(query) => query.origin.waiter,
+            Item::Refusal(reply) => reply.waiter,
             _ => return None,
         })
     }

@@ -29,6 +29,7 @@ mod lease;
 mod members;
 mod membership;
 pub mod message;
+mod offline;
 mod placement;
 mod ready;
 mod recover;

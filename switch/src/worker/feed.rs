@@ -196,6 +196,7 @@ pub(super) fn handle(shard: &mut Shard, item: &Item, arena: &[u8], now: Now) {
         Item::Transfer(ticket, site) => return transfer(shard, *ticket, *site),
         // The worker handles this itself.
         Item::RaiseLevel(..) => return,
+        Item::Refusal(reply) => return shard.out.replies.push(reply.clone()),
         Item::Reach(reach) => {
             if let Some(reach) = reach.take() {
                 reach(&mut shard.replica);
@@ -209,7 +210,24 @@ pub(super) fn handle(shard: &mut Shard, item: &Item, arena: &[u8], now: Now) {
             return;
         }
     };
+    let before = shard.out.replies.len();
     // Only a committed block can fail to apply.
     let handled = shard.engine.handle(input, now, &mut shard.out);
     debug_assert!(handled.is_ok());
+    if shard.out.replies.len() > before {
+        hold_refusal(shard, item);
+    }
+}
+
+/// Lets a refusal that means "never" wait for a read barrier, as a query does. A replaced leader
+/// would deny a payment that its successor has made, or call its number expired.
+fn hold_refusal(shard: &mut Shard, item: &Item) {
+    let is_confirmed = matches!(item, Item::Query(_) | Item::QueryRefund(_));
+    let waiter = item.waiter().filter(|_| !is_confirmed);
+    let is_final = |reply: &mut Reply| {
+        Some(reply.waiter) == waiter && reply.code() != Code::Ok && !reply.code().retryable()
+    };
+    if let Some(refusal) = shard.out.replies.pop_if(is_final) {
+        shard.read_later(Item::Refusal(refusal));
+    }
 }

@@ -27,9 +27,20 @@ pub(super) fn whole_history(config: &Config, log: &Recovering) -> Result<DiskHis
     Err(Failure::new(Exit::Usage, format_args!("this site cannot go on alone: {why}. {next}")))
 }
 
+/// Takes the payments that the log does not know out of the history.
+pub(super) fn fit_history(
+    history: DiskHistory,
+    config: &Config,
+    log: &Recovering,
+) -> Result<(), Failure> {
+    let begun: Vec<u64> = log.engines().map(|engine| engine.stats().orders).collect();
+    let cut = cut(history, &config.data_dir.join(HISTORY), config.cluster, &begun);
+    cut.map_err(|error| Failure::new(Exit::Environment, error))
+}
+
 /// Removes rows that a transfer brought beyond the payments that have `begun` in each shard. New
 /// payments reuse those sequences, so a resent payment would be found at the wrong sequence.
-pub(super) fn cut(
+fn cut(
     old: DiskHistory,
     dir: &Path,
     cluster: u64,

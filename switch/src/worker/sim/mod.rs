@@ -40,6 +40,7 @@ mod history;
 mod level;
 mod operators;
 mod random;
+mod replaced;
 mod setup;
 mod site;
 mod tests;

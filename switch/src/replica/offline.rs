@@ -1,0 +1,27 @@
+//! Blocks that a command writes into the log of a stopped site that is the only voter.
+
+use bytes::Bytes;
+
+use super::HardState;
+use super::core::Append;
+use super::recover::Recovering;
+use super::store;
+
+impl Recovering {
+    /// The frames that commit these blocks behind all others, as if this site had been elected
+    /// again. `None`: other sites vote, too.
+    pub fn commit_alone(mut self, blocks: impl IntoIterator<Item = Bytes>) -> Option<Vec<Append>> {
+        let (site, (last, last_term)) = (self.config.site, self.last());
+        self.state.commit = last;
+        while self.next_committed().is_some() {}
+        self.members.is_alone(site).then_some(())?;
+        let term = self.state.term.max(last_term) + 1;
+        let mut out = Vec::from_iter(self.begins_anew().map(Append::Base));
+        for block in blocks {
+            let entry = store::entry(self.store.last() + 1, term, block);
+            out.push(Append::Block(entry.clone(), self.store.append(entry)));
+        }
+        out.push(Append::HardState(HardState { term, vote: site, commit: self.store.last() }));
+        Some(out)
+    }
+}

@@ -1,0 +1,43 @@
+//! A leader that was replaced, and does not know it yet, says "never" of nothing.
+
+use protocol::code::Code;
+
+use super::client::{Ask, item};
+use super::hand::{ALL, Sites, next, paid, round};
+use super::level::{NEW, lead, with_merchants};
+use crate::engine::input::PayInput;
+use crate::queues::exchange::Item;
+
+/// The first site's answer to a request about a payment that was paid while it was cut off.
+fn answer_of_replaced(request: impl Fn(&Sites, usize) -> Item) -> Code {
+    let mut sites = Sites::new(3, NEW);
+    lead(&mut sites);
+    with_merchants(&mut sites);
+    let leader = loop {
+        assert_eq!(round(&mut sites, &[1, 2], &ALL), []);
+        let leads = |site: &usize| sites.process(*site).worker.shards[0].replica.leads();
+        if let Some(site) = [1, 2].into_iter().find(leads) {
+            break site;
+        }
+    };
+    let key = paid(&mut sites, &[leader, 3 - leader]);
+    while sites.process(0).shared.exchange.pop_out().is_some() {}
+    let request = request(&sites, key);
+    sites.push(0, vec![(0, request)]);
+    next(&mut sites, &[0], |out| Some(out.replies.first()?.code()))
+}
+
+#[test]
+fn a_replaced_leader_does_not_deny_a_paid_payment() {
+    let refund = |sites: &Sites, key| item(key, Ask::Refund { refund: 0 }, 2, &sites.setup);
+    assert_eq!(answer_of_replaced(refund), Code::NotLeader);
+}
+
+#[test]
+fn a_replaced_leader_does_not_call_a_paid_payment_expired() {
+    let pay = |sites: &Sites, key| match item(key, Ask::Pay { minor: 100 }, 2, &sites.setup) {
+        Item::Pay(pay, content) => Item::Pay(PayInput { time_expire_ms: 1, ..pay }, content),
+        _ => panic!("a pay"),
+    };
+    assert_eq!(answer_of_replaced(pay), Code::NotLeader);
+}

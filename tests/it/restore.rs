@@ -1,0 +1,112 @@
+//! A site alone is restored from a backup, as docs/OPERATIONS.md says.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use protocol::code::{Code, OrderState, RefundState};
+use protocol::id::TransactionId;
+use protocol::message::{Event, OrderRef, Pay, RefundReply, Subscribe, kind};
+use tests::gateway::{Gateway, by_no, merchant, pay, signed_order, signed_pay, signed_refund};
+use tests::{Deployment, done, text};
+
+use crate::{ask, run};
+
+fn copy(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
+
+fn back_up(deployment: &Deployment) {
+    copy(&deployment.file("data/site-1"), &deployment.file("backup"));
+}
+
+/// Puts the backup in place, and returns what the command prints.
+fn restore(deployment: &Deployment) -> String {
+    fs::remove_dir_all(deployment.file("data/site-1")).unwrap();
+    copy(&deployment.file("backup"), &deployment.file("data/site-1"));
+    done(&deployment.configured(1, "recover", &["--restored"]))
+}
+
+fn paid(deployment: &Deployment, number: &str) -> TransactionId {
+    let m = merchant(deployment, 0);
+    let order = Pay { notify: b"shop", wait_ms: 30_000, ..pay(&m, number, 1_000) };
+    let reply = ask(deployment, &signed_pay(&m, &order, 1));
+    assert_eq!(reply.state, OrderState::Paid, "{reply:?}");
+    reply.transaction_id.unwrap()
+}
+
+/// Refunds a part of the payment "old".
+fn refunded(deployment: &Deployment, number: &str, amount: i64) -> RefundReply {
+    let refund = signed_refund(&merchant(deployment, 0), by_no("old"), number, amount, 1);
+    let reply = run(async { Gateway::open(deployment).await.refund(&refund).await });
+    assert_eq!(reply.state, RefundState::Success, "{reply:?}");
+    reply
+}
+
+/// The ids of the events that wait, which are so many.
+fn event_ids(deployment: &Deployment, count: usize) -> BTreeSet<u64> {
+    run(async {
+        let (mut receiver, mut frame) = (Gateway::open(deployment).await, Vec::new());
+        Subscribe.encode_frame(9, &mut frame);
+        receiver.write(&frame).await;
+        assert_eq!(receiver.read().await.unwrap().0.kind, kind::SUBSCRIBE | kind::REPLY);
+        let mut ids = BTreeSet::new();
+        while ids.len() < count {
+            ids.insert(Event::decode(&receiver.read().await.unwrap().1).unwrap().event_id);
+        }
+        ids
+    })
+}
+
+fn query(deployment: &Deployment, id: TransactionId) -> Code {
+    let query = signed_order(&merchant(deployment, 0), kind::QUERY, OrderRef::TransactionId(id), 1);
+    ask(deployment, &query).code
+}
+
+#[test]
+fn no_number_returns_with_another_meaning_when_one_backup_is_restored_twice() {
+    let (deployment, _channel, switch) = Deployment::serving(2);
+    let old = paid(&deployment, "old");
+    let mut events = event_ids(&deployment, 1);
+    assert!(switch.stop().success());
+    back_up(&deployment);
+
+    let (mut payments, mut refunds) = (Vec::new(), Vec::new());
+    for life in 0..3 {
+        let switch = deployment.serve();
+        payments.push(paid(&deployment, &format!("new-{life}")));
+        refunds.push(refunded(&deployment, &format!("r-{life}"), 100).channel_ref);
+        events.extend(event_ids(&deployment, 3));
+        assert_eq!(events.len(), 1 + 2 * (life + 1), "only the old event keeps its id");
+        for lost in &payments[..life] {
+            assert_eq!(query(&deployment, *lost), Code::OrderNotFound);
+        }
+        assert_eq!([old, payments[life]].map(|id| query(&deployment, id)), [Code::Ok; 2]);
+        let again = refunded(&deployment, "r-0", 100).channel_ref;
+        assert_eq!(again, refunds[0], "the service recognises a lost refund");
+        switch.kill();
+        assert!(restore(&deployment).contains("the log ends at 20"));
+    }
+    assert_eq!(BTreeSet::from_iter(refunds).len(), 3, "the service took no refund for another");
+}
+
+#[test]
+fn a_backup_of_an_earlier_level_rises_and_a_running_site_is_left_alone() {
+    let deployment = Deployment::init(2);
+    deployment.edit("\nfirst_level = ", "\n# first_level = ");
+    let _channel = deployment.channel(&[]);
+    let switch = deployment.serve();
+    let old = paid(&deployment, "old");
+    let running = deployment.configured(1, "recover", &["--restored"]);
+    assert_eq!(running.status.code(), Some(3), "{}", text(&running));
+    assert!(switch.stop().success());
+    back_up(&deployment);
+
+    assert!(restore(&deployment).contains("The format level rises to 5"));
+    let _switch = deployment.serve();
+    assert_eq!(query(&deployment, old), Code::Ok);
+    assert!(paid(&deployment, "new").sequence() > 1 << 32);
+    refunded(&deployment, "r-1", 100);
+    done(&deployment.verify_log(1));
+}
