@@ -157,9 +157,7 @@ impl Cli {
             Command::Check => check::check(out, &config()?),
             Command::Admin(args) => admin::run(out, &config()?, *args),
             Command::Recover { restored: true, .. } => recover::restored(out, &config()?),
-            Command::Recover { .. } => {
-                recover::run(out, &mut std::io::stdin().lock(), &config()?)
-            }
+            Command::Recover { .. } => recover::run(out, &mut std::io::stdin().lock(), &config()?),
             Command::Log(command) => log::run(out, command),
             Command::History(command) => history::run(out, &config()?, command),
             Command::Pages { dir } => pages::write(Self::command(), &dir)

@@ -132,7 +132,11 @@ impl Writer<Closed> {
         Ok(Self { log: Closed::lock(&log_config, notify.clone())?, notify })
     }
 
-    fn read(self, out: &mut impl Write, config: &Config) -> Result<(Writer<Log>, ReadBack), Failure> {
+    fn read(
+        self,
+        out: &mut impl Write,
+        config: &Config,
+    ) -> Result<(Writer<Log>, ReadBack), Failure> {
         let shards = begin(out, config, self.log.checkpoints())?;
         let mut read = ReadBack { shards, newest_us: 0 };
         let (log, _) = self.log.open_judged(&mut read)?;

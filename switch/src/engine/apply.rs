@@ -120,6 +120,8 @@ impl Engine {
             self.hear_postponed(now, out);
             self.trim_replies();
             self.waiters.trim();
+        } else {
+            self.follow_overheard(out);
         }
         Ok(())
     }

@@ -10,14 +10,13 @@
 use super::Engine;
 use super::attempt::{Asked, Facts, Step, step};
 use super::channel_answer::{Statement, raise};
-use super::input::{Evidence, Now, Operation, OperationId, Phase};
+use super::input::{Now, Operation, Phase};
 use super::mutation::Mutation;
-use super::order::{AttemptState, Class, RefundKind};
+use super::order::{Class, RefundKind};
 use super::output::{AlarmKind, Outputs};
 use super::postponed::Postponed;
 use super::record::{Outcome, Record};
 use super::timer::Heap;
-use protocol::channel::{ChannelStatus, charge_number};
 use protocol::code::OrderState;
 use std::collections::BTreeMap;
 
@@ -87,6 +86,12 @@ impl Contradictions {
         }
     }
 
+    fn forget_settled(&mut self, key: Key) {
+        if self.known.get(&key).is_some_and(|known| known.settled) {
+            self.known.remove(&key);
+        }
+    }
+
     fn believes(&self, key: Key, now: Now) -> bool {
         self.known.get(&key).is_some_and(|known| now.mono_us >= known.believed_us)
     }
@@ -137,7 +142,7 @@ impl Engine {
                     self.ask_what_stands(key, out);
                 }
             }
-            _ if statement.phase == Phase::Ended => self.nothing_stands(key, statement.class),
+            _ if statement.phase == Phase::Ended => self.nothing_stands(key, statement.class, now),
             _ => {}
         }
     }
@@ -160,6 +165,12 @@ impl Engine {
             return self.compensate(key, now, out);
         }
         let Some(life_us) = self.verifiable(key) else { return };
+        // A notice has the id of its charge, however new it is. Only a fence rules that out.
+        let is_fenced =
+            self.orders.attempt(key.0, key.1).is_some_and(|it| it.class == Class::Reversed);
+        if asked == Asked::Charge && !is_fenced && !self.is_compensated(key) {
+            self.contradictions.forget_settled(key);
+        }
         let believed_us = now.mono_us.saturating_add(life_us);
         if self.contradictions.learn(key, believed_us, out) {
             self.ask_what_stands(key, out);
@@ -186,9 +197,11 @@ impl Engine {
 
     /// Stops querying if an answer from after the attempt's end says that no charge stands. A
     /// success that this answer has overtaken moves no money.
-    fn nothing_stands(&mut self, key: Key, class: Class) {
+    fn nothing_stands(&mut self, key: Key, class: Class, now: Now) {
         let is_sound = !self.mutated(Mutation::StaleQueryShowsCharge);
-        if matches!(class, Class::Reversed | Class::Declined | Class::NotFound)
+        // A server of the channel may not know of the charge yet.
+        let is_absent = class == Class::NotFound && self.contradictions.believes(key, now);
+        if (is_absent || matches!(class, Class::Reversed | Class::Declined))
             && let Some(known) = self.contradictions.known.get_mut(&key)
         {
             known.settled = true;
@@ -283,27 +296,7 @@ impl Engine {
         }
     }
 
-    /// Handles a statement that reaches a site which no longer leads. The next leader asks about
-    /// what is open, but not about an attempt that has ended unpaid.
-    pub(super) fn overhear(&self, id: OperationId, evidence: &Evidence, out: &mut Outputs) {
-        let Evidence::Answered { status: ChannelStatus::Success, charge_no, .. } = evidence else {
-            return;
-        };
-        let key @ (sequence, ordinal) = (id.sequence, id.ordinal);
-        let order = self.orders.committed(sequence).filter(|_| id.shard == self.config.shard);
-        let (Some(order), Some(attempt)) = (order, self.orders.attempt(sequence, ordinal)) else {
-            return;
-        };
-        let is_about_it = matches!(id.operation, Operation::Charge | Operation::Query)
-            && *charge_no == charge_number(&order.digest, ordinal);
-        let is_unpaid = matches!(attempt.state, AttemptState::Declined | AttemptState::Void);
-        let is_overtaken = attempt.class == Class::Reversed && id.phase != Phase::Ended;
-        if is_about_it && is_unpaid && !is_overtaken && !self.is_compensated(key) {
-            raise(out, AlarmKind::Unverified, sequence, ordinal);
-        }
-    }
-
-    fn is_compensated(&self, (sequence, ordinal): Key) -> bool {
+    pub(super) fn is_compensated(&self, (sequence, ordinal): Key) -> bool {
         let mut refunds = self.orders.refunds_of(sequence);
         refunds.any(|(_, refund)| refund.kind == RefundKind::Orphan && refund.attempt == ordinal)
     }

@@ -23,7 +23,7 @@
 //! | `decision` | what operators say about money, judged and applied |
 //! | `send` | requests to channels |
 //! | `channel_answer`, `attempt` | channel statements; the transition table |
-//! | `deferred`, `late_answer` | statements that cross an outcome; those that come after it |
+//! | `deferred`, `late_answer`, `overheard` | statements that cross an outcome, come after it, or reach a follower |
 //! | `in_doubt`, `deadline`, `timer` | what is open: what is asked, what time decides, what is due when |
 //! | `apply`, `record` | committed records; their bytes |
 //! | `checkpoint` | the whole state as bytes, in slices, and back |
@@ -68,6 +68,7 @@ pub(crate) mod mutation;
 mod offers;
 mod orders;
 mod outbox;
+mod overheard;
 mod postponed;
 pub(crate) mod prefetch;
 mod refund;
@@ -162,6 +163,8 @@ pub struct Engine {
     /// Work that waits for an outcome that may settle its payment.
     postponed: Vec<Postponed>,
     contradictions: Contradictions,
+    /// Successes that came while this replica did not lead, about what is still open.
+    overheard: VecDeque<input::OperationId>,
     /// Which payments the site's history store has.
     stored: Stored,
     /// The checkpoint being written.
@@ -247,6 +250,7 @@ impl Engine {
             deferred: Vec::new(),
             postponed: Vec::new(),
             contradictions: Contradictions::new(),
+            overheard: VecDeque::new(),
             stored: Stored::nothing(),
             freeze: None,
             #[cfg(test)]
@@ -296,7 +300,9 @@ impl Engine {
                 self.outbox.set_paused(connection, stream, paused);
             }
             Input::EventAck { event_id, waiter } => {
-                self.event_ack(self.outbox.logged_id(event_id), &waiter, now, out);
+                if let Some(event_id) = self.outbox.logged_id(event_id) {
+                    self.event_ack(event_id, &waiter, now, out);
+                }
             }
             Input::ConnectionClosed { connection } => self.connection_closed(connection),
             Input::Evidence { operation, ref evidence } => {
@@ -458,6 +464,8 @@ impl Engine {
     fn lead(&mut self, term: u64, now: Now, out: &mut Outputs) {
         debug_assert_eq!(self.orders.len(), self.orders.committed);
         self.term = Some(term);
+        // A leader asks about everything that is open.
+        self.overheard.clear();
         self.merchants.forget_admitted();
         self.compare_channels(now, out);
         let busy: Vec<u64> = self.orders.busy.ones().collect();

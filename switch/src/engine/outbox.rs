@@ -186,9 +186,15 @@ impl Outbox {
         if event.alias == 0 { self.id(event) } else { event_id(self.shard, event.alias, 0) }
     }
 
-    /// The log's id of the event that gateways know by `shown`.
-    pub(super) fn logged_id(&self, shown: u64) -> u64 {
-        self.aliases.get(&shown).copied().unwrap_or(shown)
+    /// The log's id of the event that gateways know by `shown`. The log's id of an event with an
+    /// alias may be the one that a lost event had.
+    pub(super) fn logged_id(&self, shown: u64) -> Option<u64> {
+        if self.aliases.is_empty() {
+            return Some(shown);
+        }
+        let id = self.aliases.get(&shown).copied().unwrap_or(shown);
+        let event = self.events.get(*self.places.get(&id)?)?;
+        (self.shown_id(event) == shown).then_some(id)
     }
 
     /// Adds a new event and returns its slab index.

@@ -247,7 +247,9 @@ impl Service {
             return Some(if even { SYSTEM_ERROR } else { BANK_ERROR });
         }
         let twice = hit(seed, stream::HEARD_TWICE, number, plan.heard_twice);
-        (twice && !heard.url.starts_with("/v3/refund")).then_some(if even {
+        // Nobody can have paid an order whose offer is new.
+        let is_unpaid = !heard.url.contains("/codepay");
+        (twice && !heard.url.starts_with("/v3/refund")).then_some(if even || is_unpaid {
             OUT_TRADE_NO_USED
         } else {
             ORDER_PAID

@@ -119,6 +119,12 @@ impl Question<'_> {
         // A 2xx status can carry an error code too: 202 may say that the payer is still paying.
         let refusal: Refusal<'_> =
             serde_json::from_slice(heard.body).map_err(|_| Unverified::Unreadable)?;
+        let request = &self.asked.request;
+        let orders = request.kind == kind::CHARGE && self.product.contract.rules.offers;
+        if orders && refusal.code.replace('_', "") == "ORDERPAID" {
+            // A lost log has shown this order. The amount is unknown, so a query decides.
+            return Ok(Said { status: ChannelStatus::Success, ..Said::nothing(request.currency) });
+        }
         Ok(refused(self.asked, heard.status, &refusal.code))
     }
 

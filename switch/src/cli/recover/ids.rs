@@ -34,12 +34,20 @@ impl NewIds {
             return String::new();
         }
         let level = Level::RESTORES.number();
-        format!("The format level rises to {level}: earlier versions cannot read the log.\n")
+        format!(
+            "The format level rises to {level}: earlier versions cannot read the log.\n\
+             A lost payment that is sent again gets another form of refund numbers. Do not send \n\
+             its lost refunds again: the service would pay them twice.\n"
+        )
     }
 
     /// The frames of every shard. Fails unless this site is their only voter.
-    pub(super) fn frames(&self, shards: Vec<replica::Recovering>) -> Result<Vec<Vec<Append>>, Failure> {
-        let frames = (0..).zip(shards).map(|(number, shard)| shard.commit_alone(self.blocks(number)));
+    pub(super) fn frames(
+        &self,
+        shards: Vec<replica::Recovering>,
+    ) -> Result<Vec<Vec<Append>>, Failure> {
+        let frames =
+            (0..).zip(shards).map(|(number, shard)| shard.commit_alone(self.blocks(number)));
         frames.collect::<Option<_>>().ok_or_else(|| {
             let text = "other sites vote, too, so this copy must not run: replace the site, or \
                         force a quorum if most sites are lost (OPERATIONS.md, Several sites)";

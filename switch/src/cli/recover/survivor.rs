@@ -40,12 +40,7 @@ pub(super) fn fit_history(
 
 /// Removes rows that a transfer brought beyond the payments that have `begun` in each shard. New
 /// payments reuse those sequences, so a resent payment would be found at the wrong sequence.
-fn cut(
-    old: DiskHistory,
-    dir: &Path,
-    cluster: u64,
-    begun: &[u64],
-) -> Result<(), HistoryError> {
+fn cut(old: DiskHistory, dir: &Path, cluster: u64, begun: &[u64]) -> Result<(), HistoryError> {
     let mut is_ahead = false;
     for (shard, last) in (0..).zip(begun) {
         is_ahead |= !read(&old, shard, last + 1, u64::MAX)?.is_empty();

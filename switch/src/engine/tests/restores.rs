@@ -194,3 +194,24 @@ fn the_first_id_rises_with_the_clock_and_leaves_the_high_bits_free() {
     assert!(first_id(89 * YEAR_MS).is_some_and(|first| first < 1 << 44));
     assert_eq!([0, 56 * YEAR_MS, 92 * YEAR_MS].map(first_id), [None; 3]);
 }
+
+#[test]
+fn the_acknowledgement_of_a_lost_event_takes_no_new_one() {
+    let waiter = SUBSCRIBER;
+    let told = |world: &mut World, number: &str| {
+        world.give(Input::Subscribe { waiter, gateway: 1 });
+        world.paid(number, 100);
+        world.pass(SECOND);
+        world.out.events.pop().expect("offered").1.event_id
+    };
+    let mut world = World::new();
+    let backup = world.log.len();
+    let lost = told(&mut world, "lost");
+    world.crash_at(backup);
+    Record::FirstId(5_000).append(world.now.wall_us, &mut world.out.block);
+    world.settle();
+    assert_ne!(told(&mut world, "new"), lost);
+    world.give(Input::EventAck { event_id: lost, waiter });
+    world.settle();
+    assert_eq!(world.engine.stats().outbox, 1, "nobody has acknowledged the new event");
+}

@@ -373,3 +373,12 @@ fn notices_are_verified_and_opened() {
         assert_eq!((notice.said.status, notice.said.amount), expected, "{name}");
     }
 }
+
+/// Only a lost log can have shown it. Ending it as unseen would make the payer pay again.
+#[test]
+fn an_order_that_is_paid_already_is_no_silence() {
+    let paid = Recorded::signed(400, r#"{"code":"ORDERPAID"}"#);
+    let said = answer(&ORDER, &asked(kind::CHARGE), &paid);
+    assert_eq!((said.status, said.amount), (ChannelStatus::Success, 0));
+    assert_eq!(answer(&CODE, &asked(kind::CHARGE), &paid).status, ChannelStatus::Unavailable);
+}

@@ -102,3 +102,48 @@ fn every_correlation_id_names_one_operation() {
         assert_eq!((id.pack(), id.phase == Phase::Open), (raw, code < 5));
     }
 }
+
+/// Whether anything was done about payment "a": a question, a refund or an alarm.
+fn is_followed_up(world: &mut World) -> bool {
+    world.pass(600 * SECOND);
+    !world.out.sends.is_empty()
+        || !world.out.alarms.is_empty()
+        || !world.view("a").refunds.is_empty()
+}
+
+/// Payment "a" is closed, and the channel ends its attempt with this answer to the charge.
+fn declined_while_reversing(world: &mut World) -> Send {
+    let charge = world.charged("a", 100);
+    world.close("a");
+    world.settle();
+    world.sent(Operation::Reverse);
+    world.answer(&charge, ChannelStatus::Declined);
+    assert_eq!(world.view("a").state, OrderState::Closed);
+    charge
+}
+
+#[test]
+fn a_charge_that_is_told_after_a_settled_question_is_followed_up() {
+    let mut world = World::new();
+    let charge = declined_while_reversing(&mut world);
+    world.answer(&charge, ChannelStatus::Pending);
+    world.pass(SECOND);
+    let query = world.sent(Operation::Query);
+    world.answer(&query, ChannelStatus::Declined);
+    assert!(!is_followed_up(&mut world));
+    // A notice has the id of its charge, however new it is.
+    world.answer(&charge, ChannelStatus::Success);
+    assert!(is_followed_up(&mut world), "the payer stays charged, and nobody knows");
+}
+
+#[test]
+fn one_not_found_does_not_outweigh_a_success_that_nothing_undid() {
+    let mut world = World::new();
+    let charge = declined_while_reversing(&mut world);
+    world.answer(&charge, ChannelStatus::Success);
+    if world.view("a").refunds.is_empty() {
+        let query = world.sent(Operation::Query);
+        world.answer(&query, ChannelStatus::NotFound);
+    }
+    assert!(is_followed_up(&mut world), "the payer stays charged, and nobody knows");
+}

@@ -5,7 +5,7 @@ use crate::engine::input::{Input, Operation};
 use crate::engine::output::AlarmKind;
 use crate::engine::tests::driver::*;
 use protocol::channel::ChannelStatus;
-use protocol::code::OrderState;
+use protocol::code::{OrderState, RefundState};
 
 /// The alarms so far, with their payment and its attempt or refund.
 fn alarms(world: &World) -> Vec<(AlarmKind, u64, u8)> {
@@ -96,4 +96,31 @@ fn a_step_down_is_silent_about_what_the_next_leader_learns() {
     world.hand_over(true);
     assert!(!has_alarm(&world, AlarmKind::Unverified));
     assert_eq!(world.sent(Operation::Query).operation.sequence, 2);
+}
+
+#[test]
+fn a_success_between_a_step_down_and_the_commit_of_a_decline_is_not_forgotten() {
+    let mut world = World::new();
+    let charge = world.charged("a", 100);
+    world.says(&charge, ChannelStatus::Declined);
+    let block = world.propose();
+    world.give(Input::StepDown);
+    world.says(&charge, ChannelStatus::Success);
+    world.apply(&block);
+    assert_eq!(world.view("a").state, OrderState::Failed);
+    assert!(!world.out.alarms.is_empty(), "the payer stays charged, and nobody knows");
+}
+
+#[test]
+fn a_failed_refunds_success_that_reaches_the_former_leader_raises_the_alarm() {
+    let mut world = World::new();
+    world.paid("a", 100);
+    world.refund("a", "r1", 10);
+    world.settle();
+    let refund = world.sent(Operation::Refund);
+    world.answer(&refund, ChannelStatus::Declined);
+    assert_eq!(world.query_refund("a", "r1").state, RefundState::Failed);
+    world.give(Input::StepDown);
+    world.says(&refund, ChannelStatus::Success);
+    assert!(!world.out.alarms.is_empty(), "the merchant refunds again, and nobody knows");
 }
