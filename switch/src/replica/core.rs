@@ -532,7 +532,8 @@ impl Replica {
     /// When `token` comes back, this replica has applied all that any leader had applied before
     /// this call. `false`: it does not lead.
     pub fn read_barrier(&mut self, token: u64) -> bool {
-        let leads = self.leads();
+        // With a single voter the library asks nobody, even if that voter is another site.
+        let leads = self.leads() && self.members.is_voter(self.config.site);
         if leads {
             self.node.read_index(token.to_le_bytes().to_vec());
         }

@@ -536,6 +536,29 @@ fn forcing_that_was_cut_short_at_any_frame_is_finished_by_forcing_again() {
     }
 }
 
+/// The library asks nobody when there is one voter, even if that is another site.
+#[test]
+fn a_removed_leader_confirms_no_read_beside_the_only_voter() {
+    let mut cluster = Cluster::led(2);
+    cluster.site(1).replica.change_members(&[2], &[], BY).unwrap();
+    while cluster.members(1).contains(1) {
+        cluster.ticks(1);
+    }
+    cluster.cut = vec![1];
+    // Site 1 stands still meanwhile.
+    for _ in 0..100 {
+        cluster.site(2).replica.tick();
+        cluster.settle();
+    }
+    cluster.commit(2, b"paid");
+    assert_eq!(cluster.blocks(2), [b"paid"]);
+    let removed = cluster.site(1);
+    assert!(removed.replica.leads(), "it has not heard of the next term");
+    removed.replica.read_barrier(7);
+    removed.turn();
+    assert_eq!(removed.reads, [0; 0]);
+}
+
 #[test]
 fn a_site_without_a_vote_is_not_forced() {
     let learner = Recovering::new(config(4, 3)).force_alone(1);
