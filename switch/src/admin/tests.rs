@@ -146,7 +146,11 @@ impl Control for MadeUp {
             out_trade_no: at.to_string(),
             ..InDoubt::default()
         };
-        now(Ok((0..limit).map(item).collect()))
+        let mut list: Vec<_> = (0..limit).map(item).collect();
+        // Payment 0 is over 1199.99 CNY, for which the channel took 1200.00.
+        (list[0].amount, list[0].currency) = (119_999, "CNY".to_owned());
+        list[0].said = Some(Said { moved: Some(120_000), ..Said::default() });
+        now(Ok(list))
     }
 
     fn given_up_events(&self, mch_id: Option<MchId>, limit: usize) -> Answer<Vec<GivenUpEvent>> {
@@ -166,7 +170,8 @@ impl Control for MadeUp {
             return now(Err(ControlError::NotLeader { leader: 2 }));
         }
         let (mch_id, out_trade_no) = (mch_id.to_string(), out_trade_no.to_string());
-        now(Ok(Explain { mch_id, out_trade_no, ..Explain::default() }))
+        let (amount, currency) = (5_000, "CNY".to_owned());
+        now(Ok(Explain { mch_id, out_trade_no, amount, currency, ..Explain::default() }))
     }
 }
 
@@ -219,11 +224,11 @@ impl Site {
         self.control.commands.lock().unwrap().len()
     }
 
-    fn operator(&self) -> Client {
+    pub(crate) fn operator(&self) -> Client {
         Client::new(&self.config).unwrap()
     }
 
-    fn with_certificate(&self, name: &str) -> Client {
+    pub(crate) fn with_certificate(&self, name: &str) -> Client {
         let file = |name: String| self.dir.path().join("certs").join(name);
         let (cert, key) = (file(format!("{name}.pem")), file(format!("{name}.key")));
         let credentials = Credentials::load(&cert, &key, &self.config.admin.ca).unwrap();
@@ -702,7 +707,7 @@ fn viewers_read_everything_and_change_nothing() {
     assert!(viewer.get::<serde_json::Value>("/v1/in-doubt").is_ok());
     let posts =
         ["merchant", "merchants", "limit", "decide", "drain", "transfer", "member", "level/raise"];
-    for path in posts {
+    for path in posts.into_iter().chain(["decide/check"]) {
         let posted = viewer.post::<Done>(&format!("/v1/{path}"), &serde_json::json!({}));
         let (status, code, message) = refusal(posted);
         assert_eq!((status, code.as_str()), (403, "wrong_role"), "{path}: {message}");

@@ -16,7 +16,7 @@ mod status;
 use super::print;
 use super::{Exit, Failure};
 use crate::admin::api::{
-    AskRequest, ChannelRequest, DrainRequest, Explain, LimitRequest, Status, TransferRequest,
+    AskRequest, ChannelRequest, DrainRequest, LimitRequest, Status, TransferRequest,
 };
 use crate::admin::client::{Client, ClientError};
 use crate::config::Config;
@@ -24,7 +24,7 @@ use account::AccountArgs;
 use clap::{Args, Subcommand};
 use decide::DecideArgs;
 use merchant::MerchantCommand;
-use show::{Screen, percent_encode};
+use show::Screen;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -235,9 +235,7 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
             screen.done(&client.post("/v1/ask", &AskRequest { channel })?)
         }
         AdminCommand::Explain { mch, out_trade_no } => {
-            let (mch, number) = (percent_encode(&mch), percent_encode(&out_trade_no));
-            let path = format!("/v1/explain?mch={mch}&out_trade_no={number}");
-            screen.show(&client.get::<Explain>(&path)?, explain::text)
+            screen.show(&explain::fetch(&client, &mch, &out_trade_no)?, explain::text)
         }
         AdminCommand::Merchant(command) => merchant::run(&mut screen, &client, command),
         AdminCommand::Limit(LimitCommand::Set(args)) => {

@@ -227,7 +227,7 @@ fn operators_work_from_the_command_line() {
     let second = ["--cert", &file("admin-2.pem"), "--key", &file("admin-2.key")];
     assert_eq!(admin(&[&decide[..], &second].concat()).unwrap(), "done so\n");
 
-    // The same with a table: a refused line does not block the others.
+    // The same with a table: a refused line blocks the others.
     let table = site.dir.path().join("decisions.csv");
     let lines = "\u{feff}Merchant;out_trade_no;decision\r\nM1;404;moved\r\nM1;2;moved\r\n";
     std::fs::write(&table, lines).unwrap();
@@ -238,5 +238,5 @@ fn operators_work_from_the_command_line() {
         let expected = "1 of 2 decisions were refused:\n  M1 404: no such payment";
         assert!(refused.message.starts_with(expected), "{}", refused.message);
     }
-    assert_eq!(site.commands(), 4, "both have said it of the other one");
+    assert_eq!(site.commands(), 3, "no line of the table counts");
 }

@@ -1,7 +1,10 @@
 //! `payswitch admin decide`: sends an operator's decision about one payment, or about every payment
 //! in a table.
 
+mod check;
 mod sheet;
+#[cfg(test)]
+mod tests;
 
 use super::show::Screen;
 use super::{Exit, Failure};
@@ -32,6 +35,10 @@ pub(super) struct DecideArgs {
     /// that have none of their own.
     #[arg(long, required_unless_present = "file")]
     note: Option<String>,
+    /// With --file: accept amounts that contradict what the channel said. Each of the two
+    /// operators has to say so.
+    #[arg(long, conflicts_with_all = ["moved", "give_back", "not_moved"])]
+    override_amounts: bool,
 }
 
 #[derive(Args, Debug)]
@@ -81,6 +88,8 @@ pub(super) fn run<W: Write>(
     };
     let bytes = std::fs::read(path).map_err(|error| wrong(&error))?;
     let requests = sheet::read(&bytes, args.note.as_deref()).map_err(|what| wrong(&what))?;
+    check::table(client, &requests, args.override_amounts)?;
+    // A line can still be refused: the channel may settle its payment after the check.
     let (all, mut refused) = (requests.len(), Vec::new());
     for request in requests {
         let about = format!("{} {}", request.mch, request.out_trade_no);

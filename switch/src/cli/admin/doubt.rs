@@ -29,6 +29,11 @@ pub(super) fn run<W: Write>(
     Ok(())
 }
 
+/// The oldest payments in doubt, as many as a site lists.
+pub(super) fn oldest(client: &Client) -> Result<Vec<InDoubt>, Failure> {
+    Ok(gather(client, LINES_MAX)?.items)
+}
+
 /// Fetches each shard's entries from its leader. Only the leader knows the open proposals and the
 /// pending requests to the channel.
 fn gather(client: &Client, limit: usize) -> Result<List, Failure> {

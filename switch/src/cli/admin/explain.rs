@@ -1,8 +1,14 @@
 //! `payswitch admin explain`: a payment's time line.
 
 use super::doubt::moved;
-use super::show::{amount, table, time};
+use super::show::{amount, percent_encode, table, time};
 use crate::admin::api::{Explain, Said};
+use crate::admin::client::{Client, ClientError};
+
+pub(super) fn fetch(client: &Client, mch: &str, number: &str) -> Result<Explain, ClientError> {
+    let (mch, number) = (percent_encode(mch), percent_encode(number));
+    client.get(&format!("/v1/explain?mch={mch}&out_trade_no={number}"))
+}
 
 /// Formats a payment and its time line as text.
 pub(super) fn text(explain: &Explain) -> String {

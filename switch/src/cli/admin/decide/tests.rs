@@ -1,0 +1,93 @@
+//! Tables of decisions against a site's admin server.
+
+use super::*;
+use crate::admin::api::InDoubt;
+use crate::admin::tests::{Site, site};
+use clap::Parser;
+
+#[derive(Parser)]
+struct Decide {
+    #[command(flatten)]
+    args: DecideArgs,
+}
+
+/// An operator sends a table with these lines.
+fn send(site: &Site, operator: &str, lines: &str, options: &[&str]) -> Result<String, Failure> {
+    let path = site.dir.path().join("decisions.csv");
+    std::fs::write(&path, format!("merchant,out_trade_no,decision,amount\n{lines}\n")).unwrap();
+    let arguments = ["decide", "--note", "t", "--file", path.to_str().unwrap()];
+    let Decide { args } = Decide::try_parse_from([&arguments[..], options].concat()).unwrap();
+    let mut out = Vec::new();
+    run(&mut Screen { out: &mut out, json: false }, &site.with_certificate(operator), args)?;
+    Ok(String::from_utf8(out).unwrap())
+}
+
+/// Why a table is refused.
+fn refused(site: &Site, operator: &str, lines: &str) -> String {
+    let failure = send(site, operator, lines, &[]).expect_err(lines);
+    assert_eq!(failure.exit, Exit::Missed, "{}", failure.message);
+    failure.message
+}
+
+/// The payments about which a proposal is open.
+fn proposed(site: &Site) -> Vec<String> {
+    let list: Vec<InDoubt> = site.operator().get("/v1/in-doubt").unwrap();
+    list.into_iter().filter(|item| item.proposed.is_some()).map(|item| item.out_trade_no).collect()
+}
+
+#[test]
+fn no_line_counts_if_a_site_refuses_one() {
+    let site = site();
+    for operator in ["admin", "admin-2"] {
+        let why = refused(&site, operator, "M1,1,moved,\nM1,404,moved,");
+        assert!(why.contains("M1 404: no such payment"), "{why}");
+        assert_eq!((proposed(&site).len(), site.commands()), (0, 0));
+    }
+}
+
+#[test]
+fn no_line_counts_if_one_contradicts_the_other_operator() {
+    let site = site();
+    let table = "M1,1,moved,\nM1,2,moved,";
+    send(&site, "admin", table, &[]).unwrap();
+    let why = refused(&site, "admin-2", "M1,1,moved,\nM1,2,give-back,");
+    assert!(why.contains("M1 2: admin proposed --moved"), "{why}");
+    assert_eq!((proposed(&site).len(), site.commands()), (2, 0));
+    assert_eq!(send(&site, "admin-2", table, &[]).unwrap(), "M1 1: done so\nM1 2: done so\n");
+}
+
+#[test]
+fn an_amount_that_contradicts_the_channel_needs_the_override_of_each_operator() {
+    let (site, table) = (site(), "M1,1,moved,\nM1,0,moved,1200");
+    for (operator, before, decided) in [("admin", 0, 0), ("admin-2", 2, 2)] {
+        let why = refused(&site, operator, table);
+        for part in ["M1 0: ", "12.00 CNY", "1200.00 CNY", "--override-amounts"] {
+            assert!(why.contains(part), "{part}: {why}");
+        }
+        assert_eq!((proposed(&site).len(), site.commands()), (before, 0));
+        send(&site, operator, table, &["--override-amounts"]).unwrap();
+        assert_eq!(site.commands(), decided);
+    }
+    send(&site, "admin", "M1,0,give-back,120000", &[]).expect("the channel's own amount");
+}
+
+/// The payment is over 50.00 CNY, and is not among the oldest that a site lists.
+#[test]
+fn where_the_channel_named_no_amount_only_major_units_are_refused() {
+    let site = site();
+    let why = refused(&site, "admin", "M1,young,moved,50");
+    assert!(why.contains("0.50 CNY") && why.contains("50.00 CNY"), "{why}");
+    for amount in [5_000, 4_000] {
+        send(&site, "admin", &format!("M1,young,moved,{amount}"), &[]).unwrap();
+    }
+}
+
+#[test]
+fn an_amount_on_the_command_line_needs_no_override() {
+    let site = site();
+    let arguments = ["decide", "M1", "0", "--moved", "--amount", "1200", "--note", "t"];
+    let Decide { args } = Decide::try_parse_from(arguments).unwrap();
+    run(&mut Screen { out: &mut Vec::new(), json: false }, &site.operator(), args).unwrap();
+    assert_eq!(proposed(&site), ["0"]);
+    assert!(Decide::try_parse_from([&arguments[..], &["--override-amounts"]].concat()).is_err());
+}
