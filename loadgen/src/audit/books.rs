@@ -255,7 +255,7 @@ impl Books {
         match line.fact {
             Fact::Begin { .. } => return self.begin(line),
             Fact::Shut { .. } => return self.shut(line),
-            Fact::IdOffset(offset) => return self.offsets_ids(shard, offset),
+            Fact::FirstId(first_id) => return self.moves_ids(shard, first_id),
             _ => {}
         }
         if line.sequence == 0 {

@@ -155,8 +155,8 @@ pub(crate) enum Fact<'a> {
     },
     /// The shard's records are made by the rules of this format level from here on.
     Level(u16),
-    /// The shard's later payments have ids that are so much above their sequences.
-    IdOffset(u64),
+    /// The ids of the shard's later payments count from this one.
+    FirstId(u64),
     /// Says nothing about money.
     Other,
 }
@@ -228,7 +228,7 @@ pub(super) struct Raw<'a> {
     #[serde(default)]
     pub(super) refund_no: &'a str,
     #[serde(default)]
-    pub(super) offset: u64,
+    pub(super) first_id: u64,
     #[serde(default)]
     pub(super) cause: &'a str,
     #[serde(default)]
@@ -345,7 +345,7 @@ pub(crate) fn parse(line: &str) -> Result<Line<'_>, String> {
             until_ms: raw.until_ms,
         },
         "level" => Fact::Level(raw.level),
-        "ids" => Fact::IdOffset(raw.offset),
+        "ids" => Fact::FirstId(raw.first_id),
         _ => Fact::Other,
     };
     // Check only free text. One in ten merchant and channel numbers would look like a card number
@@ -564,8 +564,9 @@ mod tests {
         assert!(matches!(parse(refund).unwrap().fact, Fact::Refund { amount: 6455, .. }));
         let hashed = refund.replace('}', r#","refund_no":"N"}"#);
         assert!(matches!(parse(&hashed).unwrap().fact, Fact::Refund { refund_no: "N", .. }));
-        let ids = r#"{"shard":1,"index":7,"term":2,"record":0,"at_us":5,"kind":"ids","offset":64}"#;
-        assert_eq!(parse(ids).unwrap().fact, Fact::IdOffset(64));
+        let ids =
+            r#"{"shard":1,"index":7,"term":2,"record":0,"at_us":5,"kind":"ids","first_id":64}"#;
+        assert_eq!(parse(ids).unwrap().fact, Fact::FirstId(64));
         let merchant = r#"{"shard":0,"index":1,"term":1,"record":0,"at_us":1,"kind":"merchant","operator":"boot\"strap","mch_id":"M1","status":"Limited","keys":1,"limits":{"pay_per_minute":60,"query_per_minute":9,"refund_per_minute":9,"burst":1,"daily_cap":7,"single_max":5,"second_signature_from":0}}"#;
         let limits = Limits {
             pay_per_minute: 60,

@@ -1,9 +1,10 @@
 //! The numbers that others know payments and refunds by, where these do not follow from the log's
-//! sequences and ordinals: ids with an offset, and hashed refund numbers.
+//! sequences and ordinals: ids after a restore, and hashed refund numbers.
 //!
 //! Pure. Tested with the books.
 
 use super::books::Books;
+use super::table::Payment;
 use crate::channel::number::Number;
 use protocol::id::TransactionId;
 use std::collections::HashMap;
@@ -11,25 +12,26 @@ use std::collections::HashMap;
 /// What the log has said about numbers.
 #[derive(Default)]
 pub(super) struct Numbers {
-    /// By shard, in the log's order: the first payment that an offset holds for, and the offset.
-    offsets: HashMap<u16, Vec<(u32, u64)>>,
+    /// By shard, for each record that moved the ids: the sequence behind it, and its first id.
+    moves: HashMap<u16, Vec<(u64, u64)>>,
     /// The ordinals of refunds, by payment and hash.
     ordinals: HashMap<(u32, u32), u8>,
 }
 
 impl Books {
-    /// The shard's later payments carry this offset in their ids.
-    pub(super) fn offsets_ids(&mut self, shard: u16, offset: u64) {
-        let first = self.table.len() as u32;
-        self.numbers.offsets.entry(shard).or_default().push((first, offset));
+    /// The shard's next payment has this id, unless ids would go back by that.
+    pub(super) fn moves_ids(&mut self, shard: u16, first_id: u64) {
+        let next = self.table.next_sequence(shard);
+        self.numbers.moves.entry(shard).or_default().push((next, first_id));
     }
 
     /// A payment's `transaction_id`.
     pub(super) fn transaction(&self, at: u32) -> u64 {
-        let payment = self.table.get(at);
-        let offsets = self.numbers.offsets.get(&payment.shard).into_iter().flatten();
-        let offset = offsets.rev().find(|(first, _)| *first <= at).map_or(0, |(_, offset)| *offset);
-        TransactionId::new(payment.shard, payment.sequence + offset).as_u64()
+        let Payment { shard, sequence, .. } = *self.table.get(at);
+        let moves = self.numbers.moves.get(&shard).into_iter().flatten();
+        let ids =
+            moves.filter_map(|(from, first_id)| Some(first_id + sequence.checked_sub(*from)?));
+        TransactionId::new(shard, ids.fold(sequence, u64::max)).as_u64()
     }
 
     /// Notes a refund's number at the service. Returns its hash, or 0 if the log names none.

@@ -94,7 +94,7 @@ fn field<'a>(scan: &mut Scan<'a>, key: &str, raw: &mut Raw<'a>) -> Option<u32> {
         33 second_note text,
         34 account string,
         35 refund_no string,
-        36 offset number,
+        36 first_id number,
     })
 }
 

@@ -266,6 +266,11 @@ impl Table {
         places.get(sequence.checked_sub(1)? as usize).copied()
     }
 
+    /// The sequence of a shard's next payment.
+    pub(super) fn next_sequence(&self, shard: u16) -> u64 {
+        self.sequences.get(usize::from(shard)).map_or(0, Vec::len) as u64 + 1
+    }
+
     /// Adds a payment of the log. `Err` when its sequence does not follow its
     /// shard's last one.
     pub(super) fn add(&mut self, payment: Payment) -> Result<u32, u64> {

@@ -1,4 +1,4 @@
-//! Hashed refund numbers, ids with an offset, and money that goes back twice.
+//! Hashed refund numbers, ids after a restore, and money that goes back twice.
 
 use super::*;
 
@@ -52,12 +52,12 @@ fn the_service_must_know_a_refund_by_the_number_that_its_record_names() {
 }
 
 #[test]
-fn only_payments_that_begin_behind_an_offset_carry_it() {
+fn ids_move_only_ahead_and_only_for_later_payments() {
     let broken = |before: &[u64], behind: &[u64], told: u64| {
         let mut history = History::new();
-        before.iter().for_each(|offset| history.record(Fact::IdOffset(*offset)));
+        before.iter().for_each(|id| history.record(Fact::FirstId(*id)));
         history.begin();
-        behind.iter().for_each(|offset| history.record(Fact::IdOffset(*offset)));
+        behind.iter().for_each(|id| history.record(Fact::FirstId(*id)));
         history.end(1, Ending::Succeeded, false);
         history.charge(1, ChannelStatus::Success, history.amount());
         let ack = history.ack(history.k, Code::Ok, OrderState::Paid.wire());
@@ -65,10 +65,11 @@ fn only_payments_that_begin_behind_an_offset_carry_it() {
         history.books.ack(&history.run, &Ack { transaction, ..ack });
         history.broken()
     };
-    assert_eq!(broken(&[100, 300], &[700], 301), CLEAN);
+    assert_eq!(broken(&[100, 300], &[700], 300), CLEAN);
+    assert_eq!(broken(&[300, 100], &[], 300), CLEAN);
     assert_eq!(broken(&[], &[700], 1), CLEAN);
     assert_eq!(broken(&[100], &[], 1), [4]);
-    assert_eq!(broken(&[], &[700], 701), [4]);
+    assert_eq!(broken(&[], &[700], 700), [4]);
 }
 
 #[test]
