@@ -12,7 +12,7 @@ use super::finish;
 use super::print;
 use super::{Exit, Failure};
 use crate::config::Config;
-use crate::engine::record::Records;
+use crate::engine::record::{Record, Records};
 use crate::replica::{
     Append, Base, HardState, Recovering, ReplicaConfig, Timing, preference, sites,
 };
@@ -235,8 +235,12 @@ struct ReadBack {
 
 impl Replay for ReadBack {
     fn frame(&mut self, frame: Frame<'_>) -> Result<(), ReplayError> {
-        if let (FrameKind::Block, Ok(records)) = (frame.kind, Records::new(frame.payload)) {
-            self.newest_us = self.newest_us.max(records.stamp());
+        // An earlier run of this command says nothing about when the log was cut.
+        if let (FrameKind::Block, Ok(mut records)) = (frame.kind, Records::new(frame.payload))
+            && let Some(Ok(first)) = records.next()
+            && !matches!(first.record, Record::Level(_) | Record::FirstId(_))
+        {
+            self.newest_us = self.newest_us.max(first.at_us);
         }
         take(&mut self.shards, &frame).map_err(ReplayError::new)
     }

@@ -50,6 +50,11 @@ impl Ids {
         self.next_event = self.next_event.max(id);
     }
 
+    /// Whether a part of the log has ever been lost.
+    pub(super) fn have_moved(&self) -> bool {
+        !self.runs.is_empty()
+    }
+
     /// The highest id that this log is about to issue, with `sequence` as its next payment.
     fn next(&self, sequence: u64) -> u64 {
         self.id(sequence).max(self.next_event)

@@ -250,7 +250,7 @@ impl Engine {
     }
 
     /// Sends one query about a definitive attempt.
-    fn ask_what_stands(&self, (sequence, ordinal): Key, out: &mut Outputs) {
+    pub(super) fn ask_what_stands(&self, (sequence, ordinal): Key, out: &mut Outputs) {
         let Some(attempt) = self.orders.attempt(sequence, ordinal) else { return };
         if self.channel(attempt.channel).is_some_and(|channel| channel.queryable) {
             self.send_in(Phase::Ended, attempt.channel, (sequence, ordinal), Operation::Query, out);

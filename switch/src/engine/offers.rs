@@ -50,6 +50,10 @@ impl Engine {
         let unseen = attempt.state == AttemptState::Void && attempt.class == Class::Silent;
         if unseen && self.brings_offers(attempt.channel) {
             self.send(attempt.channel, sequence, Operation::Reverse, attempt.ordinal, out);
+            if self.ids.have_moved() {
+                // A lost part of the log may have shown the order, and the payer may have paid it.
+                self.ask_what_stands((sequence, attempt.ordinal), out);
+            }
         }
     }
 

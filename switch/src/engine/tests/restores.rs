@@ -215,3 +215,19 @@ fn the_acknowledgement_of_a_lost_event_takes_no_new_one() {
     world.settle();
     assert_eq!(world.engine.stats().outbox, 1, "nobody has acknowledged the new event");
 }
+
+/// The service refuses the repeated order, so no offer is shown and the payment fails.
+#[test]
+fn a_lost_order_that_was_paid_goes_back_when_it_is_sent_again() {
+    let rules = crate::channel::wechatpay::ORDER.contract.rules;
+    let orders = ChannelConfig { idempotent_pay: false, rules, ..channel(1) };
+    let mut world = World::with(config(vec![orders]));
+    let backup = world.log.len();
+    restore(&mut world, backup, 5_000);
+    let charge = world.charged("a", 100);
+    world.answer(&charge, ChannelStatus::Unavailable);
+    world.sent(Operation::Reverse);
+    let query = world.sent(Operation::Query);
+    world.answer(&query, ChannelStatus::Success);
+    assert_eq!(world.sent(Operation::Refund).request.amount.minor(), 100);
+}
