@@ -288,10 +288,12 @@ impl Books {
                 if gives_back {
                     self.cancel(at, Cancel::Operators);
                 }
-                self.end(at, attempt, ending, OF_OPERATORS);
+                let undone = !self.had_only_expired(at, attempt);
+                self.end(at, attempt, ending, After { undone, ..OF_OPERATORS });
             }
             Fact::RouteEnd { said } => self.route_end(at, line.at_us, said),
             Fact::Awaiting => self.awaits(at),
+            Fact::Offered => self.offers(at),
             Fact::Cancel(cause) => self.cancel(at, cause),
             Fact::Refund { ordinal, attempt, amount, out_refund_no, refund_no } => {
                 let line = RefundLine {

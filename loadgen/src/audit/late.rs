@@ -19,6 +19,8 @@ pub(super) struct Late {
     now_ms: u64,
     /// By the log, the payer had to act.
     awaited: HashSet<u32>,
+    /// The attempts that had an offer.
+    offered: HashSet<(u32, u8)>,
     /// Charged before `time_expire`, and not paid by the log.
     charged: HashSet<u32>,
     /// A close or reverse was confirmed that had to undo something.
@@ -37,6 +39,20 @@ impl Books {
     pub(super) fn awaits(&mut self, at: u32) {
         self.checked.waited += u64::from(self.late.awaited.insert(at));
         self.reopen(at, self.table.newest(at));
+    }
+
+    /// The log says that the payer must act on an offer.
+    pub(super) fn offers(&mut self, at: u32) {
+        self.late.offered.insert((at, self.table.newest(at)));
+        self.awaits(at);
+    }
+
+    /// Whether operators' "moved" pays an order although it has expired: from level 5 on.
+    pub(super) fn had_only_expired(&self, at: u32, attempt: u8) -> bool {
+        let payment = self.table.get(at);
+        payment.cancel == Cancel::Expired
+            && self.late.offered.contains(&(at, attempt))
+            && self.merchants.level_of(payment.shard) >= 5
     }
 
     /// Whether the log says that the payer had to act.

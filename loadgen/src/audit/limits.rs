@@ -146,6 +146,11 @@ pub(super) struct Merchants {
 }
 
 impl Merchants {
+    /// A shard's level so far; 0 if its log has named none.
+    pub(super) fn level_of(&self, shard: u16) -> u16 {
+        self.shards.get(&shard).map_or(0, |heard| heard.level)
+    }
+
     /// The rules of a level hold from here on.
     pub(super) fn level(&mut self, shard: u16, level: u16) {
         self.shards.entry(shard).or_default().level = level;

@@ -95,6 +95,8 @@ pub(crate) enum Fact<'a> {
     },
     /// The payer must act.
     Awaiting,
+    /// The payer must act on an offer.
+    Offered,
     /// A cancel, and why.
     Cancel(Cancel),
     /// A refund's amount is reserved.
@@ -228,6 +230,8 @@ pub(super) struct Raw<'a> {
     #[serde(default)]
     pub(super) refund_no: &'a str,
     #[serde(default)]
+    pub(super) offer: &'a str,
+    #[serde(default)]
     pub(super) first_id: u64,
     #[serde(default)]
     pub(super) cause: &'a str,
@@ -304,7 +308,8 @@ pub(crate) fn parse(line: &str) -> Result<Line<'_>, String> {
             Fact::End { attempt: raw.attempt, ending, goes_on: raw.goes_on, said }
         }
         "route_end" => Fact::RouteEnd { said: said(raw.order_state) },
-        "awaiting" => Fact::Awaiting,
+        "awaiting" if raw.offer.is_empty() => Fact::Awaiting,
+        "awaiting" => Fact::Offered,
         "cancel" => Fact::Cancel(match raw.cause {
             "gave_up" => Cancel::GaveUp,
             "expired" => Cancel::Expired,

@@ -95,6 +95,7 @@ fn field<'a>(scan: &mut Scan<'a>, key: &str, raw: &mut Raw<'a>) -> Option<u32> {
         34 account string,
         35 refund_no string,
         36 first_id number,
+        37 offer string,
     })
 }
 

@@ -183,3 +183,20 @@ fn what_is_in_front_of_an_operator_is_open_again_when_the_channel_answers() {
     history.record(manual(State::Processing));
     assert_eq!(history.broken(), [3, 16], "it was in front of nobody");
 }
+
+#[test]
+fn operators_pay_an_order_that_had_only_expired_from_level_5_on() {
+    for (level, offered, state) in
+        [(5, true, State::Paid), (4, true, State::Processing), (5, false, State::Processing)]
+    {
+        let mut history = History::waiting();
+        history.books.merchants.level(history.books.table.get(0).shard, level);
+        if offered {
+            history.record(Fact::Offered);
+        }
+        history.record(Fact::Cancel(Cancel::Expired));
+        history.end(1, Ending::Manual, false);
+        history.record(Fact::Decided { attempt: 1, moved: true, amount: 0, gives_back: false });
+        assert_eq!(history.books.table.get(0).state, state, "level {level}, offer: {offered}");
+    }
+}
