@@ -139,7 +139,7 @@ pub(crate) struct Books {
     pub(super) events: Vec<Noticed>,
     /// Events that the switch gave up: payment, and number within it.
     pub(super) given_up: BTreeSet<(u32, u16)>,
-    merchants: Merchants,
+    pub(super) merchants: Merchants,
     last: HashMap<u16, Place>,
     /// When attempts behind the first began, Unix milliseconds.
     pub(super) later: HashMap<(u32, u8), u64>,
