@@ -12,6 +12,7 @@
 //! | `feed` | from the inbox to the engines |
 //! | `parking` | requests that wait for a payment to be loaded from the history |
 //! | `output` | from the engines to consensus, the log and the network thread |
+//! | `proposal` | an open block: split, parsed and handed to consensus |
 //! | `alarm` | alarm messages about a payment |
 //! | `report` | status for the admin API |
 //! | `limits` | warnings about nearly exhausted resources |
@@ -46,6 +47,7 @@ mod load;
 mod output;
 mod parking;
 mod peer_outbox;
+mod proposal;
 mod recover;
 mod release;
 mod report;
@@ -71,6 +73,7 @@ use tracing::info;
 
 use crate::clock::SlewedClock;
 use crate::config::{Config, LevelSettings};
+use crate::engine::record::DecodeError;
 use crate::engine::{ApplyError, ChannelNames, EngineConfig, Input, Misfit, Now};
 use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
@@ -224,6 +227,17 @@ pub enum WorkerError {
     /// A committed block does not fit the state.
     #[error("a committed block cannot be applied: {0}")]
     Apply(String),
+    /// A leader made a block that it cannot parse. The block was not proposed.
+    #[error(
+        "shard {shard} made a block that it cannot parse ({error}), which is a defect of this \
+         program: the block was not proposed and the log is intact, so start the site again"
+    )]
+    Unreadable {
+        /// Shard.
+        shard: u16,
+        /// What is wrong with the block.
+        error: DecodeError,
+    },
 }
 
 /// State shared with the rest of the node.

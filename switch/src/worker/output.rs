@@ -9,8 +9,8 @@ use storage::disk::Disk;
 use super::alarm;
 use super::{Worker, WorkerError};
 use crate::clock;
+use crate::engine::Now;
 use crate::engine::output::Stage;
-use crate::engine::{Now, record};
 
 /// A block is split only if this much room is left in the write. Any record fits into it.
 const PART_BYTES_MIN: usize = 16 << 10;
@@ -35,7 +35,7 @@ impl<D: Disk> Worker<D> {
                 false => self.has_room_for_blocks() && !self.proposals.holds(now, blocks),
             };
         if propose {
-            self.propose();
+            self.propose()?;
         }
         // Barriers and proposals leave for the other sites before the disk works.
         self.advance(now)?;
@@ -96,39 +96,22 @@ impl<D: Disk> Worker<D> {
     }
 
     /// Hands the open blocks to consensus, as much as one log write carries.
-    fn propose(&mut self) {
+    fn propose(&mut self) -> Result<(), WorkerError> {
         let mut left = self.settings.blocks_bytes_max;
+        let part_min = PART_BYTES_MIN.min(left);
         let mut records = 0;
         for shard in &mut self.shards {
-            let out = &mut shard.out;
-            let whole = out.block.len() <= left;
-            let skip = out.block.is_empty() || !whole && left < PART_BYTES_MIN;
-            if skip || !shard.replica.may_propose() {
+            let open = shard.out.block.len();
+            if open == 0 || open > left && left < part_min || !shard.replica.may_propose() {
                 continue;
             }
-            let mut rest = shard.replica.spare();
-            let mut taken = out.block_records;
-            if !whole {
-                taken = record::split_off(&mut out.block, left, &mut rest);
-            }
-            left = left.saturating_sub(out.block.len());
-            let block = std::mem::replace(&mut out.block, rest);
-            match shard.replica.propose(block) {
-                Ok(()) => {
-                    shard.refused = false;
-                    out.block_records -= taken;
-                    records += u64::from(taken);
-                }
-                Err(mut block) => {
-                    shard.refused = true;
-                    block.extend_from_slice(&out.block);
-                    let rest = std::mem::replace(&mut out.block, block);
-                    shard.replica.recycle(rest);
-                }
-            }
+            let taken = shard.propose(left)?;
+            left = left.saturating_sub(taken.bytes);
+            records += u64::from(taken.records);
         }
         self.shared.metrics.records.add(records);
         self.shared.metrics.batch_records.record(records);
+        Ok(())
     }
 
     /// Collects the engines' released outputs and passes them to the network thread.

@@ -59,6 +59,9 @@ pub(super) struct Shard {
     /// Blocks applied, for the checker: index, term, bytes.
     #[cfg(test)]
     pub(super) tap: Vec<(u64, u64, bytes::Bytes)>,
+    /// How the simulation changes what happens to proposals.
+    #[cfg(test)]
+    pub(super) rig: super::sim::Rig,
 }
 
 /// Queries that wait for proof that this replica still leads.
@@ -95,6 +98,8 @@ impl Shard {
             no_lease: None,
             #[cfg(test)]
             tap: Vec::new(),
+            #[cfg(test)]
+            rig: Default::default(),
         }
     }
 

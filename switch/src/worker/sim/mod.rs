@@ -22,9 +22,11 @@
 //! | `site`, `disk` | a site across restarts, its disk in virtual time |
 //! | `client`, `channel` | simulated gateways and payment services |
 //! | `check` | the invariants |
+//! | `rig` | consensus that refuses blocks early |
 //! | `random` | the seed |
 //! | `hand` | by hand: sites whose turns a test gives |
 //! | `blocked` | one shard that cannot propose |
+//! | `proposals` | blocks that are split, refused or unreadable |
 //! | `history` | payments that have left memory, and a store that fails |
 //! | `level` | format levels: how a log begins, and what waits while one rises |
 
@@ -39,8 +41,12 @@ mod hand;
 mod history;
 mod level;
 mod operators;
+mod proposals;
 mod random;
 mod replaced;
+mod rig;
 mod setup;
 mod site;
 mod tests;
+
+pub(super) use rig::Rig;
