@@ -1,13 +1,18 @@
 //! Honest payment channels with a ledger. They act on every request that arrives, even a repeated
-//! or late one.
+//! or late one. They pay out any refund, also of a charge that they have reversed: only the switch
+//! keeps money from going back twice. Native channels are here, the others in `service`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use protocol::channel::ChannelStatus;
+use protocol::channel::{ChannelRequest, ChannelStatus};
 use protocol::id::ShortText;
+use protocol::message::Offer;
 
 use super::random::Random;
+use super::service;
 use super::setup::{SECOND, Setup};
+use crate::engine::config::ChannelConfig;
 use crate::engine::input::{Evidence, Operation};
 use crate::engine::output::Send;
 
@@ -19,11 +24,53 @@ pub(super) struct Charge {
     /// Money movements; more than one is a double charge.
     pub(super) charged: u32,
     pub(super) refunds: BTreeMap<String, (i64, ChannelStatus)>,
+    /// At a payment service: the account that all requests name, and when the charge arrived.
+    pub(super) account: Option<Arc<str>>,
+    pub(super) began_ms: u64,
     /// An operator had the number blocked, so later requests are refused.
     blocked: bool,
 }
 
 impl Charge {
+    /// Whether the number can never be charged.
+    pub(super) fn is_shut(&self, fences: bool) -> bool {
+        self.blocked || fences && self.state == Some(ChannelStatus::Reversed)
+    }
+
+    /// Takes the money, declines, or asks the payer.
+    pub(super) fn take(&mut self, request: &mut Request) {
+        let status = match request.chance {
+            _ if request.has_expired() => ChannelStatus::Declined,
+            0..=64 => ChannelStatus::Success,
+            65..=84 => ChannelStatus::Declined,
+            _ => ChannelStatus::Pending,
+        };
+        request.later = (status == ChannelStatus::Pending).then_some(Later::Payer);
+        self.amount = request.minor();
+        self.charged += u32::from(status == ChannelStatus::Success);
+        self.state = Some(status);
+    }
+
+    /// Undoes the charge unless it has refunds. `fences`: also one that has not arrived yet.
+    pub(super) fn reverse(&mut self, fences: bool) -> ChannelStatus {
+        if !self.refunds.is_empty() {
+            return ChannelStatus::Declined;
+        }
+        if fences || self.state.is_some() {
+            (self.state, self.charged) = (Some(ChannelStatus::Reversed), 0);
+        }
+        ChannelStatus::Reversed
+    }
+
+    pub(super) fn refund_status(&self, request: &Request) -> ChannelStatus {
+        self.refunds.get(&request.refund_no()).map_or(ChannelStatus::NotFound, |refund| refund.1)
+    }
+
+    /// Money that was taken, and not undone by a reversal.
+    pub(super) fn taken(&self) -> i64 {
+        self.amount * i64::from(self.charged)
+    }
+
     pub(super) fn given_back(&self) -> i64 {
         self.refunds.values().filter(|(_, s)| *s == ChannelStatus::Success).map(|(a, _)| a).sum()
     }
@@ -31,10 +78,71 @@ impl Charge {
     /// Money that stands charged.
     pub(super) fn standing(&self) -> i64 {
         match self.state {
-            Some(ChannelStatus::Success) => {
-                self.amount * i64::from(self.charged) - self.given_back()
-            }
+            Some(ChannelStatus::Success) => self.taken() - self.given_back(),
             _ => 0,
+        }
+    }
+}
+
+/// A request as it arrives.
+pub(super) struct Request<'a> {
+    pub(super) send: &'a Send,
+    /// The channel's time.
+    pub(super) wall_ms: u64,
+    /// Below 100; it decides the outcome.
+    pub(super) chance: u64,
+    /// What the request sets off.
+    pub(super) later: Option<Later>,
+}
+
+impl Request<'_> {
+    pub(super) fn minor(&self) -> i64 {
+        self.send.request.amount.minor()
+    }
+
+    pub(super) fn has_expired(&self) -> bool {
+        self.wall_ms >= self.send.request.time_expire_ms
+    }
+
+    pub(super) fn refund_no(&self) -> String {
+        self.send.request.refund_no.expect("a refund has a number").to_string()
+    }
+}
+
+/// Something that happens at a channel without a request.
+pub(super) enum Later {
+    /// The payer confirms the charge, or refuses it.
+    Payer,
+    /// The refund with this number ends.
+    Refund(String),
+}
+
+/// A channel's answer.
+pub(super) enum Said {
+    Status(ChannelStatus),
+    /// The payer can pay through this offer.
+    Offer(Offer),
+    /// The refusal of a repeated request, which says nothing about the earlier one.
+    RefusedAgain,
+}
+
+impl Said {
+    /// The answer as the engine gets it. `detail` is the reason, if it is a refusal.
+    pub(super) fn evidence(self, request: &ChannelRequest, detail: u16) -> Evidence {
+        let charge_no = request.charge_no;
+        let (status, detail) = match self {
+            Self::Offer(offer) => return Evidence::Offered { charge_no, offer: Arc::new(offer) },
+            Self::RefusedAgain => (ChannelStatus::Unavailable, detail),
+            Self::Status(ChannelStatus::Declined) => (ChannelStatus::Declined, detail),
+            Self::Status(status) => (status, 0),
+        };
+        Evidence::Answered {
+            status,
+            detail,
+            charge_no,
+            amount: if status == ChannelStatus::Success { request.amount.minor() } else { 0 },
+            currency: request.currency,
+            channel_ref: ShortText::EMPTY,
         }
     }
 }
@@ -42,8 +150,8 @@ impl Charge {
 /// The outcome of a request.
 pub(super) struct Acted {
     pub(super) evidence: Evidence,
-    /// The payer is asked, and acts after this time.
-    pub(super) payer_after_us: Option<u64>,
+    /// What follows, and after how many microseconds.
+    pub(super) later: Option<(u64, Later)>,
 }
 
 /// All channels.
@@ -65,6 +173,15 @@ impl Channels {
         self.ledgers.iter().flat_map(of).map(|(_, charge)| charge)
     }
 
+    /// Whether a channel has taken any money.
+    pub(super) fn has_taken(&self, channel: u16) -> bool {
+        self.ledgers[usize::from(channel) - 1].values().any(|charge| charge.taken() > 0)
+    }
+
+    fn charge(&mut self, channel: u16, number: &str) -> &mut Charge {
+        self.ledgers[usize::from(channel) - 1].entry(number.to_owned()).or_default()
+    }
+
     /// A channel acts on a request.
     pub(super) fn act(
         &mut self,
@@ -74,65 +191,27 @@ impl Channels {
         faults: bool,
         random: &mut Random,
     ) -> Acted {
-        let place = usize::from(send.channel) - 1;
-        let contract = &setup.channels[place];
-        let number = send.request.charge_no.to_string();
-        let (chance, minor) = (random.below(100), send.request.amount.minor());
-        let charge = self.ledgers[place].entry(number).or_default();
-        let mut payer_after_us = None;
-        let status = match send.operation.operation {
-            Operation::Charge => {
-                let again = charge.state.is_some() && contract.idempotent_pay;
-                let fences = contract.fence_on_cancel;
-                let fenced = charge.state == Some(ChannelStatus::Reversed) && fences;
-                if !again && !fenced && !charge.blocked {
-                    let status = match chance {
-                        _ if wall_ms >= send.request.time_expire_ms => ChannelStatus::Declined,
-                        0..=64 => ChannelStatus::Success,
-                        65..=84 => ChannelStatus::Declined,
-                        _ => ChannelStatus::Pending,
-                    };
-                    if status == ChannelStatus::Pending {
-                        payer_after_us = Some(random.below(3 * SECOND));
-                    }
-                    charge.amount = minor;
-                    charge.charged += u32::from(status == ChannelStatus::Success);
-                    charge.state = Some(status);
-                }
-                charge.state.unwrap_or(ChannelStatus::Unavailable)
-            }
-            Operation::Query => charge.state.unwrap_or(ChannelStatus::NotFound),
-            Operation::Reverse => reverse(charge, contract.fence_on_cancel),
-            Operation::Refund => {
-                let does = charge.standing() >= minor && chance < 90;
-                let status = if does { ChannelStatus::Success } else { ChannelStatus::Declined };
-                let refund = send.request.refund_no.map(|no| no.to_string()).unwrap_or_default();
-                charge.refunds.entry(refund).or_insert((minor, status)).1
-            }
-            Operation::QueryRefund => {
-                let refund = send.request.refund_no.map(|no| no.to_string()).unwrap_or_default();
-                charge.refunds.get(&refund).map_or(ChannelStatus::NotFound, |(_, status)| *status)
+        let charge = self.charge(send.channel, send.request.charge_no.as_str());
+        let mut request = Request { send, wall_ms, chance: random.below(100), later: None };
+        let said = match setup.product(send.channel) {
+            Some(product) => service::act(&product.contract, charge, &mut request),
+            None => {
+                let contract = &setup.channels[usize::from(send.channel) - 1];
+                Said::Status(native(contract, charge, &mut request))
             }
         };
+        let later = request.later.map(|later| (random.below(3 * SECOND), later));
         // Sometimes it acted and answers that it is busy.
         let busy = faults && random.percent(5);
-        let status = if busy { ChannelStatus::Unavailable } else { status };
+        let said = if busy { Said::Status(ChannelStatus::Unavailable) } else { said };
         let detail = if random.percent(90) { 4 } else { 1 };
-        let evidence = Evidence::Answered {
-            status,
-            detail,
-            charge_no: send.request.charge_no,
-            amount: if status == ChannelStatus::Success { minor } else { 0 },
-            currency: send.request.currency,
-            channel_ref: ShortText::EMPTY,
-        };
-        Acted { evidence, payer_after_us }
+        Acted { evidence: said.evidence(&send.request, detail), later }
     }
 
     /// An operator's inquiry about a charge: returns whether money moved. If not, the number is
     /// blocked permanently.
     pub(super) fn decide_charge(&mut self, channel: u16, number: &str) -> bool {
-        let charge = self.ledgers[usize::from(channel) - 1].entry(number.to_owned()).or_default();
+        let charge = self.charge(channel, number);
         let success = charge.charged == 1;
         if !success {
             charge.state = Some(ChannelStatus::Reversed);
@@ -149,29 +228,51 @@ impl Channels {
         refund: &str,
         amount: i64,
     ) -> bool {
-        let charge = self.ledgers[usize::from(channel) - 1].entry(charge.to_owned()).or_default();
-        let refund = charge.refunds.entry(refund.to_owned());
+        // Operators wait for a refund that the service is working on.
+        self.end_refund(channel, charge, refund, true);
+        let refund = self.charge(channel, charge).refunds.entry(refund.to_owned());
         refund.or_insert((amount, ChannelStatus::Declined)).1 == ChannelStatus::Success
     }
 
-    /// The payer of a pending charge pays or does not.
-    pub(super) fn payer_acts(&mut self, channel: u16, number: &str, pays: bool) {
-        let charge = self.ledgers[usize::from(channel) - 1].get_mut(number);
-        if let Some(charge) = charge.filter(|c| c.state == Some(ChannelStatus::Pending)) {
+    /// The payer of a pending charge pays or does not. Returns whether money moved.
+    pub(super) fn payer_acts(&mut self, channel: u16, number: &str, pays: bool) -> bool {
+        let charge = self.charge(channel, number);
+        let waits = charge.state == Some(ChannelStatus::Pending);
+        if waits {
             charge.charged = u32::from(pays);
-            charge.state =
-                Some(if pays { ChannelStatus::Success } else { ChannelStatus::Declined });
+            charge.state = Some(outcome(pays));
+        }
+        waits && pays
+    }
+
+    /// A refund that the service is working on is paid out or is not.
+    pub(super) fn end_refund(&mut self, channel: u16, charge: &str, refund: &str, pays: bool) {
+        let refund = self.charge(channel, charge).refunds.get_mut(refund);
+        if let Some((_, status @ ChannelStatus::Pending)) = refund {
+            *status = outcome(pays);
         }
     }
 }
 
-fn reverse(charge: &mut Charge, fences: bool) -> ChannelStatus {
-    if !charge.refunds.is_empty() {
-        return ChannelStatus::Declined;
+fn outcome(pays: bool) -> ChannelStatus {
+    if pays { ChannelStatus::Success } else { ChannelStatus::Declined }
+}
+
+fn native(contract: &ChannelConfig, charge: &mut Charge, request: &mut Request) -> ChannelStatus {
+    match request.send.operation.operation {
+        Operation::Charge => {
+            let again = charge.state.is_some() && contract.idempotent_pay;
+            if !again && !charge.is_shut(contract.fence_on_cancel) {
+                charge.take(request);
+            }
+            charge.state.unwrap_or(ChannelStatus::Unavailable)
+        }
+        Operation::Query => charge.state.unwrap_or(ChannelStatus::NotFound),
+        Operation::Reverse => charge.reverse(contract.fence_on_cancel),
+        Operation::Refund => {
+            let refund = (request.minor(), outcome(request.chance < 90));
+            charge.refunds.entry(request.refund_no()).or_insert(refund).1
+        }
+        Operation::QueryRefund => charge.refund_status(request),
     }
-    if fences || charge.state.is_some() {
-        charge.state = Some(ChannelStatus::Reversed);
-        charge.charged = 0;
-    }
-    ChannelStatus::Reversed
 }

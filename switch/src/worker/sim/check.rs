@@ -6,15 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use protocol::channel::charge_number;
 use protocol::code::{Code, OrderState, RefundState};
-use protocol::id::MchId;
-use protocol::message::{OrderReply, RefundReply};
+use protocol::id::{MchId, ShortText};
+use protocol::message::{Offer, OrderReply, RefundReply};
 use storage::{CHAIN_START, chain_next};
 
 use super::channel::Channels;
 use super::setup::{LIMITED_BURST, LIMITED_INTERVAL_US, MS, SECOND, Setup};
 use super::site::Process;
 use crate::engine::order::{AttemptState, RefundKind};
-use crate::engine::output::{Outputs, Send};
+use crate::engine::output::{AlarmKind, Outputs, Send};
 use crate::engine::record::{Begin, Record, Records};
 use crate::engine::{Engine, Now, OrderView};
 
@@ -56,6 +56,10 @@ pub(super) struct Checker {
     pub(super) raised: u64,
     /// Merchants that the log knows.
     pub(super) merchants: BTreeSet<MchId>,
+    /// The kinds of services at which a shard's log knows an account.
+    pub(super) accounts: BTreeSet<(u16, ShortText)>,
+    /// The texts of committed offers. Each is the number of its charge.
+    offers: BTreeSet<String>,
     /// Prints the log as it grows: for one seed by hand.
     verbose: bool,
 }
@@ -77,6 +81,8 @@ impl Checker {
             events: BTreeMap::new(),
             raised: 0,
             merchants: BTreeSet::new(),
+            accounts: BTreeSet::new(),
+            offers: BTreeSet::new(),
             verbose,
         }
     }
@@ -113,6 +119,10 @@ impl Checker {
 
     /// Checks a site after a turn: elections, logs, states.
     pub(super) fn follow(&mut self, site: u8, process: &mut Process, now_us: u64, setup: &Setup) {
+        // The channels are honest: each answer was true when it was given.
+        let conflicts = process.shared.metrics.alarm(AlarmKind::Conflict).value();
+        let quiet = conflicts == 0 || setup.flaw.is_some();
+        assert!(quiet, "C8: site {site} reports a conflict");
         for (at, shard) in process.worker.shards.iter_mut().enumerate() {
             let replica = &shard.replica;
             if replica.is_elected() {
@@ -184,6 +194,7 @@ impl Checker {
         for (key, before) in keys.into_iter().zip(before) {
             let Some(before) = before else { continue };
             let now = self.view(setup, key).expect("payments stay");
+            self.keeps_contracts(key, &now, setup);
             assert!(!before.state.is_final() || now.state == before.state, "11: {key} moved on");
             for (old, new) in before.attempts.iter().zip(&now.attempts) {
                 let moved = old.state.is_definitive() && old.state != new.state;
@@ -192,11 +203,33 @@ impl Checker {
         }
     }
 
+    /// Checks a payment's attempts against the contracts of their products (C16).
+    fn keeps_contracts(&self, key: usize, view: &OrderView, setup: &Setup) {
+        for attempt in &view.attempts {
+            let Some(product) = setup.product(attempt.channel) else { continue };
+            let waits = matches!(attempt.state, AttemptState::Unknown | AttemptState::Awaiting);
+            let unseen =
+                product.contract.rules.offers && !self.offers.contains(attempt.charge_no.as_str());
+            assert!(!waits || !unseen, "C16: {key} waits for an order that nobody can pay");
+            let is_last = usize::from(attempt.ordinal) == view.attempts.len();
+            assert!(
+                is_last || product.contract.rules.may_fail_over,
+                "C16: {key} uses the payer's code again"
+            );
+        }
+    }
+
+    /// An offer leaves a site.
+    pub(super) fn shows(&self, offer: &Offer) {
+        assert!(self.offers.contains(&offer.text), "C16: {} is shown uncommitted", offer.text);
+    }
+
     /// Checks invariants 7 and 13 on the log, and records the charges that began.
     fn scan(&mut self, at: usize, block: &[u8], setup: &Setup) {
         // Attempts that end earlier in this very block.
         let mut ended = BTreeSet::new();
-        let records = || Records::new(block).expect("stamp").map(|stamped| stamped.expect("sound"));
+        let parsed = |stamped: Result<_, _>| stamped.expect("block: a committed one is unreadable");
+        let records = || Records::new(block).expect("stamp").map(parsed);
         if records().any(|stamped| matches!(stamped.record, Record::Level(_))) {
             assert_eq!(records().count(), 1, "a new level is not alone in its block");
             self.raised += u64::from(!self.shards[at].shadow.is_blank());
@@ -210,6 +243,7 @@ impl Checker {
             match stamped.record {
                 Record::Begin(begin) => self.begins(at, &begin, stamped.at_us, setup),
                 Record::Outcome(outcome) => {
+                    self.offers.extend(outcome.offer.map(|offer| offer.text.clone()));
                     if matches!(outcome.attempt_state, AttemptState::Declined | AttemptState::Void)
                     {
                         ended.insert((outcome.sequence, outcome.attempt));
@@ -232,6 +266,9 @@ impl Checker {
                 }
                 Record::MerchantPut(put) => {
                     self.merchants.insert(put.merchant.mch_id);
+                }
+                Record::AccountPut(put) => {
+                    self.accounts.insert((at as u16, put.kind));
                 }
                 _ => {}
             }
@@ -376,7 +413,8 @@ fn check_refunds(key: usize, view: &OrderView, channels: &Channels, prefix: &str
         assert!(failed, "10: {key} was refunded after a reversal");
     }
     for charge in channels.charges(prefix) {
-        assert!(charge.given_back() <= charge.amount, "8: {key} gave back too much");
+        let (back, taken) = (charge.given_back(), charge.taken());
+        assert!(back <= taken, "8: {key} gave back {back} of a charge that holds {taken}");
         for number in charge.refunds.keys() {
             let known = view.refunds.iter().any(|r| r.refund_no.as_str() == number);
             assert!(known, "9: {key} refund {number} has no record");

@@ -16,11 +16,11 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `cluster` | the agenda; `sites` and the network, `members`, what is `outside`, and `trouble` |
+//! | `cluster` | the agenda; `sites`, `members`, what is `outside`, `payers`, and `trouble` |
 //! | `faults` | which faults, when |
 //! | `setup` | the parameters that a seed picks at the start |
 //! | `site`, `disk` | a site across restarts, its disk in virtual time |
-//! | `client`, `channel` | simulated gateways and payment services |
+//! | `client`, `channel`, `service` | simulated gateways, native channels and adapters' products |
 //! | `check` | the invariants |
 //! | `rig` | consensus that refuses blocks early |
 //! | `random` | the seed |
@@ -45,6 +45,7 @@ mod proposals;
 mod random;
 mod replaced;
 mod rig;
+mod service;
 mod setup;
 mod site;
 mod tests;

@@ -1,13 +1,16 @@
 //! The parameters that a seed picks before a run: sites, shards, channels' contracts, merchants,
 //! payments.
 
+use std::collections::BTreeSet;
+
 use protocol::channel::{charge_number, order_digest};
 use protocol::id::{MchId, OutTradeNo, ShortText};
 use protocol::money::Currency;
 
 use super::random::Random;
-use crate::config::{HOLD_US, LevelSettings};
-use crate::engine::config::ChannelConfig;
+use crate::channel::{PRODUCTS, Product};
+use crate::config::{HOLD_US, LevelSettings, under_contract};
+use crate::engine::config::{ChannelConfig, Rules};
 use crate::engine::merchant::{Limits, Merchant, MerchantStatus};
 use crate::engine::mutation::Mutation;
 use crate::engine::{EngineConfig, Level};
@@ -22,6 +25,10 @@ pub(super) const START_WALL: u64 = 1_764_000_000 * SECOND;
 pub(super) const HEAL_US: u64 = 7 * SECOND;
 /// The longest message lifetime that the channels guarantee.
 pub(super) const WANDER_US: u64 = 1_400 * MS;
+/// The longest time that a late answer takes. No contract bounds it.
+pub(super) const LATE_US: u64 = 6 * SECOND;
+/// A product's times are divided by this, so that they fit into a run.
+pub(super) const HASTE: u64 = 30;
 
 /// The parameters of a run, apart from its seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +48,8 @@ pub(super) struct Shape {
     pub(super) calm: bool,
     /// Clients send no requests.
     pub(super) quiet: bool,
+    /// The seed also draws payment services, late answers and small blocks.
+    pub(super) varied: bool,
 }
 
 impl Shape {
@@ -55,7 +64,12 @@ impl Shape {
             timing: Timing::default(),
             calm: false,
             quiet: false,
+            varied: false,
         }
+    }
+
+    pub(super) fn varied(self) -> Self {
+        Self { varied: true, ..self }
     }
 
     /// The last site joins while the others serve with compacted logs. Sometimes one of those
@@ -96,6 +110,8 @@ pub(super) enum Flaw {
     SkipSyncStartAgain,
     /// A snapshot is installed before its file is durable.
     HastyState,
+    /// A split block that consensus refuses is joined with a stamp in its middle, and proposed.
+    JoinsStamp,
 }
 
 /// A payment that clients may make.
@@ -121,6 +137,14 @@ pub(super) struct Setup {
     pub(super) shards: u16,
     pub(super) flaw: Option<Flaw>,
     pub(super) channels: Vec<ChannelConfig>,
+    /// The product of each channel; `None`: it is a native one.
+    products: Vec<Option<&'static Product>>,
+    /// So many of a hundred answers of the channels come late, while there are faults.
+    pub(super) late_percent: u64,
+    /// Bytes of blocks in one log write.
+    blocks_bytes_max: usize,
+    /// Consensus refuses a block while so many are uncommitted.
+    pub(super) uncommitted_max: Option<u64>,
     /// One per shard, and a limited one.
     pub(super) merchants: Vec<Merchant>,
     pub(super) keys: Vec<Key>,
@@ -159,6 +183,10 @@ impl Setup {
             shards,
             flaw,
             channels: (1..=2).map(|number| channel(number, own_us, patient, random)).collect(),
+            products: vec![None; 2],
+            late_percent: 0,
+            blocks_bytes_max: 48 << 10,
+            uncommitted_max: None,
             merchants: (0..shards).map(|shard| merchant(shard, shards, false)).collect(),
             keys: Vec::new(),
             patience_us: *random.pick(&[80 * MS, 500 * MS]),
@@ -189,7 +217,45 @@ impl Setup {
         for number in 0..24 {
             setup.keys.push(setup.key(setup.limited(), 100 + number, 12_000));
         }
+        if shape.varied {
+            setup.vary(&mut random.fork());
+        }
         setup
+    }
+
+    fn vary(&mut self, random: &mut Random) {
+        self.late_percent = *random.pick(&[0, 0, 10, 40]);
+        if random.percent(25) {
+            // One to six records.
+            self.blocks_bytes_max = *random.pick(&[64, 256]);
+            self.uncommitted_max = Some(random.between(1, 2));
+        }
+        for channel in &mut self.channels {
+            channel.rules.hashed_refund_numbers = random.percent(50);
+        }
+        if random.percent(50) {
+            return;
+        }
+        for (channel, product) in self.channels.iter_mut().zip(&mut self.products) {
+            if random.percent(70) {
+                let drawn = *random.pick(PRODUCTS);
+                (*channel, *product) = (service(drawn, channel), Some(drawn));
+            }
+        }
+        if self.levels.after_us == 0 {
+            // The first level has no accounts.
+            self.levels.first = Level::NEWEST;
+        }
+    }
+
+    /// The product that a channel charges with; `None`: it is a native channel.
+    pub(super) fn product(&self, channel: u16) -> Option<&'static Product> {
+        self.products[usize::from(channel) - 1]
+    }
+
+    /// The kinds of payment services at which merchants need an account.
+    pub(super) fn kinds(&self) -> BTreeSet<ShortText> {
+        self.channels.iter().filter_map(|channel| Some(channel.service.as_ref()?.kind)).collect()
     }
 
     /// How long a leader that was replaced may still send.
@@ -255,7 +321,7 @@ impl Setup {
             site: u64::from(site),
             queue_delay_max_us: SECOND,
             commit_interval_us: 400,
-            blocks_bytes_max: 48 << 10,
+            blocks_bytes_max: self.blocks_bytes_max,
             engines: (0..self.shards).map(|shard| self.engine(shard)).collect(),
             recent_payments: self.recent_payments,
             sites: u64::from(self.sites),
@@ -314,10 +380,18 @@ fn channel(number: u16, own_us: u64, patient: bool, random: &mut Random) -> Chan
         in_flight_max: 1_000,
         resolver_per_second: 50,
         refund_plan_us: Vec::new(),
-        rules: crate::engine::config::Rules::NATIVE,
+        rules: Rules::NATIVE,
         service: None,
         details: false,
     }
+}
+
+/// A product's channel, with the number and the times of `native`.
+fn service(product: &Product, native: &ChannelConfig) -> ChannelConfig {
+    let mut channel = under_contract(native.clone(), product, String::new());
+    channel.rules.reverse_not_before_us /= HASTE;
+    channel.refund_plan_us = vec![200 * MS, 600 * MS];
+    channel
 }
 
 fn merchant(shard: u16, shards: u16, limited: bool) -> Merchant {

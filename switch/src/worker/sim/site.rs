@@ -92,6 +92,7 @@ pub(super) struct Site {
     pub(super) process: Option<Process>,
     installed: u64,
     recalled: u64,
+    refused_parts: u64,
     /// Shards that it started without the whole history of.
     pub(super) gaps: usize,
 }
@@ -111,6 +112,7 @@ impl Site {
             process: None,
             installed: 0,
             recalled: 0,
+            refused_parts: 0,
             gaps: 0,
         }
     }
@@ -162,7 +164,11 @@ impl Site {
         let (mut shards, last) = recovering.finish(&history);
         self.gaps += shards.iter().filter(|shard| shard.gap.is_some()).count();
         let early = setup.rule() == Some(Mutation::LeadsTooEarly);
-        shards.iter_mut().for_each(|shard| shard.replica.early = early);
+        for shard in &mut shards {
+            shard.replica.early = early;
+            shard.rig.uncommitted_max = setup.uncommitted_max;
+            shard.rig.joins_stamp = setup.flaw == Some(Flaw::JoinsStamp);
+        }
         let metrics = &shared.metrics;
         let checkpoints =
             Checkpointer::here(&log, &history, metrics, last, settings.checkpoint_bytes);
@@ -235,9 +241,16 @@ impl Site {
         self.recalled + runs.map_or(0, |it| it.shared.metrics.history_reads.value())
     }
 
+    /// Split blocks of its processes that consensus refused.
+    pub(super) fn refused_parts(&self) -> u64 {
+        let shards = self.process.iter().flat_map(|it| &it.worker.shards);
+        self.refused_parts + shards.map(|shard| shard.rig.refused_parts).sum::<u64>()
+    }
+
     /// Ends the process and cuts the power, which loses data that was not durable.
     pub(super) fn crash(&mut self, tear: Tear) {
         (self.installed, self.recalled) = (self.installed(), self.recalled());
+        self.refused_parts = self.refused_parts();
         self.process = None;
         self.disk_due_us.set(None);
         self.disk.crash(tear);

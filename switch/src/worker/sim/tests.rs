@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::cluster::{Cluster, Summary};
 use super::setup::{Flaw, MS, Shape};
+use crate::channel::PRODUCTS;
 use crate::engine::mutation::Mutation;
 
 /// Seeds of a normal run, by number of sites.
@@ -20,6 +21,11 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
+/// The usual number of seeds, or `SIM_SEEDS` if that is less.
+fn bounded(usual: u64) -> u64 {
+    number("SIM_SEEDS").map_or(usual, |most| most.min(usual))
+}
+
 /// Runs a seed. Returns its summary, or the violated invariant.
 fn outcome(seed: u64, shape: Shape) -> Result<Summary, String> {
     let verbose = number("SIM_SEED").is_some();
@@ -31,16 +37,17 @@ fn outcome(seed: u64, shape: Shape) -> Result<Summary, String> {
 }
 
 /// Runs the seeds that are asked for: `SIM_SEED` one, `SIM_SECONDS` as many as
-/// fit from `SIM_FROM` on, else a fixed number.
+/// fit from `SIM_FROM` on, else a [`bounded`] number.
 fn hold(name: &str, shape: Shape, count: u64) {
-    let sites = shape.sites;
+    let (sites, shape) = (shape.sites, shape.varied());
     let (one, from) = (number("SIM_SEED"), number("SIM_FROM").unwrap_or(0));
     let until = number("SIM_SECONDS").map(|s| Instant::now() + Duration::from_secs(s));
-    let count = if until.is_some() { u64::MAX - from } else { count };
+    let count = if until.is_some() { u64::MAX - from } else { bounded(count) };
     let seeds = one.map_or(from..from + count, |seed| seed..seed + 1);
     let (started, mut ran) = (Instant::now(), 0);
     let (mut crashes, mut terms, mut answers, mut virtual_us) = (0, 0, 0, 0);
     let (mut installed, mut raised, mut recalled, mut gaps) = (0, 0, 0, 0);
+    let (mut refused_parts, mut products) = (0, 0_u64);
     for seed in seeds {
         match outcome(seed, shape) {
             Ok(summary) => {
@@ -52,6 +59,8 @@ fn hold(name: &str, shape: Shape, count: u64) {
                 raised += summary.raised;
                 recalled += summary.recalled;
                 gaps += summary.gaps;
+                refused_parts += summary.refused_parts;
+                products |= summary.products;
             }
             Err(violated) => panic!(
                 "seed {seed} of {sites} sites violates {violated}\n\
@@ -66,7 +75,8 @@ fn hold(name: &str, shape: Shape, count: u64) {
     println!(
         "{ran} seeds of {sites} sites in {:.1} s: {} s simulated, {crashes} crashes, \
          {terms} terms, {answers} answers, {installed} states sent, {raised} levels raised, \
-         {recalled} looks for payments, {gaps} histories copied",
+         {recalled} looks for payments, {gaps} histories copied, \
+         {refused_parts} split blocks refused, products {products:b}",
         started.elapsed().as_secs_f64(),
         virtual_us / 1_000_000,
     );
@@ -74,6 +84,9 @@ fn hold(name: &str, shape: Shape, count: u64) {
     assert!(recalled > 0 || ran < 200, "no payment ever left memory");
     assert!(gaps > 0 || ran < 200, "no site ever lost its history");
     assert!(raised > 0 || ran < 200, "no level ever rose under way");
+    assert!(refused_parts > 0 || ran < 200, "no split block was ever refused");
+    let played = products.count_ones() as usize;
+    assert!(played == PRODUCTS.len() || ran < 200, "a product never took any money");
 }
 
 #[test]
@@ -112,7 +125,7 @@ fn members_that_change_while_states_travel_hold_under_every_seed() {
 #[test]
 fn sites_far_apart_keep_their_leaders_and_their_lease() {
     let calm = |seed, shape: Shape| outcome(seed, Shape { calm: true, ..shape }).unwrap();
-    for seed in 0..8 {
+    for seed in 0..bounded(8) {
         for round_trip_us in [30 * MS, 60 * MS] {
             let near = calm(seed, Shape::of(3));
             let far = calm(seed, Shape::of(3).apart(round_trip_us));
@@ -131,7 +144,7 @@ fn sites_far_apart_keep_their_leaders_and_their_lease() {
 #[test]
 fn a_site_whose_disk_hangs_does_not_get_its_shards_back() {
     let mut elected = 0;
-    for seed in 0..20 {
+    for seed in 0..bounded(20) {
         let shape = Shape { calm: true, quiet: true, ..Shape::of(3) };
         let mut cluster = Cluster::new(seed, shape, number("SIM_SEED").is_some());
         let site = 1 + seed as u8 % 3;
@@ -145,9 +158,9 @@ fn a_site_whose_disk_hangs_does_not_get_its_shards_back() {
 
 #[test]
 fn a_seed_replays_identically() {
-    for seed in 0..10 {
+    for seed in 0..bounded(10) {
         for sites in [3, 5] {
-            let [first, second] = [0, 1].map(|_| outcome(seed, Shape::of(sites)));
+            let [first, second] = [0, 1].map(|_| outcome(seed, Shape::of(sites).varied()));
             assert_eq!(first, second, "seed {seed} of {sites} sites");
         }
     }
@@ -155,12 +168,18 @@ fn a_seed_replays_identically() {
 
 /// Asserts that some seed detects the flaw, with a violation text that starts with one of `by`.
 fn found(flaw: Flaw, by: &[&str]) {
+    found_in(Shape::of(3), flaw, by);
+}
+
+/// The same in clusters of this shape. `SIM_SEEDS` does not bound the search: it would then prove
+/// nothing.
+fn found_in(shape: Shape, flaw: Flaw, by: &[&str]) {
     let follows = |violated: &String| {
         let text = violated.trim_start_matches("assertion `left == right` failed: ");
         by.iter().any(|by| text.starts_with(by))
     };
     let finds = |seed| {
-        let violated = outcome(seed, Shape::of(3).with(flaw)).err().filter(follows)?;
+        let violated = outcome(seed, shape.with(flaw)).err().filter(follows)?;
         Some((seed, violated))
     };
     let (seed, violated) =
@@ -247,4 +266,20 @@ fn a_payment_that_leaves_memory_before_its_newest_state_is_stored_is_found() {
 fn a_refund_that_does_not_wait_for_an_outcome_is_found() {
     let by = ["4:", "6:", "8:", "9:", "16-18:", "20:", "block", "state of shard"];
     found(Flaw::Rule(Mutation::RefundsDoNotWait), &by);
+}
+
+#[test]
+fn a_refused_block_that_is_joined_with_a_stamp_is_found() {
+    found_in(Shape::of(3).varied(), Flaw::JoinsStamp, &["block"]);
+}
+
+#[test]
+fn money_that_goes_back_twice_after_an_overtaken_answer_is_found() {
+    found_in(Shape::of(3).varied(), Flaw::Rule(Mutation::StaleQueryShowsCharge), &["8:"]);
+}
+
+#[test]
+fn an_offer_that_is_given_up_while_its_payer_can_pay_is_found() {
+    let flaw = Flaw::Rule(Mutation::ShownOfferEndsUnseen);
+    found_in(Shape::of(3).varied(), flaw, &["1:", "3:"]);
 }

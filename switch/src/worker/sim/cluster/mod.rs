@@ -2,6 +2,7 @@
 
 mod members;
 mod outside;
+mod payers;
 mod sites;
 mod trouble;
 
@@ -14,7 +15,7 @@ use bytes::Bytes;
 use raft::eraftpb::Entry;
 use storage::disk::Tear;
 
-use super::channel::Channels;
+use super::channel::{Channels, Later};
 use super::check::Checker;
 use super::client::{Ask, Clients};
 use super::faults::{self, Fault, Moment};
@@ -30,6 +31,8 @@ use crate::replica::Wanted;
 
 /// After the faults everything has ended within this.
 const PATIENCE_FOR_ALL_US: u64 = 40 * SECOND;
+/// The engine waits this much longer before it believes that a payment service refused a refund.
+const REFUSAL_HOLDS_US: u64 = 60 * SECOND;
 const CALLS: u64 = 90;
 
 /// An event on the agenda.
@@ -80,13 +83,11 @@ enum Event {
         operation: OperationId,
         evidence: Box<Evidence>,
     },
-    /// A payer decides.
-    Payer {
-        channel: u16,
-        number: String,
-        key: usize,
-    },
-    /// Merchants that are not there yet are proposed.
+    /// Something that a request has set off happens at its channel.
+    Later(Box<Send>, Later),
+    /// Operators give the merchants other accounts.
+    Accounts,
+    /// Merchants and accounts that are not there yet are proposed.
     Bootstrap,
     Fault(Fault),
     /// A fault is over.
@@ -146,6 +147,10 @@ pub(super) struct Cluster {
     storms: Vec<u64>,
     channels: Channels,
     down: BTreeMap<(u8, u16), u32>,
+    /// The charges whose offer no payer has seen yet, by the offer's text.
+    unseen: BTreeMap<String, Send>,
+    /// When the last of the channels' late answers arrives.
+    late_until_us: u64,
     clients: Clients,
     /// Since when each payment has waited for the operator's decision.
     manual_since: BTreeMap<usize, u64>,
@@ -180,6 +185,10 @@ pub(super) struct Summary {
     pub(super) raised: u64,
     /// Moments in which requests to channels waited for a lease.
     pub(super) held_back: u64,
+    /// Split blocks that consensus refused.
+    pub(super) refused_parts: u64,
+    /// The products that took money, a bit for each position in `PRODUCTS`.
+    pub(super) products: u64,
 }
 
 impl Cluster {
@@ -198,6 +207,8 @@ impl Cluster {
             storms: Vec::new(),
             channels: Channels::new(setup.channels.len()),
             down: BTreeMap::new(),
+            unseen: BTreeMap::new(),
+            late_until_us: 0,
             clients: Clients::new(&setup),
             manual_since: BTreeMap::new(),
             checker: Checker::new(&setup, verbose),
@@ -227,6 +238,10 @@ impl Cluster {
         {
             cluster.plan(at, Event::Fault(fault));
         }
+        if !cluster.setup.kinds().is_empty() {
+            let at = cluster.random.between(SECOND, HEAL_US - SECOND);
+            cluster.plan(at, Event::Accounts);
+        }
         cluster
     }
 
@@ -245,7 +260,8 @@ impl Cluster {
         self.run_until(HEAL_US);
         self.heal();
         let healed = self.now();
-        let patience = healed + PATIENCE_FOR_ALL_US;
+        let holds = if self.setup.kinds().is_empty() { 0 } else { REFUSAL_HOLDS_US };
+        let patience = healed + PATIENCE_FOR_ALL_US + holds;
         self.settle(patience);
         // Once more from what is on the disks.
         for site in 1..=self.setup.sites {
@@ -298,6 +314,8 @@ impl Cluster {
             gaps: self.sites.iter().map(|site| site.gaps).sum(),
             held_back: self.held_back,
             raised: self.checker.raised,
+            refused_parts: self.sites.iter().map(Site::refused_parts).sum(),
+            products: self.products_that_took(),
         }
     }
 
@@ -350,6 +368,9 @@ impl Cluster {
 
     /// `Ok` if everything has ended; otherwise names the unfinished work.
     fn settled(&self) -> Result<(), String> {
+        if self.now() < self.late_until_us {
+            return Err("a late answer".into());
+        }
         for (shard, number) in (0..self.setup.shards).map(|shard| (usize::from(shard), shard)) {
             let last = self.checker.applied(number);
             let mut leaders = 0;
@@ -427,15 +448,15 @@ impl Cluster {
             Event::Evidence { site, life, operation, evidence } => {
                 if self.sites[usize::from(site) - 1].life == life {
                     self.trace.add(operation.pack());
+                    if self.verbose {
+                        println!("{:>10} site {site} hears {operation:?} {evidence:?}", self.now());
+                    }
                     let item = Item::Evidence(operation, *evidence);
                     self.give(site, [(operation.shard, item)]);
                 }
             }
-            Event::Payer { channel, number, key } => {
-                let pays = self.random.percent(60);
-                self.channels.payer_acts(channel, &number, pays);
-                self.checker.books(key, &self.channels, &self.setup);
-            }
+            Event::Later(send, later) => self.later(&send, &later),
+            Event::Accounts => self.change_accounts(),
             Event::Bootstrap => self.bootstrap(),
             Event::Fault(fault) => self.fault(fault),
             Event::Over(fault, site) => self.over(fault, site),

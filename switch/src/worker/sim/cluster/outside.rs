@@ -4,7 +4,7 @@ use protocol::code::RefundState;
 use protocol::id::{OutRefundNo, ShortText};
 
 use super::super::client::{Ask, CONNECTION, Next, REFUNDS};
-use super::super::setup::{MS, SECOND, START_WALL, WANDER_US};
+use super::super::setup::{LATE_US, MS, SECOND, START_WALL, WANDER_US};
 use super::{Cluster, Event};
 use crate::engine::Existing;
 use crate::engine::input::{AdminCommand, AdminInput, Evidence, Operation, Word};
@@ -26,7 +26,7 @@ impl Cluster {
                 self.command(site, shard, command.clone());
             }
         }
-        if !unknown.is_empty() {
+        if self.open_accounts() || !unknown.is_empty() {
             self.plan(100 * MS, Event::Bootstrap);
         }
     }
@@ -79,6 +79,9 @@ impl Cluster {
             }
             _ => panic!("a refund reply to {ask:?}"),
         }
+        if let Some(offer) = &body.offer {
+            self.show(offer);
+        }
         let next = self.clients.answer(correlation, site, body, &self.setup, &mut self.random);
         self.checker.books(key, &self.channels, &self.setup);
         self.next(next);
@@ -117,6 +120,9 @@ impl Cluster {
                 (&reply.body.fields, self.clients.asked(correlation))
             {
                 self.checker.tells(key, body, &self.setup);
+            }
+            if let Some(offer) = &reply.body.offer {
+                self.checker.shows(offer);
             }
             if self.verbose {
                 println!("{:>10} site {site} tells {:?}", self.now(), reply.body);
@@ -211,24 +217,42 @@ impl Cluster {
         self.checker.arrives(send);
         let wall_ms = (START_WALL + self.now() + self.setup.skew_us / 2) / 1000;
         let acted = self.channels.act(send, wall_ms, &self.setup, self.faults, &mut self.random);
-        let number = send.request.charge_no.to_string();
-        let key = self.setup.keys.iter().position(|key| number.starts_with(&key.prefix));
-        let key = key.expect("a known payment");
+        let key = self.key_of(send);
         if self.verbose {
             println!("{:>10} acts {key} {:?} {:?}", self.now(), send.operation, acted.evidence);
         }
-        if let Some(after) = acted.payer_after_us {
-            self.plan(after, Event::Payer { channel: send.channel, number, key });
+        if let Some((after, later)) = acted.later {
+            self.plan(after, Event::Later(Box::new(send.clone()), later));
+        }
+        if let Evidence::Offered { offer, .. } = &acted.evidence {
+            self.unseen.insert(offer.text.clone(), send.clone());
         }
         self.checker.books(key, &self.channels, &self.setup);
         let copies = if self.faults { 1 + u64::from(self.random.percent(5)) } else { 1 };
         for _ in 0..copies {
             if !self.faults || !self.random.percent(12) {
-                let after = self.wander();
-                let (operation, evidence) = (send.operation, Box::new(acted.evidence.clone()));
-                self.plan(after, Event::Evidence { site, life, operation, evidence });
+                self.reply(site, life, send, acted.evidence.clone());
             }
         }
+    }
+
+    /// The payment that a request is about.
+    pub(super) fn key_of(&self, send: &Send) -> usize {
+        let number = send.request.charge_no.as_str();
+        let key = self.setup.keys.iter().position(|key| number.starts_with(&key.prefix));
+        key.expect("a known payment")
+    }
+
+    /// Sends a channel's statement to a site. A late one is overtaken by those that follow it.
+    pub(super) fn reply(&mut self, site: u8, life: u32, send: &Send, evidence: Evidence) {
+        let chance = if self.faults { self.setup.late_percent } else { 0 };
+        let is_late = chance > 0 && self.random.percent(chance);
+        let after = if is_late { self.random.below(LATE_US) } else { self.wander() };
+        if is_late {
+            self.late_until_us = self.late_until_us.max(self.now() + after);
+        }
+        let (operation, evidence) = (send.operation, Box::new(evidence));
+        self.plan(after, Event::Evidence { site, life, operation, evidence });
     }
 
     /// An operator decides manual cases by the channel's ledger, once no message about them can

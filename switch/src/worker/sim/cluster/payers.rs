@@ -1,0 +1,88 @@
+//! What happens at the channels between requests: payers act, refunds end, and merchants get
+//! accounts.
+
+use protocol::channel::ChannelStatus;
+use protocol::id::ShortText;
+use protocol::message::Offer;
+
+use super::super::channel::{Later, Said};
+use super::super::setup::SECOND;
+use super::{Cluster, Event};
+use crate::channel::PRODUCTS;
+use crate::engine::input::{AccountOf, AdminCommand};
+use crate::engine::output::Send;
+
+impl Cluster {
+    /// A client shows an offer to its payer, who may pay it until it is closed.
+    pub(super) fn show(&mut self, offer: &Offer) {
+        let Some(send) = self.unseen.remove(&offer.text) else { return };
+        if self.random.percent(85) {
+            let longest_us = *self.random.pick(&[SECOND, 8 * SECOND]);
+            let after = self.random.below(longest_us);
+            self.plan(after, Event::Later(Box::new(send), Later::Payer));
+        }
+    }
+
+    pub(super) fn later(&mut self, send: &Send, later: &Later) {
+        let (channel, number) = (send.channel, send.request.charge_no.as_str());
+        let offers =
+            self.setup.product(channel).is_some_and(|product| product.contract.rules.offers);
+        match later {
+            Later::Payer => {
+                let pays = offers || self.random.percent(60);
+                if self.channels.payer_acts(channel, number, pays) && offers {
+                    self.notify(send);
+                }
+            }
+            Later::Refund(refund) => {
+                let pays = self.random.percent(90);
+                self.channels.end_refund(channel, number, refund, pays);
+            }
+        }
+        self.checker.books(self.key_of(send), &self.channels, &self.setup);
+    }
+
+    /// The notice that an offer is paid goes to the leader. No contract promises one.
+    fn notify(&mut self, send: &Send) {
+        let leader = self.leader_of(usize::from(send.operation.shard));
+        if let Some(site) = leader.filter(|_| self.random.percent(60)) {
+            let paid = Said::Status(ChannelStatus::Success).evidence(&send.request, 0);
+            self.reply(site, self.sites[usize::from(site) - 1].life, send, paid);
+        }
+    }
+
+    /// Proposes the accounts that the logs lack. Returns whether there are any.
+    pub(super) fn open_accounts(&mut self) -> bool {
+        let mut lacking = self.accounts();
+        lacking.retain(|account| !self.checker.accounts.contains(account));
+        lacking.iter().for_each(|account| self.put_account(*account, "first"));
+        !lacking.is_empty()
+    }
+
+    /// Charges that have begun must stay with their account.
+    pub(super) fn change_accounts(&mut self) {
+        self.accounts().into_iter().for_each(|account| self.put_account(account, "second"));
+    }
+
+    /// Every shard with every kind of service.
+    fn accounts(&self) -> Vec<(u16, ShortText)> {
+        let of_kind = |kind| (0..self.setup.shards).map(move |shard| (shard, kind));
+        self.setup.kinds().into_iter().flat_map(of_kind).collect()
+    }
+
+    fn put_account(&mut self, (shard, kind): (u16, ShortText), name: &str) {
+        for site in 1..=self.setup.sites {
+            let (whose, account) = (AccountOf::Others(shard), name.into());
+            self.command(site, shard, AdminCommand::PutAccount { whose, kind, account });
+        }
+    }
+
+    /// The products that took money, a bit for each position in [`PRODUCTS`].
+    pub(super) fn products_that_took(&self) -> u64 {
+        let channels = self.setup.channels.iter().map(|channel| channel.number);
+        let took = channels.filter(|channel| self.channels.has_taken(*channel));
+        let products = took.filter_map(|channel| self.setup.product(channel));
+        let positions = products.filter_map(|it| PRODUCTS.iter().position(|known| *known == it));
+        positions.fold(0, |bits, position| bits | 1 << position)
+    }
+}

@@ -1,0 +1,95 @@
+//! A payment service, as the engine hears it through an adapter. It follows the product's contract,
+//! and does nothing for the switch that the contract does not promise.
+
+use protocol::channel::ChannelStatus;
+use protocol::message::{Offer, OfferKind};
+
+use super::channel::{Charge, Later, Request, Said};
+use super::setup::{HASTE, MS};
+use crate::channel::Contract;
+use crate::engine::input::Operation;
+
+/// An answer that says nothing about money.
+const NOTHING: Said = Said::Status(ChannelStatus::Unavailable);
+
+/// The service acts on a request.
+pub(super) fn act(contract: &Contract, charge: &mut Charge, request: &mut Request) -> Said {
+    let (send, number) = (request.send, request.send.request.charge_no);
+    let named = send.service.as_ref().filter(|named| !named.account.is_empty());
+    let named = named.unwrap_or_else(|| panic!("C16: a request about {number} names no account"));
+    let account = charge.account.get_or_insert_with(|| named.account.clone());
+    assert!(*account == named.account, "C16: requests about {number} name two accounts");
+    match send.operation.operation {
+        Operation::Charge if contract.idempotent && charge.state.is_some() => {
+            state(contract, charge)
+        }
+        Operation::Charge => {
+            assert!(named.payer.is_some(), "C16: the charge {number} names no payer");
+            take(contract, charge, request)
+        }
+        Operation::Query | Operation::QueryRefund if !contract.queryable => NOTHING,
+        Operation::Query => state(contract, charge),
+        Operation::Reverse => reverse(contract, charge, request),
+        Operation::Refund => {
+            refund(charge, request, named.again && contract.rules.refused_repeat_counts)
+        }
+        Operation::QueryRefund => Said::Status(charge.refund_status(request)),
+    }
+}
+
+fn take(contract: &Contract, charge: &mut Charge, request: &mut Request) -> Said {
+    // A refused request leaves no trace.
+    if charge.is_shut(contract.fences) || request.has_expired() || request.chance.is_multiple_of(10)
+    {
+        return Said::Status(ChannelStatus::Declined);
+    }
+    charge.began_ms = request.wall_ms;
+    if !contract.rules.offers {
+        charge.take(request);
+        return state(contract, charge);
+    }
+    (charge.amount, charge.state) = (request.minor(), Some(ChannelStatus::Pending));
+    let request = &request.send.request;
+    let text = request.charge_no.to_string();
+    Said::Offer(Offer { kind: OfferKind::QrCode, until_ms: request.time_expire_ms, text })
+}
+
+fn state(contract: &Contract, charge: &Charge) -> Said {
+    match charge.state.unwrap_or(ChannelStatus::NotFound) {
+        // A payer who still confirms leaves the charge in doubt.
+        ChannelStatus::Pending if !contract.rules.offers => NOTHING,
+        status => Said::Status(status),
+    }
+}
+
+/// A reversal may have no effect, and never has one on an offer that is paid. Where only the state
+/// settles it, its answer tells nothing, and it does not shut a number that is not known yet.
+fn reverse(contract: &Contract, charge: &mut Charge, request: &Request) -> Said {
+    let rules = &contract.rules;
+    let too_soon = request.wall_ms < charge.began_ms + rules.reverse_not_before_us / HASTE / MS;
+    let stands = rules.offers && charge.charged > 0;
+    let status = match contract.reversible && !stands {
+        true if too_soon || request.chance >= 85 => ChannelStatus::Unavailable,
+        true => charge.reverse(contract.fences && !rules.settled_by_state),
+        false => ChannelStatus::Declined,
+    };
+    if rules.settled_by_state { NOTHING } else { Said::Status(status) }
+}
+
+fn refund(charge: &mut Charge, request: &mut Request, again: bool) -> Said {
+    let drawn = match request.chance {
+        // It is refused every time, and a query does not find it.
+        0..=3 => ChannelStatus::NotFound,
+        4..=49 => ChannelStatus::Pending,
+        _ => ChannelStatus::Success,
+    };
+    match charge.refunds.entry(request.refund_no()).or_insert((request.minor(), drawn)).1 {
+        ChannelStatus::NotFound if again => Said::RefusedAgain,
+        ChannelStatus::NotFound => Said::Status(ChannelStatus::Declined),
+        ChannelStatus::Pending => {
+            request.later = Some(Later::Refund(request.refund_no()));
+            Said::Status(ChannelStatus::Pending)
+        }
+        status => Said::Status(status),
+    }
+}
