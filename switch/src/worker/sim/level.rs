@@ -70,6 +70,10 @@ fn told(sites: &mut Sites) -> Vec<Done> {
     all
 }
 
+fn newest_in_force() -> String {
+    format!("format level {} is in force", Level::NEWEST.number())
+}
+
 fn ask(sites: &mut Sites) -> Result<String, String> {
     told(sites);
     sites.push(0, vec![(0, Item::RaiseLevel(9, ShortText::new(b"ops").unwrap()))]);
@@ -130,7 +134,7 @@ fn a_level_rises_alone_and_what_comes_meanwhile_waits() {
         assert_eq!(story[at], "L", "{story:?}");
         assert!(story[..at].concat().contains('P') && story[at + 1..].concat().contains("MMM"));
         let answers = told(&mut sites);
-        assert!(answers.contains(&Ok("format level 4 is in force".into())), "{answers:?}");
+        assert!(answers.contains(&Ok(newest_in_force())), "{answers:?}");
     }
 }
 
@@ -175,7 +179,7 @@ fn a_site_whose_link_was_lost_has_to_say_again_what_it_can_read() {
     lead(&mut sites);
     let from_us = sites.clock.get();
     sites.until(|sites| sites.clock.get() > from_us + SECOND);
-    assert_eq!(ask(&mut sites), Ok("format level 4 is in force".into()));
+    assert_eq!(ask(&mut sites), Ok(newest_in_force()));
 }
 
 #[test]
@@ -192,9 +196,9 @@ fn a_site_that_cannot_read_the_next_level_holds_it_up_and_is_named() {
     lead(&mut sites);
     let from_us = sites.clock.get();
     sites.until(|sites| sites.clock.get() > from_us + SECOND);
-    assert_eq!(ask(&mut sites), Ok("format level 4 is in force".into()));
+    assert_eq!(ask(&mut sites), Ok(newest_in_force()));
     let again = ask(&mut sites).unwrap();
-    assert!(again.starts_with("format level 4 is in force"), "{again}");
+    assert!(again.starts_with(&newest_in_force()), "{again}");
 }
 
 #[test]
