@@ -355,6 +355,7 @@ impl Worker {
             let now = clock.now();
             let busy = self.turn(now)?;
             if self.shared.stop.load(Ordering::Acquire) && self.idle() {
+                self.resign(now);
                 self.log.close()?;
                 return Ok(());
             }

@@ -9,8 +9,8 @@ use storage::disk::Disk;
 use super::alarm;
 use super::{Worker, WorkerError};
 use crate::clock;
-use crate::engine::Now;
 use crate::engine::output::Stage;
+use crate::engine::{Input, Now};
 
 /// A block is split only if this much room is left in the write. Any record fits into it.
 const PART_BYTES_MIN: usize = 16 << 10;
@@ -152,6 +152,16 @@ impl<D: Disk> Worker<D> {
             let empty = std::mem::replace(&mut self.out, back);
             self.shared.exchange.recycle_out(empty);
         }
+    }
+
+    /// Ends every leadership before a stop. A site alone has no successor to step down for, and
+    /// would drop in silence what its engines still verify.
+    pub(super) fn resign(&mut self, now: Now) {
+        for shard in &mut self.shards {
+            let handled = shard.engine.handle(Input::StepDown, now, &mut shard.out);
+            debug_assert!(handled.is_ok());
+        }
+        self.release(now);
     }
 
     /// Tells the network thread how many payments wait, and how many may.

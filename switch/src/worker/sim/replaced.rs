@@ -1,11 +1,15 @@
-//! A leader that was replaced, and does not know it yet, says "never" of nothing.
+//! The end of a leadership: a leader that was replaced says "never" of nothing, and one that stops
+//! leaves no statement unverified in silence.
 
+use protocol::channel::ChannelStatus;
 use protocol::code::Code;
+use protocol::id::ShortText;
 
 use super::client::{Ask, item};
 use super::hand::{ALL, Sites, next, paid, round};
 use super::level::{NEW, lead, with_merchants};
-use crate::engine::input::PayInput;
+use crate::engine::input::{Evidence, PayInput};
+use crate::engine::output::AlarmKind;
 use crate::queues::exchange::Item;
 
 /// The first site's answer to a request about a payment that was paid while it was cut off.
@@ -40,4 +44,30 @@ fn a_replaced_leader_does_not_call_a_paid_payment_expired() {
         _ => panic!("a pay"),
     };
     assert_eq!(answer_of_replaced(pay), Code::NotLeader);
+}
+
+#[test]
+fn a_site_alone_that_stops_names_what_it_has_not_verified() {
+    let mut sites = Sites::new(1, NEW);
+    lead(&mut sites);
+    with_merchants(&mut sites);
+    let key = sites.setup.keys.iter().position(|key| key.shard == 0).unwrap();
+    let pay = item(key, Ask::Pay { minor: 100 }, 1, &sites.setup);
+    sites.push(0, vec![(0, Item::ChannelUp(1, true)), (0, pay)]);
+    let charge = next(&mut sites, &[0], |out| out.sends.first().cloned());
+    let says = |status| {
+        let (charge_no, currency) = (charge.request.charge_no, charge.request.currency);
+        let (detail, amount, channel_ref) = (1, 0, ShortText::EMPTY);
+        let evidence =
+            Evidence::Answered { status, detail, charge_no, amount, currency, channel_ref };
+        (0, Item::Evidence(charge.operation, evidence))
+    };
+    sites.push(0, vec![says(ChannelStatus::Declined), says(ChannelStatus::Pending)]);
+    next(&mut sites, &[0], |out| out.replies.first().map(drop));
+
+    let now_us = sites.clock.get();
+    let process = sites.process(0);
+    assert_eq!(process.shared.metrics.alarm(AlarmKind::Unverified).value(), 0);
+    process.worker.resign(process.clocks(now_us));
+    assert_eq!(process.shared.metrics.alarm(AlarmKind::Unverified).value(), 1);
 }
