@@ -122,6 +122,7 @@ impl Engine {
         // Operators may have ended an attempt whose reversal the channel carried out in silence.
         let may_be_reversed = attempt.reversal_started && self.verifiable(key).is_some();
         let void_by_reversal = attempt.class == Class::Reversed || may_be_reversed;
+        let names_no_amount = statement.class == Class::Integrity && statement.amount == 0;
         let facts = Facts { void_by_reversal, ..Facts::default() };
         match step(state, asked, statement.class, &facts) {
             Step::Orphan if self.mutated(Mutation::LateSuccessFlipsClosed) => {
@@ -132,6 +133,8 @@ impl Engine {
             // The payer cannot pay an offer that was never shown.
             Step::Watch if attempt.class == Class::Silent => {}
             Step::Watch => self.watch(key, statement.phase, now, out),
+            // A service may name no amount of a charge once a refund has taken from it.
+            Step::Conflict if names_no_amount && self.has_refund(key) => {}
             Step::Conflict => {
                 let life_us = self.verifiable(key).unwrap_or_default();
                 let first =
@@ -294,6 +297,10 @@ impl Engine {
             // Operators were told that it goes back, and its record may be lost.
             raise(out, AlarmKind::Conflict, orphan.sequence, orphan.attempt);
         }
+    }
+
+    fn has_refund(&self, (sequence, ordinal): Key) -> bool {
+        self.orders.refunds_of(sequence).any(|(_, refund)| refund.attempt == ordinal)
     }
 
     pub(super) fn is_compensated(&self, (sequence, ordinal): Key) -> bool {

@@ -147,3 +147,20 @@ fn one_not_found_does_not_outweigh_a_success_that_nothing_undid() {
     }
     assert!(is_followed_up(&mut world), "the payer stays charged, and nobody knows");
 }
+
+/// WeChat Pay's state REFUND, to a query that the charge's own answer has overtaken.
+#[test]
+fn a_refunded_charge_without_its_amount_is_no_conflict() {
+    for refunded in [true, false] {
+        let mut world = World::new();
+        let (_, charge) = in_doubt(&mut world, "a");
+        let query = sent_within(&mut world, 1).remove(0);
+        world.answer(&charge, ChannelStatus::Success);
+        if refunded {
+            world.refund("a", "r1", 10);
+            world.settle();
+        }
+        world.evidence(query.operation, success(&query, 0));
+        assert_eq!(world.out.alarms.is_empty(), refunded);
+    }
+}
