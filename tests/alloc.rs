@@ -12,9 +12,9 @@ use protocol::id::{MchId, OutTradeNo, ShortText};
 use protocol::message::{Auth, Pay, Tags, kind};
 use protocol::money::{Amount, Currency};
 use protocol::sign::{MerchantKey, SigningKey};
-use switch::engine::config::{ChannelConfig, EngineConfig};
+use switch::engine::config::{ChannelConfig, EngineConfig, Rules};
 use switch::engine::input::{
-    AdminCommand, AdminInput, Evidence, Operation, OperationId, Origin, PayInput, Waiter,
+    AdminCommand, AdminInput, Evidence, Operation, OperationId, Origin, PayInput, Phase, Waiter,
 };
 use switch::engine::merchant::{Limits, Merchant, MerchantStatus};
 use switch::engine::{Engine, Existing, Input, Now, Outputs};
@@ -68,6 +68,8 @@ fn config() -> EngineConfig {
         manual_after_us: 7_200_000_000,
         in_flight_max: 100_000,
         resolver_per_second: 1_000,
+        refund_plan_us: Vec::new(),
+        rules: Rules::NATIVE,
         service: None,
         details: false,
     };
@@ -266,8 +268,14 @@ fn main() {
     handle(Input::ChannelUp { channel: 1, up: true });
     handle(Input::Admin(admin));
     bench.commit();
-    let known = OperationId { shard: 0, sequence: 1, operation: Operation::Charge, ordinal: 1 };
-    assert_eq!(OperationId::unpack(known.pack()), Some(known));
+    let known = OperationId {
+        shard: 0,
+        sequence: 1,
+        operation: Operation::Charge,
+        ordinal: 1,
+        phase: Phase::Open,
+    };
+    assert_eq!(OperationId::unpack(known.pack()), known);
     assert_ne!(charge_number(&[1; 16], 1), charge_number(&[1; 16], 2));
 
     for _ in 0..WARM_UP {

@@ -9,7 +9,7 @@ use protocol::message::kind;
 use protocol::money::{Amount, Currency};
 use std::hint::black_box;
 use std::time::{Duration, Instant};
-use switch::engine::config::{ChannelConfig, EngineConfig};
+use switch::engine::config::{ChannelConfig, EngineConfig, Rules};
 use switch::engine::input::{AdminCommand, AdminInput, Evidence, Origin, PayInput, Waiter};
 use switch::engine::merchant::{Limits, Merchant, MerchantStatus};
 use switch::engine::{Engine, Existing, Input, Now, Outputs, Slice};
@@ -51,6 +51,8 @@ fn config() -> EngineConfig {
             manual_after_us: 7200 * SECOND,
             in_flight_max: 1 << 20,
             resolver_per_second: 500,
+            refund_plan_us: Vec::new(),
+            rules: Rules::NATIVE,
             service: None,
             details: false,
         }],

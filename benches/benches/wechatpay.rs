@@ -11,7 +11,7 @@ use switch::channel::first::First;
 use switch::channel::keys::{SigningKey, VerifyingKey};
 use switch::channel::wechatpay::{Account, CODE, PlatformKey, Shop, WechatPay};
 use switch::channel::{Asked, Heard, HostTime, Http};
-use switch::engine::input::{Operation, OperationId};
+use switch::engine::input::{Operation, OperationId, Phase};
 
 const MERCHANT: &[u8] =
     include_bytes!("../../switch/src/channel/wechatpay/vectors/wx_merchant_key.pem");
@@ -39,7 +39,13 @@ fn adapter() -> WechatPay {
 fn asked() -> Asked<'static> {
     let amount = Amount::new(1_234).expect("positive");
     Asked {
-        id: OperationId { shard: 3, sequence: 7, operation: Operation::Charge, ordinal: 1 },
+        id: OperationId {
+            shard: 3,
+            sequence: 7,
+            operation: Operation::Charge,
+            ordinal: 1,
+            phase: Phase::Open,
+        },
         request: ChannelRequest {
             kind: kind::CHARGE,
             charge_no: charge_number(&[7; 16], 1),

@@ -391,7 +391,7 @@ impl Link {
             self.count(|channel| channel.unmatched.add(1));
             return;
         }
-        if operation.sequence % SAMPLE == 0
+        if operation.sequence.is_multiple_of(SAMPLE)
             && let Some(took) = self.sampled(correlation)
         {
             self.metrics.channel_round_trip.record(took);
