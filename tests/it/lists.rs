@@ -46,7 +46,7 @@ fn a_site_with_the_most_shards_answers_for_all_of_them() {
     assert_eq!(listed(&deployment, 1_000), (PAYMENTS, false));
     assert!(done(&deployment.admin(&["ask", "--channel", "1"])).contains("is asked about"));
     done(&deployment.admin(&["level", "raise"]));
-    assert_eq!(shards(&deployment.status().unwrap(), "level"), [4; 900]);
+    assert_eq!(shards(&deployment.status().unwrap(), "level"), [5; 900]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A site alone is restored from a backup, as docs/OPERATIONS.md says.
+//! A site alone is restored from a backup, as docs/BACKUP.md says.
 
 use std::collections::BTreeSet;
 use std::fs;

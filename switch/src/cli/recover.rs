@@ -90,7 +90,7 @@ pub(super) fn restored(out: &mut impl Write, config: &Path) -> Result<(), Failur
             "the log ends at {end}: payments, refunds and changes of later times are lost\n\
              later payments and events get ids that no lost one has had\n{}\
              next: payswitch serve --config {}\n\
-             Then send lost payments and refunds again (OPERATIONS.md, Backup and restore).\n",
+             Then send lost payments and refunds again (BACKUP.md).\n",
             ids.warning(),
             config.path.display()
         ),
