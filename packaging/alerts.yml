@@ -200,6 +200,24 @@ groups:
           summary: "a channel spoke of money that no record counts; the switch does not follow that up"
           command: "payswitch admin in-doubt"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#unverified
+      - alert: PayswitchBillDiffers
+        expr: "payswitch_bills_differing_days > 0"
+        for: 0s
+        labels:
+          severity: ticket
+        annotations:
+          summary: "a payment service's bill differs from the books of site {{ $labels.site }}"
+          command: "payswitch reconcile"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#bill-differs
+      - alert: PayswitchBillOverdue
+        expr: "payswitch_bills_overdue_days > 0"
+        for: 0s
+        labels:
+          severity: ticket
+        annotations:
+          summary: "site {{ $labels.site }} has not compared a payment service's bill within a day"
+          command: "journalctl -u payswitch-reconcile"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#bill-overdue
       - alert: PayswitchWebhookStalled
         expr: "max by (webhook) (payswitch_webhook_stalled) == 1"
         for: 300s
@@ -308,3 +326,39 @@ groups:
           summary: "site {{ $labels.site }} copies its history from the other sites"
           command: "journalctl -u payswitch -g history"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#history-incomplete
+      - alert: PayswitchBooksStopped
+        expr: "payswitch_books_stopped == 1"
+        for: 0s
+        labels:
+          severity: ticket
+        annotations:
+          summary: "the books of site {{ $labels.site }} have stopped"
+          command: "journalctl -u payswitch -g books"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#books-stopped
+      - alert: PayswitchBooksShortOfDisk
+        expr: "payswitch_books_short_of_disk == 1"
+        for: 0s
+        labels:
+          severity: ticket
+        annotations:
+          summary: "the disk of site {{ $labels.site }} is too full for its books"
+          command: "df -h"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#books-short-of-disk
+      - alert: PayswitchBooksBehind
+        expr: "payswitch_books_lag_seconds > 30"
+        for: 270s
+        labels:
+          severity: ticket
+        annotations:
+          summary: "the books of site {{ $labels.site }} are behind"
+          command: "payswitch admin status"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#books-behind
+      - alert: PayswitchBooksLost
+        expr: "payswitch_books_lost == 1"
+        for: 0s
+        labels:
+          severity: ticket
+        annotations:
+          summary: "the books of site {{ $labels.site }} have payments that its log has lost"
+          command: "journalctl -u payswitch -g 'has lost'"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#books-lost

@@ -46,7 +46,7 @@ CONTROL
 root=$work/payswitch
 program payswitch "$root"
 files=packaging/debian
-install -Dm644 -t "$root/usr/lib/systemd/system" $files/*.service
+install -Dm644 -t "$root/usr/lib/systemd/system" $files/*.{service,timer}
 install -Dm644 $files/payswitch.sysusers "$root/usr/lib/sysusers.d/payswitch.conf"
 install -Dm644 -t "$root/usr/share/payswitch" $files/prometheus.yml packaging/{alerts.yml,dashboard.json} docs/openapi.json
 install -Dm644 -t "$root/usr/share/doc/payswitch" docs/*.md

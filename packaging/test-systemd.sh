@@ -158,6 +158,14 @@ kill -0 $load # It has not ended before the last restart.
 wait $load || { cat "$work/load"; false; }
 grep -E '^(sent|latency|planned|goal)' "$work/load" >&3
 
+step "the timer's service reads the books as a viewer, and a missing bill does not fail it"
+on 1 'cd /etc/payswitch/certs; payswitch certificate bills.viewer.payswitch --ca . --out bills
+  chown payswitch bills.key; systemctl enable --now payswitch-reconcile.timer'
+# UnionPay's fixed widths, with a payment that is not the switch's.
+on 1 'printf "%35s%s120000%21s%012d%34s%-32s%71s01%76s%-15s\n" "" "$(date -d -9days +%m%d)" "" 1 "" till "" "" 777 > bill
+  payswitch reconcile --service unionpay --account 777 --day "$(date -d -9days +%F)" --bill bill
+  systemctl start payswitch-reconcile; grep expected_from /var/lib/payswitch/bills/results/*'
+
 step "a site waits out a port that is taken, but not a wrong configuration"
 on 3 'systemctl stop payswitch; systemd-run -u taken --socket-property ListenStream=127.0.0.1:7402 sleep 99
   systemctl start --no-block payswitch'

@@ -19,9 +19,9 @@ pub type Life = (i64, i64);
 
 const YEAR: Life = years(1);
 
-/// Valid for `count` years, backdated by an hour because other clocks may be behind.
+/// Valid for `count` years, backdated by a day as `payswitch init` does: clocks may be behind.
 pub(crate) const fn years(count: i64) -> Life {
-    (-3_600, count * 366 * 86_400)
+    (-86_400, count * 366 * 86_400)
 }
 
 /// The contents of a certificate to issue.

@@ -10,6 +10,7 @@ use crate::interrupt;
 use crate::output;
 use crate::report::{self, ReportArgs};
 use crate::run::RunArgs;
+use crate::sandbox::{self, SandboxArgs};
 use crate::search::{self, SearchArgs};
 use crate::soak::{self, DemoArgs, SoakArgs};
 use crate::under::{self, UnderArgs};
@@ -33,13 +34,15 @@ struct Cli {
 
 #[derive(Subcommand, Debug)]
 enum Command {
+    /// Three sites, both wallets, a few shops and the console on this machine, until Ctrl-C.
+    Sandbox(Box<SandboxArgs>),
     /// Drive load at a rate and measure latency from the planned time.
     Run(Box<RunArgs>),
     /// Find the highest rate that keeps the goals.
     Search(Box<SearchArgs>),
     /// Play the payment service that the switch charges at.
     Channel(Box<ChannelArgs>),
-    /// Compare acknowledgements, channel ledger and log with the rules of money.
+    /// Compare acknowledgements, channel ledger, log and books with the rules of money.
     Audit(Box<AuditArgs>),
     /// The whole story in one command: load, a killed switch, the audit.
     Demo(Box<DemoArgs>),
@@ -115,6 +118,7 @@ fn driven(command: Command) -> Result<(), Failure> {
         }),
         Command::Channel(args) => on_runtime(async { channel::run(&args, &stop).await }),
         Command::Audit(args) => on_runtime(async { audit::run(&args, &stop).await }),
+        Command::Sandbox(args) => on_runtime(async { sandbox::run(&args, &stop).await }),
         Command::Demo(args) => on_runtime(async { soak::demo(&args, &stop).await }),
         Command::Soak(args) => on_runtime(async { soak::soak(&args, &stop).await }),
         Command::Drill(args) => on_runtime(async { drill::run(&args, &stop).await }),

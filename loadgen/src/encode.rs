@@ -23,12 +23,14 @@ pub(crate) struct Encoder {
     merchants: Vec<Merchant>,
     /// Buffer for the canonical form that is signed.
     canonical: Vec<u8>,
+    /// Buffer for a payment's tags.
+    tags: Vec<u8>,
 }
 
 impl Encoder {
     /// An encoder for these merchants, in the order of the plan's.
     pub(crate) fn new(merchants: Vec<Merchant>) -> Self {
-        Self { merchants, canonical: Vec::with_capacity(1024) }
+        Self { merchants, canonical: Vec::with_capacity(1024), tags: Vec::with_capacity(64) }
     }
 
     /// The merchant with this index.
@@ -57,6 +59,7 @@ impl Encoder {
             Op::Pay | Op::Duplicate | Op::Conflict | Op::BadSignature => {
                 let token = &mut [0; 18];
                 let mut pay = pay(plan, k, merchant, (token, expire_ms), auth);
+                pay.tags = tags(plan.tag(k), &mut self.tags);
                 if op == Op::Conflict {
                     pay.amount = plan.conflicting_amount(k);
                 }
@@ -130,6 +133,15 @@ fn pay<'a>(
         auth,
         second: Auth::NONE,
     }
+}
+
+fn tags<'a>(tag: Option<(&str, &str)>, encoded: &'a mut Vec<u8>) -> Tags<'a> {
+    encoded.clear();
+    for text in tag.into_iter().flat_map(|(name, value)| [name, value]) {
+        encoded.push(text.len() as u8);
+        encoded.extend_from_slice(text.as_bytes());
+    }
+    Tags { count: tag.is_some().into(), encoded }
 }
 
 /// The payer's number: behind `P` in six hex digits, or in the 18 digits of a code for tills.

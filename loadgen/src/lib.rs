@@ -38,6 +38,7 @@ mod plan;
 mod report;
 mod rng;
 mod run;
+mod sandbox;
 mod schedule;
 mod search;
 mod series;

@@ -58,6 +58,9 @@ pub(crate) struct Params {
     /// Every payment asks for its outcome's event.
     #[serde(default)]
     pub(crate) notify: bool,
+    /// One payment in four has a tag.
+    #[serde(default)]
+    pub(crate) tags: bool,
     /// Exponent of the merchants' shares.
     pub(crate) zipf: f64,
     /// Queries and refunds name payments at least this many requests back.
@@ -385,6 +388,13 @@ impl Plan {
         (self.targets.draw(!k) >> 44) as u32
     }
 
+    /// Name and value of the one tag of payment `k`, if it has one.
+    pub(crate) fn tag(&self, k: u64) -> Option<(&'static str, &'static str)> {
+        const STORES: [&str; 4] = ["north", "south", "east", "west"];
+        let store = self.params.tags.then(|| STORES.get(self.payer(k) as usize >> 4 & 15))??;
+        Some(("store", store))
+    }
+
     /// How the payer of payment `k` pays.
     pub(crate) fn method(&self, k: u64) -> Method {
         let mix = self.params.mix;
@@ -504,6 +514,7 @@ pub(crate) mod tests {
             bad_signatures_ppm: 0,
             hot_ppm: 0,
             notify: false,
+            tags: true,
             zipf: 0.9,
             lag: 500,
             reach: REACH,

@@ -177,6 +177,7 @@ impl LoadArgs {
             bad_signatures_ppm: ppm(self.bad_signatures),
             hot_ppm: ppm(self.hot),
             notify: self.events,
+            tags: false,
             zipf: self.zipf,
             lag,
             reach: self.reach,

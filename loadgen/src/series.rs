@@ -12,6 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 const INTERVAL_NS: u64 = 100_000_000;
 /// Most intervals.
 const POINTS_MAX: usize = 3_000;
+/// With fewer requests in an interval, a chart shows chance and not the switch.
+const REQUESTS_MIN: usize = 50;
+/// No intervals are merged for that reason if fewer than these would be left.
+const POINTS_MIN: usize = 10;
 
 /// One interval.
 #[derive(Clone)]
@@ -109,6 +113,15 @@ impl Timeline {
             self.points.resize_with(at + 1, Point::new);
         }
         &mut self.points[at]
+    }
+
+    /// Lengthens the intervals of a low rate until each has enough requests.
+    pub(crate) fn smoothed(mut self) -> Self {
+        let planned: usize = self.points.iter().map(|point| point.planned as usize).sum();
+        while self.points.len() >= 2 * POINTS_MIN && planned < self.points.len() * REQUESTS_MIN {
+            self.coarsen();
+        }
+        self
     }
 
     /// A request became due, and the generator was there to send it at `now_ns`.
@@ -258,6 +271,21 @@ mod tests {
 
     fn at(ms: u64) -> u64 {
         START + ms * MS
+    }
+
+    #[test]
+    fn a_low_rate_gets_longer_intervals_and_a_high_one_keeps_them() {
+        let interval_ms = |every_ms: usize, seconds: u64| {
+            let mut series = Timeline::new(START);
+            (0..seconds * 1_000).step_by(every_ms).for_each(|ms| series.pulled(at(ms), at(ms)));
+            let columns = series.smoothed().columns();
+            let planned = u64::from(columns.planned.iter().sum::<u32>());
+            assert_eq!(planned, seconds * 1_000 / every_ms as u64);
+            columns.interval_ms
+        };
+        assert_eq!(interval_ms(1, 60), 100);
+        assert_eq!(interval_ms(50, 60), 3_200);
+        assert_eq!(interval_ms(50, 5), 400, "a short run keeps enough points for a line");
     }
 
     #[test]

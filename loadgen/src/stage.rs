@@ -93,6 +93,14 @@ pub(crate) struct Gear<'a> {
     pub(crate) settings: &'a [(String, String)],
     /// The simulated HTTPS services.
     pub(crate) services: &'a [Served],
+    /// The first of the hundred ports; `None`: any free ones.
+    pub(crate) port_base: Option<u16>,
+    /// Everything but the gateway starts on a clock that is so many seconds ahead.
+    pub(crate) ahead_s: i64,
+    /// The gateway leaves all events to a front's webhooks.
+    pub(crate) is_deaf: bool,
+    /// All merchants share the first account of each service.
+    pub(crate) one_account: bool,
 }
 
 pub(crate) struct Stage {
@@ -132,6 +140,7 @@ impl Stage {
             merchants: MERCHANTS,
             founders: cast.sites,
             spares: cast.gear.spare.into(),
+            port_base: cast.gear.port_base,
             ..Setup::default()
         })?;
         for (from, to) in cast.gear.settings {
@@ -139,6 +148,9 @@ impl Stage {
         }
         if cast.gear.shim {
             deployment.install_shim()?;
+        }
+        if cast.gear.ahead_s != 0 {
+            deployment.set_clock(cast.gear.ahead_s)?;
         }
         let authority = match cast.gear.authority {
             true => Some(Authority::beside(&deployment.file("certs/ca.pem"))?),
@@ -154,13 +166,7 @@ impl Stage {
             true => Some(deployment.relay(args.seed).await?),
             false => None,
         };
-        // Start all at once: no site is ready until a majority runs.
-        let started = deployment.sites().map(|site| deployment.start(site));
-        let mut switches = started.collect::<Result<Vec<_>, _>>()?;
-        for (site, switch) in deployment.sites().zip(&mut switches) {
-            deployment.ready(site, switch).await?;
-            deployment.linked(site, switch).await?;
-        }
+        let switches = all_started(&deployment).await?;
         let gateway = &deployment.gateway;
         let merchants = gateway.load_merchants()?;
         let ids = merchants.iter().map(|merchant| merchant.id.as_str().to_owned()).collect();
@@ -179,7 +185,7 @@ impl Stage {
             pace: Pace::Tick,
             tick: TICK,
             part: Part::ALL,
-            events: true,
+            events: !cast.gear.is_deaf,
         };
         let encoder = Encoder::new(merchants);
         let session =
@@ -210,7 +216,10 @@ impl Stage {
             rate: cast.rate,
         };
         for Served { kind, .. } in cast.gear.services {
-            for (merchant, account) in stage.deployment.accounts(kind)? {
+            let accounts = stage.deployment.accounts(kind)?.into_iter();
+            for (merchant, account) in
+                accounts.take(if cast.gear.one_account { 1 } else { usize::MAX })
+            {
                 stage.insist(1, &["account", &merchant, kind.name, &account]).await?;
             }
         }
@@ -256,6 +265,17 @@ impl Stage {
         let mut process = self.deployment.start(site)?;
         self.deployment.ready(site, &mut process).await?;
         self.switches.put(site, process)
+    }
+
+    /// Stops all members, sets the clock of [`Gear::ahead_s`] right, and starts them again. A
+    /// running site would take days to follow its clock.
+    pub(crate) async fn restart_in_the_present(&self) -> Result<(), Failure> {
+        let sites = || self.deployment.sites();
+        let running = sites().map(|site| self.switches.take(site));
+        all_stopped(running.collect::<Result<_, _>>()?).await?;
+        self.deployment.set_clock(0)?;
+        let mut started = sites().zip(all_started(&self.deployment).await?);
+        started.try_for_each(|(site, process)| self.switches.put(site, process))
     }
 
     /// Starts a site and does not wait for it.
@@ -446,10 +466,19 @@ impl Stage {
     /// Asks for payments until they have a final answer, and waits for refunds in doubt and for
     /// events. Returns how many are left.
     pub(crate) async fn settle(&self, stop: &Stop) -> Result<usize, Failure> {
-        self.delivered.set(false);
-        let watch = Watch::new();
         // A code payment that never arrived there ends after two minutes.
         let bound = if self.services.is_empty() { SETTLE_MAX } else { SETTLE_MAX * 10 };
+        self.settle_within(bound, stop).await
+    }
+
+    /// As [`Self::settle`], and open payments have only so much time.
+    pub(crate) async fn settle_within(
+        &self,
+        bound: Duration,
+        stop: &Stop,
+    ) -> Result<usize, Failure> {
+        self.delivered.set(false);
+        let watch = Watch::new();
         let left = self.session.settle(bound, stop).await?;
         watch.check("the wait for open payments")?;
         let settled = async { Ok(self.deployment.settled(bound).await) };
@@ -504,18 +533,45 @@ impl Stage {
     /// As [`Self::end`]. If a site does not end as it should, the audit still runs, and allows open
     /// payments.
     pub(crate) async fn ended(self) -> (Result<Audit, Failure>, Result<(), Failure>) {
+        self.ended_as(true).await
+    }
+
+    /// As [`Self::ended`]. Unless everything has `settled`, the audit allows open payments.
+    pub(crate) async fn ended_as(
+        self,
+        settled: bool,
+    ) -> (Result<Audit, Failure>, Result<(), Failure>) {
         let (evidence, events) = (self.evidence(), self.events_due());
         let mut members = self.members();
+        let mut booked = Ok(());
+        for site in self.members().filter(|site| self.runs(*site).is_ok()) {
+            let waited = self.deployment.booked(site);
+            booked = Watch::new().unless_told("the wait for the books", waited).await;
+            if booked.is_err() {
+                break;
+            }
+        }
         self.session.close().await;
         let stopped = all_stopped(self.switches.take_all()).await;
         let ended =
             stopped.and_then(|()| members.try_for_each(|site| self.deployment.verify_log(site)));
         let moment = match ended {
-            Ok(()) => Moment { settled: true, events, at_rest: true },
+            Ok(()) => Moment { settled, events, at_rest: true },
             Err(_) => Moment { settled: false, events: EventsDue::None, at_rest: false },
         };
-        (audit::audit(&evidence, moment), ended)
+        (audit::audit(&evidence, moment), ended.and(booked))
     }
+}
+
+/// Starts all members at once: no site is ready until a majority runs.
+async fn all_started(deployment: &Deployment) -> Result<Vec<Process>, Failure> {
+    let started = deployment.sites().map(|site| deployment.start(site));
+    let mut switches = started.collect::<Result<Vec<_>, _>>()?;
+    for (site, switch) in deployment.sites().zip(&mut switches) {
+        deployment.ready(site, switch).await?;
+        deployment.linked(site, switch).await?;
+    }
+    Ok(switches)
 }
 
 /// Stops all processes at the same time, even if one fails.
@@ -569,7 +625,8 @@ fn params(seed: u64, now_ms: u64, cast: &Cast<'_>, merchants: Vec<String>) -> Pa
         conflicts_ppm: 10_000,
         bad_signatures_ppm: 0,
         hot_ppm: 0,
-        notify: true,
+        notify: !cast.gear.is_deaf,
+        tags: true,
         zipf: 0.5,
         lag: (cast.rate / 2.0).ceil() as u64,
         reach: REACH,

@@ -5,15 +5,17 @@ Up to its `yield` a scenario makes a sound deployment, and behind it the trouble
 
 import base64
 import errno
+import os
 import secrets
 import shutil
 import tomllib
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from datetime import UTC, datetime, timedelta
 from http.client import HTTPConnection
 
 from deployment import MERCHANT, PAYMENT, UNUSED, Deployment
-from processes import address, pause
+from processes import PATIENCE_S, address, pause
 
 Steps = Iterator[None]
 Scenario = Callable[[Deployment], Steps]
@@ -331,6 +333,42 @@ def webhook_is_away(it: Deployment) -> Steps:
     it.pay(notify="yes")
 
 
+def reconcile(it: Deployment, *options: str) -> None:
+    """Whatever its exit code: the site raises the alarms."""
+    it.start("reconcile", it.payswitch, "reconcile", "--config=site-1.toml", *options)
+    it.running["reconcile"].wait(PATIENCE_S)
+
+
+def reconcile_bill_with(it: Deployment, number: str) -> None:
+    """UnionPay's bill of three days ago, with one payment of this number."""
+    day = datetime.now(UTC) - timedelta(days=3)
+    fields = {35: f"{day:%m%d}120000", 66: f"{100:012}", 112: number, 215: "01", 293: f"{777:<15}"}
+    line = ""
+    for offset, text in fields.items():
+        line = line.ljust(offset) + text
+    (it.folder / "bill").write_text(line)
+    reconcile(it, "--service=unionpay", "--account=777", f"--day={day:%F}", "--bill=bill")
+
+
+@causes("BillDiffers")
+def bill_has_an_unknown_charge(it: Deployment) -> Steps:
+    it.up()
+    reconcile_bill_with(it, "not-of-the-switch")
+    yield
+    reconcile_bill_with(it, "217P2QPTH4BPNA96135QS2T78NP01")
+
+
+@causes("BillOverdue")
+def timer_stops_for_two_days(it: Deployment) -> Steps:
+    it.up()
+    reconcile_bill_with(it, "not-of-the-switch")
+    reconcile(it)
+    yield
+    it.preload_faults()
+    it.machine_faults(ahead_s=2 * 86_400)
+    it.restart()
+
+
 def up_with_history(it: Deployment, sites: int) -> None:
     it.up(sites, log="checkpoint_mib = 1")
     it.load(1000)
@@ -358,4 +396,51 @@ def history_rots(it: Deployment) -> Steps:
     content = bytearray(table.read_bytes())
     content[60:68] = (byte ^ 0xFF for byte in content[60:68])
     table.write_bytes(content)
+    it.serve()
+
+
+@causes("BooksStopped")
+def books_cannot_be_written(it: Deployment) -> Steps:
+    it.up()
+    yield
+    it.stop("site-1")
+    shutil.rmtree(it.folder / "data/site-1/books/lines")
+    (it.folder / "data/site-1/books/lines").touch()
+    it.serve()
+
+
+@causes("BooksShortOfDisk")
+def disk_of_the_books_fills(it: Deployment) -> Steps:
+    it.preload_faults("books")
+    it.up()
+    yield
+    it.machine_faults(capacity=1)
+
+
+@causes("BooksBehind")
+def disk_of_the_books_hangs(it: Deployment) -> Steps:
+    it.up()
+    yield
+    it.stop("site-1")
+    state = it.folder / "data/site-1/books/state/s000"
+    state.unlink(missing_ok=True)
+    # Nobody writes into the pipe, so reading it never ends.
+    os.mkfifo(state)
+    it.serve()
+
+
+@causes("BooksLost")
+def log_is_restored(it: Deployment) -> Steps:
+    it.up(books='dir = "books"')
+    data, backup = it.folder / "data/site-1", it.folder / "backup"
+    it.stop("site-1")
+    shutil.copytree(data, backup)
+    it.serve()
+    it.pay()
+    it.wait_for("books_lines_total", 1)
+    yield
+    it.stop("site-1")
+    shutil.rmtree(data)
+    backup.rename(data)
+    it.run(it.payswitch, "recover", "--restored", "--config=site-1.toml")
     it.serve()

@@ -18,6 +18,8 @@ use crate::scan::Position;
 const SUFFIX: &str = ".zst";
 /// The file that names the first archive that must be kept.
 pub(crate) const KEPT_FROM: &str = "keep-archives-from";
+/// The same for a second reader, which runs beside the log.
+pub(crate) const HELD_FROM: &str = "hold-archives-from";
 /// The fastest level: nearly all of a segment is padding, and the rest hardly compresses.
 const LEVEL: i32 = 1;
 /// A record resembles those just before it. So a hash table of 1,024 entries finds as many matches
@@ -59,21 +61,22 @@ pub(crate) fn make_room<F: Files>(files: &mut F, bytes: u64) -> Result<(u64, u64
     Ok((removed, freed))
 }
 
-/// The segment number in [`KEPT_FROM`].
-pub(crate) fn kept_from<F: Files>(files: &mut F) -> Result<Option<u64>, DiskError> {
+/// The segment number in [`KEPT_FROM`] or [`HELD_FROM`].
+pub(crate) fn kept_from<F: Files>(files: &mut F, note: &str) -> Result<Option<u64>, DiskError> {
     let mut text = [0; 32];
-    let length = files.read(KEPT_FROM, 0, &mut text)?.unwrap_or(0);
+    let length = files.read(note, 0, &mut text)?.unwrap_or(0);
     Ok(String::from_utf8_lossy(&text[..length]).trim().parse().ok())
 }
 
 /// Removes the oldest archives until the rest fit in `max_bytes`, except those that must be kept.
 fn trim<F: Files>(files: &mut F, max_bytes: u64) -> Result<(), DiskError> {
-    let kept = match kept_from(files) {
+    let mut noted = |note| match kept_from(files, note) {
         Ok(Some(kept)) => kept,
-        Ok(None) if files.size(KEPT_FROM) == Ok(None) => u64::MAX,
+        Ok(None) if files.size(note) == Ok(None) => u64::MAX,
         // A note that cannot be read keeps all archives, and does not hold up the release.
         Ok(None) | Err(_) => 0,
     };
+    let kept = noted(KEPT_FROM).min(noted(HELD_FROM));
     let (mut all, mut spare) = (0_u64, 0);
     for segment in archives(files)? {
         all += files.size(&archive_name(segment))?.unwrap_or(0);

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use zstd::stream::read::Decoder;
 
-use crate::archive::{KEPT_FROM, archive_name, archives, io_error, kept_from};
+use crate::archive::{HELD_FROM, KEPT_FROM, archive_name, archives, io_error, kept_from};
 use crate::disk::{
     DirFiles, Directory, DiskError, DiskOp, Files, Piece, SegmentFile, Source, VisitPiece,
 };
@@ -132,7 +132,27 @@ impl<S: Source, F: Files> WholeLog<S, F> {
     /// # Errors
     /// [`DiskError`].
     pub fn archives_kept_from(&mut self) -> Result<Option<u64>, DiskError> {
-        kept_from(&mut self.files)
+        kept_from(&mut self.files, KEPT_FROM)
+    }
+
+    /// As [`Self::keep_archives_from`], for a second reader. `None` ends its hold.
+    ///
+    /// # Errors
+    /// [`DiskError`].
+    pub fn hold_archives(&mut self, from: Option<u64>) -> Result<(), DiskError> {
+        match from {
+            Some(segment) => self.put(HELD_FROM, format!("{segment}\n").as_bytes()),
+            None if self.files.size(HELD_FROM)?.is_none() => Ok(()),
+            None => self.files.remove(HELD_FROM),
+        }
+    }
+
+    /// The segment last passed to [`Self::hold_archives`].
+    ///
+    /// # Errors
+    /// [`DiskError`].
+    pub fn archives_held_from(&mut self) -> Result<Option<u64>, DiskError> {
+        kept_from(&mut self.files, HELD_FROM)
     }
 
     /// Writes a file beside the log. It has its name when it is whole and durable.

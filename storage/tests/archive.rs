@@ -344,6 +344,23 @@ fn archives_that_a_copy_needs_stay_beyond_their_bound() {
 }
 
 #[test]
+fn archives_stay_for_the_earlier_of_two_readers_until_its_hold_ends() {
+    for (held, ends, gone) in [(3, false, 2), (5, false, 3), (3, true, 3)] {
+        let (mut node, mut log) = with_detours(1, 1, 100);
+        whole(&node).keep_archives_from(4).unwrap();
+        whole(&node).hold_archives(Some(held)).unwrap();
+        if ends {
+            whole(&node).hold_archives(None).unwrap();
+        }
+        node.write(&mut log, 30);
+        let mut release = node.release(&mut log, 85).unwrap();
+        release.archive(1, &mut || ()).unwrap();
+        release.run().unwrap();
+        assert_eq!(node.read().0.unwrap().gaps, [1..=gone]);
+    }
+}
+
+#[test]
 fn a_damaged_note_of_what_a_copy_needs_keeps_all_archives() {
     let (mut node, mut log) = with_detours(1, 1, 100);
     whole(&node).keep_archives_from(4).unwrap();

@@ -6,10 +6,13 @@
 //! deployments.
 
 mod admin;
+mod books;
 mod check;
 mod history;
 mod init;
 mod log;
+mod receipt;
+mod reconcile;
 mod recover;
 #[cfg(test)]
 mod tests;
@@ -53,6 +56,13 @@ enum Command {
     Check,
     /// Ask or command a running site.
     Admin(Box<admin::AdminArgs>),
+    /// List, add up, export or verify finished payments and refunds.
+    Books(Box<books::BooksArgs>),
+    /// Make or verify the signed receipt of a payment or refund.
+    #[command(subcommand)]
+    Receipt(receipt::ReceiptCommand),
+    /// Compare a payment service's bill with the books, and list every difference.
+    Reconcile(Box<reconcile::ReconcileArgs>),
     /// Let this site go on although a part of the log is lost, with acknowledged payments in it.
     /// The site itself must not run.
     #[command(group = clap::ArgGroup::new("loss").required(true))]
@@ -156,6 +166,9 @@ impl Cli {
             Command::Http => run_http(&config()?),
             Command::Check => check::check(out, &config()?),
             Command::Admin(args) => admin::run(out, &config()?, *args),
+            Command::Books(args) => books::run(out, config(), *args),
+            Command::Receipt(command) => receipt::run(out, config(), command),
+            Command::Reconcile(args) => reconcile::run(out, config(), &args),
             Command::Recover { restored: true, .. } => recover::restored(out, &config()?),
             Command::Recover { .. } => recover::run(out, &mut std::io::stdin().lock(), &config()?),
             Command::Log(command) => log::run(out, command),

@@ -20,6 +20,7 @@ use crate::secret::{SecretError, make_folder, replace};
 use crate::tls::Identity;
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use aws_lc_rs::{digest, rand};
+use books::ReceiptKey;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
@@ -170,6 +171,7 @@ impl Ports {
     }
 }
 
+const RECEIPT_KEY: &str = "receipt.key";
 const SITES_MAX: u16 = 9;
 const MERCHANTS_MAX: u32 = 100_000;
 const PORT_MAX: u16 = u16::MAX - 100;
@@ -194,6 +196,7 @@ pub fn init(options: &InitOptions) -> Result<Vec<PathBuf>, InitError> {
     new.push(NewFile::private("merchants.toml", merchants.switch));
     new.push(NewFile::private("gateway-merchants.toml", merchants.gateway));
     new.push(NewFile::private("kek.key", format!("{}\n", random_hex::<32>()?)));
+    new.push(receipt_key()?);
     refuse_data(&options.dir.join("data"))?;
     refuse_existing(&options.dir, options.force, &new)?;
     new.iter().map(|file| write(&options.dir, file)).collect()
@@ -283,6 +286,11 @@ fn write(dir: &Path, file: &NewFile) -> Result<PathBuf, InitError> {
         Ok(()) => Ok(path),
         Err(source) => Err(InitError::Write { path, source }),
     }
+}
+
+/// A new key for the books' seals and receipts.
+fn receipt_key() -> Result<NewFile, InitError> {
+    Ok(NewFile::private(RECEIPT_KEY, ReceiptKey::from_seed(random()?).to_pem()))
 }
 
 fn random<const N: usize>() -> Result<[u8; N], InitError> {

@@ -3,6 +3,8 @@
 // A running site's logging must never block on a reader: see `messages`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 pub mod admin;
+pub mod bills;
+pub mod bookkeeper;
 pub mod channel;
 pub mod cli;
 pub mod clock;
@@ -15,6 +17,7 @@ pub mod gateway;
 pub mod hex;
 pub mod http;
 pub mod init;
+mod inspect;
 pub mod link;
 pub mod lookup;
 mod merchants;

@@ -59,16 +59,21 @@ fn subscriber(format: MessageFormat, lines: Lines) -> impl Subscriber + Send + S
     tracing_subscriber::registry().with(ours).with(layer)
 }
 
-/// Ends the process with this code when any thread panics. A site without one of its threads would
-/// only half work, whereas a supervisor can restart a site that has ended.
+/// Payments need no thread whose name begins like this. Its owner deals with its panic.
+pub const DISPENSABLE: &str = "books";
+
+/// Ends the process with this code when any thread panics that is not [`DISPENSABLE`]. A site without
+/// one of its threads would only half work, whereas a supervisor can restart a site that has ended.
 pub fn end_at_panic(code: i32) {
     std::panic::set_hook(Box::new(move |panic| {
         let text = panic.payload_as_str().unwrap_or_default().replace('\n', " ");
         let thread = std::thread::current();
         let (thread, at) = (thread.name().unwrap_or_default(), panic.location().map(display));
         error!(thread, at, "payswitch: a thread panicked: {text}");
-        flush();
-        std::process::exit(code);
+        if !thread.starts_with(DISPENSABLE) {
+            flush();
+            std::process::exit(code);
+        }
     }));
 }
 

@@ -5,6 +5,8 @@
 //! as Prometheus would.
 
 pub mod alarms;
+pub mod bills;
+pub mod books;
 mod histogram;
 mod reading;
 mod render;
@@ -404,6 +406,8 @@ pub struct Metrics {
     pub history_damaged: Gauge,
     /// Shards of which it lacks payments.
     pub history_incomplete: Gauge,
+    /// The days whose bills need a person.
+    pub bills: bills::BillMetrics,
     /// Snapshots that reached another site.
     pub snapshots_sent: Counter,
     /// Snapshots from other sites that this one installed.
@@ -434,6 +438,8 @@ pub struct Metrics {
     pub tls_reloads_refused: Counter,
     /// What HTTP fronts report about their webhooks.
     pub stalls: Stalls,
+    /// The books.
+    pub books: books::BooksMetrics,
     /// The certificates that the site shows.
     pub certificates: Mutex<Vec<CertificateEnds>>,
     /// Distance of the host's clock from the one that the site carries, which follows it
@@ -530,6 +536,7 @@ impl Metrics {
             history_scrubs: Counter::default(),
             history_damaged: Gauge::default(),
             history_incomplete: Gauge::default(),
+            bills: bills::BillMetrics::default(),
             snapshots_sent: Counter::default(),
             snapshots_installed: Counter::default(),
             snapshot_failures: Counter::default(),
@@ -547,6 +554,7 @@ impl Metrics {
             tls_reloads: Counter::default(),
             tls_reloads_refused: Counter::default(),
             stalls: Stalls::default(),
+            books: books::BooksMetrics::default(),
             certificates: Mutex::default(),
             clock_offset_s: Gauge::default(),
             limits_reached: Gauge::default(),

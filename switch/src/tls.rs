@@ -1,11 +1,12 @@
 //! TLS and QUIC settings: peer authentication, cipher suites and transport parameters.
 //!
 //! TLS 1.3 only, the aws-lc-rs provider named explicitly, client certificates
-//! always demanded, no tickets and no early data (a resumed session would
+//! demanded of all but browsers, no tickets and no early data (a resumed session would
 //! outlive a withdrawn authority; a replayed early request would be a second
 //! pay). Knows no socket. Tested with certificates made by `init`, over
 //! loopback.
 
+mod admin;
 mod certificate;
 mod https;
 mod identity;
@@ -16,6 +17,7 @@ mod site;
 mod tests;
 mod transport;
 
+pub use admin::{AdminTls, Signature, SignatureError, Signer, Signers};
 pub use certificate::{Audience, Certificate, Shown, Unfit, date};
 pub use https::{FrontTls, http_server};
 pub use identity::{Identity, IdentityError, Role, identity, peer_identity, peer_site};
@@ -23,8 +25,8 @@ pub use peer::{PeerTls, peer_endpoint, require_site_role};
 pub use service::service_client;
 pub use site::SiteTls;
 pub use transport::{
-    EndpointKeys, admin_server, channel_client, channel_endpoint, channel_transport,
-    gateway_endpoint, gateway_server, gateway_transport, require_site_name,
+    EndpointKeys, channel_client, channel_endpoint, channel_transport, gateway_endpoint,
+    gateway_server, gateway_transport, require_site_name,
 };
 
 use crate::secret::{SecretError, read_private};
@@ -33,6 +35,7 @@ use rustls::crypto::{CryptoProvider, aws_lc_rs as provider};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -193,12 +196,15 @@ impl Credentials {
     /// # Errors
     /// [`TlsError`]: certificate and key do not match, or early data would be on.
     pub fn server(&self, alpn: &[u8]) -> Result<ServerConfig, TlsError> {
-        let provider = Arc::new(crypto_provider());
-        let verifier =
-            WebPkiClientVerifier::builder_with_provider(self.roots.clone(), provider.clone())
-                .build()
-                .map_err(|source| TlsError::Verifier { path: self.ca_path.clone(), source })?;
-        let mut config = ServerConfig::builder_with_provider(provider)
+        self.server_with(alpn, self.client_verifier()?)
+    }
+
+    fn server_with(
+        &self,
+        alpn: &[u8],
+        verifier: Arc<dyn ClientCertVerifier>,
+    ) -> Result<ServerConfig, TlsError> {
+        let mut config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|source| self.certificate_error(source))?
             .with_client_cert_verifier(verifier)
@@ -226,6 +232,12 @@ impl Credentials {
         config.enable_early_data = false;
         config.resumption = rustls::client::Resumption::disabled();
         Ok(config)
+    }
+
+    fn client_verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+        WebPkiClientVerifier::builder_with_provider(self.roots.clone(), Arc::new(crypto_provider()))
+            .build()
+            .map_err(|source| TlsError::Verifier { path: self.ca_path.clone(), source })
     }
 
     fn certificate_error(&self, source: rustls::Error) -> TlsError {

@@ -182,6 +182,7 @@ impl Payment<'_> {
 }
 
 #[test]
+#[ignore = "needs curl: .ci/run tests"]
 fn each_way_to_pay_works_in_both_key_modes() {
     let world = World::new(BY_HAND);
     done(&world.deployment.check(1));
@@ -299,6 +300,7 @@ fn no_secret_is_shown(world: &World, switch: &Process) {
 }
 
 #[test]
+#[ignore = "needs curl: .ci/run tests"]
 fn one_till_takes_the_codes_of_both_wallets() {
     let world = World::new("");
     let _switch = world.serve();

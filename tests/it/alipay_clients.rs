@@ -23,13 +23,15 @@ fn serve(plan: &str, program: &Path, script: &str) {
 }
 
 #[test]
+#[ignore = "needs Python: .ci/run tests"]
 fn a_client_in_python_pays_queries_cancels_and_refunds() {
-    let Some(python) = tests::python() else { return };
+    let python = tests::python();
     serve("--payers=1s --payers-never=100%", &python, "python/test_alipay.py");
 }
 
 #[test]
+#[ignore = "needs Node: .ci/run tests"]
 fn a_client_in_node_pays_queries_and_refunds() {
-    let Some(node) = tests::node("alipay-sdk") else { return };
+    let node = tests::node("alipay-sdk");
     serve("", node, "node/alipay.js");
 }

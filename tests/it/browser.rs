@@ -5,8 +5,18 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
-/// A browser with one open page; ends when dropped.
+/// The longest wait for a page: the machine may be busy with other tests.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// The dialog if one is open, else the page.
+const IN_FRONT: &str = "(document.querySelector('dialog[open]') ?? document)";
+
+/// One of a browser's tabs.
+#[derive(Clone)]
+pub(crate) struct Tab(String);
+
+/// A browser; ends when dropped. Its methods work on the tab in front.
 pub(crate) struct Browser {
     process: Child,
     to: File,
@@ -18,7 +28,7 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
-    /// Starts `program`, with its files in `dir`, and opens a page.
+    /// Starts `program`, with its files and downloads in `dir`, and opens a page.
     pub(crate) fn open(program: &str, dir: &Path, url: &str) -> Self {
         let made = Command::new("mkfifo").args(["to", "from"]).current_dir(dir).status();
         assert!(made.unwrap().success());
@@ -38,15 +48,31 @@ impl Browser {
         let to = File::options().write(true).open(dir.join("to")).unwrap();
         let from = BufReader::new(File::open(dir.join("from")).unwrap());
         let mut browser = Self { process, to, from, session: None, calls: 0, errors: Vec::new() };
-        let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }));
-        let attach = json!({ "targetId": target["targetId"], "flatten": true });
-        let session = browser.call("Target.attachToTarget", attach);
-        browser.session = session["sessionId"].as_str().map(str::to_owned);
-        for domain in ["Runtime.enable", "Log.enable", "Page.enable"] {
-            browser.call(domain, json!({}));
-        }
-        browser.call("Page.navigate", json!({ "url": url }));
+        let downloads = json!({ "behavior": "allow", "downloadPath": dir });
+        browser.call("Browser.setDownloadBehavior", downloads);
+        browser.open_tab(url);
         browser
+    }
+
+    /// Opens a page in a new tab, which comes to the front.
+    pub(crate) fn open_tab(&mut self, url: &str) -> Tab {
+        self.session = None;
+        let target = self.call("Target.createTarget", json!({ "url": "about:blank" }));
+        let attach = json!({ "targetId": target["targetId"], "flatten": true });
+        let session = self.call("Target.attachToTarget", attach);
+        let tab = Tab(session["sessionId"].as_str().unwrap().to_owned());
+        self.turn_to(&tab);
+        for domain in ["Runtime.enable", "Log.enable", "Page.enable"] {
+            self.call(domain, json!({}));
+        }
+        self.call("Page.navigate", json!({ "url": url }));
+        tab
+    }
+
+    /// Brings a tab to the front.
+    pub(crate) fn turn_to(&mut self, Tab(session): &Tab) {
+        self.session = Some(session.clone());
+        self.call("Page.bringToFront", json!({}));
     }
 
     /// The value of an expression in the page.
@@ -59,6 +85,81 @@ impl Browser {
     pub(crate) fn text(&mut self, selector: &str) -> String {
         let found = self.value(&format!("document.querySelector({selector:?})?.innerText ?? ''"));
         found.as_str().unwrap_or_default().to_owned()
+    }
+
+    /// Waits until an expression is true.
+    #[track_caller]
+    pub(crate) fn until(&mut self, expression: &str) {
+        let started = Instant::now();
+        while self.value(expression) != true {
+            if started.elapsed() > WAIT_MAX {
+                let shown = self.text("body");
+                panic!("never true: {expression}\n{shown}\n{:#?}", self.errors);
+            }
+            std::thread::sleep(Duration::from_millis(25));
+        }
+    }
+
+    /// Waits until the first element that a selector finds shows a text. Any space is a space.
+    #[track_caller]
+    pub(crate) fn shows(&mut self, selector: &str, text: &str) {
+        let shown = format!("document.querySelector({selector:?})?.innerText");
+        self.until(&format!(r"{shown}.replace(/\s+/g, ' ').includes({})", json!(text)));
+    }
+
+    /// Clicks the first control with this name, as soon as there is one.
+    #[track_caller]
+    pub(crate) fn click(&mut self, name: &str) {
+        let all = format!("[...{IN_FRONT}.querySelectorAll('a, button, label')]");
+        let named = format!(r"(it.ariaLabel ?? it.innerText).split('\n')[0].trim() == {name:?}");
+        self.until(&format!("(it => (it?.click(), !!it))({all}.find(it => {named}))"));
+    }
+
+    /// Types into the field with this `name`, in place of what it holds.
+    #[track_caller]
+    pub(crate) fn fill(&mut self, name: &str, text: &str) {
+        let field = format!("{IN_FRONT}.querySelector('[name={name}]')");
+        self.until(&format!("(it => (it?.focus(), it?.select(), !!it))({field})"));
+        self.write(text);
+    }
+
+    /// Types where the focus is.
+    pub(crate) fn write(&mut self, text: &str) {
+        self.call("Input.insertText", json!({ "text": text }));
+    }
+
+    /// Presses `Tab`, `Enter` or `/`.
+    pub(crate) fn press(&mut self, key: &str) {
+        let (code, text) = match key {
+            "Tab" => (9, ""),
+            "Enter" => (13, "\r"),
+            "/" => (191, "/"),
+            _ => panic!("no such key: {key}"),
+        };
+        for kind in ["keyDown", "keyUp"] {
+            let event =
+                json!({ "type": kind, "key": key, "windowsVirtualKeyCode": code, "text": text });
+            self.call("Input.dispatchKeyEvent", event);
+        }
+    }
+
+    /// The roles and names of the controls, as a screen reader gets them.
+    pub(crate) fn controls(&mut self) -> Vec<(String, String)> {
+        const ROLES: [&str; 8] = [
+            "link",
+            "button",
+            "textbox",
+            "searchbox",
+            "combobox",
+            "radio",
+            "Date",
+            "DisclosureTriangle",
+        ];
+        let tree = self.call("Accessibility.getFullAXTree", json!({}));
+        let text = |of: &Value| of["value"].as_str().unwrap_or_default().trim().to_owned();
+        let nodes = tree["nodes"].as_array().unwrap().iter();
+        let named = nodes.map(|node| (text(&node["role"]), text(&node["name"])));
+        named.filter(|(role, _)| ROLES.contains(&role.as_str())).collect()
     }
 
     /// Sets the window's width.

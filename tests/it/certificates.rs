@@ -91,6 +91,7 @@ fn one_that_nobody_would_believe_does_not_replace_a_good_one() {
 }
 
 #[test]
+#[ignore = "needs curl: .ci/run tests"]
 fn what_callers_over_http_see_is_judged_as_the_rest() {
     let deployment = Deployment::init(20);
     one_for_each(&deployment);
@@ -220,6 +221,7 @@ fn with_ended(deployment: &Deployment, file: &str, audience: &str, look: impl Fn
 }
 
 #[test]
+#[ignore = "needs curl: .ci/run tests"]
 fn a_start_without_a_good_one_shuts_only_what_it_is_for() {
     let deployment = Deployment::init(20);
     one_for_each(&deployment);

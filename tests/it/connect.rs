@@ -20,6 +20,7 @@ fn blocks() -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs curl: .ci/run tests"]
 fn the_ten_steps_lead_to_a_payment_and_orders_follow() {
     let [keys, code, curl, order, order_curl] = blocks().try_into().unwrap();
     let deployment = Deployment::init(1);

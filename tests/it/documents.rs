@@ -9,18 +9,18 @@ use serde_json::Value;
 use tests::{Deployment, binaries, text};
 
 /// The fenced blocks of a page: the language and content of each.
-fn blocks(page: &str) -> Vec<(&str, &str)> {
+pub(crate) fn blocks(page: &str) -> Vec<(&str, &str)> {
     let fenced = page.split("\n```").skip(1).step_by(2);
     fenced.filter_map(|block| block.split_once('\n')).collect()
 }
 
-fn page(name: &str) -> String {
+pub(crate) fn page(name: &str) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     std::fs::read_to_string(root.join(name)).unwrap()
 }
 
 /// Runs a page's commands, with the test's folder, ports and programs substituted.
-fn run(dir: &Path, port_base: u16, commands: &str) -> Output {
+pub(crate) fn run(dir: &Path, port_base: u16, commands: &str) -> Output {
     let (binaries, dir) = (binaries().display().to_string(), dir.display().to_string());
     let script = commands
         .replace("cargo build --release\n", "")
@@ -35,6 +35,7 @@ fn run(dir: &Path, port_base: u16, commands: &str) -> Output {
 }
 
 #[test]
+#[ignore = "needs curl: .ci/run tests"]
 fn the_readme_leads_to_a_payment_and_a_refund() {
     let readme = page("README.md");
     let section =
@@ -64,6 +65,7 @@ const CHOSEN: [&str; 5] =
     ["/transaction_id", "/finished_at", "/channel_ref", "/offer/data", "/offer/until"];
 
 #[test]
+#[ignore = "needs curl: .ci/run tests"]
 fn the_commands_of_the_http_page_answer_as_it_says() {
     let page = page("docs/HTTP.md") + &page("docs/WEBHOOKS.md");
     let blocks = blocks(&page);

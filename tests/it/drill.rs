@@ -1,6 +1,7 @@
 //! `loadgen drill` as people start it: the list, plans good and bad.
 
 use serde_json::Value;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 use tests::{Deployment, wait_until};
@@ -72,6 +73,10 @@ fn clean(args: &[&str], (code, printed, result): (Option<i32>, String, Value)) -
     assert_eq!(result["drill"], args[0]);
     assert_eq!(result["audit"]["violation_count"], 0, "{printed}");
     assert!(result["ended"].is_null(), "{printed}");
+    let books = &result["audit"]["books"];
+    let sites = books["sites"].as_array().unwrap();
+    let is_whole = |site: &Value| site["lines"] == books["sums"]["CNY"]["lines"];
+    assert!(!sites.is_empty() && sites.iter().all(is_whole), "{printed}");
     (printed, result)
 }
 
@@ -120,9 +125,26 @@ fn closes_overtake_old_answers_and_no_money_goes_back_twice() {
     assert!(result["audit"]["checked"]["cancels"].as_u64().unwrap() > 50, "{printed}");
 }
 
+/// What DuckDB makes of a site's books with the manual's query: `net` by store.
+fn net_by_store(data: &Path) -> Vec<(Option<String>, i64)> {
+    const PROGRAM: &str = "import duckdb, json, sys
+rows = duckdb.sql(sys.argv[1]).aggregate('store, sum(net)').order('store').fetchall()
+print(json.dumps(rows))";
+    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/BOOKS.md");
+    let manual = std::fs::read_to_string(manual).unwrap();
+    let query = manual.split("```sql").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
+    let mut python = Command::new(tests::python());
+    let output = python.args(["-c", PROGRAM, query]).current_dir(data).output().unwrap();
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", tests::text(&output)))
+}
+
 #[test]
-fn a_site_with_a_damaged_log_is_replaced_under_load() {
-    let (printed, result) = played(&["damaged-middle", "--quick", "--duration", "3"]);
+#[ignore = "needs Python: .ci/run tests"]
+fn a_site_with_a_damaged_log_is_replaced_under_load_and_all_books_add_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let kept = dir.path().to_str().unwrap();
+    let (printed, result) =
+        played(&["damaged-middle", "--quick", "--duration", "3", "--dir", kept]);
     let repetition = &result["repetitions"][0];
     let mark = repetition["marks"][0]["text"].as_str().unwrap();
     assert!(mark.ends_with("damaged log; site 4 takes its place"), "{mark}: {printed}");
@@ -133,6 +155,27 @@ fn a_site_with_a_damaged_log_is_replaced_under_load() {
     let (lost, leaders) = (&repetition["victims"][0], &repetition["leaders_after"]);
     assert!(!leaders.as_array().unwrap().contains(lost), "{printed}");
     assert_eq!(result["audit"]["checked"]["sites"], 3, "the new one's log is evidence: {printed}");
+    let books = &result["audit"]["books"];
+    let (sites, sums) = (books["sites"].as_array().unwrap(), &books["sums"]["CNY"]);
+    assert!(sites.len() == 3 && sums["refunded"].as_i64() > Some(0), "{printed}");
+    let data = |site: &Value| dir.path().join("data").join(site["site"].as_str().unwrap());
+    for site in sites {
+        let stores = net_by_store(&data(site));
+        assert_eq!(stores.iter().map(|(_, net)| net).sum::<i64>(), sums["net"], "{site}");
+        // Only the site that has joined may have filled its books, without tags.
+        let has_tags = site["tags_unknown"] == 0 && stores.len() == 5;
+        assert!(has_tags || site["site"] == "site-4", "{site}: {stores:?}");
+    }
+    // The audit misses the lines of a file that is gone.
+    let within = |dir: PathBuf| std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    let day = within(data(&sites[0]).join("books/lines")).next().unwrap();
+    let file = within(day).find(|file| file.extension().is_some_and(|it| it == "parquet"));
+    std::fs::remove_file(file.unwrap()).unwrap();
+    let mut audit = Command::new(tests::binaries().join("loadgen"));
+    audit.args(["audit", kept]).args(sites.iter().flat_map(|site| ["--data".into(), data(site)]));
+    let output = audit.output().unwrap();
+    let printed = tests::text(&output);
+    assert!(output.status.code() == Some(4) && printed.contains("rule 25: books of"), "{printed}");
 }
 
 #[test]

@@ -37,6 +37,7 @@ fn breaks(change: (&str, &str), options: &[&str], broken: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "needs Python and curl: .ci/run tests"]
 fn the_example_keeps_every_promise_that_can_be_seen() {
     let example = Example::start(&[]);
     // Of 13 promises that can be seen, two concern only orders, and three need a paid charge.
@@ -51,6 +52,7 @@ fn the_example_keeps_every_promise_that_can_be_seen() {
 }
 
 #[test]
+#[ignore = "needs Python: .ci/run tests"]
 fn the_example_keeps_its_word_after_a_crash() {
     let mut example = Example::start(&[]);
     let charge = json!({
@@ -70,6 +72,7 @@ fn the_example_keeps_its_word_after_a_crash() {
 }
 
 #[test]
+#[ignore = "needs Python: .ci/run tests"]
 fn a_charge_after_its_reversal_is_named() {
     let forgets = (
         "entry = load(no) or {\"status\": \"REVERSED\"}",
@@ -80,6 +83,7 @@ fn a_charge_after_its_reversal_is_named() {
 }
 
 #[test]
+#[ignore = "needs Python: .ci/run tests"]
 fn a_stale_charge_that_is_accepted_is_named() {
     let promise = "no charge starts later than a minute after sent_at";
     let told = breaks(("now > asked[\"sent_at\"] + 60_000 or ", ""), &[], &[promise]);
@@ -87,6 +91,7 @@ fn a_stale_charge_that_is_accepted_is_named() {
 }
 
 #[test]
+#[ignore = "needs Python: .ci/run tests"]
 fn a_repeat_with_another_reference_is_named() {
     let again = (
         "overtaken.\n        return known",
@@ -98,6 +103,7 @@ fn a_repeat_with_another_reference_is_named() {
 
 /// No trial passes whatever the service does.
 #[test]
+#[ignore = "needs Python and curl: .ci/run tests"]
 fn each_other_promise_can_be_found_broken() {
     let tokens = "hmac.compare_digest(known.encode(), shown.encode())";
     let refund_known = "if known := load(f\"{no}/{refund_no}\"):";
@@ -143,6 +149,7 @@ fn each_other_promise_can_be_found_broken() {
 }
 
 #[test]
+#[ignore = "needs Python: .ci/run tests"]
 fn a_service_that_takes_no_charge_does_not_pass() {
     let mut example = Example::start(&[]);
     let (code, told) = examine(&example, &["--payer-token", "poor"]);
@@ -172,6 +179,7 @@ fn another_machine_is_examined_only_with_consent() {
 }
 
 #[test]
+#[ignore = "needs Python: .ci/run tests"]
 fn a_service_behind_tls_is_examined_if_its_authority_is_trusted() {
     let deployment = Deployment::init(1);
     let file = |name: &str| deployment.file(name).to_str().unwrap().to_owned();

@@ -93,13 +93,20 @@ fn a_run_whose_reader_goes_away_ends_in_order() {
     wrote_everything(&deployment);
 }
 
+/// Under `nohup` a program would inherit that SIGHUP is ignored.
+fn hearing_hang_ups(program: &str) -> Command {
+    let mut command = Command::new("env");
+    command.args(["--default-signal=HUP", program]);
+    command
+}
+
 #[test]
 fn a_run_whose_terminal_goes_away_ends_in_order_unless_told_to_go_on() {
     let deployment = Deployment::init(5);
     let _null = deployment.null(1_000);
     let pid = deployment.file("pid");
     let run = format!("echo $$ >{}; {}", pid.display(), long_run(&deployment));
-    let mut terminal = Command::new("script");
+    let mut terminal = hearing_hang_ups("script");
     terminal.args(["--quiet", "--return", "--command", &run, "/dev/null"]).env("TERM", "xterm");
     let mut terminal = terminal.stdout(Stdio::piped()).spawn().unwrap();
     read_until(terminal.stdout.as_mut().unwrap(), "of 600 s");
@@ -113,7 +120,9 @@ fn a_run_whose_terminal_goes_away_ends_in_order_unless_told_to_go_on() {
     wrote_everything(&deployment);
 
     // Three hang-ups count as one.
-    let mut run = start_run(&deployment, &["--rate", "1000", "--duration", "600"]);
+    let mut shell = hearing_hang_ups("sh");
+    shell.args(["-c", &long_run(&deployment)]);
+    let mut run = Process::start("loadgen", shell, &deployment.file("run.out"));
     wait_until("it has sent", || run.printed().contains("1 s  sent"));
     (0..3).for_each(|_| run.signal("HUP"));
     assert_eq!(run.wait(WITHIN).code(), Some(INVALID), "{}", run.printed());

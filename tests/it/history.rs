@@ -41,7 +41,7 @@ fn with_old_payment() -> (Deployment, Merchant, Vec<u8>) {
 }
 
 /// Pays until all earlier payments are in the history.
-fn pay_until_forgotten(deployment: &Deployment, m: &Merchant, prefix: &str) {
+pub fn pay_until_forgotten(deployment: &Deployment, m: &Merchant, prefix: &str) {
     let before = deployment.metric("checkpoints_total");
     let one = |number| signed_pay(m, &pay(m, &format!("{prefix}-{number}"), 10), number);
     let pay_all = |numbers: std::ops::Range<u64>| {

@@ -287,6 +287,7 @@ fn sign(
 }
 
 #[test]
+#[ignore = "needs curl: .ci/run tests"]
 fn callers_may_show_certificates() {
     let deployment = Deployment::init(1);
     for (from, to) in [

@@ -144,18 +144,17 @@ fn every_path_and_method_of_the_document_is_served() {
     let (_deployment, _process, front) = front();
     let document = ask(&front, "GET", "/openapi.json", "").json();
     let paths = document["paths"].as_object().unwrap();
-    assert_eq!(paths.len(), 4);
+    assert_eq!(paths.len(), 11);
     for (template, operations) in paths {
         for method in operations.as_object().unwrap().keys().filter(|key| *key != "parameters") {
-            // The path's own handler refuses an invalid number.
-            let path = template.replace("{mch_id}", "M1").replace("{out_trade_no}", "a%20b");
+            // The path's own handler refuses an invalid name, or finds no site.
+            let wrong = ["out_trade_no", "mch_id"].into_iter().find(|it| template.contains(it));
+            let path = wrong.map_or(template.clone(), |name| template.replace(name, "a%20b"));
             let answer = ask(&front, &method.to_uppercase(), &path.replace(['{', '}'], ""), "");
-            assert_eq!(
-                answer.json()["field"],
-                "out_trade_no",
-                "{method} {template}: {}",
-                answer.body
-            );
+            let code = if wrong.is_some() { "INVALID_FIELD" } else { "BOOKS_UNAVAILABLE" };
+            let problem = answer.json();
+            let told = (problem["code"].as_str(), problem["field"].as_str());
+            assert_eq!(told, (Some(code), wrong), "{method} {template}: {problem}");
         }
     }
 }

@@ -65,6 +65,54 @@ fn shards_that_a_site_follows_push_nothing_off_the_list() {
     assert_eq!(listed(&cluster.deployment, PAYMENTS), (PAYMENTS, false));
 }
 
+/// Site 1 has a wrong address of site 3, which leads on.
+#[test]
+fn a_list_names_the_leader_that_did_not_answer_and_has_its_payments() {
+    let mut cluster = Cluster::init(3, PAYMENTS as u32);
+    let deployment = &cluster.deployment;
+    let address = |site: u8| deployment.site_config(site)["admin"]["tls_listen"].to_string();
+    deployment.edit(&format!("admin = {}", address(3)), &format!("admin = {}", address(2)));
+    for site in cluster.sites() {
+        // `explain` reads whole segments.
+        deployment.small_segments_of(site);
+        // A host that stands still for a second must not end the channel's link.
+        deployment.edit_site(site, "reply_timeout_ms = 1000", "reply_timeout_ms = 3000");
+    }
+    let _channel = deployment.channel(&["--drop-reply", "100%"]);
+    cluster.start();
+    wait_until("each site leads its shards", || cluster.leads(1) == [0, 4, 4, 4]);
+    leave_in_doubt(&cluster.deployment, 3);
+    let list = |cluster: &Cluster, site| cluster.admin(site, &["in-doubt", "--limit", "1000"]);
+    let is_whole = |said: &str| said.matches(" in-doubt ").count() == PAYMENTS;
+    wait_until("site 2 has every leader's part", || is_whole(&list(&cluster, 2)));
+    assert!(!list(&cluster, 2).contains("not reached"));
+    let said = list(&cluster, 1);
+    assert!(is_whole(&said) && said.contains("site 3 was not reached ("), "{said}");
+    assert!(cluster.admin(1, &["events"]).contains("site 3 was not reached ("));
+
+    // An open payment of site 3 is found and told by the number that the list says to look up.
+    let listed = cluster.admin(2, &["in-doubt", "--limit", "1000", "--json"]);
+    let listed: Vec<Value> = serde_json::from_str(&listed).unwrap();
+    let of_site_3 = |it: &&Value| cluster.leader(1, it["shard"].as_u64().unwrap() as u16) == 3;
+    let item = listed.iter().find(of_site_3).unwrap();
+    let number = item["number"].as_str().unwrap();
+    assert!(item["asked"].as_str().unwrap().ends_with("was asked to charge 1.00 CNY."), "{item}");
+    for site in [1, 2] {
+        let told = cluster.admin(site, &["explain", number]);
+        assert!(told.contains(&format!("look up the charge {number}")), "{told}");
+        assert_eq!(told.contains("site 3 was not reached"), site == 1, "{told}");
+    }
+    let unknown = ["explain", item["mch_id"].as_str().unwrap(), "never"];
+    let said = text(&cluster.deployment.admin(&unknown));
+    assert!(said.contains("cannot ask the leader") && !said.contains("not found"), "{said}");
+
+    cluster.kill(3);
+    wait_until("the others have its shards", || {
+        let said = list(&cluster, 1);
+        is_whole(&said) && !said.contains("not reached") && !said.contains("no leader")
+    });
+}
+
 #[test]
 fn status_names_a_site_whose_alarms_are_unknown() {
     let mut cluster = Cluster::init(3, 1);

@@ -1,6 +1,8 @@
 //! Operators at three sites of real processes: many merchants at once, merchants that are
 //! suspended, sites that are drained or gone.
 
+mod sessions;
+
 use std::fmt::Write as _;
 use std::process::Command;
 
@@ -109,14 +111,12 @@ fn the_last_site_is_not_drained_and_status_begins_with_the_sites() {
 
 /// As in many containers, where root may read everything but cannot change its user.
 #[test]
-fn a_check_that_may_not_take_the_service_s_rights_says_what_it_did_not_judge() {
+#[ignore = "needs root: .ci/run tests"]
+fn a_check_that_may_not_take_the_service_s_rights_says_what_it_did_not_judge_as_root() {
     let deployment = Deployment::init(1);
     let data_dir = deployment.file("data/site-1");
     std::fs::create_dir_all(&data_dir).unwrap();
-    // Only root may change the owner.
-    if std::os::unix::fs::chown(&data_dir, Some(54_321), Some(54_321)).is_err() {
-        return;
-    }
+    std::os::unix::fs::chown(&data_dir, Some(54_321), Some(54_321)).expect("root may");
     let checked = Command::new("setpriv")
         .args(["--bounding-set=-setuid,-setgid", "--inh-caps=-all"])
         .arg(binaries().join("payswitch"))

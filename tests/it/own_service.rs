@@ -242,7 +242,7 @@ impl World {
 
     /// Lets a third-party tool hold each call against the OpenAPI file.
     fn calls_are_as_published(&self) {
-        let Some(python) = tests::python() else { return };
+        let python = tests::python();
         let calls = self.deployment.file("calls.json");
         fs::write(&calls, json!(self.calls()).to_string()).unwrap();
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/own_service.py");
@@ -251,6 +251,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "needs Python: .ci/run tests"]
 fn both_products_pay_query_refund_and_close_with_and_without_reversals() {
     let world = &World::start();
     std::thread::scope(|scope| {
@@ -300,6 +301,7 @@ fn only_a_service_of_your_own_says_whether_it_reverses() {
 }
 
 #[test]
+#[ignore = "needs Python and curl: .ci/run tests"]
 fn the_manuals_commands_pay_and_examine() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     // Blocks in lists are indented.

@@ -1,14 +1,18 @@
-//! A site's page in a real browser, while sites die.
+//! The console in a real browser. This file has its first page while sites die.
+
+mod desk;
+mod work;
 
 use crate::browser::Browser;
 use crate::cluster::wait_spread;
-use crate::report::browser;
+use tests::browser;
 use tests::cluster::Cluster;
 use tests::wait_until;
 
 #[test]
+#[ignore = "needs Chromium: .ci/run tests"]
 fn the_page_shows_who_died_who_took_over_and_where_to_look_when_its_own_site_is_gone() {
-    let Some(program) = browser() else { return };
+    let program = browser();
     let mut cluster = Cluster::init(3, 40);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
@@ -43,14 +47,17 @@ fn the_page_shows_who_died_who_took_over_and_where_to_look_when_its_own_site_is_
         events.lines().any(|line| line.contains("leads shard") && !before.contains(line))
     });
     page.resize(390);
-    let is_narrow = page.value("document.documentElement.scrollWidth <= innerWidth");
-    assert_eq!(is_narrow, true, "nothing is wider than a telephone");
+    page.until("document.documentElement.scrollWidth <= 390");
+    page.click("Runbook: Site away");
+    page.shows(".wanted + p", "The others have taken over");
+    page.shows(".banner", "Site 3 is away (since ");
+    page.click("Overview");
     assert_eq!(page.errors, Vec::<String>::new());
 
     cluster.kill(1);
     wait_until("the page says that its site is gone", || {
         page.text("h1").starts_with("Site 1, which serves this page, has not answered since ")
     });
-    assert!(page.text("header").contains(&format!("site 2: http://{other}/")));
-    assert_eq!(page.value("document.querySelectorAll('#page > :not(header, .old)').length"), 1);
+    assert!(page.text(".verdict").contains(&format!("site 2: http://{other}/")));
+    assert_eq!(page.value("document.querySelectorAll('main > :not(.verdict, .old)').length"), 0);
 }

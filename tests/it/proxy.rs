@@ -14,16 +14,6 @@ use crate::{code_payments, orders};
 
 const PASSWORD: &str = "open-sesame";
 
-fn has_tinyproxy() -> bool {
-    if Command::new("tinyproxy").arg("-v").output().is_ok() {
-        return true;
-    }
-    let demanded = std::env::var_os("PAYSWITCH_REQUIRE_PROXY").is_some();
-    assert!(!demanded, "tinyproxy is demanded here and missing");
-    eprintln!("SKIPPED: no tinyproxy; run: apt-get install tinyproxy-bin");
-    false
-}
-
 /// A proxy on loopback that wants a password, and opens tunnels to these ports only.
 fn tinyproxy(deployment: &Deployment, port: u16, allowed: &[u16]) -> Process {
     let mut lines = vec![
@@ -57,10 +47,8 @@ fn pay_by_code(caller: &Caller, number: &str) -> Value {
 }
 
 #[test]
+#[ignore = "needs tinyproxy: .ci/run tests"]
 fn payments_and_webhooks_go_through_a_proxy_and_a_refused_tunnel_is_not_sent() {
-    if !has_tinyproxy() {
-        return;
-    }
     let deployment = Deployment::init(1);
     let (_service, base) = deployment.wechatpay("");
     let (shop, caller) = (Shop::with_tls(&deployment), Caller::new(&deployment));

@@ -15,8 +15,9 @@ fn merchant(deployment: &Deployment) -> (String, toml::Table) {
 }
 
 #[test]
+#[ignore = "needs Python: .ci/run tests"]
 fn the_python_client_pays_queries_and_refunds() {
-    let Some(python) = python() else { return };
+    let python = python();
     let (deployment, _channel, _switch) = Deployment::serving(20);
     let gateway = deployment.address("gateway", "listen");
     let (host, port) = gateway.rsplit_once(':').unwrap();
@@ -40,9 +41,10 @@ fn the_python_client_pays_queries_and_refunds() {
 }
 
 #[test]
+#[ignore = "needs Python: .ci/run tests"]
 fn a_shop_in_python_pays_over_http_and_gets_every_webhook() {
     const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
-    let Some(python) = python() else { return };
+    let python = python();
     let deployment = Deployment::init(20);
     let port = (deployment.port_base() + 7).to_string();
     let webhook = format!(

@@ -1,30 +1,14 @@
 //! The page of a result in a real browser, and the view of a running load on a
 //! pseudo terminal.
 
+use crate::browser::Browser;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::{Command, Output};
-use tests::Deployment;
+use tests::{Deployment, browser};
 
 /// Text that must stay text everywhere.
 const HOSTILE: &str = "</title></svg><script>document.title='taken'</script><img src=x>";
-
-/// The browser, when there is one.
-pub(crate) fn browser() -> Option<&'static str> {
-    let runs = |name: &&str| {
-        let told = Command::new(name).arg("--version").output();
-        told.is_ok_and(|told| told.status.success())
-    };
-    let found = ["chromium", "chromium-browser", "google-chrome"].into_iter().find(runs);
-    if found.is_none() {
-        assert!(
-            std::env::var_os("PAYSWITCH_REQUIRE_BROWSER").is_none(),
-            "a browser is demanded here but there is no chromium"
-        );
-        eprintln!("SKIPPED: no chromium; on Debian: apt-get install chromium");
-    }
-    found
-}
 
 /// Loads a page. Returns its content without the scripts, and its console messages.
 fn load(browser: &str, dir: &Path, page: &Path) -> (String, Vec<String>) {
@@ -88,6 +72,7 @@ fn drill() -> Value {
         "targets": [{"target": "unavailable p50 <= 100 ms", "met": true, "measured": "91.0 ms"}],
         "repetitions": [{
             "victims": [2], "leaders_before": [1, 2, 3, 2], "timeline": timeline(),
+            "by_state": {"PAID": 6_393, "FAILED": 7},
             "unavailability_ms": [{"shard": 1, "ms": 91.0}, {"shard": 3, "ms": 120.0}],
             "marks": [{"at_ms": 3_000, "until_ms": 5_200, "text": HOSTILE}],
             "windows": [{"shard": 1, "from_ms": 3_001.0, "until_ms": 3_092.0},
@@ -97,8 +82,9 @@ fn drill() -> Value {
 }
 
 #[test]
+#[ignore = "needs Chromium: .ci/run tests"]
 fn a_page_is_whole_in_a_browser_silent_and_asks_for_nothing() {
-    let Some(browser) = browser() else { return };
+    let browser = browser();
     let dir = tempfile::tempdir().unwrap();
     let (json, page) = (dir.path().join("drill.json"), dir.path().join("drill.html"));
     std::fs::write(&json, drill().to_string()).unwrap();
@@ -123,6 +109,21 @@ fn a_page_is_whole_in_a_browser_silent_and_asks_for_nothing() {
     let (_, console) = load(browser, dir.path(), &asking);
     assert!(console.iter().any(|line| line.contains("127.0.0.1:9")), "{console:?}");
     assert!(console.iter().all(|line| !line.contains("\"taken\"")), "{console:?}");
+}
+
+#[test]
+#[ignore = "needs Chromium: .ci/run tests"]
+fn a_telephone_shows_every_table_whole() {
+    let dir = tempfile::tempdir().unwrap();
+    let (json, page) = (dir.path().join("run.json"), dir.path().join("run.html"));
+    std::fs::write(&json, run().to_string()).unwrap();
+    tests::done(&report(&[json.to_str().unwrap(), "--out", page.to_str().unwrap()]));
+    let mut browser = Browser::open(browser(), dir.path(), &format!("file://{}", page.display()));
+    browser.resize(390);
+    tests::wait_until("the page is drawn", || browser.text("main").contains("all, raw"));
+    let cut = "[...document.querySelectorAll('html, .table')].filter((box) => \
+               box.scrollWidth > Math.min(box.clientWidth, 390)).map((box) => box.innerText)";
+    assert_eq!(browser.value(cut), json!([]));
 }
 
 /// The text of the page for each of these, with a `|` for tags. One browser shows them all, with
@@ -187,8 +188,9 @@ fn with(mut value: Value, fields: Value) -> Value {
 }
 
 #[test]
+#[ignore = "needs Chromium: .ci/run tests"]
 fn pages_tell_how_good_results_are() {
-    let Some(browser) = browser() else { return };
+    let browser = browser();
     let one = |result: Value| json!({"results": [result]});
     let two = |a: Value, b: Value| json!({"results": [a, b], "files": ["a.json", HOSTILE]});
     let run_with = |fields: Value| two(run(), with(run(), fields));
@@ -204,7 +206,12 @@ fn pages_tell_how_good_results_are() {
     let found = |rate: f64| search(Some(rate), "found");
     let of_two_drills = json!({"results": [drill(), &broken], "summary": true});
     // Results, and text that their page must contain.
-    let cases: [(Value, &[&str]); 16] = [
+    let cases: [(Value, &[&str]); 18] = [
+        (
+            one(with(run(), json!({"by_state": {"PAID": 950, "FAILED": 50}}))),
+            &["|all answered|", "; 50 answered with a decline|", "|FAILED|50|5 %|"],
+        ),
+        (one(drill()), &["; 7 answered with a decline|", "|FAILED|7|"]),
         (one(json!({"offered_rate": 10.0})), &["|not audited|", "|none set|", "|no data|"]),
         (
             one(with(run(), refusing.clone())),

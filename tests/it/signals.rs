@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use tests::{Deployment, Process, wait_until};
@@ -66,25 +66,17 @@ fn a_site_or_a_front_that_starts_ends_when_told() {
 
 /// The kernel does not deliver a signal to a container's PID 1 unless it has a handler.
 #[test]
-fn a_site_that_starts_as_the_first_process_of_a_container_ends_when_told() {
-    let contained = || {
-        let mut command = Command::new("unshare");
-        command.args(["--user", "--map-root-user", "--pid", "--fork", "--kill-child"]);
-        command
-    };
-    let mut permitted = contained();
-    if !permitted.arg("true").stderr(Stdio::null()).status().is_ok_and(|status| status.success()) {
-        eprintln!("skipped: containers are not permitted here");
-        return;
-    }
+#[ignore = "needs root: .ci/run tests"]
+fn a_site_that_starts_as_the_first_process_of_a_container_ends_when_told_as_root() {
     let deployment = Deployment::init(20);
-    let mut command = contained();
+    let mut command = Command::new("unshare");
+    command.args(["--user", "--map-root-user", "--pid", "--fork", "--kill-child"]);
     command.arg(tests::binaries().join("payswitch"));
     let (mut outer, _config) = starting(&deployment, command);
     let children = format!("/proc/{0}/task/{0}/children", outer.id());
     let first = std::fs::read_to_string(children).unwrap();
-    for signal in ["-HUP", "-TERM"] {
-        assert!(Command::new("kill").args([signal, first.trim()]).status().unwrap().success());
+    for signal in ["HUP", "TERM"] {
+        tests::signal(first.trim().parse().unwrap(), signal);
     }
     assert_eq!(outer.wait(WITHIN).code(), Some(0));
 }

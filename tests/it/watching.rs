@@ -62,6 +62,7 @@ fn systemd_hears_that_a_site_serves_why_it_is_not_ready_and_that_it_lives() {
 }
 
 #[test]
+#[ignore = "needs curl: .ci/run tests"]
 fn prometheus_reads_a_production_site_and_changes_nothing() {
     // Only its ports are used, not its files.
     let deployment = Deployment::init(1);

@@ -48,13 +48,15 @@ fn root() -> &'static Path {
 }
 
 #[test]
+#[ignore = "needs Python: .ci/run tests"]
 fn a_client_in_python_pays_asks_undoes_and_refunds() {
-    let Some(python) = tests::python() else { return };
+    let python = tests::python();
     Service::start().serves(&python, "python/test_wechatpay.py");
 }
 
 #[test]
+#[ignore = "needs Node: .ci/run tests"]
 fn a_client_in_node_pays_asks_undoes_and_refunds() {
-    let Some(node) = tests::node("wechatpay-axios-plugin") else { return };
+    let node = tests::node("wechatpay-axios-plugin");
     Service::start().serves(node, "node/wechatpay.js");
 }

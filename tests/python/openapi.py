@@ -17,7 +17,7 @@ class Document:
 
     def __init__(self):
         self.document = json.loads((pathlib.Path(__file__).parents[2] / "docs/openapi.json").read_text())
-        for name in ("Payment", "Refund", "Problem", "Message"):
+        for name in ("Payment", "Refund", "Problem", "Message", "Lines", "Line", "Totals", "Group"):
             self.document["components"]["schemas"][name]["additionalProperties"] = False
 
     def fits(self, value, *names):
@@ -35,15 +35,17 @@ class Document:
 
     def answer(self, body, method=None, path=None, status=None, content_type=None):
         """Raises unless the document promises this answer. Of `curl` only the body is known."""
-        value = json.loads(body)
         if method is None:
-            return self.fits(value, "Payment", "Refund", "Problem")
+            return self.fits(json.loads(body), "Payment", "Refund", "Problem", "Lines", "Totals")
         operation = self.operation(method, path)
         refusal = {"$ref": f"#/components/responses/Problem{status}"}
         promised = operation["responses"][str(status)] if operation else refusal
         if "$ref" in promised:
             promised = self.document["components"]["responses"][promised["$ref"].split("/")[-1]]
-        return self.fits(value, promised["content"][content_type]["schema"]["$ref"].split("/")[-1])
+        kind = content_type.split(";")[0]
+        schema = promised["content"][kind].get("schema")
+        value = json.loads(body) if kind.endswith(("/json", "+json")) else body
+        return schema and self.fits(value, schema["$ref"].split("/")[-1])
 
 
 def main():

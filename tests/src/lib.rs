@@ -21,8 +21,10 @@ pub mod gateway;
 pub mod http;
 pub mod openapi;
 mod process;
+mod tools;
 
-pub use process::Process;
+pub use process::{Process, signal};
+pub use tools::{browser, node, python};
 
 /// The folder of the binaries, which are built first unless they are up to date, or
 /// `PAYSWITCH_TEST_PROGRAMS` names one that has them.
@@ -46,36 +48,6 @@ pub fn binaries() -> &'static Path {
         assert!(built.success(), "the binaries do not build");
         dir
     })
-}
-
-/// Node, when `tests/node` has this package.
-pub fn node(package: &str) -> Option<&'static Path> {
-    if Path::new(env!("CARGO_MANIFEST_DIR")).join("node/node_modules").join(package).is_dir() {
-        return Some(Path::new("node"));
-    }
-    let demanded = std::env::var_os("PAYSWITCH_REQUIRE_NODE").is_some();
-    assert!(!demanded, "{package} is demanded here and missing");
-    eprintln!("SKIPPED: no {package}; run: npm install --prefix tests/node");
-    None
-}
-
-/// The Python of the project's virtual environment, when it has what the clients need.
-pub fn python() -> Option<PathBuf> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent()?;
-    let python = root.join(".venv/bin/python");
-    let needed = "import aioquic, openapi_spec_validator, standardwebhooks, wechatpayv3";
-    let probe = Command::new(&python).args(["-c", needed]).status();
-    if probe.is_ok_and(|probe| probe.success()) {
-        return Some(python);
-    }
-    assert!(
-        std::env::var_os("PAYSWITCH_REQUIRE_PYTHON").is_none(),
-        "the Python clients are demanded here but .venv lacks what they need"
-    );
-    eprintln!(
-        "SKIPPED: no .venv; run: python3 -m venv .venv && .venv/bin/pip install -r tests/python/requirements.txt"
-    );
-    None
 }
 
 /// The first of a hundred free ports, below those of the generator's own deployments.

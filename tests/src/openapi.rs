@@ -1,4 +1,5 @@
 //! Validates every answer of the HTTP front against the OpenAPI document, with a third-party tool.
+//! This comes on top of what the tests assert, wherever Python is installed.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -9,11 +10,14 @@ use serde_json::{Value, json};
 
 use crate::http::Response;
 
+/// How the paths of the front begin.
+const FRONT: [&str; 4] = ["/v1/payments/", "/v1/totals/", "/v1/export/", "/v1/receipt-keys"];
+
 type Pipes = (ChildStdin, BufReader<ChildStdout>);
 
 /// One process for all tests, which ends with its input.
 static VALIDATOR: LazyLock<Option<Mutex<Pipes>>> = LazyLock::new(|| {
-    let mut command = Command::new(crate::python()?);
+    let mut command = Command::new(crate::tools::installed_python()?);
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("python/openapi.py"));
     #[expect(clippy::zombie_processes, reason = "it ends with its input")]
     let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
@@ -39,7 +43,8 @@ pub(crate) fn demand_fit(request: &str, response: &Response) {
     let mut words = request.split(' ');
     let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
     let kind = response.header("content-type");
-    let is_front = path.starts_with("/v1/payments/") || kind == Some("application/problem+json");
+    let is_front = FRONT.iter().any(|start| path.starts_with(start))
+        || kind == Some("application/problem+json");
     if is_front && method != "HEAD" {
         demand(&json!([response.body, method, path, response.status, kind]));
     }
@@ -66,6 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs Python: .ci/run tests"]
     fn what_the_document_does_not_promise_is_found() {
         let problem = json!({
             "type": "about:blank", "title": "t", "status": 404, "code": "ORDER_NOT_FOUND",
@@ -76,13 +82,13 @@ mod tests {
             misfit(&answer).map(|misfit| misfit.is_empty())
         };
         let kind = "application/problem+json";
-        assert_ne!(fits(&problem, 404, kind), Some(false));
-        assert_ne!(fits(&problem, 418, kind), Some(true));
-        assert_ne!(fits(&problem, 200, "application/json"), Some(true));
+        assert_eq!(fits(&problem, 404, kind), Some(true));
+        assert_eq!(fits(&problem, 418, kind), Some(false));
+        assert_eq!(fits(&problem, 200, "application/json"), Some(false));
         for (field, value) in [("money", json!("yes")), ("more", json!(1))] {
             let mut wrong = problem.clone();
             wrong[field] = value;
-            assert_ne!(fits(&wrong, 404, kind), Some(true), "{field}");
+            assert_eq!(fits(&wrong, 404, kind), Some(false), "{field}");
         }
     }
 }

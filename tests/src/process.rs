@@ -3,8 +3,24 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use loadgen::cluster;
+use rustix::process::{Pid, Signal, kill_process};
 
 const READY_MAX: Duration = Duration::from_secs(60);
+
+/// Sends a signal, named without `SIG`.
+pub fn signal(pid: u32, name: &str) {
+    let signal = match name {
+        "CONT" => Signal::CONT,
+        "HUP" => Signal::HUP,
+        "INT" => Signal::INT,
+        "KILL" => Signal::KILL,
+        "STOP" => Signal::STOP,
+        "TERM" => Signal::TERM,
+        _ => panic!("SIG{name} is not known here"),
+    };
+    let pid = Pid::from_raw(pid.cast_signed()).expect("a process has a positive id");
+    kill_process(pid, signal).expect("the process is there");
+}
 
 /// A child process that never outlives its test.
 pub struct Process(cluster::Process);
@@ -41,8 +57,7 @@ impl Process {
 
     /// Sends a signal, named without `SIG`.
     pub fn signal(&self, name: &str) {
-        let (signal, pid) = (format!("-{name}"), self.id().to_string());
-        assert!(Command::new("kill").args([signal, pid]).status().expect("kill runs").success());
+        signal(self.id(), name);
     }
 
     pub fn runs(&mut self) -> bool {

@@ -24,22 +24,18 @@ fn check(history: &DiskHistory, puts: u64) {
 
 fn on_small_disk() {
     let dir = tempfile::tempdir().unwrap();
-    let mounted = || {
-        let mut command = Command::new("unshare");
-        let script = r#"mount -t tmpfs -o size=240m none "$HISTORY_TEST_SMALL_DISK" && exec "$@""#;
-        command.args(["--map-root-user", "--mount", "sh", "-c", script, "sh"]);
-        command.env("HISTORY_TEST_SMALL_DISK", dir.path());
-        command
-    };
-    if !mounted().arg("true").status().is_ok_and(|status| status.success()) {
-        return eprintln!("SKIPPED: `unshare` cannot mount a small disk here");
-    }
-    let this = std::env::current_exe().unwrap();
-    assert!(mounted().arg(this).arg("a_full_disk_heals").status().unwrap().success());
+    let mut command = Command::new("unshare");
+    let script = r#"mount -t tmpfs -o size=240m none "$HISTORY_TEST_SMALL_DISK" && exec "$@""#;
+    command.args(["--map-root-user", "--mount", "sh", "-c", script, "sh"]);
+    command.env("HISTORY_TEST_SMALL_DISK", dir.path()).arg(std::env::current_exe().unwrap());
+    let told = command.args(["--ignored", "a_full_disk_heals_as_root"]).output().unwrap();
+    let printed = String::from_utf8_lossy(&told.stdout);
+    assert!(printed.contains("ok. 1 passed"), "{told:?}");
 }
 
 #[test]
-fn a_full_disk_heals() {
+#[ignore = "needs root: .ci/run tests"]
+fn a_full_disk_heals_as_root() {
     let Some(dir) = std::env::var_os("HISTORY_TEST_SMALL_DISK") else { return on_small_disk() };
     let (dir, other) = (Path::new(&dir).join("history"), Path::new(&dir).join("other"));
     fs::write(&other, vec![0; 200 << 20]).unwrap();

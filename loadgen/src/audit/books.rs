@@ -9,6 +9,7 @@
 use super::events::Noticed;
 use super::late::Late;
 use super::limits::{Edit, Merchants, Pay};
+use super::lines::Due;
 use super::log::{Ending, Fact, Line};
 use super::numbers::Numbers;
 use super::shut::Shut;
@@ -148,6 +149,7 @@ pub(crate) struct Books {
     pub(super) late: Late,
     pub(super) numbers: Numbers,
     pub(super) shut: Shut,
+    pub(super) due: Due,
     pub(super) checked: Checked,
     violations: Vec<Violation>,
     violation_count: u64,
@@ -171,6 +173,7 @@ impl Books {
             late: Late::default(),
             numbers: Numbers::default(),
             shut: Shut::new(),
+            due: Due::default(),
             checked: Checked::default(),
             violations: Vec::new(),
             violation_count: 0,
@@ -206,6 +209,11 @@ impl Books {
     pub(super) fn due_of(&self, at: u32, attempt: u8) -> i64 {
         let decided = self.decided.get(&at).filter(|(of, _)| *of == attempt);
         decided.map_or(self.table.get(at).amount, |(_, amount)| *amount)
+    }
+
+    /// The last block of a shard whose records were taken.
+    pub(super) fn last_block(&self, shard: u16) -> u64 {
+        self.last.get(&shard).map_or(0, |place| place.index)
     }
 
     /// Something is wrong with the logs themselves.
@@ -268,6 +276,9 @@ impl Books {
             );
             return self.violation(2, None, detail);
         };
+        if !matches!(line.fact, Fact::Other | Fact::EventGivenUp(_)) {
+            self.due.may_end(shard, index);
+        }
         match line.fact {
             Fact::Attempt(attempt) => {
                 self.attempt(at, attempt, line.at_us / 1_000);

@@ -3,6 +3,7 @@
 mod accounts;
 mod events;
 mod late;
+mod lines;
 mod numbers;
 mod rare;
 mod shut;

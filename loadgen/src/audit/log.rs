@@ -6,7 +6,7 @@
 
 use super::limits::{Change, Limits};
 use super::table::{Cancel, State};
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::interrupt::apart;
 use serde::Deserialize;
 use std::borrow::Cow;
@@ -472,30 +472,33 @@ impl Source {
             }
             Self::Dump { payswitch, data } => {
                 check_whole(data)?;
-                let mut child = apart(&mut Command::new(payswitch))
-                    .args(["log", "dump"])
-                    .args(of_frames.then_some("--frames"))
-                    .arg(data)
-                    .stdin(Stdio::null())
-                    .stdout(Stdio::piped())
-                    .spawn()
-                    .map_err(|error| unreadable(payswitch, &error))?;
-                let output = child.stdout.take();
-                let read = output.map_or(Ok(()), |output| {
-                    lines(data, BufReader::with_capacity(1 << 20, output), take)
-                });
-                let ended = child.wait().map_err(|error| unreadable(payswitch, &error))?;
-                read?;
-                if ended.success() {
-                    return Ok(());
-                }
-                Err(Failure::new(
-                    Exit::Environment,
-                    format_args!("`payswitch log dump {}` failed", data.display()),
-                ))
+                let mut dump = Command::new(payswitch);
+                dump.args(["log", "dump"]).args(of_frames.then_some("--frames")).arg(data);
+                printed("log dump", &mut dump, data, take)
             }
         }
     }
+}
+
+/// Runs the command `name` of `payswitch` about `path`, and hands each line that it prints to
+/// `take`.
+pub(super) fn printed(
+    name: &str,
+    command: &mut Command,
+    path: &Path,
+    take: &mut dyn FnMut(u64, &str) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let payswitch = PathBuf::from(command.get_program());
+    let child = apart(command).stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
+    let mut child = child.map_err(|error| unreadable(&payswitch, &error))?;
+    let output = child.stdout.take().map(|output| BufReader::with_capacity(1 << 20, output));
+    let read = output.map_or(Ok(()), |output| lines(path, output, take));
+    let ended = child.wait().map_err(|error| unreadable(&payswitch, &error))?;
+    read?;
+    if ended.success() {
+        return Ok(());
+    }
+    Err(Failure::environment(format_args!("`payswitch {name} {}` failed", path.display())))
 }
 
 /// The audit proves every acknowledgement by the log, which must therefore

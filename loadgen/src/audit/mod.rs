@@ -1,8 +1,9 @@
 //! `loadgen audit`: checks the gateways' acknowledgements, the channel's ledger and the switch's
 //! log against the rules of money.
 //!
-//! Independent of the switch's code. `log` reads its dump, `books` compares, and `timeline` prints
-//! the history of a payment with a violation. Tested in `books`.
+//! Independent of the switch's code. `log` reads its dump, `books` compares, `kept` and `lines`
+//! check the books that sites keep, and `timeline` prints the history of a payment with a violation.
+//! Tested in `books`.
 
 mod accounts;
 mod ahead;
@@ -13,8 +14,10 @@ mod books_tests;
 mod caps;
 mod closing;
 mod events;
+mod kept;
 mod late;
 mod limits;
+mod lines;
 mod log;
 mod merge;
 mod numbers;
@@ -38,6 +41,7 @@ use crate::plan::{Op, Plan};
 use ahead::ahead;
 pub(crate) use books::{Books, Checked, Sums, Violation};
 use clap::Args;
+use kept::Kept;
 pub(crate) use log::Source;
 use merge::{Merged, SiteLog};
 use std::path::{Path, PathBuf};
@@ -110,6 +114,8 @@ pub(crate) struct Audit {
     pub(crate) checked: Checked,
     /// Money on both sides.
     pub(crate) sums: Sums,
+    /// The books that the sites keep.
+    pub(crate) books: Kept,
     /// Number of violations.
     pub(crate) violation_count: u64,
     /// The first of them.
@@ -174,6 +180,7 @@ impl Audit {
             "books     log: paid {} refunded {}; channel: charged {} refunded {} (minor units)",
             sums.log_paid, sums.log_refunded, sums.channel_charged, sums.channel_refunded
         );
+        self.books.print();
         for violation in self.violations.iter().take(PRINTED_MAX) {
             println!(
                 "  rule {:>2}: {} [{}]",
@@ -309,10 +316,11 @@ pub(crate) fn audit(evidence: &Evidence, moment: Moment) -> Result<Audit, Failur
         watch.check(AUDIT)?;
     }
     let sums = books.finish(moment.settled, moment.events);
+    let kept = Kept::check(&evidence.logs, &mut books, watch)?;
     let (violation_count, violations) = books.violations();
     let violations = violations.to_vec();
     timeline::print(evidence, &violations, TIMELINES_MAX)?;
-    Ok(Audit { checked: books.checked(), sums, violation_count, violations })
+    Ok(Audit { checked: books.checked(), sums, books: kept, violation_count, violations })
 }
 
 fn read_ledger(dir: &Path, books: &mut Books) -> Result<(), Failure> {

@@ -148,6 +148,7 @@ impl Books {
             let detail = format!("asked {planned}, logged {logged} {currency}");
             self.about(3, at, detail);
         }
+        self.due.agrees(at, run.plan.tag(k));
     }
 
     fn ack_order(&mut self, at: u32, run: &Run, k: u64, ack: &Ack) {

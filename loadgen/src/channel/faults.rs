@@ -121,6 +121,8 @@ pub(crate) struct Faults {
     pub(crate) duplicate: f64,
     /// Replies to charges that name another amount.
     pub(crate) wrong_amount: f64,
+    /// Charges over this amount are carried out, and nothing about them is ever answered.
+    pub(crate) mute_amount: Option<i64>,
     /// A span without any answer.
     pub(crate) outage: Option<Outage>,
     /// A span in which everything is refused as unavailable.
@@ -153,6 +155,7 @@ impl Faults {
             stragglers: None,
             duplicate: 0.0,
             wrong_amount: 0.0,
+            mute_amount: None,
             outage: None,
             unavailable: None,
             payers: None,

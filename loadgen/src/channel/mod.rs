@@ -37,7 +37,7 @@ use protocol::frame::{Header, Splitter};
 use protocol::id::ShortText;
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BinaryHeap, HashSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -246,6 +246,8 @@ struct State {
     /// The requests of one batch; kept to reuse the allocation.
     operations: Vec<Operation>,
     counts: bool,
+    /// The charges that `--mute-amount` has hit.
+    muted: HashSet<Number>,
     start: Instant,
     rate: Rate,
     counters: Counters,
@@ -261,6 +263,7 @@ impl Channel {
             faults,
             operations: Vec::new(),
             counts,
+            muted: HashSet::new(),
             start: Instant::now(),
             rate: Rate::default(),
             counters: Counters::default(),
@@ -532,6 +535,15 @@ impl State {
         refund: Option<&Number>,
         elapsed: Duration,
     ) -> Fate {
+        if let Some(amount) = self.faults.mute_amount.filter(|_| refund.is_none()) {
+            if self.muted.contains(charge) {
+                return Fate { request_lost: true, ..Fate::NONE };
+            }
+            if request.kind == kind::CHARGE && request.amount.minor() == amount {
+                self.muted.insert(*charge);
+                return Fate { reply_lost: true, ..Fate::NONE };
+            }
+        }
         if !self.counts && self.faults.outage.is_none() {
             return Fate::NONE;
         }

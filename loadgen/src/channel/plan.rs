@@ -4,6 +4,7 @@
 
 use super::faults::{Distribution, Faults, Late, Outage};
 use super::waiting::Slow;
+use super::web::bill::BillFaults;
 use super::web::plan::WebFaults;
 use super::wechatpay::WechatFaults;
 use crate::exit::Failure;
@@ -39,6 +40,10 @@ pub(crate) struct FaultArgs {
     /// Replies to charges that name another amount, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) wrong_amount: f64,
+    /// The native channel carries out a charge over this amount, in minor units, and never says a
+    /// word about it. Only operators can end such a payment.
+    #[arg(long, value_name = "AMOUNT")]
+    pub(crate) mute_amount: Option<i64>,
     /// No answer at all from second FROM to UNTIL: FROM:UNTIL.
     #[arg(long, value_parser = Outage::parse)]
     pub(crate) outage: Option<Outage>,
@@ -74,6 +79,8 @@ pub(crate) struct FaultArgs {
     pub(crate) rate_limit: Option<u64>,
     #[command(flatten)]
     pub(crate) web: WebFaults,
+    #[command(flatten)]
+    pub(crate) bills: BillFaults,
     #[command(flatten)]
     pub(crate) wechat: WechatFaults,
 }
@@ -127,6 +134,7 @@ impl FaultArgs {
             stragglers: self.stragglers,
             duplicate: self.duplicate,
             wrong_amount: self.wrong_amount,
+            mute_amount: self.mute_amount,
             outage: self.outage,
             unavailable: self.unavailable,
             payers: self.payers,

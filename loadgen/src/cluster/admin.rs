@@ -20,6 +20,17 @@ pub(crate) struct Status {
     pub(crate) channels: Vec<ChannelStatus>,
     #[serde(default)]
     pub(crate) alarms: Vec<Alarm>,
+    /// `None`: the site keeps none.
+    pub(crate) books: Option<BooksStatus>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct BooksStatus {
+    pub(crate) state: String,
+    /// The site's time up to which everything is booked, Unix milliseconds.
+    pub(crate) as_of: Option<u64>,
+    /// How long ago that is.
+    pub(crate) lag_ms: Option<u64>,
 }
 
 /// An alarm that stands.

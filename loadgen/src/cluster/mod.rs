@@ -6,6 +6,7 @@
 
 mod admin;
 mod folder;
+mod front;
 mod process;
 mod relay;
 mod services;
@@ -32,17 +33,19 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// Maximum age of the data in `/status`.
 pub(crate) const STATUS_AGE: Duration = Duration::from_millis(300);
+/// Books have the lowest priority, so after a full load they may be far behind.
+const BOOKED_MAX: Duration = Duration::from_secs(120);
 /// The relay needs a port for each pair.
 pub(crate) const SITES_MAX: u8 = 5;
 /// Maximum number of sites, including a spare.
 const PLACES_MAX: u8 = SITES_MAX + 1;
 /// Offsets from the base port: for each site, the relay and the channel.
-const SITE_PORTS: [u16; 5] = [0, 1, 2, 3, services::NOTICES_PORT];
+const SITE_PORTS: [u16; 6] = [0, 1, 2, 3, services::NOTICES_PORT, front::PORT];
 const SITE_STEP: u16 = 10;
 const RELAY_FIRST: u16 = 60;
 const RELAY_PORTS: u16 = (PLACES_MAX as u16) * (PLACES_MAX as u16 - 1);
@@ -84,6 +87,8 @@ pub struct Deployment {
     founders: u8,
     pub(crate) gateway: GatewayFile,
     shim: OnceLock<Shim>,
+    /// The channel, the services and the front read the clock of site 1.
+    shares_clock: AtomicBool,
 }
 
 impl Deployment {
@@ -114,8 +119,8 @@ impl Deployment {
         }
         let gateway = GatewayFile::load(&folder.path().join("gateway.toml"))?;
         let earlier = earlier.map(|earlier| (earlier, AtomicU64::new(u64::MAX)));
-        let shim = OnceLock::new();
-        let made = Self { folder, payswitch, earlier, base, founders, gateway, shim };
+        let (shim, shares_clock) = (OnceLock::new(), AtomicBool::new(false));
+        let made = Self { folder, payswitch, earlier, base, founders, gateway, shim, shares_clock };
         for spare in founders + 1..=sites {
             let entry = format!("id = {spare}\n");
             made.configure(&entry, &format!("{entry}voter = false\n"))?;
@@ -214,6 +219,27 @@ impl Deployment {
         self.shim()?.plan(site)
     }
 
+    /// Puts the sites, the channel, the services and the front on one clock that is so many seconds
+    /// ahead. The first call comes before any of them starts, and needs a C compiler.
+    pub(crate) fn set_clock(&self, ahead_s: i64) -> Result<(), Failure> {
+        if self.shim.get().is_none() {
+            drop(self.shim.set(Shim::compile(self.folder.path())?));
+        }
+        self.shares_clock.store(true, Relaxed);
+        self.places().try_for_each(|site| self.plan_of_faults(site)?.step_clock(ahead_s))
+    }
+
+    /// Starts a process that is no site.
+    fn beside(&self, name: &str, mut command: Command, output: &str) -> Result<Process, Failure> {
+        if self.shares_clock.load(Relaxed) {
+            self.shim()?.preload(1, &log_dir(1), &mut command)?;
+        }
+        let output = self.file(output);
+        // It may not be there.
+        drop(std::fs::remove_file(&output));
+        Process::start(name, &mut under::wrapped(&command)?, &output)
+    }
+
     fn shim(&self) -> Result<&Shim, Failure> {
         let without = || Failure::usage("this deployment runs without the fault library");
         self.shim.get().ok_or_else(without)
@@ -288,10 +314,7 @@ impl Deployment {
         command: Command,
         output: &str,
     ) -> Result<Process, Failure> {
-        let output = self.file(output);
-        // It may not be there.
-        drop(std::fs::remove_file(&output));
-        let mut process = Process::start(name, &mut under::wrapped(&command)?, &output)?;
+        let mut process = self.beside(name, command, output)?;
         let ready = async |process: &Process| process.printed().contains("ready");
         until(&mut process, "is not ready", ready).await?;
         Ok(process)
@@ -364,6 +387,18 @@ impl Deployment {
         leaders
     }
 
+    /// Waits until a site answers. With `is_led`, every shard must have a leader too.
+    pub(crate) async fn answers(&self, site: u8, is_led: bool) -> Result<(), Failure> {
+        let started = Instant::now();
+        while self.status(site).await.is_none() || is_led && self.leaders().await.contains(&0) {
+            if started.elapsed() > READY_MAX {
+                return Err(Failure::environment(format_args!("site {site} is not ready")));
+            }
+            tokio::time::sleep(STATUS_AGE / 4).await;
+        }
+        Ok(())
+    }
+
     /// Runs `payswitch admin`, which must succeed.
     pub(crate) async fn operate(&self, site: u8, words: &[&str]) -> Result<(), Failure> {
         self.operator(site, words, "admin.out")?.finish().await
@@ -376,6 +411,15 @@ impl Deployment {
         let mut process = self.operator(site, words, "admin.answer")?;
         process.finish().await?;
         Ok(process.printed())
+    }
+
+    /// Runs `payswitch reconcile`, and returns what it printed, whatever it found.
+    pub(crate) async fn reconcile(&self, site: u8, words: &[&str]) -> Result<String, Failure> {
+        let mut command = Command::new(&self.payswitch);
+        command.args(["reconcile", "--config"]).arg(self.site_file(site)).args(words);
+        let output = "reconcile.out";
+        self.beside("payswitch reconcile", command, output)?.end_by_itself(READY_MAX).await?;
+        Ok(std::fs::read_to_string(self.file(output)).unwrap_or_default())
     }
 
     fn operator(&self, site: u8, words: &[&str], output: &str) -> Result<Process, Failure> {
@@ -394,6 +438,25 @@ impl Deployment {
     /// Waits until no site says that an event is undelivered. Returns how many are after `bound`.
     pub(crate) async fn delivered(&self, bound: Duration) -> u64 {
         quiet(bound, || self.undelivered()).await
+    }
+
+    /// Waits until a site has booked all that has happened until now, if it keeps books.
+    pub(crate) async fn booked(&self, site: u8) -> Result<(), Failure> {
+        let (started, mut now_ms, mut state) = (Instant::now(), None, "silent".to_owned());
+        while started.elapsed() < BOOKED_MAX {
+            if let Some(status) = self.status(site).await {
+                let Some(books) = status.books else { return Ok(()) };
+                // By the site's own time, which a drill may have set off.
+                now_ms = now_ms.or(books.as_of.map(|as_of| as_of + books.lag_ms.unwrap_or(0)));
+                if books.as_of > now_ms {
+                    return Ok(());
+                }
+                state = books.state;
+            }
+            tokio::time::sleep(STATUS_AGE / 4).await;
+        }
+        let text = format_args!("the books of site {site} do not catch up: they are {state}");
+        Err(Failure::new(Exit::Missed, text))
     }
 
     /// `None`: no site answers.
@@ -509,23 +572,26 @@ fn here() -> Result<PathBuf, Failure> {
         .map_err(|error| Failure::environment(format_args!("where am I? {error}")))
 }
 
-/// The first of a hundred ports that are free now, as far as `init` and the relay use them.
-fn free_ports(sites: u8) -> Result<u16, Failure> {
+/// Whether the hundred ports from `base` on are free now, as far as a deployment uses them.
+pub(crate) fn are_free(base: u16, sites: u8) -> bool {
     let free = |port: u16| {
         UdpSocket::bind(loopback(port)).is_ok() && TcpListener::bind(loopback(port)).is_ok()
     };
-    let of_sites = || {
-        (0..u16::from(sites))
-            .flat_map(|site| SITE_PORTS.map(|port| site * SITE_STEP + port))
-            .chain(RELAY_FIRST..RELAY_FIRST + RELAY_PORTS)
-            .chain([CHANNEL_PORT, CONTROL_PORT])
-            .chain(services::SERVICE_PORTS)
-    };
+    (0..u16::from(sites))
+        .flat_map(|site| SITE_PORTS.map(|port| site * SITE_STEP + port))
+        .chain(RELAY_FIRST..RELAY_FIRST + RELAY_PORTS)
+        .chain([CHANNEL_PORT, CONTROL_PORT])
+        .chain(services::SERVICE_PORTS)
+        .all(|offset| base.checked_add(offset).is_some_and(free))
+}
+
+/// The first of a hundred ports that are free now.
+fn free_ports(sites: u8) -> Result<u16, Failure> {
     // Below the ports that Linux gives to outgoing connections, which come and go between this
     // check and the use.
     let first = (std::process::id() % 120) as u16 * 100;
     (0..120_u16)
         .map(|step| 20_000 + (first + step * 100) % 12_000)
-        .find(|base| of_sites().all(|offset| free(base + offset)))
+        .find(|base| are_free(*base, sites))
         .ok_or_else(|| Failure::environment("no free ports between 20000 and 32000"))
 }

@@ -2,6 +2,7 @@
 
 use super::{Deployment, Process, SITE_STEP, here, loopback};
 use crate::channel::services::SERVICES;
+use crate::channel::web::wallet::{self, Spent};
 use crate::channel::web::{Accounts, Kind, console};
 use crate::exit::Failure;
 use std::net::SocketAddr;
@@ -97,6 +98,11 @@ impl Deployment {
         // The first address may be down for good.
         let [_, second] = self.addresses(kind);
         console::repay(second, &self.file(kind.ca), refund).await
+    }
+
+    /// What the wallets of a service's last payers show.
+    pub(crate) async fn spent(&self, kind: &Kind) -> Result<Vec<Spent>, Failure> {
+        wallet::ask(self.addresses(kind)[0], &self.file(kind.ca)).await
     }
 
     /// The merchants' accounts at a service.

@@ -47,7 +47,17 @@ fn deployment(dir: &Path, admins: &[SocketAddr]) -> Deployment {
     };
     let (folder, payswitch) = (Folder::new(Some(dir.to_owned())).unwrap(), PathBuf::new());
     let (founders, shim) = (admins.len() as u8, OnceLock::new());
-    Deployment { folder, payswitch, earlier: None, base: 20_000, founders, gateway, shim }
+    let shares_clock = AtomicBool::new(false);
+    Deployment {
+        folder,
+        payswitch,
+        earlier: None,
+        base: 20_000,
+        founders,
+        gateway,
+        shim,
+        shares_clock,
+    }
 }
 
 #[test]

@@ -458,7 +458,9 @@ mod tests {
         let drilled =
             |name: &&str| SERVICE_FAULTS.iter().any(|it| it.starts_with(&format!("--{name}=")));
         let names = all.get_arguments().filter_map(clap::Arg::get_long);
-        let others: Vec<_> = names.filter(|name| !drilled(name)).collect();
+        // Drills fetch no bills, and only the native channel can be mute.
+        let concerns_drills = |name: &&str| !name.starts_with("bill-") && *name != "mute-amount";
+        let others: Vec<_> = names.filter(concerns_drills).filter(|name| !drilled(name)).collect();
         // --rotate-at raises the first, and nothing ends under the second.
         assert_eq!(others, ["platform-certificate", "revoked"]);
         assert!(FaultArgs::parse(&SERVICE_FAULTS.join(" ")).is_ok());

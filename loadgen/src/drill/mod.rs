@@ -10,7 +10,7 @@ mod catalogue;
 mod figures;
 mod inject;
 mod maximum;
-mod operators;
+pub(crate) mod operators;
 mod plan;
 mod script;
 mod services;
@@ -234,7 +234,7 @@ async fn told(setting: &Setting<'_>, report: &mut Report, stop: &Stop) -> Result
     let (shim, spare) = (needs.shim, needs.spare);
     let (authority, earlier) = (needs.authority, needs.earlier.as_deref());
     let (settings, services) = (&needs.settings, &needs.services);
-    let gear = Gear { shim, spare, authority, earlier, settings, services };
+    let gear = Gear { shim, spare, authority, earlier, settings, services, ..Gear::default() };
     let (relay, rate, mix, expire) = (needs.relay, rate * case.share, case.mix, case.expire);
     let cast = Cast { sites, relay, rate, mix, expire, faults: &faults, gear };
     let stage = tokio::select! {

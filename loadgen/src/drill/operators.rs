@@ -5,31 +5,31 @@ use crate::exit::Failure;
 use serde::Deserialize;
 
 /// The state of an attempt or refund that waits for an operator.
-pub(super) const MANUAL: &str = "MANUAL";
+pub(crate) const MANUAL: &str = "MANUAL";
 
 /// A line of `admin in-doubt --json`, as far as it matters here.
 #[derive(Debug, Deserialize)]
-pub(super) struct Doubt {
-    pub(super) mch_id: String,
-    pub(super) out_trade_no: String,
-    pub(super) out_refund_no: Option<String>,
-    pub(super) shard: u16,
+pub(crate) struct Doubt {
+    pub(crate) mch_id: String,
+    pub(crate) out_trade_no: String,
+    pub(crate) out_refund_no: Option<String>,
+    pub(crate) shard: u16,
     /// Of the attempt or the refund.
-    pub(super) state: String,
+    pub(crate) state: String,
     /// The channel's number.
-    pub(super) channel: String,
-    pub(super) amount: i64,
-    pub(super) said: Option<Said>,
+    pub(crate) channel: String,
+    pub(crate) amount: i64,
+    pub(crate) said: Option<Said>,
 }
 
 /// The channel's last answer, if the log keeps it.
 #[derive(Debug, Deserialize)]
-pub(super) struct Said {
-    pub(super) moved: Option<i64>,
+pub(crate) struct Said {
+    pub(crate) moved: Option<i64>,
 }
 
 /// The payments and refunds in doubt in all shards, queried through one site.
-pub(super) async fn doubts(deployment: &Deployment, site: u8) -> Result<Vec<Doubt>, Failure> {
+pub(crate) async fn doubts(deployment: &Deployment, site: u8) -> Result<Vec<Doubt>, Failure> {
     let answer = deployment.ask(site, &["in-doubt", "--limit", "5000", "--json"]).await?;
     serde_json::from_str(&answer).map_err(|error| {
         Failure::environment(format_args!("site {site}'s list of doubts: {error}"))
@@ -38,7 +38,7 @@ pub(super) async fn doubts(deployment: &Deployment, site: u8) -> Result<Vec<Doub
 
 impl Doubt {
     /// Two operators submit the same decision.
-    pub(super) async fn decide(
+    pub(crate) async fn decide(
         &self,
         deployment: &Deployment,
         site: u8,

@@ -334,7 +334,7 @@ impl Report {
         // The wait for the last answers is no part of the picture.
         let mut timeline = outcome.timeline.clone();
         timeline.until((self.duration_s * 1e9) as u64);
-        self.timeline = Some(timeline.columns());
+        self.timeline = Some(timeline.smoothed().columns());
         self.origin = origin;
         (self.marks, self.windows) = (events.marks, events.windows);
         self.leaders_before = events.leaders_before;

@@ -66,16 +66,14 @@ fn kill_nine_loses_nothing_acknowledged() {
 
 /// A small file system that fills up: needs the right to mount a tmpfs.
 #[test]
-fn a_full_file_system_keeps_the_reserve_and_recovers() {
+#[ignore = "needs root: .ci/run tests"]
+fn a_full_file_system_keeps_the_reserve_and_recovers_as_root() {
     let dir = tempfile::tempdir().unwrap();
     let mount = std::process::Command::new("mount")
         .args(["-t", "tmpfs", "-o", "size=24m", "tmpfs"])
         .arg(dir.path())
-        .output();
-    if !mount.is_ok_and(|output| output.status.success()) {
-        eprintln!("skipped: mounting a tmpfs is not permitted here");
-        return;
-    }
+        .status();
+    assert!(mount.unwrap().success());
     let log_dir = dir.path().join("log");
     let result = std::panic::catch_unwind(|| full_file_system(dir.path(), &log_dir));
     let unmounted = std::process::Command::new("umount").arg(dir.path()).status();

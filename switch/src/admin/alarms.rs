@@ -109,6 +109,14 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
             raise(alarm, &[], &count);
         }
     }
+    for (alarm, days) in [
+        (Alarm::BillDiffers, metrics.bills.differing.value()),
+        (Alarm::BillOverdue, metrics.bills.overdue.value()),
+    ] {
+        if days.count > 0 {
+            raise(alarm, &[("site", &site)], &days);
+        }
+    }
     for webhook in metrics.stalls.webhooks(Instant::now()) {
         raise(Alarm::WebhookStalled, &[("webhook", &webhook)], &"");
     }
@@ -145,10 +153,16 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
     for other in far {
         raise(Alarm::PeerTooFar, &[("site", &site), ("peer", &other.site)], &"");
     }
+    if let Some(why) = metrics.books.stopped() {
+        raise(Alarm::BooksStopped, &[("site", &site)], &why);
+    }
     for (alarm, is_raised) in [
         (Alarm::ReloadRefused, past.now.reloads_refused > past.ten_minutes_ago.reloads_refused),
         (Alarm::HistoryDamaged, metrics.history_damaged.value() > 0),
         (Alarm::HistoryIncomplete, metrics.history_incomplete.value() > 0),
+        (Alarm::BooksShortOfDisk, metrics.books.short_of_disk.value() > 0),
+        (Alarm::BooksBehind, metrics.books.is_behind()),
+        (Alarm::BooksLost, metrics.books.lost.value() > 0),
         (Alarm::NoPayments, payments_stopped(past)),
         (Alarm::ClockOff, clock_is_off(status, metrics)),
         (

@@ -1,17 +1,44 @@
 //! Bodies of the admin API, shared by server and command line.
 
+mod drain;
+mod lists;
+mod lookup;
 mod merchant;
+mod overview;
 mod route;
+mod session;
 mod status;
+mod story;
 
+pub use drain::*;
+pub use lists::*;
+pub use lookup::*;
 pub use merchant::*;
+pub use overview::*;
 pub use route::*;
+pub use session::*;
 pub use status::*;
+pub use story::*;
 
 use serde::{Deserialize, Serialize};
+use std::fmt::Write;
 
 /// The most lines of a list that a site returns.
 pub const LINES_MAX: usize = 10_000;
+
+/// Percent-encodes a query value for the admin server.
+pub fn percent_encode(text: &str) -> String {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+    text.bytes().fold(String::new(), |mut encoded, byte| {
+        if plain(byte) {
+            encoded.push(char::from(byte));
+        } else {
+            // Writing to a String cannot fail.
+            let _ = write!(encoded, "%{byte:02X}");
+        }
+        encoded
+    })
+}
 
 /// A payment in doubt or in front of an operator.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -49,6 +76,21 @@ pub struct InDoubt {
     /// An operator's proposal; only the site that leads the shard knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proposed: Option<Proposed>,
+    /// Our number of the charge or refund at the channel.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub number: String,
+    /// The account there.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub account: String,
+    /// What the channel was asked, in a sentence.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub asked: String,
+    /// What it said, in a sentence.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub answered: String,
+    /// What to look up there, in a sentence.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub look_up: String,
 }
 
 /// A decision that waits for a second operator.
@@ -56,12 +98,16 @@ pub struct InDoubt {
 pub struct Proposed {
     /// The proposing operator.
     pub operator: String,
-    /// The decision, as the options of `payswitch admin decide`.
+    /// The decision, as the options of `payswitch admin decide`. Another operator's session gets
+    /// it and the note empty, until that operator has made a choice.
     pub word: String,
     /// Their evidence.
     pub note: String,
     /// Until when another operator can agree, Unix milliseconds.
     pub until_ms: u64,
+    /// Operators who have chosen otherwise.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disputed_by: Vec<String>,
 }
 
 /// The last statement that counted about a charge or a refund.
@@ -171,6 +217,9 @@ pub struct Explain {
     /// What payment services have lately answered this site about it, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub answers: Vec<ServiceAnswer>,
+    /// The same and more in sentences.
+    #[serde(flatten)]
+    pub story: Story,
 }
 
 /// An answer in a payment service's own words.
@@ -208,6 +257,9 @@ pub struct ExplainRecord {
     pub kind: String,
     /// Its content, as text.
     pub text: String,
+    /// What it says, in a sentence.
+    #[serde(default)]
+    pub sentence: String,
 }
 
 /// `POST /v1/level/raise`.

@@ -1,6 +1,8 @@
 //! The command line's client of the admin API. It sends one HTTPS request at a time, with the
 //! operator's certificate.
 
+mod download;
+
 use super::api::{ErrorBody, ErrorDetail};
 use crate::config::{Address, Config};
 use crate::lookup::look_up;
@@ -8,7 +10,8 @@ use crate::tls::{self, Audience, Certificate, Credentials, TlsError, Unfit};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
-use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use hyper::http::request::{Builder, Parts};
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
@@ -54,10 +57,12 @@ pub enum ClientError {
         message: String,
     },
     /// No answer in time.
-    #[error("no answer from {address} within {} s", REQUEST_TIMEOUT.as_secs())]
+    #[error("no answer from {address} within {waited:?}")]
     Timeout {
         /// Its admin address.
         address: Address,
+        /// The time-out.
+        waited: Duration,
     },
     /// The server refused.
     #[error("{message} ({code})")]
@@ -90,8 +95,8 @@ impl ClientError {
 /// The most redirects to a leader that one request follows.
 const REDIRECTS_MAX: u32 = 3;
 /// How long a request waits for a shard to get a leader: sites far apart take 1.6 s to notice.
-const ELECTION_MAX: Duration = Duration::from_secs(3);
-const ELECTION_POLL: Duration = Duration::from_millis(100);
+pub(super) const ELECTION_MAX: Duration = Duration::from_secs(3);
+pub(super) const ELECTION_POLL: Duration = Duration::from_millis(100);
 
 /// A client of one site. It follows redirects to the sites that lead.
 pub struct Client {
@@ -122,16 +127,9 @@ impl Client {
     /// # Errors
     /// [`ClientError::NotConfigured`], [`ClientError::Tls`].
     pub fn new(config: &Config) -> Result<Self, ClientError> {
-        let admin = &config.admin;
-        let address = admin.tls_listen.ok_or(ClientError::NotConfigured("admin.tls_listen"))?;
-        let cert =
-            admin.admin_cert.as_ref().ok_or(ClientError::NotConfigured("admin.admin_cert"))?;
-        let key = admin.admin_key.as_ref().ok_or(ClientError::NotConfigured("admin.admin_key"))?;
-        let credentials = Credentials::load(cert, key, &admin.ca)?;
-        let own = credentials.shown((), Audience::AdminServer).certificate;
-        if matches!(own.unfit, Some(Unfit::Ended(_) | Unfit::NotYet(_))) {
-            return Err(ClientError::Unfit(Box::new(own)));
-        }
+        let address =
+            config.admin.tls_listen.ok_or(ClientError::NotConfigured("admin.tls_listen"))?;
+        let credentials = Self::credentials(config)?;
         let mut client =
             Self::with_credentials(address, &config.this_site().server_name, &credentials)?;
         for site in &config.sites {
@@ -140,6 +138,23 @@ impl Client {
             }
         }
         Ok(client)
+    }
+
+    /// The operator's certificate and key, if they are valid now.
+    ///
+    /// # Errors
+    /// [`ClientError::NotConfigured`], [`ClientError::Tls`], [`ClientError::Unfit`].
+    pub fn credentials(config: &Config) -> Result<Credentials, ClientError> {
+        let admin = &config.admin;
+        let cert =
+            admin.admin_cert.as_ref().ok_or(ClientError::NotConfigured("admin.admin_cert"))?;
+        let key = admin.admin_key.as_ref().ok_or(ClientError::NotConfigured("admin.admin_key"))?;
+        let credentials = Credentials::load(cert, key, &admin.ca)?;
+        let own = credentials.shown((), Audience::AdminServer).certificate;
+        if matches!(own.unfit, Some(Unfit::Ended(_) | Unfit::NotYet(_))) {
+            return Err(ClientError::Unfit(Box::new(own)));
+        }
+        Ok(credentials)
     }
 
     /// Creates a client for an address, with explicit credentials.
@@ -240,7 +255,10 @@ impl Client {
         let exchange = self.exchange(site, method, path, body);
         let answered = runtime.block_on(async {
             let timed = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
-            timed.unwrap_or(Err(ClientError::Timeout { address: address() }))
+            timed.unwrap_or(Err(ClientError::Timeout {
+                address: address(),
+                waited: REQUEST_TIMEOUT,
+            }))
         });
         // Do not wait for a name server that is down.
         runtime.shutdown_background();
@@ -307,11 +325,34 @@ impl Line {
         path: &str,
         body: Bytes,
     ) -> Result<(StatusCode, Bytes), ClientError> {
+        self.send(Request::builder().method(method).uri(path), body).await
+    }
+
+    /// Passes a browser's request on: of its headers only the token.
+    pub(super) async fn pass(
+        &mut self,
+        head: &Parts,
+        body: Bytes,
+    ) -> Result<(StatusCode, Bytes), ClientError> {
+        let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
+        let mut request = Request::builder().method(head.method.clone()).uri(path);
+        if let Some(token) = head.headers.get(AUTHORIZATION) {
+            request = request.header(AUTHORIZATION, token);
+        }
+        let timed = tokio::time::timeout(REQUEST_TIMEOUT, self.send(request, body)).await;
+        timed.unwrap_or_else(|_| {
+            Err(ClientError::Timeout { address: self.address.clone(), waited: REQUEST_TIMEOUT })
+        })
+    }
+
+    async fn send(
+        &mut self,
+        request: Builder,
+        body: Bytes,
+    ) -> Result<(StatusCode, Bytes), ClientError> {
         let address = self.address.clone();
         let broken = |message: String| ClientError::Broken { address: address.clone(), message };
-        let request = Request::builder()
-            .method(method)
-            .uri(path)
+        let request = request
             .header(HOST, "admin")
             .header(CONTENT_TYPE, "application/json")
             .body(Full::new(body))

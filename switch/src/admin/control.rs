@@ -1,8 +1,15 @@
 //! The admin server's interface to the running node. The runtime implements [`Control`], and tests
 //! use a fake.
 
-use super::api::{Explain, GivenUpEvent, InDoubt, KnownChannel, MemberProgress, Route, Status};
+use super::api::{
+    Explain, GivenUpEvent, Hit, InDoubt, KnownChannel, MemberProgress, MerchantInUse, MerchantPage,
+    Route, Status,
+};
+use super::number::Sought;
 use super::routing::RouteQuestion;
+use crate::bookkeeper::View;
+use crate::config::RouteSection;
+use crate::config::merchants::StatusSpec;
 use crate::engine::NotDone;
 use crate::engine::input::AdminCommand;
 use crate::engine::merchant::Merchant;
@@ -20,6 +27,19 @@ pub enum Work {
     Queries,
 }
 
+/// Which merchants are listed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MerchantSearch {
+    /// Part of the id or of an own account, in any case; may be empty.
+    pub text: String,
+    /// Only those with this status.
+    pub status: Option<StatusSpec>,
+    /// Only those whose id follows this one.
+    pub after: Option<MchId>,
+    /// At most so many; from 1.
+    pub limit: usize,
+}
+
 /// The running node, as operators see it. No method may block, because the server has one thread.
 /// Methods that need a worker return an [`Answer`].
 pub trait Control: Send + Sync + 'static {
@@ -35,11 +55,22 @@ pub trait Control: Send + Sync + 'static {
     /// The site's metrics.
     fn metrics(&self) -> &Metrics;
 
+    /// The site's books, if it keeps them.
+    fn books(&self) -> Option<View> {
+        None
+    }
+
     /// Appends the metrics as Prometheus text.
     fn render_metrics(&self, out: &mut String);
 
     /// A merchant as this site knows it.
     fn merchant(&self, mch_id: MchId) -> Answer<Merchant>;
+
+    /// A merchant with its accounts and today's use, as this site knows it.
+    fn merchant_in_use(&self, mch_id: MchId) -> Answer<MerchantInUse>;
+
+    /// A page of merchants, as this site knows them.
+    fn merchants(&self, search: MerchantSearch) -> Answer<MerchantPage>;
 
     /// Executes a command through the log. The answer describes the effect and comes when the
     /// command's record is durable.
@@ -76,17 +107,29 @@ pub trait Control: Send + Sync + 'static {
     /// stale state.
     fn in_doubt(&self, only: Option<BTreeSet<u16>>, limit: usize) -> Answer<Vec<InDoubt>>;
 
-    /// Events whose delivery was given up, newest first, at most `limit`, of one merchant or of
-    /// all. For shards led elsewhere, the list shows this site's possibly stale state.
-    fn given_up_events(&self, mch_id: Option<MchId>, limit: usize) -> Answer<Vec<GivenUpEvent>>;
+    /// Events whose delivery was given up, newest first, of one merchant or of all. The rest is as
+    /// for [`Self::in_doubt`].
+    fn given_up_events(
+        &self,
+        mch_id: Option<MchId>,
+        only: Option<BTreeSet<u16>>,
+        limit: usize,
+    ) -> Answer<Vec<GivenUpEvent>>;
+
+    /// The payments that have a number, newest first, without those that only the books find. The
+    /// rest is as for [`Self::in_doubt`].
+    fn find(&self, sought: Sought, only: Option<BTreeSet<u16>>, limit: usize) -> Answer<Vec<Hit>>;
 
     /// The channels that the log knows or this site has, by number, and what is open there.
     fn channels(&self) -> Answer<Vec<KnownChannel>>;
 
+    /// The rules in use, and last the default route.
+    fn rules(&self) -> Vec<RouteSection>;
+
     /// Where a payment would go now.
     fn route(&self, question: RouteQuestion) -> Answer<Route>;
 
-    /// The time line of a payment.
+    /// The story and time line of a payment as this site knows it, whoever leads its shard.
     fn explain(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> Answer<Explain>;
 }
 

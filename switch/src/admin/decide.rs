@@ -1,6 +1,7 @@
 //! Handlers that take two operators' decision about money to the log, and that list the payments in
 //! doubt.
 
+use super::access::Caller;
 use super::api::{DecideRequest, Done, InDoubt, Proposed};
 use super::decisions::{DecisionTarget, Objection, PROPOSAL_LIFE, Proposals, Verdict};
 use super::request::{
@@ -10,11 +11,13 @@ use super::routes::{Context, Operator, Site, command};
 use crate::clock;
 use crate::engine::input::{AdminCommand, Word};
 use crate::engine::text::Note;
+use crate::tls::Role;
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use protocol::id::ShortText;
 use protocol::money::Amount;
+use std::collections::BTreeSet;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -43,14 +46,17 @@ pub(super) async fn decide(
 }
 
 /// Refuses what [`decide`] would refuse, and else tells the decision's effect. It proposes and
-/// decides nothing.
+/// decides nothing. A session does not learn here whether another operator has chosen otherwise.
 pub(super) async fn check(
     State(site): Site,
+    Extension(caller): Extension<Caller>,
     Extension(operator): Operator,
     Json(request): Json<DecideRequest>,
 ) -> Routed {
     let Weighed { matter, word, outlook, .. } = weigh(&site, operator, &request).await?;
-    proposals(&site).check((matter, word), operator, Instant::now())?;
+    if caller.session.is_none() {
+        proposals(&site).check((matter, word), operator, Instant::now())?;
+    }
     Ok(json(&Done { done: outlook }))
 }
 
@@ -140,10 +146,24 @@ fn word(request: &DecideRequest) -> Result<Word, Refusal> {
     }
 }
 
-/// Lists the payments and refunds in doubt, each with its open proposal.
-pub(super) async fn in_doubt(State(site): Site, query: Query) -> Routed {
-    let mut list = wait(site.control.in_doubt(query.shards()?, query.limit()?)).await?;
-    let (proposals, now) = (proposals(&site), Instant::now());
+pub(super) async fn in_doubt(
+    State(site): Site,
+    Extension(caller): Extension<Caller>,
+    query: Query,
+) -> Routed {
+    let mut list = with_proposals(&site, query.shards()?, query.limit()?).await?;
+    veil(&caller, &mut list);
+    Ok(json(&list))
+}
+
+/// The payments and refunds in doubt, each with its open proposal. An answer needs [`veil`].
+pub(super) async fn with_proposals(
+    site: &Context,
+    only: Option<BTreeSet<u16>>,
+    limit: usize,
+) -> Result<Vec<InDoubt>, Refusal> {
+    let mut list = wait(site.control.in_doubt(only, limit)).await?;
+    let (proposals, now) = (proposals(site), Instant::now());
     for item in &mut list {
         item.proposed = target_of(item).and_then(|matter| {
             // A proposal without a refund number also decides a refund that undoes the payment.
@@ -156,10 +176,24 @@ pub(super) async fn in_doubt(State(site): Site, query: Query) -> Routed {
                 word: proposal.word.to_string(),
                 note: proposal.note.to_string(),
                 until_ms: clock::now().wall_us / 1000 + left_ms,
+                disputed_by: proposal.disputed_by.iter().map(ToString::to_string).collect(),
             })
         });
     }
-    Ok(json(&list))
+    Ok(list)
+}
+
+/// Hides what others have proposed from a session, until its operator has made a choice too.
+/// Whoever sees the first choice tends to repeat it, and then only two eyes have looked.
+pub(super) fn veil(caller: &Caller, items: &mut [InDoubt]) {
+    let (name, is_operator) = (&caller.identity.name, caller.identity.role == Role::Admin);
+    for proposed in items.iter_mut().filter_map(|item| item.proposed.as_mut()) {
+        let has_chosen = proposed.operator == *name || proposed.disputed_by.contains(name);
+        if caller.session.is_some() && !(is_operator && has_chosen) {
+            proposed.word.clear();
+            proposed.note.clear();
+        }
+    }
 }
 
 fn target_of(item: &InDoubt) -> Option<DecisionTarget> {

@@ -54,6 +54,8 @@ pub(super) struct Proposal {
     pub(super) operator: ShortText,
     pub(super) note: Note,
     pub(super) expires: Instant,
+    /// Operators who have sent another decision.
+    pub(super) disputed_by: Vec<ShortText>,
 }
 
 /// Open proposals, bounded in number and age.
@@ -64,6 +66,7 @@ pub(super) struct Proposals(HashMap<DecisionTarget, Proposal>);
 pub(super) const PROPOSAL_LIFE: Duration = Duration::from_secs(15 * 60);
 /// As many as `in-doubt` can list.
 const PROPOSALS_MAX: usize = 10_000;
+const DISPUTED_BY_MAX: usize = 8;
 
 impl Proposals {
     /// The unexpired proposal for a payment or refund.
@@ -102,7 +105,15 @@ impl Proposals {
         (operator, note): (ShortText, Note),
         now: Instant,
     ) -> Result<Verdict, Objection> {
-        self.check((matter, word), operator, now)?;
+        let checked = self.check((matter, word), operator, now);
+        if let (Err(Objection::Contradicted { .. }), Some(known)) =
+            (checked, self.0.get_mut(&matter))
+            && !known.disputed_by.contains(&operator)
+            && known.disputed_by.len() < DISPUTED_BY_MAX
+        {
+            known.disputed_by.push(operator);
+        }
+        checked?;
         if let Some(known) = self.about(&matter, now)
             && known.operator != operator
             && known.outlook == outlook
@@ -112,7 +123,8 @@ impl Proposals {
             return Ok(Verdict::Agreed { first, note });
         }
         let (outlook, expires) = (outlook.to_owned(), now + PROPOSAL_LIFE);
-        self.0.insert(matter, Proposal { word, outlook, operator, note, expires });
+        let disputed_by = Vec::new();
+        self.0.insert(matter, Proposal { word, outlook, operator, note, expires, disputed_by });
         Ok(Verdict::Proposed)
     }
 }

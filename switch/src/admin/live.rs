@@ -8,7 +8,7 @@ use super::control::Control;
 use crate::clock;
 use crate::metrics::alarms::Alarm;
 use crate::metrics::{Histogram, Reading};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,6 +21,7 @@ const MINUTE: usize = 60 / STEP_S as usize;
 const CHART: usize = 15 * MINUTE;
 /// The approval rate of the last five minutes is compared with that of the hour before.
 const RECENT: usize = 5 * MINUTE;
+pub(super) const RECENT_S: u64 = RECENT as u64 * STEP_S;
 const READINGS: usize = RECENT + 60 * MINUTE;
 const EVENTS_MAX: usize = 20;
 
@@ -65,21 +66,21 @@ struct Step {
 }
 
 /// Finished attempts at a channel, as pairs of approved and total.
-#[derive(Serialize)]
-struct Approvals {
-    channel: String,
-    recent: (u64, u64),
-    hour_before: (u64, u64),
+#[derive(Serialize, Deserialize)]
+pub(super) struct Approvals {
+    pub(super) channel: String,
+    pub(super) recent: (u64, u64),
+    pub(super) hour_before: (u64, u64),
 }
 
 /// A site's part of the page.
 #[derive(Serialize)]
 pub(super) struct Sample {
     listen: SocketAddr,
-    status: Status,
+    pub(super) status: Status,
     steps: Vec<Step>,
     most_refused: Option<&'static str>,
-    approvals: Vec<Approvals>,
+    pub(super) approvals: Vec<Approvals>,
     events: Vec<Event>,
 }
 

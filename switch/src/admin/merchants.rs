@@ -1,11 +1,14 @@
-//! Handlers that put one or many merchants, and that suspend merchants.
+//! Handlers that show, search, put and suspend merchants.
 
+use super::access::Caller;
 use super::api::{
-    EntryAnswer, ErrorDetail, LimitRequest, MerchantView, MerchantsRequest, SuspendRequest,
+    EntryAnswer, ErrorDetail, LimitDone, LimitRequest, MERCHANTS_MAX, MerchantsRequest,
+    SuspendRequest,
 };
-use super::control::{Answer, Control};
+use super::control::{Answer, Control, ControlError, MerchantSearch};
+use super::number::words;
 use super::request::{self, Json, Query, Refusal, Routed, invalid, json, mch_id, wait};
-use super::routes::{Command, Context, Operator, Site, command};
+use super::routes::{Command, Context, Operator, Site, command, execute};
 use crate::clock;
 use crate::config::merchants::MerchantSpec;
 use crate::engine::Existing;
@@ -19,8 +22,6 @@ use std::collections::VecDeque;
 /// The most entries of one request that are in flight at once. This bounds how many entries a
 /// payment waits behind.
 const AT_ONCE: usize = 128;
-/// Largest body with many merchants.
-const BODY_MAX: usize = 4 << 20;
 
 /// How a request treats merchants that already exist.
 #[derive(Clone, Copy)]
@@ -45,9 +46,36 @@ impl PutMode {
     }
 }
 
-pub(super) async fn show(State(site): Site, query: Query) -> Routed {
-    let merchant = known(&*site.control, &query.required("mch")?).await?;
-    Ok(json(&MerchantView::at(&merchant, clock::now().wall_us / 1000)))
+/// A session gets the leader's copy, because its page reads it right after a change.
+pub(super) async fn show(
+    State(site): Site,
+    Extension(caller): Extension<Caller>,
+    query: Query,
+) -> Routed {
+    let id = query.required("mch")?;
+    if caller.session.is_some()
+        && let Some(elsewhere @ ControlError::NotLeader { .. }) =
+            site.control.led_elsewhere(mch_id(&id)?)
+    {
+        return Err(elsewhere.into());
+    }
+    Ok(json(&named(&id, site.control.merchant_in_use(mch_id(&id)?)).await?))
+}
+
+pub(super) async fn list(State(site): Site, query: Query) -> Routed {
+    let given = |key| Ok::<_, Refusal>(query.optional(key)?.filter(|text| !text.is_empty()));
+    let status = given("status")?.map(|name| serde_json::from_value(name.into())).transpose();
+    let status = status
+        .map_err(|_| Refusal::bad_request("status: active, limited, suspended or dormant"))?;
+    let limit = query.limit().ok().filter(|limit| *limit <= MERCHANTS_MAX);
+    let limit =
+        limit.ok_or_else(|| Refusal::bad_request(format!("limit: 1 to {MERCHANTS_MAX}")))?;
+    let pasted = given("q")?.unwrap_or_default();
+    // A text in which no word is left is sought as it is, and finds nobody.
+    let text = words(&pasted).map_or_else(|_| pasted.trim().to_owned(), |words| words.concat());
+    let after = given("after")?.as_deref().map(mch_id).transpose()?;
+    let search = MerchantSearch { text, status, after, limit };
+    Ok(json(&wait(site.control.merchants(search)).await?))
 }
 
 pub(super) async fn put(
@@ -70,7 +98,7 @@ pub(super) async fn put_many(
     State(site): Site,
     Extension(operator): Operator,
     query: Query,
-    Json(MerchantsRequest { merchants }): Json<MerchantsRequest, BODY_MAX>,
+    Json(MerchantsRequest { merchants }): Json<MerchantsRequest, { request::LARGE_BODY_MAX }>,
 ) -> Routed {
     let wish = PutMode::of(&query)?;
     let mut answers = Vec::with_capacity(merchants.len());
@@ -120,15 +148,23 @@ pub(super) async fn limit(
     Extension(operator): Operator,
     Json(request): Json<LimitRequest>,
 ) -> Routed {
-    let mch_id = known(&*site.control, &request.mch).await?.mch_id;
+    let (merchant, now_ms) =
+        (known(&*site.control, &request.mch).await?, clock::now().wall_us / 1000);
     let change = request.parse().map_err(|problems| invalid(&problems))?;
-    let change = AdminCommand::ChangeLimits { mch_id, change, until_ms: request.until_ms };
-    command(&site, operator, change).await
+    let (mch_id, until_ms) = (merchant.mch_id, request.end_ms(now_ms));
+    let done =
+        execute(&site, operator, AdminCommand::ChangeLimits { mch_id, change, until_ms }).await?;
+    let warning = request.burst_warning(&merchant.limits_at(now_ms).into());
+    Ok(json(&LimitDone { done, warning }))
 }
 
 async fn known(control: &dyn Control, id: &str) -> Result<Merchant, Refusal> {
-    let found = wait(control.merchant(mch_id(id)?)).await;
-    found.map_err(|mut refusal| {
+    named(id, control.merchant(mch_id(id)?)).await
+}
+
+/// Waits for an answer about a merchant. "Not found" names the merchant.
+async fn named<T>(id: &str, answer: Answer<T>) -> Result<T, Refusal> {
+    wait(answer).await.map_err(|mut refusal| {
         if refusal.status == StatusCode::NOT_FOUND {
             refusal.message = format!("no merchant {id}");
         }

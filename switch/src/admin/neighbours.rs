@@ -1,13 +1,13 @@
-//! Fetches the other sites' figures, which the page shows beside this site's. It asks only on
-//! demand, and uses the site's own certificate, which has read-only access.
+//! A site's client of the other sites' admin servers. It asks only on demand, and shows the site's
+//! own certificate, which may read figures and lists and change nothing.
 
 use super::client::{ClientError, Endpoint, Line, read};
 use super::page::Other;
-use crate::config::{Address, Config};
+use crate::config::Config;
 use crate::tls::{self, Credentials};
 use bytes::Bytes;
 use hyper::Method;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -16,6 +16,8 @@ use tokio::time::timeout;
 
 /// The time-out for another site's answer. The page waits for that answer.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
+/// The time-out for a connection, with room for sites far apart.
+const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 /// All other sites whose admin server the configuration names.
 pub(super) struct Neighbours(Vec<Arc<Neighbour>>);
@@ -53,35 +55,69 @@ impl Neighbours {
         others.sort_by_key(|other| other.site);
         others
     }
+
+    /// Sends `GET path` to one site.
+    pub(super) async fn get<T: DeserializeOwned>(
+        &self,
+        site: u16,
+        path: &str,
+        patience: Duration,
+    ) -> Result<T, ClientError> {
+        let neighbour = self.find(site)?;
+        neighbour.within(patience, neighbour.get(path)).await
+    }
+
+    /// A new connection, for a request that must not be repeated. On an idle one that the other
+    /// side closes just then, nobody could tell whether the request arrived.
+    pub(super) async fn connect(&self, site: u16) -> Result<Line, ClientError> {
+        let neighbour = self.find(site)?;
+        neighbour.within(CONNECT_MAX, neighbour.connect()).await
+    }
+
+    fn find(&self, site: u16) -> Result<&Neighbour, ClientError> {
+        let found = self.0.iter().find(|neighbour| neighbour.site == site);
+        found.map(Arc::as_ref).ok_or(ClientError::NotConfigured("`admin` of its [[sites]] entry"))
+    }
 }
 
 impl Neighbour {
     async fn other(&self, path: &str) -> Other {
-        let (sample, why) = match timeout(ANSWER_MAX, self.ask(path)).await {
+        let (sample, why) = match timeout(ANSWER_MAX, self.get(path)).await {
             Ok(Ok(sample)) => (Some(sample), None),
             Ok(Err(error)) => (None, Some(error.to_string())),
             Err(_) => (None, Some("no answer".to_owned())),
         };
-        let machine = match &self.endpoint.address {
-            Address::Ip(address) => address.ip().to_string(),
-            Address::Name { name, .. } => name.clone(),
-        };
-        Other { site: self.site, machine, sample, why }
+        Other { site: self.site, machine: self.endpoint.address.host(), sample, why }
     }
 
-    async fn ask(&self, path: &str) -> Result<Value, ClientError> {
+    async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
         let kept = self.line().take().filter(Line::is_open);
-        let mut line = match kept {
-            Some(line) => line,
-            None => {
-                let [cert, key, ca] = &self.files;
-                let tls = Credentials::load(cert, key, ca)?.client(tls::ALPN_ADMIN)?;
-                Line::open(&self.endpoint, Arc::new(tls)).await?
-            }
-        };
+        // The other side closes idle connections, so a failure there is worth a second try.
+        if let Some(mut line) = kept
+            && let Ok(answer) = line.ask(Method::GET, path, Bytes::new()).await
+        {
+            *self.line() = Some(line);
+            return read(answer);
+        }
+        let mut line = self.connect().await?;
         let answer = line.ask(Method::GET, path, Bytes::new()).await?;
         *self.line() = Some(line);
         read(answer)
+    }
+
+    async fn connect(&self) -> Result<Line, ClientError> {
+        let [cert, key, ca] = &self.files;
+        let tls = Credentials::load(cert, key, ca)?.client(tls::ALPN_ADMIN)?;
+        Line::open(&self.endpoint, Arc::new(tls)).await
+    }
+
+    async fn within<T>(
+        &self,
+        waited: Duration,
+        work: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
+        let late = |_| ClientError::Timeout { address: self.endpoint.address.clone(), waited };
+        timeout(waited, work).await.map_err(late)?
     }
 
     fn line(&self) -> std::sync::MutexGuard<'_, Option<Line>> {

@@ -1,4 +1,5 @@
-//! The status page for browsers. Its files are embedded, and it loads nothing from other hosts.
+//! The console's files, and the figures of its first page. The files are embedded, and load nothing
+//! from other hosts.
 
 use super::live::Sample;
 use super::request::{Query, Routed, TEXT, json};
@@ -11,24 +12,57 @@ use axum::http::header::{
 };
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use protocol::money::Currency;
 use serde::Serialize;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::future::ready;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
 
+/// The row of [`FILES`] for a script of the console.
+macro_rules! script {
+    ($name:literal) => {
+        (concat!("/assets/", $name, ".js"), SCRIPT, include_str!(concat!("page/", $name, ".js")))
+    };
+}
+
 /// Path, type and content.
-pub(super) const FILES: [(&str, &str, &str); 8] = [
-    ("/page.js", SCRIPT, include_str!("page/page.js")),
-    ("/data.js", SCRIPT, include_str!("page/data.js")),
-    ("/charts.js", SCRIPT, include_str!("page/charts.js")),
-    ("/page.css", STYLE, include_str!("page/page.css")),
-    ("/lit-html.js", SCRIPT, include_str!("../../../web/vendor/lit-html.js")),
-    ("/uplot.js", SCRIPT, include_str!("../../../web/vendor/uplot.js")),
-    ("/uplot.css", STYLE, include_str!("../../../web/vendor/uplot.css")),
+pub(super) const FILES: &[(&str, &str, &str)] = &[
+    script!("address"),
+    script!("api"),
+    script!("books"),
+    script!("changes"),
+    script!("charts"),
+    script!("decide"),
+    script!("dialog"),
+    script!("format"),
+    script!("live"),
+    script!("login"),
+    script!("merchant"),
+    script!("merchants"),
+    script!("overview"),
+    script!("page"),
+    script!("parts"),
+    script!("payment"),
+    script!("payments"),
+    script!("redraw"),
+    script!("routes"),
+    script!("runbook"),
+    script!("search"),
+    script!("sites"),
+    script!("sums"),
+    script!("totals"),
+    script!("verdict"),
+    script!("words"),
+    ("/assets/page.css", STYLE, include_str!("page/page.css")),
+    ("/assets/runbook.md", TEXT, include_str!("../../../docs/RUNBOOK.md")),
+    ("/assets/lit-html.js", SCRIPT, include_str!("../../../web/vendor/lit-html.js")),
+    ("/assets/uplot.js", SCRIPT, include_str!("../../../web/vendor/uplot.js")),
+    ("/assets/uplot.css", STYLE, include_str!("../../../web/vendor/uplot.css")),
     ("/licenses", TEXT, include_str!("../../../web/vendor/LICENSES")),
 ];
 pub(super) const INDEX: &str = include_str!("page/index.html");
@@ -40,17 +74,29 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
      connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
      frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types lit-html";
 
-/// The routes of the page, its files and its data.
-pub(super) fn routes() -> Router<Arc<Context>> {
-    let page = Router::new()
+/// The console's files. They tell nothing about the cluster, so they need no session.
+pub(super) fn files() -> Router<Arc<Context>> {
+    let files = Router::new()
         .route("/", get(index))
-        .route("/v1/live", get(live))
-        .route("/v1/sample", get(sample));
-    FILES.into_iter().fold(page, |page, (path, kind, content)| {
+        .route("/assets/currencies.json", get(async || json(&*DECIMALS)));
+    FILES.iter().fold(files, |files, &(path, kind, content)| {
         let headers = move || [(CONTENT_TYPE, kind), (X_CONTENT_TYPE_OPTIONS, "nosniff")];
-        page.route(path, get(move || ready((headers(), content))))
+        files.route(path, get(move || ready((headers(), content))))
     })
 }
+
+/// The routes of the figures.
+pub(super) fn routes() -> Router<Arc<Context>> {
+    Router::new().route("/v1/live", get(live)).route("/v1/sample", get(sample))
+}
+
+/// The decimals of every currency. Browsers have a list too, but it departs from ISO 4217.
+static DECIMALS: LazyLock<BTreeMap<String, u8>> = LazyLock::new(|| {
+    let letters = || b'A'..=b'Z';
+    let pairs = letters().flat_map(|a| letters().map(move |b| (a, b)));
+    let codes = pairs.flat_map(|(a, b)| letters().filter_map(move |c| Currency::new([a, b, c])));
+    codes.filter_map(|code| Some((code.to_string(), code.exponent()?))).collect()
+});
 
 async fn index(headers: HeaderMap) -> Response {
     let wanted = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();

@@ -1,19 +1,16 @@
-//! Extractors and responses of the handlers: operators, queries, bodies and refusals.
+//! Extractors and responses of the handlers: queries, bodies and refusals.
 
 use super::api::LINES_MAX;
 use super::api::{ErrorBody, ErrorDetail};
 use super::control::{Answer, ControlError};
 use crate::config::{Problem, quotes_a_value};
 use crate::engine::text::Note;
-use crate::http::server::Peer;
 use crate::secret::Secret;
-use crate::tls::Role;
-use axum::body::to_bytes;
-use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::body::{Body, Bytes, to_bytes};
+use axum::extract::{Extension, FromRequest, FromRequestParts, Request};
+use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
-use axum::http::{Method, StatusCode};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http_body_util::LengthLimitError;
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
@@ -25,6 +22,8 @@ use std::time::Duration;
 
 /// Largest request body, bytes.
 pub(super) const BODY_MAX: usize = 64 << 10;
+/// The same for many merchants at once.
+pub(super) const LARGE_BODY_MAX: usize = 4 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default length of a list, if the request gives no limit.
@@ -36,7 +35,7 @@ pub(super) type Routed = Result<Response, Refusal>;
 #[derive(Debug)]
 pub(super) struct Refusal {
     pub(super) status: StatusCode,
-    code: &'static str,
+    pub(super) code: &'static str,
     pub(super) message: String,
     leader: Option<u16>,
 }
@@ -77,48 +76,10 @@ impl From<Refusal> for ErrorDetail {
 
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
-        (self.status, json(&ErrorBody { error: self.into() })).into_response()
+        let (status, body) = (self.status, ErrorBody { error: self.into() });
+        // The extension tells the relay why, without parsing.
+        (status, Extension(body.error.clone()), json(&body)).into_response()
     }
-}
-
-/// Admits operators, and viewers for `GET` requests only. Handlers get the operator's name as a
-/// request extension.
-pub(super) async fn operators_only(mut request: Request, next: Next) -> Routed {
-    let peer = request.extensions().get();
-    if !(request.method() == Method::GET && is_viewer(peer)) {
-        let operator = operator(peer)?;
-        request.extensions_mut().insert(operator);
-    }
-    Ok(next.run(request).await)
-}
-
-fn is_viewer(peer: Option<&Peer>) -> bool {
-    let identity = peer.and_then(|peer| peer.identity.as_ref());
-    matches!(identity, Some(Ok(identity)) if identity.role == Role::Viewer)
-}
-
-fn operator(peer: Option<&Peer>) -> Result<ShortText, Refusal> {
-    let Some(identity) = peer.and_then(|peer| peer.identity.as_ref()) else {
-        return Err(Refusal::new(
-            StatusCode::FORBIDDEN,
-            "client_certificate_required",
-            "only over TLS with a client certificate of the role admin (admin.tls_listen)",
-        ));
-    };
-    let why = match identity {
-        Ok(identity) if identity.role == Role::Admin => {
-            match ShortText::new(identity.name.as_bytes()) {
-                Some(name) => return Ok(name),
-                None => "the operator's name is not ASCII".to_owned(),
-            }
-        }
-        Ok(identity) => {
-            format!("the certificate of {} has the role {}", identity.name, identity.role.label())
-        }
-        Err(error) => error.to_string(),
-    };
-    let message = format!("{why}; a certificate of the role admin is needed");
-    Err(Refusal::new(StatusCode::FORBIDDEN, "wrong_role", message))
 }
 
 pub(super) fn out_refund_no(text: &str) -> Result<OutRefundNo, Refusal> {
@@ -165,24 +126,25 @@ impl<T: DeserializeOwned, S: Sync, const BYTES_MAX: usize> FromRequest<S> for Js
     type Rejection = Refusal;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Refusal> {
-        let body = to_bytes(request.into_body(), BYTES_MAX);
-        match tokio::time::timeout(BODY_TIMEOUT, body).await {
-            Ok(Ok(body)) => parse(&Secret::new(body.to_vec())).map(Self),
-            Ok(Err(error)) => Err(match error.into_inner().is::<LengthLimitError>() {
-                true => Refusal::new(
-                    StatusCode::PAYLOAD_TOO_LARGE,
-                    "body_too_large",
-                    format!("the body is longer than {BYTES_MAX} bytes"),
-                ),
-                false => Refusal::bad_request("the body ended early"),
-            }),
-            Err(_) => Err(Refusal::new(
-                StatusCode::REQUEST_TIMEOUT,
-                "body_timeout",
-                "the body took too long",
-            )),
-        }
+        let body = read_body(request.into_body(), BYTES_MAX).await?;
+        parse(&Secret::new(body.to_vec())).map(Self)
     }
+}
+
+/// Reads a body, bounded in size and time.
+pub(super) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Refusal> {
+    let read =
+        tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await.map_err(|_| {
+            Refusal::new(StatusCode::REQUEST_TIMEOUT, "body_timeout", "the body took too long")
+        })?;
+    read.map_err(|error| match error.into_inner().is::<LengthLimitError>() {
+        true => Refusal::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "body_too_large",
+            format!("the body is longer than {bytes_max} bytes"),
+        ),
+        false => Refusal::bad_request("the body ended early"),
+    })
 }
 
 /// serde's messages name fields and positions. They may also quote a value of the wrong type, which
@@ -286,10 +248,11 @@ pub(crate) fn percent_decode(text: &str) -> Option<String> {
 }
 
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
+pub(super) const JSON: &str = "application/json";
 
 /// An answer in JSON.
 pub(super) fn json(body: &impl Serialize) -> Response {
     // Texts and numbers always serialise.
     let body = serde_json::to_string(body).unwrap_or_default();
-    ([(CONTENT_TYPE, "application/json")], body).into_response()
+    ([(CONTENT_TYPE, JSON)], body).into_response()
 }

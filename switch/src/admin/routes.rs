@@ -1,18 +1,19 @@
 //! The routes of the admin API, and the handlers that pass requests to the running site.
 
+use super::access::{Access, Table};
 use super::api::{
-    AccountRequest, AskRequest, ChannelDrainRequest, ChannelRequest, Done, DrainRequest,
-    MemberRequest, MemberStep, RaiseRequest, RaisedAlarm, ResendRequest, SiteState, Status,
-    SuspendRequest, TransferRequest,
+    AccountRequest, AskRequest, ChannelDrainRequest, ChannelRequest, Done, MemberRequest,
+    MemberStep, RaiseRequest, RaisedAlarm, ResendRequest, SiteState, Status, SuspendRequest,
+    TransferRequest,
 };
+use super::books::{self, Books};
 use super::control::{Answer, Control, Work};
 use super::decisions::Proposals;
 use super::live::Live;
+use super::login::Logins;
 use super::neighbours::Neighbours;
-use super::request::{
-    Json, Query, Refusal, Routed, TEXT, json, mch_id, operators_only, out_trade_no, text, wait,
-};
-use super::{decide, merchants, page, routing};
+use super::request::{Json, Query, Refusal, Routed, TEXT, json, mch_id, text, wait};
+use super::{cluster, decide, drain, login, lookup, merchants, page, routing, story};
 use crate::channel::is_account;
 use crate::clock;
 use crate::engine::GivenUpEvents;
@@ -23,9 +24,8 @@ use axum::Router;
 use axum::extract::{Extension, State};
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
-use axum::middleware::{from_fn, map_response};
+use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use protocol::id::ShortText;
 use serde::de::DeserializeOwned;
 use std::sync::{Arc, Mutex};
@@ -35,47 +35,65 @@ const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The state that the handlers share.
 pub(super) struct Context {
     pub(super) control: Arc<dyn Control>,
+    pub(super) books: Books,
     pub(super) live: Arc<Live>,
     pub(super) neighbours: Neighbours,
+    pub(super) logins: Logins,
+    /// The sites that never lead.
+    pub(super) witnesses: Vec<u64>,
     pub(super) kek: Arc<Kek>,
     pub(super) proposals: Mutex<Proposals>,
 }
 
 pub(super) type Site = State<Arc<Context>>;
-/// The operator's name, from the client certificate.
+/// The operator's name, for the routes that change something.
 pub(super) type Operator = Extension<ShortText>;
 
-/// The API as one service.
+/// Every route, and whom it admits.
+pub(super) fn table() -> Table {
+    use Access::{Change, Decide, Lists, Local, Public, Read};
+    Table::default()
+        .reads(Public, page::files())
+        .reads(Local, page::routes())
+        .get("/ready", Local, ready)
+        .get("/status", Local, async |State(site): Site| json(&site.live.status()))
+        .get("/alarms", Local, alarms)
+        .get("/metrics", Local, metrics)
+        .with(login::routes)
+        .with(books::routes)
+        .get("/v1/merchant", Read, merchants::show)
+        .post("/v1/merchant", Change, merchants::put)
+        .post("/v1/merchant/suspend", Change, carry_out::<SuspendRequest>)
+        .get("/v1/merchants", Read, merchants::list)
+        .post("/v1/merchants", Change, merchants::put_many)
+        .post("/v1/limit", Change, merchants::limit)
+        .post("/v1/account", Change, carry_out::<AccountRequest>)
+        .post("/v1/decide", Decide, decide::decide)
+        .post("/v1/decide/check", Decide, decide::check)
+        .get("/v1/channel", Lists, channels)
+        .post("/v1/channel", Change, carry_out::<ChannelRequest>)
+        .post("/v1/channel/drain", Change, carry_out::<ChannelDrainRequest>)
+        .get("/v1/routes", Read, routing::overview)
+        .post("/v1/route", Read, routing::route)
+        .with(drain::routes)
+        .post("/v1/transfer", Change, transfer)
+        .post("/v1/ask", Change, ask)
+        .post("/v1/member", Change, carry_out::<MemberRequest>)
+        .post("/v1/member/step", Change, member_step)
+        .post("/v1/level/raise", Change, raise_level)
+        .get("/v1/in-doubt", Lists, decide::in_doubt)
+        .get("/v1/events", Lists, given_up_events)
+        .post("/v1/events/resend", Change, carry_out::<ResendRequest>)
+        .with(cluster::routes)
+        .with(lookup::routes)
+        .with(story::routes)
+}
+
+/// The API as one service. Each port adds its `Listener` as an extension.
 pub(super) fn app(context: Context) -> Router {
-    let for_operators = Router::new()
-        .route("/v1/merchant", get(merchants::show).post(merchants::put))
-        .route("/v1/merchant/suspend", post(carry_out::<SuspendRequest>))
-        .route("/v1/merchants", post(merchants::put_many))
-        .route("/v1/limit", post(merchants::limit))
-        .route("/v1/account", post(carry_out::<AccountRequest>))
-        .route("/v1/decide", post(decide::decide))
-        .route("/v1/decide/check", post(decide::check))
-        .route("/v1/channel", get(channels).post(carry_out::<ChannelRequest>))
-        .route("/v1/channel/drain", post(carry_out::<ChannelDrainRequest>))
-        .route("/v1/route", post(routing::route))
-        .route("/v1/drain", post(drain))
-        .route("/v1/transfer", post(transfer))
-        .route("/v1/ask", post(ask))
-        .route("/v1/member", post(carry_out::<MemberRequest>))
-        .route("/v1/member/step", post(member_step))
-        .route("/v1/level/raise", post(raise_level))
-        .route("/v1/in-doubt", get(decide::in_doubt))
-        .route("/v1/explain", get(explain))
-        .route("/v1/events", get(given_up_events))
-        .route("/v1/events/resend", post(carry_out::<ResendRequest>))
-        .route_layer(from_fn(operators_only));
-    Router::new()
-        .route("/ready", get(ready))
-        .route("/status", get(async |State(site): Site| json(&site.live.status())))
-        .route("/alarms", get(alarms))
-        .route("/metrics", get(metrics))
-        .merge(page::routes())
-        .merge(for_operators)
+    let context = Arc::new(context);
+    table()
+        .into_router()
         .method_not_allowed_fallback(async |method: Method, uri: Uri| {
             let message = format!("{} does not take {method}", uri.path());
             Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message)
@@ -85,7 +103,8 @@ pub(super) fn app(context: Context) -> Router {
             response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
             response
         }))
-        .with_state(Arc::new(context))
+        .layer(Extension(Arc::clone(&context)))
+        .with_state(context)
 }
 
 async fn ready(State(site): Site, query: Query) -> Routed {
@@ -149,31 +168,7 @@ async fn channels(State(site): Site) -> Routed {
 
 async fn given_up_events(State(site): Site, query: Query) -> Routed {
     let of = query.optional("mch")?.as_deref().map(mch_id).transpose()?;
-    Ok(json(&wait(site.control.given_up_events(of, query.limit()?)).await?))
-}
-
-async fn explain(State(site): Site, query: Query) -> Routed {
-    let mch_id = mch_id(&query.required("mch")?)?;
-    let out_trade_no = out_trade_no(&query.required("out_trade_no")?)?;
-    let mut explain = wait(site.control.explain(mch_id, out_trade_no)).await?;
-    for channel in site.control.metrics().channels() {
-        let remarks = channel.service.remarks(&mch_id, &out_trade_no).into_iter();
-        explain.answers.extend(remarks.map(|it| super::api::ServiceAnswer {
-            at_ms: it.at_ms,
-            channel: channel.name.clone(),
-            text: it.text,
-        }));
-    }
-    explain.answers.sort_by_key(|answer| answer.at_ms);
-    Ok(json(&explain))
-}
-
-async fn drain(
-    State(site): Site,
-    Extension(operator): Operator,
-    Json(DrainRequest { site: number, drained }): Json<DrainRequest>,
-) -> Routed {
-    done(site.control.drain(operator, site_number(number)?, drained)).await
+    Ok(json(&wait(site.control.given_up_events(of, query.shards()?, query.limit()?)).await?))
 }
 
 async fn transfer(
@@ -225,8 +220,17 @@ where
     command(&site, operator, request.command()?).await
 }
 
-/// Executes a command through the log. Changes to merchants appear as events on the page.
+/// Answers with the effect of [`execute`].
 pub(super) async fn command(site: &Context, operator: ShortText, command: AdminCommand) -> Routed {
+    Ok(json(&Done { done: execute(site, operator, command).await? }))
+}
+
+/// Executes a command through the log. Changes to merchants appear as events on the page.
+pub(super) async fn execute(
+    site: &Context,
+    operator: ShortText,
+    command: AdminCommand,
+) -> Result<String, Refusal> {
     let event = match &command {
         AdminCommand::PutMerchant { merchant, .. } => {
             Some(format!("put merchant {}", merchant.mch_id))
@@ -244,7 +248,7 @@ pub(super) async fn command(site: &Context, operator: ShortText, command: AdminC
         AdminCommand::PutAccount { kind, .. } => Some(format!("changed an account at {kind}")),
         _ => None,
     };
-    let answer = done(site.control.command(operator, command)).await?;
+    let answer = wait(site.control.command(operator, command)).await?;
     if let Some(event) = event {
         site.live.note(&event);
     }
@@ -255,7 +259,7 @@ async fn done(answer: Answer<String>) -> Routed {
     Ok(json(&Done { done: wait(answer).await? }))
 }
 
-fn site_number(site: u16) -> Result<u8, Refusal> {
+pub(super) fn site_number(site: u16) -> Result<u8, Refusal> {
     u8::try_from(site).map_err(|_| Refusal::bad_request("site: no such site"))
 }
 

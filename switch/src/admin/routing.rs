@@ -1,4 +1,9 @@
-//! Operators' requests about routes: where a payment would go, and the drain of a channel.
+//! Operators' requests about routes: the rules, where a payment would go, and the drain of a
+//! channel.
+
+mod overview;
+
+pub(super) use overview::overview;
 
 use super::api::{ChannelDrainRequest, RouteRequest};
 use super::request::{Json, Refusal, Routed, json, mch_id, wait};

@@ -1,15 +1,21 @@
 //! The admin server's ports, on a thread of their own.
 
+use super::access::Listener;
+use super::books::Books;
 use super::control::Control;
 use super::live::Live;
+use super::login::Logins;
 use super::neighbours::Neighbours;
 use super::routes::{self, Context};
 use crate::config::Config;
 use crate::http::server::{Bounds, Port, ServerTls};
 use crate::secret::Kek;
+use crate::tls::{AdminTls, Shown, Signers};
+use axum::Extension;
+use rustls::ServerConfig;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -23,10 +29,45 @@ const BOUNDS: Bounds = Bounds {
     age: Duration::from_secs(60),
 };
 
+/// The certificates of the ports and the operators' authorities. A reload replaces them.
+#[derive(Clone)]
+pub struct AdminKeys {
+    operators: ServerTls,
+    console: ServerTls,
+    signers: Arc<Mutex<Signers>>,
+}
+
+impl AdminKeys {
+    /// Begins with these settings.
+    pub fn new(tls: &AdminTls) -> Self {
+        Self {
+            operators: ServerTls::new(fit(tls.operators.as_ref())),
+            console: ServerTls::new(fit(tls.console.as_ref())),
+            signers: Arc::new(Mutex::new(tls.signers.clone())),
+        }
+    }
+
+    /// New connections, and all sessions, are judged by these settings from now on.
+    pub fn replace(&self, tls: &AdminTls) {
+        self.operators.replace(fit(tls.operators.as_ref()));
+        self.console.replace(fit(tls.console.as_ref()));
+        *self.signers.lock().unwrap_or_else(PoisonError::into_inner) = tls.signers.clone();
+    }
+
+    pub(super) fn signers(&self) -> Signers {
+        self.signers.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+fn fit(port: Option<&Shown<Arc<ServerConfig>>>) -> Option<Arc<ServerConfig>> {
+    port.filter(|port| port.certificate.unfit.is_none()).map(|port| Arc::clone(&port.settings))
+}
+
 /// A running admin server; stops when dropped.
 pub struct AdminServer {
     plain: SocketAddr,
     tls: Option<SocketAddr>,
+    console: Option<SocketAddr>,
     stop: watch::Sender<bool>,
     thread: Option<JoinHandle<()>>,
 }
@@ -38,40 +79,61 @@ impl AdminServer {
     /// The system's error, with the name of the port's setting. No port stays open then.
     pub fn start(
         config: &Config,
-        tls: ServerTls,
+        keys: AdminKeys,
         control: Arc<dyn Control>,
         kek: Arc<Kek>,
     ) -> io::Result<Self> {
         let plain = listen("admin.listen", config.admin.listen)?;
         let secure =
             config.admin.tls_listen.map(|at| listen("admin.tls_listen", at)).transpose()?;
+        let console = config.admin.console_listen.map(|at| listen("admin.console_listen", at));
+        let console = console.transpose()?;
+        let console_at = console.as_ref().map(TcpListener::local_addr).transpose()?;
         let plain_at = plain.local_addr()?;
         let secure_at = secure.as_ref().map(TcpListener::local_addr).transpose()?;
         let (stop, mut stopped) = watch::channel(false);
         let live = Live::new(Arc::clone(&control), plain_at);
+        let books = Books::start(config, &*control)?;
         let neighbours = Neighbours::new(config);
         let watching = Arc::clone(&live).watch();
         let proposals = Mutex::default();
-        let app = routes::app(Context { control, live, neighbours, kek, proposals });
+        let witnesses = config.witnesses();
+        let logins = Logins::new(config, keys.clone(), (plain_at, console_at));
+        let app = routes::app(Context {
+            control,
+            books,
+            live,
+            neighbours,
+            logins,
+            witnesses,
+            kek,
+            proposals,
+        });
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let ports = {
+        let sockets = [
+            (Listener::Loopback, Some(plain), None),
+            (Listener::Certificates, secure, Some(keys.operators)),
+            (Listener::Console, console, Some(keys.console)),
+        ];
+        let ports = sockets.into_iter().filter_map(|(listener, socket, tls)| {
             // The sockets must be registered with this runtime.
             let _entered = runtime.enter();
-            let secure = secure.map(|listener| Port::new(listener, Some(tls), BOUNDS));
-            [Some(Port::new(plain, None, BOUNDS)?), secure.transpose()?]
-        };
+            Some(Port::new(socket?, tls, BOUNDS).map(|port| (listener, port)))
+        });
+        let ports = ports.collect::<io::Result<Vec<_>>>()?;
         let serve = move || {
             runtime.block_on(async {
                 tokio::spawn(watching);
-                for port in ports.into_iter().flatten() {
-                    tokio::spawn(port.serve(app.clone(), stopped.clone()));
+                for (listener, port) in ports {
+                    let app = app.clone().layer(Extension(listener));
+                    tokio::spawn(port.serve(app, stopped.clone()));
                 }
                 // An error means that the server object is gone: stop as well.
                 drop(stopped.wait_for(|stop| *stop).await);
             });
         };
         let thread = Some(std::thread::Builder::new().name("admin".to_owned()).spawn(serve)?);
-        Ok(Self { plain: plain_at, tls: secure_at, stop, thread })
+        Ok(Self { plain: plain_at, tls: secure_at, console: console_at, stop, thread })
     }
 
     /// Where plain HTTP listens.
@@ -82,6 +144,11 @@ impl AdminServer {
     /// Where HTTPS listens.
     pub fn tls_address(&self) -> Option<SocketAddr> {
         self.tls
+    }
+
+    /// Where HTTPS listens for browsers.
+    pub fn console_address(&self) -> Option<SocketAddr> {
+        self.console
     }
 }
 

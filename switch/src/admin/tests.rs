@@ -1,20 +1,20 @@
 use super::api::*;
 use super::client::{Client, ClientError};
-use super::control::{Answer, Control, ControlError, Work};
-use super::server::AdminServer;
+use super::control::{Answer, Control, ControlError, MerchantSearch, Work};
+use super::server::{AdminKeys, AdminServer};
 use crate::config::Config;
 use crate::config::merchants::{KeySpec, KindSpec, LimitsSpec, MerchantSpec, StatusSpec};
 use crate::engine::input::{AdminCommand, Word};
 use crate::engine::merchant::{LimitsChange, Merchant};
 use crate::engine::{Existing, GivenUpEvents};
 use crate::hex;
-use crate::http::server::ServerTls;
 use crate::init::{InitOptions, init};
 use crate::metrics::Metrics;
 use crate::secret::Kek;
-use crate::tls::{self, Credentials, Role};
+use crate::tls::{AdminTls, Credentials, Role};
 use protocol::id::{MchId, OutTradeNo, ShortText};
 use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -115,6 +115,25 @@ impl Control for MadeUp {
         now(known.filter(|merchant| merchant.mch_id == mch_id).ok_or(ControlError::NotFound))
     }
 
+    fn merchant_in_use(&self, mch_id: MchId) -> Answer<MerchantInUse> {
+        let known = self.merchant.lock().unwrap().clone().filter(|it| it.mch_id == mch_id);
+        let in_use = |merchant| MerchantInUse {
+            merchant: MerchantView::at(&merchant, 0),
+            accounts: Vec::new(),
+            today: Vec::new(),
+            day_ends_ms: 0,
+        };
+        now(known.map(in_use).ok_or(ControlError::NotFound))
+    }
+
+    fn merchants(&self, _: MerchantSearch) -> Answer<MerchantPage> {
+        now(Ok(MerchantPage::default()))
+    }
+
+    fn find(&self, _: super::Sought, _: Option<BTreeSet<u16>>, _: usize) -> Answer<Vec<Hit>> {
+        now(Ok(Vec::new()))
+    }
+
     fn command(&self, operator: ShortText, command: AdminCommand) -> Answer<String> {
         let mut leaderless = self.leaderless.lock().unwrap();
         if *leaderless > 0 {
@@ -136,11 +155,7 @@ impl Control for MadeUp {
         now(Ok("done so".to_owned()))
     }
 
-    fn in_doubt(
-        &self,
-        _: Option<std::collections::BTreeSet<u16>>,
-        limit: usize,
-    ) -> Answer<Vec<InDoubt>> {
+    fn in_doubt(&self, _: Option<BTreeSet<u16>>, limit: usize) -> Answer<Vec<InDoubt>> {
         let item = |at: usize| InDoubt {
             mch_id: "M1".to_owned(),
             out_trade_no: at.to_string(),
@@ -153,13 +168,22 @@ impl Control for MadeUp {
         now(Ok(list))
     }
 
-    fn given_up_events(&self, mch_id: Option<MchId>, limit: usize) -> Answer<Vec<GivenUpEvent>> {
+    fn given_up_events(
+        &self,
+        mch_id: Option<MchId>,
+        _: Option<BTreeSet<u16>>,
+        limit: usize,
+    ) -> Answer<Vec<GivenUpEvent>> {
         let mch_id = mch_id.map_or_else(String::new, |mch_id| mch_id.to_string());
         now(Ok(vec![GivenUpEvent { mch_id, ..GivenUpEvent::default() }; limit]))
     }
 
     fn channels(&self) -> Answer<Vec<KnownChannel>> {
         now(Ok(vec![KnownChannel { channel: 1, name: "wallet".to_owned(), open: 3 }]))
+    }
+
+    fn rules(&self) -> Vec<crate::config::RouteSection> {
+        Vec::new()
     }
 
     fn route(&self, _: super::RouteQuestion) -> Answer<super::api::Route> {
@@ -170,9 +194,6 @@ impl Control for MadeUp {
         if mch_id.as_str() == "M404" {
             return now(Err(ControlError::NotFound));
         }
-        if mch_id.as_str() == "M602" {
-            return now(Err(ControlError::NotLeader { leader: 2 }));
-        }
         let (mch_id, out_trade_no) = (mch_id.to_string(), out_trade_no.to_string());
         let (amount, currency) = (5_000, "CNY".to_owned());
         now(Ok(Explain { mch_id, out_trade_no, amount, currency, ..Explain::default() }))
@@ -181,9 +202,10 @@ impl Control for MadeUp {
 
 pub(crate) struct Site {
     pub(crate) dir: tempfile::TempDir,
-    config: Config,
+    pub(super) config: Config,
     control: Arc<MadeUp>,
-    server: AdminServer,
+    pub(super) server: AdminServer,
+    pub(super) keys: AdminKeys,
 }
 
 pub(crate) fn site() -> Site {
@@ -200,16 +222,23 @@ pub(crate) fn site() -> Site {
     let mut config = Config::load(&dir.path().join("site-1.toml")).unwrap();
     let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
     (config.admin.listen, config.admin.tls_listen) = (any, Some(any));
+    let admin = &mut config.admin;
+    (admin.console_listen, admin.console_names) = (Some(any), vec!["desk.example".to_owned()]);
+    (admin.console_cert, admin.console_key) = (Some(admin.cert.clone()), Some(admin.key.clone()));
     let control = Arc::new(MadeUp::default());
     let kek = Arc::new(Kek::load(&config.keys.kek).unwrap());
-    let server = start(&config, control.clone(), kek).unwrap();
+    let (server, keys) = start(&config, control.clone(), kek).unwrap();
     config.admin.tls_listen = server.tls_address();
-    Site { dir, config, control, server }
+    Site { dir, config, control, server, keys }
 }
 
-fn start(config: &Config, control: Arc<MadeUp>, kek: Arc<Kek>) -> io::Result<AdminServer> {
-    let tls = ServerTls::new(tls::admin_server(&config.admin).unwrap().fit());
-    AdminServer::start(config, tls, control, kek)
+fn start(
+    config: &Config,
+    control: Arc<MadeUp>,
+    kek: Arc<Kek>,
+) -> io::Result<(AdminServer, AdminKeys)> {
+    let keys = AdminKeys::new(&AdminTls::read(&config.admin).unwrap());
+    Ok((AdminServer::start(config, keys.clone(), control, kek)?, keys))
 }
 
 impl Site {
@@ -241,7 +270,7 @@ impl Site {
     }
 
     /// Sends bytes to the plain port and reads the answer to its end.
-    fn plain(&self, request: &[u8]) -> String {
+    pub(super) fn plain(&self, request: &[u8]) -> String {
         let mut stream = TcpStream::connect(self.server.plain_address()).unwrap();
         stream.set_read_timeout(Some(std::time::Duration::from_secs(20))).unwrap();
         stream.write_all(request).unwrap();
@@ -346,11 +375,11 @@ fn a_browser_gets_a_page_and_a_program_the_paths() {
         let answer = site.plain_get(path);
         assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with(content), "{path}");
     }
-    assert!(bytes < 150_000, "{bytes}");
+    assert!(bytes < 300_000, "{bytes}");
     for named in
         page.split(['"', '\'']).filter(|part| part.ends_with(".js") || part.ends_with(".css"))
     {
-        assert!(super::page::FILES.iter().any(|(path, ..)| path[1..] == *named), "{named}");
+        assert!(super::page::FILES.iter().any(|(path, ..)| *path == named), "{named}");
     }
 }
 
@@ -360,7 +389,8 @@ fn vendored_files_are_those_of_the_registry() {
     let mut found = 0;
     for (path, _, content) in super::page::FILES {
         let sum = hex::encode(&Sha256::digest(content.as_bytes()));
-        found += usize::from(licenses.contains(&format!("{sum}  {}", &path[1..])));
+        let name = path.rsplit('/').next().unwrap();
+        found += usize::from(licenses.contains(&format!("{sum}  {name}")));
     }
     assert_eq!(found, 3);
 }
@@ -672,7 +702,7 @@ fn bad_requests_get_clear_errors() {
     assert_eq!(get("/v1/in-doubt?limit=0").0, 400);
     assert_eq!(get("/v1/in-doubt?shards=1,x").0, 400);
     assert_eq!(get("/v1/explain?mch=M404&out_trade_no=1").0, 404);
-    let (status, code, message) = get("/v1/explain?mch=M602&out_trade_no=1");
+    let (status, code, message) = get("/v1/explain?mch=M2&out_trade_no=1");
     assert_eq!((status, code.as_str()), (421, "not_leader"));
     assert!(message.contains("site 2"), "{message}");
 
@@ -724,7 +754,7 @@ fn other_roles_and_other_authorities_are_refused() {
     let site = site();
     for name in ["gw-1", "site-1"] {
         let client = site.with_certificate(name);
-        let (status, code, message) = refusal(client.get::<serde_json::Value>("/v1/in-doubt"));
+        let (status, code, message) = refusal(client.get::<serde_json::Value>("/v1/merchant"));
         assert_eq!((status, code.as_str()), (403, "wrong_role"), "{message}");
         let request = LimitRequest { mch: "M1".to_owned(), ..Default::default() };
         assert_eq!(refusal(client.post::<Done>("/v1/limit", &request)).0, 403);

@@ -1,5 +1,6 @@
 //! What the link asks of an adapter. No method has a default: each service states its own.
 
+use super::bill::Downloads;
 use super::{
     HostTime, HttpMessage, HttpRequest, Notice, Product, ServiceCall, ServiceReply, Unsent,
     Unverified,
@@ -131,4 +132,7 @@ pub trait Adapter: Send + Sync {
     /// # Errors
     /// [`Unverified`]: it proves nothing.
     fn notice(&self, notice: &HttpMessage<'_>, now: HostTime) -> Result<Notice, Unverified>;
+
+    /// How its bills are downloaded; `None` if the service has none.
+    fn bills(&self) -> Option<&dyn Downloads>;
 }

@@ -7,12 +7,14 @@
 
 mod adapter;
 pub mod alipay;
+pub mod bill;
 mod evidence;
 pub mod http;
 pub mod keys;
 mod keys_file;
 mod message;
 mod notice;
+pub mod unionpay;
 pub mod wechatpay;
 
 pub use adapter::{Adapter, Call, Remark, Unproven};

@@ -2,6 +2,7 @@
 
 mod account;
 mod certificate;
+mod console;
 mod decide;
 mod doubt;
 mod drain;
@@ -9,22 +10,24 @@ mod events;
 mod explain;
 mod level;
 mod limit;
+mod lists;
 mod member;
 mod merchant;
 mod route;
-mod show;
+mod routes;
+pub(super) mod show;
 mod status;
+mod story;
 
 use super::print;
 use super::{Exit, Failure};
-use crate::admin::api::{
-    AskRequest, ChannelDrainRequest, ChannelRequest, DrainRequest, Status, TransferRequest,
-};
+use crate::admin::api::{AskRequest, ChannelDrainRequest, ChannelRequest, Status, TransferRequest};
 use crate::admin::client::{Client, ClientError};
 use crate::config::Config;
 use account::AccountArgs;
 use clap::{Args, Subcommand};
 use decide::DecideArgs;
+use drain::Wish;
 use merchant::MerchantCommand;
 use show::Screen;
 use std::io::Write;
@@ -49,6 +52,8 @@ pub(super) struct AdminArgs {
 enum AdminCommand {
     /// The sites, what waits for people, and the figures of the asked site.
     Status,
+    /// Print a link that logs a browser in to the console.
+    Console(console::ConsoleArgs),
     /// Payments in doubt or in front of an operator, why they wait, and what is proposed.
     InDoubt {
         /// Most lines.
@@ -64,13 +69,8 @@ enum AdminCommand {
         #[arg(long)]
         channel: u16,
     },
-    /// The time line of a payment.
-    Explain {
-        /// Merchant.
-        mch: String,
-        /// The merchant's number of the payment.
-        out_trade_no: String,
-    },
+    /// Find a payment by any of its numbers, and tell its story.
+    Explain(explain::ExplainArgs),
     /// Merchants.
     #[command(subcommand)]
     Merchant(MerchantCommand),
@@ -82,17 +82,19 @@ enum AdminCommand {
     /// Channels.
     #[command(subcommand)]
     Channel(ChannelCommand),
+    /// The rules in use, the channels' health, and where payments went lately.
+    Routes,
     /// Where a payment would go now, and why. No payment is made.
     Route(route::RouteArgs),
     /// Move all shards away from a site and keep them away.
-    Drain {
-        /// Site.
-        site: u16,
-    },
+    Drain(drain::DrainArgs),
     /// Let a drained site lead again.
     Undrain {
-        /// Site.
-        site: u16,
+        #[command(flatten)]
+        args: drain::DrainArgs,
+        /// Wait until its shards are back.
+        #[arg(long, conflicts_with = "dry_run")]
+        wait: bool,
     },
     /// Format levels: what is written to disk, which all sites must be able to read.
     #[command(subcommand)]
@@ -197,14 +199,13 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
             }
             screen.show(&status, status::text)
         }
+        AdminCommand::Console(args) => console::run(&mut screen, &client, &config, &args),
         AdminCommand::InDoubt { limit } => doubt::run(&mut screen, &client, limit.into()),
         AdminCommand::Events(args) => events::run(&mut screen, &client, args),
         AdminCommand::Ask { channel } => {
             screen.done(&client.post("/v1/ask", &AskRequest { channel })?)
         }
-        AdminCommand::Explain { mch, out_trade_no } => {
-            screen.show(&explain::fetch(&client, &mch, &out_trade_no)?, explain::text)
-        }
+        AdminCommand::Explain(args) => explain::run(&mut screen, &client, args),
         AdminCommand::Merchant(command) => merchant::run(&mut screen, &client, command),
         AdminCommand::Limit(LimitCommand::Set(args)) => limit::run(&mut screen, &client, args),
         AdminCommand::Account(args) => account::run(&mut screen, &client, args),
@@ -220,11 +221,11 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
             let request = ChannelDrainRequest { channel: number, drained: false };
             screen.done(&client.post("/v1/channel/drain", &request)?)
         }
+        AdminCommand::Routes => screen.show(&client.get("/v1/routes")?, routes::text),
         AdminCommand::Route(args) => route::run(&mut screen, &client, args),
-        AdminCommand::Drain { site } => drain::run(&mut screen, &client, site),
-        AdminCommand::Undrain { site } => {
-            let request = DrainRequest { site, drained: false };
-            screen.done(&client.post("/v1/drain", &request)?)
+        AdminCommand::Drain(args) => drain::run(&mut screen, &client, args, Wish::Drain),
+        AdminCommand::Undrain { args, wait } => {
+            drain::run(&mut screen, &client, args, Wish::Undrain { wait })
         }
         AdminCommand::Transfer { shard, site } => {
             screen.done(&client.post("/v1/transfer", &TransferRequest { shard, site })?)

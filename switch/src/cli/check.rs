@@ -35,6 +35,7 @@ pub(super) fn check(out: &mut impl std::io::Write, path: &Path) -> Result<(), Fa
     warnings.extend(fronts::judged_for_their_callers(&config));
     warnings.extend(growth::without_copy(&config));
     warnings.extend(growth::disk_too_small(&config));
+    warnings.extend(growth::books_without_archives(&config));
     warnings.extend(unjudged);
     print(out, format_args!("{}", summary(&config, merchants.len(), &certificates, &warnings)))
 }
@@ -159,6 +160,10 @@ fn summary(
     if let Ok(Some(growth)) = growth::growth(config) {
         text.line("log", format_args!("{growth}"));
     }
+    if let Some(books) = &config.books {
+        let days = books.keep_days.map_or_else(|| "all".to_owned(), |days| days.to_string());
+        text.line("books", format_args!("{}, {days} days stay", books.dir.display()));
+    }
     if config.sites.len() > 1 {
         let timing = config.timing();
         text.line(
@@ -180,6 +185,9 @@ fn summary(
     text.line("admin", format_args!("{} (HTTP)", config.admin.listen));
     if let Some(address) = config.admin.tls_listen {
         text.line("admin", format_args!("{address} (HTTPS)"));
+    }
+    if let Some(address) = config.admin.console_listen {
+        text.line("console", format_args!("{address} (HTTPS)"));
     }
     if let Some(http) = &config.http {
         text.payments(http, config.tokens.len());

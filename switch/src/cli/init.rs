@@ -297,6 +297,7 @@ mod tests {
             std::fs::read_to_string(dir.path().join(site).join(name)).unwrap()
         };
         assert_eq!(read("1", "kek.key"), read("2", "kek.key"));
+        assert_eq!(read("1", "receipt.key"), read("2", "receipt.key"));
         let [one, two] = ["1", "2"].map(|site| read(site, "site.toml"));
         assert_eq!(one.replace("\nsite = 1\n", "\nsite = 2\n"), two);
         assert!(!one.contains("[[tokens]]") && !one.contains("trust_certificate"), "{one}");
@@ -309,7 +310,7 @@ mod tests {
                 mode & 0o777
             };
             assert_eq!(mode(""), 0o750);
-            for key in ["kek.key", "certs/site.key", "certs/alice.key"] {
+            for key in ["kek.key", "receipt.key", "certs/site.key", "certs/alice.key"] {
                 assert_eq!(mode(key), 0o600, "{key}");
             }
             let mut out = Vec::new();

@@ -13,10 +13,10 @@ use super::print;
 use super::{Exit, Failure};
 use crate::config::Config;
 use crate::engine::record::{Record, Records};
+use crate::inspect::known::{self, NotRead};
 use crate::replica::{
     Append, Base, HardState, Recovering, ReplicaConfig, Timing, preference, sites,
 };
-use crate::serve::{self, NotRead};
 use crate::worker;
 use ids::NewIds;
 use std::io::{BufRead, Read, Write};
@@ -105,13 +105,13 @@ fn open(
     // Locks first: the history is cut by what the replay finds, and a running site adds to both.
     let locked = Writer::lock(config)?;
     // Recovery writes to the log, so it must refuse everything that a start refuses.
-    let replayed = serve::replay(config);
+    let replayed = known::replay(config);
     if let Err(NotRead::Unfit(reason)) = replayed {
         return Err(Failure::new(Exit::Usage, reason));
     }
     let (log, read) = locked.read(out, config)?;
     // Opening the log has cut off what a crash left of its last write.
-    let replayed = replayed.or_else(|_| serve::replay(config));
+    let replayed = replayed.or_else(|_| known::replay(config));
     Ok((log, read, replayed.map_err(|error| Failure::new(Exit::Usage, error))?))
 }
 

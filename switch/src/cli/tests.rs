@@ -1,7 +1,7 @@
 use super::*;
 use std::path::Path;
 
-fn run(arguments: &[&str]) -> Result<String, Failure> {
+pub(super) fn run(arguments: &[&str]) -> Result<String, Failure> {
     let cli = Cli::try_parse_from(std::iter::once(&"payswitch").chain(arguments))
         .map_err(|error| Failure::new(Exit::Usage, error))?;
     let mut out = Vec::new();
@@ -12,7 +12,7 @@ fn run(arguments: &[&str]) -> Result<String, Failure> {
     Ok(String::from_utf8(out).unwrap())
 }
 
-fn deployment(dir: &Path) -> String {
+pub(super) fn deployment(dir: &Path) -> String {
     let dir = dir.to_str().unwrap();
     run(&["init", "--dir", dir, "--sites", "2", "--merchants", "3", "--port-base", "7400"])
         .unwrap();
@@ -220,6 +220,11 @@ fn operators_work_from_the_command_line() {
     assert!(doubts.ends_with("there are more: these are the oldest 2 (--limit)\n"), "{doubts}");
     assert!(admin(&["explain", "M1", "A|1*"]).unwrap().starts_with("M1 A|1* "));
     let missing = admin(&["explain", "M404", "1"]).unwrap_err();
+    assert!(
+        missing.exit == Exit::Missed && missing.message.starts_with("not found"),
+        "{missing:?}"
+    );
+    let missing = admin(&["--json", "explain", "M404", "1"]).unwrap_err();
     assert_eq!(missing, Failure::new(Exit::Missed, "not found (not_found)"));
     let decide = ["decide", "M1", "1", "--moved", "--note", "t"];
     assert!(admin(&decide).unwrap().starts_with("proposed by admin"));

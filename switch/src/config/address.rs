@@ -22,6 +22,16 @@ pub enum Address {
     },
 }
 
+impl Address {
+    /// The name or IP address, without the port.
+    pub fn host(&self) -> String {
+        match self {
+            Self::Ip(address) => address.ip().to_string(),
+            Self::Name { name, .. } => name.clone(),
+        }
+    }
+}
+
 /// One of a service's addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Access {

@@ -21,6 +21,7 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
     check.cluster(config);
     check.gateway(config);
     check.admin(config);
+    check.console(config);
     check.log_and_worker(config);
     check.replication(config);
     check.engine(config);
@@ -29,6 +30,7 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
     check.gateways(config);
     check.http(config);
     super::notices::check(config, check.problems);
+    super::books::check(config, check.problems);
 }
 
 /// As [`check`], for the routes alone.
@@ -201,6 +203,28 @@ impl Check<'_> {
                 &admin.admin_cert,
                 "together with admin.admin_key, or neither",
             );
+        }
+    }
+
+    fn console(&mut self, config: &Config) {
+        let admin = &config.admin;
+        let files = [("console_cert", &admin.console_cert), ("console_key", &admin.console_key)];
+        for (key, file) in files {
+            if file.is_some() != admin.console_listen.is_some() {
+                let allowed = "together with admin.console_listen, or neither";
+                self.refuse(format_args!("admin.{key}"), file, allowed);
+            }
+        }
+        let is_taken = |at| at == admin.listen || Some(at) == admin.tls_listen;
+        if let Some(at) = admin.console_listen.filter(|at| is_taken(*at) && at.port() != 0) {
+            let allowed = "another address than admin.listen and admin.tls_listen";
+            self.refuse("admin.console_listen", at, allowed);
+        }
+        for (at, name) in admin.console_names.iter().enumerate() {
+            if rustls_pki_types::ServerName::try_from(name.as_str()).is_err() {
+                let allowed = "a host name or an IP address, without a port";
+                self.refuse(format_args!("admin.console_names[{at}]"), name, allowed);
+            }
         }
     }
 

@@ -11,6 +11,7 @@ use super::{Address, Config, ConfigError, Document, MessagesConfig, Problem, Quo
 use crate::engine::merchant::AddressRange;
 use crate::hex;
 use protocol::id::MchId;
+use rustls_pki_types::ServerName;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error as _};
 use std::collections::HashSet;
@@ -62,12 +63,40 @@ pub struct HttpSection {
     /// Addresses or ranges of the proxies in front of it. Their `X-Forwarded-For` names the caller.
     #[serde(default, deserialize_with = "proxies")]
     pub proxies: Vec<AddressRange>,
+    /// The sites that are asked for merchants' books, in this order. In a site's file the default is
+    /// that site, then the others.
+    #[serde(default)]
+    pub books: Vec<BooksSite>,
     /// In a site's file: the certificate chain that the front shows to the sites, PEM.
     #[serde(default)]
     pub gateway_cert: Option<PathBuf>,
     /// In a site's file: the private key of `gateway_cert`, PEM.
     #[serde(default)]
     pub gateway_key: Option<PathBuf>,
+}
+
+/// An entry of `http.books`.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BooksSite {
+    /// The site's `admin.tls_listen`.
+    pub address: Address,
+    /// Name in its certificate.
+    pub server_name: String,
+}
+
+impl BooksSite {
+    /// The admin servers that a site's file names, its own first.
+    fn of_sites(config: &Config) -> Vec<Self> {
+        let mut sites: Vec<_> = config.sites.iter().collect();
+        sites.sort_by_key(|site| site.id != config.site);
+        let reachable = sites.into_iter().filter_map(|site| {
+            let own = config.admin.tls_listen.filter(|_| site.id == config.site);
+            let address = own.map(Address::from).or_else(|| site.admin.clone())?;
+            Some(Self { address, server_name: site.server_name.clone() })
+        });
+        reachable.collect()
+    }
 }
 
 fn deadline_ms() -> u64 {
@@ -245,7 +274,10 @@ impl HttpConfig {
 
     /// The front that a site runs, when its file has `[http]`.
     pub(super) fn of_site(config: &Config) -> Option<Self> {
-        let http = config.http.clone()?;
+        let mut http = config.http.clone()?;
+        if http.books.is_empty() {
+            http.books = BooksSite::of_sites(config);
+        }
         let gateway = GatewaySection {
             cert: http.gateway_cert.clone().unwrap_or_default(),
             key: http.gateway_key.clone().unwrap_or_default(),
@@ -294,6 +326,12 @@ impl HttpConfig {
         if !(1_000..=240_000).contains(deadline_ms) {
             let allowed = "1000 to 240000";
             refuse(problems, "http.deadline_ms", format_args!("{deadline_ms}; allowed: {allowed}"));
+        }
+        for (at, BooksSite { server_name, .. }) in self.http.books.iter().enumerate() {
+            if ServerName::try_from(server_name.as_str()).is_err() {
+                let key = format!("http.books[{at}].server_name");
+                refuse(problems, key, format_args!("{server_name:?}; allowed: a DNS name"));
+            }
         }
         self.check_tokens(problems);
         self.check_webhooks(problems);

@@ -6,6 +6,7 @@
 //! values. Tested from files that `init` writes and from a table of bad values.
 
 mod address;
+pub mod books;
 mod changes;
 mod check;
 mod engine;
@@ -99,6 +100,8 @@ pub struct Config {
     pub webhooks: Vec<webhooks::WebhookSection>,
     /// The endpoint for payment services' notifications.
     pub notices: Option<notices::NoticesSection>,
+    /// The books, where the site keeps them.
+    pub books: Option<books::BooksSection>,
 }
 
 /// Why a configuration was refused.
@@ -247,6 +250,7 @@ impl Config {
         let tokens = document.list("tokens");
         let webhooks = document.list("webhooks");
         let notices = document.optional("notices", || None);
+        let books = document.optional("books", || None);
         Some(Self {
             path: path.to_owned(),
             cluster: cluster?,
@@ -274,6 +278,7 @@ impl Config {
             tokens: tokens?,
             webhooks: webhooks?,
             notices: notices?,
+            books: books?,
         })
     }
 
@@ -288,11 +293,14 @@ impl Config {
         resolve(&mut self.admin.ca);
         self.admin.admin_cert.as_mut().map(resolve);
         self.admin.admin_key.as_mut().map(resolve);
+        self.admin.console_cert.as_mut().map(resolve);
+        self.admin.console_key.as_mut().map(resolve);
         resolve(&mut self.keys.kek);
         self.bootstrap.merchants.as_mut().map(resolve);
         self.http.iter_mut().flat_map(http::HttpSection::paths).for_each(resolve);
         self.webhooks.iter_mut().filter_map(|webhook| webhook.ca.as_mut()).for_each(resolve);
         self.notices.iter_mut().flat_map(notices::NoticesSection::paths).for_each(resolve);
+        self.books.iter_mut().for_each(|books| books.resolve_paths(directory, &self.data_dir));
         for channel in &mut self.channels {
             let paths = [&mut channel.cert, &mut channel.key, &mut channel.ca, &mut channel.keys];
             // Native channels have no keys file, payment services no certificate of ours.

@@ -46,6 +46,7 @@ impl NoticesSection {
             ca: None,
             deadline_ms: 0,
             proxies: Vec::new(),
+            books: Vec::new(),
             gateway_cert: None,
             gateway_key: None,
         }

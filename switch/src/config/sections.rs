@@ -145,6 +145,18 @@ pub struct AdminConfig {
     /// Private key `payswitch admin` uses, PEM.
     #[serde(default)]
     pub admin_key: Option<PathBuf>,
+    /// HTTPS without client certificates: the console, for browsers on other machines.
+    #[serde(default, deserialize_with = "address_option")]
+    pub console_listen: Option<SocketAddr>,
+    /// Certificate chain that browsers see there, PEM.
+    #[serde(default)]
+    pub console_cert: Option<PathBuf>,
+    /// Its private key, PEM.
+    #[serde(default)]
+    pub console_key: Option<PathBuf>,
+    /// Further host names and IP addresses by which browsers reach the console.
+    #[serde(default)]
+    pub console_names: Vec<String>,
 }
 
 /// How the log reaches the disk.

@@ -147,6 +147,10 @@ fn every_bad_value_is_named_with_what_is_allowed() {
     let good = good();
     let cases = [
         ("site = 1\n", "site = 3\n", "site: 3; allowed: the id of one of the 2 [[sites]]"),
+        ("[books]", "[books]\nkeep_days = 0", "books.keep_days: 0; allowed: 1 to 36500"),
+        ("[books]", "[books]\ndir = \"data\"", "books.dir: \"data\"; allowed: a directory of"),
+        ("\"+00:00\"", "\"+8\"", "\"+8\"; allowed: hours and minutes ahead of UTC"),
+        ("receipt_key", "# receipt_key", "books: missing field `receipt_key`"),
         ("shards = 12", "shards = 0", "shards: 0; allowed: 1 to 900"),
         ("shards = 12", "shards = 1000", "shards: 1000"),
         ("shards = 12", "shards = \"12\"", "shards: invalid type"),

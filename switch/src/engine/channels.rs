@@ -169,7 +169,7 @@ impl Engine {
     }
 
     /// The name of a channel in the log, or else in this site's configuration.
-    pub(super) fn channel_name(&self, number: u16) -> String {
+    pub fn channel_name(&self, number: u16) -> String {
         let configured = self.config.channels.iter().find(|channel| channel.number == number);
         match self.names.of(number).or_else(|| self.guide.of(number)) {
             Some(known) => known.name.to_string(),

@@ -31,6 +31,8 @@
 //! | `outbox`, `waiter`, `watch` | outcome events; requests that wait for an answer |
 //! | `ids` | the ids of payments and events, which survive a restore |
 //! | `payer`, `text` | who pays and for what; notes and reasons in any script |
+//! | `view`, `search` | what operators see, and search for |
+//! | `lines` | payments and refunds as the books show them |
 //! | `level` | which rules records are applied by |
 //! | `merchants/` | merchants' entries, operators' changes to them, their limits |
 //! | `order`, `store/` | a payment; the data structures that hold payments |
@@ -66,6 +68,7 @@ mod in_doubt;
 mod late_answer;
 mod leading;
 pub mod level;
+mod lines;
 mod merchants;
 pub(crate) mod mutation;
 mod offers;
@@ -73,13 +76,14 @@ mod outbox;
 mod overheard;
 mod postponed;
 mod refund;
+mod search;
 mod send;
 mod settled;
 mod shut;
 mod signers;
 mod store;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod timer;
 mod view;
 mod waiter;
@@ -94,10 +98,12 @@ pub use drains::{Drain, Drains};
 pub use ids::first_id;
 pub use input::{Input, Now};
 pub use level::Level;
+pub use lines::Ended;
 pub use merchants::entry::{Effect, Existing};
 pub use merchants::merchant;
-pub use outbox::{GIVEN_UP_MAX, GivenUpEvents, event_shard};
+pub use outbox::{EventView, GIVEN_UP_MAX, GivenUpEvents, HeldEvent, event_shard};
 pub use output::{Done, NotDone, Outputs};
+pub use search::{AccountUse, DailyUse, MerchantUse};
 pub use settled::{Wanted, digest_of, put_row, rows};
 pub use signers::{Verdicts, signer};
 pub(crate) use store::{hasher::FoldHasher, prefetch};
@@ -163,6 +169,8 @@ pub struct Engine {
     stored: Stored,
     /// The checkpoint being written.
     freeze: Option<Box<checkpoint::Freeze>>,
+    /// What has become final, for the bookkeeper; `None` in an engine that serves.
+    ended: Option<Vec<Ended>>,
     #[cfg(test)]
     mutation: Option<mutation::Mutation>,
     #[cfg(test)]
@@ -248,6 +256,7 @@ impl Engine {
             overheard: VecDeque::new(),
             stored: Stored::nothing(),
             freeze: None,
+            ended: None,
             #[cfg(test)]
             mutation: None,
             #[cfg(test)]

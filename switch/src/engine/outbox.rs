@@ -11,14 +11,17 @@
 //! | `given_up` | the list of events that were given up; operators send them again |
 //! | `shares`, `row` | each merchant's events by age; the merchant with the most |
 //! | `subscribers` | subscriptions by gateway |
+//! | `view` | a payment's events, for operators |
 
 mod given_up;
 mod offer;
 mod row;
 mod shares;
 mod subscribers;
+mod view;
 
 pub use given_up::{GIVEN_UP_MAX, GivenUpEvents};
+pub use view::{EventView, HeldEvent};
 
 use super::Engine;
 use super::store::hasher::FoldHasher;

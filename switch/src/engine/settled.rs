@@ -200,6 +200,23 @@ impl Engine {
         self.stored.leaving.extend(older.map(|sequence| (now.mono_us, *sequence)));
     }
 
+    /// The payments that no store is known to have, ascending. All of them are in memory.
+    pub fn unstored(&self) -> impl Iterator<Item = u64> + use<> {
+        let (early, next) = self.stored.lacks();
+        early.into_iter().chain(next..self.orders.committed)
+    }
+
+    /// Evicts every settled payment, for an engine that only follows the log and has no store.
+    pub fn forget_settled(&mut self) {
+        if !self.level.forgets() {
+            return;
+        }
+        let missing = self.unstored().filter(|sequence| !self.is_settled(*sequence)).collect();
+        self.stored.next = Some(Next { before: self.orders.committed, missing, rows: Vec::new() });
+        self.checkpoint_is_durable(Now::default());
+        while self.release(0, u32::MAX, Now { mono_us: u64::MAX, ..Now::default() }) {}
+    }
+
     /// Payments in memory.
     pub fn held(&self) -> u64 {
         self.orders.held()

@@ -8,7 +8,7 @@ use super::order::{Attempt, AttemptState, Class, Order, Refund, RefundKind};
 use super::output::{Fields, Reply, ReplyBody};
 use super::waiter::Owner;
 use protocol::channel::{charge_number, order_digest};
-use protocol::code::{Code, OrderState, Reason, RefundState};
+use protocol::code::{Code, Method, OrderState, Reason, RefundState, Scene};
 use protocol::id::{ChannelNo, MchId, OutRefundNo, OutTradeNo, ShortText, TransactionId};
 use protocol::message::{Moved, OfferWallet, OrderRef, OrderReply, RefundReply, kind};
 use protocol::money::Currency;
@@ -79,6 +79,10 @@ pub struct OrderView {
     pub state: OrderState,
     /// Why.
     pub reason: Reason,
+    /// How the payer pays.
+    pub method: Method,
+    /// Where the payment happens.
+    pub scene: Scene,
     /// Amount asked, minor units.
     pub amount: i64,
     /// Currency.
@@ -144,6 +148,8 @@ pub struct AttemptView {
     pub ordinal: u8,
     /// Channel.
     pub channel: u16,
+    /// The account that is charged; empty at native channels.
+    pub account: Arc<str>,
     /// Number at the channel.
     pub charge_no: ChannelNo,
     /// State.
@@ -357,7 +363,8 @@ impl Engine {
         })
     }
 
-    fn view(&self, sequence: u64) -> Option<OrderView> {
+    /// A committed payment in memory.
+    pub fn view(&self, sequence: u64) -> Option<OrderView> {
         let order = self.orders.committed(sequence)?;
         let mut refunds: Vec<_> = self
             .orders
@@ -373,6 +380,8 @@ impl Engine {
             sequence,
             state: order.state,
             reason: order.reason,
+            method: order.method,
+            scene: order.scene,
             amount: order.amount,
             currency: order.currency,
             refunded: order.refunded,
@@ -382,7 +391,7 @@ impl Engine {
             time_expire_ms: order.time_expire_ms,
             attempts: (1..=order.attempt.ordinal)
                 .filter_map(|ordinal| self.orders.attempt(sequence, ordinal))
-                .map(|attempt| attempt_view(order, attempt))
+                .map(|attempt| self.attempt_view(order, attempt))
                 .collect(),
             refunds,
         })
@@ -391,24 +400,22 @@ impl Engine {
     /// Attempts and refunds that are in doubt, await the payer, are being reversed or are MANUAL:
     /// oldest payment first, at most `limit`.
     pub fn doubt_views(&self, limit: usize) -> Vec<DoubtView> {
-        let doubts = self.orders.busy.ones().flat_map(|sequence| {
-            let order = &self.orders[sequence];
-            let open = !order.attempt.state.is_definitive();
-            let attempt = open.then(|| {
-                self.doubt_of(
-                    (sequence, 0, order.attempt.ordinal),
-                    order.attempt.state.name(),
-                    order.live.case,
-                )
-            });
-            let refunds =
-                self.orders.refunds_of(sequence).filter(|(_, r)| r.is_open() && !r.proposed);
-            let refunds = refunds.map(move |(_, r)| {
-                self.doubt_of((sequence, r.ordinal, r.attempt), r.state.name(), r.case)
-            });
-            attempt.into_iter().chain(refunds).flatten()
+        self.orders.busy.ones().flat_map(|sequence| self.doubts_of(sequence)).take(limit).collect()
+    }
+
+    /// The same of one payment, which must be in memory.
+    pub fn doubts_of(&self, sequence: u64) -> impl Iterator<Item = DoubtView> {
+        let order = &self.orders[sequence];
+        let open = !order.attempt.state.is_definitive();
+        let attempt = open.then(|| {
+            let state = order.attempt.state.name();
+            self.doubt_of((sequence, 0, order.attempt.ordinal), state, order.live.case)
         });
-        doubts.take(limit).collect()
+        let refunds = self.orders.refunds_of(sequence).filter(|(_, r)| r.is_open() && !r.proposed);
+        let refunds = refunds.map(move |(_, r)| {
+            self.doubt_of((sequence, r.ordinal, r.attempt), r.state.name(), r.case)
+        });
+        attempt.into_iter().chain(refunds).flatten()
     }
 
     /// `None` for an attempt that simply waits for its first answer. `attempt`:
@@ -457,17 +464,18 @@ impl Engine {
             finished_at_ms: refund.finished_ms,
         }
     }
-}
 
-fn attempt_view(order: &Order, attempt: &Attempt) -> AttemptView {
-    AttemptView {
-        ordinal: attempt.ordinal,
-        channel: attempt.channel,
-        charge_no: charge_number(&order.digest, attempt.ordinal),
-        state: attempt.state,
-        reason: attempt.reason,
-        class: attempt.class,
-        charged: attempt.charged,
-        channel_ref: attempt.channel_ref,
+    fn attempt_view(&self, order: &Order, attempt: &Attempt) -> AttemptView {
+        AttemptView {
+            ordinal: attempt.ordinal,
+            channel: attempt.channel,
+            account: Arc::clone(self.accounts.text(attempt.account)),
+            charge_no: charge_number(&order.digest, attempt.ordinal),
+            state: attempt.state,
+            reason: attempt.reason,
+            class: attempt.class,
+            charged: attempt.charged,
+            channel_ref: attempt.channel_ref,
+        }
     }
 }

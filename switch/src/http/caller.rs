@@ -35,7 +35,8 @@ impl Callers {
     }
 
     /// Chooses the credentials with which the request is sent to the sites. A request with a
-    /// merchant's signature needs no token.
+    /// merchant's signature needs no token. The signature is not verified here: only for requests
+    /// that the switch judges.
     ///
     /// # Errors
     /// [`UNAUTHORISED`], a signature that cannot be read, or that the caller may not speak
@@ -49,6 +50,20 @@ impl Callers {
         if let Some(Signed { signer, timestamp_ms }) = signature::read(headers)? {
             return Ok(Authority { signer, signed_at_ms: Some(timestamp_ms) });
         }
+        self.authenticate(headers, peer, mch_id)?;
+        Ok(Authority { signer: Signer::certificate(), signed_at_ms: None })
+    }
+
+    /// Requires a token or certificate that names the merchant. A signature counts for nothing.
+    ///
+    /// # Errors
+    /// [`UNAUTHORISED`], or that the caller may not speak for the merchant.
+    pub(super) fn authenticate(
+        &self,
+        headers: &HeaderMap,
+        peer: Option<&Peer>,
+        mch_id: &MchId,
+    ) -> Result<(), Problem> {
         let known = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let caller = match headers.get(AUTHORIZATION) {
             Some(header) => by_token(&known, header.as_bytes())?,
@@ -58,7 +73,7 @@ impl Callers {
             let detail = format!("{} may not speak for this merchant", caller.name);
             return Err(Problem::of(Code::GatewayNotAllowed).because(detail));
         }
-        Ok(Authority { signer: Signer::certificate(), signed_at_ms: None })
+        Ok(())
     }
 }
 

@@ -1,5 +1,6 @@
 //! The state that a front's requests share: the client of the sites, the callers and the counters.
 
+use super::books::Books;
 use super::caller::Callers;
 use super::counts::Counts;
 use super::hold::Held;
@@ -15,6 +16,7 @@ use tokio::sync::watch;
 
 pub(super) struct Front {
     pub(super) way: Way,
+    pub(super) books: Books,
     pub(super) callers: Callers,
     /// The proxies whose `X-Forwarded-For` is believed.
     pub(super) proxies: Vec<AddressRange>,
@@ -29,9 +31,10 @@ pub(super) struct Front {
 }
 
 impl Front {
-    pub(super) fn new(config: &HttpConfig, way: Way, webhooks: Targets) -> Self {
+    pub(super) fn new(config: &HttpConfig, way: Way, books: Books, webhooks: Targets) -> Self {
         Self {
             way,
+            books,
             callers: Callers::new(config.tokens.clone()),
             proxies: config.http.proxies.clone(),
             deadline: Duration::from_millis(config.http.deadline_ms),

@@ -10,7 +10,7 @@ use protocol::code::{Code, RefundState};
 use protocol::id::MchId;
 use protocol::message::{OrderReply, RefundReply};
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -100,8 +100,18 @@ pub(super) async fn follow<T: Told, F: Future<Output = Result<T, ClientError>>>(
 }
 
 /// The GETs that are held, by merchant.
-#[derive(Default)]
-pub(super) struct Held(Mutex<Places>);
+#[derive(Clone)]
+pub(super) struct Held {
+    all_max: usize,
+    of_merchant_max: usize,
+    places: Arc<Mutex<Places>>,
+}
+
+impl Default for Held {
+    fn default() -> Self {
+        Self::new(HELD_MAX, OF_MERCHANT_MAX)
+    }
+}
 
 #[derive(Default)]
 struct Places {
@@ -110,30 +120,34 @@ struct Places {
 }
 
 /// One GET's place, until it is dropped.
-struct Place<'a>(&'a Held, MchId);
+pub(super) struct Place(Held, MchId);
 
 impl Held {
+    pub(super) fn new(all_max: usize, of_merchant_max: usize) -> Self {
+        Self { all_max, of_merchant_max, places: Arc::default() }
+    }
+
     pub(super) fn count(&self) -> usize {
         self.places().all
     }
 
-    fn take(&self, mch_id: MchId) -> Option<Place<'_>> {
+    pub(super) fn take(&self, mch_id: MchId) -> Option<Place> {
         let mut places = self.places();
         let own = places.of_merchant.get(&mch_id).copied().unwrap_or(0);
-        if places.all >= HELD_MAX || own >= OF_MERCHANT_MAX {
+        if places.all >= self.all_max || own >= self.of_merchant_max {
             return None;
         }
         places.all += 1;
         places.of_merchant.insert(mch_id, own + 1);
-        Some(Place(self, mch_id))
+        Some(Place(self.clone(), mch_id))
     }
 
     fn places(&self) -> MutexGuard<'_, Places> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for Place {
     fn drop(&mut self) {
         let mut places = self.0.places();
         places.all -= 1;

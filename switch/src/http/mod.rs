@@ -4,6 +4,7 @@
 //! the sites cannot tell it from another gateway. It runs inside `payswitch serve` or
 //! as a process of its own. Tested by the system tests.
 
+mod books;
 mod caller;
 mod counts;
 mod fields;
@@ -18,11 +19,14 @@ mod reply;
 mod routes;
 pub mod server;
 mod signature;
+pub mod stream;
 #[cfg(test)]
 mod tests;
 mod way;
 mod webhooks;
 
+use self::books::Books;
+pub use self::books::{AS_OF, CALLER};
 use crate::config::ConfigError;
 use crate::config::http::{GatewaySite, HttpConfig, TokenSection};
 use crate::signals::Signals;
@@ -143,6 +147,7 @@ impl HttpServer {
         let address = listener.local_addr()?;
         let certificates = tls.certificates().cloned().collect();
         let client = client(&config, tls.sites);
+        let books = Books::new(&config.http.books, tls.books);
         let tls = tls.callers.map(|callers| ServerTls::new(callers.fit()));
         let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
@@ -150,7 +155,7 @@ impl HttpServer {
             // The sockets and the client's tasks must be registered with this runtime.
             let _entered = handle.enter();
             let port = Port::new(listener, tls.clone(), BOUNDS)?;
-            Ok((port, Arc::new(Front::new(&config, Way::open(client)?, webhooks))))
+            Ok((port, Arc::new(Front::new(&config, Way::open(client)?, books, webhooks))))
         };
         let (port, front) = match open() {
             Ok(opened) => opened,
@@ -199,6 +204,7 @@ impl HttpServer {
         }
         let _entered = self.runtime.enter();
         self.front.way.replace(client(&self.config, tls.sites));
+        self.front.books.replace(tls.books);
         self.front.callers.replace(parties.tokens);
         // After the client, so that the new subscription is made on the new one.
         self.front.webhooks.replace(parties.webhooks);

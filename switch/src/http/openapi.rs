@@ -6,7 +6,7 @@ use super::message::Message;
 use super::problem::{Kind, Problem};
 use super::reply::{Payment, Refund};
 use super::routes::{CLOSE, Nothing, PAYMENT, PayRequest, REFUND, REVERSE, RefundRequest};
-use super::signature;
+use super::{books, signature};
 use protocol::id::ShortText;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -42,10 +42,18 @@ pub(super) fn document() -> Value {
     let mut paths = BTreeMap::<_, Map<_, _>>::new();
     for operation in OPERATIONS {
         let path = paths.entry(operation.path).or_insert_with(|| {
-            let parameters = json!({ "parameters": parameters(operation.path) });
+            let parameters: Vec<_> = names(operation.path).chain([prefer()]).collect();
+            let parameters = json!({ "parameters": parameters });
             parameters.as_object().cloned().unwrap_or_default()
         });
         path.insert(operation.method.to_owned(), operation.describe());
+    }
+    for (path, mut get) in books::openapi::operations() {
+        for (status, problem) in refusals() {
+            get["responses"][status] = problem;
+        }
+        let item = [("parameters".to_owned(), names(path).collect()), ("get".to_owned(), get)];
+        paths.insert(path, item.into_iter().collect());
     }
     let refusals = problems().into_iter().map(|(status, about)| {
         let mut answer = content("application/problem+json", "Problem");
@@ -94,10 +102,7 @@ impl Operation {
         responses.insert("200".to_owned(), answer("Its state is final."));
         let asked_again = "Its state is not final: GET it after `Retry-After`.";
         responses.insert("202".to_owned(), answer(asked_again));
-        for status in problems().into_keys() {
-            let problem = json!({ "$ref": format!("#/components/responses/Problem{status}") });
-            responses.insert(status.to_string(), problem);
-        }
+        responses.extend(refusals());
         let mut described = json!({
             "operationId": self.id, "summary": self.about, "responses": responses,
         });
@@ -115,28 +120,37 @@ impl Operation {
     }
 }
 
+/// The answers that any request may get.
+fn refusals() -> impl Iterator<Item = (String, Value)> {
+    problems().into_keys().map(|status| {
+        (status.to_string(), json!({ "$ref": format!("#/components/responses/Problem{status}") }))
+    })
+}
+
 fn content(kind: &str, schema: &str) -> Value {
     let schema = json!({ "$ref": format!("#/components/schemas/{schema}") });
     json!({ "content": { kind: { "schema": schema } } })
 }
 
-/// The names between braces, and what every request may say.
-fn parameters(path: &str) -> Value {
+/// The names between braces.
+fn names(path: &str) -> impl Iterator<Item = Value> {
     let names = path.split('{').skip(1).filter_map(|rest| rest.split_once('}'));
-    let named = names.map(|(name, _)| {
+    names.map(|(name, _)| {
         let more = if name == "mch_id" { "" } else { "|*" };
         let pattern = format!("^[0-9A-Za-z_{more}-]{{1,{}}}$", ShortText::MAX);
         json!({
             "name": name, "in": "path", "required": true,
             "schema": { "type": "string", "pattern": pattern },
         })
-    });
-    let prefer = json!({
+    })
+}
+
+fn prefer() -> Value {
+    json!({
         "name": "Prefer", "in": "header", "schema": { "type": "string" }, "example": "wait=2",
         "description": "How many seconds to wait for a final state: at most 30 for a GET, and for \
             other methods at most the sites' bound, 2 by default.",
-    });
-    named.chain([prefer]).collect()
+    })
 }
 
 fn schemas() -> Value {
@@ -148,7 +162,7 @@ fn schemas() -> Value {
     let mut problem = Problem::schema();
     let codes: Vec<_> = Kind::all().map(|kind| kind.code).collect();
     problem["properties"]["code"]["enum"] = codes.into();
-    json!({
+    let mut schemas = json!({
         "PayRequest": request(PayRequest::schema()),
         "RefundRequest": request(RefundRequest::schema()),
         "Nothing": request(Nothing::schema()),
@@ -156,7 +170,11 @@ fn schemas() -> Value {
         "Refund": Refund::schema(),
         "Message": Message::schema(),
         "Problem": problem,
-    })
+    });
+    for (name, schema) in books::openapi::schemas() {
+        schemas[name] = schema;
+    }
+    schemas
 }
 
 /// The possible error codes of each HTTP status.

@@ -101,9 +101,17 @@ pub(super) const UNSUPPORTED_ENCODING: Kind =
     Kind::own("UNSUPPORTED_ENCODING", 415, Again::Never, "the body must not be compressed");
 pub(super) const HEAD_TOO_LARGE: Kind =
     Kind::own("HEAD_TOO_LARGE", 431, Again::Never, "path and headers are above 16 KiB");
+pub(super) const NO_BOOKS: Kind =
+    Kind::own("NO_BOOKS", 404, Again::Never, "no site of this front keeps books");
+pub(super) const NOT_IN_BOOKS: Kind =
+    Kind::own("NOT_IN_BOOKS", 404, Again::Never, "the books no longer keep this line");
+pub(super) const BOOKS_UNAVAILABLE: Kind =
+    Kind::own("BOOKS_UNAVAILABLE", 503, Again::Same, "no site's books can answer at present");
+pub(super) const OLD_HTTP: Kind =
+    Kind::own("OLD_HTTP", 400, Again::Never, "an export needs HTTP/1.1");
 
 /// The errors that have no code in the wire protocol.
-pub(super) const OWN: [Kind; 10] = [
+pub(super) const OWN: [Kind; 14] = [
     UNAUTHORISED,
     OUTCOME_UNKNOWN,
     NO_ANSWER,
@@ -114,6 +122,10 @@ pub(super) const OWN: [Kind; 10] = [
     BODY_TOO_LARGE,
     UNSUPPORTED_ENCODING,
     HEAD_TOO_LARGE,
+    NO_BOOKS,
+    NOT_IN_BOOKS,
+    BOOKS_UNAVAILABLE,
+    OLD_HTTP,
 ];
 
 /// Status, next step and title of a code.
@@ -168,7 +180,7 @@ fn judged(code: Code) -> (u16, Again, &'static str) {
 
 object! {
     /// Why a request was not carried out (RFC 9457).
-    #[derive(Serialize)]
+    #[derive(Clone, Serialize)]
     struct Problem {
         /// `urn:payswitch:code:` and the code.
         r#type: String,

@@ -15,7 +15,7 @@ use serde::Serialize;
 
 object! {
     /// A payment as it stands.
-    #[derive(Serialize)]
+    #[derive(Clone, Serialize)]
     struct Payment {
         /// `PAID`, `FAILED` and `CLOSED` are final. A payment that was reversed stays `PAID`:
         /// `refunded` tells.
@@ -64,7 +64,7 @@ object! {
 
 object! {
     /// What the payer must act on.
-    #[derive(Serialize)]
+    #[derive(Clone, Serialize)]
     struct ForPayer {
         /// 1: text of a QR code. 2: an address to open on the payer's device. 3: JSON for the
         /// wallet's SDK.

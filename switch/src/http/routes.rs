@@ -9,7 +9,7 @@ use super::problem::{
     UNSUPPORTED_ENCODING,
 };
 use super::server::Peer;
-use super::{hold, openapi, proxies, reply};
+use super::{books, hold, openapi, proxies, reply};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Extension, FromRequestParts, Path, Request, State};
@@ -19,7 +19,7 @@ use axum::http::header::{
 };
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::middleware::{Next, from_fn_with_state, map_request};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use bytes::Bytes;
@@ -100,6 +100,7 @@ pub(super) fn app(front: Arc<Front>) -> Router {
         .route(CLOSE, post(close))
         .route(REVERSE, post(reverse))
         .route(REFUND, put(refund).get(query_refund))
+        .merge(books::routes())
         .route("/openapi.json", get(describe))
         .route("/ready", get(ready))
         .route("/metrics", get(metrics))
@@ -108,16 +109,25 @@ pub(super) fn app(front: Arc<Front>) -> Router {
         .layer(from_fn_with_state(Arc::clone(&front), gate))
         .with_state(front);
     // Outside of the router, which would have chosen its route already.
-    Router::new().fallback_service(NormalizePath::trim_trailing_slash(routes))
+    let trimmed = Router::new().fallback_service(NormalizePath::trim_trailing_slash(routes));
+    trimmed.layer(map_request(async |mut request: Request| {
+        if request.uri().path().ends_with('/') {
+            request.extensions_mut().insert(EndedInSlash);
+        }
+        request
+    }))
 }
+
+/// Marks a request whose path was trimmed.
+#[derive(Clone)]
+struct EndedInSlash;
 
 /// Middleware that limits the head's size, counts requests and sets the common response headers.
 async fn gate(State(front): State<Arc<Front>>, request: Request, next: Next) -> Response {
     let _under_way = front.counts.begin();
-    let mut response = if head_bytes(&request) > HEAD_MAX {
-        Problem::from(HEAD_TOO_LARGE).into_response()
-    } else {
-        next.run(request).await
+    let mut response = match judge_head(&request) {
+        Ok(()) => next.run(request).await,
+        Err(problem) => problem.into_response(),
     };
     front.counts.answered(response.status());
     let headers = response.headers_mut();
@@ -127,6 +137,16 @@ async fn gate(State(front): State<Arc<Front>>, request: Request, next: Next) -> 
         headers.insert(CONNECTION, HeaderValue::from_static("close"));
     }
     response
+}
+
+fn judge_head(request: &Request) -> Result<(), Problem> {
+    if head_bytes(request) > HEAD_MAX {
+        return Err(HEAD_TOO_LARGE.into());
+    }
+    match request.extensions().get() {
+        Some(EndedInSlash) => books::refuse_empty_number(request.uri().path()),
+        None => Ok(()),
+    }
 }
 
 fn head_bytes(request: &Request) -> usize {
@@ -149,23 +169,45 @@ struct AskedRefund {
     out_refund_no: OutRefundNo,
 }
 
-type Names = HashMap<String, String>;
+/// The names in a request's path.
+pub(super) struct Names(HashMap<String, String>);
 
 const NUMBER: &str = "expected 1 to 32 of 0-9 A-Z a-z _ - | *";
 
-impl Asked {
-    async fn read(parts: &mut Parts, front: &Front) -> Result<(Self, Names), Problem> {
+impl Names {
+    /// A front that stops takes no request.
+    pub(super) async fn read(parts: &mut Parts, front: &Front) -> Result<Self, Problem> {
         if front.is_stopping() {
             return Err(Problem::of(Code::Draining));
         }
-        let names = Path::<Names>::from_request_parts(parts, &()).await;
-        let Ok(Path(names)) = names else {
-            return Err(Problem::of(Code::InvalidField).because("the path is not UTF-8"));
-        };
-        let mch_id = MchId::parse(of(&names, "mch_id"))
-            .map_err(|_| refused("mch_id", "expected 1 to 32 of 0-9 A-Z a-z _ -"))?;
-        let out_trade_no = OutTradeNo::parse(of(&names, "out_trade_no"))
-            .map_err(|_| refused("out_trade_no", NUMBER))?;
+        match Path::from_request_parts(parts, &()).await {
+            Ok(Path(names)) => Ok(Self(names)),
+            Err(_) => Err(Problem::of(Code::InvalidField).because("the path is not UTF-8")),
+        }
+    }
+
+    pub(super) fn mch_id(&self) -> Result<MchId, Problem> {
+        MchId::parse(self.of("mch_id"))
+            .map_err(|_| refused("mch_id", "expected 1 to 32 of 0-9 A-Z a-z _ -"))
+    }
+
+    pub(super) fn out_trade_no(&self) -> Result<OutTradeNo, Problem> {
+        OutTradeNo::parse(self.of("out_trade_no")).map_err(|_| refused("out_trade_no", NUMBER))
+    }
+
+    pub(super) fn out_refund_no(&self) -> Result<OutRefundNo, Problem> {
+        OutRefundNo::parse(self.of("out_refund_no")).map_err(|_| refused("out_refund_no", NUMBER))
+    }
+
+    fn of(&self, name: &str) -> &[u8] {
+        self.0.get(name).map_or(b"", |value| value.as_bytes())
+    }
+}
+
+impl Asked {
+    async fn read(parts: &mut Parts, front: &Front) -> Result<(Self, Names), Problem> {
+        let names = Names::read(parts, front).await?;
+        let (mch_id, out_trade_no) = (names.mch_id()?, names.out_trade_no()?);
         let peer = parts.extensions.get();
         let mut authority = front.callers.authorise(&parts.headers, peer, &mch_id)?;
         let caller = proxies::caller(&front.proxies, peer, &parts.headers);
@@ -205,12 +247,8 @@ impl Asked {
     }
 }
 
-fn now_ms() -> u64 {
+pub(super) fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis() as u64)
-}
-
-fn of<'n>(names: &'n Names, name: &str) -> &'n [u8] {
-    names.get(name).map_or(b"", |value| value.as_bytes())
 }
 
 fn refused(field: &str, why: &str) -> Problem {
@@ -230,9 +268,7 @@ impl FromRequestParts<Arc<Front>> for AskedRefund {
 
     async fn from_request_parts(parts: &mut Parts, front: &Arc<Front>) -> Result<Self, Problem> {
         let (asked, names) = Asked::read(parts, front).await?;
-        let out_refund_no = OutRefundNo::parse(of(&names, "out_refund_no"))
-            .map_err(|_| refused("out_refund_no", NUMBER))?;
-        Ok(Self { asked, out_refund_no })
+        Ok(Self { asked, out_refund_no: names.out_refund_no()? })
     }
 }
 

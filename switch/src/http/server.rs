@@ -5,7 +5,8 @@ use crate::tls::{Identity, IdentityError, identity};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use hyper::body::Incoming;
+use http_body_util::BodyExt;
+use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -13,6 +14,7 @@ use rustls::ServerConfig;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -33,7 +35,7 @@ pub struct Bounds {
     /// Bytes of a head.
     pub head_max: usize,
     /// A connection takes no request after this age. The peer then has the same time again to read
-    /// the last answer.
+    /// the last answer, or as long as a streamed one moves.
     pub age: Duration,
 }
 
@@ -160,10 +162,12 @@ async fn connection<S>(
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
+    let moved = Arc::new(AtomicBool::new(false));
     let service = service_fn(|request: hyper::Request<Incoming>| {
         let mut request: Request = request.map(Body::new);
         request.extensions_mut().insert(peer.clone());
-        app.clone().oneshot(request)
+        let (answer, moved) = (app.clone().oneshot(request), Arc::clone(&moved));
+        async move { answer.await.map(|answer| answer.map(|body| watched(body, moved))) }
     });
     let mut connection = pin!(
         http1::Builder::new()
@@ -181,5 +185,18 @@ async fn connection<S>(
         () = tokio::time::sleep(bounds.age) => {}
     }
     connection.as_mut().graceful_shutdown();
-    drop(tokio::time::timeout(bounds.age, connection).await);
+    while tokio::time::timeout(bounds.age, connection.as_mut()).await.is_err()
+        && moved.swap(false, Ordering::Relaxed)
+    {}
+}
+
+/// Makes a body of unknown length set `moved` whenever the connection takes a part of it.
+fn watched(body: Body, moved: Arc<AtomicBool>) -> Body {
+    if body.size_hint().exact().is_some() {
+        return body;
+    }
+    Body::new(body.map_frame(move |frame| {
+        moved.store(true, Ordering::Relaxed);
+        frame
+    }))
 }

@@ -30,6 +30,7 @@ pub(super) fn make(sites: u16) -> Result<Vec<NewFile>, InitError> {
         // Two operators: decisions about money need both.
         Role::Admin.of("admin"),
         Role::Admin.of("admin-2"),
+        Role::Viewer.of("viewer"),
         Role::Channel.of("native-1"),
     ];
     let sites = (1..=sites).map(|site| Role::Site.of(&format!("site-{site}")));

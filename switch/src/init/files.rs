@@ -35,6 +35,12 @@ pub(super) const GATEWAY_MERCHANTS_HEAD: &str = "\
 # secret: the shared secret (hmac-sha256) or the private seed (ed25519), hex.
 ";
 
+pub(super) const BOOKS: &str = r#"# Lists, totals and receipts (docs/BOOKS.md).
+[books]
+receipt_key = "receipt.key"         # signs receipts; the same at all sites
+utc_offset = "+00:00"               # when the day of totals begins
+"#;
+
 /// The number of sites. Those numbered above `serving` are witnesses.
 #[derive(Clone, Copy)]
 pub(super) struct Sites {
@@ -132,6 +138,7 @@ name = "http"                       # the HTTP front, which judges its callers i
 trust_certificate = true
 trust_caller_address = true         # merchants' addresses judge its callers, not the front
 
+{BOOKS}
 [keys]
 kek = "kek.key"                     # wraps merchants' secrets; the same at all sites
 [bootstrap]

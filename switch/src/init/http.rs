@@ -22,11 +22,19 @@ gateway_key = "certs/http.key"
 /// `http.toml`, for `payswitch http`.
 pub(super) fn alone(sites: u16, ports: Ports, token: &str) -> String {
     let listen = listen(ports);
+    let books = (1..=sites).map(|site| {
+        let (port, name) = (ports.admin_tls(site), format!("site-{site}.site.payswitch"));
+        format!("    {{ address = \"127.0.0.1:{port}\", server_name = \"{name}\" }},\n")
+    });
+    let books: String = books.collect();
     format!(
         r#"# Payments over HTTP (docs/HTTP.md): `payswitch http --config http.toml`, as many as
 # wanted. Paths are relative to this file.
 
 {listen}
+# Lists, totals and receipts come from the first of these sites that answers.
+books = [
+{books}]
 
 # What the front shows to the sites: it is a gateway.
 [gateway]

@@ -1,14 +1,17 @@
 //! `payswitch init --production`: the files of one site that has its own machine.
 //!
 //! It writes no merchant, no token and no gateway that pays without signatures. The first site
-//! creates the cluster's authority and key-encryption key. The other sites' files are derived from
-//! the first site's, and differ only in the site's number and certificate.
+//! creates the cluster's authority and keys. The other sites' files are derived from the first
+//! site's, and differ only in the site's number and certificate.
 
 use super::certificates::{self, Authority};
-use super::files;
-use super::{InitError, NewFile, random_hex, read, refuse_data, refuse_existing, write};
+use super::files::{self, BOOKS};
+use super::{
+    InitError, NewFile, RECEIPT_KEY, random_hex, read, receipt_key, refuse_data, refuse_existing,
+    write,
+};
+use crate::config::Config;
 use crate::config::http::FRONT_NAME;
-use crate::config::{Address, Config};
 use crate::engine::Level;
 use crate::secret::{User, read_private};
 use crate::tls::Role;
@@ -74,6 +77,7 @@ pub fn init_cluster(options: &SiteOptions, cluster: &NewCluster) -> Result<Confi
     let mut new = Vec::from(files);
     new.push(NewFile::public(SITE, site_toml(options.site, &number, cluster)));
     new.push(NewFile::private(KEK, format!("{}\n", random_hex::<32>()?)));
+    new.push(receipt_key()?);
     let merchants = format!("{MERCHANTS}{}", files::MERCHANT_KEYS);
     new.push(NewFile::private("merchants.toml", merchants));
     finish(options, &authority, new)
@@ -93,11 +97,15 @@ pub fn init_like(options: &SiteOptions, like: &Path) -> Result<Config, InitError
         text.extend([if is_number { &number } else { line }, "\n"]);
     }
     let kek = read_private(&config.keys.kek)?;
-    let new = vec![
+    let mut new = vec![
         NewFile { path: SITE.into(), content: text, private: !config.webhooks.is_empty() },
         NewFile::private(KEK, String::from_utf8_lossy(kek.expose()).into_owned()),
         NewFile::public("certs/ca.pem", read(&certs.join("ca.pem"))?),
     ];
+    if let Some(books) = &config.books {
+        let key = read_private(&books.receipt_key)?;
+        new.push(NewFile::private(RECEIPT_KEY, String::from_utf8_lossy(key.expose()).into_owned()));
+    }
     finish(options, &certificates::load(&certs)?, new)
 }
 
@@ -112,10 +120,7 @@ fn finish(
     let config = Config::parse(&dir.join(SITE), text)?;
     let name = format!("site-{site}");
     // HTTPS clients reach the site by its address, so the certificate must name that too.
-    let host = match &config.this_site().gateway {
-        Address::Ip(at) => at.ip().to_string(),
-        Address::Name { name, .. } => name.clone(),
-    };
+    let host = config.this_site().gateway.host();
     new.extend(certificates::party(authority, "certs/site", &Role::Site.of(&name), &[&host])?);
     let operator = config.admin.admin_cert.as_ref().and_then(|cert| cert.file_stem()?.to_str());
     if let Some(name) = operator {
@@ -149,9 +154,12 @@ fn give_to_service(dir: &Path, is_new: bool) -> io::Result<()> {
     if is_new {
         chown(dir, None, Some(group))?;
     }
-    [SITE, KEK, "certs/site.key"]
+    let files = [SITE, KEK, RECEIPT_KEY, "certs/site.key"].map(|file| dir.join(file));
+    // A site without books has no key for receipts.
+    files
         .iter()
-        .try_for_each(|file| chown(dir.join(file), Some(id), Some(group)))
+        .filter(|file| file.exists())
+        .try_for_each(|file| chown(file, Some(id), Some(group)))
 }
 
 /// The site's file. It is the same at all sites but for `site`.
@@ -238,6 +246,7 @@ fence_on_cancel = false             # an undone number can never be charged
 # Say false if the service takes only numbers of 29 characters.
 hashed_refund_numbers = true        # refund numbers of 32 characters, safe after a restore
 
+{BOOKS}
 [keys]
 kek = "kek.key"                     # wraps merchants' secrets; the same at all sites
 "#

@@ -135,6 +135,7 @@ fn certificates_verify_against_the_authority_and_tell_their_role() {
         ("gw-1", Role::Gateway, vec![client]),
         ("admin", Role::Admin, vec![client]),
         ("admin-2", Role::Admin, vec![client]),
+        ("viewer", Role::Viewer, vec![client]),
         ("native-1", Role::Channel, vec![server]),
     ];
     for (name, role, usages) in parties {

@@ -159,6 +159,14 @@ alarms! {
         "increase(payswitch_alarms_total{kind=\"unverified\"}[10m]) > 0"
         "a channel spoke of money that no record counts; the switch does not follow that up"
         "payswitch admin in-doubt"
+    BillDiffers Ticket 0
+        "payswitch_bills_differing_days > 0"
+        "a payment service's bill differs from the books of site {site}"
+        "payswitch reconcile"
+    BillOverdue Ticket 0
+        "payswitch_bills_overdue_days > 0"
+        "site {site} has not compared a payment service's bill within a day"
+        "journalctl -u payswitch-reconcile"
     WebhookStalled Ticket 300
         "max by (webhook) (payswitch_webhook_stalled) == 1"
         "webhook {webhook} has taken nothing for five minutes, and events wait for it"
@@ -207,6 +215,22 @@ alarms! {
         "payswitch_history_incomplete_shards > 0"
         "site {site} copies its history from the other sites"
         "journalctl -u payswitch -g history"
+    BooksStopped Ticket 0
+        "payswitch_books_stopped == 1"
+        "the books of site {site} have stopped"
+        "journalctl -u payswitch -g books"
+    BooksShortOfDisk Ticket 0
+        "payswitch_books_short_of_disk == 1"
+        "the disk of site {site} is too full for its books"
+        "df -h"
+    BooksBehind Ticket 270
+        "payswitch_books_lag_seconds > 30"
+        "the books of site {site} are behind"
+        "payswitch admin status"
+    BooksLost Ticket 0
+        "payswitch_books_lost == 1"
+        "the books of site {site} have payments that its log has lost"
+        "journalctl -u payswitch -g 'has lost'"
 }
 
 impl Alarm {

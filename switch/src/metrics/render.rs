@@ -1,5 +1,6 @@
 //! Prometheus text (version 0.0.4).
 
+use super::bills::BillMetrics;
 use super::{
     CertificateEnds, ChannelMetrics, Counter, Gauge, Histogram, Metrics, OUTCOMES, Op, PeerMetrics,
     ShardMetrics,
@@ -119,6 +120,7 @@ impl Metrics {
         self.certificate_ends(&mut page);
         self.webhooks(&mut page);
         self.log(&mut page);
+        self.book_figures(&mut page);
         self.stages(&mut page);
         self.shard_gauges(&mut page);
         self.channel_links(&mut page);
@@ -180,6 +182,23 @@ impl Metrics {
         page.sample("events_without_webhook", "", u8::from(self.stalls.uncovered(now)));
     }
 
+    fn book_figures(&self, page: &mut Page<'_>) {
+        let books = &self.books;
+        page.head("books_stopped", "gauge", "1 while the books have stopped for a failure.");
+        page.sample("books_stopped", "", u8::from(books.stopped().is_some()));
+        let help = "1 while the books' disk has too little room for them.";
+        page.gauge("books_short_of_disk", help, &books.short_of_disk);
+        page.gauge("books_lost", "1 while the books hold lines that the log lost.", &books.lost);
+        page.gauge("books_filling_shards", "Shards whose old lines are filled in.", &books.filling);
+        page.head("books_lag_seconds", "gauge", "Since when the books may lack lines.");
+        page.sample("books_lag_seconds", "", books.lag_ms() as f64 / 1e3);
+        page.counter("books_lines_total", "Lines booked.", &books.lines);
+        let help = "Deliveries of blocks that the books took too late, and read from the log.";
+        page.counter("books_dropped_total", help, &books.dropped);
+        let help = "From a block's stamp until its lines are in answers.";
+        page.time("books_delay_seconds", help, &books.delay);
+    }
+
     fn queues(&self, page: &mut Page<'_>) {
         page.gauge("ready", "1 while the site takes new payments.", &self.ready);
         page.gauge("connections", "Gateway connections.", &self.connections);
@@ -232,6 +251,14 @@ impl Metrics {
         page.gauge("history_damaged", "1 once damage was found in it.", &self.history_damaged);
         let help = "Shards whose settled payments are still to be copied from other sites.";
         page.gauge("history_incomplete_shards", help, &self.history_incomplete);
+        let BillMetrics { differing, overdue } = &self.bills;
+        for (name, help, days) in [
+            ("bills_differing_days", "Bills with differences that nobody has accepted.", differing),
+            ("bills_overdue_days", "Bills that were not compared within a day.", overdue),
+        ] {
+            page.head(name, "gauge", help);
+            page.sample(name, "", days.value().count);
+        }
         let help = "Snapshots that reached a site whose log ended too early.";
         page.counter("snapshots_sent_total", help, &self.snapshots_sent);
         let help = "Snapshots of other sites that this one installed.";

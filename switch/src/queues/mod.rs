@@ -1,5 +1,6 @@
 //! Queues between the threads of a site, the leaders of shards, and load shedding.
 
+pub mod books;
 pub mod card;
 pub mod cluster_view;
 pub mod exchange;

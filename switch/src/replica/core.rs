@@ -134,6 +134,8 @@ pub struct Replica {
     /// The term in which the engine was told to lead.
     pub(super) leading: Option<u64>,
     pub(super) saved_commit: u64,
+    /// The highest commit index that a leader has named. This log may not reach it yet.
+    heard_commit: u64,
     /// Term and vote that the log has, or will have.
     pub(super) promised: (u64, u64),
     pub(super) tick: u64,
@@ -215,6 +217,7 @@ impl Replica {
             applied_term,
             leading: None,
             saved_commit,
+            heard_commit: 0,
             promised,
             tick: 0,
             counters: Counters::default(),
@@ -282,6 +285,18 @@ impl Replica {
 
     pub fn committed(&self) -> u64 {
         self.node.raft.raft_log.committed
+    }
+
+    /// How far the shard is committed, by the word of its leader. `None`: there is none, or this
+    /// replica has applied nothing of its term, in which the leader first learns that.
+    pub fn known_commit(&self) -> Option<u64> {
+        let is_led = self.leader() != 0 && self.applied_term == self.term();
+        is_led.then(|| self.committed().max(self.heard_commit))
+    }
+
+    /// The chain value after a block, until [`Self::trim`] drops it.
+    pub fn chain_at(&self, index: u64) -> Option<[u8; 32]> {
+        self.node.store().chain_at(index)
     }
 
     /// Highest index handed to the engine.
@@ -375,6 +390,9 @@ impl Replica {
             return;
         }
         self.health.heard(message.from, self.tick);
+        if message.get_msg_type() == MessageType::MsgAppend {
+            self.heard_commit = self.heard_commit.max(message.commit);
+        }
         if message.get_msg_type() == MessageType::MsgAppend
             && !message.entries.is_empty()
             && (self.undurable > UNDURABLE_MAX || self.is_full)

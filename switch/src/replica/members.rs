@@ -91,6 +91,11 @@ impl Members {
         Self { removed: (self.removed | gone) & !next.all(), ..next }
     }
 
+    /// The members once a committed block is applied.
+    pub fn after_block(&self, block: &[u8]) -> Self {
+        of_block(block).map_or(*self, |change| self.after(&change))
+    }
+
     /// The members after a change, by the library's rules. An invalid change has no effect, at
     /// every site alike.
     #[must_use]

@@ -107,6 +107,11 @@ impl Recovering {
         self.state.commit.max(self.applied)
     }
 
+    /// The chain value after the last block that was returned.
+    pub fn chain(&self) -> Option<[u8; 32]> {
+        self.store.chain_at(self.applied)
+    }
+
     fn alone(&self) -> bool {
         self.members.is_alone(self.config.site)
     }

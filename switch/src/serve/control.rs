@@ -19,25 +19,25 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use protocol::channel::order_digest;
 use protocol::id::{MchId, OutTradeNo, ShortText};
 use tokio::sync::{mpsc, oneshot};
 
 use super::certificates::Certificates;
-use super::doubt;
-use super::explain;
-use super::known;
-use crate::admin::RouteQuestion;
 use crate::admin::api::{
-    Explain, GivenUpEvent, InDoubt, KnownChannel, MemberProgress, Route, Status,
+    Explain, GivenUpEvent, Hit, InDoubt, KnownChannel, Listed, MemberProgress, MerchantInUse,
+    MerchantPage, Route, Status,
 };
-use crate::admin::control::{Answer, Control, ControlError, Work};
+use crate::admin::control::{Answer, Control, ControlError, MerchantSearch, Work};
+use crate::admin::{RouteQuestion, Sought};
+use crate::bookkeeper::View;
 use crate::clock;
-use crate::config::Config;
+use crate::config::{Config, RouteSection};
 use crate::engine::Input;
 use crate::engine::input::{AccountOf, AdminCommand, AdminInput};
 use crate::engine::merchant::Merchant;
-use crate::engine::{Done, Engine, GivenUpEvents, NotDone, Wanted, event_shard};
+use crate::engine::{Done, Engine, GivenUpEvents, NotDone, event_shard};
+use crate::inspect::engines::Engines;
+use crate::inspect::{doubt, explain, find, known, merchants};
 use crate::link::links::Links;
 use crate::merchants::Keyed;
 use crate::metrics::Metrics;
@@ -76,6 +76,8 @@ pub struct NodeControl {
     unrecorded: Mutex<String>,
     /// The certificates that the site shows.
     pub certificates: Certificates,
+    /// The books, if the site keeps them.
+    pub books: Option<View>,
     listening: AtomicBool,
     bootstrapped: AtomicBool,
     draining: AtomicBool,
@@ -107,6 +109,7 @@ impl NodeControl {
             witnesses: config.witnesses().iter().fold(0, |set, site| set | 1 << site),
             unrecorded: Mutex::default(),
             certificates: Certificates::default(),
+            books: None,
             listening: AtomicBool::new(false),
             bootstrapped: AtomicBool::new(false),
             draining: AtomicBool::new(false),
@@ -258,6 +261,27 @@ impl NodeControl {
         self.commands.try_send((shard, inspection(look))).is_ok()
     }
 
+    fn engines(&self) -> Engines {
+        Engines { items: self.commands.clone(), shards: self.shards }
+    }
+
+    /// Joins the lists of `only` these shards or of all: highest rank first, at most `limit`.
+    fn list<T: Listed>(
+        &self,
+        only: Option<BTreeSet<u16>>,
+        limit: usize,
+        look: impl Fn(&Engine) -> Vec<T> + Clone + Send + 'static,
+    ) -> Answer<Vec<T>> {
+        let is_wanted = |shard: &u16| only.as_ref().is_none_or(|only| only.contains(shard));
+        let shards: Vec<u16> = (0..self.shards).filter(is_wanted).collect();
+        self.inspect_all(shards.into_iter(), look, move |lists| {
+            let mut all: Vec<T> = lists.into_iter().flatten().collect();
+            all.sort_by_key(|item| std::cmp::Reverse(item.rank()));
+            all.truncate(limit);
+            all
+        })
+    }
+
     /// Runs `look` on the engines of these shards, and `merge` on the results. The answer covers
     /// all of them or none: a shorter list would pass for a whole one.
     fn inspect_all<T: Send + 'static, U: Send + 'static>(
@@ -340,12 +364,18 @@ fn inspection(look: impl FnOnce(&Engine) + Send + 'static) -> Item {
     Item::Inspect(Cell::new(Some(Box::new(look))))
 }
 
-/// Joins the shards' lists: highest `rank` first, at most `limit`.
-fn ranked<T>(lists: Vec<Vec<T>>, limit: usize, rank: fn(&T) -> u64) -> Vec<T> {
-    let mut all: Vec<T> = lists.into_iter().flatten().collect();
-    all.sort_by_key(|item| std::cmp::Reverse(rank(item)));
-    all.truncate(limit);
-    all
+/// The answer of work that goes on in a task of its own, until nobody waits for it.
+fn later<T: Send + 'static>(
+    work: impl Future<Output = Result<T, ControlError>> + Send + 'static,
+) -> Answer<T> {
+    let (mut sender, receiver) = oneshot::channel();
+    tokio::spawn(async move {
+        tokio::select! {
+            result = work => drop(sender.send(result)),
+            () = sender.closed() => {}
+        }
+    });
+    receiver
 }
 
 fn refused<T>(error: ControlError) -> Answer<T> {
@@ -367,6 +397,10 @@ impl Control for NodeControl {
         &self.shared.metrics
     }
 
+    fn books(&self) -> Option<View> {
+        self.books.clone()
+    }
+
     fn render_metrics(&self, out: &mut String) {
         self.report();
         self.metrics().render(out);
@@ -382,6 +416,19 @@ impl Control for NodeControl {
             true => receiver,
             false => refused(ControlError::Busy),
         }
+    }
+
+    fn merchant_in_use(&self, mch_id: MchId) -> Answer<MerchantInUse> {
+        let (engines, shard) = (self.engines(), self.shard(&mch_id));
+        later(async move {
+            let found =
+                engines.look(shard, move |engine| merchants::in_use(engine, &mch_id)).await?;
+            found.ok_or(ControlError::NotFound)
+        })
+    }
+
+    fn merchants(&self, search: MerchantSearch) -> Answer<MerchantPage> {
+        later(merchants::page(self.engines(), search))
     }
 
     fn command(&self, operator: ShortText, command: AdminCommand) -> Answer<String> {
@@ -495,17 +542,22 @@ impl Control for NodeControl {
     }
 
     fn in_doubt(&self, only: Option<BTreeSet<u16>>, limit: usize) -> Answer<Vec<InDoubt>> {
-        let is_wanted = |shard: &u16| only.as_ref().is_none_or(|only| only.contains(shard));
-        let shards: Vec<u16> = (0..self.shards).filter(is_wanted).collect();
-        let look = move |engine: &Engine| doubt::in_doubt(engine, limit);
-        self.inspect_all(shards.into_iter(), look, move |all| ranked(all, limit, |it| it.age_s))
+        self.list(only, limit, move |engine| doubt::in_doubt(engine, limit))
     }
 
-    fn given_up_events(&self, mch_id: Option<MchId>, limit: usize) -> Answer<Vec<GivenUpEvent>> {
-        let look = move |engine: &Engine| explain::given_up_events(engine, mch_id.as_ref(), limit);
-        self.inspect_all(0..self.shards, look, move |all| {
-            ranked(all, limit, |it| it.given_up_at_ms)
+    fn given_up_events(
+        &self,
+        mch_id: Option<MchId>,
+        only: Option<BTreeSet<u16>>,
+        limit: usize,
+    ) -> Answer<Vec<GivenUpEvent>> {
+        self.list(only, limit, move |engine| {
+            explain::given_up_events(engine, mch_id.as_ref(), limit)
         })
+    }
+
+    fn find(&self, sought: Sought, only: Option<BTreeSet<u16>>, limit: usize) -> Answer<Vec<Hit>> {
+        later(find::find(self.engines(), sought, only, limit))
     }
 
     fn channels(&self) -> Answer<Vec<KnownChannel>> {
@@ -514,42 +566,15 @@ impl Control for NodeControl {
         self.inspect_all(0..self.shards, Engine::channel_uses, merge)
     }
 
+    fn rules(&self) -> Vec<RouteSection> {
+        self.routes().rules.to_vec()
+    }
+
     fn route(&self, question: RouteQuestion) -> Answer<Route> {
         self.ask_route(question)
     }
 
     fn explain(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> Answer<Explain> {
-        let shard = mch_id.shard(self.shards);
-        if let Some(error) = self.elsewhere(shard) {
-            return refused(error);
-        }
-        let (part, answer) = oneshot::channel();
-        let look = move |engine: &Engine| {
-            drop(part.send(explain::Subject::find(engine, &mch_id, &out_trade_no)));
-        };
-        let wanted = Wanted::Number(order_digest(&mch_id, &out_trade_no));
-        let item = Item::InspectPayment(wanted, Cell::new(Some(Box::new(look))));
-        if self.commands.try_send((shard, item)).is_err() {
-            return refused(ControlError::Busy);
-        }
-        let log_dir = self.log_dir.clone();
-        let (sender, receiver) = oneshot::channel();
-        tokio::spawn(async move {
-            let Ok(subject) = answer.await else {
-                let why = "the payment cannot be read from this site's history: ask another site";
-                drop(sender.send(Err(ControlError::Refused(why.into()))));
-                return;
-            };
-            // Reads the log: on a thread that may block.
-            let read = move || explain::time_line(&log_dir, shard, &subject);
-            let read = tokio::task::spawn_blocking(read).await;
-            let result = match read {
-                Ok(Ok(known)) => known.ok_or(ControlError::NotFound),
-                Ok(Err(error)) => Err(ControlError::Refused(error)),
-                Err(_) => Err(ControlError::Refused("the log reader failed".into())),
-            };
-            drop(sender.send(result));
-        });
-        receiver
+        later(explain::explain(self.engines(), self.log_dir.clone(), (mch_id, out_trade_no)))
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! Three threads: `net` (one tokio current-thread runtime: gateway front,
 //! channel links), `worker` (shards and their log), `admin` (HTTP); in a
-//! deployment of several sites also `peer` (links to the others), and where the
-//! site takes payments over HTTP also `http`. The main
+//! deployment of several sites also `peer` (links to the others), where the
+//! site takes payments over HTTP also `http`, and where it keeps books `books`. The main
 //! thread starts them in order, waits for a signal or a failure, and stops them
 //! in the reverse order.
 
@@ -12,15 +12,10 @@ mod bootstrap;
 mod certificates;
 mod control;
 mod dispatch;
-mod doubt;
-mod explain;
-mod known;
 mod log_rollback;
-mod log_time;
 mod net;
 mod notices;
 mod reload;
-mod sites;
 mod store;
 mod supervisor;
 #[cfg(test)]
@@ -33,11 +28,14 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use history::History;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use storage::{Notify, Recovery};
 use tracing::{info, warn};
 
-use crate::admin::server::AdminServer;
+use crate::admin::server::{AdminKeys, AdminServer};
+use crate::bills;
+use crate::bookkeeper::{Bookkeeper, View};
 use crate::cluster::peer::{OwnLog, PeerShared, Peers};
 use crate::config::{Address, Config};
 use crate::engine::Input;
@@ -45,12 +43,12 @@ pub use crate::failure::ServeError;
 use crate::failure::environment;
 use crate::gateway::{Front, GO_AWAY_MAX};
 use crate::http::HttpServer;
-use crate::http::server::ServerTls;
 use crate::link::links::Links;
 use crate::link::native::{AnyLink, Link};
 use crate::link::service::ServiceLink;
 use crate::merchants::directory::Directory;
 use crate::metrics::Metrics;
+use crate::queues::books::BookQueue;
 use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::{Exchange, Item};
 use crate::queues::inbox::Inbox;
@@ -63,8 +61,6 @@ pub use crate::worker::Unfit;
 use crate::worker::{Recovering, Report, Shared, Worker, WorkerError, WorkerSettings};
 pub use certificates::check_keys;
 use control::{NodeControl, NotReadyReason};
-pub use known::{FromLog, NotRead, has_log, read_log, replay};
-pub use log_time::stamp_from;
 use net::Net;
 use reload::Reload;
 
@@ -79,7 +75,7 @@ const TRANSFER_MAX: Duration = Duration::from_secs(3);
 const SEAL_MAX: Duration = Duration::from_secs(6);
 
 enum Event {
-    Recovered(Box<Recovery>),
+    Recovered(Box<Recovery>, Arc<dyn History>),
     NotRecovered(ServeError),
     WorkerEnded(Result<(), WorkerError>),
     NetEnded(ServeError),
@@ -114,7 +110,7 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     let mut tls = SiteTls::read(&config, &keys).map_err(|error| config_error(&error))?;
     let certificates = tls.certificates();
     let kek = Kek::load(&config.keys.kek).map_err(|error| config_error(&error)).map(Arc::new)?;
-    let admin_tls = ServerTls::new(tls.operators.take().and_then(Shown::fit));
+    let admin_tls = AdminKeys::new(&tls.admin);
     let bootstrap = bootstrap::load(&config, &kek).map_err(ServeError::Config)?;
     let socket = bind_udp("gateway.listen", config.gateway.listen, config.gateway.udp_buffer_kib)?;
     say_granted(&socket, config.gateway.udp_buffer_kib)
@@ -126,6 +122,9 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     let batches = config.worker.inbox_batches as usize;
     let exchange = Arc::new(Exchange::new(batches, notify.clone(), Arc::clone(&net_wake)));
     let metrics = Arc::new(Metrics::new(&config));
+    bills::watch::start(bills::folder(&config.data_dir), &metrics)
+        .map_err(|error| ServeError::Environment(error.to_string()))?;
+    let books = View::of(&config, &metrics).map_err(|error| config_error(&error))?;
     let shared = Arc::new(Shared {
         exchange: Arc::clone(&exchange),
         cluster_view: Arc::new(ClusterView::new(
@@ -142,18 +141,23 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     });
 
     info!("site {} starts and reads its log in {}", config.site, config.data_dir.display());
-    let worker = spawn_worker(&config, met, notify, Arc::clone(&shared), events.clone())?;
-    let recovery = match inbox.recv() {
-        Ok(Event::Recovered(recovery)) => recovery,
+    let queue = books.as_ref().map(|view| Arc::clone(view.queue()));
+    let worker = spawn_worker(&config, met, notify, Arc::clone(&shared), queue, events.clone())?;
+    let (recovery, history) = match inbox.recv() {
+        Ok(Event::Recovered(recovery, history)) => (recovery, history),
         Ok(Event::NotRecovered(error)) => return Err(error),
         _ => return Err(ServeError::Log("the worker ended before it recovered".into())),
     };
     report_recovery(&recovery, started);
+    let bookkeeper = Bookkeeper::start(&config, books.as_ref(), history)
+        .map_err(|error| ServeError::Environment(format!("no thread: {error}")))?;
 
     let sites = tls.sites.take().and_then(Shown::fit);
     let peering =
         Peering::start(&config, &keys, sites, &shared, &net_wake, &recovery, events.clone())?;
-    let control = Arc::new(NodeControl::new(&config, &kek, Arc::clone(&shared), started));
+    let mut control = NodeControl::new(&config, &kek, Arc::clone(&shared), started);
+    control.books = books;
+    let control = Arc::new(control);
     control.certificates.replace(certificates);
     reload::say_refused(&control.certificates);
     let front = match (config.this_site().witness, control.certificates.without_gateways()) {
@@ -196,6 +200,9 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     // A site whose worker failed says no goodbye: the others shall take over.
     if let (Ok(()), Some(peering)) = (&outcome, &peering) {
         peering.peers.stop();
+    }
+    if let (Ok(()), Some(bookkeeper)) = (&outcome, bookkeeper) {
+        bookkeeper.stop();
     }
     outcome
 }
@@ -269,7 +276,7 @@ fn wait_for_end(
             }
             Ok(Event::NetEnded(error) | Event::NotRecovered(error)) => return Err(error),
             Ok(Event::Disowned(by)) => return Err(disowned(config.site, by)),
-            Ok(Event::Recovered(_)) => {}
+            Ok(Event::Recovered(..)) => {}
             Err(mpsc::RecvTimeoutError::Disconnected) => {
                 return Err(ServeError::Log("a thread of the node panicked".into()));
             }
@@ -293,19 +300,23 @@ fn spawn_worker(
     met: u64,
     notify: Notify,
     shared: Arc<Shared>,
+    books: Option<Arc<BookQueue>>,
     events: mpsc::Sender<Event>,
 ) -> Result<thread::JoinHandle<()>, ServeError> {
     let config = config.clone();
     thread::Builder::new()
         .name("worker-0".into())
         .spawn(move || {
-            let worker = match recover(&config, met, notify, &shared, &events) {
+            let mut worker = match recover(&config, met, notify, &shared, &events) {
                 Ok(worker) => worker,
                 Err(error) => {
                     drop(events.send(Event::NotRecovered(error)));
                     return;
                 }
             };
+            if let Some(queue) = books {
+                worker.feed_books(queue);
+            }
             let ended = worker.run();
             drop(events.send(Event::WorkerEnded(ended)));
         })
@@ -341,7 +352,7 @@ fn recover(
     // Only now: a start that the log refuses writes nothing.
     let history = store::open(config, &recovering, &shared.metrics)?;
     shared.log_is_empty.store(recovery.frames == 0, Ordering::Release);
-    drop(events.send(Event::Recovered(Box::new(recovery))));
+    drop(events.send(Event::Recovered(Box::new(recovery), Arc::clone(&history))));
     Worker::new(recovering, log, &history, Arc::clone(shared), settings)
         .map_err(|error| ServeError::Environment(format!("no thread: {error}")))
 }
@@ -383,7 +394,7 @@ fn spawn_net(
     bootstrap: bootstrap::Bootstrap,
     net_wake: Arc<tokio::sync::Notify>,
     control: &Arc<NodeControl>,
-    admin_tls: ServerTls,
+    admin_tls: AdminKeys,
     peering: Option<Peering>,
     signals: Signals,
     events: mpsc::Sender<Event>,
@@ -429,7 +440,7 @@ fn spawn_net(
 async fn net_main(
     config: Config,
     endpoint: quinn::Endpoint,
-    (keys, admin, tls): (EndpointKeys, ServerTls, SiteTls),
+    (keys, admin, tls): (EndpointKeys, AdminKeys, SiteTls),
     kek: Arc<Kek>,
     bootstrap: bootstrap::Bootstrap,
     net_wake: Arc<tokio::sync::Notify>,

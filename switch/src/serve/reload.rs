@@ -13,11 +13,11 @@ use tracing::{error, info, warn};
 
 use super::certificates::Certificates;
 use super::control::NodeControl;
+use crate::admin::server::AdminKeys;
 use crate::channel::Loaded;
 use crate::cluster::peer::Peers;
 use crate::config::{ChannelSection, Config};
 use crate::engine::Input;
-use crate::http::server::ServerTls;
 use crate::http::{HttpServer, Parties};
 use crate::link::https::accounts;
 use crate::link::links::Links;
@@ -38,7 +38,7 @@ pub struct Reload {
     /// The gateway front's endpoint.
     pub endpoint: quinn::Endpoint,
     /// The admin server.
-    pub admin: ServerTls,
+    pub admin: AdminKeys,
     /// The certificates in use.
     pub control: Arc<NodeControl>,
     /// The queue to the engines.
@@ -124,7 +124,7 @@ impl Reload {
         self.replace_routes(&routed, wait_for_restart);
         self.control.certificates.replace(fresh.certificates());
         self.endpoint.set_server_config(fresh.gateways.and_then(Shown::fit));
-        self.admin.replace(fresh.operators.and_then(Shown::fit));
+        self.admin.replace(&fresh.admin);
         let (mut clients, mut services) = (fresh.channels.into_iter(), services.into_iter());
         for link in self.links.all() {
             match link {

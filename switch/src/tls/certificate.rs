@@ -20,6 +20,8 @@ pub enum Audience {
     Sites,
     /// Operators, with any client.
     Operators,
+    /// Browsers that show the console.
+    Browsers,
     /// A site's admin server, by an operator.
     AdminServer,
     /// Callers of the HTTP front.
@@ -39,7 +41,9 @@ impl Audience {
         const CLIENT: (KeyUsage, &str) =
             (KeyUsage::client_auth(), "clients (extended key usage clientAuth)");
         match self {
-            Self::Gateways | Self::Operators | Self::Callers | Self::Services => &[SERVER],
+            Self::Gateways | Self::Operators | Self::Browsers | Self::Callers | Self::Services => {
+                &[SERVER]
+            }
             Self::AdminServer | Self::FrontSites | Self::Channel(_) => &[CLIENT],
             Self::Sites => &[SERVER, CLIENT],
         }
@@ -58,6 +62,7 @@ impl fmt::Display for Audience {
             Self::Gateways => f.write_str("gateways"),
             Self::Sites => f.write_str("other sites"),
             Self::Operators => f.write_str("operators"),
+            Self::Browsers => f.write_str("browsers"),
             Self::AdminServer => f.write_str("the admin server"),
             Self::Callers => f.write_str("callers over HTTP"),
             Self::FrontSites => f.write_str("the sites of the HTTP front"),

@@ -1,12 +1,12 @@
 //! TLS of the HTTP front: towards its callers, and as a gateway towards the sites. The port for
 //! notices is like that for callers.
 
-use super::{ALPN_ADMIN, ALPN_GATEWAY, Audience, Certificate, Credentials, Shown, TlsError};
+use super::{ALPN_ADMIN, Audience, Certificate, Credentials, Shown, TlsError};
 use crate::config::http::{GatewaySection, HttpSection};
-use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem;
 use rustls::server::WebPkiClientVerifier;
+use rustls::{ClientConfig, ServerConfig};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -16,6 +16,8 @@ pub struct FrontTls {
     pub callers: Option<Shown<Arc<ServerConfig>>>,
     /// To the sites: authorities, certificate chain and key, PEM.
     pub sites: Shown<[Vec<u8>; 3]>,
+    /// The same certificate, to the admin servers of the sites that keep books.
+    pub books: Arc<ClientConfig>,
 }
 
 impl FrontTls {
@@ -25,7 +27,11 @@ impl FrontTls {
     /// [`TlsError`] naming the file at fault. As with a site, a certificate that would be refused
     /// is not an error.
     pub fn read(http: &HttpSection, gateway: &GatewaySection) -> Result<Self, TlsError> {
-        Ok(Self { callers: http_server(http, Audience::Callers)?, sites: gateway_pem(gateway)? })
+        let callers = http_server(http, Audience::Callers)?;
+        let credentials = Credentials::load(&gateway.cert, &gateway.key, &gateway.ca)?;
+        // This also checks that the key fits, for the gateway client, which builds its own settings.
+        let books = Arc::new(credentials.client(ALPN_ADMIN)?);
+        Ok(Self { callers, sites: gateway_pem(gateway, &credentials)?, books })
     }
 
     /// The certificates of both.
@@ -76,11 +82,11 @@ pub fn http_server(
 }
 
 /// The gateway client's input: authorities, certificate chain and key, PEM.
-fn gateway_pem(gateway: &GatewaySection) -> Result<Shown<[Vec<u8>; 3]>, TlsError> {
+fn gateway_pem(
+    gateway: &GatewaySection,
+    credentials: &Credentials,
+) -> Result<Shown<[Vec<u8>; 3]>, TlsError> {
     let GatewaySection { cert, key, ca } = gateway;
-    let credentials = Credentials::load(cert, key, ca)?;
-    // The gateway client builds its own settings. This call only checks that the key fits.
-    credentials.client(ALPN_GATEWAY)?;
     let read = |what: &'static str, path: &Path| {
         std::fs::read(path).map_err(|error| TlsError::Pem {
             what,

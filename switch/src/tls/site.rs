@@ -1,7 +1,7 @@
 //! All TLS settings of a site, read and validated together: at a start, at a reload and by
 //! `payswitch check`.
 
-use super::admin_server;
+use super::AdminTls;
 use super::channel_client;
 use super::gateway_server;
 use super::require_site_name;
@@ -16,8 +16,8 @@ pub struct SiteTls {
     pub gateways: Option<Shown<quinn::ServerConfig>>,
     /// For other sites.
     pub sites: Option<Shown<PeerTls>>,
-    /// For operators.
-    pub operators: Option<Shown<Arc<rustls::ServerConfig>>>,
+    /// For operators and their browsers.
+    pub admin: AdminTls,
     /// For the native channels, in their order.
     pub channels: Vec<Shown<quinn::ClientConfig>>,
     /// For the HTTP front.
@@ -38,7 +38,7 @@ impl SiteTls {
         let gateways = gateway_server(&config.gateway, keys)?;
         let has_others = config.sites.len() > 1;
         let sites = has_others.then(|| PeerTls::load(&config.gateway, keys)).transpose()?;
-        let operators = admin_server(&config.admin)?;
+        let admin = AdminTls::read(&config.admin)?;
         let native = config.channels.iter().filter(|channel| channel.service().is_none());
         let channels = native.map(channel_client).collect::<Result<Vec<_>, _>>()?;
         let front = config.http_front().map(|front| FrontTls::read(&front.http, &front.gateway));
@@ -49,7 +49,7 @@ impl SiteTls {
         Ok(Self {
             gateways: serves.then_some(gateways),
             sites,
-            operators: config.admin.tls_listen.map(|_| operators),
+            admin,
             channels: if serves { channels } else { Vec::new() },
             front: front.transpose()?,
             notices: notices.transpose()?.flatten(),
@@ -60,11 +60,10 @@ impl SiteTls {
     pub fn certificates(&self) -> Vec<Certificate> {
         let gateways = self.gateways.as_ref().map(|part| &part.certificate);
         let sites = self.sites.as_ref().map(|part| &part.certificate);
-        let operators = self.operators.as_ref().map(|part| &part.certificate);
         let channels = self.channels.iter().map(|part| &part.certificate);
         let front = self.front.iter().flat_map(FrontTls::certificates);
         let notices = self.notices.as_ref().map(|part| &part.certificate);
-        let all = [gateways, sites, operators].into_iter().flatten().chain(channels);
-        all.chain(front).chain(notices).cloned().collect()
+        let all = [gateways, sites].into_iter().flatten().chain(self.admin.certificates());
+        all.chain(channels).chain(front).chain(notices).cloned().collect()
     }
 }

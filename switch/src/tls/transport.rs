@@ -3,8 +3,8 @@
 
 use super::refuse_early_data;
 use super::require_name;
-use super::{ALPN_ADMIN, ALPN_CHANNEL, ALPN_GATEWAY, Audience, Credentials, Shown, TlsError};
-use crate::config::{AdminConfig, ChannelSection, Config, GatewayConfig};
+use super::{ALPN_CHANNEL, ALPN_GATEWAY, Audience, Credentials, Shown, TlsError};
+use crate::config::{ChannelSection, Config, GatewayConfig};
 use crate::secret::read_private_bytes;
 use aws_lc_rs::{hkdf, hmac, rand};
 use quinn::congestion::CubicConfig;
@@ -48,17 +48,6 @@ pub fn gateway_server(
         .incoming_buffer_size(64 << 10)
         .incoming_buffer_size_total(16 << 20);
     Ok(credentials.shown(config, Audience::Gateways))
-}
-
-/// The operators' HTTPS server settings.
-///
-/// # Errors
-/// [`TlsError`]: files, certificate, or early data.
-pub fn admin_server(admin: &AdminConfig) -> Result<Shown<Arc<rustls::ServerConfig>>, TlsError> {
-    let credentials = Credentials::load(&admin.cert, &admin.key, &admin.ca)?;
-    let server = credentials.server(ALPN_ADMIN)?;
-    refuse_early_data(&server)?;
-    Ok(credentials.shown(Arc::new(server), Audience::Operators))
 }
 
 /// The gateway front's endpoint settings: persistent keys, and packets as large

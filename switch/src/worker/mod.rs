@@ -24,6 +24,7 @@
 //! | `checkpoint` | checkpoints, written in the background |
 //! | `rows` | settled payments on their way into the site's store |
 //! | `backup` | a second history, made from the log by another process |
+//! | `books` | applied blocks on their way to the bookkeeper |
 //! | `snapshot` | snapshots for sites that are too far behind for blocks |
 //! | `jobs` | job queues for disk work |
 //! | `release` | log compaction: deletes segments that checkpoints cover |
@@ -36,6 +37,7 @@
 mod alarm;
 mod archive;
 mod backup;
+mod books;
 mod catchup;
 mod checkpoint;
 mod feed;
@@ -92,6 +94,8 @@ use peer_outbox::PeerOutbox;
 pub use recover::Recovering;
 use release::Releaser;
 pub use report::Report;
+pub(crate) use restore::newest_checkpoint;
+pub(crate) use rows::Gap;
 use shard::Shard;
 use snapshot::{Snapshots, is_snapshot};
 use writer::{Pace, Writer};
@@ -175,7 +179,7 @@ impl WorkerSettings {
     }
 
     /// Settings of a shard's replica.
-    fn replica(&self, shard: u16) -> ReplicaConfig {
+    pub(crate) fn replica(&self, shard: u16) -> ReplicaConfig {
         ReplicaConfig {
             shard,
             site: self.site,
@@ -280,6 +284,8 @@ pub struct Worker<D: Disk = FileDisk> {
     archiver: Option<Archiver<D>>,
     /// Archives deleted to make room for the log, as last logged.
     archives_removed: u64,
+    /// `None` where the site keeps no books.
+    books: Option<books::Feed>,
     levels: Levels,
     /// A format level is rising: nothing is fed to the engines.
     rising: bool,
@@ -355,6 +361,7 @@ impl Worker {
             let now = clock.now();
             let busy = self.turn(now)?;
             if self.shared.stop.load(Ordering::Acquire) && self.idle() {
+                self.deliver_last_blocks(now);
                 self.resign(now);
                 self.log.close()?;
                 return Ok(());
@@ -385,6 +392,7 @@ impl<D: Disk> Worker<D> {
             releaser: Releaser::new(settings.keep_bytes, settings.segment_bytes),
             archiver: None,
             archives_removed: 0,
+            books: None,
             writer: Writer::new(settings.commit_interval_us, settings.alone()),
             proposals: Pace::new(settings.commit_interval_us, settings.alone()),
             load: LoadLimit::new(settings.queue_delay_max_us),
@@ -469,6 +477,7 @@ impl<D: Disk> Worker<D> {
                 shard.engine.release(self.settings.recent_payments, RELEASED_PER_TURN, now);
         }
         self.release_log(now)?;
+        self.deliver_blocks(now);
         self.refresh_report(now);
         Ok(taken > 0 || written || more_leave)
     }

@@ -9,6 +9,7 @@ use storage::disk::Files;
 use storage::{CheckpointError, CheckpointFault, Checkpoints};
 use tracing::error;
 
+use super::WorkerSettings;
 use crate::engine::{ApplyError, Engine, EngineConfig, Restore, RestoreError};
 use crate::replica::Base;
 
@@ -81,6 +82,20 @@ pub(super) fn restore_all<F: Files + Sync>(
         }
     });
     restored.into_inner().unwrap_or_default().into_iter().collect()
+}
+
+/// A shard as a running site's newest sound checkpoint has it.
+///
+/// # Errors
+/// [`ApplyError::UnknownLevel`], as [`restore`].
+pub(crate) fn newest_checkpoint(
+    checkpoints: &mut Checkpoints,
+    settings: &WorkerSettings,
+    shard: u16,
+) -> Result<Option<(Engine, Base)>, ApplyError> {
+    let config = &settings.engines[usize::from(shard)];
+    let restored = restore(checkpoints, config, &settings.voters, Whose::Others)?;
+    Ok(restored.map(|Restored { engine, base, .. }| (engine, base)))
 }
 
 fn take<'e>(next: &AtomicUsize, engines: &'e [EngineConfig]) -> Option<(usize, &'e EngineConfig)> {

@@ -21,14 +21,14 @@ const CHUNK_BYTES: usize = if cfg!(test) { 512 } else { CHUNK_BYTES_MAX };
 /// A gap in a shard's history at this site: the payments that settled after block `since`, up to
 /// block `through`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Gap {
+pub(crate) struct Gap {
     pub(super) since: u64,
     pub(super) through: u64,
 }
 
 impl Gap {
     /// The gap, if any, for the checkpoint at block `through` with `left` evicted payments.
-    pub(super) fn of(extent: Extent, through: u64, left: u64) -> Option<Self> {
+    pub(crate) fn of(extent: Extent, through: u64, left: u64) -> Option<Self> {
         if extent.covered < through {
             return Some(Self { since: extent.covered, through });
         }

@@ -16,6 +16,7 @@ use crate::engine::input::{AdminInput, Waiter};
 use crate::engine::mutation::Mutation;
 use crate::engine::output::{Outputs, Reply};
 use crate::engine::{Engine, Input, Now};
+use crate::queues::books::{Block, Blocks};
 use crate::queues::exchange::Item;
 use crate::replica::{self, Base, Fitness, Replica, Step};
 
@@ -54,6 +55,8 @@ pub(super) struct Shard {
     pub(super) rise: Rise,
     /// Commands that wait for the log to begin.
     pub(super) early: Vec<AdminInput>,
+    /// Applied blocks that wait for their delivery to the bookkeeper, if there is one.
+    pub(super) for_books: Option<Blocks>,
     /// Since when the shard has led without a lease, and whether that was logged.
     no_lease: Option<(u64, bool)>,
     /// Blocks applied, for the checker: index, term, bytes.
@@ -95,6 +98,7 @@ impl Shard {
             gap: None,
             rise: Rise::NONE,
             early: Vec::new(),
+            for_books: None,
             no_lease: None,
             #[cfg(test)]
             tap: Vec::new(),
@@ -254,6 +258,11 @@ impl Shard {
                     let input = Input::Committed { index, term, block: &block };
                     let forgot = self.engine.level().forgets();
                     self.handle(input, now)?;
+                    if let Some(blocks) = &mut self.for_books
+                        && let Some(chain) = self.replica.chain_at(index)
+                    {
+                        blocks.push(&Block { index, term, chain, bytes: &block });
+                    }
                     if !forgot && self.engine.level().forgets() && self.engine.held() > 0 {
                         // The checkpoint moves the payments of earlier levels to the history.
                         self.call_for_checkpoint();

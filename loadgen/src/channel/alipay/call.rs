@@ -2,10 +2,13 @@
 //!
 //! Pure. Tested against the published vectors, and with the service.
 
-use super::code::{ACCESS_FORBIDDEN, AUTH_CODE_INVALID, INVALID_METHOD, Refusal, parameter};
+use super::code::{
+    ACCESS_FORBIDDEN, AUTH_CODE_INVALID, BILL_ARGUMENTS, INVALID_METHOD, Refusal, parameter,
+};
 use super::config::{Account, QrProduct};
 use super::form::Form;
 use super::value::{self, DAY_MS, HOUR_MS, MINUTE_MS};
+use crate::channel::web::bill::Day;
 use crate::channel::web::book::Terms;
 use crate::channel::web::fold;
 use serde::{Deserialize, Serialize};
@@ -28,6 +31,8 @@ pub(super) enum Call {
     Refund(Refund),
     /// With the refund's number.
     QueryRefund(Wanted, String),
+    /// The address of a day's trade bill.
+    Bill(Day),
 }
 
 /// How the payer pays.
@@ -98,6 +103,8 @@ struct Content {
     refund_amount: Option<String>,
     refund_reason: Option<String>,
     out_request_no: Option<String>,
+    bill_type: Option<String>,
+    bill_date: Option<String>,
 }
 
 impl Call {
@@ -123,6 +130,11 @@ impl Call {
                 let number = content.out_request_no()?.ok_or(parameter("out_request_no"))?;
                 Ok(Self::QueryRefund(content.wanted()?, number))
             }
+            "alipay.data.dataservice.bill.downloadurl.query" => {
+                let Content { bill_type, bill_date, .. } = content()?;
+                let date = bill_date.filter(|_| bill_type.as_deref() == Some("trade"));
+                date.as_deref().and_then(Day::parse).map(Self::Bill).ok_or(BILL_ARGUMENTS)
+            }
             _ => Err(INVALID_METHOD),
         }
     }
@@ -140,6 +152,7 @@ impl Call {
                 number
             }
             Self::Pay(pay) => &pay.out_trade_no,
+            Self::Bill(_) => "",
         }
     }
 }

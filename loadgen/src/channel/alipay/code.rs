@@ -82,3 +82,7 @@ pub(super) const REFUND_FEE_ERROR: Refusal =
     business("ACQ.REASON_TRADE_REFUND_FEE_ERR", "退款金额无效");
 pub(super) const SELLER_BALANCE: Refusal =
     business("ACQ.SELLER_BALANCE_NOT_ENOUGH", "卖家余额不足");
+
+/// The codes of the bill's call have another form than those of trades.
+pub(super) const BILL_ARGUMENTS: Refusal = business("invalid_arguments", "入参不合法");
+pub(super) const BILL_NOT_EXIST: Refusal = business("isp.bill_not_exist", "账单不存在");

@@ -3,8 +3,9 @@
 //! Written from the protocol's reference alone. It shares no code with the switch's adapter, and
 //! third-party clients test it, so a mistake on one side cannot mask one on the other. `gateway`
 //! authenticates and `call` parses. `trade`, `refund` and `payer` decide, and `view` and `notice`
-//! tell. The frame in `web` does the rest.
+//! tell. `bill` writes the bills. The frame in `web` does the rest.
 
+mod bill;
 mod call;
 mod code;
 mod config;

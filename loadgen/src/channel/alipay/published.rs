@@ -52,9 +52,9 @@ fn published_requests_are_believed_and_understood() {
         assert_eq!(refusal(&form, NOW_MS), None, "{name}");
         let expired = refusal(&form, NOW_MS + 1).map(|refusal| refusal.sub_code);
         assert_eq!(expired, name.ends_with("cert_mode").then_some("isv.app-cert-expired"));
-        // The first has a subject that the real one forbids too. Bills are not simulated.
+        // The first has a subject that the real one forbids too.
         let is_understood = Call::parse(&form, &accounts[0], NOW_MS).is_ok();
-        assert_eq!(is_understood, !["trade_pay", "bill_url"].contains(&&*name), "{name}");
+        assert_eq!(is_understood, name != "trade_pay", "{name}");
         form.set("biz_content", format!("{} ", form.get("biz_content").unwrap()));
         assert_eq!(refusal(&form, NOW_MS), Some(INVALID_SIGNATURE), "{name}");
     }

@@ -7,8 +7,8 @@ use super::code::{CALL_LIMITED, INVALID_METHOD, INVALID_SIGNATURE, Refusal, UNAV
 use super::config::{Account, Keys, ServiceFile};
 use super::form::{self, Form};
 use super::view::{self, Member};
-use super::{gateway, notice};
-use crate::channel::web::book::News;
+use super::{bill, gateway, notice};
+use crate::channel::web::book::{News, Order};
 use crate::channel::web::frame::{Exchange, Frame};
 use crate::channel::web::message::{Answer, Headers, Notice, Now, Reply, Request};
 use crate::channel::web::service::Service;
@@ -24,6 +24,8 @@ pub(super) const HTML: &str = "text/html;charset=utf-8";
 pub(super) struct Alipay {
     pub(super) frame: Frame<Pay>,
     pub(super) keys: Keys,
+    /// Its address, as the sender of the current request knows it.
+    pub(super) origin: String,
 }
 
 /// The result of a call, before faults are applied.
@@ -51,7 +53,7 @@ impl Service for Alipay {
     type Terms = Pay;
 
     fn new(file: ServiceFile, path: &Path, frame: Frame<Pay>) -> Result<Self, Failure> {
-        Ok(Self { frame, keys: file.keys(path)? })
+        Ok(Self { frame, keys: file.keys(path)?, origin: String::new() })
     }
 
     fn frame(&mut self) -> &mut Frame<Pay> {
@@ -62,12 +64,14 @@ impl Service for Alipay {
         let path = request.url.split('?').next().unwrap_or_default();
         let reply = match (request.method, path) {
             ("GET" | "POST", "/gateway.do") => {
+                self.origin = self.frame.origin(request);
                 let form = gateway::parameters(request);
                 match &form {
                     Ok(form) if is_link(form) => self.open_link(form, now.unix_ms),
                     _ => return self.call(form, now),
                 }
             }
+            ("GET", bill::DOWNLOAD) => self.download(request, now.unix_ms),
             _ => self.payer(request, now.unix_ms),
         };
         // The planned faults are those between merchant and service: none hits a payer.
@@ -75,6 +79,10 @@ impl Service for Alipay {
             true => Answer::Reply(reply, Duration::ZERO),
             false => Answer::Lost { ends: true },
         }
+    }
+
+    fn number(order: &Order<Pay>, at: u32) -> String {
+        view::trade_no(order, at)
     }
 
     fn notice(&self, news: News, now_ms: u64) -> Option<Notice> {
@@ -195,6 +203,7 @@ impl Alipay {
             Call::Cancel(wanted) => self.cancel(account, wanted, now_ms),
             Call::Refund(refund) => self.refund(account, refund, now_ms),
             Call::QueryRefund(wanted, number) => self.query_refund(account, wanted, number, now_ms),
+            Call::Bill(day) => self.bill_address(account, *day, now_ms),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The service without sockets. Foreign clients pay at the whole one in
 //! `tests/it/alipay_clients.rs`.
 
+mod bills;
 mod faults;
 mod refusals;
 mod trades;
@@ -137,7 +138,7 @@ impl Bench {
     fn post(&mut self, form: Form) -> String {
         let reply = self.send("POST", "/gateway.do?charset=utf-8", &self.signed(form)).unwrap();
         assert_eq!(reply.status, 200);
-        reply.body
+        reply.text()
     }
 
     /// The key with which the merchant verifies.

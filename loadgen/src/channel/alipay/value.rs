@@ -2,7 +2,9 @@
 //!
 //! Pure. Tested beside the code.
 
+pub(super) use crate::channel::web::bill::yuan;
 use crate::channel::web::time;
+pub(super) use crate::channel::web::time::plain as time_text;
 
 pub(super) const MINUTE_MS: u64 = 60_000;
 pub(super) const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -19,20 +21,10 @@ pub(super) fn parse_yuan(text: &str) -> Option<i64> {
     format!("{whole}{decimals:0<2}").parse().ok().filter(|fen| (1..=FEN_MAX).contains(fen))
 }
 
-/// `0.88`
-pub(super) fn yuan(fen: i64) -> String {
-    format!("{}.{:02}", fen / 100, fen % 100)
-}
-
 /// Reads `2026-01-01 08:00:05`, which is Beijing time, as Unix milliseconds.
 pub(super) fn parse_time(text: &str) -> Option<u64> {
     let (day, clock) = text.split_once(' ').filter(|(_, clock)| clock.len() == 8)?;
     time::parse(&format!("{day}T{clock}+08:00"))
-}
-
-/// `2026-01-01 08:00:05`
-pub(super) fn time_text(at_ms: u64) -> String {
-    time::text(at_ms).trim_end_matches("+08:00").replace('T', " ")
 }
 
 /// Reads whole minutes, hours or days (`90m`, `2h`, `1d`) as milliseconds.

@@ -26,6 +26,8 @@ pub(crate) struct Order<T> {
     pub(crate) terms: T,
     pub(crate) state: State,
     pub(crate) taken_ms: u64,
+    /// When it entered its current state.
+    pub(crate) since_ms: u64,
     /// When it was paid; 0: never.
     pub(crate) paid_ms: u64,
     /// Given back, or about to be.
@@ -246,6 +248,7 @@ impl<T: Terms> Book<T> {
                 terms: (**terms).clone(),
                 state: entry.state,
                 taken_ms: entry.at_ms,
+                since_ms: entry.at_ms,
                 paid_ms: 0,
                 refunded: 0,
                 refunds: 0,
@@ -258,7 +261,7 @@ impl<T: Terms> Book<T> {
             Some(number) => Place::Refund(self.apply_refund(at, number, entry)),
             None => {
                 let order = &mut self.orders[at as usize];
-                order.state = entry.state;
+                (order.state, order.since_ms) = (entry.state, entry.at_ms);
                 if entry.state == State::Success {
                     order.paid_ms = entry.at_ms;
                 }

@@ -2,12 +2,13 @@
 //!
 //! Never touches a socket. Tested through the services.
 
+use super::bill::Downloads;
 use super::book::{Book, Terms};
 use super::down::Way;
 use super::entry::{Next, State};
 use super::fold;
 use super::ledger::Ledger;
-use super::message::{Answer, Notice, Now, Reply};
+use super::message::{Answer, Notice, Now, Reply, Request};
 use super::plan::{WebFaults, hit, stream};
 use crate::channel::FaultArgs;
 use crate::channel::faults::{Fate, Faults, Rate};
@@ -83,6 +84,9 @@ pub(crate) struct Frame<T> {
     unfunded: HashMap<u64, u64>,
     /// Notices that have not left yet.
     pub(crate) notices: Vec<Notice>,
+    pub(crate) downloads: Downloads,
+    /// Of the service's addresses.
+    pub(super) scheme: &'static str,
     pub(crate) counters: Counters,
     /// From sending a notice until the merchant has taken it.
     taking: Latency,
@@ -110,6 +114,8 @@ impl<T: Terms> Frame<T> {
             asked: HashMap::new(),
             unfunded: HashMap::new(),
             notices: Vec::new(),
+            downloads: Downloads::default(),
+            scheme: "https",
             counters: Counters::default(),
             taking: Latency::small(),
             failure: None,
@@ -120,6 +126,11 @@ impl<T: Terms> Frame<T> {
     pub(crate) fn replan(&mut self, plan: &FaultArgs, seed: u64) {
         (self.faults, self.plan) = (plan.faults(seed), plan.web.clone());
         (self.args, self.start) = (plan.clone(), Instant::now());
+    }
+
+    /// The service's address, as the sender of a request knows it.
+    pub(crate) fn origin(&self, request: &Request<'_>) -> String {
+        format!("{}://{}", self.scheme, request.header("host"))
     }
 
     /// Which of the service's certificates signs now, from 1.

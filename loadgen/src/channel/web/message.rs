@@ -42,17 +42,23 @@ pub(crate) struct Reply {
     pub(crate) status: u16,
     /// With `Content-Type`.
     pub(crate) headers: Headers,
-    pub(crate) body: String,
+    pub(crate) body: Vec<u8>,
 }
 
 impl Reply {
-    pub(crate) fn new(status: u16, content_type: &str, body: String) -> Self {
-        Self { status, headers: vec![("Content-Type", content_type.to_owned())], body }
+    pub(crate) fn new(status: u16, content_type: &str, body: impl Into<Vec<u8>>) -> Self {
+        Self { status, headers: vec![("Content-Type", content_type.to_owned())], body: body.into() }
     }
 
     /// What a proxy answers while the service behind it is away.
     pub(crate) fn bad_gateway() -> Self {
-        Self::new(502, "text/html", BAD_GATEWAY.to_owned())
+        Self::new(502, "text/html", BAD_GATEWAY)
+    }
+
+    /// The body, which must be text.
+    #[cfg(test)]
+    pub(crate) fn text(self) -> String {
+        String::from_utf8(self.body).unwrap()
     }
 }
 

@@ -1,9 +1,11 @@
 //! The frame of every simulated payment service that speaks HTTPS.
 //!
-//! It has the sockets (`server`, `post`), the state (`book`, `ledger`) and the faults (`plan`,
-//! `frame`). A [`Service`] adds its parsing, signatures, answers and rules. Never knows a wire
+//! It has the sockets (`server`, `post`), the state (`book`, `ledger`, `bill`) and the faults
+//! (`plan`, `frame`, `planted`).
+//! A [`Service`] adds its parsing, signatures, answers and rules. The frame never knows a wire
 //! format, and shares no code with the switch. Tested through the services.
 
+pub(crate) mod bill;
 pub(crate) mod book;
 pub(crate) mod config;
 pub(crate) mod console;
@@ -16,10 +18,12 @@ pub(crate) mod keys;
 pub(crate) mod ledger;
 pub(crate) mod message;
 pub(crate) mod plan;
-mod post;
+mod planted;
+pub(crate) mod post;
 mod server;
 pub(crate) mod service;
 pub(crate) mod time;
+pub(crate) mod wallet;
 
 use super::ChannelArgs;
 use crate::exit::Failure;
@@ -67,7 +71,9 @@ impl PartialEq for Kind {
 pub(crate) fn serve<'a, S: Service>(args: &'a ChannelArgs, stop: &'a Stop) -> Serving<'a> {
     Box::pin(async move {
         let (head, own) = config::load(&args.config)?;
-        let frame = Frame::open(&head.ledger_dir, S::NAME, &args.planned()?, args.seed)?;
+        let mut frame = Frame::open(&head.ledger_dir, S::NAME, &args.planned()?, args.seed)?;
+        let scheme = if head.cert.is_some() { "https" } else { "http" };
+        frame.scheme = scheme;
         let (orders, refunds) = frame.book.len();
         let server = Rc::new(Server::new(S::new(own, &args.config, frame)?, &head)?);
         let mut ports = Vec::new();
@@ -78,7 +84,6 @@ pub(crate) fn serve<'a, S: Service>(args: &'a ChannelArgs, stop: &'a Stop) -> Se
         super::at_hangup(args, move |plan, seed| {
             replanned.service.borrow_mut().frame().replan(plan, seed);
         });
-        let scheme = if head.cert.is_some() { "https" } else { "http" };
         let urls: Vec<_> =
             ports.iter().map(|(address, _)| format!("{scheme}://{address}")).collect();
         let (name, urls) = (head.name, urls.join(" and "));

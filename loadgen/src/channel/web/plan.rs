@@ -25,6 +25,7 @@ pub(crate) mod stream {
     pub(crate) const NOTICE_LATE: u64 = 31;
     pub(crate) const NOTICE_TWICE: u64 = 32;
     pub(crate) const KINDS: u64 = 33;
+    pub(crate) const BILL_FAULTS: u64 = 34;
 }
 
 /// The faults to inject into HTTPS services only.

@@ -1,4 +1,4 @@
-//! Carries notices to merchants.
+//! Carries notices to merchants, and single requests to the servers of a deployment.
 //!
 //! Sends only to loopback addresses and to hosts that the configuration names, so that a test
 //! cannot leak payments to third parties. Tested by third-party clients.
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper::header::{CONNECTION, HOST, USER_AGENT};
-use hyper::{Request, Uri};
+use hyper::{Method, Request, Uri};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use std::net::IpAddr;
@@ -46,12 +46,29 @@ impl Post {
         headers: Headers,
         body: &str,
     ) -> Option<(u16, Bytes)> {
-        tokio::time::timeout(PATIENCE, self.send(url, headers, body)).await.ok().flatten()
+        self.ask((Method::POST, url), headers, body).await
     }
 
-    async fn send(&self, url: &str, headers: Headers, body: &str) -> Option<(u16, Bytes)> {
+    /// As [`Self::post`], with any method.
+    pub(crate) async fn ask(
+        &self,
+        target: (Method, &str),
+        headers: Headers,
+        body: &str,
+    ) -> Option<(u16, Bytes)> {
+        tokio::time::timeout(PATIENCE, self.send(target, headers, body)).await.ok().flatten()
+    }
+
+    async fn send(
+        &self,
+        (method, url): (Method, &str),
+        headers: Headers,
+        body: &str,
+    ) -> Option<(u16, Bytes)> {
         let uri: Uri = url.parse().ok()?;
-        let mut request = Request::post(uri.path())
+        let mut request = Request::builder()
+            .method(method)
+            .uri(uri.path())
             .header(HOST, uri.authority()?.as_str())
             .header(CONNECTION, "close")
             .header(USER_AGENT, "Mozilla/4.0");

@@ -8,6 +8,7 @@ use super::https;
 use super::message::{Answer, Notice, Now, Reply, Request};
 use super::post::Post;
 use super::service::{Service, leaving, repeated_after};
+use super::wallet;
 use crate::exit::Failure;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -230,6 +231,10 @@ impl<S: Service> Server<S> {
     }
 
     fn answer(self: &Rc<Self>, request: &Request<'_>) -> Answer {
+        if (request.method, request.url) == ("GET", wallet::PATH) {
+            let latest = wallet::latest(&self.service.borrow_mut().frame().book, S::number);
+            return Answer::Reply(latest, Duration::ZERO);
+        }
         let now = now();
         let console = self.service.borrow_mut().frame().console(request, now.unix_ms);
         let answer = console.unwrap_or_else(|| self.service.borrow_mut().answer(request, now));

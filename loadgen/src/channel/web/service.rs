@@ -1,6 +1,6 @@
 //! What a simulated service adds to the frame.
 
-use super::book::{News, Terms};
+use super::book::{News, Order, Terms};
 use super::frame::Frame;
 use super::message::{Answer, Headers, Notice, Now, Request};
 use crate::exit::Failure;
@@ -26,6 +26,9 @@ pub(crate) trait Service: Sized + 'static {
 
     /// Answers a request, between [`Frame::begin`] and [`Frame::finish`].
     fn answer(&mut self, request: &Request<'_>, now: Now) -> Answer;
+
+    /// The service's own number of the paid order at this place of the book.
+    fn number(order: &Order<Self::Terms>, at: u32) -> String;
 
     /// The notice that a change of the book causes, if any.
     fn notice(&self, news: News, now_ms: u64) -> Option<Notice>;

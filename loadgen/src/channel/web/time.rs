@@ -20,6 +20,11 @@ pub(crate) fn text(at_ms: u64) -> String {
     beijing(at_ms).format(&Rfc3339).unwrap_or_default()
 }
 
+/// `2026-01-01 08:00:05`
+pub(crate) fn plain(at_ms: u64) -> String {
+    text(at_ms).trim_end_matches("+08:00").replace('T', " ")
+}
+
 /// Date and time as digits: `20260101080005`, of which the first eight are the day.
 pub(crate) fn digits(at_ms: u64) -> String {
     let at = beijing(at_ms);

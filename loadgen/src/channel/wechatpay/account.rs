@@ -81,8 +81,10 @@ impl Sub {
 impl Account {
     /// Whether the account may make this call for this party.
     pub(super) fn may_ask(&self, call: &Call, party: &Party) -> Result<(), Refused> {
+        let is_for_all =
+            matches!(call, Call::Certificates | Call::TradeBill(_) | Call::Download(_));
         let sub = match &party.sub_mchid {
-            None if self.subs.is_empty() || *call == Call::Certificates => None,
+            None if self.subs.is_empty() || is_for_all => None,
             None => return Err(PARTNER_WITHOUT_SUB.into()),
             Some(mchid) => Some(self.subs.iter().find(|sub| sub.mchid == *mchid).ok_or(NO_AUTH)?),
         };

@@ -5,6 +5,7 @@
 use super::fields;
 use super::refusal::{INVALID_REQUEST, PARAM_ERROR, RESOURCE_NOT_EXISTS, Refused};
 use super::request::Heard;
+use crate::channel::web::bill::Day;
 use crate::channel::web::book::RefundTerms;
 use crate::channel::web::{fold, time};
 use serde::{Deserialize, Serialize};
@@ -84,6 +85,15 @@ pub(super) struct Refund {
     pub(super) terms: RefundTerms,
 }
 
+/// The request for a day's bill.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct TradeBill {
+    pub(super) day: Day,
+    pub(super) is_gzip: bool,
+    /// The service's address, as the merchant knows it.
+    pub(super) origin: String,
+}
+
 /// Which order is meant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Wanted {
@@ -103,6 +113,9 @@ pub(super) enum Call {
     Refund(Box<Refund>),
     QueryRefund(String),
     Certificates,
+    TradeBill(TradeBill),
+    /// With the token of a bill's address.
+    Download(String),
 }
 
 impl Call {
@@ -115,7 +128,7 @@ impl Call {
             },
             Self::Refund(refund) => &refund.terms.out_refund_no,
             Self::QueryRefund(no) => no,
-            Self::Certificates => "",
+            Self::Certificates | Self::TradeBill(_) | Self::Download(_) => "",
         }
     }
 }
@@ -150,6 +163,11 @@ pub(super) fn parse(
             Ok((Call::QueryRefund(decoded(no)?), asked.signer_for(asked.parameter("sub_mchid")?)))
         }
         ("GET", ["v3", "certificates"]) => Ok((Call::Certificates, asked.signer_for(None))),
+        ("GET", ["v3", "bill", "tradebill"]) => asked.trade_bill(),
+        ("GET", ["v3", "billdownload", "file"]) => {
+            let token = asked.parameter("token")?.ok_or_else(|| wrong("token is missing"))?;
+            Ok((Call::Download(token), asked.signer_for(None)))
+        }
         _ => Err(Refused::because(RESOURCE_NOT_EXISTS, "no such call")),
     }
 }
@@ -317,6 +335,21 @@ impl Asked<'_> {
             digest: fold(value.to_string().as_bytes()),
         };
         Ok((Call::Pay(Box::new(pay)), party))
+    }
+
+    fn trade_bill(&self) -> Result<(Call, Party), Refused> {
+        let day = self.parameter("bill_date")?.as_deref().and_then(Day::parse);
+        let day = day.ok_or_else(|| wrong("bill_date: YYYY-MM-DD"))?;
+        if self.parameter("bill_type")?.is_some_and(|kind| kind != "ALL") {
+            return Err(wrong("bill_type: only ALL is simulated"));
+        }
+        let is_gzip = match self.parameter("tar_type")?.as_deref() {
+            None => false,
+            Some("GZIP") => true,
+            Some(_) => return Err(wrong("tar_type: GZIP")),
+        };
+        let bill = TradeBill { day, is_gzip, origin: self.heard.origin.to_owned() };
+        Ok((Call::TradeBill(bill), self.signer_for(self.parameter("sub_mchid")?)))
     }
 
     fn refund(&self) -> Result<(Call, Party), Refused> {

@@ -9,7 +9,7 @@ use super::refusal::{
     LOW_BALANCE, NO_CERTIFICATES, NOT_ENOUGH, ORDER_EXPIRED, ORDER_NOT_READY, Refused,
 };
 use super::rules::{self, Order};
-use super::service::{Done, WechatPay};
+use super::service::{Body, Done, WechatPay};
 use super::{notice, view};
 use crate::channel::waiting::STEP_MS;
 use crate::channel::web::entry::{Did, Next, State};
@@ -33,7 +33,7 @@ const REFUNDS_PAUSE_MS: u64 = 60_000;
 
 impl Done {
     fn shows(body: &Value) -> Self {
-        Self { status: 200, body: body.to_string(), new: false }
+        Self { status: 200, body: Body::Json(body.to_string()), new: false }
     }
 }
 
@@ -60,13 +60,18 @@ impl WechatPay {
             Call::Close(order) => {
                 let at = rules::find(&self.frame.book, order, party)?;
                 rules::close(&mut self.frame.book, at, now_ms)?;
-                Ok(Done { status: 204, body: String::new(), new: false })
+                Ok(Done { status: 204, body: Body::Json(String::new()), new: false })
             }
             Call::Reverse(order) => self.reverse(order, party, now_ms),
             Call::Refund(refund) => self.refund(refund, party, now_ms),
             Call::QueryRefund(out_refund_no) => {
                 let at = rules::find_refund(&self.frame.book, out_refund_no, party)?;
                 Ok(Done::shows(&view::refund(&self.frame.book, at)))
+            }
+            Call::TradeBill(asked) => Ok(Done::shows(&self.trade_bill(asked, party, now_ms)?)),
+            Call::Download(token) => {
+                let file = self.download(token, &party.mchid, now_ms)?;
+                Ok(Done { status: 200, body: Body::File(file), new: false })
             }
             Call::Certificates if account.public_key_only => Err(NO_CERTIFICATES.into()),
             Call::Certificates => Ok(Done::shows(&self.certificates(account))),

@@ -3,9 +3,10 @@
 //! Written from the protocol's reference alone. It shares no code with the switch's adapter, and
 //! third-party clients test it, so a mistake on one side cannot mask one on the other. `request`
 //! and `call` parse, `service` and `carry_out` decide by the `rules`, and `view` and `signature`
-//! build answers. The frame in `web` does the rest.
+//! build answers. `bill` writes the bills. The frame in `web` does the rest.
 
 mod account;
+mod bill;
 mod call;
 mod carry_out;
 mod config;

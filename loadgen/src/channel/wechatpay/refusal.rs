@@ -33,6 +33,10 @@ pub(super) const APPID_MCHID_NOT_MATCH: Refusal =
 pub(super) const ORDER_PAID: Refusal = refusal(400, "ORDERPAID", 268_449_538, "该订单已支付");
 pub(super) const ORDER_CLOSED: Refusal = refusal(400, "ORDER_CLOSED", 0, "订单已关闭");
 pub(super) const ORDER_EXPIRED: Refusal = refusal(400, "ORDER_CLOSED", 268_447_914, "订单已过期");
+pub(super) const NO_STATEMENT_EXIST: Refusal =
+    refusal(400, "NO_STATEMENT_EXIST", 0, "请求的账单文件不存在");
+pub(super) const STATEMENT_CREATING: Refusal =
+    refusal(400, "STATEMENT_CREATING", 0, "请求的账单正在生成中");
 pub(super) const SIGN_ERROR: Refusal = refusal(401, "SIGN_ERROR", 268_443_699, "签名错误");
 pub(super) const NO_AUTH: Refusal = refusal(403, "NO_AUTH", 0, "受理关系不存在");
 /// A partner asks as if it were a merchant.

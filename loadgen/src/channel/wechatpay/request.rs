@@ -25,6 +25,8 @@ pub(super) struct Heard<'a> {
     pub(super) method: &'a str,
     /// Path and query, as they were sent.
     pub(super) url: &'a str,
+    /// The service's address, as the sender knows it.
+    pub(super) origin: &'a str,
     pub(super) authorization: &'a str,
     /// The key that the answer shall be signed with; empty when the service may choose.
     pub(super) serial: &'a str,
@@ -34,10 +36,11 @@ pub(super) struct Heard<'a> {
 }
 
 impl<'a> Heard<'a> {
-    pub(super) fn of(request: &Request<'a>) -> Self {
+    pub(super) fn of(request: &Request<'a>, origin: &'a str) -> Self {
         Self {
             method: request.method,
             url: request.url,
+            origin,
             authorization: request.header("authorization"),
             serial: request.header("wechatpay-serial"),
             polite: ["accept", "user-agent"].iter().all(|name| !request.header(name).is_empty())

@@ -12,7 +12,9 @@ use super::refusal::{
     Refusal, Refused, SYSTEM_ERROR,
 };
 use super::request::{self, Heard};
+use super::rules::Order;
 use super::signature::{self, Flaw};
+use super::view;
 use crate::channel::web::book::News;
 use crate::channel::web::frame::{Exchange, Frame};
 use crate::channel::web::keys::random_hex;
@@ -36,9 +38,17 @@ pub(super) struct WechatPay {
 /// The result of a request, before faults are applied.
 pub(super) struct Done {
     pub(super) status: u16,
-    pub(super) body: String,
+    pub(super) body: Body,
     /// This request made a payment or refund.
     pub(super) new: bool,
+}
+
+/// What an answer holds.
+pub(super) enum Body {
+    /// It is signed, also if it is empty.
+    Json(String),
+    /// Nobody signs a file: its hash came with its address.
+    File(Vec<u8>),
 }
 
 impl Service for WechatPay {
@@ -65,7 +75,8 @@ impl Service for WechatPay {
     }
 
     fn answer(&mut self, request: &Request<'_>, now: Now) -> Answer {
-        let heard = Heard::of(request);
+        let origin = self.frame.origin(request);
+        let heard = Heard::of(request, &origin);
         let asked = self.asked(&heard, now.unix_ms / 1_000);
         let number = asked.as_ref().map_or("", |(call, ..)| call.number());
         let path = heard.url.split('?').next().unwrap_or_default();
@@ -79,6 +90,10 @@ impl Service for WechatPay {
         let done = asked.and_then(|asked| self.done(&asked, &exchange));
         let reply = self.reply(done, &heard, &exchange);
         self.frame.finish(&exchange, reply)
+    }
+
+    fn number(order: &Order, at: u32) -> String {
+        view::transaction_id(order, at)
     }
 
     fn notice(&self, news: News, now_ms: u64) -> Option<Notice> {
@@ -150,7 +165,10 @@ impl WechatPay {
         exchange: &Exchange,
     ) -> Reply {
         let (status, body, error) = match done {
-            Ok(done) => (done.status, done.body, 0),
+            Ok(Done { status, body: Body::Json(body), .. }) => (status, body, 0),
+            Ok(Done { status, body: Body::File(file), .. }) => {
+                return Reply::new(status, "application/octet-stream", file);
+            }
             Err(refused) => {
                 self.frame.counters.refused += 1;
                 (refused.refusal.status, refused.body(), refused.refusal.number)
@@ -160,8 +178,9 @@ impl WechatPay {
         // The service signs only for a merchant whom it has recognized.
         let flaw =
             if status == 401 { Some(Flaw::Missing) } else { exchange.bad_signature.map(Flaw::of) };
+        let signature = signature::headers(key, &body, exchange.now_ms / 1_000, flaw);
         let mut reply = Reply::new(status, "application/json; charset=utf-8", body);
-        reply.headers.extend(signature::headers(key, &reply.body, exchange.now_ms / 1_000, flaw));
+        reply.headers.extend(signature);
         let id = format!("{}-{error}", random_hex::<22>().to_uppercase());
         reply.headers.push(("Request-ID", id));
         reply

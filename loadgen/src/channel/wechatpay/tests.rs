@@ -1,6 +1,7 @@
 //! The service without sockets: rules, refusals, faults. Foreign clients pay at the whole one
 //! in `tests/it/wechatpay.rs`.
 
+mod bills;
 mod strict;
 
 use super::account::Account;
@@ -183,7 +184,7 @@ impl Bench {
 fn said(answer: Answer) -> (u16, Value) {
     match answer {
         Answer::Reply(Reply { status, body, .. }, _) => {
-            (status, serde_json::from_str(&body).unwrap_or_default())
+            (status, serde_json::from_slice(&body).unwrap_or_default())
         }
         Answer::Lost { .. } => (0, Value::Null),
     }

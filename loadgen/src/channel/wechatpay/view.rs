@@ -15,12 +15,22 @@ const COUPONS: u64 = 8;
 const WALLET: &str = "支付用户零钱";
 
 /// The service's number of an order; its place stands at the end.
-fn transaction_id(order: &Order, at: u32) -> String {
-    format!("420000{}{at:014}", &time::digits(order.paid_ms)[..8])
+pub(super) fn transaction_id(order: &Order, at: u32) -> String {
+    paid_number(order.paid_ms, at)
+}
+
+/// As [`transaction_id`], of any charge that was paid at this time.
+pub(super) fn paid_number(paid_ms: u64, serial: u32) -> String {
+    format!("420000{}{serial:014}", &time::digits(paid_ms)[..8])
+}
+
+/// The service's number of the refund at this place.
+pub(super) fn refund_id(refund: &Returned, at: u32) -> String {
+    format!("503000{}{at:014}", &time::digits(refund.taken_ms)[..8])
 }
 
 /// The amount that the payer pays; a coupon covers the rest.
-fn payer_total(order: &Order) -> i64 {
+pub(super) fn payer_total(order: &Order) -> i64 {
     let coupon = fold(order.terms.out_trade_no.as_bytes()).is_multiple_of(COUPONS);
     order.terms.total - if coupon { order.terms.total / 10 } else { 0 }
 }
@@ -84,9 +94,14 @@ fn words(order: &Order, state: State) -> (&'static str, &'static str) {
     }
 }
 
-fn payer(order: &Order) -> Value {
+/// The payer's id.
+pub(super) fn openid(order: &Order) -> String {
     let drawn = || format!("oSim{:024x}", fold(order.terms.out_trade_no.as_bytes()));
-    let openid = order.terms.openid.clone().unwrap_or_else(drawn);
+    order.terms.openid.clone().unwrap_or_else(drawn)
+}
+
+fn payer(order: &Order) -> Value {
+    let openid = openid(order);
     match &order.terms.party {
         Party { sub_mchid: None, .. } => json!({"openid": openid}),
         Party { sub_appid: None, .. } => json!({"sp_openid": openid}),
@@ -100,7 +115,7 @@ fn returned(order: &Order, refund: &Returned, at: u32) -> Value {
     let paid = payer_total(order);
     let part = i128::from(refund.terms.amount) * i128::from(paid) / i128::from(order.terms.total);
     let mut shown = json!({
-        "refund_id": format!("503000{}{at:014}", &time::digits(refund.taken_ms)[..8]),
+        "refund_id": refund_id(refund, at),
         "out_refund_no": refund.terms.out_refund_no,
         "transaction_id": transaction_id(order, refund.order),
         "out_trade_no": order.terms.out_trade_no,

@@ -58,6 +58,8 @@ pub(in crate::drill) struct Repetition {
     pub(super) calm_gap_ms: Option<f64>,
     /// Failed requests, by code.
     pub(super) failed_by_code: Counts,
+    /// Answers with code OK, by the state that they told.
+    pub(super) by_state: Counts,
     /// Requests that failed after the first fault, on shards that no faulted site led.
     pub(super) failed_elsewhere: u64,
     /// Answers per second.
@@ -161,6 +163,7 @@ impl Repetition {
             unavailability_ms: unavailability(&shards, &told.faults, &covers, at),
             calm_gap_ms,
             failed_by_code: failures(trace.iter(), (0, end_ns)),
+            by_state: measure.by_state(),
             failed_elsewhere: failures(elsewhere, (begun_ns, end_ns)).values().sum(),
             answered_before: answered(&trace, &calm),
             answered_during: answered(&trace, &during),
@@ -181,7 +184,7 @@ impl Repetition {
             host: outcome.host,
             marks: marks(&told.faults, at),
             windows: windows(&shards, calm_gap_ms.map_or(0, |ms| (ms * CALM_FACTOR * 1e6) as u64)),
-            timeline: Some(timeline.columns()),
+            timeline: Some(timeline.smoothed().columns()),
             latency: [&calm[..], &during, &after].map(|spans| latency(&trace, spans)),
             spans: [calm[0], (begun_ns, healed_ns), after[0]],
             began: outcome.start,

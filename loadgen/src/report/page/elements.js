@@ -81,14 +81,20 @@ function table(caption, head, rows) {
     const cell = rows[0]?.[at];
     return h(typeof cell === "object" && cell.className === "number" ? "th.number" : "th", name);
   });
-  return h(head.length > 3 ? "div.table" : "div.table.narrow", h("table", caption ? h("caption", caption) : null,
+  // A telephone shows a wide table row by row, each cell under its column's name.
+  const cells = (row) => row.map((cell, at) => {
+    const node = typeof cell === "string" ? h("td", cell) : cell;
+    node.dataset.name = head[at];
+    return node;
+  });
+  return h(head.length > 3 ? "div.table.wide" : "div.table.narrow", h("table", caption ? h("caption", caption) : null,
     head.some(Boolean) ? h("thead", h("tr", names)) : null,
-    h("tbody", rows.map((row) => h("tr", row.map((cell) => (typeof cell === "string" ? h("td", cell) : cell)))))));
+    h("tbody", rows.map((row) => h("tr", cells(row))))));
 }
 
 /** Counts by code; nothing without any. @param {string} caption @param {Json} of */
-const codes = (caption, of) =>
-  (sum(of) ? table(caption, ["code", "count", "share"], Object.entries(of).map(([name, value]) =>
+const codes = (caption, of, head = "code") =>
+  (sum(of) ? table(caption, [head, "count", "share"], Object.entries(of).map(([name, value]) =>
     [name, number(count(value)), number(percent(value / sum(of)))])) : null);
 /** @param {Json[][]} rows names and their percentiles */
 const percentiles = (rows) =>

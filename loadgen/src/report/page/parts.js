@@ -50,10 +50,18 @@ function auditChapter(audit) {
  * @param {number} failed
  * @param {unknown} any
  * @param {string} detail
+ * @param {Json} [states] what the answers said
  * @returns {Badge}
  */
-const failuresBadge = (failed, any, detail) => ({ grade: any && !failed ? "good" : "open", subject: "Requests",
-  verdict: !any ? "no data" : failed ? `${count(failed)} failed` : "none failed", detail });
+function failuresBadge(failed, any, detail, states) {
+  return { grade: any && !failed ? "good" : "open", subject: "Requests",
+    verdict: !any ? "no data" : failed ? `${count(failed)} failed` : "all answered",
+    detail: sum(states) ? `${detail}; ${count(states.FAILED)} answered with a decline` : detail };
+}
+
+/** What the answers said of the money. @param {Json} states */
+const outcomes = (states) => codes("Answers by the state that they told. FAILED is a decline: the switch answered as " +
+  "asked, and no money moved.", states, "state");
 
 /**
  * Machine, versions, what the host took away, and the command.
@@ -180,7 +188,7 @@ function story(line, { warmup_s: warmup, marks = [], windows = [], leaders_befor
     failures: lost ? over("Failures by code",
       "Requests that were refused, never answered or never sent, by the moment at which they " +
       "were planned.", compact, stacked(line.failed, 4, rate))
-      : h("p", "No request failed: every one was answered as asked."),
+      : h("p", "No request was refused or went without an answer."),
     generator: h("div.pair",
       over("In flight", "Most requests without an answer yet, and those that waited for room.", compact,
         [{ label: "in flight", colour: "c1", values: line.in_flight },

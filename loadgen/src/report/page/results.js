@@ -51,7 +51,7 @@ function runPage(run) {
     run.interrupted && "stopped before its end"].filter(Boolean).join(", "),
     badges: [generatorBadge(run), goalsBadge("Goals", run.goals), auditBadge(run.audit),
       failuresBadge(failedOf(run), share != null,
-      `${count(run.refused)} refused, ${count(run.unanswered)} unanswered, ${count(run.not_sent)} not sent`)],
+      `${count(run.refused)} refused, ${count(run.unanswered)} unanswered, ${count(run.not_sent)} not sent`, run.by_state)],
     tiles: [["Answered as asked", `${compact(run.achieved_rate ?? 0)}/s`, `${count(run.ok)} in all`],
       ...[["Latency p50", "p50"], ["Latency p99", "p99"],
         ["Slowest", "max"]].map(([name, key]) => [name, time(percentile(run.latency_us, key)),
@@ -61,7 +61,8 @@ function runPage(run) {
     chapters: [
       ["Over time", ...told?.overTime ?? []],
       ["Sites and shards", ...told?.sites ?? []],
-      ["Failures", told?.failures, codes("Answers by code, the measured span.", run.by_code),
+      ["Failures and declines", told?.failures, outcomes(run.by_state),
+        codes("Answers by code, the measured span.", run.by_code),
         codes("Answers that only said where to ask instead; the same request went out again " +
           `(${count(run.resent)} times in all).`, run.retried_by_code)],
       ["Latency", distribution([["from the planned time", "c1", run.distribution?.planned],
@@ -123,6 +124,16 @@ function drillAudit({ audit, audited, ended, repetitions = [] }) {
   return { ...badge, grade: "open", verdict: "not complete", detail: `nothing found so far, ${badge.detail}` };
 }
 
+/** The answers of all repetitions by state. @param {Json[]} repetitions */
+function statesOf(repetitions) {
+  /** @type {Record<string, number>} */
+  const all = {};
+  for (const [state, many] of repetitions.flatMap((one) => Object.entries(one.by_state ?? {}))) {
+    all[state] = (all[state] ?? 0) + many;
+  }
+  return all;
+}
+
 /** @param {Json} drill @returns {Page} */
 function drillPage(drill) {
   const { repetitions = [], latency_us: latency, about, ended } = drill;
@@ -133,6 +144,7 @@ function drillPage(drill) {
   const late = most(repetitions.map((one) => one.generator_late_ms_p99));
   const level = most(repetitions.flatMap((one) => one.level_ms ?? []));
   const { p50, p99, max, count: hit } = gaps(drill);
+  const states = statesOf(repetitions);
   const phases = [["before the fault", "before", "c1"], ["during it", "during", "c5"],
     ["after its repair", "after", "c3"]];
   return {
@@ -145,7 +157,7 @@ function drillPage(drill) {
         verdict: late == null ? "no data" : late <= LATE_MS ? "kept up" : "was late",
         detail: late == null ? "" : `lateness p99 ${millis(late)}` },
       failuresBadge(sum(drill.errors_by_code), repetitions.length,
-        `${count(drill.errors_elsewhere)} of shards led elsewhere`)],
+        `${count(drill.errors_elsewhere)} of shards led elsewhere`, states)],
     tiles: [
       ...(hit ? [["Unavailable p50", millis(p50), `of ${hit} shards hit`],
         ["Unavailable p99", millis(p99), "of the same"],
@@ -160,7 +172,7 @@ function drillPage(drill) {
         "with the longest window.") : null, ...told?.overTime ?? []],
       ["The takeover", ...told?.sites ?? [], told && !shown.windows?.length
         ? h("p", "No shard went without an answer for longer than in the calm before the fault.") : null],
-      ["Failures", told?.failures,
+      ["Failures and declines", told?.failures, outcomes(states),
         codes("Failed requests of all repetitions, by what they ended with.", drill.errors_by_code)],
       ["Latency", distribution(phases.map(([label, key, name]) => [label, name, drill.distribution?.[key]]),
         "From the planned time, over all " +

@@ -9,7 +9,61 @@ use crate::config::merchants::{
 use crate::engine::merchant::{LimitsChange, Merchant};
 use serde::{Deserialize, Serialize};
 
-/// `GET /v1/merchant`: keys without their material.
+/// The most merchants on a page.
+pub const MERCHANTS_MAX: usize = 1_000;
+
+/// `GET /v1/merchants`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct MerchantPage {
+    /// By id.
+    pub merchants: Vec<MerchantInUse>,
+    /// How many the search finds, on all pages.
+    pub total: u64,
+    /// The `after` of the next page; absent on the last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+/// `GET /v1/merchant`. A site of an earlier version tells only the entry.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct MerchantInUse {
+    /// Its entry.
+    #[serde(flatten)]
+    pub merchant: MerchantView,
+    /// The accounts that its payments are charged to.
+    #[serde(default)]
+    pub accounts: Vec<AccountView>,
+    /// What it has taken today, by currency.
+    #[serde(default)]
+    pub today: Vec<DayUse>,
+    /// When its next day begins, Unix milliseconds.
+    #[serde(default)]
+    pub day_ends_ms: u64,
+}
+
+/// An account at a payment service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountView {
+    /// Kind of the service.
+    pub service: String,
+    /// The account.
+    pub account: String,
+    /// `false`: it is the account of all merchants that have none of their own.
+    pub own: bool,
+}
+
+/// A day's sum beside its cap, minor units.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DayUse {
+    /// Empty: a sum of format level 1, which counts for every currency.
+    pub currency: String,
+    /// Accepted today, and not ended unpaid.
+    pub used: i64,
+    /// 0: no cap.
+    pub daily_cap: i64,
+}
+
+/// A merchant's entry: keys without their material.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MerchantView {
     /// Id.
@@ -132,6 +186,9 @@ pub struct LimitRequest {
     /// When the previous limits come back, Unix milliseconds; 0: never.
     #[serde(default)]
     pub until_ms: u64,
+    /// In its place: after how many milliseconds, by the site's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub for_ms: Option<u64>,
     /// Pays per minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pay_per_minute: Option<u32>,
@@ -164,7 +221,42 @@ pub struct LimitRequest {
     pub utc_offset: Option<String>,
 }
 
+/// The answer to `POST /v1/limit`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LimitDone {
+    /// The result, as text.
+    pub done: String,
+    /// Why the limits may not work as meant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
 impl LimitRequest {
+    /// Warns if `burst` lets more through at once than a minute of a rate that the request touches.
+    /// `known` may be from before the request.
+    pub fn burst_warning(&self, known: &LimitsSpec) -> Option<String> {
+        let burst = self.burst.unwrap_or(known.burst);
+        let rates = [
+            ("pays", self.pay_per_minute, known.pay_per_minute),
+            ("queries", self.query_per_minute, known.query_per_minute),
+            ("refunds", self.refund_per_minute, known.refund_per_minute),
+        ];
+        let touched = rates.into_iter().filter_map(|(what, named, known)| {
+            Some((named.or(self.burst.and(Some(known)))?, what))
+        });
+        // A rate of 0 forbids, whatever the burst.
+        let (rate, what) = touched.filter(|(rate, _)| (1..burst).contains(rate)).min()?;
+        Some(format!(
+            "burst is {burst}, so {burst} {what} pass at once before the rate of {rate} a minute \
+         bites; a burst of {rate} or less lets it bite within a minute"
+        ))
+    }
+
+    /// When the previous limits come back, Unix milliseconds; 0: never.
+    pub fn end_ms(&self, now_ms: u64) -> u64 {
+        self.for_ms.map_or(self.until_ms, |for_ms| now_ms.saturating_add(for_ms))
+    }
+
     /// The engine's change.
     ///
     /// # Errors
@@ -175,6 +267,9 @@ impl LimitRequest {
             |key: &str, message: &str| Problem { key: key.into(), message: message.into() };
         if self.burst == Some(0) {
             problems.push(problem("burst", "0; allowed: from 1"));
+        }
+        if self.for_ms.is_some_and(|for_ms| for_ms == 0 || self.until_ms != 0) {
+            problems.push(problem("for_ms", "from 1, and not with until_ms"));
         }
         if self.forget && self.currency.is_none() {
             problems.push(problem("forget", "only with currency"));

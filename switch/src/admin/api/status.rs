@@ -46,6 +46,9 @@ pub struct Status {
     pub certificates: Vec<CertificateStatus>,
     /// The log.
     pub log: LogStatus,
+    /// Its books; absent: it keeps none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub books: Option<BooksStatus>,
     /// Format levels.
     #[serde(default)]
     pub level: LevelStatus,
@@ -53,6 +56,24 @@ pub struct Status {
     pub connections: u64,
     /// Unanswered requests.
     pub in_flight: u64,
+}
+
+/// How a site's books stand.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BooksStatus {
+    /// `starting`, `current`, `behind`, `filling`, `short_of_disk` or `stopped`.
+    pub state: String,
+    /// Everything that was final by this time is booked, Unix milliseconds; absent: unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub as_of: Option<u64>,
+    /// The age of `as_of`, or else the time since the start, milliseconds.
+    pub lag_ms: u64,
+    /// Shards whose old lines are being filled in.
+    pub filling: u64,
+    /// Lines booked since the start.
+    pub lines: u64,
+    /// Why they have stopped; empty: they have not.
+    pub problem: String,
 }
 
 /// An alarm that is raised: docs/RUNBOOK.md has a heading for each name.

@@ -6,6 +6,8 @@ use crate::channel::keys::{SigningKey, VerifyingKey};
 /// An application at Alipay.
 pub(super) struct Account {
     pub(super) app_id: String,
+    /// Whose bill its payments stand in, if the keys file says so.
+    pub(super) seller_id: Option<String>,
     pub(super) key: SigningKey,
     /// The names of its certificate and of Alipay's roots; empty in public-key mode.
     pub(super) app_cert_sn: String,

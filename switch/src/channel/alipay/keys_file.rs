@@ -1,7 +1,7 @@
 //! Alipay's keys file: the applications that this site charges for, and their keys.
 
 use super::account::{Account, AlipayKey};
-use super::{Alipay, Shop, is_app_id, serial};
+use super::{Alipay, Shop, bill, is_app_id, serial};
 use crate::channel::keys::{Certificate, KeyError, SigningKey, VerifyingKey};
 use crate::channel::{AccountCertificate, FileError, KeysFile, Loaded, Product};
 use serde::Deserialize;
@@ -35,6 +35,7 @@ enum QrProduct {
 #[serde(deny_unknown_fields)]
 struct Entry {
     app_id: String,
+    seller_id: Option<String>,
     key: PathBuf,
     alipay_key: Option<PathBuf>,
     certificate: Option<PathBuf>,
@@ -54,6 +55,11 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
     let (mut accounts, mut broken, mut certificates) = (HashMap::new(), Vec::new(), Vec::new());
     for entry in content.accounts {
         let (listed, app_id) = (entry.alipay_certificates.len(), entry.app_id.clone());
+        if entry.seller_id.as_deref().is_some_and(|id| bill::seller_id(id) != Some(id)) {
+            return Err(file.invalid(format_args!(
+                "app_id {app_id}: seller_id: expected 16 digits that begin with 2088"
+            )));
+        }
         let account = match (&entry.alipay_key, &entry.certificate, &entry.root, listed) {
             (Some(alipay_key), None, None, 0) => entry.with_public_key(file, alipay_key),
             (None, Some(certificate), Some(root), 1..) => {
@@ -107,6 +113,7 @@ impl Entry {
         check_is_not_own(&key, &alipay_key, &file.path_of(name))?;
         Ok(Account {
             app_id: self.app_id.clone(),
+            seller_id: self.seller_id.clone(),
             key,
             app_cert_sn: String::new(),
             root_cert_sn: String::new(),
@@ -124,6 +131,7 @@ impl Entry {
         let (_, key) = file.certified_key(&self.app_id, (certificate, &self.key), ends)?;
         Ok(Account {
             app_id: self.app_id.clone(),
+            seller_id: self.seller_id.clone(),
             app_cert_sn: file.public(certificate, serial::of_first)?,
             root_cert_sn: file.public(root, serial::of_roots)?,
             alipay_keys: self.alipay_keys(file, &key, ends)?,

@@ -5,7 +5,9 @@
 
 mod account;
 mod answer;
+pub mod bill;
 mod codes;
+mod download;
 mod envelope;
 mod form;
 mod keys_file;
@@ -16,6 +18,7 @@ mod serial;
 mod tests;
 mod yuan;
 
+use super::bill::Downloads;
 use super::{
     Adapter, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, Product, Remark, Service,
     ServiceCall, ServiceReply, Unproven, Unsent, Unverified,
@@ -176,5 +179,9 @@ impl Adapter for Alipay {
 
     fn notice(&self, notice: &HttpMessage<'_>, _: HostTime) -> Result<Notice, Unverified> {
         notice::read(self.product, &self.accounts, notice.body)
+    }
+
+    fn bills(&self) -> Option<&dyn Downloads> {
+        Some(self)
     }
 }

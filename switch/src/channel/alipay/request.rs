@@ -225,7 +225,7 @@ pub(super) fn probe(account: &Account, now: HostTime) -> Result<HttpRequest, Uns
 /// The gateway reads a body as GBK unless the query names its encoding.
 const CHARSET: &str = "charset=utf-8";
 
-fn post(form: String) -> HttpRequest {
+pub(super) fn post(form: String) -> HttpRequest {
     let headers = vec![
         ("content-type", "application/x-www-form-urlencoded; charset=utf-8".to_owned()),
         ("user-agent", concat!("payswitch/", env!("CARGO_PKG_VERSION")).to_owned()),
@@ -234,7 +234,7 @@ fn post(form: String) -> HttpRequest {
 }
 
 /// The signed form of a call. It lacks [`CHARSET`], which is signed too and which the caller places.
-fn signed(
+pub(super) fn signed(
     account: &Account,
     method: &str,
     content: &Value,

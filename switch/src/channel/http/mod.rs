@@ -10,6 +10,7 @@ mod request;
 #[cfg(test)]
 mod tests;
 
+use super::bill::Downloads;
 use super::{
     Adapter, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, NoticeReply, Product,
     Remark, Service, ServiceCall, ServiceReply, Unproven, Unsent, Unverified,
@@ -169,6 +170,10 @@ impl Adapter for OwnService {
         let found = self.tokens.iter().find(|(_, token)| token.is(&shown));
         let (account, _) = found.ok_or(Unverified::Forged)?;
         answer::notice(account, notice.body).ok_or(Unverified::Unreadable)
+    }
+
+    fn bills(&self) -> Option<&dyn Downloads> {
+        None
     }
 }
 

@@ -5,7 +5,9 @@
 
 mod answer;
 mod apps;
+pub mod bill;
 mod codes;
+mod download;
 mod keys_file;
 mod notice;
 mod platform;
@@ -16,6 +18,7 @@ mod tests;
 pub use platform::PlatformKey;
 pub use request::certificates_request;
 
+use super::bill::Downloads;
 use super::keys::{KeyError, SealingKey, SigningKey};
 use super::{
     Adapter, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, Product, Remark, Service,
@@ -334,6 +337,10 @@ impl Adapter for WechatPay {
 
     fn notice(&self, heard: &HttpMessage<'_>, now: HostTime) -> Result<Notice, Unverified> {
         notice::read(self.product, self.accounts.values(), heard, now)
+    }
+
+    fn bills(&self) -> Option<&dyn Downloads> {
+        Some(self)
     }
 }
 

@@ -84,7 +84,7 @@ pub(super) struct Unsigned {
 }
 
 impl Unsigned {
-    fn get(path: String) -> Self {
+    pub(super) fn get(path: String) -> Self {
         Self { method: "GET", path, body: String::new() }
     }
 

@@ -1,27 +1,24 @@
 //! `payswitch admin in-doubt`: lists the payments, at all sites, that wait for an answer, for the
 //! payer or for an operator.
 
-use super::Failure;
 use super::show::{Screen, amount, now_ms, table, time};
-use crate::admin::api::{InDoubt, LINES_MAX, Said, Status};
+use super::{Failure, lists};
+use crate::admin::api::{ClusterList, InDoubt, LINES_MAX, Said};
 use crate::admin::client::Client;
 use crate::cli::tell;
-use std::collections::BTreeMap;
 use std::io::Write;
-
-/// The payments in doubt, with remarks on how complete the list is.
-#[derive(Debug, Default, PartialEq)]
-struct List {
-    items: Vec<InDoubt>,
-    remarks: Vec<String>,
-}
 
 pub(super) fn run<W: Write>(
     screen: &mut Screen<'_, W>,
     client: &Client,
     limit: usize,
 ) -> Result<(), Failure> {
-    let List { items, remarks } = gather(client, limit)?;
+    let ClusterList { items, more, silent } = lists::fetch(client, ("in-doubt", ""), limit)?;
+    let unseen = |it| lists::remark(it, "what was proposed about its payments is not shown");
+    let mut remarks: Vec<_> = silent.iter().map(unseen).collect();
+    if more {
+        remarks.push(format!("there are more: these are the oldest {limit} (--limit)"));
+    }
     screen.show(&items, |items| text(items, &remarks, now_ms()))?;
     if screen.json {
         remarks.iter().for_each(|remark| tell(format_args!("payswitch: {remark}")));
@@ -31,41 +28,7 @@ pub(super) fn run<W: Write>(
 
 /// The oldest payments in doubt, as many as a site lists.
 pub(super) fn oldest(client: &Client) -> Result<Vec<InDoubt>, Failure> {
-    Ok(gather(client, LINES_MAX)?.items)
-}
-
-/// Fetches each shard's entries from its leader. Only the leader knows the open proposals and the
-/// pending requests to the channel.
-fn gather(client: &Client, limit: usize) -> Result<List, Failure> {
-    // One more than is shown tells whether there are more.
-    let most = (limit + 1).min(LINES_MAX);
-    let status: Status = client.get("/status")?;
-    let mut by_leader = BTreeMap::<u16, Vec<u16>>::new();
-    for shard in &status.shards {
-        by_leader.entry(shard.leader).or_default().push(shard.shard);
-    }
-    let (mut items, mut remarks, mut is_cut) = (Vec::new(), Vec::new(), false);
-    for (site, shards) in by_leader {
-        let numbers: Vec<_> = shards.iter().map(u16::to_string).collect();
-        let path = format!("/v1/in-doubt?limit={most}&shards={}", numbers.join(","));
-        let is_other = ![0, status.site].contains(&site);
-        let theirs = is_other.then(|| client.at(site)?.get(&path).ok()).flatten();
-        if is_other && theirs.is_none() {
-            remarks.push(format!(
-                "site {site} was not reached: what was proposed about its payments is not shown"
-            ));
-        }
-        let part: Vec<InDoubt> = theirs.map_or_else(|| client.get(&path), Ok)?;
-        is_cut |= part.len() >= most;
-        // A site of version 0.1.0 answers for all shards.
-        items.extend(part.into_iter().filter(|item| shards.contains(&item.shard)));
-    }
-    items.sort_by_key(|item| std::cmp::Reverse(item.age_s));
-    if is_cut || items.len() > limit {
-        remarks.push(format!("there are more: these are the oldest {limit} (--limit)"));
-    }
-    items.truncate(limit);
-    Ok(List { items, remarks })
+    Ok(lists::fetch(client, ("in-doubt", ""), LINES_MAX)?.items)
 }
 
 fn text(items: &[InDoubt], remarks: &[String], now_ms: u64) -> String {
@@ -140,6 +103,7 @@ mod tests {
             word: "--moved".into(),
             note: "OPS-7".into(),
             until_ms: 900_000,
+            disputed_by: Vec::new(),
         };
         let item = InDoubt {
             mch_id: "M1".into(),

@@ -1,60 +1,68 @@
-//! `payswitch admin drain`: moves a site's shards to the others, unless payments would stop there.
+//! `payswitch admin drain` and `undrain`: moves a site's shards to the others, and back.
 
 use super::show::Screen;
-use crate::admin::api::{DrainRequest, SiteState, Status};
+use crate::admin::api::{DrainDone, DrainOutcome, DrainPlan, DrainRequest, Status};
 use crate::admin::client::Client;
+use crate::admin::drain::{DRAIN_MAX, DRAIN_POLL, outcome};
 use crate::cli::{Exit, Failure};
+use clap::Args;
 use std::io::Write;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-/// How long `drain` waits for a site's shards to be led elsewhere.
-const DRAIN_MAX: Duration = Duration::from_secs(10);
-const DRAIN_POLL: Duration = Duration::from_millis(20);
+#[derive(Args, Debug)]
+pub(super) struct DrainArgs {
+    /// Site.
+    site: u16,
+    /// Only say what would happen.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Wish {
+    Drain,
+    Undrain { wait: bool },
+}
 
 pub(super) fn run<W: Write>(
     screen: &mut Screen<'_, W>,
     client: &Client,
-    site: u16,
+    DrainArgs { site, dry_run }: DrainArgs,
+    wish: Wish,
 ) -> Result<(), Failure> {
-    others_have_room(client, site)?;
-    screen.done(&client.post("/v1/drain", &DrainRequest { site, drained: true })?)?;
-    wait_drained(client, site)
-}
-
-/// Refuses to drain a site that takes payments if all other serving sites have full disks. A site
-/// that does not answer does not count as full.
-fn others_have_room(client: &Client, site: u16) -> Result<(), Failure> {
-    let is_full = |site: u16| {
-        let status = client.at(site).and_then(|there| there.get::<Status>("/status").ok());
-        status.is_some_and(|status| status.log.disk_full)
+    let (drained, waits) = match wish {
+        Wish::Drain => (true, true),
+        Wish::Undrain { wait } => (false, wait),
     };
-    let status: Status = client.get("/status")?;
-    let serving = status.sites.iter().filter(|of| of.state == SiteState::Serves).map(|of| of.site);
-    let (own, others): (Vec<_>, Vec<_>) = serving.partition(|other| *other == site);
-    if own.is_empty() || others.is_empty() || !others.into_iter().all(is_full) || is_full(site) {
-        return Ok(());
+    if dry_run {
+        let plan: DrainPlan = client.get(&format!("/v1/drain?site={site}&drained={drained}"))?;
+        return match &plan.refused {
+            Some(why) => Err(Failure::new(Exit::Missed, why)),
+            None => screen.show(&plan, |plan| format!("{}\n", plan.text)),
+        };
     }
-    let text = format!(
-        "site {site} is the last one that serves and has room on its disk: new payments would be \
-         refused. First free some space at another site, or undrain one"
-    );
-    Err(Failure::new(Exit::Missed, text))
+    let before: Status = client.get("/status")?;
+    let path = format!("/v1/drain?wait={waits}");
+    let mut answer: DrainDone = client.post(&path, &DrainRequest { site, drained })?;
+    if drained && answer.outcome.is_none() {
+        answer.outcome = Some(wait_here(client, site, &before)?);
+    }
+    screen.show(&answer, |DrainDone { done, outcome }| {
+        let whole = outcome.iter().filter(|it| it.left == 0).map(|it| &it.text);
+        [done].into_iter().chain(whole).map(|line| format!("{line}\n")).collect()
+    })?;
+    let unfinished = answer.outcome.filter(|outcome| outcome.left > 0);
+    unfinished.map_or(Ok(()), |outcome| Err(Failure::new(Exit::Missed, outcome.text)))
 }
 
-/// Waits until a drained site leads nothing any more.
-fn wait_drained(client: &Client, site: u16) -> Result<(), Failure> {
+/// A site before version 0.2.0 answers before the shards have moved.
+fn wait_here(client: &Client, site: u16, before: &Status) -> Result<DrainOutcome, Failure> {
+    let plan = DrainPlan { site, drained: true, ..DrainPlan::default() };
     let started = Instant::now();
     loop {
-        let status: Status = client.get("/status")?;
-        let left = status.shards.iter().filter(|shard| shard.leader == site).count();
-        if left == 0 {
-            return Ok(());
-        }
-        if started.elapsed() > DRAIN_MAX {
-            let text = format!(
-                "site {site} still leads {left} shards: no other site has caught up with it; they follow as soon as one is"
-            );
-            return Err(Failure::new(Exit::Missed, text));
+        let outcome = outcome(&plan, before, &client.get("/status")?);
+        if outcome.left == 0 || started.elapsed() > DRAIN_MAX {
+            return Ok(outcome);
         }
         std::thread::sleep(DRAIN_POLL);
     }

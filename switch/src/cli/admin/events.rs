@@ -1,9 +1,10 @@
 //! `payswitch admin events`: outcome events that were given up, and sending them again.
 
+use super::lists;
 use super::show::{Screen, amount, percent_encode, table, time};
-use crate::admin::api::{Done, GivenUpEvent, LINES_MAX, ResendRequest, Status};
+use crate::admin::api::{ClusterList, Done, GivenUpEvent, LINES_MAX, ResendRequest, Status};
 use crate::admin::client::Client;
-use crate::cli::{Failure, tell};
+use crate::cli::{Exit, Failure, tell};
 use crate::engine::GIVEN_UP_MAX;
 use clap::{Args, Subcommand};
 use std::io::Write;
@@ -49,19 +50,26 @@ pub(super) fn run<W: Write>(
     if let Some(EventsCommand::Resend(which)) = args.command {
         return resend(screen, client, which);
     }
-    let of = args.mch.map_or_else(String::new, |mch| format!("&mch={}", percent_encode(&mch)));
-    // One more than is shown tells whether there are more. The site refuses a wrong limit.
-    let most = args.limit + usize::from((1..LINES_MAX).contains(&args.limit));
-    let mut list: Vec<GivenUpEvent> = client.get(&format!("/v1/events?limit={most}{of}"))?;
-    if list.len() == most {
+    let of = args.mch.map_or_else(String::new, |mch| format!("mch={}", percent_encode(&mch)));
+    if !(1..=LINES_MAX).contains(&args.limit) {
+        return Err(Failure::new(Exit::Missed, format!("limit: 1 to {LINES_MAX}")));
+    }
+    let ClusterList { items: list, more, silent } =
+        lists::fetch(client, ("events", &of), args.limit)?;
+    for silent in &silent {
+        tell(format_args!(
+            "payswitch: {}",
+            lists::remark(silent, "its newest events may be missing")
+        ));
+    }
+    if more {
         tell(format_args!(
             "payswitch: there are more: these are the last {} (--limit)",
             args.limit
         ));
     }
-    list.truncate(args.limit);
     warn_of_full_lists(&client.get("/status")?);
-    screen.show(&list, |list| events_table(list))
+    screen.show(&list, |list: &Vec<GivenUpEvent>| events_table(list))
 }
 
 fn warn_of_full_lists(status: &Status) {

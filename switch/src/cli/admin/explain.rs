@@ -1,79 +1,131 @@
-//! `payswitch admin explain`: a payment's time line.
+//! `payswitch admin explain`: finds a payment by any of its numbers, and tells its story.
 
-use super::doubt::moved;
-use super::show::{amount, percent_encode, table, time};
-use crate::admin::api::{Explain, ExplainText, Said, ServiceAnswer};
+use super::lists::{is_earlier_version, remark};
+use super::show::{Screen, amount, percent_encode, table, time};
+use super::{Exit, Failure, story};
+use crate::admin::api::{Explain, Hit, Lookup};
 use crate::admin::client::{Client, ClientError};
-use crate::engine::text::Harmless;
+use clap::Args;
+use protocol::id::{MchId, OutTradeNo};
+use serde::Serialize;
+use std::io::Write;
 
+#[derive(Args, Debug)]
+pub(super) struct ExplainArgs {
+    /// An order or refund number, alone or after its merchant; our transaction id; or either
+    /// number on the payer's bill.
+    #[arg(required = true, value_name = "NUMBER")]
+    words: Vec<String>,
+    /// Show the time line's records as the log has them, not as sentences.
+    #[arg(long)]
+    records: bool,
+}
+
+/// What a number leads to.
+#[derive(Serialize)]
+struct Found {
+    #[serde(flatten)]
+    lookup: Lookup,
+    /// Of the payment, if there is exactly one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    story: Option<Explain>,
+}
+
+pub(super) fn run<W: Write>(
+    screen: &mut Screen<'_, W>,
+    client: &Client,
+    ExplainArgs { words, records }: ExplainArgs,
+) -> Result<(), Failure> {
+    let mut missed = None;
+    if let [mch, number] = &words[..]
+        && MchId::parse(mch.as_bytes()).is_ok()
+        && OutTradeNo::parse(number.as_bytes()).is_ok()
+    {
+        match fetch(client, mch, number) {
+            // A script that asks about an order must not get another one that has such a refund.
+            Err(error @ ClientError::Refused { status: 404, .. }) if !screen.json => {
+                missed = Some(error);
+            }
+            told => return screen.show(&told?, |told| story::text(told, records)),
+        }
+    }
+    let lookup = match client.get(&format!("/v1/lookup?q={}", percent_encode(&words.join(" ")))) {
+        Ok(lookup) => lookup,
+        Err(error) => return Err(not_looked_up(error, missed)),
+    };
+    let found = with_story(client, lookup)?;
+    screen.show(&found, |found| text(found, records))
+}
+
+/// The story of a merchant's order.
 pub(super) fn fetch(client: &Client, mch: &str, number: &str) -> Result<Explain, ClientError> {
-    let (mch, number) = (percent_encode(mch), percent_encode(number));
-    client.get(&format!("/v1/explain?mch={mch}&out_trade_no={number}"))
+    let query = format!("mch={}&out_trade_no={}", percent_encode(mch), percent_encode(number));
+    match client.get(&format!("/v1/story?{query}")) {
+        Err(error) if is_earlier_version(&error) => client.get(&format!("/v1/explain?{query}")),
+        told => told,
+    }
 }
 
-/// Formats a payment and its time line as text.
-pub(super) fn text(explain: &Explain) -> String {
-    let money = |minor| amount(minor, &explain.currency);
-    let asked = if explain.said.is_some() { "asked for " } else { "" };
-    let mut text = format!(
-        "{} {} (transaction {}, shard {})\n{} {}: {asked}{} {}, refunded {}, reserved {}\n",
-        explain.mch_id,
-        explain.out_trade_no,
-        explain.transaction_id,
-        explain.shard,
-        explain.state,
-        explain.reason,
-        money(explain.amount),
-        explain.currency,
-        money(explain.refunded),
-        money(explain.reserved),
-    );
-    if let Some(until_ms) = explain.shut_until_ms {
-        let until = time(until_ms);
-        text += "no payment: the number was cancelled before its pay came. ";
-        text += &format!("A pay signed before that is CLOSED until {until}\n");
+/// `missed`: the answer to the words as merchant and order number.
+fn not_looked_up(error: ClientError, missed: Option<ClientError>) -> Failure {
+    match (error, missed) {
+        (ClientError::Refused { status: 400 | 404, .. }, Some(missed)) => missed.into(),
+        (error, None) if is_earlier_version(&error) => Failure::new(
+            Exit::Missed,
+            "this site has an earlier version, which needs the merchant and its order number",
+        ),
+        (error, _) => error.into(),
     }
-    if let Some(said) = &explain.said {
-        let (asked, moved) = (money(explain.amount), moved(said, &explain.currency));
-        let Said { statement, channel_ref, .. } = said;
-        let line = format!("asked {asked}, moved {moved}, by {statement} {channel_ref}");
-        text += line.trim_end();
-        text.push('\n');
-    }
-    for ExplainText { kind, of, text: written } in &explain.texts {
-        let joint = if kind == "tag" { "" } else { " of" };
-        text += &format!("{kind}{joint} {}: {}\n", Harmless(of), Harmless(written));
-    }
-    text.push('\n');
-    if explain.beginning_gone {
-        text += "the log no longer reaches back to its beginning: earlier records are gone \
-                 (log.keep_mib, log.archive_mib)\n";
-    }
-    if explain.excerpt {
-        text += "records from around the payment's own times; `payswitch log dump` has all\n";
-    }
-    let rows: Vec<_> = explain
-        .records
-        .iter()
-        .map(|record| {
-            vec![
-                record.index.to_string(),
-                record.term.to_string(),
-                time(record.at_ms),
-                record.kind.clone(),
-                record.text.clone(),
-            ]
-        })
-        .collect();
-    let head = ["index", "term", "at", "record", "what (amounts in minor units)"];
-    text + &table(&head, &rows) + &answers(&explain.answers)
 }
 
-fn answers(answers: &[ServiceAnswer]) -> String {
-    if answers.is_empty() {
-        return String::new();
+fn with_story(client: &Client, lookup: Lookup) -> Result<Found, Failure> {
+    let story = match &lookup.hits[..] {
+        [] if lookup.merchant.is_none() => {
+            let message = format!("not found. {}\n{}", lookup.understood, searched(&lookup));
+            return Err(Failure::new(Exit::Missed, message.trim_end()));
+        }
+        [hit] => Some(fetch(client, &hit.mch_id, &hit.out_trade_no)?),
+        _ => None,
+    };
+    Ok(Found { lookup, story })
+}
+
+fn searched(lookup: &Lookup) -> String {
+    let silent = lookup.silent.iter().map(|it| remark(it, "this site's copy was searched") + "\n");
+    format!("{}\n{}", lookup.searched, silent.collect::<String>())
+}
+
+fn text(Found { lookup, story }: &Found, records: bool) -> String {
+    let mut text = format!("{}\n", lookup.understood);
+    if let Some(mch) = &lookup.merchant {
+        text += &format!("`payswitch admin merchant show {mch}` shows the merchant.\n");
     }
-    let row = |it: &ServiceAnswer| vec![time(it.at_ms), it.channel.clone(), it.text.clone()];
-    let rows: Vec<_> = answers.iter().map(row).collect();
-    format!("\n{}", table(&["at", "channel", "what the service answered this site"], &rows))
+    if !lookup.complete && !lookup.hits.is_empty() {
+        text += &searched(lookup);
+    }
+    match (story, &lookup.hits[..]) {
+        (Some(story), _) => text + "\n" + &story::text(story, records),
+        (None, []) => text,
+        (None, hits) => {
+            text + "\n" + &rows(hits) + "\n`payswitch admin explain MERCHANT ORDER` tells one.\n"
+        }
+    }
+}
+
+fn rows(hits: &[Hit]) -> String {
+    let head =
+        ["merchant", "order", "transaction_id", "state", "amount", "cur", "accepted", "it is"];
+    let row = |hit: &Hit| {
+        vec![
+            hit.mch_id.clone(),
+            hit.out_trade_no.clone(),
+            hit.transaction_id.clone(),
+            hit.state.clone(),
+            amount(hit.amount, &hit.currency),
+            hit.currency.clone(),
+            time(hit.created_at_ms),
+            hit.what().to_owned(),
+        ]
+    };
+    table(&head, &hits.iter().map(row).collect::<Vec<_>>())
 }

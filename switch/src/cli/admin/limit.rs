@@ -1,11 +1,10 @@
 //! `payswitch admin limit set`: changes a merchant's limits, for good or for a while.
 
 use super::Failure;
-use super::show::{Screen, now_ms, percent_encode};
-use crate::admin::api::{LimitRequest, MerchantView};
+use super::show::{Screen, now_ms};
+use crate::admin::api::{LimitDone, LimitRequest};
 use crate::admin::client::Client;
 use crate::cli::tell;
-use crate::config::merchants::LimitsSpec;
 use clap::Args;
 use jiff::{Span, SpanRelativeTo};
 use std::io::Write;
@@ -66,36 +65,12 @@ pub(super) fn run<W: Write>(
     client: &Client,
     args: LimitArgs,
 ) -> Result<(), Failure> {
-    let request = args.request(now_ms());
-    screen.done(&client.post("/v1/limit", &request)?)?;
-    // The change is made: a failure to read the other limits must not hide that.
-    let path = format!("/v1/merchant?mch={}", percent_encode(&request.mch));
-    if let Ok(merchant) = client.get::<MerchantView>(&path)
-        && let Some(warning) = burst_warning(&request, &merchant.limits)
-    {
+    let answer: LimitDone = client.post("/v1/limit", &args.request(now_ms()))?;
+    screen.show(&answer, |answer| format!("{}\n", answer.done))?;
+    if let Some(warning) = answer.warning {
         tell(format_args!("warning: {warning}"));
     }
     Ok(())
-}
-
-/// Warns if `burst` lets more through at once than a minute of a rate that the request touches.
-/// `known` may be from before the request.
-fn burst_warning(request: &LimitRequest, known: &LimitsSpec) -> Option<String> {
-    let burst = request.burst.unwrap_or(known.burst);
-    let rates = [
-        ("pays", request.pay_per_minute, known.pay_per_minute),
-        ("queries", request.query_per_minute, known.query_per_minute),
-        ("refunds", request.refund_per_minute, known.refund_per_minute),
-    ];
-    let touched = rates
-        .into_iter()
-        .filter_map(|(what, named, known)| Some((named.or(request.burst.and(Some(known)))?, what)));
-    // A rate of 0 forbids, whatever the burst.
-    let (rate, what) = touched.filter(|(rate, _)| (1..burst).contains(rate)).min()?;
-    Some(format!(
-        "burst is {burst}, so {burst} {what} pass at once before the rate of {rate} a minute \
-         bites; `--burst {rate}` or less lets it bite within a minute"
-    ))
 }
 
 /// Reads a duration such as `2h`, in milliseconds.
@@ -110,6 +85,8 @@ impl LimitArgs {
     fn request(self, now_ms: u64) -> LimitRequest {
         LimitRequest {
             mch: self.mch,
+            // Sites before version 0.2.0 do not know `for_ms`.
+            for_ms: None,
             until_ms: self.for_ms.map_or(self.until_ms, |for_ms| now_ms + for_ms),
             pay_per_minute: self.limits.pay_per_minute,
             query_per_minute: self.limits.query_per_minute,
@@ -128,6 +105,7 @@ impl LimitArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::merchants::LimitsSpec;
     use clap::Parser;
 
     #[derive(Parser)]
@@ -166,7 +144,7 @@ mod tests {
         let known = LimitsSpec { refund_per_minute: 50, burst: 1_000, ..LimitsSpec::default() };
         let cases = [
             ("--pay-per-minute 60", Some("1000 pays pass at once before the rate of 60")),
-            ("--pay-per-minute 60 --query-per-minute 9", Some("`--burst 9`")),
+            ("--pay-per-minute 60 --query-per-minute 9", Some("a burst of 9 or less")),
             ("--burst 51", Some("51 refunds pass")),
             ("--pay-per-minute 60 --burst 50", None),
             ("--pay-per-minute 1000", None),
@@ -174,7 +152,7 @@ mod tests {
             ("--daily-cap 5", None),
         ];
         for (options, says) in cases {
-            let warning = burst_warning(&request(options).unwrap(), &known);
+            let warning = request(options).unwrap().burst_warning(&known);
             assert_eq!(warning.is_some(), says.is_some(), "{options}: {warning:?}");
             assert!(warning.unwrap_or_default().contains(says.unwrap_or_default()), "{options}");
         }

@@ -1,10 +1,11 @@
 //! `payswitch admin merchant`: entries of merchants, and suspended merchants.
 
+mod list;
 mod put;
 
 use super::show::{Screen, percent_encode, time};
 use super::{Exit, Failure};
-use crate::admin::api::{Done, MerchantView, SuspendRequest};
+use crate::admin::api::{Done, MerchantInUse, SuspendRequest};
 use crate::admin::client::Client;
 use crate::config::merchants::{KindSpec, LimitsSpec};
 use crate::engine::merchant::Limits;
@@ -14,7 +15,9 @@ use std::path::PathBuf;
 
 #[derive(Subcommand, Debug)]
 pub(super) enum MerchantCommand {
-    /// Show a merchant.
+    /// Search the merchants, a page at a time.
+    List(list::ListArgs),
+    /// Show a merchant: its limits beside what it has taken today.
     Show {
         /// Merchant.
         mch: String,
@@ -61,9 +64,10 @@ pub(super) fn run<W: Write>(
     match command {
         MerchantCommand::Suspend { mch, note } => suspend(mch, true, note),
         MerchantCommand::Resume { mch, note } => suspend(mch, false, note),
+        MerchantCommand::List(args) => list::run(screen, client, args),
         MerchantCommand::Show { mch } => {
             let path = format!("/v1/merchant?mch={}", percent_encode(&mch));
-            screen.show(&client.get::<MerchantView>(&path)?, text)
+            screen.show(&client.get::<MerchantInUse>(&path)?, text)
         }
         MerchantCommand::Put { file, only_if_absent, replace } => {
             let query = format!("only_if_absent={only_if_absent}&replace={replace}");
@@ -73,7 +77,7 @@ pub(super) fn run<W: Write>(
 }
 
 /// Formats a merchant as text.
-fn text(merchant: &MerchantView) -> String {
+fn text(MerchantInUse { merchant, accounts, today, day_ends_ms }: &MerchantInUse) -> String {
     let list = |values: &[String], none: &str| match values {
         [] => none.to_owned(),
         values => values.join(", "),
@@ -102,6 +106,16 @@ fn text(merchant: &MerchantView) -> String {
         ("gateways".to_owned(), list(&merchant.gateways, "all")),
         ("addresses".to_owned(), list(&merchant.addresses, "all")),
     ];
+    rows.extend(accounts.iter().map(|it| {
+        let whose = if it.own { "" } else { " (of all merchants without their own)" };
+        (format!("account {}", it.service), format!("{}{whose}", it.account))
+    }));
+    // A site of an earlier version does not tell.
+    if *day_ends_ms > 0 {
+        let sums: Vec<_> = today.iter().map(list::day_use).collect();
+        let value = format!("{}; the day ends {}", list(&sums, "nothing"), time(*day_ends_ms));
+        rows.push(("taken today".to_owned(), value));
+    }
     let mut before = limits(&merchant.limits);
     rows.extend(before.rows());
     for later in &merchant.later {
@@ -122,7 +136,7 @@ fn limits(spec: &LimitsSpec) -> Limits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::api::{LaterLimits, SuspendedBy};
+    use crate::admin::api::{LaterLimits, MerchantView, SuspendedBy};
     use crate::config::merchants::{AmountsSpec, StatusSpec};
 
     #[test]
@@ -148,7 +162,8 @@ mod tests {
             limits: raised,
             later: vec![LaterLimits { from_ms: 9_000_000, limits: standing }],
         };
-        let text = text(&merchant);
+        let (accounts, today) = (Vec::new(), Vec::new());
+        let text = text(&MerchantInUse { merchant, accounts, today, day_ends_ms: 0 });
         assert!(text.contains("suspended by anna (OPS-7) since "), "{text}");
         let (now, later) = text.split_once("\nfrom ").expect("two parts");
         let value = |part: &str, key: &str| {

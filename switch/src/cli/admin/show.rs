@@ -4,6 +4,7 @@
 use super::Failure;
 use super::print;
 use crate::admin::api::Done;
+pub(in crate::cli) use crate::admin::api::percent_encode;
 use crate::admin::client::ClientError;
 use crate::engine::text::Harmless;
 use jiff::Timestamp;
@@ -14,13 +15,13 @@ use std::fmt::Write as _;
 use std::io::Write;
 
 /// Where answers go, and in which form.
-pub(super) struct Screen<'a, W> {
-    pub(super) out: &'a mut W,
-    pub(super) json: bool,
+pub(in crate::cli) struct Screen<'a, W> {
+    pub(in crate::cli) out: &'a mut W,
+    pub(in crate::cli) json: bool,
 }
 
 impl<W: Write> Screen<'_, W> {
-    pub(super) fn show<T: Serialize>(
+    pub(in crate::cli) fn show<T: Serialize>(
         &mut self,
         answer: &T,
         table: impl FnOnce(&T) -> String,
@@ -34,13 +35,13 @@ impl<W: Write> Screen<'_, W> {
         print(self.out, format_args!("{}\n", lines.join("\n")))
     }
 
-    pub(super) fn done(&mut self, done: &Done) -> Result<(), Failure> {
+    pub(in crate::cli) fn done(&mut self, done: &Done) -> Result<(), Failure> {
         self.show(done, |done| format!("{}\n", done.done))
     }
 }
 
 /// Columns as wide as their widest cell; numbers to the right.
-pub(super) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
+pub(in crate::cli) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     let numeric = |at: usize| {
         rows.iter().all(|row| row[at].bytes().all(|b| b.is_ascii_digit() || b == b'-' || b == b'.'))
     };
@@ -66,13 +67,13 @@ pub(super) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
 }
 
 /// An amount in minor units with the decimals of its currency.
-pub(super) fn amount(minor: i64, code: &str) -> String {
+pub(in crate::cli) fn amount(minor: i64, code: &str) -> String {
     let currency = code.as_bytes().try_into().ok().and_then(Currency::new);
     currency.map_or_else(|| minor.to_string(), |currency| currency.decimal(minor).to_string())
 }
 
 /// Formats Unix milliseconds in this machine's time zone, with the offset from UTC.
-pub(super) fn time(unix_ms: u64) -> String {
+pub(in crate::cli) fn time(unix_ms: u64) -> String {
     time_in(unix_ms, TimeZone::system())
 }
 
@@ -87,22 +88,8 @@ fn time_in(unix_ms: u64, zone: TimeZone) -> String {
 }
 
 /// Now, Unix milliseconds.
-pub(super) fn now_ms() -> u64 {
+pub(in crate::cli) fn now_ms() -> u64 {
     Timestamp::now().as_millisecond().unsigned_abs()
-}
-
-/// Percent-encodes a query value for the admin server.
-pub(super) fn percent_encode(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
-    text.bytes().fold(String::new(), |mut encoded, byte| {
-        if plain(byte) {
-            encoded.push(char::from(byte));
-        } else {
-            // Writing to a String cannot fail.
-            let _ = write!(encoded, "%{byte:02X}");
-        }
-        encoded
-    })
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use super::certificate::certificates;
 use super::show::{table, time};
-use crate::admin::api::{RaisedAlarm, ShardStatus, SiteState, SiteStatus, Status};
+use crate::admin::api::{BooksStatus, RaisedAlarm, ShardStatus, SiteState, SiteStatus, Status};
 use std::fmt::Write as _;
 
 /// Formats a site's status as text.
@@ -65,6 +65,7 @@ fn figures(status: &Status) -> String {
         fsync(log.fsync_us_p50),
         fsync(log.fsync_us_p99),
     );
+    text.extend(status.books.as_ref().map(books));
     if let lost @ 1.. = status.messages_lost {
         let _ = writeln!(text, "messages: {lost} lines were lost; look at what reads them");
     }
@@ -91,6 +92,16 @@ fn figures(status: &Status) -> String {
         })
         .collect();
     text + &table(&head, &rows) + &routes(status) + &certificates(&status.certificates)
+}
+
+fn books(books: &BooksStatus) -> String {
+    let state = match books.state.as_str() {
+        "stopped" => format!("stopped ({})", books.problem),
+        "filling" => format!("filling {} shards", books.filling),
+        state => state.replace('_', " "),
+    };
+    let as_of = books.as_of.map(|ms| format!(", complete up to {}", time(ms))).unwrap_or_default();
+    format!("books: {state}{as_of}, {} lines since the start\n", books.lines)
 }
 
 /// The drained channels, the digest of the routes, and what a reload could not change.

@@ -10,10 +10,11 @@ use crate::admin::api::{KnownChannel, Status};
 use crate::admin::client::{Client, ClientError};
 use crate::config::Config;
 use crate::engine::{ChannelNames, Misfit};
+use crate::inspect::known::{FromLog, NotRead, has_log, read_log};
 use crate::merchants::Keyed;
 use crate::metrics::alarms::Alarm;
 use crate::secret::Kek;
-use crate::serve::{self, FromLog, NotRead, Unfit};
+use crate::serve::Unfit;
 use protocol::id::ShortText;
 
 /// The warnings about `config`, one line each.
@@ -22,7 +23,7 @@ use protocol::id::ShortText;
 /// The reason why a start would be refused.
 pub(super) fn warnings(config: &Config, kek: &Kek) -> Result<Vec<String>, Failure> {
     // Without a log there is nothing to compare, and no running site to ask.
-    if !serve::has_log(config) {
+    if !has_log(config) {
         return Ok(Vec::new());
     }
     let asked = Client::new(config)
@@ -42,7 +43,7 @@ pub(super) fn warnings(config: &Config, kek: &Kek) -> Result<Vec<String>, Failur
 }
 
 fn of_log(config: &Config, kek: &Kek) -> Result<Vec<String>, NotRead> {
-    let FromLog { channels, merchants } = serve::read_log(config)?;
+    let FromLog { channels, merchants } = read_log(config)?;
     let mut warnings = compare(config, &channels);
     let mut keyed = Keyed::default();
     for merchant in merchants.iter().filter(|merchant| !merchant.keys.is_empty()) {

@@ -2,6 +2,7 @@
 //! user. Root can read files that this user cannot.
 
 use super::{Exit, Failure};
+use crate::bookkeeper::{KeyFileError, read_key};
 use crate::channel::FileError;
 use crate::config::http::HttpConfig;
 use crate::config::{Config, ConfigError, merchants};
@@ -37,6 +38,8 @@ enum Refused {
     Http(#[from] HttpError),
     #[error(transparent)]
     Accounts(#[from] FileError),
+    #[error(transparent)]
+    ReceiptKey(#[from] KeyFileError),
 }
 
 /// Reads a site's configuration and all that it names.
@@ -55,6 +58,7 @@ pub(super) fn site(path: &Path) -> Result<Judged<SiteFiles>, Failure> {
         let mut certificates = SiteTls::read(&config, &EndpointKeys::passing()?)?.certificates();
         certificates.extend(serve::check_keys(&config.channels)?);
         config.http_front().as_ref().map(Parties::read).transpose()?;
+        config.books.as_ref().map(|books| read_key(&books.receipt_key)).transpose()?;
         Ok(SiteFiles { config, kek, merchants, certificates })
     })
 }
@@ -118,6 +122,7 @@ impl Refused {
                 | ConfigError::Secret(SecretError::Read { path, source }),
             )
             | Self::Secret(SecretError::Read { path, source })
+            | Self::ReceiptKey(KeyFileError::Secret(SecretError::Read { path, source }))
             | Self::Http(HttpError::Tls(TlsError::Pem {
                 path,
                 source: pem::Error::Io(source),
@@ -166,8 +171,8 @@ mod tests {
         init_cluster(&SiteOptions { dir: site.clone(), site: 1, force: false }, &cluster).unwrap();
         fs::create_dir(&data_dir).unwrap();
         let (path, certs) = (site.join("site.toml"), site.join("certs"));
-        let key = certs.join("site.key");
-        for file in [&data_dir, &site, &path, &site.join("kek.key"), &key] {
+        let (key, receipts) = (certs.join("site.key"), site.join("receipt.key"));
+        for file in [&data_dir, &site, &path, &site.join("kek.key"), &receipts, &key] {
             chown(file, Some(SERVICE), Some(SERVICE)).unwrap();
         }
         let checked = || {

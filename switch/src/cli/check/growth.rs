@@ -4,7 +4,7 @@ use storage::disk::available_bytes;
 use storage::{VerifyError, WholeLog};
 
 use crate::config::Config;
-use crate::serve::stamp_from;
+use crate::inspect::log_time::stamp_from;
 
 const HOUR_US: u64 = 3_600_000_000;
 
@@ -54,6 +54,13 @@ pub(super) fn without_copy(config: &Config) -> Option<String> {
         Some(_) => return None,
     };
     Some(format!("{why}: see `payswitch history copy` in docs/HISTORY.md"))
+}
+
+/// Warns when books that fall behind would lose tags.
+pub(super) fn books_without_archives(config: &Config) -> Option<String> {
+    let is_deleted = config.log.keep_mib > 0 && config.log.archive_mib.is_none();
+    let text = "without log.archive_mib, books that fall behind lose the tags of those payments";
+    (config.books.is_some() && is_deleted).then(|| text.to_owned())
 }
 
 /// Warns when the log would fill its disk before it deletes any segment.

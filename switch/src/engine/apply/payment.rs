@@ -248,6 +248,7 @@ impl Engine {
             }
             self.forget_offer(sequence);
             self.create_event(sequence, None, at.us / 1000);
+            self.note_ending(sequence, 0);
         }
     }
 

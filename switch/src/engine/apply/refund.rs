@@ -127,7 +127,10 @@ impl Engine {
             refund.finished_ms = at.us / 1000;
         }
         let is_manual = refund.state == RefundState::Manual;
-        let Refund { sequence, amount, kind, state, reason, .. } = *refund;
+        let Refund { sequence, ordinal, amount, kind, state, reason, .. } = *refund;
+        if is_final {
+            self.note_ending(sequence, ordinal);
+        }
         self.counters.manual_refunds += u64::from(is_manual && !was_manual);
         self.counters.manual_refunds -= u64::from(was_manual && !is_manual);
         let order = &mut self.orders[sequence];

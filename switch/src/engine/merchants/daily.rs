@@ -63,6 +63,28 @@ impl Daily {
         sum.saturating_add(amount) <= cap
     }
 
+    /// Today's sum in each currency that has one or has limits of its own, as [`Self::fits`] counts
+    /// it. `None`: a level 1 sum, which counts for every currency.
+    pub(in crate::engine) fn today(
+        &self,
+        wall_us: u64,
+        limits: &Limits,
+    ) -> Vec<(Option<Currency>, i64)> {
+        let mut sums = match self {
+            Self::OfAll(sum) => return vec![(None, sum.on(wall_us).1)],
+            Self::ByCurrency(sums) => sums.clone(),
+        };
+        let today = sums.settle(wall_us / 1000, limits.utc_offset_min);
+        let counted = sums.0.iter().filter(|sum| sum.day == today);
+        let own = limits.own.iter().map(|(currency, _)| Some(*currency));
+        let mut currencies: Vec<_> = counted.clone().map(|sum| sum.currency).chain(own).collect();
+        currencies.sort_by_key(|currency| currency.map(Currency::bytes));
+        currencies.dedup();
+        let of_all = counted.filter(|sum| sum.currency.is_none()).map(|sum| sum.sum).sum();
+        let used = |currency: Option<Currency>| currency.map_or(of_all, |it| sums.on(today, it));
+        currencies.into_iter().map(|currency| (currency, used(currency))).collect()
+    }
+
     /// Adds an accepted payment.
     pub(in crate::engine) fn add(&mut self, wall_us: u64, money: (i64, Currency), limits: &Limits) {
         match self {

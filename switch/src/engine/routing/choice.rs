@@ -93,7 +93,8 @@ pub struct Choice {
 }
 
 impl Choice {
-    pub(super) fn new(rule: Option<usize>, route: impl Iterator<Item = Candidate>) -> Self {
+    /// A rule's channels, each already judged.
+    pub fn new(rule: Option<usize>, route: impl Iterator<Item = Candidate>) -> Self {
         let mut choice = Self { rule, candidates: Default::default(), len: 0 };
         for (place, candidate) in choice.candidates.iter_mut().zip(route) {
             *place = candidate;

@@ -16,3 +16,5 @@ mod restores;
 mod rules;
 mod settled;
 mod table;
+
+pub(crate) use model::{Random, history};

@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-pub(super) struct Random(pub(super) u64);
+pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
     fn next(&mut self) -> u64 {
@@ -38,11 +38,11 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    pub(super) fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound
     }
 
-    pub(super) fn percent(&mut self, chance: u64) -> bool {
+    pub(crate) fn percent(&mut self, chance: u64) -> bool {
         self.below(100) < chance
     }
 }
@@ -128,6 +128,8 @@ struct Model {
     liar: bool,
     /// Prints a trace, for debugging one seed.
     trace: bool,
+    /// When the run began, Unix microseconds.
+    start_us: u64,
 }
 
 const KEYS: usize = 5;
@@ -191,6 +193,7 @@ impl Model {
             agenda: BinaryHeap::new(),
             happenings: BTreeMap::new(),
             made: 0,
+            start_us: START_WALL,
             sealed: Default::default(),
             commit_planned: false,
             store: Random(seed ^ 0x0005_704e),
@@ -293,7 +296,7 @@ impl Model {
             Happening::LinkLost(channel) => self.world.give(Input::LinkLost { channel }),
             Happening::PayerActs(channel, no) if self.is_order(channel) => {
                 let charge = self.ledger[usize::from(channel) - 1].get_mut(&no).expect("an order");
-                let in_time = self.world.now.wall_us < START_WALL + 140 * SECOND;
+                let in_time = self.world.now.wall_us < self.start_us + 140 * SECOND;
                 let pays = self.random.percent(60) && in_time;
                 if pays && charge.state == Some(ChannelStatus::Pending) {
                     (charge.charged, charge.state) = (1, Some(ChannelStatus::Success));
@@ -303,7 +306,7 @@ impl Model {
                 let charge = self.ledger[usize::from(channel) - 1].get_mut(&no).expect("pending");
                 if charge.state == Some(ChannelStatus::Pending) {
                     // The switch stops watching an attempt once it has expired and was given up.
-                    let over = self.rogue && self.world.now.wall_us >= START_WALL + 450 * SECOND;
+                    let over = self.rogue && self.world.now.wall_us >= self.start_us + 450 * SECOND;
                     let pays = self.random.percent(60) && !over;
                     charge.charged = u32::from(pays);
                     charge.state =
@@ -355,7 +358,7 @@ impl Model {
         let mut pay = self.world.pay_input(key, minor);
         // A charge that arrives after its expiry would be declined.
         let life = if self.rogue { 450 } else { 140 } * SECOND;
-        pay.time_expire_ms = (START_WALL + life) / 1000 + key.len() as u64;
+        pay.time_expire_ms = (self.start_us + life) / 1000 + key.len() as u64;
         if self.signs {
             pay.signed_ms -= self.random.below(60_000);
         }
@@ -907,6 +910,17 @@ impl Model {
 
 fn run_seed(seed: u64, mutation: Option<Mutation>, rogue: bool) {
     Model::new(seed, mutation, rogue).finish();
+}
+
+/// The log of a run that begins a minute before a UTC midnight, and the money that the channels
+/// hold at its end.
+pub(crate) fn history(seed: u64) -> (Vec<Vec<u8>>, i64) {
+    let mut model = Model::new(seed, None, seed % 3 == 2);
+    model.start_us = START_WALL.next_multiple_of(86_400 * SECOND) - 60 * SECOND;
+    model.world.now.wall_us = model.start_us;
+    model.finish();
+    let standing = model.ledger.iter().flat_map(BTreeMap::values).map(Charge::standing).sum();
+    (model.world.log, standing)
 }
 
 /// `None` when the seed shows no violation, else what was violated.

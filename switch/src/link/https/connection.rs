@@ -6,14 +6,14 @@ use crate::config::Access;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::{Request, Response, header};
+use hyper::{Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 /// Idle timeout. Services close idle connections a little later, and a request that is sent on a
 /// closed connection has to be sent again.
@@ -111,6 +111,27 @@ impl Connection {
                 None => Exchange::Lost,
             },
         }
+    }
+
+    /// Sends a request, and writes the file in its answer into `sink`: at most `bytes_max` bytes,
+    /// with pauses of at most `patience`.
+    pub(super) async fn stream(
+        &mut self,
+        request: &HttpRequest,
+        (bytes_max, patience): (u64, Duration),
+        sink: &mut dyn std::io::Write,
+    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        let request = self.request(request).ok_or("its address is no URL")?;
+        let response = timeout(patience, self.sender.send_request(request)).await??;
+        if response.status() != StatusCode::OK {
+            return Err(format!("HTTP {}", response.status()).into());
+        }
+        let mut body =
+            Limited::new(response.into_body(), bytes_max.try_into().unwrap_or(usize::MAX));
+        while let Some(frame) = timeout(patience, body.frame()).await? {
+            frame?.data_ref().map_or(Ok(()), |piece| sink.write_all(piece))?;
+        }
+        Ok(())
     }
 
     /// `None`: not a request that HTTP can carry.

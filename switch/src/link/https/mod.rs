@@ -5,6 +5,7 @@
 
 pub mod accounts;
 mod addresses;
+pub mod bill;
 mod connection;
 mod gate;
 mod http;

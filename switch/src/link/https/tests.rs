@@ -136,6 +136,10 @@ impl Adapter for Plain {
     fn notice(&self, heard: &HttpMessage<'_>, _: HostTime) -> Result<Notice, Unverified> {
         if heard.body == GENUINE { Ok(genuine()) } else { Err(Unverified::Unsigned) }
     }
+
+    fn bills(&self) -> Option<&dyn crate::channel::bill::Downloads> {
+        None
+    }
 }
 
 /// An adapter whose files are all in order.

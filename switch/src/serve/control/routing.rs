@@ -9,7 +9,7 @@ use super::{NodeControl, refused};
 use crate::admin::RouteQuestion;
 use crate::admin::api::{Route, RouteChannel, RoutesStatus};
 use crate::admin::control::{Answer, ControlError};
-use crate::config::Config;
+use crate::config::{Config, RouteSection};
 use crate::engine::Engine;
 use crate::engine::routing::{Candidate, Choice, Passed};
 use crate::metrics::Metrics;
@@ -20,12 +20,17 @@ pub(super) struct RoutesInUse {
     pub(super) status: RoutesStatus,
     /// The channels that new payments may go to.
     pub(super) channels: BTreeSet<u16>,
+    /// The last is the default route.
+    pub(super) rules: Arc<[RouteSection]>,
 }
 
 impl RoutesInUse {
     pub(super) fn of(config: &Config, wait_for_restart: Vec<String>) -> Self {
         let status = RoutesStatus { digest: config.routes_digest(), wait_for_restart };
-        Self { status, channels: config.routed().collect() }
+        let default =
+            RouteSection { channels: config.default_route.clone(), ..RouteSection::default() };
+        let rules = config.routes.iter().cloned().chain([default]).collect();
+        Self { status, channels: config.routed().collect(), rules }
     }
 }
 

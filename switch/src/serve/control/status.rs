@@ -3,12 +3,15 @@
 use std::sync::atomic::Ordering;
 
 use super::NodeControl;
-use crate::admin::api::{ChannelStatus, DrainStatus, LevelStatus, LogStatus, ShardStatus, Status};
+use crate::admin::api::{
+    BooksStatus, ChannelStatus, DrainStatus, LevelStatus, LogStatus, ShardStatus, Status,
+};
 use crate::admin::control::Work;
 use crate::clock;
+use crate::inspect::sites;
 use crate::messages;
+use crate::metrics::books::BooksMetrics;
 use crate::replica;
-use crate::serve::sites;
 use crate::worker::Report;
 
 impl NodeControl {
@@ -163,6 +166,7 @@ impl NodeControl {
                 fsync_us_p50: metrics.fsync.quantile(0.5),
                 fsync_us_p99: metrics.fsync.quantile(0.99),
             },
+            books: self.books.as_ref().map(|_| books_status(&metrics.books)),
             level: LevelStatus {
                 in_force: report.levels.in_force.number(),
                 possible: report.levels.possible.number(),
@@ -173,6 +177,25 @@ impl NodeControl {
             connections: metrics.connections.value(),
             in_flight: metrics.in_flight.value(),
         }
+    }
+}
+
+fn books_status(books: &BooksMetrics) -> BooksStatus {
+    let (problem, as_of) = (books.stopped(), Some(books.as_of_ms.value()).filter(|ms| *ms > 0));
+    let states = [
+        ("stopped", problem.is_some()),
+        ("short_of_disk", books.short_of_disk.value() > 0),
+        ("filling", books.filling.value() > 0),
+        ("behind", books.is_behind()),
+        ("starting", as_of.is_none()),
+    ];
+    BooksStatus {
+        state: states.iter().find(|(_, holds)| *holds).map_or("current", |it| it.0).to_owned(),
+        as_of,
+        lag_ms: books.lag_ms(),
+        filling: books.filling.value(),
+        lines: books.lines.value(),
+        problem: problem.unwrap_or_default(),
     }
 }
 

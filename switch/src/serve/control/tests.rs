@@ -51,7 +51,7 @@ async fn a_full_queue_refuses_a_list_and_never_shortens_it() {
     let mut site = Site::new();
     while site.control.inspect(0, |_| ()) {}
     site.commands.try_recv().unwrap();
-    let events = site.control.given_up_events(None, 10);
+    let events = site.control.given_up_events(None, None, 10);
     site.work(None);
     assert_eq!(events.await.unwrap(), Err(ControlError::Busy));
 }

@@ -24,7 +24,7 @@ fn the_gateway_refuses_without_a_signature_and_under_http_200() {
         assert!(body.contains(&format!("\"{sub_code}\"")) && !body.contains("\"sign\""), "{body}");
     }
     let signed = it.signed(it.form("pay", &code("a")));
-    let without_charset = it.send("POST", "/gateway.do", &signed).unwrap().body;
+    let without_charset = it.send("POST", "/gateway.do", &signed).unwrap().text();
     assert!(without_charset.contains("isv.invalid-signature"), "{without_charset}");
     let from_a_server = it.post(it.form("app.pay", &order("a", "QUICK_MSECURITY_PAY")));
     assert!(from_a_server.contains("isv.invalid-method"), "{from_a_server}");

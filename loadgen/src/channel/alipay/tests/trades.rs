@@ -106,8 +106,8 @@ fn links_and_order_strings_become_known_when_their_payer_acts() {
         let [first, second] = ["a", "b"]
             .map(|no| it.signed(it.form(method, &with(order(no, product_code), it.expiry(65)))));
         let bring = |it: &mut Bench, signed: &str| match method {
-            "app.pay" => it.send("POST", "/payer/app", signed).unwrap().body,
-            _ => it.send("GET", &format!("/gateway.do?{signed}"), "").unwrap().body,
+            "app.pay" => it.send("POST", "/payer/app", signed).unwrap().text(),
+            _ => it.send("GET", &format!("/gateway.do?{signed}"), "").unwrap().text(),
         };
         assert_eq!(word(&it.about("close", "a")), NOT_EXIST);
         it.passes(60_000);

@@ -103,6 +103,10 @@ impl Adapter for Keys {
     fn notice(&self, _: &HttpMessage<'_>, _: HostTime) -> Result<Notice, Unverified> {
         unreachable!("nobody pays")
     }
+
+    fn bills(&self) -> Option<&dyn crate::channel::bill::Downloads> {
+        None
+    }
 }
 
 impl World {

@@ -3,6 +3,7 @@
 use protocol::code::{Reason, RefundState};
 use protocol::id::ShortText;
 
+use super::sentences::Teller;
 use crate::admin::api::{InDoubt, Said};
 use crate::clock;
 use crate::engine::order::{AttemptState, Class};
@@ -10,36 +11,69 @@ use crate::engine::{AttemptView, DoubtView, Engine, Progress, RefundView};
 
 /// The payments and refunds that are in doubt or wait for an operator, oldest payment first.
 pub fn in_doubt(engine: &Engine, limit: usize) -> Vec<InDoubt> {
+    engine.doubt_views(limit).into_iter().map(|doubt| item(engine, doubt)).collect()
+}
+
+/// One entry of that list.
+pub fn item(engine: &Engine, doubt: DoubtView) -> InDoubt {
     let now = clock::now();
-    let item = |doubt: DoubtView| {
-        let since = if doubt.monotonic { now.mono_us } else { now.wall_us };
-        let refund = doubt.order.refunds.iter().find(|refund| refund.ordinal == doubt.ordinal);
-        let attempt = doubt.order.attempts.last();
-        InDoubt {
-            mch_id: doubt.order.mch_id.to_string(),
-            out_trade_no: doubt.order.out_trade_no.to_string(),
-            transaction_id: doubt.order.transaction_id.to_string(),
-            shard: engine.shard(),
-            state: doubt.state.into(),
-            channel: doubt.channel.to_string(),
-            amount: refund.map_or(doubt.order.amount, |refund| refund.amount),
-            currency: doubt.order.currency.to_string(),
-            age_s: since.saturating_sub(doubt.since_us) / 1_000_000,
-            out_refund_no: refund.map(|refund| refund.out_refund_no.to_string()),
-            said: match refund {
-                Some(refund) => said_of_refund(refund),
-                None => attempt.and_then(said_of_charge),
-            },
-            why: match (refund, attempt) {
-                (Some(refund), _) => why_refund(refund, &doubt),
-                (None, Some(attempt)) => why_charge(attempt, &doubt),
-                (None, None) => String::new(),
-            },
-            channel_name: doubt.channel_name,
-            proposed: None,
-        }
+    let since = if doubt.monotonic { now.mono_us } else { now.wall_us };
+    let order = &doubt.order;
+    let refund = order.refunds.iter().find(|refund| refund.ordinal == doubt.ordinal);
+    let attempt = order.attempts.last();
+    let mut item = InDoubt {
+        mch_id: order.mch_id.to_string(),
+        out_trade_no: order.out_trade_no.to_string(),
+        transaction_id: order.transaction_id.to_string(),
+        shard: engine.shard(),
+        state: doubt.state.into(),
+        channel: doubt.channel.to_string(),
+        amount: refund.map_or(order.amount, |refund| refund.amount),
+        currency: order.currency.to_string(),
+        age_s: since.saturating_sub(doubt.since_us) / 1_000_000,
+        out_refund_no: refund.map(|refund| refund.out_refund_no.to_string()),
+        said: match refund {
+            Some(refund) => said_of_refund(refund),
+            None => attempt.and_then(said_of_charge),
+        },
+        why: match (refund, attempt) {
+            (Some(refund), _) => why_refund(refund, &doubt),
+            (None, Some(attempt)) => why_charge(attempt, &doubt),
+            (None, None) => String::new(),
+        },
+        channel_name: doubt.channel_name,
+        ..InDoubt::default()
     };
-    engine.doubt_views(limit).into_iter().map(item).collect()
+    put_in_words(&mut item, &Teller::new(engine, doubt.order), doubt.ordinal);
+    item
+}
+
+/// Adds what an operator needs at the service. `ordinal`: of the refund, or 0.
+fn put_in_words(item: &mut InDoubt, teller: &Teller, ordinal: u8) {
+    let order = &teller.order;
+    let refund = order.refunds.iter().find(|refund| refund.ordinal == ordinal);
+    let is_its = |attempt: &&AttemptView| refund.is_none_or(|it| it.attempt == attempt.ordinal);
+    let Some(attempt) = order.attempts.iter().rfind(is_its) else { return };
+    let (what, number, theirs, answered) = match refund {
+        Some(it) => ("refund", it.refund_no, it.channel_ref, teller.refund(it)),
+        None => ("charge", attempt.charge_no, attempt.channel_ref, teller.attempt(attempt)),
+    };
+    let channel = teller.channel(attempt.ordinal);
+    let mut look_up = format!("At {channel}, look up the {what} {number}");
+    if refund.is_some() {
+        look_up += &format!(" of the charge {}", attempt.charge_no);
+    }
+    if !attempt.account.is_empty() {
+        look_up += &format!(" in the account {}", attempt.account);
+    }
+    if !theirs.is_empty() {
+        look_up += &format!(". Its own number there is {theirs}");
+    }
+    item.number = number.to_string();
+    item.account = attempt.account.to_string();
+    item.asked = format!("{channel} was asked to {what} {}.", teller.money(item.amount));
+    item.answered = answered;
+    item.look_up = look_up + ".";
 }
 
 fn why_charge(attempt: &AttemptView, doubt: &DoubtView) -> String {

@@ -1,22 +1,26 @@
 //! Builds the time line of a merchant's number: its state from the engine and its records from the
 //! log. Also lists the events whose delivery was given up.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, RangeInclusive};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use protocol::channel::order_digest;
 use protocol::code::{OrderState, Reason};
 use protocol::id::{MchId, OutTradeNo};
 use protocol::message::Event;
 use storage::{Frame, FrameKind, VerifyError, WholeLog};
 
 use super::doubt::said_of_charge;
+use super::engines::Engines;
 use super::log_time::places_of;
-use crate::admin::api::{Explain, ExplainRecord, ExplainText, GivenUpEvent};
+use super::story::Payment;
+use crate::admin::api::{Explain, ExplainRecord, ExplainText, GivenUpEvent, Story};
+use crate::admin::control::ControlError;
 use crate::clock;
 use crate::engine::payer::PayerDetails;
 use crate::engine::record::{Record, Records, Stamped};
-use crate::engine::{Engine, OrderView};
+use crate::engine::{Engine, OrderView, Wanted};
 
 /// A log of at most this many segments is read in full.
 const WHOLE_MAX: usize = 16;
@@ -24,10 +28,32 @@ const WHOLE_MAX: usize = 16;
 /// milliseconds. Sites' clocks may differ, and events are delivered after the payment ends.
 const AROUND_MS: (u64, u64) = (1_000, 10_000);
 
+/// What the log says of a number that was cancelled before its pay came.
+const SHUT: &str = "The merchant cancelled the number before its pay came.";
+
+/// The story and the records of a merchant's number, as this site has them.
+///
+/// # Errors
+/// Nobody has used the number, or history or log cannot be read.
+pub async fn explain(
+    engines: Engines,
+    log_dir: PathBuf,
+    (mch_id, out_trade_no): (MchId, OutTradeNo),
+) -> Result<Explain, ControlError> {
+    let shard = mch_id.shard(engines.shards);
+    let wanted = Wanted::Number(order_digest(&mch_id, &out_trade_no));
+    let look = move |engine: &Engine| Subject::find(engine, &mch_id, &out_trade_no);
+    let subject = engines.look_with(shard, wanted, look).await?;
+    // Reads the log: on a thread that may block.
+    let read = tokio::task::spawn_blocking(move || time_line(&log_dir, shard, &subject)).await;
+    let known = read.unwrap_or_else(|_| Err("the log reader failed".into()));
+    known.map_err(ControlError::Refused)?.ok_or(ControlError::NotFound)
+}
+
 /// The subject that a merchant's number refers to.
-pub enum Subject {
+enum Subject {
     /// A payment.
-    Payment(Box<OrderView>),
+    Payment(Box<Payment>),
     /// A number for which the engine holds no payment.
     Number {
         /// Merchant.
@@ -42,9 +68,9 @@ pub enum Subject {
 
 impl Subject {
     /// Looks the number up in the engine.
-    pub fn find(engine: &Engine, mch_id: &MchId, out_trade_no: &OutTradeNo) -> Self {
+    fn find(engine: &Engine, mch_id: &MchId, out_trade_no: &OutTradeNo) -> Self {
         match engine.order_view(mch_id, out_trade_no) {
-            Some(payment) => Self::Payment(Box::new(payment)),
+            Some(order) => Self::Payment(Box::new(Payment::new(engine, order))),
             None => Self::Number {
                 mch_id: *mch_id,
                 out_trade_no: *out_trade_no,
@@ -55,11 +81,20 @@ impl Subject {
 
     fn is_subject_of(&self, record: &Record<'_>) -> bool {
         match (self, record) {
-            (Self::Payment(payment), record) => record.sequence() == Some(payment.sequence),
+            (Self::Payment(payment), record) => {
+                record.sequence() == Some(payment.teller.order.sequence)
+            }
             (Self::Number { mch_id, out_trade_no, .. }, Record::Shut(shut)) => {
                 (&shut.mch_id, &shut.out_trade_no) == (mch_id, out_trade_no)
             }
             (Self::Number { .. }, _) => false,
+        }
+    }
+
+    fn sentence(&self, record: &Record<'_>) -> String {
+        match self {
+            Self::Payment(payment) => payment.sentence(record),
+            Self::Number { .. } => SHUT.to_owned(),
         }
     }
 }
@@ -95,6 +130,7 @@ fn places(log: &mut WholeLog, subject: &Subject) -> Result<Option<BTreeSet<u64>>
     // The newest segments may hold records of an open payment, or the cancel of a bare number.
     let newest = segments.iter().copied().filter(|segment| *segment >= begins);
     let Subject::Payment(payment) = subject else { return Ok(Some(newest.collect())) };
+    let payment = &payment.teller.order;
     let mut ends = vec![payment.finished_at_ms];
     ends.extend(payment.refunds.iter().map(|refund| refund.finished_at_ms));
     let mut places = BTreeSet::new();
@@ -123,6 +159,8 @@ struct FoundRecord {
     line: ExplainRecord,
     /// The end of the number's cancel, if the record is that.
     shut_until_ms: Option<u64>,
+    /// An event's id and whether it was acknowledged, if the record says that.
+    delivered: Option<(u64, bool)>,
     texts: Vec<ExplainText>,
 }
 
@@ -141,20 +179,23 @@ impl Found {
         }
         let records = Records::new(frame.payload).into_iter().flatten().flatten();
         for stamped in records.filter(|stamped| subject.is_subject_of(&stamped.record)) {
-            let mut shut_until_ms = None;
+            let (mut shut_until_ms, mut delivered) = (None, None);
             match (&stamped.record, subject) {
-                (Record::Begin(begin), Subject::Payment(it)) => {
+                (Record::Begin(begin), Subject::Payment(payment)) => {
+                    let it = &payment.teller.order;
                     self.is_foreign =
                         (begin.mch_id, begin.out_trade_no) != (it.mch_id, it.out_trade_no);
                 }
                 (Record::Shut(shut), _) => shut_until_ms = Some(shut.until_ms),
+                (Record::Delivered { event_id, taken }, _) => delivered = Some((*event_id, *taken)),
                 _ => {}
             }
             if !self.is_foreign {
-                let line = line(frame.index, frame.term, &stamped);
+                let line = line(frame, &stamped, subject);
                 self.records.push(FoundRecord {
                     line,
                     shut_until_ms,
+                    delivered,
                     texts: texts(&stamped.record),
                 });
             }
@@ -163,10 +204,8 @@ impl Found {
 }
 
 /// Reads the log for every record about a merchant's number. `None`: no record of it was found.
-///
-/// # Errors
-/// The log's error, as text for people.
-pub fn time_line(log_dir: &Path, shard: u16, subject: &Subject) -> Result<Option<Explain>, String> {
+/// The error is the log's, as text for people.
+fn time_line(log_dir: &Path, shard: u16, subject: &Subject) -> Result<Option<Explain>, String> {
     let mut found = Found::default();
     let mut take = |at: storage::FrameAt<'_>| {
         if at.frame.shard == shard {
@@ -186,6 +225,7 @@ pub fn time_line(log_dir: &Path, shard: u16, subject: &Subject) -> Result<Option
     };
     let excerpt = read().map_err(|error| error.to_string())?;
     let last_shut_ms = found.records.iter().rev().find_map(|record| record.shut_until_ms);
+    let taken: BTreeMap<_, _> = found.records.iter().filter_map(|it| it.delivered).collect();
     let texts = found.records.iter().flat_map(|record| record.texts.clone()).collect();
     let records: Vec<_> = found.records.into_iter().map(|record| record.line).collect();
     let starts_with_it = records.first().is_some_and(|it| matches!(&*it.kind, "begin" | "shut"));
@@ -199,7 +239,11 @@ pub fn time_line(log_dir: &Path, shard: u16, subject: &Subject) -> Result<Option
         ..Explain::default()
     };
     Ok(match subject {
-        Subject::Payment(view) => Some(of_payment(view, explain)),
+        Subject::Payment(payment) => {
+            let story = payment.story(|event_id| taken.get(&event_id).copied());
+            let story = Story { tags_known: starts_with_it, ..story };
+            Some(of_payment(&payment.teller.order, Explain { story, ..explain }))
+        }
         Subject::Number { mch_id, out_trade_no, shut_until_ms } => {
             shut_until_ms.or(last_shut_ms).map(|until_ms| Explain {
                 mch_id: mch_id.to_string(),
@@ -209,6 +253,11 @@ pub fn time_line(log_dir: &Path, shard: u16, subject: &Subject) -> Result<Option
                 state: OrderState::Closed.name().into(),
                 reason: Reason::Cancelled.name().into(),
                 shut_until_ms: Some(until_ms),
+                story: Story {
+                    sentence: format!("There is no payment. {SHUT}"),
+                    tags_known: true,
+                    ..Story::default()
+                },
                 ..explain
             })
         }
@@ -256,26 +305,27 @@ fn text(kind: &str, of: &str, text: &str) -> ExplainText {
     ExplainText { kind: kind.into(), of: of.into(), text: text.into() }
 }
 
-fn line(index: u64, term: u64, stamped: &Stamped<'_>) -> ExplainRecord {
+fn line(block: &Frame<'_>, stamped: &Stamped<'_>, subject: &Subject) -> ExplainRecord {
     let mut text = String::new();
     stamped.to_json(&mut text);
     ExplainRecord {
-        index,
-        term,
+        index: block.index,
+        term: block.term,
         at_ms: stamped.at_us / 1000,
         kind: stamped.record.name().into(),
         text,
+        sentence: subject.sentence(&stamped.record),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use protocol::id::TransactionId;
-    use protocol::money::Currency;
     use storage::{CHAIN_START, Checkpoint, Log, LogConfig, Notify, chain_next};
 
     use super::*;
     use crate::engine::record::{Shut, append};
+    use crate::inspect::sentences::Teller;
+    use crate::inspect::sentences::tests::order;
 
     fn small_log(dir: &Path) -> Log {
         let sizes =
@@ -310,23 +360,10 @@ mod tests {
 
     /// Payment 7 of shard 3, which began and ended in this second.
     fn payment(second: u64) -> Subject {
-        Subject::Payment(Box::new(OrderView {
-            transaction_id: TransactionId::new(3, 7),
-            mch_id: MchId::parse(b"merchant").unwrap(),
-            out_trade_no: OutTradeNo::parse(b"one").unwrap(),
-            sequence: 7,
-            state: OrderState::Paid,
-            reason: Reason::None,
-            amount: 1,
-            currency: Currency::new(*b"CNY").unwrap(),
-            refunded: 0,
-            reserved: 0,
-            created_at_ms: second * 1_000,
-            finished_at_ms: second * 1_000,
-            time_expire_ms: 0,
-            attempts: Vec::new(),
-            refunds: Vec::new(),
-        }))
+        let at_ms = second * 1_000;
+        let order = OrderView { created_at_ms: at_ms, finished_at_ms: at_ms, ..order() };
+        let teller = Teller::named(order, |_| String::new());
+        Subject::Payment(Box::new(Payment { teller, events: Vec::new(), waits: Vec::new() }))
     }
 
     /// A new leader gives the same sequence number to another payment.

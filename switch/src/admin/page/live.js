@@ -1,15 +1,18 @@
 // What the sites say, kept over the answers of `/v1/live`, and figures made of it.
 
+import { Failure, get, session } from "./api.js";
+import { redraw } from "./redraw.js";
+
 /**
  * @typedef {{ at_s: number, seconds: number, answers: number, refusals: number, times: number[] }} Step
  * @typedef {{ name: string, severity: "page" | "ticket", text: string, since_ms: number, command: string }} Alarm
  * @typedef {{ site: number, state: string, away_since_ms?: number, leads: number }} SiteState
- * @typedef {{ shard: number, leader: number, orders: number, open: number, in_doubt: number }} Shard
+ * @typedef {{ shard: number, leader: number, orders: number, open: number, in_doubt: number, manual: number }} Shard
  * @typedef {{ number: number, name: string, up: boolean, in_flight: number, unanswered: number, misfit?: string,
  *   drained?: { operator: string, since_ms: number } }} Channel
  * @typedef {{ shown_to: string, ends_at_ms: number | null, authority_ends_at_ms: number | null }} Certificate
- * @typedef {{ site: number, version: string, uptime_s: number, ready: boolean, reason: string, sites: SiteState[],
- *   shards: Shard[], channels: Channel[], certificates: Certificate[], alarms: Alarm[], connections: number,
+ * @typedef {{ site: number, cluster?: string, version: string, uptime_s: number, ready: boolean, reason: string, sites: SiteState[],
+ *   drained: number[], shards: Shard[], channels: Channel[], certificates: Certificate[], alarms: Alarm[], connections: number,
  *   log: { disk_free_bytes: number, fsync_us_p99: number | null } }} Status
  * @typedef {{ channel: string, recent: [number, number], hour_before: [number, number] }} Approvals
  * @typedef {{ at_ms: number, text: string }} Event
@@ -21,6 +24,10 @@
 
 /** Seconds that the charts span, and those of one step. */
 const SPAN_S = 900, STEP_S = 5;
+/** The answers that a point of a chart should rest on, and the most steps that it takes in for that. */
+const POINT_ANSWERS = 500, POINT_STEPS_MAX = 6;
+/** Between two questions, and longest wait for an answer: a dead site is said within 2 s. */
+const PAUSE_MS = 700, ANSWER_MAX_MS = 1200;
 
 /** The last sample of each site, by number. @type {Map<number, Sample>} */
 export const samples = new Map();
@@ -28,12 +35,16 @@ export const samples = new Map();
 const steps = new Map();
 /** The last answer. @type {Answer | undefined} */
 export let answer;
+/** When the site last answered, and since when it does not (0: it does). */
+export let answered_ms = 0, silent_ms = 0;
+/** Why the site answers and tells nothing, as its port for other machines does without a session. @type {Failure | undefined} */
+export let refusal;
 
 /** Whether a site has answered for the first time: its past is asked for next. */
 let is_new = true;
 
 /** Takes an answer in. @param {Answer} fresh */
-export function take(fresh) {
+function take(fresh) {
   answer = fresh;
   is_new = fresh.others.some(other => other.sample && !samples.has(other.site));
   for (const sample of [fresh.own, ...fresh.others.flatMap(other => other.sample ?? [])]) {
@@ -50,7 +61,37 @@ export function take(fresh) {
 }
 
 /** From which second on the next answer shall tell: a site may be some steps behind. */
-export const since = () => (steps.size && !is_new ? Math.max(...steps.keys()) - 4 * STEP_S : 0);
+const since = () => (steps.size && !is_new ? Math.max(...steps.keys()) - 4 * STEP_S : 0);
+
+async function ask() {
+  try {
+    take(await get("/v1/live", { since: since() }, AbortSignal.timeout(ANSWER_MAX_MS)));
+    [answered_ms, silent_ms, refusal] = [Date.now(), 0, undefined];
+  } catch (error) {
+    const failure = Failure.of(error);
+    if ([401, 403].includes(failure.status)) [refusal, answer, silent_ms] = [failure, undefined, 0];
+    else silent_ms ||= Date.now();
+  }
+  redraw();
+}
+
+/** Asks again and again, while somebody looks and an answer is to be had. */
+export async function follow() {
+  for (;;) {
+    const is_shut_out = refusal?.status === 403 || (refusal?.code === "login_required" && !session());
+    if (!document.hidden && !is_shut_out) await ask();
+    await new Promise(done => setTimeout(done, PAUSE_MS));
+  }
+}
+
+/** How many payments wait for operators. */
+export const to_decide = () => (answer?.own.status.shards ?? []).reduce((sum, { manual }) => sum + manual, 0);
+
+/** The channels that the site has. */
+export const channels = () => answer?.own.status.channels ?? [];
+
+/** @param {number | string} number */
+export const channel_name = number => channels().find(channel => channel.number === Number(number))?.name ?? `channel ${number}`;
 
 /** Whether a site's sample is of the last answer. @param {number} site */
 export const is_fresh = site =>
@@ -75,15 +116,25 @@ export function latency() {
   return [quantile(all, 0.5), quantile(all, 0.99)];
 }
 
-/** Columns for the charts: times, answers per second of each site, p50, p99. @param {number[]} sites */
+/** Columns for the charts: times, answers per second of all sites and of each, p50, p99. @param {number[]} sites */
 export function series(sites) {
   const times = [...steps.keys()].sort((a, b) => a - b);
+  /** @type {Map<number, Step>[]} */
   const at = times.map(time => steps.get(time) ?? new Map());
-  const rate = (/** @type {Step | undefined} */ step) => (step ? step.answers / step.seconds : null);
-  return {
-    rates: [times, ...sites.map(site => at.map(steps => rate(steps.get(site))))],
-    latency: [times, ...[0.5, 0.99].map(q => at.map(steps => quantile([...steps.values()], q)))],
-  };
+  // A step with few answers is mostly chance, so a point then takes in the steps before it.
+  const answers = at.flatMap(of => [...of.values()]).reduce((sum, step) => sum + step.answers, 0);
+  const width = Math.min(POINT_STEPS_MAX, Math.ceil(POINT_ANSWERS * at.length / answers));
+  const behind = (/** @type {number} */ index) => at.slice(Math.max(0, index + 1 - width), index + 1);
+  const rates = sites.map(site => at.map((of, index) => {
+    if (!of.has(site)) return null;
+    const own = behind(index).flatMap(earlier => earlier.get(site) ?? []);
+    return own.reduce((sum, step) => sum + step.answers, 0) / own.reduce((sum, step) => sum + step.seconds, 0);
+  }));
+  // The newest step of a site may still be to come, and would look like a fall.
+  const total = at.map((of, index) =>
+    (index === at.length - 1 && of.size < at[index - 1]?.size ? null : rates.reduce((sum, line) => sum + (line[index] ?? 0), 0)));
+  const time = (/** @type {number} */ q) => at.map((_, index) => quantile(behind(index).flatMap(of => [...of.values()]), q));
+  return { rates: [times, total, ...rates], latency: [times, time(0.5), time(0.99)] };
 }
 
 /** Alarms of all sites, the most urgent first. `also`: sites that have the same trouble. */

@@ -1,0 +1,196 @@
+//! Days, offsets from UTC, and times as people write them.
+
+use crate::text_serde;
+use std::fmt;
+use std::ops::Range;
+use std::str::FromStr;
+use time::format_description::well_known::Rfc3339;
+use time::{Date, Month, OffsetDateTime};
+
+/// A date, as days since 1970-01-01.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct Day(pub i32);
+
+impl Day {
+    /// The UTC day of a time.
+    pub fn of(ms: u64) -> Self {
+        Self::local(ms, 0)
+    }
+
+    /// The day of a time where clocks are `offset_min` ahead of UTC.
+    pub fn local(ms: u64, offset_min: i16) -> Self {
+        Self(local_ms(ms, offset_min).div_euclid(DAY_MS) as i32)
+    }
+
+    /// When the UTC day begins.
+    pub fn start_ms(self) -> u64 {
+        self.local_start_ms(0)
+    }
+
+    /// When the day begins where clocks are `offset_min` ahead of UTC; not before 1970.
+    pub fn local_start_ms(self, offset_min: i16) -> u64 {
+        (i64::from(self.0) * DAY_MS - i64::from(offset_min) * MINUTE_MS).max(0) as u64
+    }
+
+    /// The day so many days later.
+    #[must_use]
+    pub fn plus(self, days: i32) -> Self {
+        Self(self.0.saturating_add(days))
+    }
+
+    fn from_calendar(year: u32, month: u32, day: u32) -> Option<Self> {
+        let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
+        let date = Date::from_calendar_date(year.try_into().ok()?, month, day.try_into().ok()?);
+        Some(Self(date.ok()?.to_julian_day() - JULIAN_1970))
+    }
+}
+
+impl fmt::Display for Day {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let date = Date::from_julian_day(self.0.saturating_add(JULIAN_1970)).unwrap_or(Date::MAX);
+        let (year, month, day) = date.to_calendar_date();
+        write!(f, "{year:04}-{:02}-{day:02}", u8::from(month))
+    }
+}
+
+impl FromStr for Day {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parts: Vec<_> = text.split('-').collect();
+        let day = match parts[..] {
+            [year, month, day] if (year.len(), month.len(), day.len()) == (4, 2, 2) => {
+                digits(year).zip(digits(month)).zip(digits(day))
+            }
+            _ => None,
+        };
+        day.and_then(|((year, month), day)| Self::from_calendar(year, month, day))
+            .ok_or("expected a date such as 2026-12-17")
+    }
+}
+
+text_serde!(Day);
+
+/// A time in RFC 3339 with milliseconds, where clocks are `offset_min` ahead of UTC.
+pub fn rfc3339(ms: u64, offset_min: i16) -> String {
+    let clock = local_ms(ms, offset_min).rem_euclid(DAY_MS);
+    let (hour, minute) = (clock / 3_600_000, clock / MINUTE_MS % 60);
+    let zone = if offset_min == 0 { "Z".into() } else { offset_text(offset_min) };
+    let day = Day::local(ms, offset_min);
+    format!("{day}T{hour:02}:{minute:02}:{:02}.{:03}{zone}", clock / 1000 % 60, clock % 1000)
+}
+
+fn local_ms(ms: u64, offset_min: i16) -> i64 {
+    ms.min(LAST_MS) as i64 + i64::from(offset_min) * MINUTE_MS
+}
+
+pub(crate) fn offset_text(minutes: i16) -> String {
+    let (sign, ahead) = (if minutes < 0 { '-' } else { '+' }, minutes.unsigned_abs());
+    format!("{sign}{:02}:{:02}", ahead / 60, ahead % 60)
+}
+
+/// Reads `+08:00`, `+0800`, `+8` or `Z`. A query string turns an unescaped `+` into a space.
+pub(crate) fn parse_offset(text: &str) -> Result<i16, &'static str> {
+    if text.eq_ignore_ascii_case("z") || text.eq_ignore_ascii_case("utc") {
+        return Ok(0);
+    }
+    let minutes = text.strip_prefix(['+', ' ', '-']).and_then(|clock| {
+        let (hours, minutes) = match clock.split_once(':') {
+            Some(parts) => parts,
+            None if clock.len() == 4 => clock.split_at_checked(2)?,
+            None => (clock, "00"),
+        };
+        let hours = digits(hours).filter(|hours| *hours <= 14)?;
+        let minutes = digits(minutes).filter(|value| *value < 60 && minutes.len() == 2)?;
+        let ahead = (hours * 60 + minutes) as i16;
+        Some(if text.starts_with('-') { -ahead } else { ahead })
+    });
+    minutes
+        .filter(|minutes| (-12 * 60..=14 * 60).contains(minutes))
+        .ok_or("expected hours and minutes ahead of UTC, from -12:00 to +14:00")
+}
+
+/// The time that a text names: a day or a month, or an empty range at an instant.
+pub(crate) fn parse_time(
+    text: &str,
+    now_ms: u64,
+    offset_min: i16,
+) -> Result<Range<u64>, &'static str> {
+    let days = |days: Range<Day>| {
+        days.start.local_start_ms(offset_min)..days.end.local_start_ms(offset_min)
+    };
+    let today = Day::local(now_ms, offset_min);
+    let text = text.trim();
+    let instant = match text.to_ascii_lowercase().as_str() {
+        "today" => return Ok(days(today..today.plus(1))),
+        "yesterday" => return Ok(days(today.plus(-1)..today)),
+        "now" => now_ms,
+        _ if text.len() > 8 && text.bytes().all(|byte| byte.is_ascii_digit()) => unix_ms(text)?,
+        _ => match text.split_once(['T', 't', ' ']) {
+            None => return parse_days(text).map(days),
+            Some((date, clock)) => parse_instant(date, clock, offset_min)?,
+        },
+    };
+    Ok(instant..instant)
+}
+
+fn unix_ms(text: &str) -> Result<u64, &'static str> {
+    match text.parse() {
+        Ok(ms) if text.len() == 13 => Ok(ms),
+        _ if text.len() == 10 => Err("this looks like Unix seconds; write milliseconds or a date"),
+        _ => Err(EXPECTED_TIME),
+    }
+}
+
+/// A day or a month. The year comes first: `03/04/2026` is two different days in two countries.
+fn parse_days(text: &str) -> Result<Range<Day>, &'static str> {
+    let parts: Vec<_> = match text.len() == 8 && digits(text).is_some() {
+        true => vec![&text[..4], &text[4..6], &text[6..]],
+        false => text.trim_end_matches(['日', '月']).split(['-', '/', '.', '年', '月']).collect(),
+    };
+    let numbers: Option<Vec<_>> = parts.iter().map(|part| digits(part)).collect();
+    let days = match numbers.ok_or(EXPECTED_TIME)?[..] {
+        [_, _, _] if parts[0].len() != 4 => {
+            return Err("write the year first and with four digits, as in 2026-12-17");
+        }
+        [year, month, day] => Day::from_calendar(year, month, day).map(|day| day..day.plus(1)),
+        [year, month] if parts[0].len() == 4 => {
+            Day::from_calendar(year, month, 1).and_then(|first| {
+                Some(first..Day::from_calendar(year + month / 12, month % 12 + 1, 1)?)
+            })
+        }
+        _ => return Err(EXPECTED_TIME),
+    };
+    days.ok_or("the calendar has no such date")
+}
+
+/// A date and a time of day, with or without its own offset.
+fn parse_instant(date: &str, clock: &str, offset_min: i16) -> Result<u64, &'static str> {
+    let days = parse_days(date)?;
+    if days.end != days.start.plus(1) {
+        return Err(EXPECTED_TIME);
+    }
+    let (clock, zone) =
+        clock.split_at(clock.find(['+', ' ', '-', 'Z', 'z']).unwrap_or(clock.len()));
+    let zone =
+        zone.strip_prefix(' ').filter(|zone| zone.starts_with(['+', '-', 'U'])).unwrap_or(zone);
+    let zone = offset_text(if zone.is_empty() { offset_min } else { parse_offset(zone)? });
+    let hour = if clock.find(':') == Some(1) { "0" } else { "" };
+    let seconds = if clock.matches(':').count() == 1 { ":00" } else { "" };
+    let whole = format!("{}T{hour}{clock}{seconds}{zone}", days.start);
+    let time = OffsetDateTime::parse(&whole, &Rfc3339)
+        .map_err(|_| "expected a time of day from 00:00 to 23:59:59 behind the date")?;
+    Ok((time.unix_timestamp_nanos() / 1_000_000).max(0) as u64)
+}
+
+fn digits(text: &str) -> Option<u32> {
+    text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
+pub(crate) const DAY_MS: i64 = 86_400_000;
+const MINUTE_MS: i64 = 60_000;
+const JULIAN_1970: i32 = 2_440_588;
+/// The last time whose date has four digits in every zone: 9999-12-30.
+const LAST_MS: u64 = 253_402_214_399_999;
+const EXPECTED_TIME: &str = "expected a day (2026-12-17, today, yesterday), a month (2026-12), \
+                             a time (2026-12-17 14:30, RFC 3339) or Unix milliseconds";

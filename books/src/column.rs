@@ -1,0 +1,180 @@
+//! The columns of the books: the one table from which Parquet and CSV are written and read.
+//!
+//! Columns are only ever added, at the end.
+
+use crate::line::FromText;
+use crate::{Line, Tags};
+
+/// What a column holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Holds {
+    /// Unix milliseconds.
+    Time,
+    /// An amount, or a small number.
+    Integer,
+    /// A word from a short list.
+    Word,
+    /// A number by which a line is looked up. It is text, and has a Bloom filter.
+    Number,
+    /// Any text.
+    Text,
+}
+
+impl Holds {
+    pub(crate) fn is_integer(self) -> bool {
+        matches!(self, Self::Time | Self::Integer)
+    }
+}
+
+macro_rules! columns {
+    ($($column:ident $name:literal $holds:ident $nullable:literal,)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum Column { $($column,)* }
+
+        impl Column {
+            pub(crate) const ALL: &'static [Self] = &[$(Self::$column,)*];
+
+            pub(crate) fn name(self) -> &'static str {
+                match self { $(Self::$column => $name,)* }
+            }
+
+            pub(crate) fn holds(self) -> Holds {
+                match self { $(Self::$column => Holds::$holds,)* }
+            }
+
+            pub(crate) fn is_nullable(self) -> bool {
+                match self { $(Self::$column => $nullable,)* }
+            }
+        }
+    };
+}
+
+columns! {
+    Kind "kind" Word false,
+    // Null only in an export of open lines.
+    At "at" Time true,
+    CreatedAt "created_at" Time false,
+    TransactionId "transaction_id" Number false,
+    Ordinal "ordinal" Integer false,
+    MchId "mch_id" Text false,
+    OutTradeNo "out_trade_no" Number false,
+    OutRefundNo "out_refund_no" Number true,
+    State "state" Word false,
+    Reason "reason" Word false,
+    Method "method" Word false,
+    Scene "scene" Word false,
+    Currency "currency" Word false,
+    Amount "amount" Integer false,
+    Moved "moved" Integer false,
+    Net "net" Integer false,
+    Channel "channel" Integer true,
+    Account "account" Text true,
+    ChargeNo "charge_no" Number true,
+    RefundNo "refund_no" Number true,
+    ChannelRef "channel_ref" Number true,
+    RefundReason "refund_reason" Text true,
+    Tags "tags" Text true,
+    Block "block" Integer true,
+}
+
+/// One value of one line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cell<'a> {
+    Null,
+    Integer(i64),
+    /// UTF-8.
+    Text(&'a [u8]),
+}
+
+impl<'a> Cell<'a> {
+    pub(crate) fn integer<T: TryFrom<i64>>(self) -> Option<T> {
+        if let Self::Integer(value) = self { value.try_into().ok() } else { None }
+    }
+
+    pub(crate) fn text(self) -> Option<&'a str> {
+        if let Self::Text(bytes) = self { str::from_utf8(bytes).ok() } else { None }
+    }
+
+    pub(crate) fn value<T: FromText>(self) -> Option<T> {
+        T::from_text(self.text()?)
+    }
+
+    /// `Some(None)` for null; `None` if `read` fails.
+    pub(crate) fn nullable<T>(self, read: impl FnOnce(Self) -> Option<T>) -> Option<Option<T>> {
+        if self == Self::Null { Some(None) } else { read(self).map(Some) }
+    }
+}
+
+/// Room for the text of a value that a line holds in another form.
+pub(crate) type Scratch = [u8; 18];
+
+impl Line {
+    #[inline]
+    pub(crate) fn cell<'a>(&'a self, column: Column, scratch: &'a mut Scratch) -> Cell<'a> {
+        let word = |text: &'a str| Cell::Text(text.as_bytes());
+        let text = |text: Option<&'a [u8]>| text.map_or(Cell::Null, Cell::Text);
+        let integer = |value: Option<u64>| value.map_or(Cell::Null, |it| Cell::Integer(it as i64));
+        match column {
+            Column::Kind => word(self.kind.name()),
+            Column::At => integer(self.state.is_final().then_some(self.at)),
+            Column::CreatedAt => integer(Some(self.created_at)),
+            Column::TransactionId => {
+                let mut rest = self.transaction_id.as_u64();
+                for digit in scratch.iter_mut().rev() {
+                    (*digit, rest) = (b'0' + (rest % 10) as u8, rest / 10);
+                }
+                Cell::Text(scratch)
+            }
+            Column::Ordinal => Cell::Integer(self.ordinal.into()),
+            Column::MchId => Cell::Text(self.mch_id.as_bytes()),
+            Column::OutTradeNo => Cell::Text(self.out_trade_no.as_bytes()),
+            Column::OutRefundNo => text(self.out_refund_no.as_ref().map(|it| it.as_bytes())),
+            Column::State => word(self.state.name()),
+            Column::Reason => word(self.reason.name()),
+            Column::Method => word(self.method.name()),
+            Column::Scene => word(self.scene.name()),
+            Column::Currency => word(self.currency.as_str()),
+            Column::Amount => Cell::Integer(self.amount),
+            Column::Moved => Cell::Integer(self.moved),
+            Column::Net => Cell::Integer(self.net),
+            Column::Channel => integer(self.channel.map(Into::into)),
+            Column::Account => text(self.account.as_deref().map(str::as_bytes)),
+            Column::ChargeNo => text(self.charge_no.as_ref().map(|it| it.as_bytes())),
+            Column::RefundNo => text(self.refund_no.as_ref().map(|it| it.as_bytes())),
+            Column::ChannelRef => text(self.channel_ref.as_ref().map(|it| it.as_bytes())),
+            Column::RefundReason => text(self.refund_reason.as_deref().map(str::as_bytes)),
+            Column::Tags => text(self.tags.as_ref().map(|tags| tags.as_json().as_bytes())),
+            Column::Block => integer(self.block),
+        }
+    }
+
+    /// The line that has these cells. `None`: one of them is not valid.
+    pub(crate) fn from_cells<'a>(cell: impl Fn(Column) -> Cell<'a>) -> Option<Self> {
+        Some(Self {
+            kind: cell(Column::Kind).value()?,
+            at: cell(Column::At).integer()?,
+            created_at: cell(Column::CreatedAt).integer()?,
+            transaction_id: cell(Column::TransactionId).value()?,
+            ordinal: cell(Column::Ordinal).integer()?,
+            mch_id: cell(Column::MchId).value()?,
+            out_trade_no: cell(Column::OutTradeNo).value()?,
+            out_refund_no: cell(Column::OutRefundNo).nullable(Cell::value)?,
+            state: cell(Column::State).value()?,
+            reason: cell(Column::Reason).value()?,
+            method: cell(Column::Method).value()?,
+            scene: cell(Column::Scene).value()?,
+            currency: cell(Column::Currency).value()?,
+            amount: cell(Column::Amount).integer()?,
+            moved: cell(Column::Moved).integer()?,
+            net: cell(Column::Net).integer()?,
+            channel: cell(Column::Channel).nullable(Cell::integer)?,
+            account: cell(Column::Account).nullable(Cell::value)?,
+            charge_no: cell(Column::ChargeNo).nullable(Cell::value)?,
+            refund_no: cell(Column::RefundNo).nullable(Cell::value)?,
+            channel_ref: cell(Column::ChannelRef).nullable(Cell::value)?,
+            refund_reason: cell(Column::RefundReason).nullable(Cell::value)?,
+            tags: cell(Column::Tags).nullable(|tags| tags.text().map(Tags::from_stored))?,
+            block: cell(Column::Block).nullable(Cell::integer)?,
+        })
+    }
+}

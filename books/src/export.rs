@@ -1,0 +1,134 @@
+//! Lines as CSV, Parquet or JSON, in pieces that can leave as they are made.
+
+use crate::column::{Cell, Column, Holds, Scratch};
+use crate::format::Stream;
+use crate::{Error, ExportQuery, Format, Line, Scan, View, rfc3339};
+use std::borrow::Cow;
+use std::io;
+
+/// Gives the bytes of one row group at a time, which may be none. It ends after an error, and what
+/// it gave until then must not pass for a whole file.
+pub struct Export {
+    scan: Scan,
+    /// `None` at the end.
+    writer: Option<Writer>,
+}
+
+enum Writer {
+    Csv { excel: bool, utc_offset_min: i16, begun: bool },
+    Jsonl,
+    Parquet { stream: Option<Box<Stream>>, waiting: Vec<Line> },
+}
+
+impl View {
+    /// Begins an export, in the order of [`Self::scan`]. This reads nothing yet.
+    pub fn export(&self, query: &ExportQuery) -> Export {
+        let csv = |excel| Writer::Csv { excel, utc_offset_min: query.utc_offset_min, begun: false };
+        let writer = match query.format {
+            Format::Csv => csv(false),
+            Format::Excel => csv(true),
+            Format::Jsonl => Writer::Jsonl,
+            Format::Parquet => Writer::Parquet { stream: None, waiting: Vec::new() },
+        };
+        Export { scan: self.scan(&query.filter), writer: Some(writer) }
+    }
+}
+
+impl Export {
+    /// Whether a filter on tags has met a line whose tags are unknown.
+    pub fn tags_missing(&self) -> bool {
+        self.scan.tags_missing()
+    }
+}
+
+impl Iterator for Export {
+    type Item = Result<Vec<u8>, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let mut writer = self.writer.take()?;
+        let (lines, last) = match self.scan.next() {
+            Some(Err(error)) => return Some(Err(error)),
+            Some(Ok(lines)) => (lines, false),
+            None => (Vec::new(), true),
+        };
+        // Not even a header leaves before the first line, so an early error is the whole answer.
+        let bytes =
+            if lines.is_empty() && !last { Ok(Vec::new()) } else { writer.write(lines, last) };
+        self.writer = (bytes.is_ok() && !last).then_some(writer);
+        Some(bytes.map_err(Error::io("the export".as_ref())))
+    }
+}
+
+impl Writer {
+    fn write(&mut self, lines: Vec<Line>, last: bool) -> io::Result<Vec<u8>> {
+        match self {
+            Self::Csv { excel, utc_offset_min, begun } => {
+                csv(&lines, !std::mem::replace(begun, true), *excel, *utc_offset_min)
+            }
+            Self::Jsonl => {
+                let mut bytes = Vec::new();
+                for line in &lines {
+                    serde_json::to_writer(&mut bytes, line)?;
+                    bytes.push(b'\n');
+                }
+                Ok(bytes)
+            }
+            Self::Parquet { stream, waiting } => {
+                waiting.extend(lines);
+                if waiting.len() < PARQUET_GROUP_LINES && !last {
+                    return Ok(Vec::new());
+                }
+                let mut begun = stream.take().map_or_else(|| Stream::new().map(Box::new), Ok)?;
+                if !waiting.is_empty() {
+                    begun.write(&Vec::from_iter(&*waiting))?;
+                    waiting.clear();
+                }
+                Ok(if last { begun.finish()? } else { stream.insert(begun).take()? })
+            }
+        }
+    }
+}
+
+fn csv(lines: &[Line], first: bool, excel: bool, utc_offset_min: i16) -> io::Result<Vec<u8>> {
+    let start = if first && excel { "\u{feff}" } else { "" };
+    let mut csv =
+        csv::WriterBuilder::new().terminator(csv::Terminator::CRLF).from_writer(Vec::from(start));
+    if first {
+        csv.write_record(Column::ALL.iter().map(|column| column.name()))?;
+    }
+    let mut scratch = Scratch::default();
+    for line in lines {
+        for &column in Column::ALL {
+            let cell = line.cell(column, &mut scratch);
+            let field: Cow<'_, str> = match cell {
+                Cell::Integer(ms) if column.holds() == Holds::Time => {
+                    rfc3339(ms as u64, utc_offset_min).into()
+                }
+                Cell::Integer(number) => number.to_string().into(),
+                _ => match cell.text().unwrap_or_default() {
+                    text if excel && spreadsheets_change(text) => format!("'{text}").into(),
+                    text => text.into(),
+                },
+            };
+            csv.write_field(field.as_bytes())?;
+        }
+        csv.write_record(None::<&[u8]>)?;
+    }
+    csv.into_inner().map_err(csv::IntoInnerError::into_error)
+}
+
+/// Whether a spreadsheet would run the text as a formula, or take it for a number or date: it keeps
+/// 15 digits, and drops leading zeros. Text that begins with an apostrophe gets another one, so
+/// that removing one always gives the original.
+fn spreadsheets_change(text: &str) -> bool {
+    let bare = text.trim_start_matches(|it: char| it.is_whitespace() || it.is_control());
+    let numeric = |it: char| it.is_ascii_digit() || it.is_ascii_punctuation() || " eE".contains(it);
+    text.starts_with(['\'', '\t', '\r', '\n'])
+        || bare.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
+        || bare.contains(|it: char| it.is_ascii_digit())
+            && !bare.starts_with(['{', 'e', 'E'])
+            && bare.chars().all(numeric)
+}
+
+/// Larger than in the books' files: the writer keeps a footer's entry for each until the end.
+const PARQUET_GROUP_LINES: usize = 32_768;

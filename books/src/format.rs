@@ -1,0 +1,41 @@
+//! The bytes of a file: Parquet, with checksums that other readers do not notice.
+
+mod bloom;
+mod read;
+mod sums;
+mod write;
+
+pub(crate) use bloom::Needle;
+pub(crate) use read::{Cells, Index, RowGroup, RowGroupIndex};
+pub(crate) use sums::Data;
+#[cfg(test)]
+pub(crate) use write::encode_in_groups;
+pub(crate) use write::{Stream, encode};
+
+use crate::column::{Column, Holds};
+use parquet::basic::{LogicalType, Repetition, TimeUnit, Type as Physical};
+use parquet::schema::types::{SchemaDescriptor, Type};
+use std::sync::{Arc, LazyLock};
+
+/// Lines of a row group: what a search reads or skips at once.
+const GROUP_LINES: usize = 8_192;
+/// The key under which the footer holds the file's own name.
+const NAME_KEY: &str = "payswitch.file";
+
+static SCHEMA: LazyLock<SchemaDescriptor> = LazyLock::new(|| {
+    let fields = Column::ALL.iter().map(|column| {
+        let (physical, logical) = match column.holds() {
+            Holds::Time => (Physical::INT64, Some(LogicalType::timestamp(true, TimeUnit::MILLIS))),
+            Holds::Integer => (Physical::INT64, None),
+            _ => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
+        };
+        let repetition =
+            if column.is_nullable() { Repetition::OPTIONAL } else { Repetition::REQUIRED };
+        let field = Type::primitive_type_builder(column.name(), physical)
+            .with_logical_type(logical)
+            .with_repetition(repetition);
+        Arc::new(field.build().expect("the types fit each other"))
+    });
+    let line = Type::group_type_builder("line").with_fields(fields.collect());
+    SchemaDescriptor::new(Arc::new(line.build().expect("a group of plain fields is valid")))
+});

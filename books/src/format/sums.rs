@@ -1,0 +1,144 @@
+//! Checksums of every byte that a search reads.
+//!
+//! A flipped bit in Parquet can change an amount, or make a Bloom filter deny a number, and no
+//! error shows it. A seal would, but to check one means to hash the whole file. So each file has a
+//! CRC-32C for every block of its body, in a gap before the footer to which no offset points:
+//!
+//! ```text
+//! body | u32 for each block | length of the body: u64 | CRC: u32 | "PSUM" | footer | u32 | "PAR1"
+//! ```
+//! The single CRC covers the sums, the length and the footer. Numbers are little-endian.
+
+use crate::Error;
+use bytes::Bytes;
+use crc32c::{crc32c, crc32c_append};
+use std::fs::File;
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+/// The bytes of one file, and the name by which errors call it.
+pub(crate) struct Data {
+    pub(crate) path: PathBuf,
+    length: usize,
+    source: Source,
+}
+
+enum Source {
+    Disk(File),
+    Memory(Bytes),
+}
+
+impl Data {
+    pub(crate) fn on_disk(path: &Path, file: File, length: u64) -> Self {
+        Self { path: path.into(), length: length as usize, source: Source::Disk(file) }
+    }
+
+    pub(crate) fn in_memory(path: &Path, bytes: Bytes) -> Self {
+        Self { path: path.into(), length: bytes.len(), source: Source::Memory(bytes) }
+    }
+
+    pub(crate) fn damaged(&self, cause: impl ToString) -> Error {
+        Error::damaged(&self.path, cause)
+    }
+
+    /// The range lies within the file.
+    fn read(&self, range: Range<usize>) -> Result<Bytes, Error> {
+        match &self.source {
+            Source::Memory(bytes) => Ok(bytes.slice(range)),
+            Source::Disk(file) => {
+                let mut bytes = vec![0; range.len()];
+                match file.read_exact_at(&mut bytes, range.start as u64) {
+                    Ok(()) => Ok(bytes.into()),
+                    Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+                        Err(self.damaged("it is cut short"))
+                    }
+                    Err(error) => Err(Error::io(&self.path)(error)),
+                }
+            }
+        }
+    }
+}
+
+/// The checksums of one file's body.
+pub(super) struct Sums {
+    body: usize,
+    blocks: Box<[u32]>,
+}
+
+impl Sums {
+    /// Puts the checksums into a finished Parquet file.
+    pub(super) fn insert(parquet: &mut Vec<u8>) {
+        let end = parquet.len() - TAIL;
+        let footer = parquet.split_off(end - u32_at(parquet, end) as usize);
+        let body = parquet.len();
+        let sums: Vec<u32> = parquet.chunks(BLOCK).map(crc32c).collect();
+        parquet.extend(sums.iter().flat_map(|sum| sum.to_le_bytes()));
+        parquet.extend((body as u64).to_le_bytes());
+        let sum = crc32c_append(crc32c(&parquet[body..]), &footer[..footer.len() - TAIL]);
+        parquet.extend(sum.to_le_bytes());
+        parquet.extend(MAGIC);
+        parquet.extend(footer);
+    }
+
+    /// The checksums and the footer, both checked.
+    pub(super) fn read(data: &Data) -> Result<(Self, Bytes), Error> {
+        let unfinished = || data.damaged("it does not end like a Parquet file");
+        let end = data.length.checked_sub(TAIL).ok_or_else(unfinished)?;
+        let tail = data.read(end..data.length)?;
+        let start = end.checked_sub(u32_at(&tail, 0) as usize + TRAILER);
+        let start = start.filter(|_| tail.ends_with(b"PAR1")).ok_or_else(unfinished)?;
+        let mut trailer = data.read(start..end)?;
+        let footer = trailer.split_off(TRAILER);
+        if !trailer.ends_with(MAGIC) {
+            return Err(data.damaged("it has no checksums, as if another program had written it"));
+        }
+        let wrong = || data.damaged("its footer does not fit its checksum");
+        let body = u64::from_le_bytes(std::array::from_fn(|at| trailer[at])) as usize;
+        if body.checked_add(body.div_ceil(BLOCK) * 4) != Some(start) {
+            return Err(wrong());
+        }
+        let table = data.read(body..start)?;
+        let sum = crc32c_append(crc32c_append(crc32c(&table), &trailer[..8]), &footer);
+        if sum != u32_at(&trailer, 8) {
+            return Err(wrong());
+        }
+        let blocks = table.chunks_exact(4).map(|sum| u32_at(sum, 0)).collect();
+        Ok((Self { body, blocks }, footer))
+    }
+
+    /// Bytes of the body, checked.
+    pub(super) fn checked(&self, data: &Data, range: Range<usize>) -> Result<Bytes, Error> {
+        if range.start > range.end || range.end > self.body {
+            return Err(data.damaged("its footer points past its body"));
+        }
+        let first = range.start / BLOCK;
+        let start = first * BLOCK;
+        let bytes = data.read(start..range.end.next_multiple_of(BLOCK).min(self.body))?;
+        let mut sums = bytes.chunks(BLOCK).zip(&self.blocks[first..]);
+        match sums.position(|(block, sum)| crc32c(block) != *sum) {
+            None => Ok(bytes.slice(range.start - start..range.end - start)),
+            Some(block) => Err(data.damaged(format_args!(
+                "the bytes from {} on do not fit their checksum",
+                start + block * BLOCK
+            ))),
+        }
+    }
+
+    pub(super) fn check_all(&self, data: &Data) -> Result<(), Error> {
+        self.checked(data, 0..self.body).map(drop)
+    }
+}
+
+fn u32_at(bytes: &[u8], at: usize) -> u32 {
+    u32::from_le_bytes(std::array::from_fn(|byte| bytes[at + byte]))
+}
+
+/// Part of the format.
+const BLOCK: usize = 4_096;
+const MAGIC: &[u8] = b"PSUM";
+/// The body's length, the single CRC and [`MAGIC`].
+const TRAILER: usize = 16;
+/// Parquet's own end: the footer's length and `PAR1`.
+const TAIL: usize = 8;

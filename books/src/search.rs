@@ -1,0 +1,232 @@
+//! Applies a filter to one run of lines: a row group of a file, or a chunk in memory.
+//!
+//! In a file it asks the footer first, then the Bloom filters, then one column after the other,
+//! each only for the rows that are left.
+
+use crate::books::Stored;
+use crate::column::{Cell, Column};
+use crate::filter::is_of_account;
+use crate::format::{Cells, Data, Needle, RowGroup, RowGroupIndex};
+use crate::growing::Chunk;
+use crate::{Error, Filter, Line, Position, States, tags};
+use protocol::id::TransactionId;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+/// The lines that one step of a search reads.
+#[derive(Clone)]
+pub(crate) enum Run {
+    Memory(Arc<Chunk>),
+    File {
+        file: Arc<Stored>,
+        group: usize,
+        /// Kept open if the writer may replace the file meanwhile.
+        held: Option<Arc<Data>>,
+    },
+}
+
+/// A run, ready to be read.
+pub(crate) enum Rows<'a> {
+    Memory(&'a [Line]),
+    File(RowGroup<'a>),
+}
+
+impl Run {
+    /// The earliest and the latest `at`.
+    pub(crate) fn at(&self) -> &RangeInclusive<u64> {
+        match self {
+            Self::Memory(chunk) => &chunk.at,
+            Self::File { file, group, .. } => &file.index.groups[*group].at,
+        }
+    }
+
+    pub(crate) fn read<T>(
+        &self,
+        read: impl FnOnce(Rows<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        match self {
+            Self::Memory(chunk) => read(Rows::Memory(&chunk.lines)),
+            Self::File { file, group, held: Some(data) } => {
+                read(Rows::File(file.index.group(*group, data)))
+            }
+            Self::File { file, group, held: None } => {
+                read(Rows::File(file.index.group(*group, &file.open()?)))
+            }
+        }
+    }
+}
+
+impl Rows<'_> {
+    pub(crate) fn lines(&self, rows: &[usize]) -> Result<Vec<Line>, Error> {
+        match self {
+            Self::Memory(lines) => Ok(rows.iter().map(|row| lines[*row].clone()).collect()),
+            Self::File(group) => group.lines(rows),
+        }
+    }
+
+    pub(crate) fn positions(&self, rows: &[usize]) -> Result<Vec<Position>, Error> {
+        let group = match self {
+            Self::Memory(lines) => {
+                return Ok(rows.iter().map(|row| lines[*row].position()).collect());
+            }
+            Self::File(group) => group,
+        };
+        let at = group.cells(Column::At, rows)?;
+        let ids = group.cells(Column::TransactionId, rows)?;
+        let ordinals = group.cells(Column::Ordinal, rows)?;
+        let position = |place| {
+            Some(Position {
+                at: at.get(place).integer()?,
+                transaction_id: ids.get(place).value::<TransactionId>()?.as_u64(),
+                ordinal: ordinals.get(place).integer()?,
+            })
+        };
+        (0..rows.len()).map(|place| position(place).ok_or_else(|| group.invalid())).collect()
+    }
+}
+
+/// A filter, and the same as conditions on columns.
+pub(crate) struct Search {
+    /// Its `from` and `to` may be narrowed during the search.
+    pub(crate) filter: Filter,
+    /// Each is a text that one of the columns must have. The most telling come first.
+    texts: Vec<(&'static [Column], Needle)>,
+    /// A line that might have passed had unknown tags.
+    pub(crate) tags_missing: bool,
+}
+
+impl Search {
+    pub(crate) fn new(filter: &Filter) -> Self {
+        fn text(value: Option<impl ToString>) -> Option<String> {
+            value.map(|value| value.to_string())
+        }
+        let state = match filter.state {
+            Some(States::Only(state)) => Some(state.name()),
+            Some(States::Open) | None => None,
+        };
+        let texts: [(&'static [Column], _); _] = [
+            (&[Column::MchId], text(filter.mch)),
+            (&[Column::TransactionId], text(filter.transaction_id)),
+            (&[Column::OutRefundNo], text(filter.out_refund_no)),
+            (&[Column::OutTradeNo], text(filter.out_trade_no)),
+            (&NUMBERS[..3], text(filter.reference)),
+            (NUMBERS, text(filter.number)),
+            (&[Column::Kind], text(filter.kind.map(|kind| kind.name()))),
+            (&[Column::State], text(state)),
+            (&[Column::Currency], text(filter.currency)),
+            (&[Column::Method], text(filter.method.map(|method| method.name()))),
+        ];
+        let texts =
+            texts.into_iter().filter_map(|(columns, text)| Some((columns, Needle::new(&text?))));
+        Self { filter: filter.clone(), texts: texts.collect(), tags_missing: false }
+    }
+
+    /// `false`: no line between these times passes.
+    pub(crate) fn overlaps(&self, at: &RangeInclusive<u64>) -> bool {
+        self.filter.from.is_none_or(|from| *at.end() >= from)
+            && self.filter.to.is_none_or(|to| *at.start() < to)
+    }
+
+    /// `false`: the footer shows that no line of the row group passes.
+    pub(crate) fn admits(&self, group: &RowGroupIndex) -> bool {
+        self.overlaps(&group.at)
+            && self.texts.iter().all(|(columns, needle)| {
+                columns.iter().any(|column| group.admits(*column, &needle.text))
+            })
+    }
+
+    /// The rows that pass, in rising order.
+    pub(crate) fn select(&mut self, rows: &Rows<'_>) -> Result<Vec<usize>, Error> {
+        match rows {
+            Rows::File(group) => self.select_in_file(group),
+            Rows::Memory(lines) => {
+                let mut rows = Vec::from_iter(0..lines.len());
+                rows.retain(|row| self.filter.matches_but_for_tags(&lines[*row]));
+                if !self.filter.tags.is_empty() {
+                    self.tags_missing |= rows.iter().any(|row| lines[*row].tags.is_none());
+                    rows.retain(|row| self.filter.matches_tags(&lines[*row]));
+                }
+                Ok(rows)
+            }
+        }
+    }
+
+    /// The lines of a run that pass.
+    pub(crate) fn lines(&mut self, run: &Run) -> Result<Vec<Line>, Error> {
+        run.read(|rows| rows.lines(&self.select(&rows)?))
+    }
+
+    fn select_in_file(&mut self, group: &RowGroup<'_>) -> Result<Vec<usize>, Error> {
+        let Some(mut rows) = self.select_by_texts(group)? else { return Ok(Vec::new()) };
+        let filter = &self.filter;
+        let mut narrow = |column, passes: &mut dyn FnMut(Cell<'_>) -> bool| {
+            let cells = group.cells(column, &rows)?;
+            retain_by_place(&mut rows, |place| passes(cells.get(place)));
+            Ok::<_, Error>(())
+        };
+        let span = filter.from.unwrap_or(0)..filter.to.unwrap_or(u64::MAX);
+        if !(span.contains(group.index.at.start()) && span.contains(group.index.at.end())) {
+            narrow(Column::At, &mut |at| at.integer().is_some_and(|at: u64| span.contains(&at)))?;
+        }
+        if filter.channel.is_some() {
+            narrow(Column::Channel, &mut |channel| channel.integer() == filter.channel)?;
+        }
+        if let Some(account) = &filter.account {
+            narrow(Column::Account, &mut |it| {
+                it.text().is_some_and(|it| is_of_account(it, account))
+            })?;
+        }
+        if filter.amount_min.or(filter.amount_max).is_some() {
+            let amounts =
+                filter.amount_min.unwrap_or(i64::MIN)..=filter.amount_max.unwrap_or(i64::MAX);
+            narrow(Column::Amount, &mut |it| {
+                it.integer().is_some_and(|it: i64| amounts.contains(&it))
+            })?;
+        }
+        if !filter.tags.is_empty() {
+            narrow(Column::Tags, &mut |cell| {
+                self.tags_missing |= cell == Cell::Null;
+                let value = |name| tags::value_of(cell.text()?, name);
+                filter.tags.iter().all(|(name, wanted)| value(name).is_some_and(|it| it == *wanted))
+            })?;
+        }
+        Ok(rows)
+    }
+
+    /// `None`: no row is left, and no column had to be read to know it.
+    fn select_by_texts(&mut self, group: &RowGroup<'_>) -> Result<Option<Vec<usize>>, Error> {
+        let mut likely = Vec::with_capacity(self.texts.len());
+        for (columns, needle) in &mut self.texts {
+            let mut left = Vec::new();
+            for &column in *columns {
+                left.extend(group.may_hold(column, needle)?.then_some(column));
+            }
+            if left.is_empty() {
+                return Ok(None);
+            }
+            likely.push((left, Cell::Text(&needle.text)));
+        }
+        let mut rows = Vec::from_iter(0..group.index.rows);
+        for (columns, wanted) in likely {
+            let columns = columns.into_iter().map(|column| group.cells(column, &rows));
+            let columns: Vec<Cells> = columns.collect::<Result<_, _>>()?;
+            retain_by_place(&mut rows, |place| columns.iter().any(|it| it.get(place) == wanted));
+        }
+        Ok(Some(rows))
+    }
+}
+
+fn retain_by_place(rows: &mut Vec<usize>, mut stays: impl FnMut(usize) -> bool) {
+    let mut places = 0..;
+    rows.retain(|_| places.next().is_some_and(&mut stays));
+}
+
+/// The columns of `number`. The first three are those of `ref`.
+const NUMBERS: &[Column] = &[
+    Column::ChannelRef,
+    Column::ChargeNo,
+    Column::RefundNo,
+    Column::OutTradeNo,
+    Column::OutRefundNo,
+    Column::TransactionId,
+];

@@ -1,0 +1,72 @@
+//! What leaves as CSV, JSON and Parquet.
+
+use super::*;
+use parquet::file::reader::{FileReader, SerializedFileReader};
+use parquet::record::RowAccessor;
+
+#[test]
+fn csv_has_a_header_and_every_value_as_it_is() {
+    let site = Site::new();
+    let header = "kind,at,created_at,transaction_id,ordinal,mch_id,out_trade_no,out_refund_no,state,\
+                  reason,method,scene,currency,amount,moved,net,channel,account,charge_no,refund_no,\
+                  channel_ref,refund_reason,tags,block\r\n";
+    assert_eq!(site.export(Format::Csv).unwrap(), header.as_bytes());
+    let line = refund(&payment("M1", 3, MIDNIGHT), 1, MIDNIGHT + 16 * HOUR + 5);
+    let id = line.transaction_id;
+    site.seal(1, &[Line { refund_reason: Some("=太小, \"sorry\"\n".into()), ..line }]);
+    let expected = format!(
+        "{header}refund,2026-12-18T00:00:00.005+08:00,2026-12-17T23:59:59.965+08:00,{id},1,M1,\
+         order-3,r-1,SUCCESS,NONE,WALLET,APP,CNY,250,250,-250,1,1900000109,C3P01,C3R1,R3-1,\
+         \"=太小, \"\"sorry\"\"\n\",\"{{\"\"store\"\":\"\"12\"\"}}\",3\r\n"
+    );
+    assert_eq!(String::from_utf8(site.export(Format::Csv).unwrap()).unwrap(), expected);
+}
+
+#[test]
+fn for_spreadsheets_text_stays_text_and_amounts_stay_numbers() {
+    let marked = [
+        "=1+1", "+1", "-2+3", "@SUM(A1)", " =cmd", "\t=1", "\r", "＝1", "'", "007", "1E5", "12-17",
+        "12:30", "50%", "(5)",
+    ];
+    let plain = ["too small", "太小 =1", "a=1", "order-1", "E5", "2 cups"];
+    let site = Site::new();
+    let line = |(n, reason): (u64, &&str)| Line {
+        refund_reason: Some((*reason).into()),
+        ..refund(&payment("M1", n, MIDNIGHT), 1, MIDNIGHT)
+    };
+    let lines: Vec<_> = (0..).zip(marked.iter().chain(&plain)).map(line).collect();
+    site.seal(1, &lines);
+    let bytes = site.export(Format::Excel).unwrap();
+    let mut reader = csv::Reader::from_reader(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap());
+    let rows: Vec<_> = reader.records().map(Result::unwrap).collect();
+    let expected = marked.iter().map(|text| format!("'{text}")).chain(plain.map(String::from));
+    assert_eq!(Vec::from_iter(rows.iter().map(|row| &row[21])), Vec::from_iter(expected));
+    let id = format!("'{}", lines[0].transaction_id);
+    assert_eq!([&rows[0][3], &rows[0][15], &rows[0][17]], [&id, "-250", "'1900000109"]);
+}
+
+#[test]
+fn parquet_and_json_leave_in_pieces_and_hold_every_line() {
+    let mut site = Site::new();
+    let rows = |bytes: Vec<u8>| {
+        let reader = SerializedFileReader::new(bytes::Bytes::from(bytes)).unwrap();
+        let rows = reader.get_row_iter(None).unwrap().map(Result::unwrap);
+        Vec::from_iter(rows.map(|row| row.get_string(6).unwrap().clone()))
+    };
+    assert!(rows(site.export(Format::Parquet).unwrap()).is_empty());
+
+    let lines: Vec<_> = (0..34_000).map(|n| payment("M1", n, MIDNIGHT + n)).collect();
+    site.seal(1, &lines[..100]);
+    site.live.growing.push(file(100, &lines[100..]));
+    let query =
+        ExportQuery { filter: Filter::default(), utc_offset_min: 0, format: Format::Parquet };
+    let mut pieces: Vec<_> = site.view().export(&query).map(Result::unwrap).collect();
+    pieces.retain(|piece| !piece.is_empty());
+    assert_eq!(pieces.len(), 2);
+    assert!(rows(pieces.concat()).iter().eq(lines.iter().map(|line| line.out_trade_no.as_str())));
+
+    site.live.growing.clear();
+    let json = String::from_utf8(site.export(Format::Jsonl).unwrap()).unwrap();
+    let read = json.lines().map(|line| serde_json::from_str::<Line>(line).unwrap());
+    assert_eq!(Vec::from_iter(read), lines[..100]);
+}

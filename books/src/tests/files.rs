@@ -1,0 +1,220 @@
+//! Files on disk: their form, their seals, damage, and how they go.
+
+use super::*;
+use parquet::file::reader::{FileReader, SerializedFileReader};
+use std::fs;
+
+fn some(numbers: std::ops::Range<u64>) -> Vec<Line> {
+    numbers.map(|n| payment("M1", n, MIDNIGHT + n)).collect()
+}
+
+#[test]
+fn a_file_is_plain_parquet_with_sorted_row_groups_and_bloom_filters() {
+    let site = Site::new();
+    let shard = mch("M1").shard(SHARDS);
+    let merchants: Vec<_> =
+        (0..40).map(|n| format!("M{n}")).filter(|id| mch(id).shard(SHARDS) == shard).collect();
+    let line = |n: u64| match payment(&merchants[n as usize % merchants.len()], n, MIDNIGHT + n) {
+        paid if n.is_multiple_of(3) => Line { tags: None, ..refund(&paid, 1, paid.at) },
+        paid => paid,
+    };
+    let lines: Vec<_> = (0..9_000).map(line).collect();
+    let name = site.seal(77, &lines);
+    assert_eq!(name.to_string(), format!("day=2026-12-17/s00{shard}-000000000077.parquet"));
+    assert_eq!(site.lines().unwrap(), lines);
+    assert!(site.books.read(name).unwrap().lines().eq(&lines));
+    // Rows far apart, in several pages of each column.
+    let few =
+        Filter { out_refund_no: lines[0].out_refund_no, mch: Some(mch("M1")), ..Filter::default() };
+    let few_lines = lines.iter().filter(|line| few.matches(line));
+    assert!(site.view().all(&few).unwrap().iter().eq(few_lines));
+    for line in lines.iter().step_by(499) {
+        let filter = Filter { reference: line.channel_ref, ..Filter::default() };
+        assert_eq!(site.view().all(&filter).unwrap(), std::slice::from_ref(line));
+    }
+
+    // The filters rule out nearly every row group that lacks a number.
+    let (stored, data) = site.books.opened(name).unwrap();
+    let admitted = (0..2_000).filter(|n| {
+        let needle = &mut format::Needle::new(&format!("other-{n}"));
+        stored.index.group(0, &data).may_hold(column::Column::ChannelRef, needle).unwrap()
+    });
+    assert!(admitted.count() < 10);
+
+    let reader = SerializedFileReader::new(fs::File::open(site.books.path(name)).unwrap()).unwrap();
+    let groups = reader.metadata().row_groups();
+    assert_eq!(Vec::from_iter(groups.iter().map(|group| group.num_rows())), [8_192, 808]);
+    let filtered = groups[0].columns().iter().filter(|it| it.bloom_filter_offset().is_some());
+    assert_eq!(
+        Vec::from_iter(filtered.map(|column| column.column_path().string())).join(" "),
+        "transaction_id out_trade_no out_refund_no charge_no refund_no channel_ref"
+    );
+    let order = reader.get_row_iter(None).unwrap().map(|row| {
+        use parquet::record::RowAccessor;
+        let row = row.unwrap();
+        (row.get_string(5).unwrap().clone(), row.get_timestamp_millis(1).unwrap())
+    });
+    assert!(Vec::from_iter(order).is_sorted());
+}
+
+#[test]
+fn equal_lines_give_equal_bytes_and_a_snapshot_stays_as_it_was() {
+    let mut lines = some(0..700);
+    let mut growing = file(1, &lines[..600]);
+    let snapshot = growing.clone();
+    lines[600..].iter().for_each(|line| growing.push(line.clone()));
+    assert_eq!((snapshot.len(), snapshot.lines().count(), growing.len()), (600, 600, 700));
+
+    let restored = Growing::decode(growing.name(), growing.encode().into()).unwrap();
+    assert!(restored.lines().eq(&lines));
+    lines.reverse();
+    assert_eq!(file(1, &lines).encode(), growing.encode());
+}
+
+#[test]
+fn no_flipped_bit_and_no_cut_changes_an_answer_unnoticed() {
+    let site = Site::new();
+    let lines = some(0..400);
+    let name = site.seal(1, &lines);
+    let path = site.books.path(name);
+    let good = fs::read(&path).unwrap();
+    let lookup = Filter { number: lines[7].channel_ref, ..Filter::default() };
+    let totals = site.totals().unwrap();
+    let named = |error: Error| {
+        assert!(matches!(&error, Error::Damaged { file, .. } if *file == path), "{error}");
+    };
+    // The footer and the checksums are the last kilobytes.
+    let places =
+        (0..good.len()).filter(|at| at % 97 == 0 || good.len() - at < 3_000 && at % 5 == 0);
+    let flipped = places.chain(good.len() - 8..good.len()).map(|at| {
+        let mut bytes = good.clone();
+        bytes[at] ^= 1 << (at % 8);
+        bytes
+    });
+    let cut = [0, 3, 8, 20, good.len() / 2, good.len() - 1].map(|length| good[..length].to_vec());
+    for bytes in flipped.chain(cut) {
+        fs::write(&path, bytes).unwrap();
+        let view = Books::open(site.books.dir()).unwrap().view(Live::default());
+        let query = TotalsQuery { filter: Filter::default(), utc_offset_min: 0, by: None };
+        view.totals(&query).finish().map_or_else(named, |answer| assert_eq!(answer, totals));
+        view.all(&lookup).map_or_else(named, |found| assert_eq!(found, lines[7..8]));
+        named(site.books.read(name).unwrap_err());
+    }
+    assert!(site.problems()[0].ends_with("is damaged: its SHA-256 is not the one in its seal"));
+}
+
+#[test]
+fn a_seal_without_its_file_fails_every_answer_that_needs_the_file() {
+    let site = Site::new();
+    site.seal(1, &some(0..3));
+    let path = site.books.path(site.seal(4, &some(3..6)));
+    assert_eq!(site.lines().unwrap().len(), 6);
+    fs::remove_file(&path).unwrap();
+    let missing = format!("{} is missing: only its seal is there", path.display());
+    let page = site.view().page(&ListQuery::of(Filter::default()), None);
+    for error in [site.totals().err(), page.err(), site.export(Format::Csv).err()] {
+        assert_eq!(error.unwrap().to_string(), missing);
+    }
+    assert_eq!(site.problems(), [missing]);
+    let other_day = Filter { from: Some(MIDNIGHT + 24 * HOUR), ..Filter::default() };
+    assert_eq!(site.view().all(&other_day).unwrap(), []);
+}
+
+#[test]
+fn a_copy_under_another_name_never_counts() {
+    let site = Site::new();
+    let name = site.seal(1, &some(0..3));
+    let path = site.books.path(name);
+    fs::copy(&path, path.with_file_name("copy.parquet")).unwrap();
+    assert_eq!(site.lines().unwrap().len(), 3);
+    assert!(site.problems()[0].contains("copy.parquet is damaged: the books write no such name"));
+
+    fs::copy(&path, site.books.path(FileName { part: Part::Block(2), ..name })).unwrap();
+    let error = site.totals().unwrap_err().to_string();
+    assert!(
+        error.ends_with(&format!("2.parquet is damaged: it was written as \"{name}\"")),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_scan_keeps_the_growing_file_that_it_began_with_and_notices_a_deleted_day() {
+    let site = Site::new();
+    site.books.write(&file(1, &some(0..3))).unwrap();
+    site.seal(9, &[payment("M1", 9, MIDNIGHT + 24 * HOUR)]);
+    let mut scan = site.view().scan(&Filter::default());
+    assert_eq!(scan.by_ref().take(2).map(|lines| lines.unwrap().len()).sum::<usize>(), 0);
+    site.books.write(&file(1, &some(0..5))).unwrap();
+    assert_eq!(scan.next().unwrap().unwrap(), some(0..3));
+    assert_eq!(site.lines().unwrap().len(), 6);
+
+    let day = Day::of(MIDNIGHT);
+    assert_eq!(site.books.delete_before(day.plus(1)).unwrap(), [day]);
+    assert_eq!(site.lines().unwrap().len(), 1);
+    site.books.delete_before(day.plus(2)).unwrap();
+    assert!(matches!(scan.next(), Some(Err(Error::Changed { .. }))));
+    assert!(scan.next().is_none());
+    assert_eq!(fs::read_dir(site.books.dir().join("lines")).unwrap().count(), 0);
+}
+
+#[test]
+fn verify_tells_growing_files_from_those_whose_seal_is_gone_or_false() {
+    let site = Site::new();
+    let (first, second) = (site.seal(1, &some(0..3)), site.seal(4, &some(3..6)));
+    let growing = file(7, &some(6..9));
+    site.books.write(&growing).unwrap();
+    let verified = site.books.verify(&site.books.keys().unwrap()).unwrap();
+    assert_eq!((verified.sealed, verified.lines, verified.problems.len()), (2, 6, 0));
+    assert_eq!(verified.growing, [growing.name()]);
+
+    let seal = site.books.seal_path(first);
+    assert!(seal.ends_with(format!("_{}.jws", first.file())));
+    fs::copy(site.books.seal_path(second), &seal).unwrap();
+    assert!(site.problems()[0].ends_with(&format!("its seal is that of {second}")));
+    site.books.seal(&file(1, &some(0..2)), CHAIN, &ReceiptKey::from_seed([2; 32])).unwrap();
+    assert!(site.problems()[0].ends_with("is not among the keys"));
+    site.books.write(&file(1, &some(0..2))).unwrap();
+    assert!(site.problems()[0].contains("has no seal"));
+}
+
+#[test]
+fn a_start_clears_away_what_a_crash_left() {
+    let site = Site::new();
+    let name = site.seal(1, &some(0..3));
+    let left = [
+        site.books.path(name).with_file_name(format!(".{}.tmp", name.file())),
+        site.books.dir().join("lines/.day=2026-12-01.tmp/s000-fill-1.parquet"),
+    ];
+    for path in &left {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, "half").unwrap();
+    }
+    assert_eq!((site.lines().unwrap().len(), site.problems().len()), (3, 0));
+    Books::create(site.books.dir()).unwrap();
+    assert!(!left.iter().any(|path| path.exists()));
+    assert_eq!(site.books.files(name.day).unwrap(), [Listed { name, sealed: true }]);
+
+    let fill = site.books.next_fill(name.day, name.shard).unwrap();
+    site.books.seal(&Growing::new(fill), CHAIN, &key()).unwrap();
+    assert_eq!(site.books.next_fill(name.day, name.shard).unwrap().part, Part::Fill(2));
+    assert_eq!(site.lines().unwrap().len(), 3);
+}
+
+#[test]
+fn lost_lines_leave_the_books_and_are_kept_even_if_it_is_repeated() {
+    let site = Site::new();
+    let name = site.seal(0, &some(0..3));
+    site.seal(3, &some(3..6));
+    site.books.write(&file(6, &some(6..9))).unwrap();
+    let losing = Losing { shard: name.shard, since: name.day, label: "restore", chain: CHAIN };
+    let lose = |after| site.books.lose(&losing, |line| line.block > Some(after), &key()).unwrap();
+    assert_eq!([lose(4), lose(4), lose(3)], [4, 0, 1]);
+    assert_eq!((site.lines().unwrap(), site.problems()), (some(0..4), vec![]));
+
+    let lost = |block| {
+        let name = FileName { part: Part::Block(block), ..name };
+        let bytes = fs::read(site.books.dir().join(format!("lost/restore/{name}"))).unwrap();
+        Vec::from_iter(Growing::decode(name, bytes.into()).unwrap().lines().cloned())
+    };
+    assert_eq!([lost(3), lost(6)].concat(), some(4..9));
+}

@@ -1,0 +1,342 @@
+//! Pages, scans and totals of random books, compared with what a loop over all lines gives.
+
+use super::*;
+use proptest::option::weighted;
+use proptest::prelude::*;
+use proptest::sample::select;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+/// Their lengths differ, so that an order by length would show.
+const MERCHANTS: &[&str] = &["M1", "M10", "M2", "Z", "a-shop"];
+const STORES: &[&str] = &["12", "", "南京\"东\\路", "store"];
+const ACCOUNTS: &[&str] = &["190", "190/7", "1901"];
+
+/// Times crowd around the midnights of UTC, +08:00 and -03:30, and many are equal.
+fn time() -> impl Strategy<Value = u64> {
+    (0..3_u64, select(&[0, 7 * HOUR / 2, 16 * HOUR][..]), 0..5_u64)
+        .prop_map(|(day, border, near)| MIDNIGHT + day * 24 * HOUR + border + near - 2)
+}
+
+fn lines() -> impl Strategy<Value = Vec<Line>> {
+    let tags = weighted(0.85, weighted(0.8, select(STORES)));
+    let how = (
+        0..9_u8,
+        1..6_i64,
+        weighted(0.9, select(&[2_u16, 10][..])),
+        select(ACCOUNTS),
+        any::<bool>(),
+    );
+    let line = (select(MERCHANTS), 0..40_u64, time(), how, tags).prop_map(
+        |(merchant, n, at, (kind, amount, channel, account, euro), tags)| {
+            let paid = payment(merchant, n, at);
+            let back = |kind, ordinal| Line { kind, ..refund(&paid, ordinal, at) };
+            let (line, moved, net) = match kind {
+                0 => (Line { state: State::Failed, channel_ref: None, ..paid }, 0, 0),
+                1 => (Line { state: State::Closed, method: Method::Card, ..paid }, amount, 0),
+                2 => (back(Kind::Refund, 1), amount, -amount),
+                3 => (Line { state: State::Failed, ..back(Kind::Refund, 2) }, 0, 0),
+                4 => (back(Kind::Reversal, 100), amount, -amount * i64::from(euro)),
+                5 => (back(Kind::Orphan, 111), amount, 0),
+                _ => (paid, amount, amount),
+            };
+            let tags = tags.map(|store| {
+                Tags::new(store.into_iter().flat_map(|store| [("a", "store"), ("store", store)]))
+            });
+            let currency = Currency::new(if euro { *b"EUR" } else { *b"CNY" }).unwrap();
+            let account = channel.map(|_| account.into());
+            Line { amount, moved, net, channel, account, currency, tags, ..line }
+        },
+    );
+    prop::collection::vec(line, 0..150).prop_map(|mut lines| {
+        let mut keys = std::collections::HashSet::new();
+        lines.retain(|line| keys.insert(line.key()));
+        lines
+    })
+}
+
+/// Parameters as a caller writes them.
+fn parameters() -> impl Strategy<Value = Vec<(String, String)>> {
+    let one_of = |name: &'static str, values: &'static [&'static str]| {
+        select(values).prop_map(move |value| (name.to_owned(), value.to_owned())).boxed()
+    };
+    let at = |name: &'static str| time().prop_map(move |at| (name.into(), at.to_string())).boxed();
+    let numbers = &["order-3", "C4P01", "C5R1", "R6-1", "r-2", "101000000000000007", "none"];
+    let parameter = prop_oneof![
+        4 => one_of("mch", MERCHANTS),
+        2 => at("from"),
+        2 => at("to"),
+        1 => one_of("kind", &["payment", "refund", "orphan"]),
+        1 => one_of("state", &["PAID", "FAILED", "SUCCESS"]),
+        1 => one_of("currency", &["CNY", "EUR"]),
+        1 => one_of("method", &["CARD", "WALLET"]),
+        1 => one_of("amount_min", &["2", "3"]),
+        1 => one_of("amount_max", &["3", "4"]),
+        1 => one_of("channel", &["2", "10"]),
+        1 => one_of("account", ACCOUNTS),
+        1 => one_of("out_trade_no", &["order-3", "order-30"]),
+        1 => one_of("out_refund_no", &["r-1"]),
+        1 => one_of("transaction_id", &["100000000000000003", "101000000000000003"]),
+        1 => one_of("ref", numbers),
+        2 => one_of("number", numbers),
+        2 => one_of("tag.store", STORES),
+    ];
+    prop::collection::vec(parameter, 0..3)
+        .prop_map(|pairs| BTreeMap::from_iter(pairs).into_iter().collect::<Vec<_>>())
+        .prop_filter("from lies before to", |pairs| ListQuery::parse(pairs.clone(), TODAY).is_ok())
+}
+
+const TODAY: Defaults = Defaults { now_ms: MIDNIGHT + 72 * HOUR, utc_offset_min: 0 };
+
+/// The manual's rules, applied to the line's JSON.
+fn passes(line: &Line, parameters: &[(String, String)]) -> bool {
+    let line = json!(line);
+    let any = |members: &[&str], value: &str| members.iter().any(|member| line[member] == value);
+    parameters.iter().all(|(name, value)| {
+        let compare = |member: &str| line[member].as_u64().cmp(&value.parse().ok());
+        let at_service = any(&["channel_ref", "charge_no", "refund_no"], value);
+        match name.as_str() {
+            "mch" => line["mch_id"] == *value,
+            "from" => compare("at").is_ge(),
+            "to" => compare("at").is_lt(),
+            "amount_min" => compare("amount").is_ge(),
+            "amount_max" => compare("amount").is_le(),
+            "channel" => compare("channel").is_eq(),
+            "account" => any(&["account"], value) || any(&["account"], &format!("{value}/7")),
+            "ref" => at_service,
+            "number" => {
+                at_service || any(&["out_trade_no", "out_refund_no", "transaction_id"], value)
+            }
+            "tag.store" => line["tags"]["store"] == *value,
+            member => line[member] == *value,
+        }
+    })
+}
+
+/// How a site has cut its lines: lines of a file, lines of a row group, and which files grow.
+fn cuts() -> impl Strategy<Value = (usize, usize, u64)> {
+    (1..30_usize, 1..9_usize, any::<u64>())
+}
+
+fn site(lines: &[Line], (file_lines, group_lines, mut growing): (usize, usize, u64)) -> Site {
+    let mut site = Site::new();
+    let mut by_place: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for line in lines {
+        by_place.entry((line.day(), line.transaction_id.shard())).or_default().push(line.clone());
+    }
+    for (block, lines) in (1..).zip(by_place.values().flat_map(|lines| lines.chunks(file_lines))) {
+        let file = file(block, lines);
+        growing = growing.rotate_left(2);
+        // A growing file's copy on disk is behind, or not there at all.
+        let on_disk = [0, lines.len().div_ceil(2), lines.len(), lines.len()][growing as usize % 4];
+        if on_disk > 0 {
+            let path = site.books.path(file.name());
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            let bytes = format::encode_in_groups(file.name(), lines[..on_disk].iter(), group_lines);
+            std::fs::write(path, bytes).unwrap();
+        }
+        match growing % 4 {
+            0 | 1 => site.live.growing.push(file),
+            _ => std::fs::write(site.books.seal_path(file.name()), "").unwrap(),
+        }
+    }
+    site.live.shards = (file_lines % 2 == 0).then_some(SHARDS);
+    site
+}
+
+fn naive_totals(lines: &[&Line], offset_min: i64, by: &str) -> Vec<Value> {
+    let mut groups: BTreeMap<String, (Value, [i64; 8])> = BTreeMap::new();
+    for line in lines {
+        let day =
+            17 + (line.at as i64 - MIDNIGHT as i64 + offset_min * 60_000).div_euclid(86_400_000);
+        let mut head = json!({"day": format!("2026-12-{day}"), "currency": line.currency.as_str()});
+        let group = match by {
+            "mch" => json!(line.mch_id.as_str()),
+            "channel" => json!(line.channel.map(|number| number.to_string())),
+            "method" => json!(line.method.name()),
+            "tag.store" => json!(line)["tags"]["store"].clone(),
+            _ => Value::Null,
+        };
+        if !group.is_null() {
+            head["group"] = group;
+        } else if by == "tag.store" && line.tags.is_none() {
+            head["tags_unknown"] = json!(true);
+        }
+        let is = |state| i64::from(line.kind == Kind::Payment && line.state == state);
+        let returned = matches!(line.kind, Kind::Orphan | Kind::Reversal) && line.net == 0;
+        let adds = [
+            is(State::Paid),
+            is(State::Failed),
+            is(State::Closed),
+            (line.net < 0).into(),
+            line.net.max(0),
+            (-line.net).max(0),
+            line.net,
+            if returned { line.moved } else { 0 },
+        ];
+        let (_, sums) = groups.entry(head.to_string()).or_insert((head, [0; 8]));
+        sums.iter_mut().zip(adds).for_each(|(sum, add)| *sum += add);
+    }
+    let names = "paid_count failed_count closed_count refund_count paid refunded net returned";
+    let whole = |(mut group, sums): (Value, [i64; 8])| {
+        names.split(' ').zip(sums).for_each(|(name, sum)| group[name] = json!(sum));
+        group
+    };
+    groups.into_values().map(whole).collect()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    /// Each page comes from the other site, and every other pair of them is out of time at once.
+    #[test]
+    fn pages_never_skip_or_double_a_line_even_across_sites(
+        lines in lines(), cuts in [cuts(), cuts()], limit in 1..12_usize,
+        questions in prop::collection::vec((parameters(), any::<u64>()), 6),
+    ) {
+        let sites = cuts.map(|cuts| site(&lines, cuts));
+        for (parameters, hurry) in questions {
+            let mut query = ListQuery { limit, ..ListQuery::parse(parameters.clone(), TODAY).unwrap() };
+            let mut listed = Vec::new();
+            for turn in 0.. {
+                let deadline = (hurry.rotate_left(turn) % 2 == 0).then(Instant::now);
+                let page = sites[turn as usize % 2].view().page(&query, deadline).unwrap();
+                let page: Page = serde_json::from_str(&json!(page).to_string()).unwrap();
+                prop_assert!(page.lines.len() <= limit);
+                prop_assert!(deadline.is_some() || page.next.is_none() || page.lines.len() == limit);
+                listed.extend(page.lines);
+                let Some(next) = page.next else { break };
+                prop_assert!(query.after.is_none_or(|after| next < after), "no progress");
+                query.after = Some(next);
+            }
+            let mut expected: Vec<_> = lines.iter().filter(|it| passes(it, &parameters)).cloned().collect();
+            expected.sort_by_key(|line| (line.at, line.transaction_id, line.ordinal));
+            prop_assert_eq!(&sites[0].view().all(&query.filter).unwrap(), &expected);
+            expected.reverse();
+            prop_assert_eq!(listed, expected, "{:?}", parameters);
+        }
+    }
+
+    #[test]
+    fn totals_are_the_sums_of_the_lines_by_local_day(
+        lines in lines(), cuts in cuts(),
+        questions in prop::collection::vec((
+            parameters(),
+            select(&[("+00:00", 0), ("+08:00", 480), ("-03:30", -210)][..]),
+            select(&["", "mch", "channel", "method", "tag.store"][..]),
+        ), 6),
+    ) {
+        let site = site(&lines, cuts);
+        for (parameters, (offset, offset_min), by) in questions {
+            let more = [("utc_offset", offset), ("by", by)].into_iter().filter(|(_, it)| !it.is_empty());
+            let pairs = parameters.iter().map(|(name, value)| (&**name, &**value)).chain(more);
+            let totals = site.view().totals(&TotalsQuery::parse(pairs, TODAY).unwrap()).finish().unwrap();
+
+            let passed: Vec<_> = lines.iter().filter(|line| passes(line, &parameters)).collect();
+            let mut expected = naive_totals(&passed, offset_min, by);
+            let mut groups: Vec<_> = totals.groups.iter().map(|group| json!(group)).collect();
+            expected.sort_by_key(Value::to_string);
+            groups.sort_by_key(Value::to_string);
+            prop_assert_eq!(groups, expected);
+
+            let (on_tags, others): (Vec<_>, Vec<_>) = parameters.into_iter().partition(|it| it.0 == "tag.store");
+            let unknown = lines.iter().any(|line| line.tags.is_none() && passes(line, &others));
+            prop_assert_eq!(totals.tags_missing, unknown && (by == "tag.store" || !on_tags.is_empty()));
+        }
+    }
+
+    #[test]
+    fn the_writer_finds_tags_and_the_lines_that_it_lacks(lines in lines(), cuts in cuts()) {
+        let (booked, others) = lines.split_at(lines.len() / 2);
+        let site = site(booked, cuts);
+        let view = site.view();
+        // Twice: first the directory is listed, then the files are known.
+        for line in lines.iter().chain(&lines).filter(|line| line.kind == Kind::Payment) {
+            let expected = line.tags.clone().filter(|_| booked.contains(line));
+            prop_assert_eq!(view.tags(line.mch_id, line.transaction_id, line.at).unwrap(), expected);
+        }
+        for (day, shard) in (-1..3).flat_map(|day| (0..SHARDS).map(move |shard| (day, shard))) {
+            let day = Day::of(MIDNIGHT).plus(day);
+            let there = |lines: &[Line]| {
+                let there = |line: &&Line| (line.day(), line.transaction_id.shard()) == (day, shard);
+                Vec::from_iter(lines.iter().filter(there).cloned())
+            };
+            prop_assert_eq!(view.lacking(day, shard, there(&lines)).unwrap(), there(others));
+        }
+    }
+
+    #[test]
+    fn tags_in_any_script_come_back(pairs in prop::collection::btree_map("(?s).{0,4}", r#"(?s)(.|["\\:,{}]){0,6}"#, 0..4)) {
+        let tags = Tags::new(&pairs);
+        prop_assert_eq!(tags.as_json(), json!(pairs).to_string());
+        prop_assert_eq!(json!(tags), json!(pairs));
+        for (name, value) in &pairs {
+            let found = tags.get(name);
+            prop_assert_eq!(found.as_deref(), Some(&**value));
+        }
+        prop_assert_eq!(tags.get("no such name"), None);
+    }
+}
+
+#[test]
+fn a_page_that_is_out_of_time_says_how_far_it_came() {
+    let site = Site::new();
+    for day in 0..3 {
+        site.seal(day + 1, &[payment("M1", day, MIDNIGHT + day * 24 * HOUR + 5)]);
+    }
+    let query = ListQuery::of(Filter { number: Some(short("C0P01")), ..Filter::default() });
+    let days = |first: &str, last: &str| Days {
+        first: first.parse().unwrap(),
+        last: last.parse().unwrap(),
+    };
+    let page = site.view().page(&query, Some(Instant::now())).unwrap();
+    assert_eq!((page.lines, page.searched_back_to), (vec![], Some(MIDNIGHT + 48 * HOUR)));
+    assert_eq!(page.days, Some(days("2026-12-19", "2026-12-19")));
+
+    let page = site.view().page(&ListQuery { after: page.next, ..query }, None).unwrap();
+    assert_eq!((page.lines.len(), page.next), (1, None));
+    assert_eq!(page.days, Some(days("2026-12-17", "2026-12-18")));
+}
+
+#[test]
+fn open_lines_are_listed_only_when_asked_for_and_at_any_age() {
+    let mut site = Site::new();
+    let open = |n, at, state| Line { state, created_at: at, block: None, ..payment("M1", n, at) };
+    let old = open(2, MIDNIGHT - 900 * HOUR, State::Manual);
+    let new = open(3, MIDNIGHT, State::WaitPayer);
+    site.seal(1, &[payment("M1", 1, MIDNIGHT)]);
+    site.live.open = [old.clone(), new.clone()].into();
+    let list = |state| {
+        let query = ListQuery::parse([("state", state)], TODAY).unwrap();
+        site.view().page(&query, None).unwrap().lines
+    };
+    assert_eq!(list("open"), [new.clone(), old.clone()]);
+    assert_eq!(list("manual"), [old]);
+    assert_eq!(site.lines().unwrap().len(), 1);
+    assert_eq!(json!(new).get("at"), None);
+    assert_eq!(serde_json::from_value::<Line>(json!(new)).unwrap(), new);
+}
+
+#[test]
+fn sums_do_not_overflow_and_groups_have_a_limit() {
+    let mut site = Site::new();
+    let most = protocol::money::Amount::MAX;
+    let line = |n: u64| Line {
+        net: most,
+        tags: Some(Tags::new([("n", n.to_string())])),
+        ..payment("M1", n, MIDNIGHT)
+    };
+    site.live.growing.push(file(1, &Vec::from_iter((0..GROUPS_MAX as u64).map(line))));
+    let totals = site.totals().unwrap();
+    assert_eq!(totals.groups[0].paid, i128::from(most) * GROUPS_MAX as i128);
+    assert_eq!(
+        serde_json::from_str::<Totals>(&serde_json::to_string(&totals).unwrap()).unwrap(),
+        totals
+    );
+
+    let query = TotalsQuery::parse([("by", "tag.n")], TODAY).unwrap();
+    assert_eq!(site.view().totals(&query).finish().unwrap().groups.len(), GROUPS_MAX);
+    site.live.growing[0].push(line(GROUPS_MAX as u64));
+    assert!(matches!(site.view().totals(&query).finish(), Err(Error::TooManyGroups)));
+}

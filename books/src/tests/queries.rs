@@ -1,0 +1,97 @@
+//! Parameters as people write them.
+
+use super::*;
+
+/// 2026-12-17 20:00 UTC: in Beijing it is the 18th.
+const BEIJING: Defaults = Defaults { now_ms: MIDNIGHT + 20 * HOUR, utc_offset_min: 480 };
+
+fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
+    query.split('&').filter_map(|pair| pair.split_once('='))
+}
+
+#[test]
+fn days_and_times_are_read_in_the_local_zone() {
+    let day = "2026-12-17T00:00:00.000+08:00 2026-12-18T00:00:00.000+08:00";
+    let afternoon = "2026-12-17T14:30:00.000+08:00 -";
+    for (query, span) in [
+        ("day=2026-12-17", day),
+        ("day=yesterday", day),
+        ("from=2026/12/17&to=20261217", day),
+        ("day=2026年12月17日", day),
+        (
+            "day=2026-12-17&utc_offset=Z",
+            "2026-12-17T08:00:00.000+08:00 2026-12-18T08:00:00.000+08:00",
+        ),
+        ("day=2026-12", "2026-12-01T00:00:00.000+08:00 2027-01-01T00:00:00.000+08:00"),
+        ("from=Today", "2026-12-18T00:00:00.000+08:00 -"),
+        ("from=2026-12-17 14:30", afternoon),
+        ("from=2026-12-17T06:30:00Z", afternoon),
+        ("from=2026-12-17 6:30 UTC", afternoon),
+        ("from=2026-12-17 03:00:00 -03:30", afternoon),
+        ("from=2026-12-17T15:30:00 09:00", afternoon),
+        ("from=2026-12-17 15:30&utc_offset=+9", afternoon),
+        ("from=1797489000000", afternoon),
+        ("", "2026-12-12T00:00:00.000+08:00 -"),
+        ("to=2026-12-07", "2026-12-01T00:00:00.000+08:00 2026-12-08T00:00:00.000+08:00"),
+        ("number=`4200001", "- -"),
+        ("state=open", "- -"),
+    ] {
+        let filter = ListQuery::parse(pairs(query), BEIJING).unwrap().filter;
+        let ends =
+            [filter.from, filter.to].map(|end| end.map_or("-".into(), |ms| rfc3339(ms, 480)));
+        assert_eq!(ends.join(" "), span, "{query}");
+    }
+}
+
+#[test]
+fn what_cannot_be_read_is_refused_with_parameter_and_cause() {
+    for (query, message) in [
+        ("from=03/04/2026", "from: \"03/04/2026\": write the year first"),
+        ("to=2026-02-30", "to: \"2026-02-30\": the calendar has no such date"),
+        ("day=2026-4294967295", "day: \"2026-4294967295\": the calendar has no such date"),
+        ("from=1797489000", "from: \"1797489000\": this looks like Unix seconds"),
+        ("from=2026-12-17 25:00", "from: \"2026-12-17 25:00\": expected a time of day"),
+        ("from=last week", "from: \"last week\": expected a day"),
+        ("from=2026-12-18&to=2026-12-17", "to: it is not later than from"),
+        ("day=today&from=today", "day: give either day, or from and to"),
+        ("utc_offset=+15:00", "utc_offset: \"+15:00\": expected hours and minutes"),
+        ("mch=", "mch: it is empty"),
+        ("ref= ", "ref: \" \": expected at most 32"),
+        ("mch=M1&mch=M2", "mch: it stands there twice"),
+        ("merchant=M1", "merchant: no such parameter; there are utc_offset, from, to, day, mch,"),
+        ("\u{1b}[2J=1", "\\u{1b}[2J: no such parameter"),
+        ("kind=\u{202e}", "kind: \"\\u{202e}\": expected one of payment, refund, reversal, orphan"),
+        ("state=done", "state: \"done\": expected open, or one of PAID, FAILED"),
+        ("amount_min=12.50", "amount_min: \"12.50\": expected a whole number of minor units"),
+        ("amount_min=2&amount_max=1", "amount_max: it is less than amount_min"),
+        ("transaction_id=1.05E+17", "transaction_id: \"1.05E+17\": expected 18 digits"),
+        ("tag.=x", "tag.: the tag's name is missing"),
+        ("limit=1001", "limit: \"1001\": expected a number from 1 to 1000"),
+        ("after=7", "after: \"7\": expected the `next` of an earlier page"),
+    ] {
+        let error = ListQuery::parse(pairs(query), BEIJING).unwrap_err().to_string();
+        assert!(error.starts_with(message), "{error}");
+    }
+    let totals = |query| TotalsQuery::parse(pairs(query), BEIJING).err().map(|it| it.parameter);
+    assert_eq!(totals("from=2026-07-01&to=2026-09-30"), None);
+    assert_eq!(totals("from=2026-07-01&to=2026-10-01").unwrap(), "from");
+    assert_eq!([totals("by=store").unwrap(), totals("state=open").unwrap()], ["by", "state"]);
+    let export = |query| ExportQuery::parse(pairs(query), BEIJING).map(|query| query.format);
+    assert_eq!(export("excel=true"), Ok(Format::Excel));
+    assert_eq!(export("format=parquet&excel=true").unwrap_err().parameter, "excel");
+}
+
+proptest::proptest! {
+    #[test]
+    fn no_time_or_position_ends_in_a_panic(
+        time in "[0-9]{0,20}([-/.:T +Z年é][0-9]{0,11}){0,6}",
+        at in proptest::prop_oneof![0..2_u64, u64::MAX - 1..],
+    ) {
+        drop(TotalsQuery::parse([("to", &time)], BEIJING));
+        drop(TotalsQuery::parse([("utc_offset", &time)], BEIJING));
+        let query = ListQuery::parse([("after", format!("{at}-1-1"))], BEIJING).unwrap();
+        let mut site = Site::new();
+        site.live.growing.push(file(1, &[payment("M1", 1, MIDNIGHT)]));
+        proptest::prop_assert_eq!(site.view().page(&query, None).unwrap().lines.len(), usize::from(at > 1));
+    }
+}

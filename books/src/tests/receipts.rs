@@ -1,0 +1,87 @@
+//! Receipts and their keys.
+
+use super::*;
+use data_encoding::BASE64URL_NOPAD;
+use serde_json::{Value, json};
+
+fn receipt(site: &Site, line: &Line, key: &ReceiptKey) -> Result<Option<String>, Error> {
+    let Line { mch_id, out_trade_no, out_refund_no, .. } = *line;
+    let wanted = Wanted { mch_id, out_trade_no, out_refund_no, at: None };
+    site.view().receipt(&wanted, "00c0ffee", key, &site.books.keep_key(key).unwrap())
+}
+
+#[test]
+fn keys_have_the_form_of_the_standards() {
+    // RFC 8037, appendix A.
+    let seed = BASE64URL_NOPAD.decode(b"nWGxne_9WmC6hEr0kuwsxERJxWl7MmkZcDusAxyuf2A").unwrap();
+    let key = ReceiptKey::from_seed(seed.try_into().unwrap());
+    let kid = "kPrK_qmxVWaYVA9wwBF6Iuo3vVzz7TxHCTwXBygrS4k";
+    let mut keys = KeySet::default();
+    assert_eq!([keys.insert(&key), keys.insert(&key)], [true, false]);
+    let jwk = json!({"kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "use": "sig", "kid": kid,
+                     "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"});
+    assert_eq!(serde_json::from_str::<Value>(&keys.to_json()).unwrap(), json!({"keys": [jwk]}));
+    let mixed = json!({"keys": [{"kty": "RSA", "n": "AQAB"}, jwk]}).to_string();
+    assert_eq!(KeySet::from_json(&mixed), Ok(keys));
+
+    // RFC 8410, section 10.3.
+    let pem = "-----BEGIN PRIVATE KEY-----\n\
+               MC4CAQAwBQYDK2VwBCIEINTuctv5E1hK1bbY8fdp+K06/nwoy/HU++CXqI9EdVhC\n\
+               -----END PRIVATE KEY-----\n";
+    assert_eq!(ReceiptKey::from_pem(&pem.replace('\n', "\r\n")).unwrap().to_pem(), pem);
+    assert_eq!(
+        ReceiptKey::from_pem(&pem.replace("K2Vw", "K2Vu")).err(),
+        Some(KeyError::NoPrivateKey)
+    );
+}
+
+#[test]
+fn a_receipt_states_its_line_and_outlives_its_key() {
+    let mut site = Site::new();
+    let paid = payment("M1", 1, MIDNIGHT);
+    let back = refund(&paid, 1, MIDNIGHT + 24 * HOUR);
+    site.seal(1, std::slice::from_ref(&paid));
+    site.live.growing.push(file(2, std::slice::from_ref(&back)));
+    let old = receipt(&site, &back, &key()).unwrap().unwrap();
+    let new = receipt(&site, &paid, &ReceiptKey::from_seed([2; 32])).unwrap().unwrap();
+    let keys = site.books.keys().unwrap();
+    for (jws, line) in [(old, back), (new, paid)] {
+        assert_eq!(keys.verify_receipt(&jws), Ok(Receipt { cluster: "00c0ffee".into(), line }));
+    }
+    assert_eq!(receipt(&site, &payment("M2", 1, MIDNIGHT), &key()).unwrap(), None);
+}
+
+#[test]
+fn a_changed_receipt_and_a_seal_are_no_receipts() {
+    let site = Site::new();
+    let paid = payment("M1", 1, MIDNIGHT);
+    let name = site.seal(1, std::slice::from_ref(&paid));
+    let jws = receipt(&site, &paid, &key()).unwrap().unwrap();
+    let keys = site.books.keys().unwrap();
+    for at in 0..jws.len() {
+        let mut changed = jws.clone();
+        changed.replace_range(at..=at, if &jws[at..=at] == "A" { "B" } else { "A" });
+        assert!(keys.verify_receipt(&changed).is_err(), "{at}");
+    }
+    let unsigned = format!(
+        "{}.{}.",
+        BASE64URL_NOPAD.encode(br#"{"alg":"none"}"#),
+        jws.split('.').nth(1).unwrap()
+    );
+    let seal = std::fs::read_to_string(site.books.seal_path(name)).unwrap();
+    assert_eq!(keys.verify_receipt(&unsigned), Err(JwsError::OtherKind));
+    assert_eq!(keys.verify_receipt(&seal), Err(JwsError::OtherKind));
+    assert_eq!(KeySet::default().verify_receipt(&jws), Err(JwsError::UnknownKey(key().kid())));
+}
+
+#[test]
+fn nothing_is_signed_from_a_file_that_its_seal_does_not_vouch_for() {
+    let site = Site::new();
+    let paid = payment("M1", 1, MIDNIGHT);
+    let name = site.seal(1, std::slice::from_ref(&paid));
+    let forged = file(1, &[Line { amount: 99_999, ..paid.clone() }]);
+    std::fs::write(site.books.path(name), forged.encode()).unwrap();
+    assert!(matches!(receipt(&site, &paid, &key()), Err(Error::Damaged { .. })));
+    std::fs::remove_file(site.books.seal_path(name)).unwrap();
+    assert!(matches!(receipt(&site, &paid, &key()), Err(Error::Unsealed { .. })));
+}

@@ -1,0 +1,44 @@
+//! The HTTP front of a deployment with several sites.
+
+use super::{Deployment, Process, admin, loopback, until};
+use crate::exit::Failure;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+/// Its offset from the base port, as `payswitch init` writes it.
+pub(super) const PORT: u16 = 6;
+const FILE: &str = "http.toml";
+
+impl Deployment {
+    pub(crate) fn front_address(&self) -> SocketAddr {
+        loopback(self.base + PORT)
+    }
+
+    /// Gives the front, which must not run yet, a webhook for all merchants.
+    pub(crate) fn add_webhook(&self, url: &str, secret: &str) -> Result<(), Failure> {
+        let path = self.file(FILE);
+        let entry = format!(
+            "\n[[webhooks]]\nname = \"shops\"\nurl = \"{url}\"\nsecret = \"{secret}\"\n\
+             merchants = [\"*\"]\n"
+        );
+        // A front refuses a secret that others may read.
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))
+            .and_then(|()| std::fs::File::options().append(true).open(&path))
+            .and_then(|mut file| file.write_all(entry.as_bytes()))
+            .map_err(|error| {
+                Failure::environment(format_args!("cannot change {}: {error}", path.display()))
+            })
+    }
+
+    /// Starts the front, and waits until it reaches a site.
+    pub(crate) async fn front(&self) -> Result<Process, Failure> {
+        let mut command = Command::new(&self.payswitch);
+        command.args(["http", "--config"]).arg(self.file(FILE));
+        let mut process = self.beside("payswitch http", command, "http.out")?;
+        let ready = async |_: &Process| admin::ready(self.front_address()).await;
+        until(&mut process, "is not ready", ready).await?;
+        Ok(process)
+    }
+}

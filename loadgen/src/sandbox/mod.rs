@@ -1,0 +1,248 @@
+//! `loadgen sandbox`: a whole deployment to play with, until Ctrl-C.
+//!
+//! A drill without an end, whose faults are typed: `keyboard` reads them and `orders` carries them
+//! out. `shops` buy over the front, and `webhook` hears the outcomes. Knows no rule of the switch.
+//! Tested with real processes.
+
+mod keyboard;
+mod orders;
+mod shops;
+mod webhook;
+
+use crate::channel::web::Kind;
+use crate::channel::{alipay, wechatpay};
+use crate::cluster::{self, Process, Served, shim};
+use crate::drill;
+use crate::drive::Phase;
+use crate::exit::Failure;
+use crate::interrupt::{Stop, Watch};
+use crate::live::Progress;
+use crate::plan::Mix;
+use crate::stage::{Cast, Gear, Stage, StoryArgs};
+use clap::Args;
+use shops::Shops;
+use std::rc::Rc;
+use std::time::Duration;
+use webhook::Webhook;
+
+const SITES: u8 = 3;
+/// The first port of the manual's examples.
+const WELL_KNOWN: u16 = 7400;
+const DAY_S: i64 = 86_400;
+/// In the order of the routes: QR orders go to Alipay only while WeChat Pay is drained or away.
+const WALLETS: [(&Kind, &str); 2] = [(&wechatpay::KIND, "WeChat Pay"), (&alipay::KIND, "Alipay")];
+const WALLET: [&str; 2] = ["--latency=exp:30ms", "--bill-early"];
+/// Yesterday's payers all pay at once, so that the start is short.
+const PAYERS: [&str; 2] = ["--payers=60%:uniform:1s..4s", "--decline=4%"];
+/// The native channel keeps silent about a charge over this amount. No other payment is so large.
+const IN_DOUBT: i64 = 444_444;
+/// Replacements in the sites' files. Such a payment waits for operators after seconds, and not after
+/// hours. Small segments save a gigabyte of disk.
+const SETTINGS: [(&str, &str); 2] = [
+    (
+        "reply_timeout_ms",
+        "reverse_after_ms = 0\nin_doubt_alarm_ms = 3000\nmanual_after_ms = 4000\nreply_timeout_ms",
+    ),
+    ("[log]", "[log]\nsegment_mib = 8"),
+];
+/// Beside the shops a gateway sends a request a second, whose answers the audit holds against the
+/// logs.
+const MIX: Mix = Mix::of(25, 70, 5);
+/// Its figures are dropped so often.
+const STRETCH: Duration = Duration::from_secs(600);
+/// How long open payments have to end.
+const SETTLE: Duration = Duration::from_secs(8);
+
+/// Arguments of `loadgen sandbox`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct SandboxArgs {
+    #[command(flatten)]
+    story: StoryArgs,
+    /// The first of its hundred ports; 0: any free ones. Default: 7400 if those are free.
+    #[arg(long)]
+    port_base: Option<u16>,
+    /// Start sooner, and without sales of yesterday.
+    #[arg(long)]
+    no_yesterday: bool,
+}
+
+struct Sandbox {
+    front: Process,
+    shops: Rc<Shops>,
+    webhook: Webhook,
+    has_yesterday: bool,
+    /// Last, because it removes the folder.
+    stage: Stage,
+}
+
+/// Runs the command.
+pub(crate) async fn run(args: &SandboxArgs, stop: &Stop) -> Result<(), Failure> {
+    let sandbox = Sandbox::start(args).await?;
+    sandbox.greet().await;
+    let played = sandbox.play(stop).await;
+    drill::weighed(sandbox.end(stop).await, played)
+}
+
+impl Sandbox {
+    async fn start(args: &SandboxArgs) -> Result<Self, Failure> {
+        println!("Starting three sites, an HTTP front, and a simulated WeChat Pay and Alipay ...");
+        let has_yesterday = !args.no_yesterday && can_turn_back_the_clock();
+        let served = |(kind, _)| Served { kind, faults: WALLET.map(str::to_owned).into() };
+        let mute = format!("--mute-amount={IN_DOUBT}");
+        let gear = Gear {
+            settings: &SETTINGS.map(|(from, to)| (from.to_owned(), to.to_owned())),
+            services: &WALLETS.map(served),
+            port_base: port_base(args.port_base),
+            ahead_s: if has_yesterday { -DAY_S } else { 0 },
+            is_deaf: true,
+            one_account: true,
+            ..Gear::default()
+        };
+        let cast = Cast {
+            sites: SITES,
+            relay: false,
+            rate: 1.0,
+            mix: MIX,
+            expire: Some(STRETCH),
+            faults: &["--latency=exp:30ms", "--decline=6%", &mute],
+            gear,
+        };
+        let stage = Stage::build(&args.story, &cast).await?;
+        let opened = Self::open(stage, has_yesterday, args.story.seed);
+        Watch::new().unless_told("start-up", opened).await
+    }
+
+    /// Adds the front and its callers, and lets yesterday pass.
+    async fn open(stage: Stage, has_yesterday: bool, seed: u64) -> Result<Self, Failure> {
+        let deployment = &stage.deployment;
+        let webhook = Webhook::listen().await?;
+        deployment.add_webhook(&webhook.url, &webhook.secret)?;
+        let shops = Rc::new(Shops::new(deployment, seed)?);
+        let mut front = deployment.front().await?;
+        if has_yesterday {
+            println!("Playing some sales of yesterday, with the clock turned back ...");
+            // A site on the true clock would book them today.
+            deployment.faults(1)?;
+            shops.sell_yesterday().await;
+            deployment.settled(SETTLE).await;
+            deployment.delivered(SETTLE).await;
+            front.kill().await;
+            stage.restart_in_the_present().await?;
+            front = deployment.front().await?;
+        }
+        let sandbox = Self { front, shops, webhook, has_yesterday, stage };
+        for (kind, _) in WALLETS {
+            sandbox.replan(kind, None).await?;
+        }
+        Ok(sandbox)
+    }
+
+    /// Gives a wallet its usual plan, and perhaps one fault more.
+    async fn replan(&self, kind: &Kind, fault: Option<&str>) -> Result<(), Failure> {
+        let more: Vec<String> = PAYERS.into_iter().chain(fault).map(str::to_owned).collect();
+        self.stage.spoil_service(kind, &more).await
+    }
+
+    async fn greet(&self) {
+        println!("\nThe sandbox runs. Four shops are selling, and nothing leaves this machine.\n");
+        if let Err(failure) = self.login().await {
+            println!("{}", failure.message);
+        }
+        println!("\nTake a payment by QR code:\n{}", self.shops.curl_to_pay());
+        println!("A simulated payer scans the code and pays within seconds. Wait for that:");
+        println!("{}\n", self.shops.curl_to_wait());
+        println!("Type a command here:\n{}", orders::HELP);
+    }
+
+    /// Sells and obeys until it is stopped.
+    async fn play(&self, stop: &Stop) -> Result<(), Failure> {
+        let (gateway_stop, shops_stop, failed) = (Stop::new(), Stop::new(), Stop::new());
+        let gateway = async {
+            let phase = Phase { live: Progress::Silent, ..self.stage.phase(STRETCH) };
+            loop {
+                match self.stage.session.run(&phase, &gateway_stop).await {
+                    Ok(outcome) if outcome.interrupted => return Ok(()),
+                    Ok(_) => {}
+                    Err(failure) => {
+                        failed.notify_one();
+                        return Err(failure);
+                    }
+                }
+            }
+        };
+        let person = async {
+            let mut typed = keyboard::lines();
+            loop {
+                // A command is never cut short: it would leave a site half started.
+                let line = tokio::select! {
+                    Some(line) = typed.recv() => line,
+                    () = stop.notified() => break,
+                    () = failed.notified() => break,
+                };
+                if self.obey(&line).await.is_break() {
+                    break;
+                }
+            }
+            println!("\nEnding: open payments may finish, and then everything is audited ...");
+            gateway_stop.notify_one();
+            shops_stop.notify_one();
+            self.heal().await
+        };
+        let (driven, healed, ()) = tokio::join!(gateway, person, self.shops.sell(&shops_stop));
+        driven.and(healed)
+    }
+
+    /// Brings back whatever is away.
+    async fn heal(&self) -> Result<(), Failure> {
+        for (kind, _) in WALLETS {
+            self.replan(kind, None).await?;
+        }
+        for site in self.stage.deployment.sites().filter(|site| self.stage.runs(*site).is_err()) {
+            self.bring_back(site).await?;
+        }
+        Ok(())
+    }
+
+    async fn end(self, stop: &Stop) -> Result<(), Failure> {
+        let settled = async {
+            self.decide_what_is_left().await?;
+            self.stage.settle_within(SETTLE, stop).await
+        };
+        let settled = settled.await;
+        match &settled {
+            Ok(0) => {}
+            Ok(open) => println!("{open} payments are still open, which the audit allows."),
+            Err(failure) => println!("{}", failure.message),
+        }
+        self.print_sales();
+        self.front.kill().await;
+        let (audit, ended) = self.stage.ended_as(settled == Ok(0)).await;
+        let audit = audit?;
+        audit.print();
+        // The gateway may not have had its first turn.
+        let verdict = if audit.violation_count > 0 { audit.verdict() } else { Ok(()) };
+        drill::weighed(verdict, ended)?;
+        println!("clean: nothing acknowledged was lost, and nothing was charged twice.");
+        Ok(())
+    }
+}
+
+/// Says so if it cannot.
+fn can_turn_back_the_clock() -> bool {
+    let possible = shim::possible();
+    if let Err(failure) = &possible {
+        println!("There are no sales of yesterday: turning the clock back {}", failure.message);
+    }
+    possible.is_ok()
+}
+
+fn port_base(asked: Option<u16>) -> Option<u16> {
+    match asked {
+        None if cluster::are_free(WELL_KNOWN, SITES) => Some(WELL_KNOWN),
+        None => {
+            println!("Ports from {WELL_KNOWN} on are in use, so it takes others.");
+            None
+        }
+        Some(base) => Some(base).filter(|base| *base != 0),
+    }
+}

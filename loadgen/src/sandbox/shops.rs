@@ -1,0 +1,254 @@
+//! Four shops that sell over the HTTP front, as the manual tells merchants to.
+
+use super::{DAY_S, IN_DOUBT};
+use crate::channel::web::post::Post;
+use crate::cluster::Deployment;
+use crate::exit::Failure;
+use crate::interrupt::Stop;
+use crate::rng::Stream;
+use hyper::Method;
+use serde_json::{Value, json};
+use std::cell::Cell;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::task::JoinSet;
+
+/// How the shops' order numbers begin.
+pub(super) const SALE: &str = "sale-";
+/// The merchant of the person's own payments.
+pub(super) const FIRST: &str = SHOPS[0].mch_id;
+const SALES_OF_YESTERDAY: u64 = 80;
+/// The mean time between two sales, milliseconds.
+const GAP_MS: u64 = 1_000;
+/// How often a request is sent before a shop gives it up, and the pause between.
+const TRIES: u32 = 3;
+const PAUSE: Duration = Duration::from_secs(1);
+/// How long a shop waits for its payer, seconds.
+const PATIENCE_S: u32 = 10;
+/// One paid sale in so many gets money back.
+const REFUNDS: u64 = 10;
+const REASONS: [&str; 3] = ["returned unopened", "rung up twice", "顾客退货"];
+/// The first of the seed's streams that are drawn from here.
+const STREAMS: u64 = 500;
+
+struct Shop {
+    mch_id: &'static str,
+    stores: &'static [&'static str],
+    /// With their prices, fen.
+    goods: [(&'static str, i64); 3],
+}
+
+const SHOPS: [Shop; 4] = [
+    Shop {
+        mch_id: "M000001",
+        stores: &["harbour", "old-town", "station"],
+        goods: [("Espresso", 1_800), ("拿铁", 2_850), ("Cheesecake", 3_600)],
+    },
+    Shop {
+        mch_id: "M000002",
+        stores: &["campus", "market"],
+        goods: [("牛肉面", 3_200), ("Dumplings", 2_280), ("Soy milk", 550)],
+    },
+    Shop {
+        mch_id: "M000003",
+        stores: &["mall", "online"],
+        goods: [("Novel", 5_980), ("Atlas", 16_800), ("Notebook", 1_290)],
+    },
+    Shop {
+        mch_id: "M000004",
+        stores: &["riverside"],
+        goods: [("Bicycle repair", 8_500), ("Helmet", 23_900), ("Day rental", 6_000)],
+    },
+];
+
+/// What the shops have been told.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Tally {
+    pub(super) paid: u64,
+    /// Declined, or left by their payers.
+    pub(super) unpaid: u64,
+    pub(super) refunds: u64,
+    pub(super) requests: u64,
+    /// Requests that got no answer, or a server's error.
+    pub(super) failed: u64,
+}
+
+pub(super) struct Shops {
+    /// The front's path of all payments.
+    payments: String,
+    token_file: PathBuf,
+    token: String,
+    post: Post,
+    seed: u64,
+    sales: Cell<u64>,
+    pub(super) tally: Cell<Tally>,
+}
+
+impl Shops {
+    pub(super) fn new(deployment: &Deployment, seed: u64) -> Result<Self, Failure> {
+        let token_file = deployment.file("http.token");
+        let token = std::fs::read_to_string(&token_file).map_err(|error| {
+            Failure::environment(format_args!("cannot read {}: {error}", token_file.display()))
+        })?;
+        Ok(Self {
+            payments: format!("http://{}/v1/payments", deployment.front_address()),
+            token_file,
+            token: token.trim().to_owned(),
+            post: Post::new(Vec::new(), None)?,
+            seed,
+            sales: Cell::new(0),
+            tally: Cell::default(),
+        })
+    }
+
+    /// The command for a QR order. Its expiry is a fixed time, so that it can be sent again.
+    pub(super) fn curl_to_pay(&self) -> String {
+        let expires_ms = (now_s() / DAY_S + 3) * DAY_S * 1_000;
+        format!(
+            "{} -X PUT \\\n    -d '{{\"amount\":1250,\"currency\":\"CNY\",\"method\":\"QR_CODE\",\
+             \"scene\":\"WEB\",\"time_expire\":{expires_ms},\"notify\":true}}'",
+            self.curl()
+        )
+    }
+
+    pub(super) fn curl_to_wait(&self) -> String {
+        format!("{} -H 'Prefer: wait=10'", self.curl())
+    }
+
+    fn curl(&self) -> String {
+        let token = self.token_file.to_string_lossy().replace('\'', r"'\''");
+        let url = format!("{}/{FIRST}/order-1", self.payments);
+        format!("  curl {url} \\\n    -H \"Authorization: Bearer $(cat '{token}')\"")
+    }
+
+    /// Makes all sales of yesterday at once.
+    pub(super) async fn sell_yesterday(self: &Rc<Self>) {
+        let mut sales = JoinSet::new();
+        for _ in 0..SALES_OF_YESTERDAY {
+            sales.spawn_local(Rc::clone(self).sale(self.next(), -DAY_S));
+        }
+        sales.join_all().await;
+    }
+
+    /// Sells until `stop`, and finishes the sales that have begun.
+    pub(super) async fn sell(self: &Rc<Self>, stop: &Stop) {
+        let mut sales = JoinSet::new();
+        loop {
+            let n = self.next();
+            sales.spawn_local(Rc::clone(self).sale(n, 0));
+            while sales.try_join_next().is_some() {}
+            tokio::select! {
+                () = tokio::time::sleep(Duration::from_millis(self.lot(0, n, 2 * GAP_MS))) => {}
+                () = stop.notified() => break,
+            }
+        }
+        sales.join_all().await;
+    }
+
+    /// Pays what the native channel keeps silent about. Returns the number, unless it is refused.
+    pub(super) async fn pay_into_doubt(&self) -> Option<String> {
+        let number = format!("doubt-{}", self.next());
+        let order = json!({
+            "amount": IN_DOUBT, "currency": "CNY", "method": "CARD", "scene": "POS",
+            "payer_token": "tok_doubt", "time_expire": (now_s() + DAY_S) * 1_000, "notify": true,
+            "tags": {"store": SHOPS[0].stores[0], "subject": "Espresso machine"},
+        });
+        let answer = self.ask(Method::PUT, &format!("{FIRST}/{number}"), &order).await?;
+        answer["state"].is_string().then_some(number)
+    }
+
+    fn next(&self) -> u64 {
+        self.sales.replace(self.sales.get() + 1) + 1
+    }
+
+    /// Draws something below `bound` for sale `n`. Each `purpose` has lots of its own.
+    fn lot(&self, purpose: u64, n: u64, bound: u64) -> u64 {
+        Stream::new(self.seed, STREAMS + purpose).below(n, bound)
+    }
+
+    fn pick<'a, T>(&self, purpose: u64, n: u64, all: &'a [T]) -> &'a T {
+        &all[self.lot(purpose, n, all.len() as u64) as usize]
+    }
+
+    /// Sale `n`, on a clock that is so many seconds ahead.
+    async fn sale(self: Rc<Self>, n: u64, ahead_s: i64) {
+        let shop = &SHOPS[*self.pick(1, n, &[0, 0, 0, 1, 1, 2, 3])];
+        let (subject, price) = *self.pick(2, n, &shop.goods);
+        let payer = self.lot(3, n, 10_u64.pow(16));
+        let (method, scene, token) = match self.lot(4, n, 10) {
+            0..4 => ("QR_CODE", "WEB", None),
+            4..6 => ("MICROPAY", "POS", Some(format!("13{payer:016}"))),
+            6..9 => ("MICROPAY", "POS", Some(format!("28{payer:016}"))),
+            _ => ("CARD", "POS", Some(format!("tok_{:x}", payer >> 24))),
+        };
+        let mut order = json!({
+            "amount": price * self.pick(5, n, &[1, 1, 1, 2, 2, 3]), "currency": "CNY",
+            "method": method, "scene": scene, "notify": true,
+            "time_expire": (now_s() + ahead_s + 120) * 1_000,
+            "tags": {"store": self.pick(6, n, shop.stores), "subject": subject},
+        });
+        if let Some(token) = token {
+            order["payer_token"] = token.into();
+        }
+        let path = format!("{}/{SALE}{n:06}", shop.mch_id);
+        if !self.is_paid(&path, &order).await {
+            return self.count(|tally| tally.unpaid += 1);
+        }
+        self.count(|tally| tally.paid += 1);
+        if self.lot(7, n, REFUNDS) == 0 {
+            let reason = self.pick(8, n, &REASONS);
+            let refund = json!({"amount": price, "currency": "CNY", "reason": reason});
+            let answer = self.ask(Method::PUT, &format!("{path}/refunds/back-1"), &refund).await;
+            let is_taken = answer.is_some_and(|answer| answer["state"].is_string());
+            self.count(|tally| tally.refunds += u64::from(is_taken));
+        }
+    }
+
+    /// Pays, waits for the payer, and closes the payment if the payer does not come.
+    async fn is_paid(&self, path: &str, order: &Value) -> bool {
+        let is_open =
+            |answer: &Option<Value>| answer.as_ref().is_some_and(|it| it["final"] == false);
+        let mut answer = self.ask(Method::PUT, path, order).await;
+        for _ in 0..PATIENCE_S {
+            if is_open(&answer) {
+                answer = self.ask(Method::GET, path, &Value::Null).await;
+            }
+        }
+        if is_open(&answer) {
+            self.ask(Method::POST, &format!("{path}/close"), &Value::Null).await;
+            answer = self.ask(Method::GET, path, &Value::Null).await;
+        }
+        answer.is_some_and(|answer| answer["state"] == "PAID")
+    }
+
+    /// Sends a request, and the same again if it fails. An answer waits a second for the outcome.
+    async fn ask(&self, method: Method, path: &str, body: &Value) -> Option<Value> {
+        let url = format!("{}/{path}", self.payments);
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let headers = vec![
+            ("Authorization", format!("Bearer {}", self.token)),
+            ("Prefer", "wait=1".to_owned()),
+        ];
+        for tried in 0..TRIES {
+            tokio::time::sleep(PAUSE * tried).await;
+            self.count(|tally| tally.requests += 1);
+            match self.post.ask((method.clone(), &url), headers.clone(), &body).await {
+                Some((..500, answer)) => return serde_json::from_slice(&answer).ok(),
+                _ => self.count(|tally| tally.failed += 1),
+            }
+        }
+        None
+    }
+
+    fn count(&self, change: impl FnOnce(&mut Tally)) {
+        let mut tally = self.tally.get();
+        change(&mut tally);
+        self.tally.set(tally);
+    }
+}
+
+/// Unix seconds.
+pub(super) fn now_s() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed()
+}

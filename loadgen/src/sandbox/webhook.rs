@@ -1,0 +1,98 @@
+//! The shops' webhook: it verifies each message as Standard Webhooks says, and counts it.
+
+use super::shops;
+use crate::channel::web::keys::random_hex;
+use crate::exit::Failure;
+use aws_lc_rs::hmac;
+use bytes::Bytes;
+use data_encoding::BASE64;
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{HeaderMap, Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use serde_json::Value;
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::rc::Rc;
+use tokio::net::TcpListener;
+
+/// Longest message, bytes.
+const BODY_MAX: usize = 64 << 10;
+
+pub(super) struct Webhook {
+    pub(super) url: String,
+    pub(super) secret: String,
+    receiver: Rc<Receiver>,
+}
+
+struct Receiver {
+    key: hmac::Key,
+    taken: Cell<u64>,
+}
+
+impl Webhook {
+    /// Receives at a free port of this machine.
+    pub(super) async fn listen() -> Result<Self, Failure> {
+        let failed = |error| Failure::environment(format_args!("no port for a webhook: {error}"));
+        let listener = TcpListener::bind("127.0.0.1:0").await.map_err(failed)?;
+        let url = format!("http://{}/payswitch", listener.local_addr().map_err(failed)?);
+        let secret = random_hex::<16>().into_bytes();
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
+        let receiver = Rc::new(Receiver { key, taken: Cell::new(0) });
+        tokio::task::spawn_local(Rc::clone(&receiver).serve(listener));
+        Ok(Self { url, secret: format!("whsec_{}", BASE64.encode(&secret)), receiver })
+    }
+
+    /// Messages with a good signature until now.
+    pub(super) fn taken(&self) -> u64 {
+        self.receiver.taken.get()
+    }
+}
+
+impl Receiver {
+    async fn serve(self: Rc<Self>, listener: TcpListener) {
+        while let Ok((stream, _)) = listener.accept().await {
+            let receiver = Rc::clone(&self);
+            tokio::task::spawn_local(async move {
+                let service = service_fn(|request| receiver.answer(request));
+                // The front sends again what a broken connection has lost.
+                drop(http1::Builder::new().serve_connection(TokioIo::new(stream), service).await);
+            });
+        }
+    }
+
+    async fn answer(
+        &self,
+        request: Request<Incoming>,
+    ) -> Result<Response<Empty<Bytes>>, Infallible> {
+        let (head, body) = request.into_parts();
+        let body = Limited::new(body, BODY_MAX).collect().await.map(|body| body.to_bytes());
+        let mut response = Response::new(Empty::new());
+        match body.ok().filter(|body| self.is_signed(&head.headers, body)) {
+            Some(body) => self.take(&serde_json::from_slice(&body).unwrap_or_default()),
+            None => *response.status_mut() = StatusCode::UNAUTHORIZED,
+        }
+        Ok(response)
+    }
+
+    fn is_signed(&self, headers: &HeaderMap, body: &[u8]) -> bool {
+        let header = |name| headers.get(name).map_or(&[][..], |value| value.as_bytes());
+        let signed = [header("webhook-id"), header("webhook-timestamp"), body].join(&b'.');
+        let signatures = header("webhook-signature").split(|byte| *byte == b' ');
+        signatures
+            .filter_map(|signature| BASE64.decode(signature.strip_prefix(b"v1,")?).ok())
+            .any(|signature| hmac::verify(&self.key, &signed, &signature).is_ok())
+    }
+
+    /// Shows only the messages about payments that the person has made.
+    fn take(&self, message: &Value) {
+        self.taken.set(self.taken.get() + 1);
+        let text = |at| message.pointer(at).and_then(Value::as_str).unwrap_or_default();
+        let number = text("/data/out_trade_no");
+        if !number.starts_with(shops::SALE) {
+            println!("webhook: {} {} {number}", text("/type"), text("/data/mch_id"));
+        }
+    }
+}

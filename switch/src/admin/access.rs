@@ -1,0 +1,246 @@
+//! Who may use which route. A route enters the server only through the [`Table`], which demands
+//! its [`Access`]. One guard then judges every request, at every port.
+
+#[cfg(test)]
+mod tests;
+
+use super::relay;
+use super::request::{Refusal, Routed};
+use super::routes::Context;
+use super::session::{DECIDES_MS, Session, now_ms};
+use crate::http::server::Peer;
+use crate::tls::{Identity, Role};
+use axum::Router;
+use axum::extract::{Extension, Request, State};
+use axum::handler::Handler;
+use axum::http::header::{AUTHORIZATION, CONTENT_SECURITY_POLICY, X_CONTENT_TYPE_OPTIONS};
+use axum::http::{HeaderValue, Method, StatusCode};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::routing::{MethodRouter, get, post};
+use protocol::id::ShortText;
+use std::sync::Arc;
+
+/// Answers to sessions hold users' texts. A browser shall never take them for a page.
+const DATA_POLICY: &str = "default-src 'none'; frame-ancestors 'none'";
+
+/// Whom a route admits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    /// Anybody: the console's files.
+    Public,
+    /// Anybody who calls the site by its name.
+    Login,
+    /// This machine, any certificate and any session: figures that name no payment.
+    Local,
+    /// Viewers, operators and the other sites: a site's part of a list.
+    Lists,
+    /// Viewers and operators.
+    Read,
+    /// Gateways only.
+    Gateways,
+    /// Operators: it changes something.
+    Change,
+    /// Operators with a certificate or a young session: it decides about money.
+    Decide,
+}
+
+/// The port that a request came to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Listener {
+    /// `admin.listen`.
+    Loopback,
+    /// `admin.tls_listen`.
+    Certificates,
+    /// `admin.console_listen`.
+    Console,
+}
+
+/// Who asks. Handlers from [`Access::Lists`] on find it among the request's extensions.
+#[derive(Clone, Debug)]
+pub(super) struct Caller {
+    pub(super) identity: Identity,
+    /// `None`: the connection's certificate speaks.
+    pub(super) session: Option<Session>,
+}
+
+/// The routes, each behind the guard.
+#[derive(Default)]
+pub(super) struct Table {
+    router: Router<Arc<Context>>,
+    /// For the tests, which try every route.
+    #[cfg(test)]
+    rows: Vec<(Method, &'static str, Access)>,
+}
+
+impl Access {
+    fn changes(self) -> bool {
+        matches!(self, Self::Change | Self::Decide)
+    }
+
+    /// The roles that it admits, the usual one first.
+    fn roles(self) -> &'static [Role] {
+        match self {
+            Self::Public | Self::Login | Self::Local | Self::Read => &[Role::Admin, Role::Viewer],
+            Self::Lists => &[Role::Admin, Role::Viewer, Role::Site],
+            Self::Gateways => &[Role::Gateway],
+            Self::Change | Self::Decide => &[Role::Admin],
+        }
+    }
+}
+
+impl Table {
+    /// Adds a `GET`, which never changes anything.
+    pub(super) fn get<T: 'static>(
+        self,
+        path: &'static str,
+        access: Access,
+        handler: impl Handler<T, Arc<Context>>,
+    ) -> Self {
+        assert!(!access.changes(), "GET {path} must not change anything");
+        self.route((Method::GET, path, access), get(handler))
+    }
+
+    /// Adds a `POST`. Only where `access` allows changes does the handler get the operator's name,
+    /// without which the log takes no command.
+    pub(super) fn post<T: 'static>(
+        self,
+        path: &'static str,
+        access: Access,
+        handler: impl Handler<T, Arc<Context>>,
+    ) -> Self {
+        assert!(access != Access::Lists, "a site's certificate must not POST {path}");
+        self.route((Method::POST, path, access), post(handler))
+    }
+
+    /// Adds routes that only read. Any method but `GET` among them counts as a change.
+    pub(super) fn reads(mut self, access: Access, routes: Router<Arc<Context>>) -> Self {
+        let judge = async |State(access), site, listener, request: Request, next| {
+            let reads = matches!(*request.method(), Method::GET | Method::HEAD);
+            let access = if reads { access } else { Access::Change };
+            guard(State(access), site, listener, request, next).await
+        };
+        self.router = self.router.merge(routes.route_layer(from_fn_with_state(access, judge)));
+        self
+    }
+
+    /// Adds the routes of a module.
+    pub(super) fn with(self, routes: fn(Self) -> Self) -> Self {
+        routes(self)
+    }
+
+    /// The routes. Their requests need the [`Context`] and the [`Listener`] as extensions.
+    pub(super) fn into_router(self) -> Router<Arc<Context>> {
+        self.router
+    }
+
+    fn route(
+        mut self,
+        row: (Method, &'static str, Access),
+        handler: MethodRouter<Arc<Context>>,
+    ) -> Self {
+        let guarded = handler.route_layer(from_fn_with_state(row.2, guard));
+        self.router = self.router.route(row.1, guarded);
+        #[cfg(test)]
+        self.rows.push(row);
+        self
+    }
+}
+
+async fn guard(
+    State(access): State<Access>,
+    Extension(site): Extension<Arc<Context>>,
+    Extension(listener): Extension<Listener>,
+    mut request: Request,
+    next: Next,
+) -> Routed {
+    match (access, listener) {
+        // Probes and Prometheus send whatever headers they like.
+        (Access::Public | Access::Local, Listener::Loopback | Listener::Certificates)
+        | (Access::Login, Listener::Certificates) => return Ok(next.run(request).await),
+        (Access::Public | Access::Login, _) => {
+            site.logins.check_names(request.headers())?;
+            return Ok(next.run(request).await);
+        }
+        _ => {}
+    }
+    let caller = caller(&site, listener, &request)?;
+    admit(access, &caller, now_ms())?;
+    if access.changes() {
+        request.extensions_mut().insert(operator(&caller)?);
+    }
+    request.extensions_mut().insert(caller);
+    // The command line follows 421 by itself, and a request is passed on only once.
+    if listener == Listener::Certificates {
+        return Ok(next.run(request).await);
+    }
+    let mut response = relay::at_leader(&site.neighbours, request, next).await?;
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(DATA_POLICY));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    Ok(response)
+}
+
+/// Finds out who asks. Another site speaks for the session whose token it passes on.
+fn caller(site: &Context, listener: Listener, request: &Request) -> Result<Caller, Refusal> {
+    let peer = request.extensions().get::<Peer>().ok_or_else(certificate_required)?;
+    let token = match (listener, &peer.identity, bearer(request)) {
+        (Listener::Certificates, Some(Ok(other)), Some(token)) if other.role == Role::Site => token,
+        (Listener::Certificates, Some(identity), _) => {
+            let identity = identity.clone().map_err(|error| wrong_role(error.to_string()))?;
+            return Ok(Caller { identity, session: None });
+        }
+        (Listener::Loopback | Listener::Console, _, Some(token)) => {
+            site.logins.check_names(request.headers())?;
+            token
+        }
+        (Listener::Console, _, None) => {
+            let message = "log in first: `payswitch admin console` prints a link";
+            return Err(Refusal::new(StatusCode::UNAUTHORIZED, "login_required", message));
+        }
+        _ => return Err(certificate_required()),
+    };
+    let session = site.logins.session(token, peer.address.ip())?;
+    Ok(Caller { identity: session.identity.clone(), session: Some(session) })
+}
+
+fn bearer(request: &Request) -> Option<&str> {
+    let (scheme, token) = request.headers().get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
+fn admit(access: Access, caller: &Caller, now_ms: u64) -> Result<(), Refusal> {
+    let Identity { role, name } = &caller.identity;
+    if !access.roles().contains(role) {
+        let what = if caller.session.is_some() { "session" } else { "certificate" };
+        let (has, needed) = (role.label(), access.roles()[0].label());
+        return Err(wrong_role(format!(
+            "the {what} of {name} has the role {has}; a {what} of the role {needed} is needed"
+        )));
+    }
+    let is_old = |session: &Session| session.decides_until_ms().is_none_or(|end| end <= now_ms);
+    if access == Access::Decide && caller.session.as_ref().is_some_and(is_old) {
+        let message = format!(
+            "a decision needs a session younger than {} minutes: `payswitch admin console` prints \
+             a new link",
+            DECIDES_MS / 60_000
+        );
+        return Err(Refusal::new(StatusCode::FORBIDDEN, "session_too_old", message));
+    }
+    Ok(())
+}
+
+/// The name under which the log records a change.
+fn operator(caller: &Caller) -> Result<ShortText, Refusal> {
+    ShortText::new(caller.identity.name.as_bytes())
+        .ok_or_else(|| wrong_role("the operator's name is not ASCII".to_owned()))
+}
+
+fn wrong_role(message: String) -> Refusal {
+    Refusal::new(StatusCode::FORBIDDEN, "wrong_role", message)
+}
+
+fn certificate_required() -> Refusal {
+    let message = "only over TLS with a client certificate of the role admin (admin.tls_listen), \
+                   or with a session (`payswitch admin console`)";
+    Refusal::new(StatusCode::FORBIDDEN, "client_certificate_required", message)
+}

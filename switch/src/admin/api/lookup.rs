@@ -1,0 +1,106 @@
+//! The answer to a lookup by any number.
+
+use super::{Listed, SilentLeader};
+use serde::{Deserialize, Serialize};
+
+/// The most payments that a lookup lists.
+pub const HITS_MAX: usize = 50;
+
+/// `GET /v1/lookup`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Lookup {
+    /// The number, without what was pasted around it.
+    pub number: String,
+    /// The merchant that was named with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mch_id: Option<String>,
+    /// What kind of number it is, or that nothing has it, in a sentence.
+    pub understood: String,
+    /// The merchant whose id it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub merchant: Option<String>,
+    /// The payments that have it, newest first.
+    pub hits: Vec<Hit>,
+    /// More than [`HITS_MAX`] payments have it.
+    pub more: bool,
+    /// Where it was looked for, and where not, in sentences.
+    pub searched: String,
+    /// Every place that could have the number was searched.
+    pub complete: bool,
+    /// The leaders that did not answer.
+    pub silent: Vec<SilentLeader>,
+}
+
+/// A payment that has a number.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Hit {
+    /// Merchant.
+    pub mch_id: String,
+    /// Its number.
+    pub out_trade_no: String,
+    /// Our number.
+    pub transaction_id: String,
+    /// Shard.
+    pub shard: u16,
+    /// The payment's state.
+    pub state: String,
+    /// Amount asked, minor units.
+    pub amount: i64,
+    /// Currency.
+    pub currency: String,
+    /// When it was accepted, Unix milliseconds.
+    pub created_at_ms: u64,
+    /// Which of its numbers it is.
+    pub by: NumberKind,
+    /// The refund that has the number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub out_refund_no: Option<String>,
+}
+
+/// The kinds of numbers that lead to a payment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NumberKind {
+    /// The merchant's number of the payment.
+    OutTradeNo,
+    /// The merchant's number of a refund.
+    OutRefundNo,
+    /// Ours.
+    TransactionId,
+    /// The number under which a service was asked to charge.
+    ChargeNo,
+    /// The number under which a service was asked to refund.
+    RefundNo,
+    /// It begins like the payment's numbers at services, and is none of them.
+    Digest,
+    /// The service's own number of a charge or refund.
+    ChannelRef,
+}
+
+impl Hit {
+    /// What the number is to this payment, as the end of a sentence.
+    pub fn what(&self) -> &'static str {
+        match (self.by, &self.out_refund_no) {
+            (NumberKind::OutTradeNo, _) => "the merchant's order number",
+            (NumberKind::OutRefundNo, _) => "the merchant's refund number",
+            (NumberKind::TransactionId, _) => "our transaction id",
+            (NumberKind::ChargeNo, _) => "our number of a charge at the payment service",
+            (NumberKind::RefundNo, _) => "our number of a refund at the payment service",
+            (NumberKind::Digest, _) => {
+                "like our numbers of this payment at the service, but no charge or refund has it"
+            }
+            (NumberKind::ChannelRef, None) => "the payment service's own number of a charge",
+            (NumberKind::ChannelRef, Some(_)) => "the payment service's own number of a refund",
+        }
+    }
+}
+
+impl Listed for Hit {
+    fn shard(&self) -> u16 {
+        self.shard
+    }
+
+    fn rank(&self) -> u64 {
+        self.created_at_ms
+    }
+}

@@ -1,0 +1,127 @@
+//! The story of a payment: what command line and console tell about it. Its sentences hold no
+//! times, which each reader shows in its own zone.
+
+use super::{InDoubt, SilentLeader};
+use serde::{Deserialize, Serialize};
+
+/// The part of [`super::Explain`] that a site of an earlier version leaves out.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Story {
+    /// State and reason in sentences.
+    pub sentence: String,
+    /// How the payer pays.
+    pub method: String,
+    /// Where the payment happens.
+    pub scene: String,
+    /// When it was accepted, Unix milliseconds.
+    pub created_at_ms: u64,
+    /// When it became final, Unix milliseconds; 0: it is not.
+    pub finished_at_ms: u64,
+    /// When it expires, Unix milliseconds.
+    pub expires_at_ms: u64,
+    /// What its last attempt charged, minor units.
+    pub moved: i64,
+    /// `false`: neither log nor books have its tags any more.
+    pub tags_known: bool,
+    /// Attempts, oldest first.
+    pub attempts: Vec<StoryAttempt>,
+    /// Refunds, oldest first.
+    pub refunds: Vec<StoryRefund>,
+    /// Outcome events, oldest first.
+    pub events: Vec<StoryEvent>,
+    /// What of it is in doubt or waits for operators.
+    pub waits: Vec<InDoubt>,
+    /// The shard's leader, if it did not answer.
+    pub silent: Vec<SilentLeader>,
+}
+
+/// An attempt to charge at one channel.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct StoryAttempt {
+    /// From 1.
+    pub ordinal: u8,
+    /// The channel's number.
+    pub channel: u16,
+    /// The channel's name.
+    pub channel_name: String,
+    /// The account that it charges; empty: the channel has none.
+    pub account: String,
+    /// State.
+    pub state: String,
+    /// Why it is so.
+    pub reason: String,
+    /// Our number at the channel.
+    pub charge_no: String,
+    /// The channel's own number; may be empty.
+    pub channel_ref: String,
+    /// What it charged, minor units.
+    pub moved: i64,
+    /// State and reason in a sentence.
+    pub sentence: String,
+}
+
+/// Money that goes back to the payer.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct StoryRefund {
+    /// The merchant's number, or ours.
+    pub out_refund_no: String,
+    /// `MERCHANT`, `REVERSAL` or `ORPHAN`.
+    pub kind: String,
+    /// State.
+    pub state: String,
+    /// Why it is so.
+    pub reason: String,
+    /// Minor units.
+    pub amount: i64,
+    /// The attempt whose money goes back.
+    pub attempt: u8,
+    /// The name of that attempt's channel.
+    pub channel_name: String,
+    /// Our number at the channel.
+    pub refund_no: String,
+    /// The channel's own number; may be empty.
+    pub channel_ref: String,
+    /// The merchant's reason, as it was written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refund_reason: Option<String>,
+    /// When it was accepted, Unix milliseconds.
+    pub created_at_ms: u64,
+    /// When it became final, Unix milliseconds; 0: it is not.
+    pub finished_at_ms: u64,
+    /// State and reason in a sentence.
+    pub sentence: String,
+}
+
+/// An outcome event.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StoryEvent {
+    /// Its id; absent after a restore, once the event no longer waits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub event_id: Option<String>,
+    /// Its number within the payment, from 1.
+    pub sequence: u32,
+    /// The refund that it tells of; absent: the payment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub out_refund_no: Option<String>,
+    /// What became of it.
+    pub delivery: Delivery,
+    /// The same in a sentence.
+    pub sentence: String,
+}
+
+/// What became of an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Delivery {
+    /// No gateway has acknowledged it yet.
+    Waiting,
+    /// A gateway has acknowledged it.
+    Delivered,
+    /// It was given up, and can be sent again.
+    GivenUp,
+    /// It was given up, and is no longer kept.
+    Dropped,
+    /// It no longer waits, and the records that were read do not say how it ended.
+    Unknown,
+}

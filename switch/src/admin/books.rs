@@ -1,0 +1,201 @@
+//! The books' routes: for operators, and for gateways that speak for one merchant.
+
+mod asker;
+mod parameters;
+
+use super::access::{Access, Table};
+use super::control::Control;
+use super::request::{Refusal, Routed, json};
+use super::routes::{Context, Site};
+use crate::bookkeeper::changes;
+use crate::bookkeeper::questions::{Asker, Export, QuestionError, Questions, Receipt};
+use crate::config::{Config, GatewayEntry};
+use crate::http::AS_OF;
+use crate::http::stream::{self, Writer};
+use asker::{Asked, Merchant, Operator, Who};
+use axum::extract::State;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::http::{StatusCode, Version};
+use axum::response::{AppendHeaders, IntoResponse};
+use books::{LIMIT_DEFAULT, LIMIT_MAX, Page, Wanted};
+use parameters::Named;
+use serde::Serialize;
+use std::io;
+use std::time::Duration;
+use tracing::warn;
+
+/// A question ends before the port would close its connection without a word.
+const ANSWER_MAX: Duration = Duration::from_secs(50);
+
+/// The site's books, if it keeps any, and the gateways that may ask them.
+pub(super) struct Books {
+    questions: Option<Questions>,
+    gateways: Vec<GatewayEntry>,
+}
+
+impl Books {
+    pub(super) fn start(config: &Config, control: &dyn Control) -> io::Result<Self> {
+        let questions = control.books().map(Questions::start).transpose()?;
+        Ok(Self { questions, gateways: config.gateways.clone() })
+    }
+
+    fn questions(&self) -> Result<&Questions, Refusal> {
+        let message = "this site keeps no books: its file has no [books]";
+        self.questions
+            .as_ref()
+            .ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "no_books", message))
+    }
+}
+
+pub(super) fn routes(table: Table) -> Table {
+    use Access::{Gateways, Lists, Local, Read};
+    table
+        .get("/v1/books/lines", Lists, lines::<Operator>)
+        .get("/v1/books/totals", Read, totals::<Operator>)
+        .get("/v1/books/export", Read, export::<Operator>)
+        .get("/v1/books/refunds", Read, refunds::<Operator>)
+        .get("/v1/books/receipt", Read, receipt::<Operator>)
+        .get("/v1/books/changes", Read, list_changes)
+        .get("/v1/books/merchants/{mch_id}/lines", Gateways, lines::<Merchant>)
+        .get("/v1/books/merchants/{mch_id}/totals", Gateways, totals::<Merchant>)
+        .get("/v1/books/merchants/{mch_id}/export", Gateways, export::<Merchant>)
+        .get("/v1/books/merchants/{mch_id}/refunds", Gateways, refunds::<Merchant>)
+        .get("/v1/books/merchants/{mch_id}/receipt", Gateways, receipt::<Merchant>)
+        .get("/v1/receipt-keys", Local, keys)
+}
+
+/// What `GET /v1/books/lines` answers an operator to this query string.
+pub(super) async fn page(site: &Context, query: &str) -> Result<Page, Refusal> {
+    answer(site.books.questions()?.page(Asker::Operator, parameters::decode(query)?)).await
+}
+
+async fn lines<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
+    Ok(json(&answer(site.books.questions()?.page(asked.asker, asked.parameters)).await?))
+}
+
+async fn totals<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
+    answer(site.books.questions()?.totals(asked.asker, asked.parameters, json)).await
+}
+
+async fn export<W: Who>(State(site): Site, version: Version, asked: Asked<W>) -> Routed {
+    if !stream::has_chunks(version) {
+        return Err(Refusal::bad_request(stream::NEEDS_CHUNKS));
+    }
+    let mut export = answer(site.books.questions()?.export(asked.asker, asked.parameters)).await?;
+    // What fails at once gets a status and a message, and not a broken connection.
+    let first = answer(export.next()).await?;
+    let name = format!("attachment; filename=\"books.{}\"", export.format.extension());
+    let headers =
+        [(CONTENT_TYPE, export.format.content_type().to_owned()), (CONTENT_DISPOSITION, name)];
+    let as_of = AppendHeaders(export.as_of.map(|as_of| (AS_OF, as_of)));
+    let (writer, body) = stream::open();
+    tokio::spawn(send(first, export, writer));
+    Ok((headers, as_of, body).into_response())
+}
+
+/// Every early return drops the writer, which breaks the reader's connection.
+async fn send(mut part: Option<Vec<u8>>, mut export: Export, writer: Writer) -> Option<()> {
+    while let Some(bytes) = part {
+        writer.write(bytes.into()).await.ok()?;
+        let next = answer(export.next()).await;
+        part = next.inspect_err(|why| warn!("books: an export broke off: {}", why.message)).ok()?;
+    }
+    // Its place is free before its reader can ask again.
+    drop(export);
+    writer.finish().await.ok()
+}
+
+async fn refunds<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
+    let (asker, mut named) = (asked.asker, Named::new(asked.parameters));
+    let (payment, from) = (named.payment(asker)?, named.time("from")?);
+    named.end()?;
+    Ok(json(&answer(site.books.questions()?.refunds(asker, payment, from)).await?))
+}
+
+async fn receipt<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
+    let (asker, mut named) = (asked.asker, Named::new(asked.parameters));
+    let (mch_id, out_trade_no) = named.payment(asker)?;
+    let out_refund_no = named.take("out_refund_no", super::request::out_refund_no)?;
+    let wanted = Wanted { mch_id, out_trade_no, out_refund_no, at: named.time("at")? };
+    named.end()?;
+    match answer(site.books.questions()?.receipt(asker, wanted)).await? {
+        Receipt::Signed(jws) => Ok(([(CONTENT_TYPE, "application/jose")], jws).into_response()),
+        Receipt::NotBooked => {
+            Err(Refusal::new(StatusCode::CONFLICT, "not_booked", "it is not booked yet: ask again"))
+        }
+        Receipt::NotFound => {
+            let message = "the books have no such line: it is not final, or its day is not kept";
+            Err(Refusal::new(StatusCode::NOT_FOUND, "not_found", message))
+        }
+    }
+}
+
+async fn keys(State(site): Site) -> Routed {
+    let questions = site.books.questions()?;
+    let keys = questions.ask(Asker::Operator, |view| Ok(view.live(None)?.0.keys()?.to_json()));
+    Ok(([(CONTENT_TYPE, "application/jwk-set+json")], answer(keys).await?).into_response())
+}
+
+/// Operators' changes, newest first.
+#[derive(Serialize)]
+struct Changes {
+    changes: Vec<serde_json::Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    as_of: Option<u64>,
+}
+
+async fn list_changes(State(site): Site, asked: Asked<Operator>) -> Routed {
+    let mut named = Named::new(asked.parameters);
+    let mch_id = named.take("mch", super::request::mch_id)?;
+    let after = named.take("after", |text| {
+        text.parse::<changes::Position>()
+            .map_err(|why| Refusal::bad_request(format!("after: {why}")))
+    })?;
+    let limit = named.take("limit", |text| {
+        let limit = text.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit));
+        limit.ok_or_else(|| Refusal::bad_request(format!("limit: 1 to {LIMIT_MAX}")))
+    })?;
+    named.end()?;
+    let read = site.books.questions()?.ask(Asker::Operator, move |view| {
+        let as_of = view.as_of();
+        let page =
+            changes::read(view.dir(), mch_id.as_ref(), after, limit.unwrap_or(LIMIT_DEFAULT));
+        let changes::Page { changes, next } = page.map_err(QuestionError::Changes)?;
+        Ok(Changes { changes, next: next.map(|next| next.to_string()), as_of })
+    });
+    Ok(json(&answer(read).await?))
+}
+
+async fn answer<T>(asked: impl Future<Output = Result<T, QuestionError>>) -> Result<T, Refusal> {
+    let Ok(answer) = tokio::time::timeout(ANSWER_MAX, asked).await else {
+        let message = format!(
+            "no answer within {} s: ask for fewer days, or ask a copy of the books with --dir",
+            ANSWER_MAX.as_secs()
+        );
+        return Err(Refusal::new(StatusCode::GATEWAY_TIMEOUT, "too_long", message));
+    };
+    Ok(answer?)
+}
+
+impl From<QuestionError> for Refusal {
+    fn from(error: QuestionError) -> Self {
+        let (status, code) = match &error {
+            QuestionError::Query(_) | QuestionError::Books(books::Error::TooManyGroups) => {
+                (StatusCode::BAD_REQUEST, "bad_request")
+            }
+            QuestionError::Full(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
+            QuestionError::Unavailable(_)
+            | QuestionError::Incomplete
+            | QuestionError::Books(books::Error::Changed { .. }) => {
+                (StatusCode::SERVICE_UNAVAILABLE, "books_unavailable")
+            }
+            QuestionError::Books(_) | QuestionError::Changes(_) => {
+                (StatusCode::INTERNAL_SERVER_ERROR, "books_damaged")
+            }
+            QuestionError::Panicked => (StatusCode::INTERNAL_SERVER_ERROR, "internal"),
+        };
+        Self::new(status, code, error.to_string())
+    }
+}

@@ -1,0 +1,201 @@
+//! The drain of a site and its end: what will happen, the command, and what did happen.
+
+#[cfg(test)]
+mod tests;
+
+use super::access::{Access, Table};
+use super::api::{
+    DrainDone, DrainOutcome, DrainPlan, DrainRequest, ShardMove, ShardStatus, SiteState, Status,
+};
+use super::control::ControlError;
+use super::request::{Json, Query, Refusal, Routed, json, wait};
+use super::routes::{Context, Operator, Site, site_number};
+use crate::replica::preference;
+use axum::extract::{Extension, State};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long a drain waits for the shards to be led elsewhere.
+pub const DRAIN_MAX: Duration = Duration::from_secs(10);
+/// How often it looks.
+pub const DRAIN_POLL: Duration = Duration::from_millis(20);
+
+/// The cluster as a drain finds it.
+struct Before<'a> {
+    status: Status,
+    witnesses: &'a [u64],
+    /// Sites whose disks are full. One that does not answer is not among them.
+    full: Vec<u16>,
+}
+
+pub(super) fn routes(table: Table) -> Table {
+    table.get("/v1/drain", Access::Read, show_plan).post("/v1/drain", Access::Change, drain)
+}
+
+async fn show_plan(State(site): Site, query: Query) -> Routed {
+    let number = query.required("site")?.parse();
+    let number = number.map_err(|_| Refusal::bad_request("site: the number of a site"))?;
+    let request = DrainRequest { site: number, drained: query.flag("drained")?.unwrap_or(true) };
+    Ok(json(&Before::ask(&site).await.plan(&request)))
+}
+
+async fn drain(
+    State(site): Site,
+    Extension(operator): Operator,
+    query: Query,
+    Json(request): Json<DrainRequest>,
+) -> Routed {
+    let (number, waits) = (site_number(request.site)?, query.flag("wait")?.unwrap_or(false));
+    let until = Instant::now() + DRAIN_MAX;
+    let before = Before::ask(&site).await;
+    // The log judges the rest. It does not know the disks.
+    if let Some(why) = before.lacks_room(&request) {
+        return Err(ControlError::Refused(why).into());
+    }
+    let done = wait(site.control.drain(operator, number, request.drained)).await?;
+    if !waits {
+        return Ok(json(&DrainDone { done, outcome: None }));
+    }
+    let plan = before.plan(&request);
+    loop {
+        let outcome = outcome(&plan, &before.status, &site.control.status());
+        if outcome.left == 0 || Instant::now() >= until {
+            return Ok(json(&DrainDone { done, outcome: Some(outcome) }));
+        }
+        sleep(DRAIN_POLL).await;
+    }
+}
+
+impl<'a> Before<'a> {
+    async fn ask(site: &'a Context) -> Self {
+        let others = site.neighbours.ask("/status").await.into_iter();
+        let others =
+            others.filter_map(|other| serde_json::from_value::<Status>(other.sample?).ok());
+        let status = site.control.status();
+        let all = others.chain([status.clone()]);
+        let full = all.filter(|of| of.log.disk_full).map(|of| of.site).collect();
+        Self { status, witnesses: &site.witnesses, full }
+    }
+
+    fn plan(&self, request: &DrainRequest) -> DrainPlan {
+        let DrainRequest { site, drained } = *request;
+        let plan = DrainPlan { site, drained, ..DrainPlan::default() };
+        if let Some(why) = self.refusal(request) {
+            return DrainPlan { text: why.clone(), refused: Some(why), ..plan };
+        }
+        let moves = self.status.shards.iter().filter_map(|shard| {
+            let (from, to) = (shard.leader, self.next_leader(shard, request)?);
+            let is_concerned = if drained { from == site } else { to == site && from != site };
+            (is_concerned && from != 0).then_some(ShardMove { shard: shard.shard, from, to })
+        });
+        let moves: Vec<_> = moves.collect();
+        let leads = self.status.shards.iter().any(|shard| shard.leader == site);
+        let will = match (drained, moves.is_empty()) {
+            (true, false) => {
+                format!("will hand {}, and lead none until it is undrained", spread(&moves, true))
+            }
+            (true, true) if leads => "will keep its shards until another site can take them".into(),
+            (true, true) => "leads no shard, and will lead none until it is undrained".into(),
+            (false, false) => format!("will take {}", spread(&moves, false)),
+            (false, true) => "may lead again; no shard will move now".into(),
+        };
+        DrainPlan { moves, text: format!("site {site} {will}"), ..plan }
+    }
+
+    fn refusal(&self, request: &DrainRequest) -> Option<String> {
+        let (site, status) = (request.site, &self.status);
+        if !status.sites.iter().any(|known| known.site == site) {
+            return Some(format!("there is no site {site}"));
+        }
+        let may_lead = |it: &&u16| !status.drained.contains(it) && !self.is_witness(**it);
+        let voters = status.shards.first().map_or(&[][..], |shard| &shard.voters);
+        if request.drained && voters.iter().filter(may_lead).eq([&site]) {
+            return Some(format!(
+                "site {site} is the last one that may lead: no shard would have a leader. First \
+                 undrain another site, or add one"
+            ));
+        }
+        self.lacks_room(request)
+    }
+
+    /// Refuses to drain a site that takes payments if all other serving sites have full disks.
+    fn lacks_room(&self, &DrainRequest { site, drained }: &DrainRequest) -> Option<String> {
+        let serving = self.status.sites.iter().filter(|of| of.state == SiteState::Serves);
+        let with_room = serving.clone().map(|of| of.site).filter(|it| !self.full.contains(it));
+        (drained && serving.count() > 1 && with_room.eq([site])).then(|| {
+            format!(
+                "site {site} is the last one that serves and has room on its disk: new payments \
+                 would be refused. First free some space at another site, or undrain one"
+            )
+        })
+    }
+
+    /// The site that a shard prefers once the request is carried out.
+    fn next_leader(&self, shard: &ShardStatus, request: &DrainRequest) -> Option<u16> {
+        let will_serve = |site: &u16| {
+            let state = self.status.sites.iter().find(|of| of.site == *site).map(|of| of.state);
+            match *site == request.site {
+                true => {
+                    !request.drained
+                        && matches!(state, Some(SiteState::Serves | SiteState::Drained))
+                }
+                false => state == Some(SiteState::Serves),
+            }
+        };
+        let voters: Vec<u64> = shard.voters.iter().copied().map(u64::from).collect();
+        let order = preference(shard.shard, &voters, self.witnesses).into_iter();
+        order.map(|site| site as u16).filter(will_serve).find(|site| !self.full.contains(site))
+    }
+
+    fn is_witness(&self, site: u16) -> bool {
+        self.witnesses.contains(&site.into())
+    }
+}
+
+/// How far a plan has come.
+pub fn outcome(plan: &DrainPlan, before: &Status, now: &Status) -> DrainOutcome {
+    let (site, mut moves, mut left) = (plan.site, Vec::new(), 0);
+    for (was, is) in before.shards.iter().zip(&now.shards) {
+        let (shard, from, to) = (is.shard, was.leader, is.leader);
+        let (has_moved, is_left) = match plan.drained {
+            true => (from == site && ![0, site].contains(&to), to == site || from == site),
+            false => (
+                to == site && ![0, site].contains(&from),
+                to != site && plan.moves.iter().any(|it| it.shard == shard),
+            ),
+        };
+        if has_moved {
+            moves.push(ShardMove { shard, from, to });
+        } else if is_left {
+            left += 1;
+        }
+    }
+    let did = match (plan.drained, left, moves.is_empty()) {
+        (true, 0, true) => "leads no shard".to_owned(),
+        (true, 0, false) => format!("handed {}", spread(&moves, true)),
+        (true, ..) => format!(
+            "still leads {}: no other site has caught up with it; they follow as soon as one has",
+            shards(left)
+        ),
+        (false, 0, true) => "took no shard".to_owned(),
+        (false, 0, false) => format!("took {}", spread(&moves, false)),
+        (false, ..) => format!("has yet to take {}, when it has caught up", shards(left)),
+    };
+    DrainOutcome { moves, left, text: format!("site {site} {did}") }
+}
+
+/// For example "3 shards to site 1 and 1 shard to site 3".
+fn spread(moves: &[ShardMove], away: bool) -> String {
+    let mut counts = BTreeMap::<u16, usize>::new();
+    for it in moves {
+        *counts.entry(if away { it.to } else { it.from }).or_default() += 1;
+    }
+    let way = if away { "to" } else { "from" };
+    let parts = counts.iter().map(|(site, count)| format!("{} {way} site {site}", shards(*count)));
+    parts.collect::<Vec<_>>().join(" and ")
+}
+
+fn shards(count: usize) -> String {
+    format!("{count} shard{}", if count == 1 { "" } else { "s" })
+}

@@ -1,0 +1,178 @@
+//! How a session gets from the command line into a browser, and how a site judges its token.
+//!
+//! The link holds a code in place of the token, because links stay in terminals and histories.
+
+mod attempts;
+mod codes;
+mod hosts;
+
+use super::access::{Access, Caller, Table};
+use super::api::{LinkRequest, Login, LoginLink, LoginRequest, SessionRole, SessionView};
+use super::request::{Json, Refusal, Routed, json};
+use super::routes::Site;
+use super::server::AdminKeys;
+use super::session::{Invalid, Session, cluster_id, now_ms};
+use crate::config::Config;
+use crate::http::server::Peer;
+use crate::tls::Role;
+use attempts::Attempts;
+use axum::extract::{Extension, State};
+use axum::http::{HeaderMap, StatusCode};
+use codes::{CODE_LIFE, Codes};
+use data_encoding::BASE64URL_NOPAD;
+use hosts::Hosts;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+const AGAIN: &str = "`payswitch admin console` prints a new link";
+
+/// What a site needs to let browsers in.
+pub(super) struct Logins {
+    site: u16,
+    cluster: u64,
+    keys: AdminKeys,
+    hosts: Hosts,
+    /// Where `admin.listen` and `admin.console_listen` are open.
+    ports: (SocketAddr, Option<SocketAddr>),
+    codes: Mutex<Codes>,
+    attempts: Mutex<Attempts>,
+}
+
+pub(super) fn routes(table: Table) -> Table {
+    table
+        .post("/v1/session/link", Access::Read, link)
+        .post("/v1/session", Access::Login, log_in)
+        .get("/v1/session", Access::Read, who_am_i)
+}
+
+impl Logins {
+    pub(super) fn new(
+        config: &Config,
+        keys: AdminKeys,
+        ports: (SocketAddr, Option<SocketAddr>),
+    ) -> Self {
+        let (site, cluster, hosts) = (config.site, config.cluster, Hosts::new(config));
+        let (codes, attempts) = Default::default();
+        Self { site, cluster, keys, hosts, ports, codes, attempts }
+    }
+
+    /// Refuses a browser's request with a foreign `Host` or `Origin`.
+    pub(super) fn check_names(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+        self.hosts.check(headers)
+    }
+
+    /// The session of a token that came from this address.
+    pub(super) fn session(&self, token: &str, from: IpAddr) -> Result<Session, Refusal> {
+        self.attempt(from, || Ok(self.verify(token)?))
+    }
+
+    fn verify(&self, token: &str) -> Result<Session, Invalid> {
+        Session::verify(token, &self.keys.signers(), self.cluster, now_ms())
+    }
+
+    /// Judges a code or a token, unless the address has just sent too many wrong ones.
+    fn attempt<T>(
+        &self,
+        from: IpAddr,
+        judge: impl FnOnce() -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        if !lock(&self.attempts).allows(from, Instant::now()) {
+            let message = "too many wrong codes or tokens: wait a second";
+            return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "too_many_attempts", message));
+        }
+        judge().inspect_err(|_| lock(&self.attempts).failed(from, Instant::now()))
+    }
+
+    fn view(&self, session: &Session) -> SessionView {
+        let is_operator = session.identity.role == Role::Admin;
+        SessionView {
+            name: session.identity.name.clone(),
+            role: if is_operator { SessionRole::Operator } else { SessionRole::Viewer },
+            cluster: cluster_id(self.cluster),
+            site: self.site,
+            begins_ms: session.begins_ms,
+            ends_ms: session.ends_ms,
+            decides_until_ms: session.decides_until_ms(),
+            now_ms: now_ms(),
+        }
+    }
+
+    /// Keeps a token behind a new code.
+    fn keep(&self, name: &str, token: String) -> Result<String, Refusal> {
+        let mut random = [0; 32];
+        aws_lc_rs::rand::fill(&mut random).map_err(|_| {
+            Refusal::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "busy",
+                "the system gives no random bytes",
+            )
+        })?;
+        let code = BASE64URL_NOPAD.encode(&random);
+        lock(&self.codes).keep(&code, name, token, Instant::now());
+        Ok(code)
+    }
+}
+
+impl From<Invalid> for Refusal {
+    fn from(invalid: Invalid) -> Self {
+        let (code, message) = match invalid {
+            Invalid::Ended => ("session_ended", format!("the session has ended: {AGAIN}")),
+            other => ("bad_session", format!("the session is refused: {other}")),
+        };
+        Self::new(StatusCode::UNAUTHORIZED, code, message)
+    }
+}
+
+/// Takes a token from the person who signed it, and answers with a link.
+async fn link(
+    State(site): Site,
+    Extension(caller): Extension<Caller>,
+    Json(LinkRequest { token }): Json<LinkRequest>,
+) -> Routed {
+    let logins = &site.logins;
+    if caller.session.is_some() {
+        let message = "only a certificate gets a link, and no session";
+        return Err(Refusal::new(StatusCode::FORBIDDEN, "client_certificate_required", message));
+    }
+    let session = logins.verify(&token)?;
+    if session.identity.name != caller.identity.name {
+        return Err(Invalid::OtherName.into());
+    }
+    let (code, (plain, console)) = (logins.keep(&caller.identity.name, token)?, logins.ports);
+    let host = logins.hosts.first();
+    Ok(json(&LoginLink {
+        url: format!("http://{plain}/#login={code}"),
+        console_url: console.map(|at| format!("https://{host}:{}/#login={code}", at.port())),
+        code,
+        code_ends_ms: now_ms() + CODE_LIFE.as_millis() as u64,
+        session: logins.view(&session),
+    }))
+}
+
+async fn log_in(
+    State(site): Site,
+    Extension(peer): Extension<Peer>,
+    Json(LoginRequest { code }): Json<LoginRequest>,
+) -> Routed {
+    let (logins, from) = (&site.logins, peer.address.ip());
+    let token = logins.attempt(from, || {
+        lock(&logins.codes).take(&code, Instant::now()).ok_or_else(|| {
+            let message = format!("a link works once, for two minutes, and at one site: {AGAIN}");
+            Refusal::new(StatusCode::UNAUTHORIZED, "wrong_code", message)
+        })
+    })?;
+    let session = logins.verify(&token)?;
+    tracing::info!("console: {} logs in from {from}", session.identity);
+    Ok(json(&Login { session: logins.view(&session), token }))
+}
+
+async fn who_am_i(State(site): Site, Extension(caller): Extension<Caller>) -> Routed {
+    let none = || Refusal::new(StatusCode::NOT_FOUND, "not_found", "a certificate has no session");
+    Ok(json(&site.logins.view(&caller.session.ok_or_else(none)?)))
+}
+
+/// Ignores poisoning: a panic under the lock loses at most a code or a count.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,145 @@
+// Requests to the site, and the session that they carry.
+
+import { with_query } from "./address.js";
+import { redraw } from "./redraw.js";
+
+/** @import { Parameters } from "./address.js" */
+/**
+ * @typedef {{ name: string, role: "operator" | "viewer", cluster: string, ends_ms: number, decides_until_ms?: number,
+ *   now_ms: number }} Session
+ * @typedef {{ token: string, session: Session, ahead_ms: number }} Login `ahead_ms`: how far the site's clock is ahead.
+ */
+/**
+ * @template T
+ * @typedef {{ value?: T, failure?: Failure, reload: () => void }} Watched
+ */
+
+/** The key of the session in `sessionStorage`, which each tab has for itself. */
+const KEPT = "payswitch.session";
+/** The longest wait for an answer. Totals may take 50 s. */
+const ANSWER_MAX_MS = 60_000;
+const RETRY_MS = 3000;
+/** A view keeps the site busy for at most one part in so many of the time. */
+const BUSY_ONE_IN = 10;
+
+/** Why something was not done, in a sentence for people. */
+export class Failure extends Error {
+  /** @param {string} code @param {string} message @param {number} status 0: no answer came */
+  constructor(code, message, status = 400) {
+    super(message);
+    this.code = code;
+    this.status = status;
+  }
+
+  /** @param {unknown} error */
+  static of(error) {
+    if (error instanceof Failure) return error;
+    const is_network = error instanceof DOMException || (error instanceof TypeError && /fetch|network|load failed/i.test(error.message));
+    if (is_network) return new Failure("unreachable", "The site does not answer", 0);
+    reportError(error);
+    return new Failure("defect", `The console could not read the site's answer: ${error}`);
+  }
+
+  /** Whether a change may have been made in spite of it. */
+  get is_unsure() {
+    return this.status === 0 || this.status === 504;
+  }
+}
+
+/** @type {Login | null} */
+let login = JSON.parse(sessionStorage.getItem(KEPT) ?? "null");
+/** Why there is no session, if there was one or a login failed. */
+export let why_logged_out = "";
+
+export const session = () => login?.session;
+export const may_change = () => session()?.role === "operator";
+/** The time by the site's clock, which judges sessions and proposals. */
+export const site_now = () => Date.now() + (login?.ahead_ms ?? 0);
+
+/** @param {Login | null} next @param {string} why */
+function keep(next, why) {
+  login = next;
+  why_logged_out = why;
+  if (next) sessionStorage.setItem(KEPT, JSON.stringify(next));
+  else sessionStorage.removeItem(KEPT);
+  dispatchEvent(new Event("sessionchange"));
+}
+
+/** Forgets the session. @param {string} why */
+export const log_out = why => keep(null, why);
+
+/** Trades a code for a session. A failure leaves the present session alone. @param {string} code */
+export async function log_in(code) {
+  /** @type {{ token: string, session: Session }} */
+  const { token, session } = await json(await request("/v1/session", { body: { code }, token: "" }));
+  keep({ token, session, ahead_ms: session.now_ms - Date.now() }, "");
+}
+
+/**
+ * The site's answer if it is a success.
+ * @param {string} path
+ * @param {{ body?: object, token?: string, signal?: AbortSignal }} options
+ */
+async function request(path, { body, token = login?.token, signal }) {
+  const headers = new Headers(token ? { authorization: `Bearer ${token}` } : {});
+  if (body) headers.set("content-type", "application/json");
+  const answer = await fetch(path, { method: body ? "POST" : "GET", headers, body: body && JSON.stringify(body), signal });
+  if (answer.ok) return answer;
+  const said = await answer.json().catch(() => ({}));
+  const { code = "unknown", message = `The site answered with status ${answer.status}` } = said.error ?? {};
+  if (answer.status === 401 && token && token === login?.token) log_out(code === "session_ended" ? "Your session has ended" : message);
+  throw new Failure(code, message, answer.status);
+}
+
+/** A body's JSON. A sum that a `number` would round becomes a `bigint`. @param {Response} answer */
+async function json(answer) {
+  const exact = (/** @type {string} */ _, /** @type {unknown} */ value, /** @type {{ source?: string }} */ context = {}) =>
+    Number.isInteger(value) && !Number.isSafeInteger(value) && /^-?\d+$/.test(context.source ?? "") ? BigInt(`${context.source}`) : value;
+  return JSON.parse(await answer.text(), exact);
+}
+
+/** @param {string} path @param {Parameters} [parameters] @param {AbortSignal} [signal] @returns {Promise<any>} */
+export async function get(path, parameters, signal) {
+  const signals = [AbortSignal.timeout(ANSWER_MAX_MS), ...(signal ? [signal] : [])];
+  return json(await request(with_query(path, parameters), { signal: AbortSignal.any(signals) }));
+}
+
+/** @param {string} path @param {object} body @returns {Promise<any>} */
+export const post = async (path, body) => json(await request(path, { body, signal: AbortSignal.timeout(ANSWER_MAX_MS) }));
+
+/** A whole file. One that breaks off is an error. @param {string} path @param {Parameters} parameters */
+export const file = async (path, parameters) => (await request(with_query(path, parameters), {})).blob();
+
+/**
+ * Loads something for a view, and again after each pause while somebody looks. A failure keeps the
+ * last value, and one that may pass is tried again.
+ * @template T
+ * @param {AbortSignal} signal Ends it.
+ * @param {() => Promise<T>} load
+ * @param {(value: T) => number} pause_ms 0: no further load.
+ * @returns {Watched<T>}
+ */
+export function watch(signal, load, pause_ms = () => 0) {
+  let timer = 0, newest = 0;
+  const later = (/** @type {number} */ ms) => {
+    timer = setTimeout(() => (document.hidden ? later(1000) : reload()), ms);
+  };
+  async function reload() {
+    clearTimeout(timer);
+    if (signal.aborted) return;
+    const turn = ++newest, began = performance.now();
+    /** @type {{ value?: T, failure?: Failure }} */
+    const got = await load().then(value => ({ value, failure: undefined }), error => ({ failure: Failure.of(error) }));
+    if (signal.aborted || turn !== newest) return;
+    Object.assign(watched, got);
+    redraw();
+    const may_pass = got.failure && ([0, 429, 502, 503].includes(got.failure.status) || got.failure.code === "no_answer");
+    const pause = may_pass ? RETRY_MS : watched.value === undefined ? 0 : pause_ms(watched.value);
+    if (pause) later(Math.max(pause, Math.min(ANSWER_MAX_MS, BUSY_ONE_IN * (performance.now() - began))));
+  }
+  /** @type {Watched<T>} */
+  const watched = { reload };
+  signal.addEventListener("abort", () => clearTimeout(timer));
+  reload();
+  return watched;
+}

@@ -1,0 +1,139 @@
+// What the pages of the books share: the filters, and lists that come in pages.
+
+import { html, nothing } from "./lit-html.js";
+import { address, go, submitted } from "./address.js";
+import { Failure, get, watch } from "./api.js";
+import { clock, day_of, day_text, offset_on, parse_amount } from "./format.js";
+import { channels } from "./live.js";
+import { field, notice, select, tabs } from "./parts.js";
+import { redraw } from "./redraw.js";
+import { KINDS, METHODS, STATES } from "./words.js";
+
+/** @import { Parameters, Query } from "./address.js" */
+
+/** States that are not final. The books list them whatever their age. */
+export const OPEN = ["open", "PROCESSING", "WAIT_PAYER", "MANUAL"];
+/** The filters behind "More filters". */
+const RARE = ["kind", "method", "currency", "amount_min", "amount_max", "account", "utc_offset"];
+/** Read once: fields that moved would lose what was typed. */
+const IS_NARROW = matchMedia("(max-width: 600px)").matches;
+const PAGE_LINES = 50;
+/** A list stops searching after so many answers, until somebody asks for more. */
+const ANSWERS_MAX = 10;
+/** Books that are further behind say so aloud. */
+const LATE_MS = 60_000;
+
+const days_ago = (/** @type {number} */ days) => day_of(Date.now(), days);
+
+/** The first and last day of a view: seven days, unless its address says otherwise. @param {Query} query */
+export function span({ from, to, state }) {
+  if (OPEN.includes(state)) return { from, to };
+  const last = to || days_ago(0), end = new Date(`${last}T12:00`).getTime();
+  return { from: from || (Number.isNaN(end) ? last : day_of(end, 6)), to: last };
+}
+
+/** @param {Query} query */
+export function span_text(query) {
+  const { from, to } = span(query);
+  if (!from || !to) return from ? `from ${day_text(from)}` : to ? `until ${day_text(to)}` : "of any day";
+  return from === to ? `on ${day_text(from)}` : `from ${day_text(from)} to ${day_text(to)}`;
+}
+
+/** The offset from UTC by which a view's days begin. @param {Query} query */
+export const offset_of = query => query.utc_offset || offset_on(span(query).to || days_ago(0));
+
+/** The books' parameters for a view's address. @param {Query} query @returns {Parameters} */
+export function parameters(query) {
+  const { mch, kind, state, channel, account, method, tag, tag_value } = query;
+  const currency = query.currency?.toUpperCase() ?? "";
+  if (!tag !== !tag_value) throw new Failure("input", "To filter by a tag, give both its name and its value");
+  const [amount_min, amount_max] = [query.amount_min, query.amount_max].map(text => text && parse_amount(text, currency));
+  const tagged = tag ? { [`tag.${tag}`]: tag_value } : {};
+  return { ...span(query), utc_offset: offset_of(query), mch, kind, state, channel, account, method, currency, amount_min, amount_max, ...tagged };
+}
+
+/** A name for a file of a view. @param {string} what @param {Query} query */
+export function file_name(what, query) {
+  const { from, to } = span(query);
+  return `${[what, query.mch, query.tag, query.tag_value, from, to !== from && to].filter(Boolean).join("_")}.csv`;
+}
+
+/** @param {string} page @param {Query} query */
+function days(page, query) {
+  const { from, to } = span(query);
+  /** @type {[string, number, number][]} */
+  const spans = [["Today", 0, 0], ["Yesterday", 1, 1], ["Last 7 days", 6, 0], ["Last 30 days", 29, 0]];
+  const is_open = OPEN.includes(query.state), finished = { ...query, state: is_open ? "" : query.state };
+  /** @type {[string, string, boolean][]} */
+  const links = spans.map(([text, first, last]) =>
+    [text, address(page, { ...finished, from: days_ago(first), to: days_ago(last) }), !is_open && from === days_ago(first) && to === days_ago(last)]);
+  if (page === "payments") links.push(["Not finished", address(page, { ...query, from: "", to: "", state: "open" }), is_open]);
+  return tabs("Days", links);
+}
+
+/** The form of the filters. @param {"payments" | "totals"} page @param {Query} query */
+export function filters(page, query) {
+  const text = (/** @type {string} */ label, /** @type {string} */ name, hint = "") => field(label, name, { value: query[name], hint });
+  const any = (/** @type {string} */ label, /** @type {string} */ name, /** @type {[string, string][]} */ options) =>
+    select(label, name, [["", "Any"], ...options], query[name]);
+  /** @type {[string, string][]} */
+  const states = ["PAID", "FAILED", "CLOSED", "SUCCESS"].map(code => [code, STATES[code][0]]);
+  const shown = span(query), is_filtered = Object.keys(query).some(name => name !== "by");
+  const apply = (/** @type {Query} */ values) => {
+    // Days that nobody chose stay out of the address: it then shows the last seven on any day.
+    const is_default = !query.from && !query.to && values.from === shown.from && values.to === shown.to;
+    go(address(page, { by: query.by, ...values, ...(is_default ? { from: "", to: "" } : {}) }));
+  };
+  const chosen = (/** @type {Event} */ { target }) => target instanceof HTMLSelectElement && target.form?.requestSubmit();
+  const common = html`${field("From", "from", { value: shown.from, type: "date" })}${field("To", "to", { value: shown.to, type: "date" })}
+    ${text("Merchant", "mch", "Any")}
+    ${page === "payments" ? select("State", "state", [["", "Any finished"], ...states, ["open", "Not finished"]], query.state) : nothing}
+    ${any("Channel", "channel", channels().map(({ number, name }) => [`${number}`, name]))}
+    ${text("Tag", "tag", "such as store")}${text("Tag's value", "tag_value")}`;
+  const rare = html`${any("Kind", "kind", Object.entries(KINDS))}${any("Method", "method", Object.entries(METHODS))}
+    ${text("Currency", "currency", "such as CNY")}${text("Amount from", "amount_min")}${text("Amount up to", "amount_max")}
+    ${text("Account at the service", "account")}${text("Days' offset from UTC", "utc_offset", offset_of(query))}`;
+  // On a telephone the form would fill the first screen.
+  const hides_a_filter = Object.keys(query).some(name => (IS_NARROW ? !["by", "from", "to"].includes(name) : RARE.includes(name)));
+  return html`${days(page, query)}<form class="card filters" aria-label="Filters" @submit=${submitted(apply)} @change=${chosen}>
+    ${IS_NARROW ? nothing : html`<div class="fields">${common}</div>`}
+    <details ?open=${hides_a_filter}><summary>${IS_NARROW ? "Filters" : "More filters"}</summary>
+      <div class="fields">${IS_NARROW ? common : nothing}${rare}</div></details>
+    <div class="actions"><button>Apply</button></div>
+    ${is_filtered ? html`<a href=${address(page, { by: query.by })}>Clear filters</a>` : nothing}</form>`;
+}
+
+/** Says what an answer of the books may lack. @param {{ as_of?: number, tags_missing?: boolean }} answer @param {number} asked_ms */
+export const gaps = ({ as_of, tags_missing }, asked_ms) => html`
+  ${!as_of || asked_ms - as_of > LATE_MS ? notice("wait", `The books are behind: ${as_of ? `what finished after ${clock(as_of)}` : "some payments"} may be missing. The search field finds a payment by its number all the same.`) : nothing}
+  ${tags_missing ? notice("wait", "The books lack the tags of some of these payments. A filter by tag passes over them.") : nothing}`;
+
+/**
+ * A list of the books, newest first. An answer may be short or empty: only one without `next` ends the list.
+ * @template T
+ * @param {AbortSignal} signal @param {"lines" | "changes"} what @param {() => Parameters} asked
+ */
+export function paged(signal, what, asked) {
+  /** @type {{ rows: T[], next?: string, as_of?: number, tags_missing?: boolean, searched_back_to?: number }} */
+  let list = { rows: [] };
+  let is_busy = false;
+  async function load() {
+    is_busy = true;
+    redraw();
+    try {
+      const wanted = list.rows.length + PAGE_LINES;
+      for (let answers = 0; answers < ANSWERS_MAX; answers++) {
+        const page = await get(`/v1/books/${what}`, { ...asked(), limit: wanted - list.rows.length, after: list.next }, signal);
+        const [rows, tags_missing] = [[...list.rows, ...page[what]], list.tags_missing || page.tags_missing];
+        list = { rows, next: page.next, as_of: list.as_of ?? page.as_of, tags_missing, searched_back_to: page.searched_back_to };
+        if (!list.next || rows.length >= wanted) break;
+      }
+      return list;
+    } finally {
+      is_busy = false;
+    }
+  }
+  const watched = watch(signal, load);
+  const more = () => (list.next ? html`<button aria-busy=${is_busy} @click=${() => is_busy || watched.reload()}>${is_busy ? "Loading…" : "Show older"}</button>` : nothing);
+  return { watched, more };
+}

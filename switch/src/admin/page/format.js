@@ -1,0 +1,99 @@
+// Amounts, numbers and times as people read and type them.
+
+import { Failure } from "./api.js";
+
+/** @typedef {number | bigint} Minor An amount in minor units. */
+
+/** The decimals of each currency by ISO 4217. @type {Map<string, number>} */
+const DECIMALS = new Map(Object.entries(await (await fetch("/assets/currencies.json")).json()));
+const AMOUNT_MAX = 1e15;
+const GROUPED = new Intl.NumberFormat("en");
+const TIME = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
+const MINUTE = new Intl.DateTimeFormat("en-GB", { timeStyle: "short" });
+const DAY = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
+const DATE = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium" });
+
+export const ZONE = DATE.resolvedOptions().timeZone;
+
+/** @param {number | bigint} value */
+export const number = value => GROUPED.format(value);
+/** @param {number | bigint} how_many @param {string} noun */
+export const count = (how_many, noun) => `${number(how_many)} ${noun}${Number(how_many) === 1 ? "" : "s"}`;
+/** @param {number} share From 0 to 1. */
+export const percent = share => `${(100 * share).toFixed(1)}\u00a0%`;
+/** @param {string} text */
+export const capital = text => text.charAt(0).toUpperCase() + text.slice(1);
+/** Ends a text with a full stop. @param {string} text */
+export const ended = text => (/[.!?]$/.test(text) ? text : `${text}.`);
+/** @param {string} text */
+export const sentence = text => ended(capital(text));
+
+/**
+ * An amount without its currency: `1,234.50`. Floating point never touches it.
+ * @param {Minor} minor @param {string} currency @param {(whole: bigint) => string} group
+ */
+export function decimal(minor, currency, group = number) {
+  const decimals = DECIMALS.get(currency) ?? 0, unit = 10n ** BigInt(decimals);
+  const size = minor < 0 ? -BigInt(minor) : BigInt(minor);
+  const fraction = decimals ? `.${`${size % unit}`.padStart(decimals, "0")}` : "";
+  return `${minor < 0 ? "-" : ""}${group(size / unit)}${fraction}`;
+}
+
+/** @param {Minor} minor @param {string} currency */
+export const money = (minor, currency) =>
+  `${decimal(minor, currency)}${DECIMALS.has(currency) ? "\u00a0" : " minor units of "}${currency}`;
+
+/** The minor units of an amount that somebody typed. @param {string} text @param {string} currency */
+export function parse_amount(text, currency) {
+  const decimals = DECIMALS.get(currency);
+  if (decimals === undefined) throw new Failure("input", currency ? `${currency} is no currency. Use a code such as CNY` : "An amount needs its currency");
+  // A comma is refused: it separates thousands for some, and decimals for others.
+  const [, whole, fraction = ""] = /^(\d+)(?:\.(\d+))?$/.exec(text) ?? [];
+  if (!whole || fraction.length > decimals) {
+    throw new Failure("input", `Write an amount of ${currency} like ${decimal(1250 * 10 ** decimals, currency, String)}, without commas`);
+  }
+  const minor = Number(whole + fraction.padEnd(decimals, "0"));
+  if (minor > AMOUNT_MAX) throw new Failure("input", `An amount is at most ${money(AMOUNT_MAX, currency)}`);
+  return minor;
+}
+
+/** A local day as `2026-12-17`. @param {number} at_ms @param {number} days_before */
+export function day_of(at_ms, days_before = 0) {
+  const at = new Date(at_ms);
+  return new Date(Date.UTC(at.getFullYear(), at.getMonth(), at.getDate() - days_before)).toISOString().slice(0, 10);
+}
+
+/** @param {number} at_ms */
+export const date = at_ms => DATE.format(at_ms);
+/** @param {string} day As `2026-12-17`. */
+export function day_text(day) {
+  const noon = new Date(`${day}T12:00`).getTime();
+  return Number.isNaN(noon) ? day : date(noon);
+}
+/** Day and time, with the year unless it is this one. @param {number} at_ms */
+export const moment = at_ms =>
+  `${(new Date(at_ms).getFullYear() === new Date().getFullYear() ? DAY : DATE).format(at_ms)}, ${TIME.format(at_ms)}`;
+/** The time, with its day unless that is today. @param {number} at_ms */
+export const clock = at_ms => (day_of(at_ms) === day_of(Date.now()) ? TIME.format(at_ms) : moment(at_ms));
+/** As `clock`, without seconds. @param {number} at_ms */
+export const minute = at_ms => `${day_of(at_ms) === day_of(Date.now()) ? "" : `${DAY.format(at_ms)}, `}${MINUTE.format(at_ms)}`;
+
+/** An offset from UTC as `+08:00`. @param {number} minutes */
+export function offset_text(minutes) {
+  const two = (/** @type {number} */ value) => `${Math.floor(value)}`.padStart(2, "0");
+  return `${minutes < 0 ? "-" : "+"}${two(Math.abs(minutes) / 60)}:${two(Math.abs(minutes) % 60)}`;
+}
+
+/** This browser's offset from UTC on a day. @param {string} day */
+export const offset_on = day => offset_text(-(new Date(`${day}T12:00`).getTimezoneOffset() || 0));
+
+/** @param {number} seconds */
+export function duration(seconds) {
+  if (seconds < 120) return count(Math.round(seconds), "second");
+  if (seconds < 2 * 3600) return count(Math.round(seconds / 60), "minute");
+  return seconds < 48 * 3600 ? count(Math.round(seconds / 3600), "hour") : count(Math.round(seconds / 86_400), "day");
+}
+
+/** @param {number | null | undefined} value Milliseconds. */
+export const ms = value =>
+  value == null ? "–" : value < 10 ? `${value.toFixed(1)} ms` : value < 1000 ? `${Math.round(value)} ms` : `${+(value / 1000).toFixed(1)} s`;

@@ -1,0 +1,106 @@
+// The first page: one sentence, today's takings, and the figures of all sites.
+
+import { html, nothing } from "./lit-html.js";
+import { address } from "./address.js";
+import { get, session, watch } from "./api.js";
+import { draw } from "./charts.js";
+import { clock, count, date, day_of, decimal, ms, number, offset_on, percent } from "./format.js";
+import { answer, channel_name, channels, events, is_fresh, latency, samples, silent_ms } from "./live.js";
+import { aside, badge, card, empty, loaded, meter, table, time } from "./parts.js";
+import { site_card } from "./sites.js";
+import { by_currency } from "./sums.js";
+import { verdict_in_full } from "./verdict.js";
+
+/** @import { Page, Visit } from "./address.js" */
+/** @import { Channel } from "./live.js" */
+/** @import { Totals } from "./sums.js" */
+
+/** A certificate that expires sooner is marked. */
+const SOON_DAYS = 14;
+
+/** @param {Totals} totals */
+function takings({ groups }) {
+  if (!groups.length) return empty("No payment has finished today", "Takings appear here within seconds of the first one.");
+  return html`${by_currency(groups, group => group.group ?? "").map(({ currency, rows, total }) => html`<div class="takings">
+    <div><p class="figure">${decimal(total.net, currency)} <small>${currency}</small></p>
+      <p class="soft">${count(total.paid_count, "payment")} paid, ${number(total.failed_count)} failed, ${count(total.refund_count, "refund")}</p></div>
+    ${table([
+      { name: "Channel", cell: row => (row.key ? channel_name(row.key) : "No channel") },
+      { name: "Share", cell: row => meter(Number(row.paid) / Number(total.paid || 1n)), kind: "more fill" },
+      { name: "Payments", cell: row => number(row.paid_count), kind: "n" },
+      { name: "Refunded", cell: row => decimal(row.refunded, currency), kind: "n more" },
+      { name: "Net", cell: row => decimal(row.net, currency), kind: "n" },
+    ], rows)}</div>`)}`;
+}
+
+function channel_table() {
+  const fresh = [...samples.values()].filter(({ status }) => is_fresh(status.site));
+  const links = (/** @type {Channel} */ { name }) =>
+    fresh.flatMap(({ status }) => status.channels.filter(it => it.name === name).map(it => ({ ...it, site: status.site })));
+  const approved = (/** @type {"recent" | "hour_before"} */ span) => (/** @type {Channel} */ { name }) => {
+    const of = fresh.flatMap(({ approvals }) => approvals.filter(it => it.channel === name).map(it => it[span]));
+    const [yes, all] = of.reduce(([a, b], [c, d]) => [a + c, b + d], [0, 0]);
+    return all ? html`${percent(yes / all)} <small>of ${number(all)}</small>` : "–";
+  };
+  const sum = (/** @type {"in_flight" | "unanswered"} */ of) => (/** @type {Channel} */ channel) =>
+    number(links(channel).reduce((all, it) => all + it[of], 0));
+  const health = (/** @type {Channel} */ channel) => {
+    const down = links(channel).filter(({ up }) => !up).map(({ site }) => site), { drained } = channel;
+    return html`${down.length ? badge(`Down at site ${down.join(", ")}`, "bad") : drained ? nothing : badge("Up", "good")}
+      ${drained ? html`${badge("Drained", "wait")}${aside(`by ${drained.operator} since ${clock(drained.since_ms)}`)}` : nothing}`;
+  };
+  return table([
+    { name: "Channel", cell: ({ name }) => name },
+    { name: "State", cell: health },
+    { name: "Approved, last 5 minutes", cell: approved("recent"), kind: "n" },
+    { name: "The hour before", cell: approved("hour_before"), kind: "n more" },
+    { name: "Waiting for an answer", cell: sum("in_flight"), kind: "n more" },
+    { name: "Never answered", cell: sum("unanswered"), kind: "n more" },
+  ], channels());
+}
+
+function certificates() {
+  /** Sites by what they show and until when. @type {Map<string, { ends: number, shown_to: string, sites: number[] }>} */
+  const all = new Map();
+  for (const [site, { status }] of [...samples].sort(([a], [b]) => a - b)) {
+    for (const { shown_to, ends_at_ms, authority_ends_at_ms } of status.certificates) {
+      const ends = Math.min(ends_at_ms ?? Infinity, authority_ends_at_ms ?? Infinity);
+      const key = `${shown_to} ${new Date(ends).toDateString()}`;
+      const known = all.get(key) ?? { ends, shown_to, sites: [] };
+      known.sites.push(site);
+      all.set(key, known);
+    }
+  }
+  const left = (/** @type {{ ends: number }} */ { ends }) => {
+    const days = Math.floor((ends - Date.now()) / 86_400_000);
+    return ends === Infinity ? "–" : days < SOON_DAYS ? badge(days < 0 ? "Expired" : number(days), "bad") : number(days);
+  };
+  return table([
+    { name: "Shown to", cell: ({ shown_to }) => shown_to },
+    { name: "By site", cell: ({ sites }) => sites.join(", "), kind: "more" },
+    { name: "Expires", cell: ({ ends }) => (ends === Infinity ? "Unknown" : date(ends)), kind: "n" },
+    { name: "Days left", cell: left, kind: "n" },
+  ], [...all.values()].sort((a, b) => a.ends - b.ends));
+}
+
+function figures() {
+  const [median, slowest] = latency();
+  const happened = events().map(({ at_ms, text }) => html`<li>${time(at_ms, clock)}${text}</li>`);
+  return html`<section class="sites" aria-label="Sites">${answer?.own.status.sites.map(site => site_card(site))}</section>
+    <div class="pair">${card("Answers per second", html`<div id="rates"></div>`, html`<small>last 15 minutes</small>`)}
+      ${card("Time to answer a payment", html`<div id="latency"></div>`, median ? html`<small>median ${ms(median)}, slowest 1 % from ${ms(slowest)}</small>` : nothing)}</div>
+    ${card("Channels", channel_table())}
+    <div class="pair">${card("What happened", html`<ol class="events">${happened}</ol>`)}${card("Certificates", certificates())}</div>`;
+}
+
+/** @param {Visit} visit @returns {Page} */
+export function open({ signal }) {
+  const today = () => day_of(Date.now());
+  const load = () => get("/v1/books/totals", { day: today(), utc_offset: offset_on(today()), by: "channel" }, signal);
+  const totals = session() && watch(signal, load, () => 5000);
+  const all_totals = () => html`<a href=${address("totals", { from: today(), to: today(), by: "channel" })}>See totals</a>`;
+  const view = () => html`${verdict_in_full()}<div class="stack ${silent_ms ? "old" : ""}">
+    ${totals && totals.failure?.code !== "no_books" ? card("Today's takings", loaded(totals, takings), all_totals()) : nothing}
+    ${answer ? figures() : nothing}</div>`;
+  return { title: "Overview", view, drawn: draw };
+}

@@ -1,0 +1,158 @@
+// The small parts that every page is made of.
+
+import { html, nothing } from "./lit-html.js";
+import { address } from "./address.js";
+import { Failure } from "./api.js";
+import { ended, moment, sentence } from "./format.js";
+import { redraw } from "./redraw.js";
+import { STATES, word } from "./words.js";
+
+/** @import { Watched } from "./api.js" */
+/** @import { Tone } from "./words.js" */
+/**
+ * `kind` has the cell's classes: `n` aligns figures, and a narrow window drops `more`.
+ * @template T
+ * @typedef {{ name: string, cell: (row: T) => unknown, kind?: string }} Column
+ */
+
+/** What to do about a failure, by its code. @type {Record<string, string>} */
+const ADVICE = {
+  unreachable: "Check that it runs, or open another site's console.",
+  no_books: "Add [books] to its configuration, or open the console of a site that keeps them.",
+  no_such_path: "This site runs an earlier version.",
+};
+
+/** @param {unknown} text @param {Tone} tone */
+export const badge = (text, tone) => html`<span class="badge ${tone}">${text}</span>`;
+/** A state as word and colour. @param {string} code */
+export const state = code => badge(...(STATES[code] ?? [word(code), "soft"]));
+/** @param {number} at_ms @param {(at_ms: number) => string} text */
+export const time = (at_ms, text = moment) => html`<time datetime=${new Date(at_ms).toISOString()}>${text(at_ms)}</time>`;
+/** @param {string} id */
+export const merchant_link = id => html`<a href=${address("merchant", { mch: id })}>${id}</a>`;
+/** What somebody wrote. It cannot turn the direction of the text around it. @param {string} text */
+export const written = text => html`<bdi>${text}</bdi>`;
+/** A second line in small print. @param {unknown} text */
+export const aside = text => (text ? html`<small class="aside">${text}</small>` : nothing);
+/** @param {number} share From 0 to 1. @param {Tone} tone */
+export const meter = (share, tone = "info") =>
+  html`<span class="meter ${tone}" aria-hidden="true"><span .style=${`width: ${100 * Math.min(1, share)}%`}></span></span>`;
+
+/** @param {Tone} tone @param {unknown} content */
+export const notice = (tone, content) => html`<div class="notice ${tone}" role=${tone === "bad" ? "alert" : "status"}>${content}</div>`;
+/** @param {string} title @param {unknown} advice */
+export const empty = (title, advice) => html`<div class="empty"><b>${title}</b><p>${advice}</p></div>`;
+/** @param {unknown} title @param {unknown} actions */
+export const heading = (title, actions = nothing) => html`<div class="heading"><h1>${title}</h1><div class="actions">${actions}</div></div>`;
+/** @param {string} title @param {unknown} content @param {unknown} actions */
+export const card = (title, content, actions = nothing) =>
+  html`<section class="card" aria-label=${title}><div class="heading"><h2>${title}</h2><div class="actions">${actions}</div></div>${content}</section>`;
+
+/** Names with their values. Those without a value are left out. @param {[unknown, unknown][]} pairs */
+export const facts = pairs => html`<dl>${pairs.map(([name, value]) => (value ? html`<dt>${name}</dt><dd>${value}</dd>` : nothing))}</dl>`;
+
+/**
+ * @template T
+ * @param {Column<T>[]} columns @param {T[]} rows @param {T} [total] The last line.
+ */
+export function table(columns, rows, total) {
+  const line = (/** @type {T} */ row) => html`<tr>${columns.map(({ cell, kind }) => html`<td class=${kind ?? ""}>${cell(row)}</td>`)}</tr>`;
+  return html`<div class="table"><table>
+    <thead><tr>${columns.map(({ name, kind }) => html`<th scope="col" class=${kind ?? ""}>${name}</th>`)}</tr></thead>
+    <tbody>${rows.map(line)}</tbody>${total ? html`<tfoot>${line(total)}</tfoot>` : nothing}</table></div>`;
+}
+
+/** A failure, and what to do. @param {Failure} failure @param {() => void} [retry] */
+export function failed({ code, message, status }, retry) {
+  const may_pass = retry && (status === 0 || status >= 429);
+  // The site's own words for a time-out speak of a command, and a view only reads.
+  const text = code === "no_answer" ? "The site is too busy to answer in time." : status === 400 ? ended(message) : sentence(message);
+  return notice("bad", html`<span>${text} ${ADVICE[code]}</span>
+    ${may_pass ? html`<button @click=${retry}>Try again</button>` : nothing}`);
+}
+
+/**
+ * The view of something that is loaded, or why there is none yet.
+ * @template T
+ * @param {Watched<T>} watched @param {(value: T) => unknown} view
+ */
+export const loaded = ({ value, failure, reload }, view) => html`${failure ? failed(failure, reload) : nothing}
+  ${value !== undefined ? view(value) : failure ? nothing : html`<p class="loading" role="status">Loading…</p>`}`;
+
+/** Names the sites whose part of an answer is missing. @param {{ site: number }[]} silent @param {string} effect */
+export function silent_sites(silent, effect) {
+  const who = silent.map(({ site }) => (site ? `site ${site} does not answer` : "some shards have no leader"));
+  return who.length ? notice("wait", `${sentence(who.join(", and "))} ${effect}`) : nothing;
+}
+
+/** The text that was copied a moment ago. */
+let copied = "";
+
+/** A number or a command, with a button that copies it. @param {string} text */
+export function copyable(text) {
+  const copy = async () => {
+    await navigator.clipboard.writeText(text);
+    const show = (/** @type {string} */ what) => {
+      copied = what;
+      redraw();
+    };
+    show(text);
+    setTimeout(show, 1500, "");
+  };
+  return html`<span class="copyable"><code>${text}</code>
+    <button type="button" class="quiet" aria-label="Copy ${text}" @click=${copy}>${copied === text ? "Copied" : "Copy"}</button></span>`;
+}
+
+/**
+ * A text field. `value` is only its default, so a redraw never touches what somebody types.
+ * @param {string} label @param {string} name
+ * @param {{ value?: string, type?: string, hint?: string, required?: boolean, max?: number, mode?: string }} options
+ */
+export const field = (label, name, { value = "", type = "text", hint, required, max, mode } = {}) => html`<label>${label}
+  <input name=${name} type=${type} value=${value} placeholder=${hint ?? nothing} ?required=${required} maxlength=${max ?? nothing}
+    inputmode=${mode ?? nothing} autocomplete="off" autocapitalize="off" spellcheck="false"></label>`;
+
+/** @param {string} label @param {string} name @param {[string, string][]} options Values with their texts. @param {string} [chosen] */
+export function select(label, name, options, chosen) {
+  // An address may name what the list lacks, and the filter holds all the same.
+  const all = !chosen || options.some(([value]) => value === chosen) ? options : [...options, [chosen, chosen]];
+  return html`<label>${label}<select name=${name}>
+    ${all.map(([value, text]) => html`<option value=${value} ?selected=${value === chosen}>${text}</option>`)}</select></label>`;
+}
+
+/** Links of which one is chosen. @param {string} label @param {[text: string, to: string, is_chosen: boolean][]} links */
+export const tabs = (label, links) => html`<div class="tabs" role="group" aria-label=${label}>
+  ${links.map(([text, to, is_chosen]) => html`<a href=${to} aria-current=${is_chosen ? "true" : nothing}>${text}</a>`)}</div>`;
+
+/** A button that saves a file, and the failure of its last try. */
+export class Download {
+  is_busy = false;
+  /** @type {Failure | undefined} */
+  failure;
+
+  /** @param {string} label @param {string} name @param {() => Promise<Blob>} content */
+  button(label, name, content) {
+    return html`<button aria-busy=${this.is_busy} @click=${() => this.save(name, content)}>${this.is_busy ? "Saving…" : label}</button>`;
+  }
+
+  notice() {
+    return this.failure ? notice("bad", `No file was saved. ${sentence(this.failure.message)} ${ADVICE[this.failure.code] ?? ""}`) : nothing;
+  }
+
+  /** @param {string} name @param {() => Promise<Blob>} content */
+  async save(name, content) {
+    if (this.is_busy) return;
+    Object.assign(this, { is_busy: true, failure: undefined });
+    redraw();
+    try {
+      const href = URL.createObjectURL(await content());
+      Object.assign(document.createElement("a"), { href, download: name }).click();
+      // The browser reads it after the click has returned.
+      setTimeout(() => URL.revokeObjectURL(href), 60_000);
+    } catch (error) {
+      this.failure = Failure.of(error);
+    }
+    this.is_busy = false;
+    redraw();
+  }
+}

@@ -1,0 +1,156 @@
+// The rules that choose a channel, where payments really went, and the drain of a channel.
+
+import { html, nothing } from "./lit-html.js";
+import { address, go, submitted } from "./address.js";
+import { get, may_change, post, watch } from "./api.js";
+import { ask } from "./dialog.js";
+import { clock, duration, number, parse_amount, percent, sentence, money } from "./format.js";
+import { aside, badge, card, field, heading, loaded, meter, notice, select, silent_sites, table } from "./parts.js";
+import { METHODS, SCENES, word } from "./words.js";
+
+/** @import { Page, Query, Visit } from "./address.js" */
+/** @import { Watched } from "./api.js" */
+/**
+ * @typedef {{ index: number | null, methods: string[], scenes: string[], currencies: string[], merchants: string[],
+ *   amount_min: number, amount_max: number, any_wallet: boolean, channels: { number: number, weight: number, share: number }[] }} Rule
+ * @typedef {{ approved: number, finished: number }} Approvals
+ * @typedef {{ number: number, name: string, health: string, down_at: number[], drained?: { operator: string, since_ms: number },
+ *   recent: Approvals, hour_before: Approvals, share: number, last_of: (number | null)[] }} Channel
+ * @typedef {{ site: number, seconds: number, rules: Rule[], channels: Channel[], other_routes: number[], silent: { site: number }[] }} Routes
+ * @typedef {{ rule: number | null, refused: string | null, field: string | null,
+ *   channels: { name: string, share: number, why: string | null, field: string | null }[] }} Route
+ */
+
+/** Why a payment passes a channel over. @type {Record<string, string>} */
+const PASSED = {
+  unwanted: "The payment does not allow this wallet",
+  other_payer: "The payer's code is another wallet's",
+  other_wallet: "The payment keeps to another wallet",
+  no_account: "The merchant has no account there",
+  payer_unknown: "The service must know who pays",
+  unfit: "The service does not take such a payment",
+  full: "Too many requests wait for its answer",
+  unhealthy: "The service fails at present",
+};
+const NAMED_MAX = 5;
+
+/** @param {number | null} index */
+const rule_name = index => (index == null ? "the default route" : `rule ${index + 1}`);
+
+/** The payments that a rule takes. @param {Rule} rule */
+function matches({ index, methods, scenes, currencies, merchants, amount_min, amount_max }) {
+  const amount = (/** @type {number} */ minor) => (currencies.length === 1 ? money(minor, currencies[0]) : `${number(minor)} minor units`);
+  const rest = merchants.length - NAMED_MAX;
+  const parts = [
+    methods.map(code => word(code, METHODS)).join(" or "),
+    scenes.map(code => word(code, SCENES)).join(" or "),
+    currencies.join(" or "),
+    amount_min && `from ${amount(amount_min)}`,
+    amount_max && `up to ${amount(amount_max)}`,
+    merchants.length && `merchant ${merchants.slice(0, NAMED_MAX).join(", ")}${rest > 0 ? ` and ${number(rest)} more` : ""}`,
+  ];
+  return parts.filter(Boolean).join(" · ") || (index == null ? "All other payments" : "All payments");
+}
+
+/** @param {Channel} channel */
+function health({ health, down_at, drained }) {
+  const link = health === "up" ? nothing : health === "down" ? badge("Down", "bad") : badge(`Down at site ${down_at.join(", ")}`, "bad");
+  return html`${link} ${drained ? badge("Drained", "wait") : health === "up" ? badge("Up", "good") : nothing}`;
+}
+
+/** @param {Routes} routes @param {Channel} channel @param {() => void} after */
+function drain({ rules, channels }, { number, name, drained: was_drained, last_of }, after) {
+  const verb = was_drained ? "Undrain" : "Drain";
+  const effect = (/** @type {Rule} */ rule) => {
+    const others = channels.filter(it => it.number !== number && !it.drained && it.health !== "down" && rule.channels.some(of => of.number === it.number));
+    const left = last_of.includes(rule.index) ? html`<b class="bad">no channel is left, so they are refused.</b>`
+      : `${others.map(it => it.name).join(" and ")} may take them. Those that need the wallet of ${name} are refused.`;
+    return html`<li><b>${matches(rule)}</b> (${rule_name(rule.index)}): ${left}</li>`;
+  };
+  ask({
+    title: `${verb} channel ${name}?`,
+    body: () => (was_drained ? html`<p>It gets its share of new payments again at once, at every site.</p>`
+      : html`<p>It gets no new payments at any site until somebody undrains it. Its open payments and its refunds go on.</p>
+        <ul>${rules.filter(rule => rule.channels.some(of => of.number === number)).map(effect)}</ul>`),
+    action: `${verb} ${name}`,
+    is_grave: !was_drained,
+    run: async () => ["good", sentence((await post("/v1/channel/drain", { channel: number, drained: !was_drained })).done)],
+    after,
+  });
+}
+
+/** @param {Routes} routes @param {() => void} after */
+function channel_table(routes, after) {
+  const approved = (/** @type {Approvals} */ { approved, finished }) => (finished ? percent(approved / finished) : "–");
+  const control = (/** @type {Channel} */ channel) => {
+    const verb = channel.drained ? "Undrain" : "Drain";
+    return html`<button aria-label="${verb} ${channel.name}" @click=${() => drain(routes, channel, after)}>${verb}</button>`;
+  };
+  return table([
+    { name: "Channel", cell: it => it.name },
+    { name: "State", cell: it => html`${health(it)}${aside(it.drained && `by ${it.drained.operator} since ${clock(it.drained.since_ms)}`)}` },
+    { name: "Where payments went", cell: it => meter(it.share), kind: "more fill" },
+    { name: "Share", cell: it => percent(it.share), kind: "n" },
+    { name: "Attempts", cell: it => number(it.recent.finished), kind: "n more" },
+    { name: "Approved", cell: it => approved(it.recent), kind: "n more" },
+    { name: "The hour before", cell: it => approved(it.hour_before), kind: "n more" },
+    ...(may_change() ? [{ name: "", cell: control, kind: "n" }] : []),
+  ], routes.channels);
+}
+
+/** @param {Routes} routes */
+function rule_list({ rules, channels }) {
+  const share = (/** @type {Rule["channels"][0]} */ { number, share }) => {
+    const channel = channels.find(it => it.number === number), is_out = channel && (channel.drained || channel.health !== "up");
+    return html`<span>${channel?.name ?? number} ${is_out ? health(channel) : nothing}</span>${meter(share)}<span class="n">${share || is_out ? percent(share) : "Stands by"}</span>`;
+  };
+  return html`<p class="soft">The first rule that matches a payment decides. The shares are those of payments that all its channels could take.</p>
+    <ol class="items">${rules.map(rule => html`<li class="rule"><div><h3>${matches(rule)}</h3>
+      ${aside(sentence(`${rule_name(rule.index)}${rule.any_wallet ? ". Any of its wallets may take a QR order" : ""}`))}</div>
+      <div class="shares">${rule.channels.map(share)}</div></li>`)}</ol>`;
+}
+
+/** @param {Route} route */
+function way({ rule, channels, refused, field }) {
+  const takers = channels.filter(({ share }) => share).map(({ name }) => name);
+  const told = refused ? notice("bad", `By ${rule_name(rule)}, it would be refused with ${refused}${field ? `, for its field ${field}` : ""}.`)
+    : notice("good", `By ${rule_name(rule)}, it would go to ${takers.join(" or ")}.`);
+  return html`${told}${table([
+    { name: "Channel", cell: it => it.name },
+    { name: "Chance", cell: it => percent(it.share), kind: "n" },
+    { name: "Passed over because", cell: it => (it.why ? `${word(it.why, PASSED)}${it.field ? ` (${it.field})` : ""}` : "") },
+  ], channels)}`;
+}
+
+/** @param {Query} query */
+const question = query => html`<p class="soft">No payment is made, and the merchant's limits are not looked at.</p>
+  <form class="filters" @submit=${submitted(values => go(address("routes", values)))}><div class="fields">
+    ${field("Merchant", "mch", { value: query.mch, required: true })}
+    ${select("Method", "method", Object.entries(METHODS), query.method)}${select("Where", "scene", Object.entries(SCENES), query.scene)}
+    ${field("Amount", "amount", { value: query.amount ?? "10", required: true, mode: "decimal" })}
+    ${field("Currency", "currency", { value: query.currency ?? "CNY", required: true })}
+    ${field("Payer's code begins", "payer", { value: query.payer, hint: "such as 13", max: 6 })}
+    ${field("Wallets allowed", "wallets", { value: query.wallets, hint: "Any" })}</div>
+    <div class="actions"><button>Show the way</button></div></form>`;
+
+/** @param {Visit} visit @returns {Page} */
+export function open({ query, signal }) {
+  /** @type {Watched<Routes>} */
+  const routes = watch(signal, () => get("/v1/routes", {}, signal), () => 2000);
+  const { mch, method, scene, payer, wallets } = query, currency = query.currency?.toUpperCase() ?? "";
+  /** @type {Watched<Route> | undefined} */
+  const route = !mch ? undefined
+    : watch(signal, async () => post("/v1/route", { mch, method, scene, payer, wallets, currency, amount: parse_amount(query.amount ?? "", currency) }), () => 2000);
+  const view = () => html`${heading("Routes")}<p class="lead">To take a payment service out, drain its channels. The rules then choose among the others.</p>
+    ${loaded(routes, all => html`${silent_sites(all.silent, "The figures lack its payments.")}
+      ${all.other_routes.length ? notice("wait", `These are the rules of site ${all.site}. Those of site ${all.other_routes.join(", ")} differ: compare the files, and reload.`) : nothing}
+      ${card("Channels", channel_table(all, routes.reload), html`<small>last ${duration(all.seconds)}</small>`)}${card("Rules", rule_list(all))}`)}
+    ${card("Where would this payment go?", html`${question(query)}<div id="way" class="stack">${route ? loaded(route, way) : nothing}</div>`)}`;
+  let is_shown = !route;
+  const drawn = () => {
+    if (is_shown || !(routes.value || routes.failure) || !(route?.value || route?.failure)) return;
+    is_shown = true;
+    document.getElementById("way")?.scrollIntoView({ block: "nearest" });
+  };
+  return { title: "Routes", view, drawn };
+}

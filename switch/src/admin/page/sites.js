@@ -1,0 +1,99 @@
+// The sites, the shards that each leads, and the drain of a site.
+
+import { html, nothing } from "./lit-html.js";
+import { Failure, get, may_change, post } from "./api.js";
+import { ask } from "./dialog.js";
+import { clock, count, duration, ms, number, sentence } from "./format.js";
+import { answer, is_fresh, last_step, samples, silent_ms } from "./live.js";
+import { aside, badge, card, facts, heading } from "./parts.js";
+import { word } from "./words.js";
+
+/** @import { Page } from "./address.js" */
+/** @import { Shard, SiteState } from "./live.js" */
+
+/** @param {SiteState} site */
+function condition({ site, state, away_since_ms }) {
+  if (state === "away") return badge(`Away${away_since_ms ? ` since ${clock(away_since_ms)}` : ""}`, "bad");
+  if (state === "drained") return badge("Drained", "wait");
+  if (state === "witness") return badge("Only votes", "good");
+  if (state === "no_member") return badge("No member", "soft");
+  return samples.get(site)?.status.ready === false ? badge("Not ready", "bad") : badge("Serves", "good");
+}
+
+/** @param {SiteState} of */
+function figures({ site, state, leads }) {
+  const sample = samples.get(site), step = last_step(site);
+  if (state === "away") return html`<p class="soft">It does not answer${leads ? "" : ", and leads no shard"}. Start it again, or look at the network.</p>`;
+  if (!sample || !is_fresh(site)) {
+    const why = answer?.others.find(other => other.site === site)?.why ?? "no answer";
+    return html`${facts([["Shards led", number(leads)]])}${aside(`No figures: ${why}`)}`;
+  }
+  const { status: { log, version, uptime_s }, most_refused } = sample;
+  const per_second = (/** @type {"answers" | "refusals"} */ of) => (step ? number(+(step[of] / step.seconds).toFixed(step[of] < 100 * step.seconds ? 1 : 0)) : "–");
+  return facts([
+    ["Shards led", number(leads)],
+    ["Answers per second", per_second("answers")],
+    ["Refusals per second", per_second("refusals")],
+    ["Most refused for", most_refused && word(most_refused)],
+    ["Free disk space", `${number(Math.round(log.disk_free_bytes / 2 ** 30))} GiB`],
+    ["Slowest 1 % of writes", ms(log.fsync_us_p99 == null ? null : log.fsync_us_p99 / 1000)],
+    ["Running for", duration(uptime_s)],
+    ["Version", version],
+  ]);
+}
+
+/** @param {SiteState} site @param {unknown} control */
+export const site_card = (site, control = nothing) =>
+  card(`Site ${site.site}`, html`${figures(site)}${control}`, condition(site));
+
+/** @param {number} site @param {boolean} drained */
+function drain(site, drained) {
+  const verb = drained ? "Drain" : "Undrain";
+  ask({
+    title: `${verb} site ${site}?`,
+    action: `${verb} site ${site}`,
+    is_grave: drained,
+    preview: async () => {
+      const { text, refused } = await get("/v1/drain", { site, drained });
+      if (refused) throw new Failure("refused", refused);
+      return text;
+    },
+    run: async () => {
+      const { done, outcome } = await post("/v1/drain?wait=true", { site, drained });
+      return [outcome?.left ? "wait" : "good", [done, outcome?.text].filter(Boolean).map(sentence).join(" ")];
+    },
+  });
+}
+
+/** @param {SiteState} of */
+function control({ site, state }) {
+  if (!may_change() || state === "witness" || state === "no_member") return nothing;
+  const is_drained = answer?.own.status.drained.includes(site);
+  return html`<div class="actions"><button @click=${() => drain(site, !is_drained)}>${is_drained ? "Undrain" : "Drain"} site ${site}</button></div>`;
+}
+
+/** @param {Shard[]} shards @param {SiteState[]} sites */
+function tiles(shards, sites) {
+  const tile = (/** @type {Shard} */ { shard, leader, open, manual }) =>
+    html`<li class=${leader ? `c${(leader - 1) % 5 + 1}` : "bad"} title="Shard ${shard}: ${count(open, "open payment")}, ${number(manual)} to decide">${shard}</li>`;
+  const row = (/** @type {number} */ site) => {
+    const led = shards.filter(({ leader }) => leader === site);
+    if (!site && !led.length) return nothing;
+    return html`<dt>${site ? `Site ${site}` : "No leader"}</dt><dd>${led.length ? html`<ul class="tiles">${led.map(tile)}</ul>` : html`<span class="soft">None</span>`}</dd>`;
+  };
+  return html`<p class="soft">A shard is a group of merchants. Every site has a copy, and the site that leads it makes their payments.</p>
+    <dl class="leaders">${[0, ...sites.map(({ site }) => site)].map(row)}</dl>`;
+}
+
+/** @returns {Page} */
+export function open() {
+  const view = () => {
+    const status = answer?.own.status;
+    return html`${heading("Sites")}
+      <p class="lead">To switch away from a site, drain it: it hands its shards to the others, and no payment fails.</p>
+      ${status ? html`<div class="stack ${silent_ms ? "old" : ""}">
+        <section class="sites" aria-label="Sites">${status.sites.map(site => site_card(site, control(site)))}</section>
+        ${card("Shards by leader", tiles(status.shards, status.sites))}</div>` : nothing}`;
+  };
+  return { title: "Sites", view };
+}

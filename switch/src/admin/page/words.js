@@ -1,0 +1,71 @@
+// Plain words for the site's codes. A code that a later version adds is shown as it is spelled.
+
+import { capital } from "./format.js";
+
+/** @typedef {"good" | "bad" | "wait" | "info" | "soft"} Tone */
+
+/** Payments, attempts, refunds, events and merchants. @type {Record<string, [string, Tone]>} */
+export const STATES = {
+  PAID: ["Paid", "good"],
+  FAILED: ["Failed", "bad"],
+  CLOSED: ["Closed", "soft"],
+  PROCESSING: ["Processing", "info"],
+  WAIT_PAYER: ["Waits for payer", "info"],
+  MANUAL: ["To decide", "wait"],
+  SUCCESS: ["Refunded", "info"],
+  STARTED: ["Sent", "info"],
+  UNKNOWN: ["No answer yet", "wait"],
+  AWAITING: ["Waits for payer", "info"],
+  REVERSING: ["Being undone", "wait"],
+  SUCCEEDED: ["Charged", "good"],
+  DECLINED: ["Declined", "bad"],
+  VOID: ["Not charged", "soft"],
+  waiting: ["Waiting", "wait"],
+  delivered: ["Delivered", "good"],
+  given_up: ["Not delivered", "bad"],
+  dropped: ["Not delivered", "bad"],
+  active: ["Active", "good"],
+  limited: ["Limited", "wait"],
+  suspended: ["Suspended", "bad"],
+  dormant: ["Dormant", "soft"],
+};
+
+/** @type {Record<string, string>} */
+export const REASONS = {
+  NONE: "",
+  INSUFFICIENT_FUNDS: "Not enough funds",
+  CHANNEL_RISK: "The service's risk rules",
+  PAYER_INVALID: "Payer not accepted",
+  CHANNEL_DECLINED: "Declined by the service",
+  NOT_SENT: "No service reached",
+  CANCELLED: "Cancelled by the merchant",
+  EXPIRED: "Expired",
+  OPERATOR: "Decided by operators",
+  INTEGRITY: "The service's figures differ",
+  BUDGET_SPENT: "No answer in time",
+  CANCEL_REFUSED: "Could not be cancelled",
+};
+
+/** @type {Record<string, string>} */
+export const METHODS = { QR_CODE: "QR code", MICROPAY: "Payer's code", WALLET: "Wallet", CARD: "Card", BANK: "Bank transfer" };
+
+/** @type {Record<string, string>} */
+export const SCENES = { POS: "Shop counter", WEB: "Web page", APP: "App", UNATTENDED: "Unattended device", RECURRING: "Recurring charge" };
+
+/** What a line of the books is. @type {Record<string, string>} */
+export const KINDS = { payment: "Payment", refund: "Refund", reversal: "Reversal", orphan: "Late charge given back" };
+
+/** A merchant's limits. @type {Record<string, string>} */
+export const RATES = {
+  pay_per_minute: "Payments per minute",
+  query_per_minute: "Queries per minute",
+  refund_per_minute: "Refunds per minute",
+  burst: "Requests at once",
+};
+
+/** @type {Record<string, string>} */
+export const AMOUNTS = { daily_cap: "Sum per day", single_max: "Largest payment", second_signature_from: "Second signature from" };
+
+/** @param {string} code @param {Record<string, string>} table */
+export const word = (code, table = {}) =>
+  Object.hasOwn(table, code) ? table[code] : capital(code.toLowerCase().replaceAll("_", " "));

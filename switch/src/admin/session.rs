@@ -1,0 +1,180 @@
+//! Sessions of the console: statements that an operator's own key has signed (docs/CONSOLE.md).
+//!
+//! No site stores a session, and none can make one. The caller passes the time.
+//!
+//! A token is `STATEMENT.SIGNATURE.CERTIFICATE[.CERTIFICATE]...`, each part in base64url. The
+//! statement is JSON. The signature begins with the two bytes of its TLS scheme.
+
+#[cfg(test)]
+mod tests;
+
+use super::api::SessionRole;
+use crate::tls::{Credentials, Identity, Role, Signature, SignatureError, Signers, TlsError};
+use aws_lc_rs::rand;
+use data_encoding::BASE64URL_NOPAD as BASE64;
+use rustls::pki_types::UnixTime;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The longest life of a session.
+pub const HOURS_MAX: u8 = 24;
+/// The longest token. It must fit into a request's head beside a browser's headers.
+const TOKEN_MAX: usize = 10 << 10;
+/// How long after its beginning a session may decide about money.
+pub(super) const DECIDES_MS: u64 = 30 * 60_000;
+/// How far the signer's clock may be ahead of a site's.
+const AHEAD_MAX_MS: u64 = 60_000;
+const HOUR_MS: u64 = 3_600_000;
+/// What is signed before the statement. Nothing else that these keys sign begins with it.
+const PREFIX: &[u8] = b"payswitch console session 1\0";
+
+/// What an operator signs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Statement {
+    name: String,
+    role: SessionRole,
+    cluster: String,
+    begins_ms: u64,
+    ends_ms: u64,
+    nonce: [u8; 16],
+}
+
+/// A verified statement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Session {
+    /// The certificate's name, with its role or a lower one.
+    pub(super) identity: Identity,
+    pub(super) begins_ms: u64,
+    /// The statement's end, or its certificate's if that comes first.
+    pub(super) ends_ms: u64,
+}
+
+/// Why a token is no session.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(super) enum Invalid {
+    #[error("it is no token of this program")]
+    Form,
+    #[error("it is longer than {TOKEN_MAX} bytes: the certificate's file holds too long a chain")]
+    Length,
+    #[error(transparent)]
+    Signature(#[from] SignatureError),
+    #[error("it names another person than its certificate")]
+    OtherName,
+    #[error("a certificate of the role {} cannot sign it", .0.label())]
+    Role(Role),
+    #[error("it is for another cluster")]
+    OtherCluster,
+    #[error("it lasts longer than {HOURS_MAX} hours")]
+    Life,
+    #[error("it has not begun: the clocks of this site and of the signer's machine differ")]
+    NotYet,
+    #[error("it has ended")]
+    Ended,
+}
+
+impl Statement {
+    /// A statement for a session that begins now.
+    ///
+    /// # Errors
+    /// [`TlsError::Random`].
+    pub fn new(
+        (name, role): (&str, SessionRole),
+        cluster: u64,
+        now_ms: u64,
+        hours: u8,
+    ) -> Result<Self, TlsError> {
+        let mut nonce = [0; 16];
+        rand::fill(&mut nonce).map_err(|_| TlsError::Random)?;
+        let ends_ms = now_ms + u64::from(hours) * HOUR_MS;
+        let (name, cluster) = (name.to_owned(), cluster_id(cluster));
+        Ok(Self { name, role, cluster, begins_ms: now_ms, ends_ms, nonce })
+    }
+
+    /// The token.
+    ///
+    /// # Errors
+    /// [`TlsError`]: the key cannot sign.
+    pub fn sign(&self, credentials: &Credentials) -> Result<String, TlsError> {
+        // Texts and numbers always serialise.
+        let statement = serde_json::to_vec(self).unwrap_or_default();
+        let Signature { scheme, bytes, chain } =
+            credentials.sign(&[PREFIX, &statement].concat())?;
+        let signature = [&u16::from(scheme).to_be_bytes()[..], &bytes].concat();
+        let parts = [&statement[..], &signature].into_iter().chain(chain.iter().map(|it| &it[..]));
+        Ok(parts.map(|part| BASE64.encode(part)).collect::<Vec<_>>().join("."))
+    }
+
+    fn judge_times(&self, now_ms: u64) -> Result<(), Invalid> {
+        if self.ends_ms.saturating_sub(self.begins_ms) > u64::from(HOURS_MAX) * HOUR_MS {
+            Err(Invalid::Life)
+        } else if self.begins_ms > now_ms + AHEAD_MAX_MS {
+            Err(Invalid::NotYet)
+        } else if self.ends_ms <= now_ms {
+            Err(Invalid::Ended)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl Session {
+    /// Verifies a token. The certificate is judged each time, so a session ends with it, and with
+    /// its authority.
+    pub(super) fn verify(
+        token: &str,
+        signers: &Signers,
+        cluster: u64,
+        now_ms: u64,
+    ) -> Result<Self, Invalid> {
+        if token.len() > TOKEN_MAX {
+            return Err(Invalid::Length);
+        }
+        let (bytes, signature) = decode(token).ok_or(Invalid::Form)?;
+        let now = UnixTime::since_unix_epoch(Duration::from_millis(now_ms));
+        let signer = signers.verify(&[PREFIX, &bytes].concat(), &signature, now)?;
+        let statement: Statement = serde_json::from_slice(&bytes).map_err(|_| Invalid::Form)?;
+        let role = match (signer.identity.role, statement.role) {
+            (Role::Admin, SessionRole::Operator) => Role::Admin,
+            (Role::Admin | Role::Viewer, SessionRole::Viewer) => Role::Viewer,
+            (role, _) => return Err(Invalid::Role(role)),
+        };
+        if statement.name != signer.identity.name {
+            return Err(Invalid::OtherName);
+        }
+        if statement.cluster != cluster_id(cluster) {
+            return Err(Invalid::OtherCluster);
+        }
+        statement.judge_times(now_ms)?;
+        let certificate_ends_ms = signer.ends.map_or(u64::MAX, |ends| ends.unsigned_abs() * 1_000);
+        Ok(Self {
+            identity: Identity { role, ..signer.identity },
+            begins_ms: statement.begins_ms,
+            ends_ms: statement.ends_ms.min(certificate_ends_ms),
+        })
+    }
+
+    /// Until when it may decide about money; `None`: it is a viewer's.
+    pub(super) fn decides_until_ms(&self) -> Option<u64> {
+        (self.identity.role == Role::Admin).then(|| self.ends_ms.min(self.begins_ms + DECIDES_MS))
+    }
+}
+
+/// The statement's bytes and their signature.
+fn decode(token: &str) -> Option<(Vec<u8>, Signature)> {
+    let mut parts = token.split('.').map(|part| BASE64.decode(part.as_bytes()).ok());
+    let (statement, signature) = (parts.next()??, parts.next()??);
+    let (scheme, bytes) = signature.split_first_chunk()?;
+    let chain = parts.map(|part| part.map(Into::into)).collect::<Option<_>>()?;
+    let scheme = u16::from_be_bytes(*scheme).into();
+    Some((statement, Signature { scheme, bytes: bytes.to_vec(), chain }))
+}
+
+pub(super) fn cluster_id(cluster: u64) -> String {
+    format!("{cluster:016x}")
+}
+
+/// The host's clock, which also judges certificates; Unix milliseconds.
+pub fn now_ms() -> u64 {
+    jiff::Timestamp::now().as_millisecond().unsigned_abs()
+}

@@ -1,0 +1,109 @@
+//! Handlers that tell a payment's story.
+
+use super::access::{Access, Table};
+use super::api::{Explain, ExplainText, ServiceAnswer, SilentLeader, percent_encode};
+use super::booked;
+use super::client::ClientError;
+use super::cluster::silent;
+use super::control::ControlError;
+use super::request::{Query, Refusal, Routed, json, mch_id, out_trade_no, wait};
+use super::routes::{Context, Site};
+use axum::extract::State;
+use axum::http::StatusCode;
+use protocol::id::{MchId, OutTradeNo};
+use std::time::{Duration, Instant};
+
+/// How long the leader may take: it may have to unpack archives.
+const LEADER_MAX: Duration = Duration::from_secs(6);
+/// How long the books may take for a payment's tags.
+const TAGS_MAX: Duration = Duration::from_secs(2);
+
+pub(super) fn routes(table: Table) -> Table {
+    table.get("/v1/story", Access::Read, story).get("/v1/explain", Access::Lists, explain)
+}
+
+/// Only the leader answers.
+async fn explain(State(site): Site, query: Query) -> Routed {
+    let (mch_id, out_trade_no) = names(&query)?;
+    if let Some(elsewhere) = site.control.led_elsewhere(mch_id) {
+        return Err(elsewhere.into());
+    }
+    Ok(json(&told(&site, mch_id, out_trade_no).await?))
+}
+
+/// Any site answers: with the leader's story, or else with its own and the remark that it may lag.
+async fn story(State(site): Site, query: Query) -> Routed {
+    let (mch_id, out_trade_no) = names(&query)?;
+    let silent = match site.control.led_elsewhere(mch_id) {
+        None => None,
+        Some(ControlError::NotLeader { leader }) => {
+            let number = percent_encode(out_trade_no.as_str());
+            let path = format!("/v1/explain?mch={mch_id}&out_trade_no={number}");
+            match site.neighbours.get::<Explain>(leader, &path, LEADER_MAX).await {
+                Ok(explain) => return Ok(json(&explain)),
+                Err(ClientError::Refused { code, .. }) if code == "not_found" => {
+                    return Err(ControlError::NotFound.into());
+                }
+                Err(error) => Some(silent(leader, &error)),
+            }
+        }
+        Some(_) => Some(SilentLeader::none()),
+    };
+    match (told(&site, mch_id, out_trade_no).await, silent) {
+        // A copy that may be cut off must not say that a payment never came.
+        (Err(refusal), Some(SilentLeader { why, earlier_version: false, .. }))
+            if refusal.status == StatusCode::NOT_FOUND =>
+        {
+            let message = format!(
+                "this site does not know the payment, and cannot ask the leader ({why}): ask again \
+                 while most sites run"
+            );
+            Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "no_leader", message))
+        }
+        (told, silent) => {
+            let mut explain = told?;
+            explain.story.silent.extend(silent);
+            Ok(json(&explain))
+        }
+    }
+}
+
+fn names(query: &Query) -> Result<(MchId, OutTradeNo), Refusal> {
+    Ok((mch_id(&query.required("mch")?)?, out_trade_no(&query.required("out_trade_no")?)?))
+}
+
+/// What this site knows: from engine, history and log, from its links, and from the books.
+async fn told(site: &Context, mch_id: MchId, number: OutTradeNo) -> Result<Explain, Refusal> {
+    let mut explain = wait(site.control.explain(mch_id, number)).await?;
+    for channel in site.control.metrics().channels() {
+        let remarks = channel.service.remarks(&mch_id, &number).into_iter();
+        explain.answers.extend(remarks.map(|it| ServiceAnswer {
+            at_ms: it.at_ms,
+            channel: channel.name.clone(),
+            text: it.text,
+        }));
+    }
+    explain.answers.sort_by_key(|answer| answer.at_ms);
+    if !explain.story.tags_known
+        && let Some(tags) = booked_tags(site, &explain).await
+    {
+        explain.texts.splice(..0, tags);
+        explain.story.tags_known = true;
+    }
+    Ok(explain)
+}
+
+/// The tags in the payment's line. `None`: the books do not have them either, or do not answer.
+async fn booked_tags(site: &Context, explain: &Explain) -> Option<Vec<ExplainText>> {
+    let when = match explain.story.finished_at_ms {
+        0 => "state=open".to_owned(),
+        at_ms => format!("from={at_ms}&to={}", at_ms + 1),
+    };
+    let Explain { mch_id, transaction_id, .. } = explain;
+    let filter = format!("mch={mch_id}&transaction_id={transaction_id}&{when}");
+    let lines = booked::search(site, &filter, Instant::now() + TAGS_MAX).await.ok()?.lines;
+    let tags = lines.into_iter().find_map(|line| line.tags)?;
+    let tag =
+        |of: &str, text: &str| ExplainText { kind: "tag".into(), of: of.into(), text: text.into() };
+    Some(tags.pairs().map(|(name, value)| tag(&name, &value)).collect())
+}

@@ -1,0 +1,208 @@
+//! Findings in words, each with the command to give next.
+
+use super::Scope;
+use super::judge::{Verdict, Why};
+use super::number::{Tail, spell};
+use super::sides::{Billed, Booked, Sides};
+use crate::channel::bill::{CURRENCY, Kind, yuan};
+use books::Day;
+use serde::Serialize;
+
+/// The kinds of findings. Differences come first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Class {
+    /// Money moved there, and not here.
+    OnlyThere,
+    /// Money moved here, and no bill has it.
+    OnlyHere,
+    /// The amounts differ.
+    Amount,
+    /// One side says that the money stands, and the other that it does not.
+    State,
+    /// A number is billed twice.
+    Twice,
+    /// Another account got the money.
+    Account,
+    /// It is not final here.
+    Open,
+    /// Another day's bill is missing.
+    Undecided,
+    /// It has no number of ours.
+    Foreign,
+}
+
+impl Class {
+    /// Whether a person must look.
+    pub fn is_difference(self) -> bool {
+        self < Self::Open
+    }
+
+    /// Its name, as in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::OnlyThere => "only_there",
+            Self::OnlyHere => "only_here",
+            Self::Amount => "amount",
+            Self::State => "state",
+            Self::Twice => "twice",
+            Self::Account => "account",
+            Self::Open => "open",
+            Self::Undecided => "undecided",
+            Self::Foreign => "foreign",
+        }
+    }
+
+    pub(super) fn of(why: Why) -> Self {
+        match why {
+            Why::ChargeUnknown | Why::RefundUnknown => Self::OnlyThere,
+            Why::Unbilled => Self::OnlyHere,
+            Why::Amount | Why::Excess => Self::Amount,
+            Why::FailedHere | Why::UndoneThere => Self::State,
+            Why::Twice => Self::Twice,
+            Why::Account => Self::Account,
+            Why::Open => Self::Open,
+            Why::Lacks(_) | Why::Unclaimed => Self::Undecided,
+        }
+    }
+}
+
+/// A line of the bill or of the books that is listed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// Its kind.
+    #[serde(rename = "finding")]
+    pub class: Class,
+    /// The merchant's number of the charge or refund, as the service knows it.
+    pub number: String,
+    /// The line of the bill.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub line: Option<u32>,
+    /// The amount of that line, fen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub billed: Option<i64>,
+    /// What moved under this number by the books, fen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub booked: Option<i64>,
+    /// The payment, if the books know it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transaction_id: Option<String>,
+    /// What was found.
+    pub text: String,
+    /// The command to give next.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+impl Finding {
+    pub(super) fn foreign(line: u32, kind: Kind, number: &str, fen: i64) -> Self {
+        Self {
+            class: Class::Foreign,
+            number: number.to_owned(),
+            line: Some(line),
+            billed: Some(fen),
+            booked: None,
+            transaction_id: None,
+            text: format!(
+                "The bill has {}, which the switch did not make.",
+                entry_words(kind, fen)
+            ),
+            next: None,
+        }
+    }
+
+    pub(super) fn new(verdict: &Verdict, sides: &Sides, scope: &Scope, day: Day) -> Self {
+        let entry = verdict.billed.map(|at| &sides.billed[at as usize]);
+        let line = verdict.booked.map(|at| &sides.booked[at as usize]);
+        let of_entry = entry.map(|it| (it.payment, own_tail(it.charge, it.refund)));
+        let of_line = line.map(|it| (it.payment, own_tail(it.charge, it.refund)));
+        let number = of_entry.or(of_line).map(|it| spell(it.0, it.1)).unwrap_or_default();
+        let is_same = of_entry.is_none() || of_entry == of_line;
+        let transaction_id = line.map(|line| line.transaction_id.to_string());
+        let next = match verdict.why {
+            Why::Lacks(lacking) => scope.command(lacking),
+            _ => format!("payswitch admin explain {}", transaction_id.as_ref().unwrap_or(&number)),
+        };
+        Self {
+            class: Class::of(verdict.why),
+            number,
+            line: entry.map(|entry| entry.line),
+            billed: entry.map(|entry| entry.fen),
+            booked: line.filter(|line| is_same && line.state.is_final()).map(|line| line.moved),
+            transaction_id,
+            text: text(verdict.why, (entry, line), sides, day),
+            next: Some(next),
+        }
+    }
+}
+
+fn own_tail(charge: Tail, refund: Tail) -> Tail {
+    if refund == Tail::NONE { charge } else { refund }
+}
+
+fn text(
+    why: Why,
+    (entry, line): (Option<&Billed>, Option<&Booked>),
+    sides: &Sides,
+    day: Day,
+) -> String {
+    let here = line.map_or_else(|| "no such payment".to_owned(), line_words);
+    let Some(entry) = entry else {
+        return match why {
+            Why::Lacks(lacking) if lacking == day => {
+                format!("The books have {here}. The bill has not yet.")
+            }
+            Why::Lacks(lacking) => {
+                format!("The books have {here}. The bill of {lacking} may have it, and is missing.")
+            }
+            Why::UndoneThere => format!("The books have {here}. A bill says that it has failed."),
+            _ => format!("The books have {here}. No bill has it."),
+        };
+    };
+    let there = entry_words(entry.kind, entry.fen);
+    match (why, line) {
+        (Why::ChargeUnknown, Some(_)) => {
+            format!("The bill has {there}. The books have {here}, by another attempt.")
+        }
+        (Why::RefundUnknown, Some(_)) => {
+            format!("The bill has {there}. The books have {here}, and no such refund.")
+        }
+        (Why::Excess, _) => format!("The bill has {there}. That gives back more than was charged."),
+        (Why::Twice, _) => format!("The bill has {there}. An earlier line or bill has it too."),
+        (Why::Account, Some(line)) => {
+            let (theirs, ours) = (sides.name(entry.owner), sides.name(line.owner));
+            format!("The bill has {there} for {theirs}. The books have it for {ours}.")
+        }
+        (Why::Lacks(lacking), _) => format!(
+            "The bill has {there}. The books have {here}. The bill of {lacking} would tell, and is \
+             missing."
+        ),
+        _ => format!("The bill has {there}. The books have {here}."),
+    }
+}
+
+fn entry_words(kind: Kind, fen: i64) -> String {
+    let what = match kind {
+        Kind::Charge => "a charge",
+        Kind::Refund | Kind::RefundAccepted => "a refund",
+        Kind::RefundFailed => "a failed refund",
+        Kind::Reversal => return "the reversal of a charge".to_owned(),
+        Kind::Other => "other business",
+    };
+    format!("{what} of {} {CURRENCY}", yuan(fen))
+}
+
+fn line_words(line: &Booked) -> String {
+    let what = match line.kind {
+        books::Kind::Payment => "a payment",
+        books::Kind::Refund => "a refund",
+        books::Kind::Reversal => "a reversal",
+        books::Kind::Orphan => "the refund of a late charge",
+    };
+    let state = line.state.name();
+    match line.moved {
+        0 => format!("{what} that is {state}"),
+        moved if line.is_in_yuan => format!("{what} of {} {CURRENCY} that is {state}", yuan(moved)),
+        _ => format!("{what} in another currency that is {state}"),
+    }
+}

@@ -1,0 +1,402 @@
+//! Compares one day's bill with the books. It knows no file, socket or clock.
+//!
+//! The bill and the books' lines of that day explain nearly every payment, and those are dropped.
+//! Only for the rest does it look further: in the books of other days, and in other days' bills.
+
+mod finding;
+mod judge;
+mod number;
+mod sides;
+#[cfg(test)]
+pub(super) mod tests;
+
+pub use finding::{Class, Finding};
+
+use crate::channel::bill::{Entry, Kind, Layout, shown};
+use books::{Day, Filter, Line, States};
+use judge::{Judge, Verdict, Why, has_moved};
+use number::{Digest, Tail};
+use protocol::id::ShortText;
+use serde::Serialize;
+use sha2::{Digest as _, Sha256};
+use sides::{Booked, Payment, Sides};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+/// The service's clock and ours may differ so much.
+pub(super) const SLACK_MS: u64 = 5 * 60_000;
+/// Most payments that are looked up one by one. More are cheaper to find by reading whole days.
+const LOOKUPS_MAX: usize = 100;
+/// Most foreign lines that are listed. All are counted.
+const FOREIGN_MAX: usize = 10_000;
+
+/// The books, at a site or in a directory. Errors are sentences for people.
+pub trait Ledger {
+    /// The time up to which everything is booked or listed as open, Unix milliseconds.
+    ///
+    /// # Errors
+    /// The books cannot say.
+    fn as_of(&mut self) -> Result<u64, String>;
+
+    /// Hands out every line that matches, in any order.
+    ///
+    /// # Errors
+    /// Some may be missing.
+    fn lines(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String>;
+}
+
+/// The account's bills of other days.
+pub trait OtherBills {
+    /// Hands out a day's entries. `false`: there is no such bill, and they do not count. Only a
+    /// bill that `is_needed` is worth a download.
+    fn read(&mut self, day: Day, is_needed: bool, each: &mut dyn FnMut(&Entry<'_>)) -> bool;
+}
+
+/// Which lines of the books belong in an account's bills.
+#[derive(Clone, Debug)]
+pub struct Scope {
+    /// The service.
+    pub layout: &'static Layout,
+    /// The bill's holder.
+    pub name: String,
+    /// The accounts as lines name them, without a partner's merchants.
+    pub signers: Vec<String>,
+    /// If there are any: only the lines of these channels, also those that name no account.
+    pub channels: Vec<u16>,
+}
+
+impl Scope {
+    fn covers(&self, line: &Line) -> bool {
+        let signer = line.account.as_deref().and_then(|account| account.split('/').next());
+        let is_signer = signer.map(|signer| self.signers.iter().any(|known| known == signer));
+        match &self.channels[..] {
+            [] => is_signer == Some(true),
+            some => is_signer != Some(false) && line.channel.is_some_and(|it| some.contains(&it)),
+        }
+    }
+
+    /// Filters that together let those lines pass, each once.
+    fn filters(&self, base: &Filter) -> Vec<Filter> {
+        let of_signer = |it: &String| Filter { account: Some(it.clone()), ..base.clone() };
+        let of_channel = |it: &u16| Filter { channel: Some(*it), ..base.clone() };
+        match &self.channels[..] {
+            [] => self.signers.iter().map(of_signer).collect(),
+            some => some.iter().map(of_channel).collect(),
+        }
+    }
+
+    /// The command that reconciles a day.
+    pub fn command(&self, day: Day) -> String {
+        let (kind, name) = (self.layout.kind, &self.name);
+        format!("payswitch reconcile --service {kind} --account {name} --day {day}")
+    }
+}
+
+/// What moved on a day by the books, in fen. Lines near midnight may stand in another bill.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Moved {
+    /// How many payments moved money.
+    pub payments: u64,
+    /// How much.
+    pub paid: i128,
+    /// How many refunds of any kind did.
+    pub refunds: u64,
+    /// How much.
+    pub refunded: i128,
+}
+
+/// The comparison of one bill. It takes the bill's entries, and then [runs](Self::run).
+pub struct Comparison {
+    scope: Scope,
+    day: Day,
+    sides: Sides,
+    /// Line, kind, number and amount.
+    foreign: Vec<(u32, Kind, String, i64)>,
+    counts: BTreeMap<Class, u64>,
+    /// The latest entry's seconds since the day began.
+    last_second: u32,
+    moved: Moved,
+    /// The days whose whole bills have been read.
+    read: BTreeSet<Day>,
+    verdicts: Vec<Verdict>,
+}
+
+/// A payment with entries that the books of another day may explain.
+struct Puzzle {
+    payment: Digest,
+    /// The numbers of those entries, charges first; never empty.
+    tails: Vec<Tail>,
+    /// Whether the payment's own line has been found.
+    is_known: bool,
+    /// Whether all its charges were undone. Such a payment is the last to be looked up.
+    is_undone: bool,
+}
+
+impl Comparison {
+    /// A comparison with an empty bill.
+    pub fn new(scope: Scope, day: Day) -> Self {
+        Self {
+            scope,
+            day,
+            sides: Sides::default(),
+            foreign: Vec::new(),
+            counts: BTreeMap::new(),
+            last_second: 0,
+            moved: Moved::default(),
+            read: BTreeSet::new(),
+            verdicts: Vec::new(),
+        }
+    }
+
+    /// Takes an entry of the bill.
+    pub fn add(&mut self, entry: &Entry<'_>) {
+        self.last_second = self.last_second.max(entry.second);
+        if let Some(billed) = self.sides.of_entry(&self.scope, self.day, entry) {
+            return self.sides.billed.push(billed);
+        }
+        *self.counts.entry(Class::Foreign).or_default() += 1;
+        if self.foreign.len() < FOREIGN_MAX {
+            let number = if entry.refund_no.is_empty() { entry.charge_no } else { entry.refund_no };
+            self.foreign.push((entry.line, entry.kind, shown(number), entry.fen));
+        }
+    }
+
+    /// The time of the bill's latest entry, Unix milliseconds.
+    pub fn last_entry_ms(&self) -> u64 {
+        self.scope.layout.start_ms(self.day) + u64::from(self.last_second) * 1_000
+    }
+
+    /// Reads the books, which reach up to `as_of`, and judges. The bill of a day that is not over
+    /// proves nothing by what it lacks.
+    ///
+    /// # Errors
+    /// The books cannot be read.
+    pub fn run(
+        &mut self,
+        ledger: &mut dyn Ledger,
+        (as_of, is_over): (u64, bool),
+        bills: &mut dyn OtherBills,
+    ) -> Result<(), String> {
+        self.read.extend(is_over.then_some(self.day));
+        // What is not open now is among the final lines afterwards.
+        self.book(ledger, &Filter { state: Some(States::Open), ..Filter::default() }, None)?;
+        let layout = self.scope.layout;
+        let from = layout.start_ms(self.day).saturating_sub(SLACK_MS);
+        let mut to = layout.end_ms(self.day) + SLACK_MS;
+        self.book(ledger, &span(from, to), None)?;
+        let kept = self.drop_settled();
+        let mut puzzles = self.puzzles();
+        while puzzles.len() > LOOKUPS_MAX && to <= as_of {
+            let next = span(to, to + 24 * super::HOUR_MS);
+            self.book(ledger, &next, Some(&kept))?;
+            (to, puzzles) = (next.to.unwrap_or(u64::MAX), self.puzzles());
+        }
+        for puzzle in puzzles.iter().take(LOOKUPS_MAX) {
+            self.look_up(ledger, puzzle)?;
+        }
+        self.read_other_bills(bills, &kept);
+        self.conclude();
+        Ok(())
+    }
+
+    /// Takes the account's lines that match: all, or `only` those of some payments.
+    fn book(
+        &mut self,
+        ledger: &mut dyn Ledger,
+        filter: &Filter,
+        only: Option<&HashSet<Digest>>,
+    ) -> Result<(), String> {
+        for filter in self.scope.filters(filter) {
+            ledger.lines(&filter, &mut |line| {
+                let Some(booked) = self.sides.of_line(&self.scope, line) else { return };
+                match only {
+                    Some(only) if !only.contains(&booked.payment) => return,
+                    Some(_) => {}
+                    None => self.count(line, &booked),
+                }
+                self.sides.booked.push(booked);
+            })?;
+        }
+        Ok(())
+    }
+
+    fn count(&mut self, line: &Line, booked: &Booked) {
+        if booked.is_covered && has_moved(booked) && self.scope.layout.day_of(line.at) == self.day {
+            let Moved { payments, paid, refunds, refunded } = &mut self.moved;
+            let is_payment = line.kind == books::Kind::Payment;
+            let (count, sum) = if is_payment { (payments, paid) } else { (refunds, refunded) };
+            (*count, *sum) = (*count + 1, *sum + i128::from(line.moved));
+        }
+    }
+
+    fn judge(&self) -> Judge<'_> {
+        Judge { layout: self.scope.layout, day: self.day, read: &self.read }
+    }
+
+    /// Calls `each` for every payment with its verdicts.
+    fn each_payment(&mut self, mut each: impl FnMut(&Judge<'_>, Payment<'_>, &[Verdict])) {
+        self.sides.sort();
+        let (judge, mut verdicts) = (self.judge(), Vec::new());
+        for payment in self.sides.payments() {
+            verdicts.clear();
+            judge.judge(payment, &mut verdicts);
+            each(&judge, payment, &verdicts);
+        }
+    }
+
+    /// Forgets the payments that are in order and that no earlier bill can have. Returns the rest.
+    fn drop_settled(&mut self) -> HashSet<Digest> {
+        let (mut kept, day) = (HashSet::new(), self.day);
+        self.each_payment(|_, payment, verdicts| {
+            let began_earlier = payment.booked.iter().any(|line| line.first < day);
+            if !verdicts.is_empty() || began_earlier && !payment.billed.is_empty() {
+                kept.insert(payment.digest);
+            }
+        });
+        self.sides.billed.retain(|it| kept.contains(&it.payment));
+        self.sides.booked.retain(|it| kept.contains(&it.payment));
+        kept
+    }
+
+    fn puzzles(&mut self) -> Vec<Puzzle> {
+        let mut puzzles = Vec::new();
+        self.each_payment(|_, payment, verdicts| {
+            let unexplained = verdicts.iter().filter(|it| {
+                use Why::{ChargeUnknown, FailedHere, Lacks, RefundUnknown, Unclaimed};
+                matches!(it.why, ChargeUnknown | RefundUnknown | FailedHere | Lacks(_) | Unclaimed)
+            });
+            let entries = unexplained.filter_map(|it| it.billed);
+            let entries = entries.map(|at| &payment.billed[at as usize - payment.starts[0]]);
+            let mut tails: Vec<_> = entries.flat_map(|it| [it.charge, it.refund]).collect();
+            tails.sort_unstable();
+            tails.dedup();
+            tails.retain(|tail| *tail != Tail::NONE);
+            if !tails.is_empty() {
+                let is_known = payment.own_line().is_some();
+                let is_undone = verdicts.iter().all(|it| it.why == Why::Unclaimed);
+                puzzles.push(Puzzle { payment: payment.digest, tails, is_known, is_undone });
+            }
+        });
+        puzzles.sort_by_key(|puzzle| puzzle.is_undone);
+        puzzles
+    }
+
+    /// Takes the lines with these numbers, of any day and account.
+    fn look_up(&mut self, ledger: &mut dyn Ledger, puzzle: &Puzzle) -> Result<(), String> {
+        let mut is_known = puzzle.is_known;
+        for tail in &puzzle.tails {
+            is_known |= self.find(ledger, (puzzle.payment, *tail), None)?;
+        }
+        // A payment's line has only its last attempt, which another account may have made.
+        let since = self.scope.layout.start_ms(self.day).saturating_sub(SLACK_MS);
+        for tail in puzzle.tails[0].later_charges() {
+            is_known = is_known || self.find(ledger, (puzzle.payment, tail), Some(since))?;
+        }
+        Ok(())
+    }
+
+    /// Takes the lines with one number. Returns whether the payment's own is among them.
+    fn find(
+        &mut self,
+        ledger: &mut dyn Ledger,
+        (payment, tail): (Digest, Tail),
+        from: Option<u64>,
+    ) -> Result<bool, String> {
+        let (reference, mut is_known) =
+            (ShortText::new(number::spell(payment, tail).as_bytes()), false);
+        let open = Filter { reference, state: Some(States::Open), ..Filter::default() };
+        for filter in [open, Filter { reference, from, ..Filter::default() }] {
+            ledger.lines(&filter, &mut |line| {
+                let booked =
+                    self.sides.of_line(&self.scope, line).filter(|it| it.payment == payment);
+                is_known |= booked.is_some_and(|it| it.refund == Tail::NONE);
+                self.sides.booked.extend(booked);
+            })?;
+        }
+        Ok(is_known)
+    }
+
+    /// Takes the entries that other days' bills have of the `kept` payments.
+    fn read_other_bills(&mut self, bills: &mut dyn OtherBills, kept: &HashSet<Digest>) {
+        let (mut wanted, today) = (BTreeMap::<_, bool>::new(), self.day);
+        self.each_payment(|judge, payment, verdicts| {
+            let is_needed = verdicts.iter().any(|it| matches!(it.why, Why::Lacks(_)));
+            // A later bill judges by itself whether it doubles a line.
+            for day in
+                judge.days_of(payment).filter(|day| *day < today || *day > today && is_needed)
+            {
+                *wanted.entry(day).or_default() |= is_needed;
+            }
+        });
+        for (day, is_needed) in wanted {
+            let before = self.sides.billed.len();
+            let is_read = bills.read(day, is_needed, &mut |entry| {
+                let billed = self.sides.of_entry(&self.scope, day, entry);
+                self.sides.billed.extend(billed.filter(|it| kept.contains(&it.payment)));
+            });
+            match is_read {
+                true => drop(self.read.insert(day)),
+                false => self.sides.billed.truncate(before),
+            }
+        }
+    }
+
+    fn conclude(&mut self) {
+        let mut all = Vec::new();
+        self.each_payment(|_, _, verdicts| all.extend_from_slice(verdicts));
+        all.retain(|verdict| verdict.why != Why::Unclaimed);
+        let Sides { billed, booked, .. } = &self.sides;
+        all.sort_unstable_by_key(|it| {
+            let line = it.billed.map(|at| billed[at as usize].line);
+            (Class::of(it.why), line, it.booked.map(|at| booked[at as usize].transaction_id))
+        });
+        for verdict in &all {
+            *self.counts.entry(Class::of(verdict.why)).or_default() += 1;
+        }
+        self.verdicts = all;
+    }
+
+    /// The findings by their kind, and then by their line.
+    pub fn findings(&self) -> impl Iterator<Item = Finding> {
+        let own =
+            self.verdicts.iter().map(|it| Finding::new(it, &self.sides, &self.scope, self.day));
+        let foreign = self.foreign.iter();
+        own.chain(
+            foreign.map(|(line, kind, number, fen)| Finding::foreign(*line, *kind, number, *fen)),
+        )
+    }
+
+    /// How many findings there are of each kind.
+    pub fn counts(&self) -> &BTreeMap<Class, u64> {
+        &self.counts
+    }
+
+    /// How many of them are differences.
+    pub fn differences(&self) -> u64 {
+        self.counts.iter().filter(|(class, _)| class.is_difference()).map(|(_, count)| count).sum()
+    }
+
+    /// Whether a later run may find more, because something is open or undecided.
+    pub fn is_unfinished(&self) -> bool {
+        [Class::Open, Class::Undecided].iter().any(|class| self.counts.contains_key(class))
+    }
+
+    /// What moved on this day by the books.
+    pub fn moved(&self) -> Moved {
+        self.moved
+    }
+
+    /// Names the differences, whatever the order of the bill's lines.
+    pub fn fingerprint(&self) -> String {
+        let hash = |it: Finding| {
+            let said = format!("{} {} {:?} {:?}", it.class.name(), it.number, it.billed, it.booked);
+            let hash = Sha256::digest(said);
+            u128::from_be_bytes(std::array::from_fn(|at| hash[at]))
+        };
+        let differences = self.findings().take_while(|it| it.class.is_difference());
+        format!("{:032x}", differences.map(hash).fold(0, u128::wrapping_add))
+    }
+}
+
+fn span(from: u64, to: u64) -> Filter {
+    Filter { from: Some(from), to: Some(to), ..Filter::default() }
+}

@@ -1,0 +1,107 @@
+//! Our numbers at channels (docs/WIRE.md, section 10) in 20 bytes, because a comparison holds
+//! millions of them.
+
+const CROCKFORD: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
+const KINDS: &[u8; 4] = b"PRVX";
+/// The value of each character; 32 and more for the others.
+const VALUES: [u8; 256] = {
+    let (mut values, mut at) = ([u8::MAX; 256], 0);
+    while at < CROCKFORD.len() {
+        values[CROCKFORD[at] as usize] = at as u8;
+        at += 1;
+    }
+    values
+};
+
+/// The first 26 characters, which all numbers of one payment share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Digest([u64; 2]);
+
+/// The other characters: a letter, and an ordinal or a hash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Tail(u32);
+
+impl Tail {
+    /// No number of ours.
+    pub(super) const NONE: Self = Self(u32::MAX);
+    const KIND_SHIFT: u32 = 26;
+    const HASHED: u32 = 1 << 25;
+
+    pub(super) fn is_charge(self) -> bool {
+        self.0 >> Self::KIND_SHIFT == 0
+    }
+
+    /// The charges that may follow this one: a payment has at most eight attempts.
+    pub(super) fn later_charges(self) -> impl Iterator<Item = Self> {
+        (self.0.saturating_add(1)..=8).map(Self)
+    }
+}
+
+/// Reads a number; `None` if the switch cannot have made it.
+pub(super) fn parse(text: &[u8]) -> Option<(Digest, Tail)> {
+    let (head, [kind, rest @ ..]) = text.split_at_checked(26)? else { return None };
+    let value = |text: &[u8]| {
+        text.iter().try_fold(0_u128, |value, byte| {
+            let digit = VALUES[usize::from(*byte)];
+            (digit < 32 && value >> 123 == 0).then(|| value << 5 | u128::from(digit))
+        })
+    };
+    let (digest, low) = (value(head)?, value(rest)?);
+    let low = match (kind, rest.len()) {
+        (_, 2) if low < 256 => low as u32,
+        (b'R', 5) => low as u32 | Tail::HASHED,
+        _ => return None,
+    };
+    let kind = KINDS.iter().position(|known| known == kind)? as u32;
+    Some((Digest([(digest >> 64) as u64, digest as u64]), Tail(kind << Tail::KIND_SHIFT | low)))
+}
+
+/// Writes a number that [`parse`] has read.
+pub(super) fn spell(Digest([high, low]): Digest, Tail(tail): Tail) -> String {
+    let digits = |value: u128, count: u32| {
+        (0..count).rev().map(move |at| char::from(CROCKFORD[(value >> (5 * at)) as usize & 31]))
+    };
+    let kind = char::from(KINDS[(tail >> Tail::KIND_SHIFT) as usize & 3]);
+    let rest = digits(tail.into(), if tail & Tail::HASHED == 0 { 2 } else { 5 });
+    digits(u128::from(high) << 64 | u128::from(low), 26).chain([kind]).chain(rest).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use protocol::channel::{NumberKind, channel_number, hashed_refund_number};
+    use protocol::id::OutRefundNo;
+
+    proptest! {
+        #[test]
+        fn every_number_of_the_switch_comes_back(digest: [u8; 16], ordinal: u8, no in "[a-z]{1,32}") {
+            use NumberKind::{Charge, Orphan, Refund, Reversal};
+            let hashed = hashed_refund_number(&digest, &OutRefundNo::parse(no.as_bytes()).unwrap());
+            let counted = [Charge, Refund, Reversal, Orphan].map(|it| channel_number(&digest, it, ordinal));
+            for number in counted.into_iter().chain([hashed]) {
+                let (payment, tail) = parse(number.as_bytes()).unwrap();
+                prop_assert_eq!(spell(payment, tail), number.as_str());
+                prop_assert_eq!(tail.is_charge(), number == counted[0]);
+            }
+        }
+    }
+
+    #[test]
+    fn other_numbers_are_foreign() {
+        assert!(parse(b"217P2QPTH4BPNA96135QS2T78NP01").is_some());
+        for other in [
+            "",
+            "217P2QPTH4BPNA96135QS2T78N",
+            "217P2QPTH4BPNA96135QS2T78NP0",
+            "217P2QPTH4BPNA96135QS2T78NP80",
+            "217P2QPTH4BPNA96135QS2T78NP00001",
+            "217P2QPTH4BPNA96135QS2T78NQ01",
+            "817P2QPTH4BPNA96135QS2T78NP01",
+            "217P2QPTH4BPNA96135QS2T78UP01",
+            "42000002632019021677001342121",
+        ] {
+            assert_eq!(parse(other.as_bytes()), None, "{other}");
+        }
+    }
+}

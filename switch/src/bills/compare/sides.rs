@@ -1,0 +1,171 @@
+//! The two sides of a comparison, in 56 bytes a line.
+
+use super::number::{self, Digest, Tail};
+use super::{SLACK_MS, Scope};
+use crate::channel::bill::{CURRENCY, Entry, Kind};
+use books::{Day, Line, State};
+use protocol::id::TransactionId;
+use std::collections::HashMap;
+
+/// A line of a bill that has one of our numbers.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Billed {
+    pub(super) payment: Digest,
+    pub(super) charge: Tail,
+    /// [`Tail::NONE`] also for money that went back without a refund of ours.
+    pub(super) refund: Tail,
+    pub(super) fen: i64,
+    pub(super) day: Day,
+    pub(super) line: u32,
+    pub(super) second: u32,
+    pub(super) owner: Owner,
+    pub(super) kind: Kind,
+}
+
+/// A line of the books that has reached a channel.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Booked {
+    pub(super) payment: Digest,
+    pub(super) charge: Tail,
+    /// [`Tail::NONE`] for a payment.
+    pub(super) refund: Tail,
+    pub(super) transaction_id: TransactionId,
+    pub(super) moved: i64,
+    /// The first and the last day whose bill may have it.
+    pub(super) first: Day,
+    pub(super) last: Day,
+    pub(super) owner: Owner,
+    pub(super) kind: books::Kind,
+    pub(super) state: State,
+    pub(super) is_in_yuan: bool,
+    /// Whether it belongs in the bills of this account.
+    pub(super) is_covered: bool,
+}
+
+const _: () = assert!(size_of::<Billed>() <= 56 && size_of::<Booked>() <= 56);
+
+/// Who got the money: the bill's holder, one of a partner's merchants, or somebody else.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Owner(u32);
+
+/// Both sides, and the names of their owners.
+#[derive(Default)]
+pub(super) struct Sides {
+    pub(super) billed: Vec<Billed>,
+    pub(super) booked: Vec<Booked>,
+    owners: HashMap<Box<[u8]>, Owner>,
+    names: Vec<String>,
+}
+
+impl Sides {
+    /// `None` if the entry has none of our numbers.
+    pub(super) fn of_entry(
+        &mut self,
+        scope: &Scope,
+        day: Day,
+        entry: &Entry<'_>,
+    ) -> Option<Billed> {
+        let charge = number::parse(entry.charge_no).filter(|(_, tail)| tail.is_charge());
+        let refund = match entry.kind {
+            Kind::Other => return None,
+            Kind::Charge | Kind::Reversal => None,
+            _ => number::parse(entry.refund_no).filter(|(_, tail)| !tail.is_charge()),
+        };
+        let (payment, _) = charge.or(refund)?;
+        let tail = |it: Option<(Digest, Tail)>| {
+            it.filter(|(of, _)| *of == payment).map_or(Tail::NONE, |(_, tail)| tail)
+        };
+        let &Entry { line, second, kind, fen, .. } = entry;
+        let (charge, refund) = (tail(charge), tail(refund));
+        let owner = self.own(scope, entry.sub_merchant);
+        Some(Billed { payment, charge, refund, fen, day, line, second, owner, kind })
+    }
+
+    /// `None` if the line has no number at a channel.
+    pub(super) fn of_line(&mut self, scope: &Scope, line: &Line) -> Option<Booked> {
+        let [charge, refund] =
+            [line.charge_no, line.refund_no].map(|it| number::parse(it?.as_bytes()));
+        let (payment, _) = if line.kind == books::Kind::Payment { charge? } else { refund? };
+        let tail = |it: Option<(Digest, Tail)>| it.map_or(Tail::NONE, |(_, tail)| tail);
+        let (account, is_covered) = (line.account.as_deref().unwrap_or(""), scope.covers(line));
+        let owner = match is_covered {
+            true => self.own(scope, account.split('/').nth(1).unwrap_or("").as_bytes()),
+            false => {
+                let channel = line.channel.unwrap_or(0);
+                let account = if account.is_empty() { "no account" } else { account };
+                let name = format!("{account} at channel {channel}");
+                self.owner(name.as_bytes(), || name.clone())
+            }
+        };
+        Some(Booked {
+            payment,
+            charge: tail(charge),
+            refund: if line.kind == books::Kind::Payment { Tail::NONE } else { tail(refund) },
+            transaction_id: line.transaction_id,
+            moved: line.moved,
+            first: scope.layout.day_of(line.created_at.saturating_sub(SLACK_MS)),
+            last: scope.layout.day_of(line.at + SLACK_MS),
+            owner,
+            kind: line.kind,
+            state: line.state,
+            is_in_yuan: line.currency.as_str() == CURRENCY,
+            is_covered,
+        })
+    }
+
+    /// The holder, or its merchant of this number.
+    fn own(&mut self, scope: &Scope, sub_merchant: &[u8]) -> Owner {
+        self.owner(sub_merchant, || match sub_merchant {
+            [] => scope.name.clone(),
+            _ => format!("{}/{}", scope.name, crate::channel::bill::shown(sub_merchant)),
+        })
+    }
+
+    fn owner(&mut self, key: &[u8], name: impl FnOnce() -> String) -> Owner {
+        if let Some(known) = self.owners.get(key) {
+            return *known;
+        }
+        let owner = Owner(self.names.len() as u32);
+        self.names.push(name());
+        self.owners.insert(key.into(), owner);
+        owner
+    }
+
+    pub(super) fn name(&self, Owner(at): Owner) -> &str {
+        &self.names[at as usize]
+    }
+
+    /// Puts each payment's lines together. A line of the books that came twice stays once, and a
+    /// final one replaces the open one.
+    pub(super) fn sort(&mut self) {
+        self.billed.sort_unstable_by_key(|it| (it.payment, it.day, it.line));
+        let key = |it: &Booked| (it.payment, it.transaction_id, it.refund);
+        self.booked.sort_unstable_by_key(|it| (key(it), !it.state.is_final()));
+        self.booked.dedup_by_key(|it| key(it));
+    }
+
+    /// The payments, once the sides are sorted.
+    pub(super) fn payments(&self) -> impl Iterator<Item = Payment<'_>> {
+        let (mut billed, mut booked) = (&self.billed[..], &self.booked[..]);
+        std::iter::from_fn(move || {
+            let heads = [billed.first().map(|it| it.payment), booked.first().map(|it| it.payment)];
+            let digest = heads.into_iter().flatten().min()?;
+            let there = billed.iter().take_while(|it| it.payment == digest).count();
+            let here = booked.iter().take_while(|it| it.payment == digest).count();
+            let starts = [self.billed.len() - billed.len(), self.booked.len() - booked.len()];
+            let (billed, booked) = (billed.split_off(..there)?, booked.split_off(..here)?);
+            Some(Payment { digest, billed, booked, starts })
+        })
+    }
+}
+
+/// All that is known of one payment.
+#[derive(Clone, Copy)]
+pub(super) struct Payment<'a> {
+    pub(super) digest: Digest,
+    /// By day and line.
+    pub(super) billed: &'a [Billed],
+    pub(super) booked: &'a [Booked],
+    /// Where the two begin in their [`Sides`].
+    pub(super) starts: [usize; 2],
+}

@@ -1,0 +1,56 @@
+//! Files below `bills/`. Bills name payers, so other users cannot read them. What root writes
+//! there belongs to the folder's owner, or the timer could not go on with it.
+
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
+use std::path::Path;
+use tempfile::NamedTempFile;
+
+const DRAFT: &str = ".draft-";
+
+/// Makes a folder with its parents.
+pub(super) fn make_folder(path: &Path) -> io::Result<()> {
+    if path.as_os_str().is_empty() || path.is_dir() {
+        return Ok(());
+    }
+    path.parent().map_or(Ok(()), make_folder)?;
+    match DirBuilder::new().mode(0o750).create(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        made => made.and_then(|()| hand_over(&File::open(path)?, &path.join(".."))),
+    }
+}
+
+/// A file that disappears unless it is [published](publish).
+pub(super) fn draft(folder: &Path) -> io::Result<NamedTempFile> {
+    let mode = Permissions::from_mode(0o640);
+    let draft = tempfile::Builder::new().prefix(DRAFT).permissions(mode).tempfile_in(folder)?;
+    hand_over(draft.as_file(), folder)?;
+    Ok(draft)
+}
+
+/// Gives a draft its name, durably.
+pub(super) fn publish(draft: NamedTempFile, path: &Path) -> io::Result<()> {
+    draft.as_file().sync_all()?;
+    draft.persist(path)?;
+    path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+}
+
+/// Removes the drafts of a process that was killed.
+pub(super) fn sweep(folder: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with(DRAFT) {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+fn hand_over(file: &File, folder: &Path) -> io::Result<()> {
+    if !rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    let folder = fs::metadata(folder)?;
+    fchown(file, Some(folder.uid()), Some(folder.gid()))
+}

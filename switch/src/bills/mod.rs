@@ -1,0 +1,54 @@
+//! Reconciliation: holds a payment service's bill against the books (docs/BILLS.md).
+//!
+//! `payswitch reconcile` does that in a process of its own, and only reads the books. The site
+//! knows nothing of it but the files of [`results`], from which [`watch`] raises its alarms.
+
+mod account;
+pub mod compare;
+mod files;
+pub mod results;
+mod run;
+mod shelf;
+#[cfg(test)]
+mod tests;
+pub mod watch;
+
+pub use account::{Account, Accounts};
+pub use run::{Desk, Report, Trouble};
+
+use crate::channel::bill::{Layout, UTC_OFFSET_MIN};
+use books::Day;
+use std::path::{Path, PathBuf};
+
+const HOUR_MS: u64 = 3_600_000;
+/// Services hand bills out for three months.
+const DAYS_BACK: i32 = 92;
+
+/// Where a site keeps bills and results.
+pub fn folder(data_dir: &Path) -> PathBuf {
+    data_dir.join("bills")
+}
+
+/// From when services have a day's bill: 10:00 on the next day.
+fn due_ms(day: Day) -> u64 {
+    day.plus(1).local_start_ms(UTC_OFFSET_MIN) + 10 * HOUR_MS
+}
+
+/// The latest day whose bill is due.
+fn last_due(now_ms: u64) -> Day {
+    Day::local(now_ms.saturating_sub(10 * HOUR_MS), UTC_OFFSET_MIN).plus(-1)
+}
+
+/// The latest day whose bill is overdue: a whole day has passed since its end.
+fn last_overdue(now_ms: u64) -> Day {
+    Day::local(now_ms, UTC_OFFSET_MIN).plus(-2)
+}
+
+fn days(first: Day, last: Day) -> impl Iterator<Item = Day> {
+    (first.0..=last.0).map(Day)
+}
+
+/// The name of an account's files.
+fn file_name(layout: &Layout, account: &str) -> String {
+    format!("{}-{account}", layout.kind)
+}

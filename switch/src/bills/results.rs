@@ -1,0 +1,141 @@
+//! `bills/results/`: one small file for each account, which says how its days stand.
+
+use super::{DAYS_BACK, days, files, last_due, last_overdue};
+use books::Day;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+/// How the days of one account stand.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Results {
+    /// The service's kind.
+    pub service: String,
+    /// The bill's holder.
+    pub account: String,
+    /// The channels that were last named for it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub channels: Vec<u16>,
+    /// From this day on every bill is expected. The timer's first run sets it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected_from: Option<Day>,
+    /// The days that were compared, or accepted without a bill.
+    pub days: BTreeMap<Day, Outcome>,
+}
+
+/// How a day stands.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outcome {
+    /// How many differences the last run found.
+    pub differences: u64,
+    /// Names them. Empty if the day was never compared.
+    pub fingerprint: String,
+    /// Whether a later run may find more.
+    pub unfinished: bool,
+    /// A person's word that these differences, or the missing bill, need no alarm.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accepted: Option<Acceptance>,
+}
+
+/// Who accepted a day, when and why.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Acceptance {
+    /// Unix milliseconds.
+    pub at: u64,
+    /// The user of the machine.
+    pub by: String,
+    /// The reason.
+    pub note: String,
+}
+
+impl Outcome {
+    /// Whether it has differences that nobody has accepted.
+    pub fn differs(&self) -> bool {
+        self.differences > 0 && self.accepted.is_none()
+    }
+}
+
+impl Results {
+    /// The results' files below `bills`; none if there is no such folder.
+    ///
+    /// # Errors
+    /// The folder cannot be read.
+    pub fn files(bills: &Path) -> io::Result<Vec<PathBuf>> {
+        let entries = match fs::read_dir(folder(bills)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?,
+        };
+        let mut paths = entries.map(|it| Ok(it?.path())).collect::<io::Result<Vec<_>>>()?;
+        paths.retain(|path| path.extension().is_some_and(|it| it == "json"));
+        paths.sort();
+        Ok(paths)
+    }
+
+    /// Reads one of them.
+    ///
+    /// # Errors
+    /// It is missing or damaged.
+    pub fn read(path: &Path) -> io::Result<Self> {
+        Ok(serde_json::from_slice(&fs::read(path)?)?)
+    }
+
+    pub(super) fn path(bills: &Path, file_name: &str) -> PathBuf {
+        folder(bills).join(format!("{file_name}.json"))
+    }
+
+    /// Replaces the file at `path` by a draft in the folder `drafts`.
+    pub(super) fn write(&self, drafts: &Path, path: &Path) -> io::Result<()> {
+        path.parent().map_or(Ok(()), files::make_folder)?;
+        let mut draft = files::draft(drafts)?;
+        draft.write_all(&serde_json::to_vec_pretty(self)?)?;
+        files::publish(draft, path)
+    }
+
+    /// Records a run. An acceptance holds only for the differences that were accepted.
+    pub(super) fn record(&mut self, day: Day, mut outcome: Outcome) -> &Outcome {
+        let known = self.days.entry(day).or_default();
+        outcome.accepted =
+            known.accepted.take().filter(|_| known.fingerprint == outcome.fingerprint);
+        *known = outcome;
+        known
+    }
+
+    /// The days with differences that nobody has accepted.
+    pub fn differing(&self) -> impl Iterator<Item = Day> {
+        self.days.iter().filter(|(_, outcome)| outcome.differs()).map(|(day, _)| *day)
+    }
+
+    /// The days that should have been compared by now. That needs no run of the timer.
+    pub fn overdue(&self, now_ms: u64) -> impl Iterator<Item = Day> {
+        self.missing(last_overdue(now_ms))
+    }
+
+    fn missing(&self, last: Day) -> impl Iterator<Item = Day> {
+        let expected = self.expected_from.into_iter().flat_map(move |first| days(first, last));
+        expected.filter(|day| !self.days.contains_key(day))
+    }
+
+    /// The days that the timer runs, oldest first.
+    pub(super) fn pending(&self, now_ms: u64) -> Vec<Day> {
+        let again = self.days.iter().filter(|(_, it)| it.unfinished || it.differs());
+        let last = last_due(now_ms);
+        let mut pending: Vec<_> = self.missing(last).chain(again.map(|(day, _)| *day)).collect();
+        pending.retain(|day| *day > last.plus(-DAYS_BACK));
+        pending.sort_unstable();
+        pending
+    }
+
+    /// Forgets old days that need nobody, so that the file stays small.
+    pub(super) fn prune(&mut self, now_ms: u64) {
+        let oldest = last_due(now_ms).plus(-DAYS_BACK);
+        let first = self.missing(oldest).next().unwrap_or(oldest);
+        self.expected_from = self.expected_from.map(|from| from.max(first));
+        self.days.retain(|day, outcome| *day >= first || outcome.differs());
+    }
+}
+
+fn folder(bills: &Path) -> PathBuf {
+    bills.join("results")
+}

@@ -1,0 +1,239 @@
+//! The work on one account: get a day's bill, compare it, and record how the day stands.
+
+use super::compare::{Comparison, Ledger, SLACK_MS, Scope};
+use super::results::{Acceptance, Outcome, Results};
+use super::shelf::{Bill, Shelf};
+use super::{Account, file_name, files, last_due, last_overdue};
+use crate::channel::bill::{Totals, UTC_OFFSET_MIN};
+use books::Day;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+/// Why a day was not compared. Each is a sentence for people.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Trouble {
+    /// The bill or the request is wrong.
+    #[error("{0}")]
+    Refused(String),
+    /// The bill or the books cannot be had now.
+    #[error("{0}")]
+    NotReady(String),
+}
+
+impl Trouble {
+    pub(super) fn of_file(path: &Path, error: &io::Error) -> Self {
+        Self::NotReady(format!("{}: {error}", path.display()))
+    }
+}
+
+/// A day that was compared.
+pub struct Report {
+    /// The day.
+    pub day: Day,
+    /// Whether it is over, also for the books. If not, nothing was recorded.
+    pub is_over: bool,
+    /// The bill's file, if it has one.
+    pub file: Option<PathBuf>,
+    /// The bill's sums.
+    pub totals: Totals,
+    /// The findings.
+    pub comparison: Comparison,
+    /// Who has accepted these differences.
+    pub accepted: Option<Acceptance>,
+}
+
+/// An account with its files, which no other process changes meanwhile.
+pub struct Desk {
+    account: Account,
+    folder: PathBuf,
+    results: Results,
+    results_path: PathBuf,
+    now_ms: u64,
+    _lock: File,
+}
+
+impl Desk {
+    /// Waits until no other process works on the account. A scope without channels gets those of
+    /// the last run.
+    ///
+    /// # Errors
+    /// The account's files below `bills` cannot be read or written.
+    pub fn open(bills: &Path, mut account: Account, now_ms: u64) -> Result<Self, Trouble> {
+        let Scope { layout, name, channels, .. } = &mut account.scope;
+        let file_name = file_name(layout, name);
+        let (folder, results_path) = (bills.join(&file_name), Results::path(bills, &file_name));
+        let lock = files::make_folder(&folder).and_then(|()| File::open(&folder));
+        let lock = lock.and_then(|it| it.lock().and_then(|()| files::sweep(&folder)).map(|()| it));
+        let _lock = lock.map_err(|error| Trouble::of_file(&folder, &error))?;
+        let mut results = match Results::read(&results_path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                Results { service: layout.kind.into(), account: name.clone(), ..Results::default() }
+            }
+            read => read.map_err(|error| Trouble::of_file(&results_path, &error))?,
+        };
+        match channels.is_empty() {
+            true => channels.clone_from(&results.channels),
+            false => results.channels.clone_from(channels),
+        }
+        Ok(Self { account, folder, results, results_path, now_ms, _lock })
+    }
+
+    /// Whose bills these are.
+    pub fn scope(&self) -> &Scope {
+        &self.account.scope
+    }
+
+    /// The days that are missing, unfinished or different. From its first call on, the site
+    /// expects every day's bill of this account.
+    ///
+    /// # Errors
+    /// The results cannot be written.
+    pub fn pending(&mut self) -> Result<Vec<Day>, Trouble> {
+        self.results.expected_from.get_or_insert(last_due(self.now_ms));
+        self.results.prune(self.now_ms);
+        self.save()?;
+        Ok(self.results.pending(self.now_ms))
+    }
+
+    /// Compares a day's bill: the named file, or else the service's, or else the one that is kept.
+    ///
+    /// # Errors
+    /// [`Trouble`]: nothing is recorded.
+    pub fn compare(
+        &mut self,
+        day: Day,
+        named: Option<&Path>,
+        ledger: &mut dyn Ledger,
+    ) -> Result<Report, Trouble> {
+        let (shelf, mut comparison) = (self.shelf(), self.comparison(day));
+        let bill = match named {
+            Some(path) => Some(shelf.read_named(path, day, &mut |it| comparison.add(it))?),
+            None if !self.account.can_download() => return self.resume(day, ledger),
+            None => match shelf.download(day, &mut |it| comparison.add(it)) {
+                Ok(None) | Err(Trouble::NotReady(_)) if shelf.kept(day).is_some() => {
+                    let mut report = self.resume(day, ledger)?;
+                    report
+                        .totals
+                        .remarks
+                        .push("The download failed: this is the kept bill.".into());
+                    return Ok(report);
+                }
+                bill => bill?,
+            },
+        };
+        self.conclude(comparison, day, bill, ledger)
+    }
+
+    /// As [`Self::compare`], but a bill that is kept is not downloaded again.
+    ///
+    /// # Errors
+    /// [`Trouble`]: nothing is recorded.
+    pub fn resume(&mut self, day: Day, ledger: &mut dyn Ledger) -> Result<Report, Trouble> {
+        let (shelf, mut comparison) = (self.shelf(), self.comparison(day));
+        let bill = match shelf.kept(day) {
+            Some(path) => Some(shelf.read_kept(path, day, &mut |it| comparison.add(it))?),
+            None if self.account.can_download() => {
+                shelf.download(day, &mut |it| comparison.add(it))?
+            }
+            None => {
+                let command = self.scope().command(day);
+                return Err(Trouble::NotReady(format!(
+                    "no channel can download this bill. Name its file: {command} --bill FILE"
+                )));
+            }
+        };
+        self.conclude(comparison, day, bill, ledger)
+    }
+
+    fn shelf(&self) -> Shelf<'_> {
+        Shelf { account: &self.account, folder: &self.folder, now_ms: self.now_ms }
+    }
+
+    fn comparison(&self, day: Day) -> Comparison {
+        Comparison::new(self.scope().clone(), day)
+    }
+
+    /// Without a `bill`, the service has said that it has none.
+    fn conclude(
+        &mut self,
+        mut comparison: Comparison,
+        day: Day,
+        bill: Option<Bill>,
+        ledger: &mut dyn Ledger,
+    ) -> Result<Report, Trouble> {
+        let (layout, as_of) = (self.scope().layout, ledger.as_of().map_err(Trouble::NotReady)?);
+        let end_ms = layout.end_ms(day) + SLACK_MS;
+        let is_over = self.now_ms >= end_ms;
+        if as_of < if is_over { end_ms } else { comparison.last_entry_ms() } {
+            let reach = books::rfc3339(as_of, UTC_OFFSET_MIN);
+            return Err(Trouble::NotReady(format!(
+                "the books reach only to {reach}: `payswitch admin status` shows how they stand"
+            )));
+        }
+        comparison.run(ledger, (as_of, is_over), &mut self.shelf()).map_err(Trouble::NotReady)?;
+        // Alipay says the same of a day without trade as of a bill that is late.
+        let may_come = bill.is_none() && day > last_overdue(self.now_ms);
+        if may_come && comparison.differences() > 0 {
+            let late = format!("{} has no bill yet, and the books have lines for it", layout.title);
+            return Err(Trouble::NotReady(late));
+        }
+        let mut accepted = None;
+        if is_over {
+            let (differences, fingerprint) = (comparison.differences(), comparison.fingerprint());
+            let unfinished = may_come || comparison.is_unfinished();
+            let outcome = Outcome { differences, fingerprint, unfinished, accepted: None };
+            accepted.clone_from(&self.results.record(day, outcome).accepted);
+            self.save()?;
+        }
+        let (file, totals) =
+            bill.map_or_else(|| (None, unbilled(layout.title)), |it| (it.path, it.totals));
+        Ok(Report { day, is_over, file, totals, comparison, accepted })
+    }
+
+    /// Accepts the differences that the last run of a day has found, or that its bill is missing.
+    /// Returns how many differences those are.
+    ///
+    /// # Errors
+    /// There is nothing to accept, or it cannot be recorded.
+    pub fn accept(&mut self, day: Day, by: String, note: String) -> Result<u64, Trouble> {
+        let is_overdue = self.results.overdue(self.now_ms).any(|it| it == day);
+        if !is_overdue && !self.results.days.get(&day).is_some_and(Outcome::differs) {
+            let command = self.scope().command(day);
+            return Err(Trouble::Refused(format!(
+                "{day} is not overdue, and has no differences that wait. To compare it: {command}"
+            )));
+        }
+        let outcome = self.results.days.entry(day).or_default();
+        outcome.accepted = Some(Acceptance { at: self.now_ms, by, note });
+        let (outcome, path) = (outcome.clone(), self.folder.join("accepted.jsonl"));
+        self.append(&path, day, &outcome).map_err(|error| Trouble::of_file(&path, &error))?;
+        self.save()?;
+        Ok(outcome.differences)
+    }
+
+    /// The results forget old days. This file keeps every acceptance.
+    fn append(&self, path: &Path, day: Day, outcome: &Outcome) -> io::Result<()> {
+        let earlier = match fs::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            read => read?,
+        };
+        let Outcome { differences, accepted, .. } = outcome;
+        let line =
+            serde_json::json!({ "day": day, "differences": differences, "accepted": accepted });
+        let mut draft = files::draft(&self.folder)?;
+        draft.write_all(&[&earlier[..], format!("{line}\n").as_bytes()].concat())?;
+        files::publish(draft, path)
+    }
+
+    fn save(&self) -> Result<(), Trouble> {
+        let written = self.results.write(&self.folder, &self.results_path);
+        written.map_err(|error| Trouble::of_file(&self.results_path, &error))
+    }
+}
+
+fn unbilled(title: &str) -> Totals {
+    let mut totals = Totals::default();
+    totals.remarks.push(format!("{title} has no bill of this day."));
+    totals
+}

@@ -1,0 +1,131 @@
+//! A desk with files, and the site's view of its results. Downloads are tested with real processes.
+
+use super::compare::tests::{DAY, Lines, at, paid};
+use super::watch::Watch;
+use super::*;
+use books::Line;
+use std::fs;
+use tempfile::TempDir;
+
+const SELLER: &str = "20880000000000010156";
+const SAMPLE: &[u8] = include_bytes!("../channel/bill/samples/made-alipay.zip");
+
+/// The sample has three payments and a refund. These books know only the first payment.
+struct Office {
+    dir: TempDir,
+    books: Lines,
+}
+
+impl Office {
+    fn new() -> Self {
+        let (dir, mut books) = (tempfile::tempdir().unwrap(), Lines::default());
+        fs::write(dir.path().join("bill.zip"), SAMPLE).unwrap();
+        books
+            .lines
+            .push(Line { account: Some(SELLER.into()), ..paid(1, at(HOUR_MS), at(HOUR_MS)) });
+        books.as_of = hours(36);
+        Self { dir, books }
+    }
+
+    fn desk(&self, now_ms: u64) -> Desk {
+        let account = Accounts::default().named(Layout::of("alipay").unwrap(), SELLER).unwrap();
+        Desk::open(&folder(self.dir.path()), account, now_ms).unwrap()
+    }
+
+    fn compare(&mut self, now_ms: u64) -> Result<Report, Trouble> {
+        self.desk(now_ms).compare(DAY, Some(&self.dir.path().join("bill.zip")), &mut self.books)
+    }
+
+    /// The details of the alarms for differences and for overdue bills.
+    fn alarms(&self, now_ms: u64) -> [String; 2] {
+        let (differing, overdue) = Watch::default().look(&folder(self.dir.path()), now_ms);
+        [differing, overdue].map(|days| days.to_string().replace(SELLER, "S"))
+    }
+
+    fn kept(&self) -> Vec<String> {
+        let files = fs::read_dir(folder(self.dir.path()).join(format!("alipay-{SELLER}"))).unwrap();
+        let mut names: Vec<_> =
+            files.map(|it| it.unwrap().file_name().into_string().unwrap()).collect();
+        names.sort();
+        names
+    }
+}
+
+/// So many hours after [`DAY`] began.
+fn hours(count: u64) -> u64 {
+    at(count * HOUR_MS)
+}
+
+#[test]
+fn an_acceptance_holds_only_for_the_differences_that_were_seen() {
+    let (mut office, now) = (Office::new(), hours(36));
+    let accept = |office: &Office| office.desk(now).accept(DAY, "anna".into(), "T-7".into());
+    assert!(matches!(accept(&office), Err(Trouble::Refused(_))), "nothing was compared");
+    assert_eq!(office.compare(now).unwrap().comparison.differences(), 2);
+    assert_eq!(office.alarms(now), ["alipay S 2026-12-17", ""]);
+    assert_eq!(accept(&office), Ok(2));
+    assert_eq!(office.compare(now).unwrap().accepted.unwrap().note, "T-7");
+    assert_eq!(office.alarms(now), ["", ""]);
+    office.books.lines[0].moved += 1;
+    assert_eq!(office.desk(now).resume(DAY, &mut office.books).unwrap().accepted, None);
+    assert_eq!(office.alarms(now), ["alipay S 2026-12-17", ""]);
+    assert_eq!(office.kept(), ["2026-12-17.zip", "accepted.jsonl"]);
+}
+
+#[test]
+fn bills_become_overdue_when_the_timer_stops() {
+    let mut office = Office::new();
+    office.compare(hours(36)).unwrap();
+    assert_eq!(office.alarms(hours(500))[1], "", "a run by hand promises no further ones");
+    assert_eq!(office.desk(hours(36)).pending(), Ok(vec![DAY]));
+    assert_eq!(office.alarms(hours(72) - 1)[1], "");
+    assert_eq!(office.alarms(hours(72))[1], "alipay S 2026-12-18");
+    assert_eq!(office.alarms(hours(120))[1], "alipay S 2026-12-18, and 2 more");
+    assert_eq!(office.desk(hours(82) - 1).pending(), Ok(vec![DAY, DAY.plus(1)]));
+    assert_eq!(office.desk(hours(82)).pending(), Ok(vec![DAY, DAY.plus(1), DAY.plus(2)]));
+    assert_eq!(office.desk(hours(82)).accept(DAY.plus(1), "anna".into(), "closed".into()), Ok(0));
+    assert_eq!(office.alarms(hours(82))[1], "");
+    // Age ends no alarm.
+    let late = hours(200 * 24);
+    assert_eq!(office.desk(late).pending().unwrap().len(), DAYS_BACK as usize);
+    assert_eq!(office.alarms(late), ["alipay S 2026-12-17", "alipay S 2026-12-19, and 196 more"]);
+}
+
+#[test]
+fn results_that_cannot_be_read_raise_an_alarm_and_are_not_replaced() {
+    let mut office = Office::new();
+    office.compare(hours(36)).unwrap();
+    let bills = folder(office.dir.path());
+    fs::write(&results::Results::files(&bills).unwrap()[0], "{").unwrap();
+    assert!(office.alarms(hours(36))[1].contains("alipay-S.json: EOF"));
+    let account = Accounts::default().named(Layout::of("alipay").unwrap(), SELLER).unwrap();
+    assert!(Desk::open(&bills, account, hours(36)).is_err());
+}
+
+#[test]
+fn nothing_is_recorded_from_books_that_lag_or_from_a_bill_that_is_refused_or_early() {
+    let mut office = Office::new();
+    office.books.as_of = hours(24);
+    assert!(
+        matches!(office.compare(hours(36)), Err(Trouble::NotReady(why)) if why.contains("reach only"))
+    );
+    let mut office = Office::new();
+    assert!(!office.compare(hours(24) - 1).unwrap().is_over);
+    fs::write(office.dir.path().join("bill.zip"), &SAMPLE[..500]).unwrap();
+    assert!(matches!(office.compare(hours(36)), Err(Trouble::Refused(_))));
+    assert_eq!((office.kept(), office.alarms(hours(36))), Default::default());
+}
+
+#[test]
+fn a_bill_that_is_replaced_stays_on_the_shelf() {
+    let mut office = Office::new();
+    office.compare(hours(36)).unwrap();
+    let mut zip = zip::ZipArchive::new(std::io::Cursor::new(SAMPLE)).unwrap();
+    let mut unpacked = fs::File::create(office.dir.path().join("bill.zip")).unwrap();
+    std::io::copy(&mut zip.by_index(0).unwrap(), &mut unpacked).unwrap();
+    office.compare(hours(37)).unwrap();
+    assert_eq!(
+        office.kept(),
+        ["2026-12-17.txt".into(), format!("2026-12-17.zip.until-{}", hours(37))]
+    );
+}

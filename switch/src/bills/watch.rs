@@ -1,0 +1,79 @@
+//! The site's part: it reads the results, and tells its metrics which days differ or are overdue.
+//!
+//! A thread of its own does that, so a slow disk holds up nobody.
+
+use super::results::Results;
+use crate::clock;
+use crate::metrics::Metrics;
+use crate::metrics::bills::Days;
+use books::Day;
+use std::collections::HashMap;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// Watches the results below `bills` for as long as the metrics live.
+///
+/// # Errors
+/// The system cannot create the thread.
+pub fn start(bills: PathBuf, metrics: &Arc<Metrics>) -> io::Result<()> {
+    let (metrics, mut watch) = (Arc::downgrade(metrics), Watch::default());
+    let run = move || {
+        while let Some(metrics) = metrics.upgrade() {
+            let (differing, overdue) = watch.look(&bills, clock::now().wall_us / 1_000);
+            metrics.bills.differing.set(differing);
+            metrics.bills.overdue.set(overdue);
+            drop(metrics);
+            std::thread::sleep(PAUSE);
+        }
+    };
+    std::thread::Builder::new().name("bills".to_owned()).spawn(run).map(drop)
+}
+
+/// The files as they were last read, each with its inode and time.
+#[derive(Default)]
+pub(super) struct Watch(HashMap<PathBuf, ((u64, SystemTime), Results)>);
+
+impl Watch {
+    /// The days that differ, and those that are overdue. A file that cannot be read counts as an
+    /// overdue day: nothing shows that its account is in order.
+    pub(super) fn look(&mut self, bills: &Path, now_ms: u64) -> (Days, Days) {
+        let (mut differing, mut overdue) = (Days::default(), Days::default());
+        let unreadable = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
+        let paths = Results::files(bills).unwrap_or_else(|error| {
+            overdue.add(1, || unreadable(bills, error));
+            Vec::new()
+        });
+        self.0.retain(|path, _| paths.binary_search(path).is_ok());
+        for path in paths {
+            match self.read(&path) {
+                Ok(results) => {
+                    add(&mut differing, results, results.differing());
+                    add(&mut overdue, results, results.overdue(now_ms));
+                }
+                Err(error) => overdue.add(1, || unreadable(&path, error)),
+            }
+        }
+        (differing, overdue)
+    }
+
+    fn read(&mut self, path: &Path) -> io::Result<&Results> {
+        let facts = std::fs::metadata(path)?;
+        let version = (facts.ino(), facts.modified()?);
+        if self.0.get(path).is_none_or(|(known, _)| *known != version) {
+            self.0.insert(path.to_owned(), (version, Results::read(path)?));
+        }
+        Ok(&self.0[path].1)
+    }
+}
+
+fn add(sum: &mut Days, results: &Results, mut days: impl Iterator<Item = Day>) {
+    if let Some(first) = days.next() {
+        let Results { service, account, .. } = results;
+        sum.add(1 + days.count() as u64, || format!("{service} {account} {first}"));
+    }
+}

@@ -1,0 +1,255 @@
+//! `changes/MONTH.jsonl`: who changed what, when and why. These records outlive the log.
+//!
+//! A line is a record as `payswitch log dump` prints it, so it holds no key. Blocks are read again
+//! after a crash, so a line is appended only if its month lacks it. Tested by `tests.rs`.
+
+use std::collections::HashSet;
+use std::fmt::{self, Write as _};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read, Write};
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+
+use books::Day;
+use protocol::id::MchId;
+use serde::Deserialize;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+use storage::disk::make_dir;
+
+use super::error::Error;
+use crate::engine::Engine;
+use crate::engine::record::{Record, Stamped};
+
+const DIR: &str = "changes";
+
+/// An operator's record.
+pub(super) struct Change {
+    at_us: u64,
+    /// JSON, with its end of line.
+    line: String,
+}
+
+impl Change {
+    /// The change, if any, that the record at this place of this block makes. The engine has not
+    /// applied that block yet.
+    pub(super) fn of(
+        engine: &Engine,
+        (block, record): (u64, usize),
+        stamped: &Stamped<'_>,
+    ) -> Option<Self> {
+        let shard = engine.shard();
+        is_change(&stamped.record, shard).then_some(())?;
+        let mut line = format!("{{\"shard\":{shard},\"block\":{block},\"record\":{record},");
+        if let Record::Decision(decision) = &stamped.record
+            && let Some(of) = engine.line(decision.sequence, 0)
+        {
+            // Writing to a String cannot fail, and these numbers need no escapes.
+            let _ = write!(
+                line,
+                "\"transaction_id\":\"{}\",\"mch_id\":\"{}\",\"out_trade_no\":\"{}\",\
+                 \"currency\":\"{}\",",
+                of.transaction_id, of.mch_id, of.out_trade_no, of.currency
+            );
+        }
+        let mut dump = String::new();
+        stamped.to_json(&mut dump);
+        line.extend([dump.strip_prefix('{')?, "\n"]);
+        Some(Self { at_us: stamped.at_us, line })
+    }
+}
+
+fn is_change(record: &Record<'_>, shard: u16) -> bool {
+    match record {
+        Record::Decision(_)
+        | Record::MerchantPut(_)
+        | Record::LimitsPut(_)
+        | Record::LimitsEdit(_)
+        | Record::Suspend(_)
+        | Record::SiteDrain(_)
+        | Record::SiteMember(_)
+        | Record::ChannelDrain(_) => true,
+        Record::SentAgain { operator, .. } => !operator.as_bytes().is_empty(),
+        Record::AccountPut(put) => put.mch_id.is_some() || shard == 0,
+        // Every shard has these.
+        Record::Members(_) | Record::ChannelNamed(_) | Record::Level(_) | Record::FirstId(_) => {
+            shard == 0
+        }
+        Record::Begin(_)
+        | Record::NextAttempt(_)
+        | Record::Outcome(_)
+        | Record::CancelStart(_)
+        | Record::RefundStart(_)
+        | Record::RefundOutcome(_)
+        | Record::Doubt { .. }
+        | Record::Delivered { .. }
+        | Record::Shut(_) => false,
+    }
+}
+
+/// The name of the file for a time.
+fn file_name(at_us: u64) -> String {
+    let day = Day::of(at_us / 1000).to_string();
+    format!("{}.jsonl", day.rsplit_once('-').map_or(&*day, |(month, _)| month))
+}
+
+/// The lines that were written to their end.
+fn whole_lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    bytes.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n"))
+}
+
+/// The writer.
+pub(super) struct Changes {
+    dir: PathBuf,
+    month: Option<Month>,
+}
+
+/// The file that was used last.
+struct Month {
+    path: PathBuf,
+    file: File,
+    /// The digests of its lines.
+    known: HashSet<[u8; 32]>,
+    is_synced: bool,
+}
+
+impl Changes {
+    pub(super) fn new(books: &Path) -> Self {
+        Self { dir: books.join(DIR), month: None }
+    }
+
+    pub(super) fn append(&mut self, changes: &[Change]) -> Result<(), Error> {
+        for Change { at_us, line } in changes {
+            let month = self.month(self.dir.join(file_name(*at_us)))?;
+            if month.known.insert(Sha256::digest(line).into()) {
+                month.is_synced = false;
+                month.file.write_all(line.as_bytes()).map_err(Error::at(&month.path))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes all lines durable.
+    pub(super) fn sync(&mut self) -> Result<(), Error> {
+        if let Some(month) = self.month.as_mut().filter(|month| !month.is_synced) {
+            month.file.sync_data().map_err(Error::at(&month.path))?;
+            month.is_synced = true;
+        }
+        Ok(())
+    }
+
+    fn month(&mut self, path: PathBuf) -> Result<&mut Month, Error> {
+        if self.month.as_ref().is_some_and(|month| month.path != path) {
+            self.sync()?;
+            self.month = None;
+        }
+        let month = match self.month.take() {
+            Some(month) => month,
+            None => Month::open(&self.dir, &path).map_err(Error::at(&path))?,
+        };
+        Ok(self.month.insert(month))
+    }
+}
+
+impl Month {
+    /// Opens the file, and cuts off what a crash has left of a line.
+    fn open(dir: &Path, path: &Path) -> io::Result<Self> {
+        make_dir(dir)?;
+        let mut file = File::options().read(true).append(true).create(true).open(path)?;
+        File::open(dir)?.sync_all()?;
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
+        file.set_len(whole_lines(&bytes).map(|line| line.len() as u64).sum())?;
+        let known = whole_lines(&bytes).map(|line| Sha256::digest(line).into()).collect();
+        // An earlier process may have left lines that are not durable.
+        Ok(Self { path: path.to_owned(), file, known, is_synced: false })
+    }
+}
+
+/// The place of a change among all. It is the same at every site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+pub struct Position {
+    at_us: u64,
+    shard: u64,
+    block: u64,
+    record: u64,
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}-{}-{}", self.at_us, self.shard, self.block, self.record)
+    }
+}
+
+/// A text is no [`Position`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not the `next` of an earlier answer")]
+pub struct NoPosition;
+
+impl FromStr for Position {
+    type Err = NoPosition;
+
+    fn from_str(text: &str) -> Result<Self, NoPosition> {
+        let numbers: Result<Vec<u64>, _> = text.split('-').map(str::parse).collect();
+        let [at_us, shard, block, record] = numbers.map_err(|_| NoPosition)?[..] else {
+            return Err(NoPosition);
+        };
+        Ok(Self { at_us, shard, block, record })
+    }
+}
+
+/// Some changes, newest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Page {
+    /// The lines of the files.
+    pub changes: Vec<Value>,
+    /// Where the next page begins; `None`: there are no older changes.
+    pub next: Option<Position>,
+}
+
+/// Reads up to `limit` changes that are older than `after` from the books in a directory: all, or
+/// those about one merchant.
+///
+/// # Errors
+/// A file cannot be read, or holds something else. The error names it.
+pub fn read(
+    books: &Path,
+    mch_id: Option<&MchId>,
+    after: Option<Position>,
+    limit: usize,
+) -> io::Result<Page> {
+    let mut found = Vec::new();
+    for path in months(&books.join(DIR))? {
+        let named =
+            |error: &dyn fmt::Display| io::Error::other(format!("{}: {error}", path.display()));
+        for line in whole_lines(&fs::read(&path).map_err(|error| named(&error))?) {
+            let change: Value = serde_json::from_slice(line).map_err(|error| named(&error))?;
+            let position = Position::deserialize(&change).map_err(|error| named(&error))?;
+            if after.is_none_or(|after| position < after)
+                && mch_id.is_none_or(|mch_id| change["mch_id"] == mch_id.as_str())
+            {
+                found.push((position, line.to_vec()));
+            }
+        }
+        if found.len() > limit {
+            break;
+        }
+    }
+    found.sort_unstable_by(|a, b| b.cmp(a));
+    let has_more = found.len() > limit;
+    found.truncate(limit);
+    let next = found.last().filter(|_| has_more).map(|(position, _)| *position);
+    let changes = found.iter().map(|(_, line)| serde_json::from_slice(line));
+    Ok(Page { changes: changes.collect::<Result<_, _>>()?, next })
+}
+
+/// The files, newest first.
+fn months(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = match fs::read_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        entries => entries?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?,
+    };
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "jsonl"));
+    paths.sort_unstable_by(|a, b| b.cmp(a));
+    Ok(paths)
+}

@@ -1,0 +1,44 @@
+//! Why the books stop.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use history::HistoryError;
+
+use crate::engine::ApplyError;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Error {
+    /// The site stops. Memory is consistent, and may still be written.
+    #[error("the site stopped first")]
+    Interrupted,
+    #[error("their disk is nearly full")]
+    ShortOfDisk,
+    #[error("{}: {source}", path.display())]
+    Io { path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Books(#[from] books::Error),
+    #[error("another process keeps books in {}: each site needs a books.dir of its own", .0.display())]
+    Locked(PathBuf),
+    #[error("{} belongs to another cluster: give this site another books.dir", .0.display())]
+    Foreign(PathBuf),
+    #[error("the log cannot be read: {0}")]
+    Log(String),
+    #[error("block {index} of shard {shard} cannot be applied: {source}")]
+    Apply { shard: u16, index: u64, source: ApplyError },
+    #[error("the history cannot be read: {0}")]
+    History(#[from] HistoryError),
+    #[error("the history has no readable row of payment {sequence} of shard {shard}")]
+    Row { shard: u16, sequence: u64 },
+}
+
+impl Error {
+    /// Makes the error of an operation on this file.
+    pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> Self {
+        move |source| Self::Io { path: path.to_owned(), source }
+    }
+
+    pub(super) fn log(cause: impl std::fmt::Display) -> Self {
+        Self::Log(cause.to_string())
+    }
+}

@@ -1,0 +1,254 @@
+//! The rounds of the writing thread: it books all that the worker has delivered, and then does one
+//! piece of slow work. So a block waits for one write at most.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use books::Day;
+
+use super::catch_up::{Behind, Stuck, catch_up};
+use super::error::Error;
+use super::fill;
+use super::shard::Shard;
+use super::site::Site;
+use crate::clock;
+use crate::engine::record::Records;
+use crate::queues::books::{Blocks, Delivery, Mark, Position};
+
+/// How long lines stay in memory only, microseconds.
+const WRITE_US: u64 = 600_000_000;
+/// The time between two looks at the disk, microseconds.
+const LOOK_US: u64 = 1_000_000;
+/// A day's files are sealed so long after its end, in case a leader's clock is late, milliseconds.
+const AFTER_MIDNIGHT_MS: u64 = 60_000;
+
+const DIVERGED: &str = "the log has other blocks than those that were booked";
+
+pub(super) struct Keeper {
+    pub(super) site: Site,
+    shards: Vec<Shard>,
+    deliveries: VecDeque<Delivery>,
+    /// That of the last delivery that was booked.
+    mark: Option<Mark>,
+    /// The first segment whose archive is held for the books.
+    held: Option<u64>,
+    look_due_us: u64,
+    /// All that is unwritten since before this time is due, monotonic microseconds.
+    write_before_us: u64,
+}
+
+impl Keeper {
+    /// Reads the shards' states. They may be ahead of the marks from before `since_us`.
+    pub(super) fn open(site: Site, since_us: u64) -> Result<Self, Error> {
+        let held = site.log()?.archives_held_from().map_err(Error::log)?;
+        let mut shards = Vec::new();
+        for (number, files) in (0..).zip(site.files()?) {
+            let shard = Shard::open(&site, number, &files, held.unwrap_or(1))?;
+            shards.push(Shard { since_us, ..shard });
+        }
+        let (deliveries, mark) = (VecDeque::new(), None);
+        let mut keeper =
+            Self { site, shards, deliveries, mark, held, look_due_us: 0, write_before_us: 0 };
+        keeper.count_filling();
+        keeper.hold_archives()?;
+        keeper.site.view.show(keeper.site.books.clone());
+        Ok(keeper)
+    }
+
+    /// Makes every shard that follows the log due to be written.
+    pub(super) fn write_soon(&mut self) {
+        let following = self.shards.iter_mut().filter(|shard| shard.adrift.is_none());
+        following.for_each(|shard| shard.unwritten_us = Some(0));
+        self.write_before_us = 1;
+    }
+
+    /// Makes the next look at the disk due.
+    #[cfg(test)]
+    pub(super) fn look_now(&mut self) {
+        self.look_due_us = 0;
+    }
+
+    /// Whether it has booked a delivery.
+    pub(super) fn has_booked(&self) -> bool {
+        self.mark.is_some()
+    }
+
+    /// Runs one round. Returns whether more work may wait.
+    pub(super) fn round(&mut self) -> Result<bool, Error> {
+        self.book_queue()?;
+        let Some(mark) = self.mark.take() else { return Ok(false) };
+        let worked = self.work(&mark);
+        self.mark = Some(mark);
+        worked
+    }
+
+    /// Books what is left, for so long at most, and writes everything.
+    pub(super) fn finish(mut self, patience: Duration) -> Result<(), Error> {
+        self.site.deadline = Some(Instant::now() + patience);
+        let booked = match self.book_queue() {
+            Err(Error::Interrupted) => Err(Error::Interrupted),
+            booked => Ok(booked?),
+        };
+        for shard in self.shards.iter_mut().filter(|shard| shard.unwritten_us.is_some()) {
+            shard.write(&self.site)?;
+        }
+        self.hold_archives()?;
+        booked?;
+        if self.shards.iter().any(Shard::is_filling) {
+            return Ok(());
+        }
+        self.site.write_stopped(&Vec::from_iter(self.shards.iter().map(|shard| shard.booked)))
+    }
+
+    fn book_queue(&mut self) -> Result<(), Error> {
+        if self.deliveries.is_empty() || self.site.deadline.is_some() {
+            self.site.view.queue().take(&mut self.deliveries);
+        }
+        while let Some(delivery) = self.deliveries.pop_front() {
+            if let Err(error) = self.book(&delivery) {
+                self.deliveries.push_front(delivery);
+                return Err(error);
+            }
+            self.mark = Some(delivery.mark.clone());
+            self.site.view.queue().give_back(delivery);
+        }
+        Ok(())
+    }
+
+    /// Brings every shard that follows the log up to a delivery's mark.
+    fn book(&mut self, Delivery { mark, blocks }: &Delivery) -> Result<(), Error> {
+        let site = &self.site;
+        site.delete_old_days(mark.now.wall_us / 1000)?;
+        let mut behind = Vec::new();
+        for ((shard, position), blocks) in self.shards.iter_mut().zip(&mark.shards).zip(blocks) {
+            if shard.adrift.is_some() {
+                continue;
+            }
+            if !take(site, shard, blocks)? || !fits(site, shard, position, mark) {
+                shard.cast_off(site, DIVERGED)?;
+            } else if shard.booked < position.applied.index {
+                behind.push(Behind::new(shard, position.applied));
+            }
+        }
+        catch_up(site, &mut behind)?;
+        for Behind { shard, stuck, .. } in behind {
+            match stuck {
+                None => {}
+                Some(Stuck::Diverged) => shard.cast_off(site, DIVERGED)?,
+                Some(Stuck::Gap(why)) if has_later_checkpoint(site, shard)? => {
+                    shard.cast_off(site, &why)?
+                }
+                Some(Stuck::Gap(why)) => {
+                    return Err(Error::Log(format!("shard {}: {why}", shard.number)));
+                }
+            }
+        }
+        for (shard, position) in self.shards.iter_mut().zip(&mark.shards) {
+            shard.note_segment(position.last, mark.segment);
+        }
+        self.publish(mark);
+        Ok(())
+    }
+
+    /// Says up to when the books are complete.
+    fn publish(&self, mark: &Mark) {
+        self.count_filling();
+        let figures = self.site.view.figures();
+        let is_whole = !self.shards.iter().any(Shard::is_filling) && self.has_reached(mark);
+        if let Some(current) = mark.current.filter(|_| is_whole) {
+            figures.lags_since_us.set(current.mono_us);
+            figures.as_of_ms.set(current.wall_us / 1000);
+        }
+    }
+
+    /// Whether the shards that follow the log have booked all that the site had applied.
+    fn has_reached(&self, mark: &Mark) -> bool {
+        let is_there = |(shard, position): (&Shard, &Position)| {
+            shard.adrift.is_some() || shard.booked >= position.applied.index
+        };
+        mark.shards.len() == self.shards.len() && self.shards.iter().zip(&mark.shards).all(is_there)
+    }
+
+    fn count_filling(&self) {
+        let filling = self.shards.iter().filter(|shard| shard.is_filling());
+        self.site.view.figures().filling.set(filling.count() as u64);
+    }
+
+    /// Does one piece of slow work, if there is any.
+    fn work(&mut self, mark: &Mark) -> Result<bool, Error> {
+        let booked = mark.current.filter(|_| self.has_reached(mark));
+        if mark.now.mono_us >= self.look_due_us {
+            self.look_due_us = mark.now.mono_us + LOOK_US;
+            self.site.has_room()?;
+            self.site.look_at_lost();
+            self.hold_archives()?;
+            if self.shards.iter().any(|shard| shard.adrift.is_some()) {
+                fill::moor(&self.site, &mut self.shards, mark)?;
+                return Ok(true);
+            }
+        }
+        let booked_ms = booked.map_or(0, |booked| booked.wall_us / 1000);
+        let today = Day::of(booked_ms.saturating_sub(AFTER_MIDNIGHT_MS));
+        let before_us = mark.now.mono_us.saturating_sub(WRITE_US).max(self.write_before_us);
+        for shard in self.shards.iter_mut().filter(|shard| shard.adrift.is_none()) {
+            let mut ledger = self.site.view.ledger(shard.number);
+            ledger.close_before(today);
+            // A restart should not depend on archives, which a full disk deletes.
+            let needs_archives =
+                shard.written_segment < mark.first_segment.min(shard.start.segment);
+            let is_due = ledger.has_closed()
+                || shard
+                    .unwritten_us
+                    .is_some_and(|since_us| since_us < before_us || needs_archives);
+            drop(ledger);
+            if is_due {
+                return shard.write(&self.site).map(|()| true);
+            }
+        }
+        fill::step(&self.site, &mut self.shards, booked.map_or(0, |booked| booked.mono_us))
+    }
+
+    /// Holds the archives that a start would read.
+    fn hold_archives(&mut self) -> Result<(), Error> {
+        let first = self.shards.iter().map(|shard| shard.written_segment).min();
+        if first != self.held {
+            self.site.log()?.hold_archives(first).map_err(Error::log)?;
+            self.held = first;
+        }
+        Ok(())
+    }
+}
+
+/// Books those of a shard's blocks that are next. `false`: they do not continue its chain.
+fn take(site: &Site, shard: &mut Shard, blocks: &Blocks) -> Result<bool, Error> {
+    let mut oldest_us = None;
+    for block in blocks.iter() {
+        if block.index == shard.booked + 1 {
+            if shard.apply(site, &block)?.is_err() {
+                return Ok(false);
+            }
+            let stamp_us = Records::new(block.bytes).map_or(0, |records| records.stamp());
+            oldest_us = oldest_us.or(Some(stamp_us).filter(|stamp_us| *stamp_us > 0));
+        }
+    }
+    if let Some(oldest_us) = oldest_us {
+        site.view.figures().delay.record(clock::now().wall_us.saturating_sub(oldest_us));
+    }
+    Ok(true)
+}
+
+/// Whether the site's log may hold the shard's last block. Books can be ahead of what a site has
+/// applied since its start, but never of its log.
+fn fits(site: &Site, shard: &Shard, position: &Position, mark: &Mark) -> bool {
+    match shard.booked == position.applied.index {
+        true => site.view.ledger(shard.number).base.chain == position.applied.chain,
+        false => shard.booked <= position.last || mark.now.mono_us <= shard.since_us,
+    }
+}
+
+/// Whether a checkpoint leads past the blocks that are gone.
+fn has_later_checkpoint(site: &Site, shard: &Shard) -> Result<bool, Error> {
+    let mut all = storage::checkpoints(&site.log_dir).map_err(Error::log)?;
+    let indexes = all.list(shard.number).map_err(Error::log)?;
+    Ok(indexes.first().is_some_and(|newest| *newest > shard.booked))
+}

@@ -1,0 +1,282 @@
+//! A shard of the books as the writing thread keeps it: how it books a block, and what it writes.
+//!
+//! **The state is written first, and holds the lines of all unsealed files.** So no file is ahead
+//! of the state. A start takes those lines from the state, writes their files again, and goes on
+//! with the next block: a crash at any write neither loses nor doubles a line.
+
+use std::fs;
+use std::io::ErrorKind;
+
+use books::{Day, Line, Listed, Live, Part, Tags};
+use storage::chain_next;
+use tracing::{error, warn};
+
+use super::error::Error;
+use super::fill::{Fill, Rows};
+use super::ledger::{Ledger, Unsealed};
+use super::site::Site;
+use super::state::{Snapshot, State};
+use crate::clock;
+use crate::engine::record::Records;
+use crate::queues::books::Block;
+
+pub(super) struct Shard {
+    pub(super) number: u16,
+    /// The ledger's last block.
+    pub(super) booked: u64,
+    /// Set while the shard cannot follow the log. Lines after this block may be missing.
+    pub(super) adrift: Option<u64>,
+    /// Set while lines are filled in from the history.
+    pub(super) fill: Option<Fill>,
+    pub(super) rows: Option<Rows>,
+    /// When the ledger was replaced, monotonic microseconds. Earlier marks may be behind it.
+    pub(super) since_us: u64,
+    /// Since when memory is ahead of the files, monotonic microseconds; `None`: it is not.
+    pub(super) unwritten_us: Option<u64>,
+    pub(super) start: Start,
+    /// [`Start::segment`] as it was at the last write.
+    pub(super) written_segment: u64,
+}
+
+/// Where in the log the blocks after the ledger's last begin.
+#[derive(Clone, Copy)]
+pub(super) struct Start {
+    /// No such block is in an earlier segment.
+    pub(super) segment: u64,
+    /// The segment was found by this process. One from the disk may be meant for a later state.
+    pub(super) is_sure: bool,
+    /// A block, and the segment that holds once that block is booked.
+    next: Option<(u64, u64)>,
+}
+
+impl Start {
+    pub(super) fn at(segment: u64, is_sure: bool) -> Self {
+        Self { segment, is_sure, next: None }
+    }
+}
+
+/// The block does not continue the chain of the ledger: the log was replaced.
+pub(super) struct Diverged;
+
+impl Shard {
+    /// Reads a shard's state into its ledger. `files` are those that it has on disk.
+    pub(super) fn open(
+        site: &Site,
+        number: u16,
+        files: &[Listed],
+        segment: u64,
+    ) -> Result<Self, Error> {
+        let mut shard = Self {
+            number,
+            booked: 0,
+            adrift: None,
+            fill: None,
+            rows: None,
+            since_us: 0,
+            unwritten_us: None,
+            start: Start::at(segment, false),
+            written_segment: segment,
+        };
+        shard.replace(site, shard.empty(site));
+        match read_state(site, number, files)? {
+            None => {}
+            Some(State::Foreign) => return Err(Error::Foreign(site.view.dir().to_owned())),
+            Some(State::Adrift(since)) => shard.adrift = Some(since),
+            Some(State::Follows(ledger, fill)) => {
+                // The crash may have come between the state and its files.
+                shard.unwritten_us = (!ledger.files.is_empty()).then(clock::mono_us);
+                // Only filling writes files that the state does not hold.
+                let is_filled = |file: &Listed| matches!(file.name.part, Part::Fill(_));
+                let strays: Vec<_> =
+                    files.iter().copied().filter(|it| fill.is_some() && is_filled(it)).collect();
+                shard.fill = fill;
+                shard.replace(site, *ledger);
+                shard.seal_strays(site, &strays)?;
+            }
+        }
+        Ok(shard)
+    }
+
+    pub(super) fn empty(&self, site: &Site) -> Ledger {
+        let settings = &site.settings;
+        Ledger::empty(settings.engines[usize::from(self.number)].clone(), &settings.voters)
+    }
+
+    pub(super) fn replace(&mut self, site: &Site, ledger: Ledger) {
+        self.booked = ledger.base.index;
+        *site.view.ledger(self.number) = ledger;
+    }
+
+    /// Seals those of these files that a crash has left without a seal.
+    pub(super) fn seal_strays(&self, site: &Site, files: &[Listed]) -> Result<(), Error> {
+        let chain = site.view.ledger(self.number).chain();
+        files.iter().filter(|file| !file.sealed).try_for_each(|Listed { name, .. }| {
+            site.write_lines(*name, &site.books.read(*name)?.encode(), Some(chain))
+        })
+    }
+
+    /// Applies the next block, and books what it has ended. A shard that is adrift books nothing,
+    /// and keeps every payment in memory for `fill`.
+    pub(super) fn apply(
+        &mut self,
+        site: &Site,
+        block: &Block<'_>,
+    ) -> Result<Result<(), Diverged>, Error> {
+        let mut ledger = site.view.ledger(self.number);
+        if chain_next(&ledger.base.chain, block.bytes) != block.chain {
+            return Ok(Err(Diverged));
+        }
+        let stamp_us = Records::new(block.bytes).map_or(0, |records| records.stamp());
+        ledger.close_before(Day::of(stamp_us / 1000));
+        let (shard, index) = (self.number, block.index);
+        let applied =
+            ledger.apply(block).map_err(|source| Error::Apply { shard, index, source })?;
+        self.booked = index;
+        if self.adrift.is_none() {
+            // An open refund shows its payment's tags. One that began before a filling has none yet.
+            let ending = applied.ended.iter().filter(|it| it.ordinal > 0).map(|it| it.sequence);
+            for sequence in applied.refunded.into_iter().chain(ending) {
+                recall_tags(site, &mut ledger, sequence)?;
+            }
+            for ended in applied.ended {
+                let Some(line) = ledger.line(ended).filter(|it| site.keeps(it.day())) else {
+                    continue;
+                };
+                ledger.book(line);
+                site.view.figures().lines.add(1);
+            }
+            ledger.close(|lines| lines.len() >= site.file_lines);
+            ledger.evict_sometimes();
+            self.unwritten_us.get_or_insert_with(clock::mono_us);
+        }
+        site.changes.borrow_mut().append(&applied.changes)?;
+        Ok(Ok(()))
+    }
+
+    /// Notes that the blocks after `last` are not in segments before this one.
+    pub(super) fn note_segment(&mut self, last: u64, segment: u64) {
+        let reached = |(last, _): &(u64, u64)| self.booked >= *last;
+        let (newest, next) = ((last, segment.max(1)), self.start.next);
+        if let Some((_, segment)) = Some(newest).filter(reached).or(next.filter(reached)) {
+            self.start = Start::at(segment, true);
+        }
+        self.start.next.get_or_insert(newest);
+        if self.unwritten_us.is_none() && self.adrift.is_none() {
+            self.written_segment = self.start.segment;
+        }
+    }
+
+    /// Writes the state, and then the files that have changed.
+    pub(super) fn write(&mut self, site: &Site) -> Result<(), Error> {
+        let mut sealed = false;
+        for (file, bytes) in self.write_state(site)? {
+            let (name, has_changed) = (file.lines.name(), file.written < file.lines.len());
+            if (has_changed || file.end.is_some()) && site.keeps(name.day) {
+                site.write_lines(name, &bytes, file.end)?;
+            }
+            sealed |= file.end.is_some();
+        }
+        let mut ledger = site.view.ledger(self.number);
+        ledger.files.retain(|file| file.end.is_none());
+        ledger.files.iter_mut().for_each(|file| file.written = file.lines.len());
+        drop(ledger);
+        if sealed {
+            // Or a later start would write sealed files again that operators have replaced.
+            self.write_state(site)?;
+        }
+        (self.unwritten_us, self.written_segment) = (None, self.start.segment);
+        Ok(())
+    }
+
+    /// Returns the files that the state holds, with their bytes.
+    fn write_state(&self, site: &Site) -> Result<Vec<(Unsealed, Vec<u8>)>, Error> {
+        let mut ledger = site.view.ledger(self.number);
+        ledger.evict();
+        let snapshot = Snapshot::of(site.settings.cluster, &ledger, self.fill);
+        let files = ledger.files.clone();
+        drop(ledger);
+        let lines: Vec<_> = files.iter().map(|file| file.lines.encode()).collect();
+        site.write_state(self.number, &snapshot.encode(&lines))?;
+        Ok(files.into_iter().zip(lines).collect())
+    }
+
+    /// Seals what the shard has, and gives up its ledger: the log does not continue it.
+    pub(super) fn cast_off(&mut self, site: &Site, why: &str) -> Result<(), Error> {
+        let (shard, block) = (self.number, self.booked);
+        warn!(shard, block, "books: shard {shard} starts again from a checkpoint: {why}");
+        site.view.ledger(shard).close(|_| true);
+        if site.view.ledger(shard).has_closed() {
+            self.write(site)?;
+        }
+        let since = self.fill.map_or(block, |fill| fill.since);
+        site.write_state(shard, &Snapshot::adrift(site.settings.cluster, since).encode(&[]))?;
+        (self.adrift, self.fill, self.rows, self.unwritten_us) = (Some(since), None, None, None);
+        self.replace(site, self.empty(site));
+        Ok(())
+    }
+
+    pub(super) fn is_filling(&self) -> bool {
+        self.adrift.is_some() || self.fill.is_some()
+    }
+}
+
+/// `None`: the shard has never written anything.
+fn read_state(site: &Site, shard: u16, files: &[Listed]) -> Result<Option<State>, Error> {
+    let (path, config) =
+        (site.state_path(shard), site.settings.engines[usize::from(shard)].clone());
+    let why = match fs::read(&path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(Error::at(&path)(error)),
+        Err(_) if files.is_empty() => return Ok(None),
+        Err(_) => "is missing",
+        Ok(bytes) => match State::decode(&bytes, site.settings.cluster, config) {
+            None => "cannot be read",
+            Some(State::Follows(ledger, _)) if is_overtaken(&ledger, files) => {
+                "is older than the files"
+            }
+            state => return Ok(state),
+        },
+    };
+    warn!(shard, "books: {} {why}: the shard's lines are checked and filled in", path.display());
+    Ok(Some(State::Adrift(0)))
+}
+
+/// Whether there are files from after the state, as in a copy that was made while the site ran.
+fn is_overtaken(ledger: &Ledger, files: &[Listed]) -> bool {
+    files.iter().any(|file| {
+        let grows =
+            || ledger.files.iter().any(|it| it.end.is_none() && it.lines.name() == file.name);
+        matches!(file.name.part, Part::Block(first) if first > ledger.base.index)
+            || file.sealed && grows()
+    })
+}
+
+/// Brings the tags of a payment back into memory from its line, unless they are there.
+fn recall_tags(site: &Site, ledger: &mut Ledger, sequence: u64) -> Result<(), Error> {
+    if ledger.tags_of(sequence).is_none()
+        && let Some(payment) = ledger.engine.line(sequence, 0)
+        && let Some(tags) = booked_tags(site, ledger, &payment)?
+    {
+        ledger.recall_tags(sequence, tags);
+    }
+    Ok(())
+}
+
+/// The tags in the booked line of a payment. A damaged file of the past must not stop the books of
+/// today, so its tags count as unknown.
+pub(super) fn booked_tags(
+    site: &Site,
+    ledger: &Ledger,
+    payment: &Line,
+) -> Result<Option<Tags>, Error> {
+    if !payment.state.is_final() {
+        return Ok(None);
+    }
+    let view = site.books.view(Live { growing: ledger.growing().collect(), ..Live::default() });
+    match view.tags(payment.mch_id, payment.transaction_id, payment.at) {
+        Err(error @ (books::Error::Damaged { .. } | books::Error::Missing { .. })) => {
+            error!("books: a refund of {} is booked without tags: {error}", payment.transaction_id);
+            Ok(None)
+        }
+        tags => Ok(tags?),
+    }
+}

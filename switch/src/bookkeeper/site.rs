@@ -1,0 +1,204 @@
+//! What the writing thread uses of its site: the books' disk, the log and the history.
+//!
+//! Every write to the books passes through here, so that none is made on a disk that is nearly
+//! full, and tests can crash at each.
+
+use std::cell::{Cell, RefCell};
+use std::fs::{self, File, TryLockError};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use books::{Books, Chain, Day, FILE_LINES, FileName, Listed, write_atomically};
+use history::History;
+use storage::WholeLog;
+use storage::disk::{available_bytes, make_dir};
+use tracing::{info, warn};
+
+use super::changes::Changes;
+use super::error::Error;
+use super::view::View;
+use crate::clock;
+use crate::config::Config;
+use crate::worker::WorkerSettings;
+
+/// The books leave so many times `log.reserve_mib` free, so that they stop long before payments.
+const RESERVES: u64 = 4;
+/// The pause between two looks at a disk that is nearly full.
+const ROOM_PAUSE: Duration = Duration::from_secs(1);
+/// The file in `state/` that says how far the books of a stopped site reach.
+const STOPPED: &str = "stopped.json";
+
+pub(super) struct Site {
+    pub(super) view: View,
+    pub(super) books: Books,
+    pub(super) history: Arc<dyn History>,
+    pub(super) settings: WorkerSettings,
+    pub(super) changes: RefCell<Changes>,
+    pub(super) log_dir: PathBuf,
+    /// The lines from which a file is full.
+    pub(super) file_lines: usize,
+    /// Once the site stops: until when long work may go on.
+    pub(super) deadline: Option<Instant>,
+    state_dir: PathBuf,
+    free_bytes_min: u64,
+    /// The first day that `keep_days` keeps, as last applied.
+    first_day: Cell<Option<Day>>,
+    _lock: File,
+    /// The writes that succeed before all fail.
+    #[cfg(test)]
+    pub(super) writes_left: Cell<u64>,
+}
+
+impl Site {
+    /// Makes the books' directories, and locks them.
+    pub(super) fn open(
+        config: &Config,
+        view: &View,
+        history: Arc<dyn History>,
+    ) -> Result<Self, Error> {
+        let state_dir = view.dir().join("state");
+        make_dir(&state_dir).map_err(Error::at(&state_dir))?;
+        let lock = File::open(&state_dir).map_err(Error::at(&state_dir))?;
+        lock.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => Error::Locked(view.dir().to_owned()),
+            TryLockError::Error(error) => Error::at(&state_dir)(error),
+        })?;
+        let stopped = state_dir.join(STOPPED);
+        match fs::remove_file(&stopped) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            removed => removed.and_then(|()| lock.sync_all()).map_err(Error::at(&stopped))?,
+        }
+        let books = Books::create(view.dir())?;
+        books.keep_key(view.receipt_key())?;
+        Ok(Self {
+            view: view.clone(),
+            books,
+            history,
+            settings: WorkerSettings::of(config),
+            changes: RefCell::new(Changes::new(view.dir())),
+            log_dir: config.worker_log().dir,
+            file_lines: FILE_LINES,
+            deadline: None,
+            state_dir,
+            free_bytes_min: RESERVES * config.worker_log().reserve_bytes,
+            first_day: Cell::new(None),
+            _lock: lock,
+            #[cfg(test)]
+            writes_left: Cell::new(u64::MAX),
+        })
+    }
+
+    pub(super) fn log(&self) -> Result<WholeLog, Error> {
+        WholeLog::open(&self.log_dir).map_err(Error::log)
+    }
+
+    /// Ends long work when the site stops.
+    pub(super) fn go_on(&self) -> Result<(), Error> {
+        let is_over = self.deadline.map_or(self.view.is_stopping(), |end| Instant::now() > end);
+        if is_over { Err(Error::Interrupted) } else { Ok(()) }
+    }
+
+    /// The files of all shards, by day.
+    pub(super) fn files(&self) -> Result<Vec<Vec<Listed>>, Error> {
+        let mut shards: Vec<_> = self.settings.engines.iter().map(|_| Vec::new()).collect();
+        for day in self.books.days()? {
+            for file in self.books.files(day)? {
+                if let Some(files) = shards.get_mut(usize::from(file.name.shard)) {
+                    files.push(file);
+                }
+            }
+        }
+        Ok(shards)
+    }
+
+    pub(super) fn state_path(&self, shard: u16) -> PathBuf {
+        self.state_dir.join(format!("s{shard:03}"))
+    }
+
+    pub(super) fn write_state(&self, shard: u16, bytes: &[u8]) -> Result<(), Error> {
+        self.before_write()?;
+        // A start does not read the blocks before the state again.
+        self.changes.borrow_mut().sync()?;
+        let path = self.state_path(shard);
+        write_atomically(&path, bytes).map_err(Error::at(&path))
+    }
+
+    /// Writes a file, with its seal if it has an end.
+    pub(super) fn write_lines(
+        &self,
+        name: FileName,
+        bytes: &[u8],
+        end: Option<Chain>,
+    ) -> Result<(), Error> {
+        self.before_write()?;
+        Ok(match end {
+            Some(end) => self.books.seal_encoded(name, bytes, end, self.view.receipt_key()),
+            None => self.books.write_encoded(name, bytes),
+        }?)
+    }
+
+    /// Notes the last block of each shard, once the files have all lines up to it.
+    pub(super) fn write_stopped(&self, blocks: &[u64]) -> Result<(), Error> {
+        self.before_write()?;
+        let (path, text) = (self.state_dir.join(STOPPED), serde_json::json!({ "blocks": blocks }));
+        write_atomically(&path, format!("{text}\n").as_bytes()).map_err(Error::at(&path))
+    }
+
+    /// Waits while the disk is nearly full. The log holds the blocks that come meanwhile.
+    pub(super) fn before_write(&self) -> Result<(), Error> {
+        #[cfg(test)]
+        self.writes_left.set(self.writes_left.get().checked_sub(1).ok_or(Error::ShortOfDisk)?);
+        while !self.has_room()? {
+            if self.deadline.is_some() {
+                return Err(Error::ShortOfDisk);
+            }
+            thread::park_timeout(ROOM_PAUSE);
+            self.go_on()?;
+            self.delete_old_days(clock::now().wall_us / 1000)?;
+        }
+        Ok(())
+    }
+
+    /// Looks at the disk, and says when its state changes.
+    pub(super) fn has_room(&self) -> Result<bool, Error> {
+        let (free, _) = available_bytes(&self.state_dir).map_err(Error::at(&self.state_dir))?;
+        let (is_short, gauge) = (free < self.free_bytes_min, &self.view.figures().short_of_disk);
+        match (is_short, gauge.value() == 1) {
+            (true, false) => warn!(
+                "books: not written while their disk has less than {} MiB free; it has {}",
+                self.free_bytes_min >> 20,
+                free >> 20
+            ),
+            (false, true) => info!("books: their disk has room again"),
+            _ => {}
+        }
+        gauge.set(is_short.into());
+        Ok(!is_short)
+    }
+
+    /// Raises or ends the alarm about `lost/`.
+    pub(super) fn look_at_lost(&self) {
+        let entries = fs::read_dir(self.view.dir().join("lost"));
+        self.view.figures().lost.set(entries.is_ok_and(|mut all| all.next().is_some()).into());
+    }
+
+    /// Whether `keep_days` keeps a day.
+    pub(super) fn keeps(&self, day: Day) -> bool {
+        self.first_day.get().is_none_or(|first| day >= first)
+    }
+
+    /// Applies `keep_days`, once a day.
+    pub(super) fn delete_old_days(&self, now_ms: u64) -> Result<(), Error> {
+        let Some(days) = self.view.keep_days() else { return Ok(()) };
+        let first = Day::of(now_ms).plus(-days.cast_signed());
+        if self.first_day.replace(Some(first)) != Some(first) {
+            for day in self.books.delete_before(first)? {
+                info!("books: {day} is deleted, as books.keep_days = {days} says");
+            }
+        }
+        Ok(())
+    }
+}

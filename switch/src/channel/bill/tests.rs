@@ -1,0 +1,372 @@
+//! The three readers against the samples, and against what people and accidents make of them.
+
+use super::*;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use std::io::{Cursor, Write};
+use zip::write::SimpleFileOptions;
+
+/// A sample, and what it is.
+#[derive(Clone, Copy)]
+struct Sample {
+    kind: &'static str,
+    account: &'static str,
+    day: &'static str,
+    file: &'static [u8],
+}
+
+const WECHATPAY: Sample = Sample {
+    kind: "wechatpay",
+    account: "1921000401",
+    day: "2019-02-19",
+    file: include_bytes!("samples/wechatpay-all.csv"),
+};
+const ALIPAY: Sample = Sample {
+    kind: "alipay",
+    account: "20880000000000010156",
+    day: "2026-12-17",
+    file: include_bytes!("samples/made-alipay.zip"),
+};
+const UNIONPAY: Sample = Sample {
+    kind: "unionpay",
+    account: "777000000000001",
+    day: "2026-12-17",
+    file: include_bytes!("samples/made-unionpay.zip"),
+};
+const SAMPLES: [Sample; 3] = [WECHATPAY, ALIPAY, UNIONPAY];
+
+impl Sample {
+    /// The totals, and the entries without their places and seconds.
+    fn read(&self, file: &[u8]) -> Result<(Totals, Vec<String>), String> {
+        let (account, day) = (self.account, self.day.parse().unwrap());
+        let (expected, mut entries) = (Expected { account, day, is_delivered: false }, Vec::new());
+        let totals =
+            Layout::of(self.kind).unwrap().read(&mut Cursor::new(file), &expected, &mut |it| {
+                let numbers = [it.sub_merchant, it.charge_no, it.refund_no].map(shown).join("/");
+                entries.push(format!("{} {:?} {numbers} {}", it.second / 60, it.kind, it.fen));
+            });
+        Ok((totals.map_err(|refusal| refusal.to_string())?, entries))
+    }
+
+    fn unpacked(&self) -> Vec<u8> {
+        let Ok(mut zip) = zip::ZipArchive::new(Cursor::new(self.file)) else {
+            return self.file.to_vec();
+        };
+        let mut text = Vec::new();
+        zip.by_index(0).unwrap().read_to_end(&mut text).unwrap();
+        text
+    }
+
+    fn text(&self) -> String {
+        decode(&self.unpacked()).trim_start_matches('\u{feff}').to_owned()
+    }
+
+    #[track_caller]
+    fn reads_the_same(&self, file: impl AsRef<[u8]>) {
+        assert_eq!(self.read(file.as_ref()), Ok(self.read(self.file).unwrap()));
+    }
+
+    #[track_caller]
+    fn refuses(&self, file: impl AsRef<[u8]>, cause: &str) {
+        let refusal = self.read(file.as_ref()).unwrap_err();
+        assert!(refusal.contains(cause), "{refusal}");
+    }
+
+    /// The text with its first `old` replaced.
+    #[track_caller]
+    fn with(&self, old: &str, new: &str) -> String {
+        assert!(self.text().contains(old));
+        self.text().replacen(old, new, 1)
+    }
+
+    /// The table as a spreadsheet saves it: each cell is changed, and each line filled up.
+    fn saved(&self, separator: &str, cell: impl Fn(&str) -> String) -> String {
+        let line = |line: &str| {
+            let cells = line.split(',').chain(std::iter::repeat("")).take(28);
+            cells.map(&cell).collect::<Vec<_>>().join(separator) + "\r\n"
+        };
+        self.text().lines().map(line).collect()
+    }
+}
+
+fn gzipped(bytes: &[u8]) -> Vec<u8> {
+    let mut packer = GzEncoder::new(Vec::new(), Compression::default());
+    packer.write_all(bytes).unwrap();
+    packer.finish().unwrap()
+}
+
+fn zipped(parts: &[(&str, &[u8])]) -> Vec<u8> {
+    let mut zip = zip::ZipWriter::new(Cursor::new(Vec::new()));
+    for (name, bytes) in parts {
+        zip.start_file(*name, SimpleFileOptions::default()).unwrap();
+        zip.write_all(bytes).unwrap();
+    }
+    zip.finish().unwrap().into_inner()
+}
+
+#[test]
+fn the_samples_give_their_totals() {
+    let totals = SAMPLES.map(|sample| {
+        let Totals { payments, paid, refunds, refunded, fees, .. } =
+            sample.read(sample.file).unwrap().0;
+        (payments, paid, refunds, refunded, fees)
+    });
+    assert_eq!(totals, [(31, 47, 14, 14, 8), (3, 11_279, 1, 250, 60), (2, 11_250, 1, 250, 66)]);
+}
+
+#[test]
+fn entries_have_our_numbers_and_gross_amounts() {
+    let entries = |sample: Sample| sample.read(sample.file).unwrap().1;
+    let refund = "301 Refund /autotest_20190216081946_82335/REF4200000263201902167700963919 1";
+    assert_eq!(entries(WECHATPAY)[0], refund);
+    assert_eq!(
+        entries(ALIPAY)[1..3],
+        [
+            "730 Charge /6ATHRZPRMW8Q15FYHAFSHQ3DTHP01/ 10000",
+            "780 Refund /217P2QPTH4BPNA96135QS2T78NP01/217P2QPTH4BPNA96135QS2T78NR01 250"
+        ]
+    );
+    assert_eq!(
+        entries(UNIONPAY),
+        [
+            "5 Charge /217P2QPTH4BPNA96135QS2T78NP01/ 1250",
+            "790 Charge /6ATHRZPRMW8Q15FYHAFSHQ3DTHP01/ 10000",
+            "840 Refund //217P2QPTH4BPNA96135QS2T78NR01 250"
+        ]
+    );
+}
+
+#[test]
+fn packing_encoding_and_line_ends_change_nothing() {
+    for sample in SAMPLES {
+        let (text, unpacked) = (sample.text(), sample.unpacked());
+        sample.reads_the_same(&unpacked);
+        sample.reads_the_same(gzipped(&unpacked));
+        sample.reads_the_same(zipped(&[
+            ("bills/bill.csv", &unpacked),
+            ("__MACOSX/._bill.csv", b"x"),
+        ]));
+        sample.reads_the_same(format!("\u{feff}{text}\r\n\r\n"));
+        sample.reads_the_same(encoding_rs::GBK.encode(&text).0);
+        sample.reads_the_same(text.replace('\r', "").trim_end());
+        sample.reads_the_same(text.replace("\r\n", "\n").replace('\n', "\r"));
+    }
+}
+
+#[test]
+fn what_spreadsheets_save_is_read() {
+    let number =
+        |cell: &str| cell.parse::<f64>().ok().filter(|_| cell.contains('.') || cell.len() > 15);
+    // Short numbers lose their zeros, and long ones their digits.
+    let rounded = move |cell: &str| match number(cell.trim_matches(['`', '\t'])) {
+        Some(long) if long > 1e15 => format!("{long:.1E}").replace('E', "E+"),
+        Some(short) => short.to_string(),
+        None => cell.trim_matches(['`', '\t']).to_owned(),
+    };
+    for sample in [WECHATPAY, ALIPAY] {
+        let date = |form: &str| {
+            let written: jiff::civil::Date = sample.day.parse().unwrap();
+            sample.text().replace(sample.day, &written.strftime(form).to_string())
+        };
+        sample.reads_the_same(sample.saved(",", str::to_owned));
+        sample.reads_the_same(sample.saved(";", str::to_owned));
+        sample.reads_the_same(sample.saved(", ", str::to_owned));
+        sample.reads_the_same(sample.saved(",", |cell| format!("\"{cell}\"")));
+        sample.reads_the_same(sample.saved("\t", rounded));
+        sample.reads_the_same(sample.saved(";", |cell| match cell.starts_with('#') {
+            true => cell.to_owned(),
+            false => rounded(cell).replace('.', ","),
+        }));
+        sample.reads_the_same(format!("Our bill\r\n\r\n{}", sample.text()));
+        ["%Y/%-m/%-d", "%d.%m.%Y", "%-m/%-d/%y"]
+            .map(date)
+            .iter()
+            .for_each(|it| sample.reads_the_same(it));
+    }
+    let noted = WECHATPAY.text().lines().map(|line| format!("{line},seen\n")).collect::<String>();
+    WECHATPAY.reads_the_same(noted);
+    ALIPAY.reads_the_same(ALIPAY.with("2026-12-17 13:00:00", "12/17/2026 1:00 PM"));
+}
+
+#[test]
+fn merchants_texts_move_no_cell() {
+    for text in ["a,b", "\"a", "a\\,\\`b", "总交易单数"] {
+        WECHATPAY.reads_the_same(WECHATPAY.with("`autotest,", &format!("`{text},")));
+    }
+    for text in ["a,b,,c", "\"a,\"\"b\"\"\"", "\"a", "5\" disk", "\"a\r\n#b\""] {
+        ALIPAY.reads_the_same(ALIPAY.with("咖啡", text));
+    }
+    ALIPAY.reads_the_same(ALIPAY.with("0.02,0.00,", "0.02,0.00,late, and cold"));
+}
+
+#[test]
+fn the_early_layout_of_wechat_pay_is_read() {
+    let bill = "交易时间,商户号,子商户号,微信订单号,商户订单号,交易状态,货币种类,总金额,微信退款单号,商户退款单号,退款金额,退款状态,手续费\n\
+        `2019-02-19 00:01:00,`1921000401,`77,`42,`a,`SUCCESS,`CNY,`1.50,`0,`0,`0,`,`0.01000\n\
+        `2019-02-19 00:02:00,`1921000401,`77,`42,`a,`REVOKED,`CNY,`0,`0,`0,`1.5,`,`-0.01000\n\
+        `2019-02-19 00:03:00,`1921000401,`0,`43,`b,`REFUND,`CNY,`0,`5,`r,`2,`PROCESSING,`0\n\
+        总交易单数,总交易额,总退款金额\n`3,`1.50,`3.50\n";
+    let entries = ["1 Charge 77/a/ 150", "2 Reversal 77/a/ 150", "3 RefundAccepted /b/r 200"];
+    assert_eq!(WECHATPAY.read(bill.as_bytes()).unwrap().1, entries);
+}
+
+#[test]
+fn a_bill_of_another_day_account_or_service_is_refused() {
+    let day = |sample: Sample, day| Sample { day, ..sample };
+    let account = |sample: Sample, account| Sample { account, ..sample };
+    let (wechatpay, alipay, unionpay) = (WECHATPAY.file, ALIPAY.file, UNIONPAY.unpacked());
+    day(WECHATPAY, "2019-02-20").refuses(
+        wechatpay,
+        "line 2: 交易时间 is \"2019-02-19 05:01:46\", which is not on 2019-02-20",
+    );
+    day(ALIPAY, "2026-12-18")
+        .refuses(alipay, "业务明细.csv: line 3: this is the bill from 2026年12月17日");
+    ALIPAY.refuses(ALIPAY.with("12月18日 00", "12月31日 00"), "line 3: this is the bill from");
+    ALIPAY.refuses(ALIPAY.with("17 23:59:58", "18 00:00:00"), "line 9: 完成时间");
+    day(UNIONPAY, "2026-12-16")
+        .refuses(UNIONPAY.file, "expected a file INN261216??ZM_777000000000001");
+    day(UNIONPAY, "2026-12-18").refuses(&unionpay, "line 1: its time 1216230500");
+    account(WECHATPAY, "19")
+        .refuses(wechatpay, "line 2: 商户号 is \"1921000401\", not the account 19");
+    account(ALIPAY, "2088000000000002")
+        .refuses(alipay, "line 2: this is the bill of 20880000000000010156");
+    account(UNIONPAY, "777").refuses(&unionpay, "line 1: its merchant is 777000000000001, not 777");
+    account(ALIPAY, "2088000000000001").reads_the_same(alipay);
+    assert!(account(ALIPAY, "2021").read(alipay).unwrap().0.remarks[0].contains("seller_id"));
+    for (reader, bill) in SAMPLES.iter().flat_map(|it| SAMPLES.iter().map(move |bill| (it, bill))) {
+        if reader.kind != bill.kind {
+            let title = Layout::of(bill.kind).unwrap().title;
+            reader.refuses(bill.file, &format!("this is a bill of {title}"));
+            reader.refuses(bill.unpacked(), &format!("this is a bill of {title}"));
+        }
+    }
+}
+
+#[test]
+fn a_bill_that_contradicts_its_summary_is_refused() {
+    let without = |sample: Sample, at: usize| {
+        let line = format!("{}\n", sample.text().split('\n').nth(at).unwrap());
+        sample.with(&line, "")
+    };
+    WECHATPAY.refuses(
+        without(WECHATPAY, 3),
+        "line 47: 总交易单数 is \"45.0\", but the lines above come to 44",
+    );
+    WECHATPAY.refuses(
+        WECHATPAY.with("%,`0.03", "%,`0.04"),
+        "line 48: 订单总金额 is \"0.47\", but the lines above come to 0.48",
+    );
+    WECHATPAY.refuses(WECHATPAY.with("%,`0.00,`0.01", "%,`0.00,`0.02"), "line 48: 申请退款总金额");
+    ALIPAY.refuses(without(ALIPAY, 5), "line 10: the summary says \"交易合计：3笔");
+    ALIPAY.refuses(
+        ALIPAY.with("-2.50,-2.50", "-2.50,-2.40"),
+        "but the lines above come to 1 and -2.40",
+    );
+    for sample in [WECHATPAY, ALIPAY] {
+        sample.refuses(format!("{0}\n{0}", sample.text()), "the file goes on behind its summary");
+    }
+}
+
+#[test]
+fn a_bill_that_is_cut_anywhere_is_refused_or_has_lost_nothing() {
+    let files = [WECHATPAY, ALIPAY].map(|it| (it, it.unpacked()));
+    let packed = [(ALIPAY, ALIPAY.file.to_vec()), (UNIONPAY, gzipped(&UNIONPAY.unpacked()))];
+    for (sample, file) in files.into_iter().chain(packed) {
+        let whole = sample.read(&file).unwrap();
+        for length in (0..file.len()).filter(|it| it % 97 == 0 || file.len() - it < 300) {
+            assert!(sample.read(&file[..length]).ok().is_none_or(|it| it == whole), "{length}");
+        }
+    }
+    UNIONPAY.refuses(&UNIONPAY.unpacked()[..700], "line 2: it has");
+}
+
+#[test]
+fn cells_that_cannot_be_trusted_are_named() {
+    for (old, new, cause) in [
+        ("100.00", "\"1,000\"", "line 7: 订单金额（元） is \"1,000\", not an amount"),
+        ("100.00", "1E+02", "a spreadsheet has rounded it"),
+        ("100.00", "100.001", "not whole fen"),
+        ("100.00", "-100.00", "the wrong sign"),
+        ("100.00", "", "is \"\", not an amount"),
+        ("100.00", "9999999999999", "more than any payment"),
+        ("100.00", "\u{1b}[2J", "is \"?[2J\""),
+        ("2026-12-17 12:10:09", "46373.507", "line 7: 完成时间 is \"46373.507\", not a time"),
+        ("2026-12-17 12:10:09", "17 Dec 2026 12:10:09", "not a time"),
+        ("完成时间", "时间", "line 5: the column 完成时间 is missing"),
+        ("创建时间", "完成时间", "the column 完成时间 stands there twice"),
+        ("#账号", "#", "the lines #账号 and #起始日期 are missing"),
+        ("业务明细查询", "业务汇总查询", "line 1: this file has only sums"),
+        ("业务明细查询", "账务明细查询", "a bill of the flow of funds"),
+    ] {
+        ALIPAY.refuses(ALIPAY.with(old, new), cause);
+    }
+    for (old, new, cause) in [
+        ("`1921000401", "`1.92E+09", "a spreadsheet has rounded it"),
+        ("`REFUND", "`NOTPAY", "line 2: 交易状态 is \"NOTPAY\""),
+        ("`CNY", "`HKD", "货币种类 is \"HKD\""),
+        ("`till-7,", "", "line 2: it has 26 of 27 cells"),
+        ("`till-7,", "`a,`b,", "line 2: 货币种类"),
+        (",微信退款单号", "", "line 1: this is a bill of payments alone"),
+        (",微信退款单号", ",退款申请时间,微信退款单号", "a bill of refunds alone"),
+        (",订单金额", ",金额", "the column 订单金额 is missing"),
+    ] {
+        WECHATPAY.refuses(WECHATPAY.with(old, new), cause);
+    }
+    let february = Sample { day: "2019-02-01", ..WECHATPAY };
+    february.refuses(WECHATPAY.with("2019-02-19", "01/02/2019"), "what is month and what is day");
+    let moved = UNIONPAY.read(UNIONPAY.with("S22 ", "S22").as_bytes()).unwrap_err();
+    assert!(moved.starts_with("line 1: its fields are not in their places"), "{moved}");
+}
+
+#[test]
+fn only_a_delivered_bill_may_be_empty() {
+    let text = WECHATPAY.text();
+    let lines: Vec<_> = text.lines().collect();
+    let empty = [lines[0], lines[46], "`0,`0,`0,`0,`0,`0,`0"].join("\n");
+    WECHATPAY.refuses(&empty, "the bill has no lines");
+    let expected = Expected { account: "1", day: Day(0), is_delivered: true };
+    let read = LAYOUTS[0].read(&mut Cursor::new(empty), &expected, &mut |_| panic!());
+    assert_eq!(read, Ok(Totals::default()));
+}
+
+#[test]
+fn other_files_are_refused_by_their_names() {
+    let utf16: Vec<_> = "\u{feff}a,b".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for sample in SAMPLES {
+        for (file, cause) in [
+            (Vec::new(), "the file is empty"),
+            (gzipped(b"\r\n"), "the file is empty"),
+            (utf16.clone(), "UTF-16"),
+            (b"<html>403</html>".to_vec(), "a web page"),
+            (zipped(&[("[Content_Types].xml", b"<")]), "a workbook"),
+            (zipped(&[("a", b"a"), ("b", b"b")]), "and found a, b"),
+            (gzipped(&gzipped(sample.file)), "packed twice"),
+            (vec![b'a'; 70_000], "line 1: it is longer than 65536 bytes"),
+        ] {
+            sample.refuses(file, cause);
+        }
+    }
+}
+
+#[test]
+fn a_file_that_unpacks_without_end_is_refused() {
+    let blank = [&[b' '; 60_000][..], b"\n"].concat().repeat(100);
+    let bomb = [UNIONPAY.unpacked(), blank].concat();
+    UNIONPAY.refuses(gzipped(&bomb), "unpacks to far more");
+    UNIONPAY.refuses(zipped(&[("bill", &bomb)]), "unpacks to far more");
+}
+
+#[test]
+fn every_part_of_a_zip_file_is_read_or_reported() {
+    let text = ALIPAY.unpacked();
+    let parts = [
+        ("a_业务明细_1.csv", &text[..]),
+        ("a_业务明细(汇总).csv", b"#"),
+        ("a_业务明细_2.csv", &text),
+    ];
+    assert_eq!(ALIPAY.read(&zipped(&parts)).unwrap().0.lines, 8);
+    let text = UNIONPAY.unpacked();
+    let parts =
+        [("INN26121788ZM_777000000000001", &text[..]), ("INN26121788ZME_777000000000001", b"x")];
+    assert!(UNIONPAY.read(&zipped(&parts)).unwrap().0.remarks[0].contains("disputes"));
+}

@@ -1,0 +1,58 @@
+//! `payswitch admin console`: signs a session, and prints the link that takes it into a browser.
+
+use super::show::{Screen, time};
+use crate::admin::api::{LinkRequest, LoginLink, SessionRole};
+use crate::admin::client::{Client, ClientError};
+use crate::admin::session::{HOURS_MAX, Statement, now_ms};
+use crate::cli::{Exit, Failure, tell};
+use crate::config::Config;
+use crate::tls::{Role, identity};
+use clap::{Args, value_parser};
+use std::io::Write;
+
+#[derive(Args, Debug)]
+pub(super) struct ConsoleArgs {
+    /// How long the session lasts. It may decide about money in its first 30 minutes.
+    #[arg(long, default_value_t = 8, value_parser = value_parser!(u8).range(1..=i64::from(HOURS_MAX)))]
+    hours: u8,
+    /// The session only reads.
+    #[arg(long)]
+    viewer: bool,
+}
+
+pub(super) fn run<W: Write>(
+    screen: &mut Screen<'_, W>,
+    client: &Client,
+    config: &Config,
+    args: &ConsoleArgs,
+) -> Result<(), Failure> {
+    let request = LinkRequest { token: token(config, args)? };
+    let link: LoginLink = match client.post("/v1/session/link", &request) {
+        Err(ClientError::Refused { code, .. }) if code == "no_such_path" => {
+            let text = "the site runs a version without the console: upgrade and restart it";
+            return Err(Failure::new(Exit::Environment, text));
+        }
+        answer => answer?,
+    };
+    screen.show(&link, |link| {
+        [&link.url].into_iter().chain(&link.console_url).map(|url| format!("{url}\n")).collect()
+    })?;
+    if !screen.json {
+        let (name, until) = (&link.session.name, time(link.session.ends_ms));
+        let role = if link.session.role == SessionRole::Viewer { "viewer" } else { "operator" };
+        tell(format_args!(
+            "The link works once, for two minutes. It logs {name} in as {role} until {until}."
+        ));
+    }
+    Ok(())
+}
+
+fn token(config: &Config, args: &ConsoleArgs) -> Result<String, Failure> {
+    let credentials = Client::credentials(config)?;
+    let owner = identity(credentials.certificate());
+    let owner = owner.map_err(|error| Failure::new(Exit::Usage, error))?;
+    let is_operator = owner.role == Role::Admin && !args.viewer;
+    let role = if is_operator { SessionRole::Operator } else { SessionRole::Viewer };
+    let statement = Statement::new((&owner.name, role), config.cluster, now_ms(), args.hours);
+    Ok(statement.and_then(|it| it.sign(&credentials)).map_err(ClientError::Tls)?)
+}

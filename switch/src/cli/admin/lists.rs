@@ -1,0 +1,59 @@
+//! Fetches a list of the whole cluster.
+
+use crate::admin::api::{ClusterList, Listed, Part, SilentLeader, Status};
+use crate::admin::client::{Client, ClientError};
+
+/// The list `name`, with one request. `filter` is empty, or parameters of a query.
+pub(super) fn fetch<T: Listed>(
+    client: &Client,
+    (name, filter): (&str, &str),
+    limit: usize,
+) -> Result<ClusterList<T>, ClientError> {
+    let joint = if filter.is_empty() { "" } else { "&" };
+    let list =
+        client.get::<ClusterList<T>>(&format!("/v1/cluster/{name}?limit={limit}{joint}{filter}"));
+    let is_mixed = match &list {
+        Ok(list) => list.silent.iter().any(|silent| silent.earlier_version),
+        Err(error) => is_earlier_version(error),
+    };
+    if !is_mixed {
+        return list;
+    }
+    let joint = if filter.is_empty() { "" } else { "?" };
+    gather(client, &format!("/v1/{name}{joint}{filter}"), limit)
+}
+
+/// Whether the site's version does not know the route.
+pub(super) fn is_earlier_version(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused { code, .. } if ["no_such_path", "method_not_allowed"].contains(&&**code))
+}
+
+/// Asks each leader itself: a site of an earlier version neither collects a list nor gives its part
+/// to another site.
+fn gather<T: Listed>(
+    client: &Client,
+    path: &str,
+    limit: usize,
+) -> Result<ClusterList<T>, ClientError> {
+    let status: Status = client.get("/status")?;
+    let mut list = ClusterList::default();
+    for part in Part::all(&status, None, limit) {
+        let (site, path) = (part.leader, part.path(path));
+        let is_other = ![0, status.site].contains(&site);
+        let theirs = is_other.then(|| client.at(site)?.get(&path).ok()).flatten();
+        if is_other && theirs.is_none() {
+            let why = "no answer".to_owned();
+            list.silent.push(SilentLeader { site, why, earlier_version: false });
+        }
+        list.add(&part, theirs.map_or_else(|| client.get(&path), Ok)?, limit);
+    }
+    Ok(list)
+}
+
+/// Says that a leader did not answer, and what follows from that.
+pub(super) fn remark(silent: &SilentLeader, so: &str) -> String {
+    match silent.site {
+        0 => format!("{}: {so}", silent.why),
+        site => format!("site {site} was not reached ({}): {so}", silent.why),
+    }
+}

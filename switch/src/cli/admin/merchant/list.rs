@@ -1,0 +1,73 @@
+//! `payswitch admin merchant list`: searches the merchants, a page at a time.
+
+use crate::admin::api::{DayUse, MERCHANTS_MAX, MerchantInUse, MerchantPage};
+use crate::admin::client::Client;
+use crate::cli::admin::lists::is_earlier_version;
+use crate::cli::admin::show::{Screen, amount, percent_encode, table};
+use crate::cli::{Exit, Failure};
+use clap::Args;
+use std::io::Write;
+
+#[derive(Args, Debug)]
+pub(in crate::cli::admin) struct ListArgs {
+    /// Only merchants whose id or own account contains this, in any case.
+    text: Option<String>,
+    /// Only merchants with this status.
+    #[arg(long, value_parser = ["active", "limited", "suspended", "dormant"])]
+    status: Option<String>,
+    /// Begin after this merchant: the last one of the page before.
+    #[arg(long, value_name = "MCH", allow_hyphen_values = true)]
+    after: Option<String>,
+    /// Most lines.
+    #[arg(long, default_value_t = 100)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=MERCHANTS_MAX as i64))]
+    limit: u16,
+}
+
+pub(super) fn run<W: Write>(
+    screen: &mut Screen<'_, W>,
+    client: &Client,
+    ListArgs { text: part, status, after, limit }: ListArgs,
+) -> Result<(), Failure> {
+    let mut path = format!("/v1/merchants?limit={limit}");
+    for (name, value) in [("q", part), ("status", status), ("after", after)] {
+        path.extend(value.map(|value| format!("&{name}={}", percent_encode(&value))));
+    }
+    match client.get::<MerchantPage>(&path) {
+        Err(error) if is_earlier_version(&error) => Err(Failure::new(
+            Exit::Missed,
+            "this site has an earlier version, which lists no merchants",
+        )),
+        page => screen.show(&page?, text),
+    }
+}
+
+fn text(MerchantPage { merchants, total, next }: &MerchantPage) -> String {
+    if merchants.is_empty() {
+        return if *total == 0 { "no such merchant\n" } else { "no more merchants\n" }.to_owned();
+    }
+    let head = ["merchant", "status", "pays a minute", "taken today", "own accounts"];
+    let row = |it: &MerchantInUse| {
+        let own = it.accounts.iter().filter(|account| account.own);
+        let own: Vec<_> = own.map(|it| format!("{} {}", it.service, it.account)).collect();
+        vec![
+            it.merchant.id.clone(),
+            format!("{:?}", it.merchant.status).to_lowercase(),
+            it.merchant.limits.pay_per_minute.to_string(),
+            it.today.iter().map(day_use).collect::<Vec<_>>().join(", "),
+            own.join(", "),
+        ]
+    };
+    let next = next.as_ref().map(|last| format!("; the next page: --after {last}"));
+    let rows = table(&head, &merchants.iter().map(row).collect::<Vec<_>>());
+    format!("{rows}{} of {total}{}\n", merchants.len(), next.unwrap_or_default())
+}
+
+/// Such as `12.50 of 100.00 CNY`.
+pub(super) fn day_use(DayUse { currency, used, daily_cap }: &DayUse) -> String {
+    let unit = if currency.is_empty() { "minor units" } else { currency };
+    match daily_cap {
+        0 => format!("{} {unit}", amount(*used, currency)),
+        cap => format!("{} of {} {unit}", amount(*used, currency), amount(*cap, currency)),
+    }
+}

@@ -1,0 +1,135 @@
+//! A payment's story as text. The site has made its sentences.
+
+use super::doubt::moved;
+use super::lists::remark;
+use super::show::{amount, table, time};
+use crate::admin::api::{Explain, ExplainRecord, ExplainText, Said, ServiceAnswer, Story};
+use crate::engine::text::Harmless;
+
+/// `records`: the time line shows records as the log has them.
+pub(super) fn text(explain: &Explain, records: bool) -> String {
+    let story = &explain.story;
+    let parts = [head(explain), texts(explain), steps(story), gaps(explain)];
+    let parts = parts.iter().filter(|lines| !lines.is_empty());
+    let paragraph = |lines: &Vec<String>| -> String {
+        lines.iter().map(|line| format!("{}\n", Harmless(line))).collect()
+    };
+    let mut parts: Vec<_> = parts.map(paragraph).collect();
+    if !explain.records.is_empty() {
+        // A site of an earlier version makes no sentences.
+        parts.push(time_line(&explain.records, records || story.sentence.is_empty()));
+    }
+    if !explain.answers.is_empty() {
+        parts.push(answers(&explain.answers));
+    }
+    parts.join("\n")
+}
+
+fn head(explain: &Explain) -> Vec<String> {
+    let Explain { mch_id, out_trade_no, transaction_id, shard, state, reason, story, .. } = explain;
+    let money = |minor| amount(minor, &explain.currency);
+    let asked = if explain.said.is_some() { "asked for " } else { "" };
+    let mut lines = vec![
+        format!("{mch_id} {out_trade_no} (transaction {transaction_id}, shard {shard})"),
+        format!(
+            "{state} {reason}: {asked}{} {}, refunded {}, reserved {}",
+            money(explain.amount),
+            explain.currency,
+            money(explain.refunded),
+            money(explain.reserved),
+        ),
+    ];
+    if let Some(until_ms) = explain.shut_until_ms {
+        lines.push(format!(
+            "no payment: the number was cancelled before its pay came. A pay signed before that \
+             is CLOSED until {}",
+            time(until_ms)
+        ));
+    } else if !story.sentence.is_empty() {
+        let end = match story.finished_at_ms {
+            0 => String::new(),
+            at_ms => format!(", final {}", time(at_ms)),
+        };
+        let (method, scene, begin) = (&story.method, &story.scene, time(story.created_at_ms));
+        lines.extend([story.sentence.clone(), format!("{method} {scene}, accepted {begin}{end}")]);
+    } else if let Some(said @ Said { statement, channel_ref, .. }) = &explain.said {
+        let (asked, moved) = (money(explain.amount), moved(said, &explain.currency));
+        let line = format!("asked {asked}, moved {moved}, by {statement} {channel_ref}");
+        lines.push(line.trim_end().to_owned());
+    }
+    lines.extend(story.silent.iter().map(|it| remark(it, "this is the asked site's copy")));
+    lines
+}
+
+fn texts(explain: &Explain) -> Vec<String> {
+    let line = |ExplainText { kind, of, text }: &ExplainText| {
+        let joint = if kind == "tag" { "" } else { " of" };
+        format!("{kind}{joint} {of}: {text}")
+    };
+    explain.texts.iter().map(line).collect()
+}
+
+/// Attempts, refunds and events, and what waits.
+fn steps(story: &Story) -> Vec<String> {
+    let mut lines = Vec::new();
+    for it in &story.attempts {
+        lines.push(format!("attempt {}: {}", it.ordinal, it.sentence));
+        lines.push(numbers(&it.charge_no, &it.channel_ref, &it.account));
+    }
+    for it in &story.refunds {
+        lines.push(format!("refund {}: {}", it.out_refund_no, it.sentence));
+        lines.push(numbers(&it.refund_no, &it.channel_ref, ""));
+    }
+    for it in &story.events {
+        let id = it.event_id.as_ref().map(|id| format!(" {id}")).unwrap_or_default();
+        lines.push(format!("event{id}: {}", it.sentence));
+    }
+    lines.extend(story.waits.iter().map(|it| format!("waits: {}. {}", it.why, it.look_up)));
+    lines
+}
+
+fn numbers(ours: &str, theirs: &str, account: &str) -> String {
+    let all = [("our number there", ours), ("its own", theirs), ("account", account)];
+    let known = all.iter().filter(|(_, number)| !number.is_empty());
+    let known: Vec<_> = known.map(|(name, number)| format!("{name} {number}")).collect();
+    format!("  {}", known.join(", "))
+}
+
+/// What the story lacks.
+fn gaps(explain: &Explain) -> Vec<String> {
+    let has_no_tags = !explain.story.tags_known && !explain.story.sentence.is_empty();
+    let gaps = [
+        explain.beginning_gone.then_some(
+            "the log no longer reaches back to its beginning: earlier records are gone \
+             (log.keep_mib, log.archive_mib)",
+        ),
+        has_no_tags.then_some("its tags are unknown: no books that answered have them"),
+        explain
+            .excerpt
+            .then_some("records from around the payment's own times; `payswitch log dump` has all"),
+    ];
+    gaps.into_iter().flatten().map(str::to_owned).collect()
+}
+
+fn time_line(records: &[ExplainRecord], raw: bool) -> String {
+    let row = |it: &ExplainRecord| {
+        let (at, kind) = (time(it.at_ms), it.kind.clone());
+        match raw {
+            true => vec![it.index.to_string(), it.term.to_string(), at, kind, it.text.clone()],
+            false => vec![at, kind, Harmless(&it.sentence).to_string()],
+        }
+    };
+    let head: &[&str] = match raw {
+        true => &["index", "term", "at", "record", "what (amounts in minor units)"],
+        false => &["at", "record", "what happened"],
+    };
+    table(head, &records.iter().map(row).collect::<Vec<_>>())
+}
+
+fn answers(answers: &[ServiceAnswer]) -> String {
+    let row = |it: &ServiceAnswer| {
+        vec![time(it.at_ms), it.channel.clone(), Harmless(&it.text).to_string()]
+    };
+    let rows: Vec<_> = answers.iter().map(row).collect();
+    table(&["at", "channel", "what the service answered this site"], &rows)
+}

@@ -1,0 +1,116 @@
+//! The options that choose lines. Their values stay text: the books read them, as they do a
+//! request's.
+
+use crate::cli::{Exit, Failure};
+use clap::Args;
+
+/// Parameters of a question.
+pub(in crate::cli) type Pairs = Vec<(String, String)>;
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Which lines (all conditions must hold)")]
+pub(super) struct FilterArgs {
+    /// The merchant.
+    #[arg(long)]
+    mch: Option<String>,
+    /// The first day or time: 2026-12-17, yesterday, "2026-12-17 14:30", RFC 3339. Default: seven
+    /// days, or all days when a number is named.
+    #[arg(long, value_name = "WHEN")]
+    from: Option<String>,
+    /// The last day, or the first time that is too late.
+    #[arg(long, value_name = "WHEN")]
+    to: Option<String>,
+    /// One day or one month: today, 2026-12-17, 2026-12.
+    #[arg(long, conflicts_with_all = ["from", "to"])]
+    day: Option<String>,
+    /// Where days begin, such as +08:00. Default: the merchant's, else books.utc_offset; UTC with
+    /// --dir.
+    #[arg(long, value_name = "OFFSET", allow_hyphen_values = true)]
+    utc_offset: Option<String>,
+    /// payment, refund, reversal or orphan.
+    #[arg(long)]
+    kind: Option<String>,
+    /// PAID, FAILED, CLOSED, SUCCESS; or open, for what is not final.
+    #[arg(long)]
+    state: Option<String>,
+    /// Such as CNY.
+    #[arg(long)]
+    currency: Option<String>,
+    /// The least amount, in minor units: 1250 is 12.50 CNY.
+    #[arg(long, value_name = "MINOR")]
+    amount_min: Option<String>,
+    /// The greatest amount, in minor units.
+    #[arg(long, value_name = "MINOR")]
+    amount_max: Option<String>,
+    /// The channel's number.
+    #[arg(long, value_name = "NUMBER")]
+    channel: Option<String>,
+    /// The account at the payment service. A partner's covers its sub-merchants.
+    #[arg(long)]
+    account: Option<String>,
+    /// Such as WALLET or QR_CODE.
+    #[arg(long)]
+    method: Option<String>,
+    /// The merchant's number of the payment.
+    #[arg(long, value_name = "NUMBER")]
+    out_trade_no: Option<String>,
+    /// The merchant's number of the refund.
+    #[arg(long, value_name = "NUMBER")]
+    out_refund_no: Option<String>,
+    /// The switch's number of the payment.
+    #[arg(long, value_name = "NUMBER")]
+    transaction_id: Option<String>,
+    /// The payment service's own number, or the one that it saw.
+    #[arg(long = "ref", value_name = "NUMBER")]
+    reference: Option<String>,
+    /// Any of these numbers.
+    #[arg(long)]
+    number: Option<String>,
+    /// A tag and its value. May be given several times.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = tag)]
+    tag: Vec<(String, String)>,
+}
+
+impl FilterArgs {
+    pub(super) fn pairs(self) -> Pairs {
+        let named = [
+            ("mch", self.mch),
+            ("from", self.from),
+            ("to", self.to),
+            ("day", self.day),
+            ("utc_offset", self.utc_offset),
+            ("kind", self.kind),
+            ("state", self.state),
+            ("currency", self.currency),
+            ("amount_min", self.amount_min),
+            ("amount_max", self.amount_max),
+            ("channel", self.channel),
+            ("account", self.account),
+            ("method", self.method),
+            ("out_trade_no", self.out_trade_no),
+            ("out_refund_no", self.out_refund_no),
+            ("transaction_id", self.transaction_id),
+            ("ref", self.reference),
+            ("number", self.number),
+        ];
+        let named = named.into_iter().filter_map(|(name, value)| Some((name.into(), value?)));
+        named.chain(self.tag).collect()
+    }
+}
+
+fn tag(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as store=12")?;
+    Ok((format!("tag.{name}"), value.into()))
+}
+
+/// A refusal that begins with a parameter's name, with the option's name in its place.
+pub(super) fn refusal(message: &str) -> Failure {
+    let option = match message.split_once(": ") {
+        Some((name, cause)) if name.starts_with("tag.") => format!("--tag {}: {cause}", &name[4..]),
+        Some((name, cause)) if !name.contains(' ') => {
+            format!("--{}: {cause}", name.replace('_', "-"))
+        }
+        _ => message.into(),
+    };
+    Failure::new(Exit::Usage, option)
+}

@@ -1,0 +1,168 @@
+//! Who answers: a site, or a directory that is read without one.
+
+use super::filter::{Pairs, refusal};
+use crate::admin::client::{Client, ClientError};
+use crate::cli::admin::show::{now_ms, percent_encode};
+use crate::cli::{Exit, Failure};
+use crate::config::Config;
+use crate::config::books::BooksSection;
+use books::{
+    Books, Defaults, ExportQuery, Filter, KeySet, ListQuery, Live, Page, QueryError, Totals,
+    TotalsQuery, View,
+};
+use clap::Args;
+use std::io::{Read, Write};
+use std::path::{Path, PathBuf};
+
+#[derive(Args, Debug)]
+pub(in crate::cli) struct SourceArgs {
+    /// Read this copy of a site's books, and ask no site.
+    #[arg(long, global = true, conflicts_with = "cert")]
+    pub(in crate::cli) dir: Option<PathBuf>,
+    /// The operator's or viewer's certificate chain, PEM; default: admin.admin_cert.
+    #[arg(long, global = true, requires = "key", value_name = "FILE")]
+    cert: Option<PathBuf>,
+    /// Its private key, PEM; default: admin.admin_key.
+    #[arg(long, global = true, requires = "cert", value_name = "FILE")]
+    key: Option<PathBuf>,
+}
+
+pub(in crate::cli) enum Source {
+    Site(Client),
+    Dir(Books),
+}
+
+impl SourceArgs {
+    pub(in crate::cli) fn open(self, config: Result<PathBuf, Failure>) -> Result<Source, Failure> {
+        if let Some(dir) = self.dir {
+            return open_dir(&dir).map(Source::Dir);
+        }
+        let mut config = Config::load_without_routes(&config?)?;
+        if self.cert.is_some() {
+            (config.admin.admin_cert, config.admin.admin_key) = (self.cert, self.key);
+        }
+        Ok(Source::Site(Client::new(&config)?))
+    }
+}
+
+impl Source {
+    pub(super) fn page(&self, pairs: &Pairs) -> Result<Page, Failure> {
+        match self {
+            Self::Site(site) => ask_json(site, "/v1/books/lines", pairs),
+            Self::Dir(books) => {
+                let query = ListQuery::parse(pairs.clone(), defaults())?;
+                Ok(view(books, &query.filter)?.page(&query, None)?)
+            }
+        }
+    }
+
+    pub(super) fn totals(&self, pairs: &Pairs) -> Result<Totals, Failure> {
+        match self {
+            Self::Site(site) => ask_json(site, "/v1/books/totals", pairs),
+            Self::Dir(books) => {
+                let query = TotalsQuery::parse(pairs.clone(), defaults())?;
+                Ok(view(books, &query.filter)?.totals(&query).finish()?)
+            }
+        }
+    }
+
+    /// After a failure the sink holds a part of the file.
+    pub(super) fn export(&self, pairs: &Pairs, sink: &mut dyn Write) -> Result<(), Failure> {
+        match self {
+            Self::Site(site) => download(site, "/v1/books/export", pairs, sink),
+            Self::Dir(books) => {
+                let query = ExportQuery::parse(pairs.clone(), defaults())?;
+                view(books, &query.filter)?.export(&query).try_for_each(|piece| {
+                    sink.write_all(&piece?).map_err(|error| Failure::new(Exit::Environment, error))
+                })
+            }
+        }
+    }
+}
+
+/// A site's whole answer. It may take longer than other requests do.
+pub(in crate::cli) fn ask(site: &Client, path: &str, pairs: &Pairs) -> Result<Vec<u8>, Failure> {
+    let mut answer = Vec::new();
+    download(site, path, pairs, &mut answer).map(|()| answer)
+}
+
+fn ask_json<T: serde::de::DeserializeOwned>(
+    site: &Client,
+    path: &str,
+    pairs: &Pairs,
+) -> Result<T, Failure> {
+    Ok(serde_json::from_slice(&ask(site, path, pairs)?).map_err(ClientError::Answer)?)
+}
+
+fn download(site: &Client, path: &str, pairs: &Pairs, sink: &mut dyn Write) -> Result<(), Failure> {
+    let mut path = path.to_owned();
+    for (place, (name, value)) in pairs.iter().enumerate() {
+        let mark = if place == 0 { "?" } else { "&" };
+        path.extend([mark, &percent_encode(name), "=", &percent_encode(value)]);
+    }
+    site.download(&path, sink).map_err(|error| match error {
+        ClientError::Refused { status: 400, message, .. } => refusal(&message),
+        error => error.into(),
+    })
+}
+
+pub(in crate::cli) fn open_dir(dir: &Path) -> Result<Books, Failure> {
+    Books::open(dir).map_err(|error| {
+        let text = format!("no books: {error}; name the directory that holds lines/");
+        Failure::new(Exit::Usage, text)
+    })
+}
+
+/// The `[books]` of a site's configuration, and its cluster.
+pub(in crate::cli) fn own_books(path: &Path) -> Result<(BooksSection, u64), Failure> {
+    let config = Config::load_without_routes(path)?;
+    let absent = || Failure::new(Exit::Usage, format_args!("{} has no [books]", path.display()));
+    Ok((config.books.ok_or_else(absent)?, config.cluster))
+}
+
+pub(in crate::cli) fn read_keys(path: &Path) -> Result<KeySet, Failure> {
+    KeySet::from_json(&read_short(path)?)
+        .map_err(|error| Failure::new(Exit::Usage, format_args!("{}: {error}", path.display())))
+}
+
+/// A receipt, or a set of keys.
+pub(in crate::cli) fn read_short(path: &Path) -> Result<String, Failure> {
+    const BYTES_MAX: u64 = 1 << 20;
+    let refuse = |cause: &dyn std::fmt::Display| {
+        Failure::new(Exit::Usage, format_args!("cannot read {}: {cause}", path.display()))
+    };
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)
+        .and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes))
+        .map_err(|error| refuse(&error))?;
+    if bytes.len() as u64 > BYTES_MAX {
+        return Err(refuse(&"it has more than 1 MiB"));
+    }
+    String::from_utf8(bytes).map_err(|_| refuse(&"it is no text in UTF-8"))
+}
+
+fn view(books: &Books, filter: &Filter) -> Result<View, Failure> {
+    match filter.wants_open() {
+        true => Err(refusal("state: files hold only what is final; ask a site, without --dir")),
+        false => Ok(books.view(Live::default())),
+    }
+}
+
+fn defaults() -> Defaults {
+    Defaults { now_ms: now_ms(), utc_offset_min: 0 }
+}
+
+impl From<QueryError> for Failure {
+    fn from(error: QueryError) -> Self {
+        refusal(&error.to_string())
+    }
+}
+
+impl From<books::Error> for Failure {
+    fn from(error: books::Error) -> Self {
+        match error {
+            books::Error::TooManyGroups => refusal(&error.to_string()),
+            error => Self::new(Exit::Environment, error),
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The books' answers for people. Merchants' text stands in the last column, because a terminal
+//! shows some scripts twice as wide.
+
+use super::Report;
+use crate::cli::admin::show::{amount, table, time};
+use crate::engine::text::Harmless;
+use books::{By, Group, Line, Page, Totals};
+use std::collections::BTreeMap;
+
+pub(super) fn page(page: &Page) -> String {
+    let head = [
+        "at",
+        "kind",
+        "state",
+        "mch_id",
+        "out_trade_no",
+        "out_refund_no",
+        "amount",
+        "currency",
+        "channel",
+        "tags",
+    ];
+    let since = page.from.map(|from| format!(" since {}", time(from))).unwrap_or_default();
+    let mut text = match (page.lines.len(), page.days) {
+        (0, Some(days)) if page.from.is_none() => {
+            format!("No lines. The UTC days {} to {} were searched.\n", days.first, days.last)
+        }
+        (0, _) => format!("No lines{since}.\n"),
+        (count, _) => {
+            let rows: Vec<_> = page.lines.iter().map(row).collect();
+            let end = match page.next {
+                Some(next) => format!(". For older ones add --after {next}"),
+                None => format!("{since}."),
+            };
+            format!("{}{}{end}\n", table(&head, &rows), counted(count as u64, "line"))
+        }
+    };
+    text.extend(notes(page.as_of, page.tags_missing));
+    text
+}
+
+fn row(line: &Line) -> Vec<String> {
+    vec![
+        time(line.at),
+        line.kind.name().into(),
+        line.state.name().into(),
+        line.mch_id.to_string(),
+        line.out_trade_no.to_string(),
+        line.out_refund_no.map_or("-".into(), |number| number.to_string()),
+        amount(line.amount, line.currency.as_str()),
+        line.currency.to_string(),
+        line.channel.map_or("-".into(), |number| number.to_string()),
+        match line.tags.as_ref().map(|tags| tags.as_json()) {
+            None => "(unknown)".into(),
+            Some("{}") => String::new(),
+            Some(json) => Harmless(json).to_string(),
+        },
+    ]
+}
+
+pub(super) fn totals(totals: &Totals) -> String {
+    let by = totals.by.as_ref().map(|by| Harmless(&by.to_string()).to_string());
+    let mut head = vec!["day", "currency", "payments", "failed", "closed", "refunds"];
+    head.extend(["paid", "refunded", "net", "returned"]);
+    let place = if matches!(totals.by, Some(By::Tag(_))) { head.len() } else { 2 };
+    head.splice(place..place, by.as_deref());
+    let row = |day: String, group: &Group, name: String| {
+        let counts = [group.paid_count, group.failed_count, group.closed_count, group.refund_count];
+        let sums = [group.paid, group.refunded, group.net, group.returned];
+        let mut row = vec![day, group.currency.clone()];
+        row.extend(counts.map(|count| count.to_string()));
+        row.extend(sums.map(|sum| match i64::try_from(sum) {
+            Ok(sum) => amount(sum, &group.currency),
+            Err(_) => format!("{sum} minor units"),
+        }));
+        row.splice(place..place, by.is_some().then_some(name));
+        row
+    };
+    let mut rows: Vec<_> =
+        totals.groups.iter().map(|it| row(it.day.to_string(), it, name(it))).collect();
+    let overall = by_currency(&totals.groups);
+    if overall.len() < rows.len() {
+        rows.extend(overall.iter().map(|sums| row("all".into(), sums, String::new())));
+    }
+    let mut text = if rows.is_empty() { "No lines.\n".into() } else { table(&head, &rows) };
+    let since = totals.from.map(|from| format!(" Counted since {}.", time(from)));
+    text += &format!("Days begin at 00:00 {}.{}\n", totals.utc_offset, since.unwrap_or_default());
+    text.extend(notes(totals.as_of, totals.tags_missing));
+    text
+}
+
+fn name(group: &Group) -> String {
+    match &group.group {
+        Some(name) => Harmless(name).to_string(),
+        None if group.tags_unknown => "(unknown)".into(),
+        None => "(none)".into(),
+    }
+}
+
+fn by_currency(groups: &[Group]) -> Vec<Group> {
+    let mut sums: BTreeMap<&str, Group> = BTreeMap::new();
+    for group in groups {
+        let add = |sum: &mut Group| {
+            sum.paid_count += group.paid_count;
+            sum.failed_count += group.failed_count;
+            sum.closed_count += group.closed_count;
+            sum.refund_count += group.refund_count;
+            sum.paid += group.paid;
+            sum.refunded += group.refunded;
+            sum.net += group.net;
+            sum.returned += group.returned;
+        };
+        sums.entry(&group.currency).and_modify(add).or_insert_with(|| group.clone());
+    }
+    sums.into_values().collect()
+}
+
+fn notes(as_of: Option<u64>, tags_missing: bool) -> impl Iterator<Item = String> {
+    let complete = match as_of {
+        Some(as_of) => format!("Complete up to {}.\n", time(as_of)),
+        None => "It is not known up to when these books are complete.\n".into(),
+    };
+    let tags = "Some lines were filled in without their tags. No filter on tags finds those.\n";
+    std::iter::once(complete).chain(tags_missing.then(|| tags.into()))
+}
+
+pub(super) fn report(report: &Report) -> String {
+    let problems = report.problems.iter().map(|problem| format!("{}\n", Harmless(problem)));
+    let summary = format!(
+        "{} with {} as sealed; {} without a seal yet; {}.\n",
+        counted(report.sealed, "file"),
+        counted(report.lines, "line"),
+        counted(report.growing.len() as u64, "growing file"),
+        counted(report.problems.len() as u64, "problem"),
+    );
+    problems.chain([summary]).collect()
+}
+
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

@@ -1,0 +1,166 @@
+//! `payswitch books` and `payswitch receipt` on a directory. `tests/it` has them ask a site.
+
+use crate::cli::tests::{deployment, run};
+use crate::cli::{Exit, Failure};
+use books::{Books, Chain, FileName, Growing, Line, Part, ReceiptKey};
+use serde_json::{Value, json};
+use std::fs;
+use tempfile::TempDir;
+
+/// 2026-12-17 15:59:59 UTC: the day ends in Beijing a second later.
+const FIRST_MS: u64 = 1_797_523_199_000;
+
+/// A deployment, and books of 1,200 payments of 12.50 CNY, one each millisecond.
+struct Kept {
+    root: TempDir,
+    config: String,
+    books: Books,
+    file: Growing,
+}
+
+impl Kept {
+    fn new() -> Self {
+        let root = tempfile::tempdir().unwrap();
+        let config = deployment(&root.path().join("ps"));
+        let section = super::source::own_books(config.as_ref()).unwrap().0;
+        let day = books::Day::of(FIRST_MS);
+        let mut file = Growing::new(FileName { day, shard: 5, part: Part::Block(1) });
+        (0..1_200).for_each(|n| file.push(line(n)));
+        let books = Books::create(root.path().join("copy")).unwrap();
+        let copy = Self { root, config, books, file };
+        copy.seal(&crate::bookkeeper::read_key(&section.receipt_key).unwrap());
+        copy
+    }
+
+    fn seal(&self, key: &ReceiptKey) {
+        self.books.keep_key(key).unwrap();
+        self.books.seal(&self.file, Chain { last_block: 1, value: [0; 32] }, key).unwrap();
+    }
+
+    /// `@` stands for the temporary directory.
+    fn run(&self, command: &str) -> Result<String, Failure> {
+        let command = command.replace('@', self.root.path().to_str().unwrap());
+        run(&Vec::from_iter(command.split(' ').chain(["--config", &self.config])))
+    }
+}
+
+fn line(n: u64) -> Line {
+    let tags = match n {
+        0 => Value::Null,
+        1 => json!({"store": "南京\u{1b}[2J\u{9b}\u{202e}"}),
+        _ => json!({"store": "12"}),
+    };
+    serde_json::from_value(json!({
+        "kind": "payment", "at": FIRST_MS + n, "created_at": FIRST_MS, "ordinal": 0,
+        "transaction_id": format!("105{n:015}"), "mch_id": "M1", "out_trade_no": format!("order-{n}"),
+        "state": "PAID", "reason": "NONE", "method": "WALLET", "scene": "APP", "currency": "CNY",
+        "amount": 1250, "moved": 1250, "net": 1250, "channel": 1, "tags": tags,
+    }))
+    .unwrap()
+}
+
+#[test]
+fn lists_follow_pages_and_totals_follow_the_local_day() {
+    let copy = Kept::new();
+    let list = |more: &str| {
+        let text = copy.run(&format!("books list --dir @/copy --day 2026-12-17 --json {more}"));
+        serde_json::from_str::<books::Page>(&text.unwrap()).unwrap()
+    };
+    let first = list("--limit 1100");
+    let rest = list(&format!("--limit 1100 --after {}", first.next.unwrap()));
+    assert_eq!((rest.next, first.tags_missing, rest.tags_missing), (None, false, true));
+    assert!([first.lines, rest.lines].concat().into_iter().eq((0..1_200).rev().map(line)));
+
+    let totals = copy.run("books totals --dir @/copy --day 2026-12 --utc-offset +08:00").unwrap();
+    let expected = "\
+day         currency  payments  failed  closed  refunds      paid  refunded       net  returned
+2026-12-17  CNY           1000       0       0        0  12500.00      0.00  12500.00      0.00
+2026-12-18  CNY            200       0       0        0   2500.00      0.00   2500.00      0.00
+all         CNY           1200       0       0        0  15000.00      0.00  15000.00      0.00
+Days begin at 00:00 +08:00.";
+    assert!(totals.starts_with(expected), "{totals}");
+    let none = copy.run("books list --dir @/copy --number 4200").unwrap();
+    assert!(none.starts_with("No lines. The UTC days 2026-12-17 to 2026-12-17 were searched."));
+}
+
+#[test]
+fn a_merchants_text_commands_no_terminal() {
+    let copy = Kept::new();
+    let receipt = copy.run("receipt make M1 order-1 --dir @/copy").unwrap();
+    fs::write(copy.root.path().join("receipt"), receipt).unwrap();
+    for command in [
+        "books list --dir @/copy --out-trade-no order-1",
+        "books totals --dir @/copy --day 2026-12-17 --by tag.store",
+        "receipt verify @/receipt --keys @/copy/receipt-keys.json",
+    ] {
+        for command in [command, &format!("{command} --json")] {
+            let text = copy.run(command).unwrap();
+            assert!(text.contains(r"南京\u001b[2J\u009b\u202e"), "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_refusal_names_the_option_and_the_cause() {
+    let copy = Kept::new();
+    for (command, message) in [
+        ("list --dir @/copy --from 17.12.2026", "--from: \"17.12.2026\": write the year first"),
+        ("totals --dir @/copy --amount-min 1.5", "--amount-min: \"1.5\": expected a whole number"),
+        ("list --dir @/copy --tag a=1 --tag a=2", "--tag a: it stands there twice"),
+        ("list --dir @/copy --state open", "--state: files hold only what is final"),
+        ("export --dir @/copy --out @/x.parquet --excel", "--excel: only the format csv"),
+        ("export --dir @/copy --out @/x.xlsx", "--out: no workbooks"),
+        ("totals --dir @/copy/lines", "no books: "),
+    ] {
+        let failure = copy.run(&format!("books {command}")).unwrap_err();
+        assert_eq!(failure.exit, Exit::Usage, "{command}");
+        assert!(failure.message.starts_with(message), "{}", failure.message);
+    }
+}
+
+#[test]
+fn a_missing_file_fails_every_command_and_leaves_an_earlier_export_as_it_was() {
+    let copy = Kept::new();
+    let export = "books export --dir @/copy --day 2026-12-17 --out @/day.csv";
+    let exported = || fs::read_to_string(copy.root.path().join("day.csv")).unwrap().lines().count();
+    copy.run(export).unwrap();
+    let verified =
+        "1 file with 1200 lines as sealed; 0 growing files without a seal yet; 0 problems.\n";
+    assert_eq!((exported(), &*copy.run("books verify @/copy").unwrap()), (1_201, verified));
+
+    fs::remove_file(copy.books.path(copy.file.name())).unwrap();
+    for command in
+        [export, "books totals --dir @/copy --day 2026-12", "receipt make M1 a --dir @/copy"]
+    {
+        let failure = copy.run(command).unwrap_err();
+        assert_eq!(failure.exit, Exit::Environment);
+        assert!(failure.message.contains("s005-000000000001.parquet is missing"), "{command}");
+    }
+    assert_eq!(copy.run("books verify @/copy").unwrap_err().exit, Exit::Missed);
+    assert_eq!((exported(), fs::read_dir(&copy.root).unwrap().count()), (1_201, 3));
+}
+
+#[test]
+fn a_receipt_needs_a_trusted_seal_and_a_changed_one_is_refused() {
+    let copy = Kept::new();
+    let write = |name: &str, text: &str| fs::write(copy.root.path().join(name), text).unwrap();
+    write("keys", &copy.run("receipt keys --dir @/copy").unwrap());
+    let make = |number: &str| copy.run(&format!("receipt make M1 {number} --dir @/copy"));
+    let (receipt, other) = (make("order-2").unwrap(), make("order-3").unwrap());
+    write("receipt", &receipt);
+    let shown = copy.run("receipt verify @/receipt --keys @/keys").unwrap();
+    assert!(shown.contains("out_trade_no    order-2\n") && shown.contains("12.50 CNY"), "{shown}");
+    assert_eq!(make("order-2 r-1").unwrap_err().exit, Exit::Missed);
+
+    let (signed, signature) =
+        (other.rsplit_once('.').unwrap().0, receipt.rsplit('.').next().unwrap());
+    write("receipt", &format!("{signed}.{signature}"));
+    let failure = copy.run("receipt verify @/receipt --keys @/keys").unwrap_err();
+    assert_eq!(failure.exit, Exit::Missed);
+    assert!(failure.message.ends_with("the signature does not fit the content"));
+
+    copy.seal(&ReceiptKey::from_seed([9; 32]));
+    assert!(make("order-2").unwrap_err().message.ends_with("is not among the keys"));
+    assert_eq!(copy.run("books verify @/copy --keys @/keys").unwrap_err().exit, Exit::Missed);
+    assert_eq!(make("order-2 --keys @/copy/receipt-keys.json").unwrap(), receipt);
+}

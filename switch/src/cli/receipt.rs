@@ -1,0 +1,152 @@
+//! `payswitch receipt`: makes receipts, and verifies them without a site.
+
+use super::admin::show::{Screen, time};
+use super::books::source::{self, Source, SourceArgs};
+use super::{Exit, Failure, print};
+use crate::bookkeeper::read_key;
+use crate::engine::text::Harmless;
+use books::{Books, JwsError, KeySet, Live, Receipt, Wanted};
+use clap::{Args, Subcommand};
+use protocol::id::{MchId, OutRefundNo, OutTradeNo};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+#[derive(Subcommand, Debug)]
+pub(super) enum ReceiptCommand {
+    /// Print the signed receipt of a payment or refund that is final.
+    Make(Box<MakeArgs>),
+    /// Print the public keys that verify receipts, as a JWK set.
+    Keys(SourceArgs),
+    /// Check a receipt's signature, and show what it states. This needs no site.
+    Verify {
+        /// The receipt.
+        file: PathBuf,
+        /// The switch's public keys, a JWK set.
+        #[arg(long, value_name = "FILE")]
+        keys: PathBuf,
+        /// JSON instead of a table.
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(super) struct MakeArgs {
+    /// The merchant.
+    #[arg(value_parser = |text: &str| MchId::parse(text.as_bytes()).or(Err(EXPECTED_MCH)))]
+    mch: MchId,
+    /// The merchant's number of the payment.
+    #[arg(value_parser = |text: &str| OutTradeNo::parse(text.as_bytes()).or(Err(EXPECTED_NUMBER)))]
+    out_trade_no: OutTradeNo,
+    /// The merchant's number of a refund of that payment.
+    #[arg(value_parser = |text: &str| OutRefundNo::parse(text.as_bytes()).or(Err(EXPECTED_NUMBER)))]
+    out_refund_no: Option<OutRefundNo>,
+    #[command(flatten)]
+    source: SourceArgs,
+    /// With --dir: the retired public keys whose seals are trusted, a JWK set. The directory's own
+    /// list is not trusted.
+    #[arg(long, value_name = "FILE")]
+    keys: Option<PathBuf>,
+}
+
+const EXPECTED_MCH: &str = "expected 1 to 32 letters, digits, _ or -";
+const EXPECTED_NUMBER: &str = "expected 1 to 32 letters, digits or _ - | *";
+
+/// `config` is needed only to find a site, or its key.
+pub(super) fn run(
+    out: &mut impl Write,
+    config: Result<PathBuf, Failure>,
+    command: ReceiptCommand,
+) -> Result<(), Failure> {
+    let text = match command {
+        ReceiptCommand::Make(args) => make(&config?, *args)?,
+        ReceiptCommand::Keys(source) => match source.open(config)? {
+            Source::Site(site) => source::ask(&site, "/v1/receipt-keys", &Vec::new())?,
+            Source::Dir(books) => books.keys()?.to_json().into(),
+        },
+        ReceiptCommand::Verify { file, keys, json } => {
+            return Screen { out, json }.show(&verify(&file, &keys)?, describe);
+        }
+    };
+    print(out, format_args!("{}\n", String::from_utf8_lossy(&text).trim_end()))
+}
+
+fn make(config: &Path, args: MakeArgs) -> Result<Vec<u8>, Failure> {
+    let MakeArgs { mch, out_trade_no, out_refund_no, source, keys } = args;
+    match source.open(Ok(config.into()))? {
+        Source::Site(_) if keys.is_some() => Err(Failure::new(Exit::Usage, "--keys needs --dir")),
+        Source::Site(site) => {
+            let mut pairs = vec![
+                ("mch".into(), mch.to_string()),
+                ("out_trade_no".into(), out_trade_no.to_string()),
+            ];
+            pairs.extend(out_refund_no.map(|number| ("out_refund_no".into(), number.to_string())));
+            source::ask(&site, "/v1/books/receipt", &pairs)
+        }
+        Source::Dir(books) => {
+            let wanted = Wanted { mch_id: mch, out_trade_no, out_refund_no, at: None };
+            let trusted = keys.as_deref().map(source::read_keys).transpose()?;
+            sign(config, &books, &wanted, trusted.unwrap_or_default()).map(Into::into)
+        }
+    }
+}
+
+/// Whoever could change a copy could also change the list of keys in it. So its seals must be by
+/// the site's own key, or by one of `trusted`.
+fn sign(
+    config: &Path,
+    books: &Books,
+    wanted: &Wanted,
+    mut trusted: KeySet,
+) -> Result<String, Failure> {
+    let (section, cluster) = source::own_books(config)?;
+    let key = read_key(&section.receipt_key).map_err(|error| Failure::new(Exit::Usage, error))?;
+    trusted.insert(&key);
+    let view = books.view(Live::default());
+    let receipt = view.receipt(wanted, &format!("{cluster:016x}"), &key, &trusted)?;
+    let days = view.days()?;
+    receipt.ok_or_else(|| {
+        let searched = match days.first().zip(days.last()) {
+            Some((first, last)) => format!("the UTC days {first} to {last} were searched"),
+            None => "they have no days".into(),
+        };
+        Failure::new(Exit::Missed, format_args!("the books have no such line; {searched}"))
+    })
+}
+
+fn verify(file: &Path, keys: &Path) -> Result<Receipt, Failure> {
+    source::read_keys(keys)?.verify_receipt(&source::read_short(file)?).map_err(|error| {
+        let advice = match error {
+            JwsError::UnknownKey(_) => "; if they are old, fetch them again",
+            _ => "",
+        };
+        let text = format!("{} is no valid receipt: {error}{advice}", file.display());
+        Failure::new(Exit::Missed, text)
+    })
+}
+
+fn describe(Receipt { cluster, line }: &Receipt) -> String {
+    fn text(value: Option<impl ToString>) -> Option<String> {
+        value.map(|value| value.to_string())
+    }
+    let money = |minor| Some(line.currency.display(minor).to_string());
+    let facts = [
+        ("kind", text(Some(line.kind.name()))),
+        ("state", text(Some(line.state.name()))),
+        ("at", Some(time(line.at))),
+        ("mch_id", text(Some(line.mch_id))),
+        ("out_trade_no", text(Some(line.out_trade_no))),
+        ("out_refund_no", text(line.out_refund_no)),
+        ("transaction_id", text(Some(line.transaction_id))),
+        ("amount", money(line.amount)),
+        ("net", money(line.net)),
+        ("channel_ref", text(line.channel_ref)),
+        ("refund_reason", text(line.refund_reason.as_deref())),
+        ("tags", text(line.tags.as_ref().map(|tags| tags.as_json()))),
+    ];
+    let facts = facts
+        .into_iter()
+        .filter_map(|(name, value)| Some(format!("{name:16}{}\n", Harmless(&value?))));
+    let head = format!("The signature is valid. Cluster {} has recorded:\n", Harmless(cluster));
+    std::iter::once(head).chain(facts).collect()
+}

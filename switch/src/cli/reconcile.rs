@@ -1,0 +1,301 @@
+//! `payswitch reconcile`: holds bills against the books, one day or all that are pending.
+
+mod ledger;
+mod show;
+
+use super::{Exit, Failure, print, tell};
+use crate::bills::compare::Ledger;
+use crate::bills::results::Results;
+use crate::bills::{self, Account, Accounts, Desk, Report, Trouble};
+use crate::channel::bill::{LAYOUTS, Layout, UTC_OFFSET_MIN};
+use crate::clock;
+use crate::config::Config;
+use books::Day;
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+/// Longest note, bytes.
+const NOTE_MAX: usize = 1_000;
+
+#[derive(Args, Debug)]
+#[command(after_help = "Exit codes: 0 no difference, 1 differences, 2 a bad bill or wrong usage, \
+                        3 the bill or the books are not ready.")]
+pub(super) struct ReconcileArgs {
+    /// The payment service.
+    #[arg(long, value_parser = service())]
+    service: Option<&'static Layout>,
+    /// The merchant's number there; at Alipay an app_id or the seller's id.
+    #[arg(long, requires = "service")]
+    account: Option<String>,
+    /// The bill's day in Beijing: 2026-12-17, or yesterday. Without it, every day of every account
+    /// that is missing, unfinished or different.
+    #[arg(long, requires = "account", value_parser = day)]
+    day: Option<Day>,
+    /// Read the bill from this file instead of downloading it.
+    #[arg(long, requires = "day", value_name = "FILE")]
+    bill: Option<PathBuf>,
+    /// The channel whose payments the bill covers, where the books name no account; may be
+    /// repeated. Later runs remember it.
+    #[arg(long, requires = "account", value_name = "NUMBER")]
+    channel: Vec<u16>,
+    /// Read the books from this directory instead of asking the site. The site's bills and alarms
+    /// stay as they are.
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// Keep bills and results here; default: bills in the site's data_dir, with --dir nowhere.
+    #[arg(long, value_name = "DIR")]
+    keep: Option<PathBuf>,
+    /// End the alarm for the differences that the day's last run has listed, or for its missing
+    /// bill.
+    #[arg(long, requires_all = ["day", "note"], conflicts_with_all = ["bill", "channel"])]
+    accept: bool,
+    /// Why, for the record.
+    #[arg(long, requires = "accept", value_parser = note)]
+    note: Option<String>,
+    /// A viewer's or an operator's certificate chain, PEM; default: admin.admin_cert.
+    #[arg(long, requires = "key", value_name = "FILE")]
+    cert: Option<PathBuf>,
+    /// Its private key, PEM; default: admin.admin_key.
+    #[arg(long, requires = "cert", value_name = "FILE")]
+    key: Option<PathBuf>,
+    /// One line of JSON for each day.
+    #[arg(long)]
+    json: bool,
+}
+
+fn service() -> impl TypedValueParser<Value = &'static Layout> {
+    let kinds = PossibleValuesParser::new(LAYOUTS.map(|layout| layout.kind));
+    kinds.try_map(|kind| Layout::of(&kind).ok_or("no such service"))
+}
+
+fn day(text: &str) -> Result<Day, &'static str> {
+    match text {
+        "yesterday" => Ok(Day::local(now_ms(), UTC_OFFSET_MIN).plus(-1)),
+        _ => text.parse().map_err(|_| "expected a day like 2026-12-17, or yesterday"),
+    }
+}
+
+fn note(text: &str) -> Result<String, String> {
+    match text.trim() {
+        "" => Err("it is empty".to_owned()),
+        text if text.len() > NOTE_MAX => Err(format!("it is longer than {NOTE_MAX} bytes")),
+        text if text.contains(char::is_control) => Err("it has a control character".to_owned()),
+        text => Ok(text.to_owned()),
+    }
+}
+
+fn now_ms() -> u64 {
+    clock::now().wall_us / 1_000
+}
+
+impl From<Trouble> for Failure {
+    fn from(trouble: Trouble) -> Self {
+        match trouble {
+            Trouble::Refused(why) => Self::new(Exit::Usage, why),
+            Trouble::NotReady(why) => Self::new(Exit::Environment, why),
+        }
+    }
+}
+
+/// `config` is the site's file, or why there is none. A file and a directory need no site.
+pub(super) fn run(
+    out: &mut impl Write,
+    config: Result<PathBuf, Failure>,
+    args: &ReconcileArgs,
+) -> Result<(), Failure> {
+    let config = match config {
+        Err(_) if args.dir.is_some() => None,
+        path => Some(load(&path?, args)?),
+    };
+    let accounts = config.as_ref().map(|it| Accounts::of(&it.channels)).unwrap_or_default();
+    let scratch;
+    let folder = match (&args.keep, &config) {
+        (Some(folder), _) => folder.clone(),
+        (None, Some(config)) if args.dir.is_none() => bills::folder(&config.data_dir),
+        (None, _) => {
+            scratch =
+                tempfile::tempdir().map_err(|error| Failure::new(Exit::Environment, error))?;
+            scratch.path().to_owned()
+        }
+    };
+    let job = Job { args, config: config.as_ref(), accounts: &accounts, folder: &folder };
+    match (job.named()?, args.day, &args.note) {
+        (Some(account), Some(day), Some(note)) => job.accept(out, account, day, note),
+        (Some(account), Some(day), None) => job.one_day(out, account, day),
+        (named, ..) => job.all_pending(out, named),
+    }
+}
+
+fn load(path: &Path, args: &ReconcileArgs) -> Result<Config, Failure> {
+    let mut config = Config::load(path)?;
+    if args.cert.is_some() {
+        (config.admin.admin_cert, config.admin.admin_key) = (args.cert.clone(), args.key.clone());
+    }
+    Ok(config)
+}
+
+struct Job<'a> {
+    args: &'a ReconcileArgs,
+    config: Option<&'a Config>,
+    accounts: &'a Accounts,
+    /// Where bills and results are kept.
+    folder: &'a Path,
+}
+
+impl Job<'_> {
+    /// The account that the options name.
+    fn named(&self) -> Result<Option<Account>, Failure> {
+        let (Some(layout), Some(name)) = (self.args.service, &self.args.account) else {
+            return Ok(None);
+        };
+        let named = self.accounts.named(layout, name);
+        let mut account = named.map_err(|why| Failure::new(Exit::Usage, why))?;
+        account.scope.channels.clone_from(&self.args.channel);
+        account.scope.channels.sort_unstable();
+        account.scope.channels.dedup();
+        Ok(Some(account))
+    }
+
+    /// The keys of the chosen services that cannot be used.
+    fn faults(&self) -> impl Iterator<Item = &str> {
+        let faults = self.accounts.faults.iter().filter(|(kind, _)| self.is_chosen(kind));
+        faults.map(|(_, fault)| &**fault)
+    }
+
+    fn is_chosen(&self, kind: &str) -> bool {
+        self.args.service.is_none_or(|layout| layout.kind == kind)
+    }
+
+    fn ledger(&self) -> Result<Box<dyn Ledger>, Failure> {
+        match (&self.args.dir, self.config) {
+            (Some(dir), _) => Ok(Box::new(ledger::Directory::open(dir, now_ms())?)),
+            (None, Some(config)) => Ok(Box::new(ledger::Site::new(config)?)),
+            (None, None) => unreachable!("only --dir does without a configuration"),
+        }
+    }
+
+    fn one_day(&self, out: &mut impl Write, account: Account, day: Day) -> Result<(), Failure> {
+        let is_unknown = !account.can_download() && self.args.bill.is_none();
+        if let Some(fault) = self.faults().next().filter(|_| is_unknown) {
+            return Err(Failure::new(Exit::Usage, fault));
+        }
+        let (mut ledger, mut desk) = (self.ledger()?, Desk::open(self.folder, account, now_ms())?);
+        let report = desk.compare(day, self.args.bill.as_deref(), &mut *ledger)?;
+        self.show(out, &desk, report)?.map_or(Ok(()), |exit| Err(Failure::new(exit, "")))
+    }
+
+    fn accept(
+        &self,
+        out: &mut impl Write,
+        account: Account,
+        day: Day,
+        note: &str,
+    ) -> Result<(), Failure> {
+        let names = ["SUDO_USER", "USER"].map(|name| std::env::var(name).ok());
+        let by = names.into_iter().flatten().find(|name| !name.is_empty());
+        let by = by.unwrap_or_else(|| format!("user {}", rustix::process::getuid().as_raw()));
+        let mut desk = Desk::open(self.folder, account, now_ms())?;
+        let differences = desk.accept(day, by, note.to_owned())?;
+        show::acceptance(out, desk.scope(), day, differences, self.args.json)
+    }
+
+    /// One day's trouble does not keep the others from being compared.
+    fn all_pending(&self, out: &mut impl Write, named: Option<Account>) -> Result<(), Failure> {
+        let mut exits = Vec::new();
+        let accounts = match named {
+            Some(account) => vec![account],
+            None => self.all_accounts(&mut exits)?,
+        };
+        // The site expects the bills even if its certificate is wrong.
+        let mut ledger = self.ledger();
+        for account in accounts {
+            let opened = Desk::open(self.folder, account, now_ms());
+            let pending = opened.and_then(|mut desk| Ok((desk.pending()?, desk)));
+            let Ok((days, mut desk)) = pending.map_err(|it| exits.push(told(it.into()))) else {
+                continue;
+            };
+            let Ok(ledger) = &mut ledger else { continue };
+            for day in days {
+                let exit = match desk.resume(day, &mut **ledger) {
+                    Ok(report) => self.show(out, &desk, report)?,
+                    Err(trouble) => {
+                        let Failure { exit, message } = trouble.into();
+                        let title = show::title(desk.scope(), day);
+                        Some(told(Failure::new(exit, format_args!("{title}: {message}"))))
+                    }
+                };
+                exits.extend(exit);
+                if !self.args.json {
+                    print(out, format_args!("\n"))?;
+                }
+                super::finish(out)?;
+            }
+        }
+        ledger?;
+        if exits.is_empty() && !self.args.json {
+            print(out, format_args!("Every bill that is due has been compared.\n"))?;
+        }
+        exits
+            .into_iter()
+            .min_by_key(|exit| *exit as u8)
+            .map_or(Ok(()), |it| Err(Failure::new(it, "")))
+    }
+
+    /// The accounts of the channels, and those that were ever compared by file.
+    fn all_accounts(&self, exits: &mut Vec<Exit>) -> Result<Vec<Account>, Failure> {
+        let at = |path: &Path, error: &dyn std::fmt::Display| {
+            Failure::new(Exit::Environment, format_args!("{}: {error}", path.display()))
+        };
+        exits.extend(self.faults().map(|fault| told(Failure::new(Exit::Usage, fault))));
+        let mut all: Vec<_> = self.accounts.all().cloned().collect();
+        for path in Results::files(self.folder).map_err(|error| at(self.folder, &error))? {
+            let account = Results::read(&path).map_err(|error| error.to_string()).and_then(|it| {
+                self.accounts.named(Layout::of(&it.service).ok_or("unknown service")?, &it.account)
+            });
+            all.extend(account.map_err(|why| exits.push(told(at(&path, &why)))).ok());
+        }
+        all.retain(|account| self.is_chosen(account.scope.layout.kind));
+        let key = |account: &Account| (account.scope.layout.kind, account.scope.name.clone());
+        all.sort_by_key(key);
+        all.dedup_by_key(|account| key(account));
+        if all.is_empty() && exits.is_empty() {
+            let why =
+                "no channel of this site has bills: name --service, --account, --day and --bill";
+            return Err(Failure::new(Exit::Usage, why));
+        }
+        Ok(all)
+    }
+
+    /// Prints a report, and returns the exit code that it calls for.
+    fn show(
+        &self,
+        out: &mut impl Write,
+        desk: &Desk,
+        mut report: Report,
+    ) -> Result<Option<Exit>, Failure> {
+        if self.args.dir.is_some() {
+            report.totals.remarks.push(ledger::DIRECTORY_REMARK.to_owned());
+            report.file.take_if(|_| self.args.keep.is_none() && self.args.bill.is_none());
+        }
+        match self.args.json {
+            true => show::json(out, desk.scope(), &report)?,
+            false => show::text(out, desk.scope(), &report)?,
+        }
+        if report.comparison.differences() == 0 || report.accepted.is_some() {
+            return Ok((!report.is_over).then_some(Exit::Environment));
+        }
+        let has_alarm = report.is_over && self.args.dir.is_none() && self.args.keep.is_none();
+        if has_alarm && !self.args.json {
+            show::hint(out, desk.scope(), report.day)?;
+        }
+        Ok(Some(Exit::Missed))
+    }
+}
+
+/// Reports a failure at once, and returns its code.
+fn told(failure: Failure) -> Exit {
+    tell(format_args!("payswitch: {}", failure.message));
+    failure.exit
+}

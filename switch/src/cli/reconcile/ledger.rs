@@ -1,0 +1,116 @@
+//! Where a comparison gets the books' lines: from a site, or from a copy of its directory.
+
+use crate::admin::client::Client;
+use crate::bills::compare::Ledger;
+use crate::cli::{Exit, Failure};
+use crate::config::Config;
+use books::{Books, Filter, Line, Live, Page, View};
+use std::io::{self, Write};
+use std::path::Path;
+
+pub(super) const DIRECTORY_REMARK: &str =
+    "A directory lacks what is open or not yet written. Such lines count as only_there.";
+
+pub(super) struct Directory {
+    view: View,
+    now_ms: u64,
+}
+
+impl Directory {
+    pub(super) fn open(dir: &Path, now_ms: u64) -> Result<Self, Failure> {
+        let books = Books::open(dir).map_err(|error| Failure::new(Exit::Usage, error))?;
+        Ok(Self { view: books.view(Live::default()), now_ms })
+    }
+}
+
+impl Ledger for Directory {
+    /// Files do not say how far they reach.
+    fn as_of(&mut self) -> Result<u64, String> {
+        Ok(self.now_ms)
+    }
+
+    fn lines(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String> {
+        if filter.wants_open() {
+            return Ok(());
+        }
+        for lines in self.view.scan(filter) {
+            lines.map_err(|error| error.to_string())?.iter().for_each(&mut *each);
+        }
+        Ok(())
+    }
+}
+
+pub(super) struct Site(Client);
+
+impl Site {
+    pub(super) fn new(config: &Config) -> Result<Self, Failure> {
+        Client::new(config).map(Self).map_err(|error| Failure::new(Exit::Usage, error))
+    }
+
+    fn page(&self, query: &str) -> Result<Page, String> {
+        self.0.get(&format!("/v1/books/lines?{query}")).map_err(|error| error.to_string())
+    }
+}
+
+impl Ledger for Site {
+    fn as_of(&mut self) -> Result<u64, String> {
+        let behind =
+            "the site's books have not caught up: `payswitch admin status` shows how they stand";
+        self.page("state=open&limit=1")?.as_of.ok_or_else(|| behind.to_owned())
+    }
+
+    fn lines(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String> {
+        let query = query(filter);
+        if !filter.wants_open() && filter.reference.is_none() {
+            let mut lines = JsonLines { rest: Vec::new(), each };
+            let path = format!("/v1/books/export?format=jsonl{query}");
+            self.0.download(&path, &mut lines).map_err(|error| error.to_string())?;
+            return if lines.rest.is_empty() { Ok(()) } else { Err("the export is cut".into()) };
+        }
+        let mut after = String::new();
+        loop {
+            let page = self.page(&format!("limit=1000{query}{after}"))?;
+            page.lines.iter().for_each(&mut *each);
+            let Some(next) = page.next else { return Ok(()) };
+            after = format!("&after={next}");
+        }
+    }
+}
+
+/// The parameters that a comparison uses, each behind `&`. Their values are digits and letters.
+fn query(filter: &Filter) -> String {
+    let parameters = [
+        ("state", filter.wants_open().then(|| "open".to_owned())),
+        ("account", filter.account.clone()),
+        ("channel", filter.channel.map(|it| it.to_string())),
+        ("ref", filter.reference.map(|it| it.to_string())),
+        ("from", filter.from.map(|it| it.to_string())),
+        ("to", filter.to.map(|it| it.to_string())),
+    ];
+    let given =
+        parameters.into_iter().filter_map(|(name, value)| Some(format!("&{name}={}", value?)));
+    given.collect()
+}
+
+/// Takes an export in pieces of any size, and hands out its lines.
+struct JsonLines<'a> {
+    /// The beginning of a line whose end has not come.
+    rest: Vec<u8>,
+    each: &'a mut dyn FnMut(&Line),
+}
+
+impl Write for JsonLines<'_> {
+    fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
+        self.rest.extend_from_slice(piece);
+        let whole = self.rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
+        for line in serde_json::Deserializer::from_slice(&self.rest[..whole]).into_iter() {
+            (self.each)(&line?);
+        }
+        self.rest.drain(..whole);
+        Ok(piece.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

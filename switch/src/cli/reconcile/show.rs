@@ -1,0 +1,150 @@
+//! A day's report as text and as JSON. Findings are written one by one: there may be millions.
+
+use crate::bills::Report;
+use crate::bills::compare::{Class, Finding, Moved, Scope};
+use crate::bills::results::Acceptance;
+use crate::channel::bill::{CURRENCY, Totals, yuan};
+use crate::cli::{Failure, print, written};
+use books::Day;
+use serde::{Serialize, Serializer};
+use std::collections::BTreeMap;
+use std::io::Write;
+
+/// Most findings of one kind that the text lists if they are no differences.
+const LISTED_MAX: u64 = 10;
+
+pub(super) fn title(scope: &Scope, day: Day) -> String {
+    format!("{}, account {}, {day}", scope.layout.title, scope.name)
+}
+
+fn counted(count: u64, what: &str) -> String {
+    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
+}
+
+fn sums(Moved { payments, paid, refunds, refunded }: Moved) -> String {
+    let (payments, refunds) = (counted(payments, "payment"), counted(refunds, "refund"));
+    format!("{payments} of {} {CURRENCY}, {refunds} of {} {CURRENCY}", yuan(paid), yuan(refunded))
+}
+
+pub(super) fn text(out: &mut impl Write, scope: &Scope, report: &Report) -> Result<(), Failure> {
+    let Report { day, totals, comparison, .. } = report;
+    print(out, format_args!("{}\n", title(scope, *day)))?;
+    if let Some(file) = &report.file {
+        print(out, format_args!("file   {}\n", file.display()))?;
+    }
+    let &Totals { payments, paid, refunds, refunded, fees, .. } = totals;
+    let billed = sums(Moved { payments, paid: paid.into(), refunds, refunded: refunded.into() });
+    print(out, format_args!("bill   {billed}, fees of {} {CURRENCY}\n", yuan(fees)))?;
+    print(out, format_args!("books  {}\n", sums(comparison.moved())))?;
+    for remark in &totals.remarks {
+        print(out, format_args!("note   {remark}\n"))?;
+    }
+    let mut listed = BTreeMap::<Class, u64>::new();
+    for finding in comparison.findings() {
+        let count = listed.entry(finding.class).or_default();
+        *count += 1;
+        if finding.class.is_difference() || *count <= LISTED_MAX {
+            list(out, &finding)?;
+        } else if *count == LISTED_MAX + 1 {
+            let (name, more) =
+                (finding.class.name(), comparison.counts()[&finding.class] - LISTED_MAX);
+            print(out, format_args!("\n{name:<10}  {more} more, which --json lists\n"))?;
+        }
+    }
+    print(out, format_args!("\n{}\n", verdict(report)))
+}
+
+fn list(out: &mut impl Write, finding: &Finding) -> Result<(), Failure> {
+    let Finding { class, number, line, text, next, .. } = finding;
+    let line = line.map(|line| format!(", line {line}")).unwrap_or_default();
+    print(out, format_args!("\n{:<10}  {number}{line}\n{:12}{text}\n", class.name(), ""))?;
+    next.iter().try_for_each(|next| print(out, format_args!("{:12}Next: {next}\n", "")))
+}
+
+fn verdict(Report { comparison, is_over, accepted, .. }: &Report) -> String {
+    let differences = comparison.differences();
+    let mut said = match differences {
+        0 if *is_over => "No differences.".to_owned(),
+        0 => "Nothing differs so far.".to_owned(),
+        _ => format!("{}.", counted(differences, "difference")),
+    };
+    match accepted {
+        _ if !is_over => said += " The day is not over: compare its whole bill tomorrow.",
+        Some(Acceptance { by, note, .. }) => said += &format!(" Accepted by {by}: {note}"),
+        None => {}
+    }
+    let others = comparison.counts().iter().filter(|(class, _)| !class.is_difference());
+    let others: Vec<_> = others.map(|(class, count)| format!("{count} {}", class.name())).collect();
+    if !others.is_empty() {
+        said += &format!("\nListed, but no difference: {}.", others.join(", "));
+    }
+    if *is_over && comparison.is_unfinished() {
+        said += " Compare this day again later; the timer does so.";
+    }
+    said
+}
+
+/// Says how the site's alarm ends.
+pub(super) fn hint(out: &mut impl Write, scope: &Scope, day: Day) -> Result<(), Failure> {
+    print(out, format_args!("When all is explained: {} --accept --note TEXT\n", scope.command(day)))
+}
+
+#[derive(Serialize)]
+struct Json<'a> {
+    service: &'a str,
+    account: &'a str,
+    day: Day,
+    day_is_over: bool,
+    file: Option<String>,
+    bill: &'a Totals,
+    books: Moved,
+    differences: u64,
+    unfinished: bool,
+    accepted: &'a Option<Acceptance>,
+    counts: &'a BTreeMap<Class, u64>,
+    #[serde(serialize_with = "findings")]
+    findings: &'a Report,
+}
+
+fn findings<S: Serializer>(report: &&Report, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(report.comparison.findings())
+}
+
+pub(super) fn json(out: &mut impl Write, scope: &Scope, report: &Report) -> Result<(), Failure> {
+    let comparison = &report.comparison;
+    let json = Json {
+        service: scope.layout.kind,
+        account: &scope.name,
+        day: report.day,
+        day_is_over: report.is_over,
+        file: report.file.as_ref().map(|path| path.display().to_string()),
+        bill: &report.totals,
+        books: comparison.moved(),
+        differences: comparison.differences(),
+        unfinished: comparison.is_unfinished() || !report.is_over,
+        accepted: &report.accepted,
+        counts: comparison.counts(),
+        findings: report,
+    };
+    written(serde_json::to_writer(&mut *out, &json).map_err(Into::into))?;
+    print(out, format_args!("\n"))
+}
+
+pub(super) fn acceptance(
+    out: &mut impl Write,
+    scope: &Scope,
+    day: Day,
+    differences: u64,
+    is_json: bool,
+) -> Result<(), Failure> {
+    let (service, account) = (scope.layout.kind, &scope.name);
+    let said = match differences {
+        _ if is_json => serde_json::json!({
+            "service": service, "account": account, "day": day, "accepted_differences": differences
+        })
+        .to_string(),
+        0 => format!("{}: accepted without a bill.", title(scope, day)),
+        _ => format!("{}: {} accepted.", title(scope, day), counted(differences, "difference")),
+    };
+    print(out, format_args!("{said}\n"))
+}

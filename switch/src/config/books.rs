@@ -1,0 +1,59 @@
+//! `[books]`: the site keeps Parquet files of finished payments and refunds (docs/BOOKS.md).
+//!
+//! Tested with the other sections.
+
+use super::merchants::parse_offset;
+use super::{Config, Problem};
+use serde::{Deserialize, Deserializer};
+use std::path::{Path, PathBuf};
+
+/// The most `keep_days`: a hundred years.
+const KEEP_DAYS_MAX: u32 = 36_500;
+
+/// The `[books]` section.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BooksSection {
+    /// The books' directory; without the key, `books` in `data_dir`.
+    #[serde(default)]
+    pub dir: PathBuf,
+    /// UTC days before today whose lines stay. `None`: all stay.
+    #[serde(default)]
+    pub keep_days: Option<u32>,
+    /// The Ed25519 key that signs files and receipts, PEM. It is the same at all sites.
+    pub receipt_key: PathBuf,
+    /// When the day of totals over all merchants begins, minutes ahead of UTC.
+    #[serde(default, rename = "utc_offset", deserialize_with = "offset")]
+    pub utc_offset_min: i16,
+}
+
+impl BooksSection {
+    /// `directory` is that of the file; `data_dir` is resolved already.
+    pub(super) fn resolve_paths(&mut self, directory: &Path, data_dir: &Path) {
+        self.receipt_key = directory.join(&self.receipt_key);
+        self.dir = match self.dir.as_os_str().is_empty() {
+            true => data_dir.join("books"),
+            false => directory.join(&self.dir),
+        };
+    }
+}
+
+fn offset<'de, D: Deserializer<'de>>(from: D) -> Result<i16, D::Error> {
+    let mut problems = Vec::new();
+    let minutes = parse_offset("utc_offset", &String::deserialize(from)?, &mut problems);
+    let message = problems.pop().map(|problem| problem.message).unwrap_or_default();
+    minutes.ok_or_else(|| serde::de::Error::custom(message))
+}
+
+pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
+    let Some(books) = &config.books else { return };
+    let mut refuse = |key: &str, message| problems.push(Problem { key: key.to_owned(), message });
+    if let Some(days) = books.keep_days.filter(|days| !(1..=KEEP_DAYS_MAX).contains(days)) {
+        let allowed = format!("1 to {KEEP_DAYS_MAX}; without the key, all days stay");
+        refuse("books.keep_days", format!("{days}; allowed: {allowed}"));
+    }
+    // The books are copied to other places, and must not take the log or keys with them.
+    if !books.dir.as_os_str().is_empty() && config.data_dir.starts_with(&books.dir) {
+        refuse("books.dir", format!("{:?}; allowed: a directory of their own", books.dir));
+    }
+}

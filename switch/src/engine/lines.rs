@@ -1,0 +1,160 @@
+//! Payments and refunds as lines of the books (docs/BOOKS.md), and which of them have ended.
+//!
+//! A final line never changes. Whatever happens to a final payment later is a refund of some kind,
+//! and gets a line of its own. So a line is the same whenever it is read from the state. Tags and
+//! blocks are not in the state: the bookkeeper adds them. Tested in `bookkeeper/tests.rs`.
+
+use super::Engine;
+use super::order::{Attempt, AttemptState, Refund, RefundKind};
+use books::{Kind, Line, State};
+use protocol::channel::charge_number;
+use protocol::code::{OrderState, RefundState};
+use protocol::id::{MchId, ShortText, TransactionId};
+
+/// A payment or refund that has become final.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ended {
+    /// The payment.
+    pub sequence: u64,
+    /// The refund; 0: the payment itself.
+    pub ordinal: u8,
+}
+
+impl Engine {
+    /// From now on, notes what becomes final. Engines that serve do not.
+    pub fn note_endings(&mut self) {
+        self.ended.get_or_insert_default();
+    }
+
+    /// What has become final since the last call, in the order of the log.
+    pub fn take_endings(&mut self) -> Vec<Ended> {
+        self.ended.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    #[inline]
+    pub(super) fn note_ending(&mut self, sequence: u64, ordinal: u8) {
+        if let Some(ended) = &mut self.ended {
+            ended.push(Ended { sequence, ordinal });
+        }
+    }
+
+    /// The line of a payment in memory, or of one of its refunds.
+    pub fn line(&self, sequence: u64, ordinal: u8) -> Option<Line> {
+        if ordinal == 0 {
+            return self.payment_line(sequence);
+        }
+        let mut refunds = self.orders.refunds_of(sequence).map(|(_, refund)| refund);
+        self.refund_line(refunds.find(|refund| refund.ordinal == ordinal)?)
+    }
+
+    /// The lines of a payment in memory and of all its refunds, final or not.
+    pub fn lines(&self, sequence: u64) -> impl Iterator<Item = Line> {
+        let refunds = self.orders.refunds_of(sequence);
+        let refunds = refunds.filter_map(|(_, refund)| self.refund_line(refund));
+        self.payment_line(sequence).into_iter().chain(refunds)
+    }
+
+    /// The payments that are not final, or have an open refund.
+    pub fn unfinished(&self) -> impl Iterator<Item = u64> {
+        self.orders.busy.ones()
+    }
+
+    /// Whether a payment is among [`Self::unfinished`].
+    pub fn is_unfinished(&self, sequence: u64) -> bool {
+        self.orders.busy.has(sequence)
+    }
+
+    /// The sequence of the next payment.
+    pub fn next_sequence(&self) -> u64 {
+        self.orders.committed
+    }
+
+    /// The sequence of the payment with this id, if it has begun.
+    pub fn begun_as(&self, id: TransactionId) -> Option<u64> {
+        self.sequence_of(id).filter(|sequence| (1..self.orders.committed).contains(sequence))
+    }
+
+    /// How far a merchant's day is ahead of UTC, minutes.
+    pub fn utc_offset_min(&self, mch_id: &MchId) -> Option<i16> {
+        Some(self.merchants.at(self.merchants.find(mch_id)?).merchant.limits.utc_offset_min)
+    }
+
+    fn payment_line(&self, sequence: u64) -> Option<Line> {
+        let order = self.orders.committed(sequence)?;
+        let moved = match order.attempt.state {
+            AttemptState::Succeeded => order.counted(),
+            _ => 0,
+        };
+        let line = Line {
+            kind: Kind::Payment,
+            at: if order.state.is_final() { order.finished_ms } else { order.created_ms },
+            created_at: order.created_ms,
+            transaction_id: self.transaction_id(sequence),
+            ordinal: 0,
+            mch_id: self.merchants.at(order.merchant).merchant.mch_id,
+            out_trade_no: order.out_trade_no,
+            out_refund_no: None,
+            state: State::of_order(order.state)?,
+            reason: order.reason,
+            method: order.method,
+            scene: order.scene,
+            currency: order.currency,
+            amount: order.amount,
+            moved,
+            net: if order.state == OrderState::Paid { moved } else { 0 },
+            channel: None,
+            account: None,
+            charge_no: None,
+            refund_no: None,
+            channel_ref: named(order.attempt.channel_ref),
+            refund_reason: None,
+            tags: None,
+            block: None,
+        };
+        Some(self.at_attempt(line, &order.digest, &order.attempt))
+    }
+
+    fn refund_line(&self, refund: &Refund) -> Option<Line> {
+        let order = self.orders.committed(refund.sequence).filter(|_| !refund.proposed)?;
+        let moved = if refund.state == RefundState::Success { refund.amount } else { 0 };
+        // Orphans and the charges of cancelled payments never counted, so their return does not.
+        let counted = refund.kind != RefundKind::Orphan && order.state == OrderState::Paid;
+        let line = Line {
+            kind: match refund.kind {
+                RefundKind::Merchant => Kind::Refund,
+                RefundKind::Reversal => Kind::Reversal,
+                RefundKind::Orphan => Kind::Orphan,
+            },
+            at: if refund.is_open() { refund.created_ms } else { refund.finished_ms },
+            created_at: refund.created_ms,
+            ordinal: refund.ordinal,
+            out_refund_no: (refund.kind == RefundKind::Merchant).then_some(refund.out_refund_no),
+            state: State::of_refund(refund.state)?,
+            reason: refund.reason,
+            amount: refund.amount,
+            moved,
+            net: if counted { -moved } else { 0 },
+            refund_no: Some(self.orders.refund_number(refund)),
+            channel_ref: named(refund.channel_ref),
+            refund_reason: refund.reason_text.clone(),
+            ..self.payment_line(refund.sequence)?
+        };
+        let attempt = self.orders.attempt(refund.sequence, refund.attempt)?;
+        Some(self.at_attempt(line, &order.digest, attempt))
+    }
+
+    /// The line with an attempt's channel, account and number.
+    fn at_attempt(&self, line: Line, digest: &[u8; 16], attempt: &Attempt) -> Line {
+        let account = self.accounts.text(attempt.account);
+        Line {
+            channel: Some(attempt.channel).filter(|channel| *channel > 0),
+            account: (!account.is_empty()).then(|| account.clone()),
+            charge_no: Some(charge_number(digest, attempt.ordinal)),
+            ..line
+        }
+    }
+}
+
+fn named(channel_ref: ShortText) -> Option<ShortText> {
+    (!channel_ref.as_bytes().is_empty()).then_some(channel_ref)
+}

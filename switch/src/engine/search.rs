@@ -1,0 +1,139 @@
+//! Read-only searches for operators: payments by numbers that no request names, and merchants with
+//! their use of their limits. They run on the worker's thread, so none walks all payments or all
+//! merchants. Tested through `admin explain` and `admin merchant list` in `tests/it/lookup.rs`.
+
+use super::Engine;
+use super::merchant::Merchant;
+use super::merchants::daily::until_tomorrow_ms;
+use super::view::OrderView;
+use protocol::id::{MchId, ShortText, TransactionId};
+use protocol::money::Currency;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// A merchant with its accounts and what it has taken today.
+#[derive(Clone, Debug)]
+pub struct MerchantUse {
+    /// Its entry.
+    pub merchant: Merchant,
+    /// The accounts that its payments are charged to.
+    pub accounts: Vec<AccountUse>,
+    /// By currency.
+    pub today: Vec<DailyUse>,
+    /// When its next day begins, Unix milliseconds.
+    pub day_ends_ms: u64,
+}
+
+/// An account at a kind of payment service.
+#[derive(Clone, Debug)]
+pub struct AccountUse {
+    /// Kind of the service.
+    pub kind: ShortText,
+    /// The account.
+    pub account: Arc<str>,
+    /// `false`: it is the account of all merchants that have none of their own.
+    pub own: bool,
+}
+
+/// Today's sum in one currency, as the daily cap counts it; minor units.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DailyUse {
+    /// `None`: a sum of format level 1, which counts for every currency.
+    pub currency: Option<Currency>,
+    /// Accepted, and not ended unpaid.
+    pub used: i64,
+    /// 0: no cap.
+    pub cap: i64,
+}
+
+impl Engine {
+    /// The sequence of the committed payment with this id, which may have left memory.
+    pub fn sequence_by_id(&self, id: TransactionId) -> Option<u64> {
+        self.sequence_of(id).filter(|sequence| (1..self.orders.committed).contains(sequence))
+    }
+
+    /// The committed payment in memory that has this digest.
+    pub fn view_by_digest(&self, digest: &[u8; 16]) -> Option<OrderView> {
+        let is_it = |sequence| self.orders[sequence].digest == *digest;
+        self.view(self.orders.index.find(digest, is_it)?)
+    }
+
+    /// The payments with this order number, refund number or channel's own number, among those
+    /// that are open and the `recent` newest; of one merchant or of all. Newest first, at most
+    /// `limit`.
+    pub fn views_with_number(
+        &self,
+        (of, number): (Option<&MchId>, &ShortText),
+        recent: u64,
+        limit: usize,
+    ) -> Vec<OrderView> {
+        let merchant = of.map(|mch_id| self.merchants.find(mch_id));
+        let newest = self.orders.committed.saturating_sub(recent)..self.orders.committed;
+        let older = self.orders.busy.ones().filter(|sequence| *sequence < newest.start);
+        let has_it = |sequence: &u64| {
+            self.orders.committed(*sequence).is_some_and(|order| {
+                merchant.is_none_or(|merchant| merchant == Some(order.merchant))
+                    && self.has_number(*sequence, number)
+            })
+        };
+        let found: Vec<u64> = older.chain(newest.clone()).filter(has_it).collect();
+        found.into_iter().rev().take(limit).filter_map(|sequence| self.view(sequence)).collect()
+    }
+
+    fn has_number(&self, sequence: u64, number: &ShortText) -> bool {
+        let order = &self.orders[sequence];
+        let attempts = 1..=order.attempt.ordinal;
+        let mut attempts = attempts.filter_map(|ordinal| self.orders.attempt(sequence, ordinal));
+        let mut refunds = self.orders.refunds_of(sequence).filter(|(_, refund)| !refund.proposed);
+        order.out_trade_no.as_bytes() == number.as_bytes()
+            || attempts.any(|attempt| attempt.channel_ref == *number)
+            || refunds.any(|(_, refund)| {
+                refund.out_refund_no.as_bytes() == number.as_bytes()
+                    || refund.channel_ref == *number
+            })
+    }
+
+    /// How many merchants the shard has. A merchant keeps its place among them for ever.
+    pub fn merchant_count(&self) -> usize {
+        self.merchants.entries().len()
+    }
+
+    /// The merchants at these places that are wanted, and whose id or an own account fits.
+    pub fn merchant_ids(
+        &self,
+        places: Range<usize>,
+        is_wanted: impl Fn(&Merchant) -> bool,
+        fits: impl Fn(&str) -> bool,
+    ) -> Vec<MchId> {
+        let entries = self.merchants.entries().iter().skip(places.start).take(places.len());
+        let found = entries.filter(|entry| {
+            is_wanted(&entry.merchant)
+                && (fits(entry.merchant.mch_id.as_str())
+                    || entry.accounts.iter().any(|(_, account)| fits(account)))
+        });
+        found.map(|entry| entry.merchant.mch_id).collect()
+    }
+
+    /// A merchant as committed, with its use of its limits at this time, Unix microseconds.
+    pub fn merchant_use(&self, mch_id: &MchId, wall_us: u64) -> Option<MerchantUse> {
+        let entry = self.merchants.at(self.merchants.find(mch_id)?);
+        let limits = entry.merchant.limits_at(wall_us / 1000);
+        let shared =
+            self.accounts_of_all.iter().filter(|(kind, _)| entry.accounts.of(kind).is_none());
+        let accounts =
+            entry.accounts.iter().map(|it| (it, true)).chain(shared.map(|it| (it, false)));
+        let daily = |(currency, used): (Option<Currency>, i64)| DailyUse {
+            currency,
+            used,
+            cap: currency.map_or(limits.daily_cap, |currency| limits.bounds(currency).daily_cap),
+        };
+        Some(MerchantUse {
+            merchant: entry.merchant.clone(),
+            accounts: accounts
+                .map(|((kind, it), own)| AccountUse { kind: *kind, account: Arc::clone(it), own })
+                .collect(),
+            today: entry.applied.daily.today(wall_us, limits).into_iter().map(daily).collect(),
+            day_ends_ms: wall_us / 1000 + u64::from(until_tomorrow_ms(wall_us, limits)),
+        })
+    }
+}

@@ -1,0 +1,133 @@
+//! Finds payments by a number in the engines and the history.
+//!
+//! Merchant and order number, a transaction id and our numbers at services lead straight to a
+//! payment of any age. The other numbers have no index here: they are compared with the payments
+//! that the books may not have yet.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use protocol::channel::order_digest;
+use protocol::id::ShortText;
+
+use super::engines::Engines;
+use crate::admin::Sought;
+use crate::admin::api::{Hit, NumberKind};
+use crate::admin::control::ControlError;
+use crate::engine::{Engine, OrderView, RefundView, Wanted};
+
+/// So many of a shard's newest payments are compared, besides the open ones. They bridge the moment
+/// between a payment's end and its line in the books.
+const RECENT: u64 = 4096;
+
+/// The payments that have the number, newest first, at most `limit`, of `only` these shards or of
+/// all.
+///
+/// # Errors
+/// The history cannot be read, so the list might be short.
+pub async fn find(
+    engines: Engines,
+    sought: Sought,
+    only: Option<BTreeSet<u16>>,
+    limit: usize,
+) -> Result<Vec<Hit>, ControlError> {
+    let of_merchant = sought.mch_id.map(|mch_id| mch_id.shard(engines.shards));
+    let shards = (0..engines.shards).filter(|shard| {
+        only.as_ref().is_none_or(|only| only.contains(shard))
+            && of_merchant.is_none_or(|own| own == *shard)
+    });
+    let shards: Vec<u16> = shards.collect();
+    let mut views = Vec::from_iter(by_name(&engines, &sought, &shards).await?);
+    if views.is_empty() {
+        views.extend(by_id(&engines, &sought, &shards).await?);
+        for shard in shards {
+            let look = move |engine: &Engine| {
+                engine.views_with_number((sought.mch_id.as_ref(), &sought.number), RECENT, limit)
+            };
+            views.extend(engines.look(shard, look).await?);
+        }
+    }
+    views.retain(|view| sought.mch_id.is_none_or(|mch_id| mch_id == view.mch_id));
+    views.sort_by_key(|view| Reverse((view.created_at_ms, view.transaction_id)));
+    views.dedup_by_key(|view| view.transaction_id);
+    Ok(views.iter().take(limit).map(|view| hit(view, &sought.number)).collect())
+}
+
+/// The payment that the number names without doubt: with its merchant, or by its digest.
+async fn by_name(
+    engines: &Engines,
+    sought: &Sought,
+    shards: &[u16],
+) -> Result<Option<OrderView>, ControlError> {
+    let of_order = sought.order().map(|(mch_id, number)| order_digest(&mch_id, &number));
+    // One shard that cannot answer must not hide a payment of another.
+    let mut failed = None;
+    for digest in of_order.into_iter().chain(sought.digest()) {
+        // A digest does not tell its shard.
+        for &shard in shards {
+            let look = move |engine: &Engine| engine.view_by_digest(&digest);
+            match engines.look_with(shard, Wanted::Number(digest), look).await {
+                Ok(None) => {}
+                Ok(found) => return Ok(found),
+                Err(error) => failed = Some(error),
+            }
+        }
+    }
+    failed.map_or(Ok(None), Err)
+}
+
+/// The payment whose transaction id the number is. A merchant may have chosen the same digits.
+async fn by_id(
+    engines: &Engines,
+    sought: &Sought,
+    shards: &[u16],
+) -> Result<Option<OrderView>, ControlError> {
+    let Some(id) = sought.transaction_id().filter(|id| shards.contains(&id.shard())) else {
+        return Ok(None);
+    };
+    let sequence = engines.look(id.shard(), move |engine| engine.sequence_by_id(id)).await?;
+    let Some(sequence) = sequence else { return Ok(None) };
+    let look = move |engine: &Engine| engine.view(sequence);
+    engines.look_with(id.shard(), Wanted::Payment(sequence), look).await
+}
+
+fn hit(view: &OrderView, number: &ShortText) -> Hit {
+    let (by, refund) = kind_of(view, number.as_str());
+    Hit {
+        mch_id: view.mch_id.to_string(),
+        out_trade_no: view.out_trade_no.to_string(),
+        transaction_id: view.transaction_id.to_string(),
+        shard: view.transaction_id.shard(),
+        state: view.state.name().into(),
+        amount: view.amount,
+        currency: view.currency.to_string(),
+        created_at_ms: view.created_at_ms,
+        by,
+        out_refund_no: refund.map(|refund| refund.out_refund_no.to_string()),
+    }
+}
+
+/// Which of a payment's numbers this is, and of which refund.
+fn kind_of<'a>(view: &'a OrderView, number: &str) -> (NumberKind, Option<&'a RefundView>) {
+    if view.out_trade_no.as_str() == number {
+        return (NumberKind::OutTradeNo, None);
+    }
+    if view.transaction_id.to_string() == number {
+        return (NumberKind::TransactionId, None);
+    }
+    let of_attempt = view.attempts.iter().find_map(|attempt| match number {
+        _ if attempt.charge_no.as_str().eq_ignore_ascii_case(number) => Some(NumberKind::ChargeNo),
+        _ if attempt.channel_ref.as_str() == number => Some(NumberKind::ChannelRef),
+        _ => None,
+    });
+    let of_refund = view.refunds.iter().find_map(|refund| {
+        let kind = match number {
+            _ if refund.refund_no.as_str().eq_ignore_ascii_case(number) => NumberKind::RefundNo,
+            _ if refund.out_refund_no.as_str() == number => NumberKind::OutRefundNo,
+            _ if refund.channel_ref.as_str() == number => NumberKind::ChannelRef,
+            _ => return None,
+        };
+        Some((kind, Some(refund)))
+    });
+    of_attempt.map(|kind| (kind, None)).or(of_refund).unwrap_or((NumberKind::Digest, None))
+}

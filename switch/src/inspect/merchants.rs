@@ -1,0 +1,115 @@
+//! Searches the merchants, and shows one with its accounts and today's use.
+
+use std::sync::Arc;
+
+use protocol::id::MchId;
+
+use super::engines::Engines;
+use crate::admin::api::{AccountView, DayUse, MerchantInUse, MerchantPage, MerchantView};
+use crate::admin::control::{ControlError, MerchantSearch};
+use crate::clock;
+use crate::engine::merchant::Merchant;
+use crate::engine::{AccountUse, DailyUse, Engine};
+
+/// Merchants that one look compares. The worker serves payments between two looks.
+const PER_LOOK: usize = 2048;
+
+/// One page of the merchants that a search finds, by id.
+///
+/// # Errors
+/// The site stops.
+pub async fn page(engines: Engines, search: MerchantSearch) -> Result<MerchantPage, ControlError> {
+    let search = Arc::new(search);
+    let mut ids = Vec::new();
+    for shard in 0..engines.shards {
+        let count = engines.look(shard, Engine::merchant_count).await?;
+        for first in (0..count).step_by(PER_LOOK) {
+            let search = Arc::clone(&search);
+            ids.extend(engines.look(shard, move |engine| found(engine, first, &search)).await?);
+        }
+    }
+    let total = ids.len() as u64;
+    let next = cut(&mut ids, &search).map(|last| last.to_string());
+    let mut merchants = Vec::new();
+    for shard in 0..engines.shards {
+        let its: Vec<_> =
+            ids.iter().copied().filter(|id| id.shard(engines.shards) == shard).collect();
+        if !its.is_empty() {
+            let look = move |engine: &Engine| -> Vec<_> {
+                its.iter().filter_map(|mch_id| in_use(engine, mch_id)).collect()
+            };
+            merchants.extend(engines.look(shard, look).await?);
+        }
+    }
+    merchants.sort_by(|a, b| a.merchant.id.cmp(&b.merchant.id));
+    Ok(MerchantPage { merchants, total, next })
+}
+
+fn found(engine: &Engine, first: usize, search: &MerchantSearch) -> Vec<MchId> {
+    let part = search.text.as_bytes();
+    let has_status =
+        |merchant: &Merchant| search.status.is_none_or(|it| it == merchant.status_now().into());
+    let has_part = |text: &str| {
+        part.is_empty()
+            || text.as_bytes().windows(part.len()).any(|it| it.eq_ignore_ascii_case(part))
+    };
+    engine.merchant_ids(first..first + PER_LOOK, has_status, has_part)
+}
+
+/// Keeps the ids of the page, in any order. Returns its last one if more follow.
+fn cut(ids: &mut Vec<MchId>, search: &MerchantSearch) -> Option<MchId> {
+    ids.retain(|id| search.after.is_none_or(|after| id.as_bytes() > after.as_bytes()));
+    if ids.len() <= search.limit {
+        return None;
+    }
+    let by_text = |a: &MchId, b: &MchId| a.as_bytes().cmp(b.as_bytes());
+    let last = *ids.select_nth_unstable_by(search.limit - 1, by_text).1;
+    ids.truncate(search.limit);
+    Some(last)
+}
+
+/// A merchant with its accounts and today's use.
+pub fn in_use(engine: &Engine, mch_id: &MchId) -> Option<MerchantInUse> {
+    let wall_us = clock::now().wall_us;
+    let known = engine.merchant_use(mch_id, wall_us)?;
+    let account = |it: &AccountUse| AccountView {
+        service: it.kind.to_string(),
+        account: it.account.to_string(),
+        own: it.own,
+    };
+    let day = |it: &DailyUse| DayUse {
+        currency: it.currency.map(|currency| currency.to_string()).unwrap_or_default(),
+        used: it.used,
+        daily_cap: it.cap,
+    };
+    Some(MerchantInUse {
+        merchant: MerchantView::at(&known.merchant, wall_us / 1000),
+        accounts: known.accounts.iter().map(account).collect(),
+        today: known.today.iter().map(day).collect(),
+        day_ends_ms: known.day_ends_ms,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_hold_every_id_once_in_the_order_of_its_text() {
+        let all = ["b", "a10", "B", "a2", "a", "c"].map(|id| MchId::parse(id.as_bytes()).unwrap());
+        let mut search =
+            MerchantSearch { text: String::new(), status: None, after: None, limit: 2 };
+        let mut pages = Vec::new();
+        loop {
+            let mut ids = all.to_vec();
+            search.after = cut(&mut ids, &search);
+            let mut page: Vec<_> = ids.iter().map(ToString::to_string).collect();
+            page.sort();
+            pages.push(page.join(" "));
+            if search.after.is_none() {
+                break;
+            }
+        }
+        assert_eq!(pages, ["B a", "a10 a2", "b c"]);
+    }
+}

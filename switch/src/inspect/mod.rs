@@ -1,0 +1,20 @@
+//! Answers operators' questions from a site's engines and its log. Nothing here changes either.
+//!
+//! | file | what |
+//! |---|---|
+//! | `engines` | the way to the engines |
+//! | `find`, `merchants`, `doubt` | payments by a number; merchants; what waits |
+//! | `story`, `sentences`, `explain` | a payment from its state; in words; with its records |
+//! | `known`, `log_time` | a stopped site's log; the segments of a time |
+//! | `sites` | the state of each site |
+
+pub mod doubt;
+pub mod engines;
+pub mod explain;
+pub mod find;
+pub mod known;
+pub mod log_time;
+pub mod merchants;
+mod sentences;
+pub mod sites;
+mod story;

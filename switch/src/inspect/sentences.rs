@@ -1,0 +1,331 @@
+//! The sentences of a payment's story: about the payment, an attempt, a refund and a record.
+//!
+//! They hold amounts, channels' names and numbers. They never hold a time, a payer's token or an
+//! offer.
+
+use protocol::code::{OrderState, Reason, RefundState};
+
+use crate::engine::order::{AttemptState, CancelCause, Class, RefundKind};
+use crate::engine::record::{CancelStart, Decision, Outcome, Record, RefundStart};
+use crate::engine::{AttemptView, Engine, OrderView, RefundView};
+
+/// Speaks of one payment.
+pub struct Teller {
+    /// The payment.
+    pub order: OrderView,
+    /// The name of each attempt's channel.
+    channels: Vec<String>,
+}
+
+/// How an attempt or a refund stands, and by which statement.
+type Standing<State> = (State, Class, Reason);
+
+impl Teller {
+    /// Takes the channels' names from the engine.
+    pub fn new(engine: &Engine, order: OrderView) -> Self {
+        Self::named(order, |number| engine.channel_name(number))
+    }
+
+    /// `name`: of a channel; empty if it is unknown.
+    pub fn named(order: OrderView, name: impl Fn(u16) -> String) -> Self {
+        let name = |attempt: &AttemptView| match name(attempt.channel) {
+            name if name.is_empty() => format!("channel {}", attempt.channel),
+            name => name,
+        };
+        Self { channels: order.attempts.iter().map(name).collect(), order }
+    }
+
+    /// The name of an attempt's channel.
+    pub fn channel(&self, attempt: u8) -> &str {
+        let name = self.channels.get(usize::from(attempt).wrapping_sub(1));
+        name.map_or("the payment service", String::as_str)
+    }
+
+    /// An amount with its currency.
+    pub fn money(&self, minor: i64) -> String {
+        self.order.currency.display(minor).to_string()
+    }
+
+    /// What an attempt charged, minor units. Old records do not keep the amount.
+    pub fn moved(&self, attempt: &AttemptView) -> i64 {
+        match attempt.state {
+            AttemptState::Succeeded if attempt.charged > 0 => attempt.charged,
+            AttemptState::Succeeded => self.order.amount,
+            _ => 0,
+        }
+    }
+
+    /// State and reason of the payment, and what went back.
+    pub fn payment(&self) -> String {
+        let order = &self.order;
+        let mut said = vec![self.state()];
+        if order.refunded > 0 {
+            said.push(format!("{} went back.", self.money(order.refunded)));
+        }
+        if order.reserved > 0 {
+            said.push(format!("{} has yet to go back.", self.money(order.reserved)));
+        }
+        let orphans = order.refunds.iter().filter(|refund| refund.kind == RefundKind::Orphan);
+        said.extend(orphans.clone().map(|orphan| self.refund(orphan)));
+        let is_unpaid = matches!(order.state, OrderState::Failed | OrderState::Closed);
+        if is_unpaid && orphans.clone().all(|orphan| orphan.state == RefundState::Success) {
+            said.push("Nothing stands charged.".to_owned());
+        }
+        said.join(" ")
+    }
+
+    fn state(&self) -> String {
+        let order = &self.order;
+        let (asked, last) = (self.money(order.amount), order.attempts.last());
+        let how = last.map(|attempt| self.attempt(attempt)).unwrap_or_default();
+        match (order.state, last) {
+            (OrderState::Paid, Some(attempt)) => self.paid(attempt),
+            (OrderState::Failed, _) => {
+                format!("The payment of {asked} failed{}.", why(order.reason))
+            }
+            (OrderState::Closed, _) => {
+                format!("The payment of {asked} is closed{}.", why(order.reason))
+            }
+            (OrderState::WaitPayer, _) => format!("The payment of {asked} waits for the payer."),
+            (OrderState::Manual, _) => format!("The payment of {asked} waits for operators. {how}"),
+            _ => format!("The payment of {asked} is not final yet. {how}"),
+        }
+    }
+
+    fn paid(&self, attempt: &AttemptView) -> String {
+        let (moved, channel) = (self.moved(attempt), self.channel(attempt.ordinal));
+        let mut said = format!("The payer paid {} through {channel}", self.money(moved));
+        if moved != self.order.amount {
+            said += &format!(", although {} was asked for", self.money(self.order.amount));
+        }
+        said + match self.order.reason {
+            Reason::Operator => ". Operators decided so.",
+            Reason::CancelRefused => ". It was cancelled too late, and could not be reversed.",
+            _ => ".",
+        }
+    }
+
+    /// How an attempt stands.
+    pub fn attempt(&self, attempt: &AttemptView) -> String {
+        let standing = (attempt.state, attempt.class, attempt.reason);
+        self.charge(attempt.ordinal, standing, attempt.charged)
+    }
+
+    /// `named`: the amount in the statement; 0: none.
+    fn charge(&self, attempt: u8, standing: Standing<AttemptState>, named: i64) -> String {
+        use AttemptState as S;
+        let channel = self.channel(attempt);
+        let amount = self.money(if named > 0 { named } else { self.order.amount });
+        match standing {
+            (S::Succeeded, _, Reason::Operator) => {
+                format!("Operators decided that {channel} charged {amount}.")
+            }
+            (S::Void, Class::Declined, Reason::Operator) => {
+                format!("Operators decided that {channel} charged nothing.")
+            }
+            (S::Started, ..) => format!("{channel} has not answered yet."),
+            (S::Awaiting, ..) => format!("{channel} waits for the payer."),
+            (S::Succeeded, ..) => format!("{channel} charged {amount}."),
+            (S::Declined, _, reason) | (S::Void, Class::Declined, reason) => {
+                format!("{channel} declined{}.", why_declined(reason))
+            }
+            (S::Void, Class::NotSent, reason) => {
+                format!("Nothing was sent to {channel}{}.", why_not_sent(reason))
+            }
+            (S::Void, Class::NotFound, _) => {
+                format!("{channel} does not know the charge, which can no longer arrive there.")
+            }
+            (S::Void, ..) => format!("The charge was closed or reversed at {channel}."),
+            (S::Unknown, ..) => {
+                format!("{channel} has not said whether it charged; payswitch keeps querying.")
+            }
+            (S::Reversing, ..) => format!("payswitch closes or reverses the charge at {channel}."),
+            (S::Manual, Class::Integrity, _) => self.mismatch(channel, named),
+            (S::Manual, Class::Declined, _) => format!("{channel} refuses to reverse the charge."),
+            (S::Manual, Class::Success, _) => format!("{channel} says that it charged {amount}."),
+            (S::Manual, ..) => format!("{channel} gave no definite answer in time."),
+        }
+    }
+
+    /// The log does not keep the currency that the service named, so the amount has none.
+    fn mismatch(&self, channel: &str, named: i64) -> String {
+        let said =
+            format!("{channel} named another amount, currency or number than it was asked for");
+        match named {
+            0 => said + ".",
+            named => format!("{said}; its amount is {}.", self.order.currency.decimal(named)),
+        }
+    }
+
+    /// How a refund stands.
+    pub fn refund(&self, refund: &RefundView) -> String {
+        self.refund_as(refund, (refund.state, refund.class, refund.reason))
+    }
+
+    fn refund_as(&self, refund: &RefundView, standing: Standing<RefundState>) -> String {
+        use RefundState as S;
+        let (amount, channel) = (self.money(refund.amount), self.channel(refund.attempt));
+        let it = match refund.kind {
+            RefundKind::Merchant => format!("The refund of {amount}"),
+            RefundKind::Reversal => format!("The reversal of {amount}"),
+            RefundKind::Orphan => format!("The refund of a late charge of {amount}"),
+        };
+        match standing {
+            (S::Success, _, Reason::Operator) => format!("{it} succeeded: operators decided so."),
+            (S::Failed, _, Reason::Operator) => format!("{it} failed: operators decided so."),
+            (S::Success, ..) => format!("{it} succeeded at {channel}."),
+            (S::Failed, _, reason) => {
+                format!("{it} failed at {channel}{}.", why_refund_failed(reason))
+            }
+            (S::Manual, Class::Integrity, _) | (S::Manual, _, Reason::Integrity) => {
+                format!("{it} waits for operators: {channel} named another amount or currency.")
+            }
+            (S::Manual, Class::Declined, _) => {
+                format!("{it} waits for operators: {channel} declined it.")
+            }
+            (S::Manual, ..) => {
+                format!("{it} waits for operators: {channel} gave no definite answer in time.")
+            }
+            (S::Processing | S::None, ..) => format!("{it} is under way at {channel}."),
+        }
+    }
+
+    /// What a record about the payment says. `event`: the number of an event by its id in the log.
+    pub fn record(&self, record: &Record<'_>, event: impl Fn(u64) -> String) -> String {
+        match record {
+            Record::Begin(it) => format!(
+                "The payment of {} was accepted for {}.",
+                self.money(it.amount.minor()),
+                self.channel(1)
+            ),
+            Record::NextAttempt(it) => {
+                format!("Attempt {} began at {}.", it.ordinal, self.channel(it.ordinal))
+            }
+            Record::Outcome(it) => self.outcome(it),
+            Record::CancelStart(it) => self.cancel(it),
+            Record::RefundStart(it) => self.refund_start(it),
+            Record::RefundOutcome(it) => {
+                let refund = self.order.refunds.iter().find(|refund| refund.ordinal == it.ordinal);
+                let unknown = || format!("Refund {} became {}.", it.ordinal, it.state.name());
+                let standing = (it.state, it.class, it.reason);
+                refund.map_or_else(unknown, |refund| self.refund_as(refund, standing))
+            }
+            Record::Doubt { attempt, .. } => {
+                format!("{} gave no definite answer; payswitch queries it.", self.channel(*attempt))
+            }
+            Record::Delivered { event_id, taken: true } => {
+                format!("{} was delivered.", event(*event_id))
+            }
+            Record::Delivered { event_id, .. } => format!("{} was given up.", event(*event_id)),
+            Record::SentAgain { event_id, .. } => {
+                format!("{} was sent again by an operator.", event(*event_id))
+            }
+            Record::Decision(it) => self.decision(it),
+            // No other record is about a payment.
+            _ => String::new(),
+        }
+    }
+
+    fn outcome(&self, it: &Outcome) -> String {
+        let said = match it.class {
+            Class::Noted => {
+                let channel = self.channel(it.attempt);
+                return format!("{channel} contradicted its final word. Nothing changed.");
+            }
+            Class::RouteEnded => "No other channel was tried.".to_owned(),
+            class => self.charge(it.attempt, (it.attempt_state, class, it.reason), it.amount),
+        };
+        match it.order_state {
+            OrderState::Paid => said + " The payment is paid.",
+            OrderState::Failed => said + " The payment failed.",
+            OrderState::Closed => said + " The payment is closed.",
+            OrderState::Manual => said + " The payment waits for operators.",
+            _ => said,
+        }
+    }
+
+    fn cancel(&self, it: &CancelStart) -> String {
+        let cause = match it.cause {
+            CancelCause::Merchant => "The merchant cancelled the payment.",
+            CancelCause::Expired => "The payment expired.",
+            CancelCause::GaveUp => "payswitch stopped waiting for this attempt.",
+            CancelCause::Operators | CancelCause::None => "The payment was cancelled.",
+        };
+        match it.reversing {
+            true => format!("{cause} {} is asked to undo the charge.", self.channel(it.attempt)),
+            false => cause.to_owned(),
+        }
+    }
+
+    fn refund_start(&self, it: &RefundStart<'_>) -> String {
+        let (amount, channel) = (self.money(it.amount.minor()), self.channel(it.attempt));
+        match it.kind {
+            RefundKind::Merchant => {
+                format!("The merchant asked for refund {} of {amount}.", it.out_refund_no)
+            }
+            RefundKind::Reversal => format!("The charge is undone by a refund of {amount}."),
+            RefundKind::Orphan => format!(
+                "{channel} charged {amount} after its attempt had ended. payswitch gives that back."
+            ),
+        }
+    }
+
+    fn decision(&self, it: &Decision) -> String {
+        let who = match it.second.is_empty() {
+            true => it.operator.to_string(),
+            false => format!("{} and {}", it.operator, it.second),
+        };
+        let moved = self.money(it.money.map_or(self.order.amount, |money| money.moved));
+        let what = match (it.refund, it.success) {
+            (true, true) => "the refund went through".to_owned(),
+            (true, false) => "the refund did not go through".to_owned(),
+            (false, false) => "nothing was charged".to_owned(),
+            _ if it.money.is_some_and(|money| money.give_back) => {
+                format!("{moved} was charged and goes back")
+            }
+            _ => format!("{moved} was charged"),
+        };
+        format!("{who} decided that {what}.")
+    }
+}
+
+/// Why a payment ended unpaid, as the end of a sentence.
+fn why(reason: Reason) -> &'static str {
+    match reason {
+        Reason::ChannelDeclined => ": the payment service declined it",
+        Reason::NotSent => ": it reached no payment service, or was undone there",
+        Reason::Cancelled => ": the merchant cancelled it",
+        Reason::Expired => ": it expired",
+        Reason::Operator => ": operators decided so",
+        reason => why_declined(reason),
+    }
+}
+
+fn why_declined(reason: Reason) -> &'static str {
+    match reason {
+        Reason::InsufficientFunds => ": the payer's funds do not suffice",
+        Reason::ChannelRisk => ": the service's risk rules forbid it",
+        Reason::PayerInvalid => ": the service does not accept the payer's code or token",
+        _ => "",
+    }
+}
+
+fn why_not_sent(reason: Reason) -> &'static str {
+    match reason {
+        Reason::Cancelled => " before the merchant cancelled the payment",
+        Reason::Expired => " before the payment expired",
+        _ => ": the channel was down, or the site could not send the request",
+    }
+}
+
+fn why_refund_failed(reason: Reason) -> &'static str {
+    match reason {
+        Reason::InsufficientFunds => ": the balance there does not suffice",
+        Reason::ChannelRisk => ": its risk rules forbid it",
+        Reason::NotSent => ": the request never arrived",
+        _ => "",
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests;

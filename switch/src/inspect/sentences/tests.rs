@@ -1,0 +1,140 @@
+use protocol::channel::{NumberKind, channel_number, charge_number};
+use protocol::code::{Method, Scene};
+use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText, TransactionId};
+use protocol::money::Currency;
+
+use super::*;
+
+/// Payment 7 of shard 3 over 12.50 CNY, paid at channel 1.
+pub(in crate::inspect) fn order() -> OrderView {
+    OrderView {
+        transaction_id: TransactionId::new(3, 7),
+        mch_id: MchId::parse(b"merchant").unwrap(),
+        out_trade_no: OutTradeNo::parse(b"one").unwrap(),
+        sequence: 7,
+        state: OrderState::Paid,
+        reason: Reason::None,
+        method: Method::QrCode,
+        scene: Scene::Web,
+        amount: 1250,
+        currency: Currency::new(*b"CNY").unwrap(),
+        refunded: 0,
+        reserved: 0,
+        created_at_ms: 1,
+        finished_at_ms: 2,
+        time_expire_ms: 0,
+        attempts: vec![attempt((AttemptState::Succeeded, Class::Success, Reason::None), 1250)],
+        refunds: Vec::new(),
+    }
+}
+
+fn attempt((state, class, reason): Standing<AttemptState>, charged: i64) -> AttemptView {
+    let (charge_no, channel_ref) = (charge_number(&[0; 16], 1), ShortText::EMPTY);
+    let account = "".into();
+    AttemptView {
+        ordinal: 1,
+        channel: 1,
+        account,
+        charge_no,
+        state,
+        reason,
+        class,
+        charged,
+        channel_ref,
+    }
+}
+
+fn orphan(state: RefundState, class: Class) -> RefundView {
+    RefundView {
+        ordinal: 111,
+        kind: RefundKind::Orphan,
+        out_refund_no: OutRefundNo::parse(b"x").unwrap(),
+        reason_text: None,
+        refund_no: channel_number(&[0; 16], NumberKind::Orphan, 1),
+        state,
+        reason: Reason::None,
+        class,
+        channel_ref: ShortText::EMPTY,
+        amount: 1250,
+        attempt: 1,
+        created_at_ms: 3,
+        finished_at_ms: 0,
+    }
+}
+
+fn teller(order: OrderView) -> Teller {
+    Teller::named(order, |_| "wallet".to_owned())
+}
+
+#[test]
+fn a_paid_payment_tells_what_moved_and_what_went_back() {
+    let told = |order| teller(order).payment();
+    assert_eq!(
+        told(OrderView { refunded: 250, reserved: 100, ..order() }),
+        "The payer paid 12.50 CNY through wallet. 2.50 CNY went back. 1.00 CNY has yet to go back."
+    );
+    let decided = attempt((AttemptState::Succeeded, Class::Success, Reason::Operator), 1200);
+    assert_eq!(
+        told(OrderView { reason: Reason::Operator, attempts: vec![decided], ..order() }),
+        "The payer paid 12.00 CNY through wallet, although 12.50 CNY was asked for. Operators \
+         decided so."
+    );
+    let of_an_old_log = attempt((AttemptState::Succeeded, Class::Success, Reason::None), 0);
+    assert_eq!(told(OrderView { attempts: vec![of_an_old_log], ..order() }), told(order()));
+}
+
+/// Support repeats that sentence to the payer.
+#[test]
+fn nothing_is_said_to_stand_charged_only_when_a_late_charge_has_gone_back() {
+    let is_clear = |state, refunds| {
+        let order = OrderView { state, reason: Reason::Expired, refunds, ..order() };
+        teller(order).payment().contains("Nothing stands charged")
+    };
+    assert!(is_clear(OrderState::Closed, vec![]));
+    assert!(is_clear(OrderState::Failed, vec![orphan(RefundState::Success, Class::Success)]));
+    for state in [RefundState::Processing, RefundState::Manual, RefundState::Failed] {
+        assert!(!is_clear(OrderState::Closed, vec![orphan(state, Class::Declined)]), "{state:?}");
+    }
+    for state in
+        [OrderState::Processing, OrderState::WaitPayer, OrderState::Manual, OrderState::Paid]
+    {
+        assert!(!is_clear(state, vec![]), "{state:?}");
+    }
+}
+
+#[test]
+fn an_attempt_tells_who_said_what() {
+    use AttemptState as S;
+    let cases = [
+        (
+            (S::Void, Class::NotSent, Reason::NotSent),
+            "Nothing was sent to wallet: the channel was down",
+        ),
+        (
+            (S::Void, Class::NotSent, Reason::Expired),
+            "Nothing was sent to wallet before the payment expired.",
+        ),
+        ((S::Void, Class::NotFound, Reason::NotSent), "wallet does not know the charge"),
+        (
+            (S::Void, Class::Reversed, Reason::Cancelled),
+            "The charge was closed or reversed at wallet.",
+        ),
+        (
+            (S::Void, Class::Declined, Reason::Operator),
+            "Operators decided that wallet charged nothing.",
+        ),
+        (
+            (S::Declined, Class::Declined, Reason::InsufficientFunds),
+            "wallet declined: the payer's funds",
+        ),
+        (
+            (S::Manual, Class::BudgetSpent, Reason::BudgetSpent),
+            "wallet gave no definite answer in time.",
+        ),
+        ((S::Manual, Class::Integrity, Reason::Integrity), "wallet named another amount"),
+    ];
+    for (standing, begins) in cases {
+        let said = teller(order()).attempt(&attempt(standing, 0));
+        assert!(said.starts_with(begins), "{standing:?}: {said}");
+    }
+}

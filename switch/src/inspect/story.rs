@@ -1,0 +1,137 @@
+//! The story of a payment, from its state alone: so it is told also when the log is gone.
+
+use protocol::id::OutRefundNo;
+
+use super::doubt;
+use super::sentences::Teller;
+use crate::admin::api::{Delivery, InDoubt, Story, StoryAttempt, StoryEvent, StoryRefund};
+use crate::engine::order::RefundKind;
+use crate::engine::record::Record;
+use crate::engine::{AttemptView, Engine, EventView, OrderView, RefundView};
+
+/// What an engine knows of a payment.
+pub struct Payment {
+    /// The payment, and the names that its sentences need.
+    pub teller: Teller,
+    /// Its events, oldest first.
+    pub events: Vec<EventView>,
+    /// What of it is in doubt.
+    pub waits: Vec<InDoubt>,
+}
+
+impl Payment {
+    /// Copies what the story needs.
+    pub fn new(engine: &Engine, order: OrderView) -> Self {
+        let waits = engine.doubts_of(order.sequence).map(|it| doubt::item(engine, it)).collect();
+        Self {
+            events: engine.event_views(order.sequence),
+            waits,
+            teller: Teller::new(engine, order),
+        }
+    }
+
+    /// What a record about the payment says.
+    pub fn sentence(&self, record: &Record<'_>) -> String {
+        self.teller.record(record, |id| {
+            let event = self.events.iter().find(|event| event.logged_id == id);
+            event.map_or("An event".to_owned(), |event| about(self.refund_of(event)))
+        })
+    }
+
+    /// The story. `taken`: whether the log's last word on an event, by its id there, is that it was
+    /// acknowledged.
+    pub fn story(&self, taken: impl Fn(u64) -> Option<bool>) -> Story {
+        let (teller, order) = (&self.teller, &self.teller.order);
+        Story {
+            sentence: teller.payment(),
+            method: order.method.name().into(),
+            scene: order.scene.name().into(),
+            created_at_ms: order.created_at_ms,
+            finished_at_ms: order.finished_at_ms,
+            expires_at_ms: order.time_expire_ms,
+            moved: order.attempts.last().map_or(0, |attempt| teller.moved(attempt)),
+            tags_known: false,
+            attempts: order.attempts.iter().map(|it| self.attempt(it)).collect(),
+            refunds: order.refunds.iter().map(|it| self.refund(it)).collect(),
+            events: self.events.iter().map(|it| self.event(it, taken(it.logged_id))).collect(),
+            waits: self.waits.clone(),
+            silent: Vec::new(),
+        }
+    }
+
+    fn attempt(&self, attempt: &AttemptView) -> StoryAttempt {
+        StoryAttempt {
+            ordinal: attempt.ordinal,
+            channel: attempt.channel,
+            channel_name: self.teller.channel(attempt.ordinal).into(),
+            account: attempt.account.to_string(),
+            state: attempt.state.name().into(),
+            reason: attempt.reason.name().into(),
+            charge_no: attempt.charge_no.to_string(),
+            channel_ref: attempt.channel_ref.to_string(),
+            moved: self.teller.moved(attempt),
+            sentence: self.teller.attempt(attempt),
+        }
+    }
+
+    fn refund(&self, refund: &RefundView) -> StoryRefund {
+        StoryRefund {
+            out_refund_no: refund.out_refund_no.to_string(),
+            kind: refund.kind.name().into(),
+            state: refund.state.name().into(),
+            reason: refund.reason.name().into(),
+            amount: refund.amount,
+            attempt: refund.attempt,
+            channel_name: self.teller.channel(refund.attempt).into(),
+            refund_no: refund.refund_no.to_string(),
+            channel_ref: refund.channel_ref.to_string(),
+            refund_reason: refund.reason_text.as_deref().map(str::to_owned),
+            created_at_ms: refund.created_at_ms,
+            finished_at_ms: refund.finished_at_ms,
+            sentence: self.teller.refund(refund),
+        }
+    }
+
+    fn event(&self, event: &EventView, taken: Option<bool>) -> StoryEvent {
+        let (delivery, became) = match (event.held, taken) {
+            (Some(held), _) if held.is_given_up => {
+                (Delivery::GivenUp, "was given up, and can be sent again")
+            }
+            (Some(_), _) => (Delivery::Waiting, "is not delivered yet"),
+            (None, Some(true)) => (Delivery::Delivered, "was delivered"),
+            (None, Some(false)) => (Delivery::Dropped, "was given up, and is no longer kept"),
+            (None, None) => {
+                (Delivery::Unknown, "no longer waits; no record here says how it ended")
+            }
+        };
+        let refund = self.refund_of(event);
+        StoryEvent {
+            event_id: event.shown_id.map(|id| id.to_string()),
+            sequence: event.number,
+            out_refund_no: refund.map(|number| number.to_string()),
+            delivery,
+            sentence: format!("{} {became}.", about(refund)),
+        }
+    }
+
+    /// The refund that an event tells of. The first event tells of the payment, and one more follows
+    /// for each refund that ends once the payment is paid.
+    fn refund_of(&self, event: &EventView) -> Option<OutRefundNo> {
+        if let Some(held) = event.held {
+            return held.out_refund_no;
+        }
+        let later = self.events.last().filter(|_| event.number > 1)?.number - event.number;
+        let refunds = self.teller.order.refunds.iter();
+        let mut ended: Vec<_> =
+            refunds.filter(|it| it.kind != RefundKind::Orphan && it.finished_at_ms > 0).collect();
+        ended.sort_by_key(|refund| refund.finished_at_ms);
+        ended.iter().rev().nth(later as usize).map(|refund| refund.out_refund_no)
+    }
+}
+
+fn about(refund: Option<OutRefundNo>) -> String {
+    match refund {
+        Some(number) => format!("The event about refund {number}"),
+        None => "The event about the payment".to_owned(),
+    }
+}

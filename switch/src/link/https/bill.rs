@@ -1,0 +1,154 @@
+//! Downloads a bill with a channel's keys, addresses, authorities and proxy. It runs outside a
+//! site, and blocks.
+
+use super::connection::{Answer, Connection, Exchange};
+use super::http::{Settings, host_time, nonce};
+use crate::channel::bill::{NoTicket, Ticket, shown};
+use crate::channel::{Adapter, HttpRequest};
+use crate::config::{Access, ChannelSection};
+use crate::egress::Egress;
+use crate::tls;
+use books::Day;
+use std::fmt::Display;
+use std::io::Write;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// Largest file, bytes.
+pub const BYTES_MAX: u64 = 16 << 30;
+/// How long a connection, an answer or the next piece of a file is waited for.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Writes the file into `sink`, and returns the SHA-1 that it must have when unpacked.
+///
+/// # Errors
+/// [`NoTicket`]; a part of the file may have been written.
+pub fn download(
+    channel: &ChannelSection,
+    adapter: &dyn Adapter,
+    signer: &str,
+    day: Day,
+    sink: &mut dyn Write,
+) -> Result<Option<Vec<u8>>, NoTicket> {
+    let ca = Some(&*channel.ca).filter(|path| !path.as_os_str().is_empty());
+    let settings = Settings {
+        name: channel.name.clone(),
+        access: channel.access.iter().filter_map(|url| Access::parse(url)).collect(),
+        proxy: channel.proxy.clone(),
+        connections: 1,
+        reply_timeout: PATIENCE,
+        write_timeout: PATIENCE,
+        tls: tls::service_client(ca).map_err(refused)?,
+        state: Default::default(),
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let (runtime, local) = (runtime.map_err(refused)?, tokio::task::LocalSet::new());
+    let result = local.block_on(&runtime, fetch(&settings, adapter, signer, day, sink));
+    drop(local);
+    // Do not wait for a name server that is down.
+    runtime.shutdown_background();
+    result
+}
+
+fn refused(why: impl Display) -> NoTicket {
+    NoTicket::Refused(why.to_string())
+}
+
+async fn fetch(
+    settings: &Settings,
+    adapter: &dyn Adapter,
+    signer: &str,
+    day: Day,
+    sink: &mut dyn Write,
+) -> Result<Option<Vec<u8>>, NoTicket> {
+    let nonce = || nonce().ok_or_else(|| refused("the system gives no random numbers"));
+    let mut renewed = None;
+    if let Some(request) = adapter.keys_request(signer, host_time(), &nonce()?) {
+        let answer = ask(settings, &request).await?;
+        renewed =
+            Some(answer.heard(|it| adapter.with_keys(signer, it, host_time())).map_err(refused)?);
+    }
+    let bills = renewed.as_deref().unwrap_or(adapter).bills();
+    let bills = bills.ok_or_else(|| refused("this service has no bills"))?;
+    let request = bills.ask(signer, day, host_time(), &nonce()?).map_err(refused)?;
+    let ticket =
+        ask(settings, &request).await?.heard(|it| bills.ticket(signer, it, host_time()))?;
+    let (access, path) = destination(&ticket, &settings.access).map_err(refused)?;
+    let request = bills.fetch(signer, path, host_time(), &nonce()?).map_err(refused)?;
+    let mut connection = connect(settings, &access).await.map_err(refused)?;
+    let streamed = connection.stream(&request, (BYTES_MAX, PATIENCE), sink).await;
+    streamed.map_err(|why| refused(format_args!("the download from {access} failed: {why}")))?;
+    Ok(ticket.sha1)
+}
+
+/// Sends a request to the first address that answers. These requests change nothing.
+async fn ask(settings: &Settings, request: &HttpRequest) -> Result<Answer, NoTicket> {
+    let mut why = String::new();
+    for access in &settings.access {
+        why = match connect(settings, access).await {
+            Ok(mut open) => match timeout(PATIENCE, open.exchange(request)).await {
+                Ok(Exchange::Answered(answer)) if answer.is_served() => return Ok(answer),
+                Ok(Exchange::Answered(answer)) => format!("{access}: HTTP {}", answer.status),
+                Ok(_) | Err(_) => format!("{access}: no answer"),
+            },
+            Err(why) => why,
+        };
+    }
+    Err(refused(format_args!("channel {} does not reach its service: {why}", settings.name)))
+}
+
+async fn connect(settings: &Settings, access: &Access) -> Result<Connection, String> {
+    let mut way = Egress::new(&access.host, access.port, settings.proxy.as_ref());
+    way.connect(Instant::now() + PATIENCE, |tcp| Connection::open(settings, access, tcp)).await
+}
+
+/// Where a ticket leads, and the path there. That is one of the channel's addresses, or a host in
+/// one of the service's domains. Such a host is asked over TLS, whatever the ticket says.
+fn destination<'a>(ticket: &'a Ticket, own: &[Access]) -> Result<(Access, &'a str), String> {
+    let rest = ["https://", "http://"].iter().find_map(|scheme| ticket.url.strip_prefix(scheme));
+    let parts = rest.and_then(|rest| Some(rest.split_at(rest.find('/')?)));
+    let (authority, path) = parts.ok_or("the bill's address is no URL")?;
+    let named = Access::parse(&format!("https://{authority}"));
+    let is_in_domain =
+        |it: &Access| it.port == 443 && ticket.domains.iter().any(|end| it.host.ends_with(end));
+    let listed = own.iter().find(|it| it.to_string() == authority || Some(*it) == named.as_ref());
+    match listed.cloned().or(named.filter(is_in_domain)) {
+        Some(access) => Ok((access, path)),
+        None => Err(format!(
+            "the bill lies at {}, which is not in the channel's access",
+            shown(authority.as_bytes())
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ticket_leads_only_to_the_service() {
+        let own =
+            ["https://api.pay.invalid", "http://127.0.0.1:81"].map(|it| Access::parse(it).unwrap());
+        let leads = |url: &str| {
+            let ticket = Ticket { url: url.to_owned(), sha1: None, domains: &[".bills.invalid"] };
+            let (access, path) = destination(&ticket, &own).ok()?;
+            Some(format!("{} {access} {path}", if access.is_plain { "plain" } else { "tls" }))
+        };
+        for (url, expected) in [
+            ("https://api.pay.invalid/f?a=b/c", Some("tls api.pay.invalid /f?a=b/c")),
+            ("https://api.pay.invalid:443/f", Some("tls api.pay.invalid /f")),
+            ("http://api.pay.invalid/f", Some("tls api.pay.invalid /f")),
+            ("http://127.0.0.1:81/f", Some("plain 127.0.0.1:81 /f")),
+            ("http://dw.bills.invalid/f", Some("tls dw.bills.invalid /f")),
+            ("https://dw.bills.invalid:8443/f", None),
+            ("https://api.pay.invalid:8443/f", None),
+            ("https://otherbills.invalid/f", None),
+            ("https://other.invalid?.bills.invalid/f", None),
+            ("https://api.pay.invalid@other.invalid/f", None),
+            ("http://127.0.0.1:82/f", None),
+            ("file:///f", None),
+        ] {
+            assert_eq!(leads(url).as_deref(), expected, "{url}");
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! The queue of applied blocks from the worker to the bookkeeper.
+//!
+//! The bookkeeper has the lowest priority, and may stand still at any instruction. So the worker
+//! never waits for the queue's lock, and a full queue drops its oldest: the log has those blocks
+//! too. Blocks travel as copies in buffers that come back. A shared block would keep the worker
+//! from reusing its memory. Tested here.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
+
+use crate::engine::Now;
+use crate::replica::Base;
+
+/// The memory of the blocks that wait, bytes.
+pub const BYTES_MAX: usize = 64 << 20;
+/// With so many deliveries waiting, only a large one is taken.
+const SMALL_MAX: usize = 64;
+/// A delivery of so many bytes is large.
+pub const LARGE_BYTES: usize = 1 << 20;
+/// Used deliveries that are kept for their buffers.
+const SPARE_MAX: usize = 8;
+
+/// A committed block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Block<'a> {
+    pub index: u64,
+    pub term: u64,
+    /// The hash chain's value after it.
+    pub chain: [u8; 32],
+    pub bytes: &'a [u8],
+}
+
+/// Blocks of one shard, one behind the other.
+#[derive(Default)]
+pub struct Blocks(Vec<u8>);
+
+impl Blocks {
+    pub fn push(&mut self, block: &Block<'_>) {
+        for number in [block.index, block.term, block.bytes.len() as u64] {
+            self.0.extend_from_slice(&number.to_le_bytes());
+        }
+        self.0.extend_from_slice(&block.chain);
+        self.0.extend_from_slice(block.bytes);
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = Block<'_>> {
+        let mut rest = &self.0[..];
+        std::iter::from_fn(move || {
+            let mut number = || Some(u64::from_le_bytes(*rest.split_off(..8)?.first_chunk()?));
+            let (index, term, length) = (number()?, number()?, number()?);
+            let chain = *rest.split_off(..32)?.first_chunk()?;
+            Some(Block { index, term, chain, bytes: rest.split_off(..length as usize)? })
+        })
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+}
+
+/// Where a shard stands at the site.
+#[derive(Clone, Copy, Debug)]
+pub struct Position {
+    /// The last block that was applied.
+    pub applied: Base,
+    /// The last block of its log.
+    pub last: u64,
+}
+
+/// Where the site stood when it made a delivery.
+#[derive(Clone, Default)]
+pub struct Mark {
+    pub now: Now,
+    /// All that the cluster had committed by this time is applied. `None`: the site has not known
+    /// such a time since its start.
+    pub current: Option<Now>,
+    /// The segment that the log writes. Blocks after a shard's last are not in earlier ones.
+    pub segment: u64,
+    /// The segment with which the log begins; earlier ones are archives at best.
+    pub first_segment: u64,
+    pub shards: Vec<Position>,
+}
+
+/// What the site has applied since the delivery before.
+#[derive(Default)]
+pub struct Delivery {
+    pub mark: Mark,
+    /// By shard.
+    pub blocks: Vec<Blocks>,
+}
+
+impl Delivery {
+    fn memory(&self) -> usize {
+        self.blocks.iter().map(|blocks| blocks.0.capacity()).sum()
+    }
+}
+
+/// The queue.
+#[derive(Default)]
+pub struct BookQueue(Mutex<Waiting>);
+
+/// The inside of the queue.
+#[derive(Default)]
+pub struct Waiting {
+    deliveries: VecDeque<Delivery>,
+    memory: usize,
+    spare: Vec<Delivery>,
+}
+
+impl BookQueue {
+    /// The queue, unless the bookkeeper is at it, or it would not take so few bytes now.
+    pub fn room_for(&self, bytes: usize) -> Option<MutexGuard<'_, Waiting>> {
+        let waiting = match self.0.try_lock() {
+            Ok(waiting) => waiting,
+            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+            Err(TryLockError::WouldBlock) => return None,
+        };
+        (bytes >= LARGE_BYTES || waiting.deliveries.len() < SMALL_MAX).then_some(waiting)
+    }
+
+    /// Waits for the queue: not for a worker that serves.
+    pub fn lock(&self) -> MutexGuard<'_, Waiting> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes all deliveries, oldest first.
+    pub fn take(&self, into: &mut VecDeque<Delivery>) {
+        let mut waiting = self.lock();
+        into.append(&mut waiting.deliveries);
+        waiting.memory = 0;
+    }
+
+    /// Returns a delivery's buffers.
+    pub fn give_back(&self, delivery: Delivery) {
+        let mut waiting = self.lock();
+        if waiting.spare.len() < SPARE_MAX {
+            waiting.spare.push(delivery);
+        }
+    }
+}
+
+impl Waiting {
+    /// Adds the delivery that `fill` makes of one without blocks. Returns how many old ones were
+    /// dropped for it.
+    pub fn deliver(&mut self, fill: impl FnOnce(&mut Delivery)) -> u64 {
+        let mut delivery = self.spare.pop().unwrap_or_default();
+        delivery.blocks.iter_mut().for_each(Blocks::clear);
+        fill(&mut delivery);
+        self.memory += delivery.memory();
+        let mut dropped = 0;
+        while self.memory > BYTES_MAX
+            && let Some(oldest) = self.deliveries.pop_front()
+        {
+            self.memory -= oldest.memory();
+            dropped += 1;
+            if self.spare.len() < SPARE_MAX {
+                self.spare.push(oldest);
+            }
+        }
+        self.deliveries.push_back(delivery);
+        dropped
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn deliver(queue: &BookQueue, index: u64, bytes: &[u8]) -> Option<u64> {
+        Some(queue.room_for(bytes.len())?.deliver(|delivery| {
+            delivery.blocks.resize_with(1, Blocks::default);
+            delivery.blocks[0].push(&Block { index, term: 3, chain: [7; 32], bytes });
+        }))
+    }
+
+    fn indexes(queue: &BookQueue) -> Vec<u64> {
+        let mut all = VecDeque::new();
+        queue.take(&mut all);
+        all.iter().flat_map(|delivery| delivery.blocks[0].iter()).map(|it| it.index).collect()
+    }
+
+    #[test]
+    fn blocks_come_out_as_they_went_in() {
+        let all = [(1, &b"first"[..]), (2, b""), (3, b"third")];
+        let all =
+            all.map(|(index, bytes)| Block { index, term: 9, chain: [index as u8; 32], bytes });
+        let mut blocks = Blocks::default();
+        all.iter().for_each(|block| blocks.push(block));
+        assert_eq!(blocks.iter().collect::<Vec<_>>(), all);
+    }
+
+    #[test]
+    fn a_full_queue_drops_its_oldest() {
+        let (queue, large) = (BookQueue::default(), vec![0; 4 << 20]);
+        let dropped: u64 = (1..=40).map(|index| deliver(&queue, index, &large).unwrap()).sum();
+        assert!(dropped >= 24, "{dropped}");
+        assert_eq!(indexes(&queue), Vec::from_iter(dropped + 1..=40));
+    }
+
+    #[test]
+    fn the_worker_waits_for_no_bookkeeper() {
+        let queue = BookQueue::default();
+        let held = queue.lock();
+        assert_eq!(deliver(&queue, 1, b"block"), None);
+        drop(held);
+        let taken = (1..=100).map_while(|index| deliver(&queue, index, b"block")).count();
+        assert_eq!(taken, SMALL_MAX, "small blocks gather at the worker");
+        assert_eq!(deliver(&queue, 65, &vec![0; LARGE_BYTES]), Some(0));
+    }
+}

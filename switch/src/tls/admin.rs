@@ -1,0 +1,146 @@
+//! TLS of the admin server, and signatures that operators make with their certificates' keys.
+
+use super::certificate::end;
+use super::{
+    ALPN_ADMIN, Audience, Certificate, Credentials, Identity, IdentityError, Shown, TlsError,
+    crypto_provider, identity, refuse_early_data,
+};
+use crate::config::AdminConfig;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{ServerConfig, SignatureScheme};
+use std::path::Path;
+use std::sync::Arc;
+
+/// The schemes of signatures: one for each kind of key that TLS 1.3 takes.
+const SCHEMES: [SignatureScheme; 5] = [
+    SignatureScheme::ECDSA_NISTP256_SHA256,
+    SignatureScheme::ECDSA_NISTP384_SHA384,
+    SignatureScheme::ECDSA_NISTP521_SHA512,
+    SignatureScheme::ED25519,
+    SignatureScheme::RSA_PSS_SHA256,
+];
+
+/// The admin server's settings. Those of ports that the configuration does not open are absent.
+pub struct AdminTls {
+    /// For `admin.tls_listen`.
+    pub operators: Option<Shown<Arc<ServerConfig>>>,
+    /// For `admin.console_listen`.
+    pub console: Option<Shown<Arc<ServerConfig>>>,
+    /// Whose signatures count.
+    pub signers: Signers,
+}
+
+/// A signature, with the certificates that say whose it is.
+#[derive(Clone, Debug)]
+pub struct Signature {
+    /// How it was made.
+    pub scheme: SignatureScheme,
+    /// The signature itself.
+    pub bytes: Vec<u8>,
+    /// The signer's certificate, then those that lead to an authority.
+    pub chain: Vec<CertificateDer<'static>>,
+}
+
+/// Accepts the signatures of exactly those certificates that `admin.tls_listen` accepts.
+#[derive(Clone)]
+pub struct Signers(Arc<dyn ClientCertVerifier>);
+
+/// Who made a valid signature.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Signer {
+    /// The certificate's owner.
+    pub identity: Identity,
+    /// The first end of a certificate in the chain, Unix seconds.
+    pub ends: Option<i64>,
+}
+
+/// Why a signature does not count.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum SignatureError {
+    /// A handshake would refuse the certificate.
+    #[error("its certificate is refused ({0})")]
+    Certificate(rustls::Error),
+    /// The certificate names nobody.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The certificate's key did not sign this message.
+    #[error("its signature is wrong")]
+    Wrong,
+}
+
+impl AdminTls {
+    /// Reads and validates the files.
+    ///
+    /// # Errors
+    /// [`TlsError`]: files, certificate, or early data.
+    pub fn read(admin: &AdminConfig) -> Result<Self, TlsError> {
+        let credentials = Credentials::load(&admin.cert, &admin.key, &admin.ca)?;
+        let server = credentials.server(ALPN_ADMIN)?;
+        refuse_early_data(&server)?;
+        let operators = credentials.shown(Arc::new(server), Audience::Operators);
+        let files = admin.console_cert.as_ref().zip(admin.console_key.as_ref());
+        let console = files.map(|(cert, key)| console(cert, key));
+        Ok(Self {
+            operators: admin.tls_listen.map(|_| operators),
+            console: console.transpose()?,
+            signers: Signers(credentials.client_verifier()?),
+        })
+    }
+
+    /// The certificates of both ports.
+    pub fn certificates(&self) -> impl Iterator<Item = &Certificate> {
+        self.operators.iter().chain(&self.console).map(|part| &part.certificate)
+    }
+}
+
+/// Browsers are not asked for a certificate, so this port needs no authority.
+fn console(cert: &Path, key: &Path) -> Result<Shown<Arc<ServerConfig>>, TlsError> {
+    let mut credentials = Credentials::load(cert, key, cert)?;
+    credentials.authorities.clear();
+    let server = credentials.server_with(ALPN_ADMIN, WebPkiClientVerifier::no_client_auth())?;
+    Ok(credentials.shown(Arc::new(server), Audience::Browsers))
+}
+
+impl Credentials {
+    /// Signs with the certificate's key. The message must begin with a text of its own, so that
+    /// the signature serves in no handshake.
+    ///
+    /// # Errors
+    /// [`TlsError::Certificate`]: the key cannot sign.
+    pub fn sign(&self, message: &[u8]) -> Result<Signature, TlsError> {
+        let failed = |source| self.certificate_error(source);
+        let key = crypto_provider().key_provider.load_private_key(self.key.clone_key());
+        let signer = key.map_err(failed)?.choose_scheme(&SCHEMES);
+        let signer = signer.ok_or_else(|| failed(rustls::Error::General("no scheme".into())))?;
+        let bytes = signer.sign(message).map_err(failed)?;
+        Ok(Signature { scheme: signer.scheme(), bytes, chain: self.chain.clone() })
+    }
+}
+
+impl Signers {
+    /// Verifies a signature and its certificates.
+    ///
+    /// # Errors
+    /// [`SignatureError`].
+    pub fn verify(
+        &self,
+        message: &[u8],
+        signature: &Signature,
+        now: UnixTime,
+    ) -> Result<Signer, SignatureError> {
+        let Signature { scheme, bytes, chain } = signature;
+        let (own, behind) = chain.split_first().ok_or(IdentityError::Malformed)?;
+        self.0.verify_client_cert(own, behind, now).map_err(SignatureError::Certificate)?;
+        let known = crypto_provider().signature_verification_algorithms.mapping.iter();
+        let mut known = known.filter(|(of, _)| of == scheme && SCHEMES.contains(of));
+        // As in TLS 1.3, a scheme stands for the first of its algorithms.
+        let algorithm = known.next().and_then(|(_, all)| all.first());
+        let algorithm = algorithm.ok_or(SignatureError::Wrong)?;
+        let parsed = webpki::EndEntityCert::try_from(own).map_err(|_| IdentityError::Malformed)?;
+        parsed.verify_signature(*algorithm, message, bytes).map_err(|_| SignatureError::Wrong)?;
+        let ends = chain.iter().filter_map(end).filter(|end| *end >= now.as_secs() as i64).min();
+        Ok(Signer { identity: identity(own)?, ends })
+    }
+}

@@ -1,0 +1,5 @@
+//! The books of running sites.
+
+mod commands;
+mod keeping;
+mod merchants;

@@ -1,0 +1,555 @@
+//! Merchants' lists, totals, exports and receipts, at the HTTP front and at the site behind it.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::Command;
+
+use books::{Books, Chain, Day, FileName, Growing, Line, Part, ReceiptKey, Tags};
+use protocol::id::TransactionId;
+use serde_json::{Value, json};
+use switch::admin::client::{Client, ClientError};
+use switch::tls::Credentials;
+use tests::gateway::now_ms;
+use tests::http::{Response, exchange, send};
+use tests::{Deployment, Process, done, text, wait_until};
+
+use crate::documents;
+use crate::http::{Caller, order};
+
+/// The token `shop` is for this merchant only. All merchants share one shard, and so its files.
+const OWN: &str = "M000001";
+const OTHER: &str = "M000002";
+/// Allows the gateway `gw-1` only.
+const ELSEWHERE: &str = "M000003";
+/// Allows another address only.
+const FAR: &str = "M000004";
+const SHOP: (&str, &str) = ("Authorization", "Bearer test");
+const SHA256_OF_TEST: &str = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08";
+const TAG: &str = "=1+1,\"朝阳\" ☕\r\nمتجر<b>";
+const REASON: &str = "@太小; zu klein";
+
+struct Shop {
+    deployment: Deployment,
+    /// Its token is for all merchants.
+    all: Caller,
+    channel: Process,
+    _switch: Process,
+}
+
+#[test]
+fn merchants_read_their_own_books_and_nobody_elses() {
+    let shop = Shop::open();
+    shop.sell();
+    lists_are_paged_and_added_up(&shop);
+    texts_stay_text(&shop);
+    receipts_state_the_line(&shop);
+    only_a_token_for_the_merchant_opens_its_books(&shop);
+    no_filter_leads_to_another_merchant(&shop);
+    a_gateway_is_held_to_one_merchant_that_allows_it(&shop);
+    bad_questions_are_told_why(&shop);
+    an_empty_number_is_still_no_path(&shop);
+    operators_changes_are_paged(&shop);
+    an_unread_export_keeps_nobody_waiting(&shop);
+    a_damaged_file_gives_no_smaller_answer(&shop);
+    an_open_refund_is_listed_and_has_no_receipt(&shop);
+}
+
+impl Shop {
+    fn open() -> Self {
+        let deployment = Deployment::init(4);
+        deployment.edit("shards = 12", "shards = 1");
+        let shop =
+            format!("name = \"shop\"\nsha256 = \"{SHA256_OF_TEST}\"\nmerchants = [\"{OWN}\"]");
+        deployment.edit("[[tokens]]", &format!("[[tokens]]\n{shop}\n[[tokens]]"));
+        // The first is the port of a second site, which this deployment does not have.
+        let sites = [13, 3].map(|port| {
+            let port = deployment.port_base() + port;
+            format!("{{ address = \"127.0.0.1:{port}\", server_name = \"site-1.site.payswitch\" }}")
+        });
+        deployment
+            .edit("gateway_cert = ", &format!("books = [{}]\ngateway_cert = ", sites.join(",")));
+        let mut merchants = std::fs::read_to_string(deployment.file("merchants.toml")).unwrap();
+        for (id, rule) in
+            [(ELSEWHERE, r#"gateways = ["gw-1"]"#), (FAR, r#"addresses = ["203.0.113.7"]"#)]
+        {
+            let entry = format!("id = \"{id}\"\n");
+            merchants = merchants.replace(&entry, &format!("{entry}{rule}\n"));
+        }
+        std::fs::write(deployment.file("merchants.toml"), merchants).unwrap();
+        let (channel, _switch) = (deployment.channel(&[]), deployment.serve());
+        Self { all: Caller::new(&deployment), deployment, channel, _switch }
+    }
+
+    /// Both merchants use the number `o|1`, and refund it under `r-1`. Amounts of the other one
+    /// begin with 9.
+    fn sell(&self) {
+        let put = |path: String, body: &Value| {
+            let path = format!("/v1/payments/{path}");
+            let ask = || self.send("PUT", &path, &body.to_string());
+            wait_until("it is final", || ask().status != 202);
+            assert_eq!(ask().status, 200, "{:?}", ask());
+        };
+        let own = (1..=5).map(|at| (OWN, format!("o|{at}"), at * 100));
+        for (mch, no, amount) in own.chain([(OTHER, "o|1".into(), 900), (OTHER, "x".into(), 901)]) {
+            let mut body: Value = serde_json::from_str(&order(amount)).unwrap();
+            body["tags"] = json!({ "店": if no == "o|2" { TAG } else { mch } });
+            put(format!("{mch}/{no}"), &body);
+        }
+        for (mch, no, amount) in [(OWN, "r-1", 10), (OWN, "r-2", 20), (OTHER, "r-1", 90)] {
+            let body = json!({ "amount": amount, "currency": "CNY", "reason": REASON });
+            put(format!("{mch}/o|1/refunds/{no}"), &body);
+        }
+        wait_until("the last one is booked", || {
+            let receipt = self.get(&format!("/v1/payments/{OTHER}/o|1/refunds/r-1/receipt"));
+            assert!([200, 202, 503].contains(&receipt.status), "{receipt:?}");
+            receipt.status == 200
+        });
+    }
+
+    fn send(&self, method: &str, path: &str, body: &str) -> Response {
+        let headers = [("Authorization", &*self.all.authorization)];
+        send(&self.all.address, method, path, &headers, body).unwrap()
+    }
+
+    /// With the token for all merchants.
+    fn get(&self, path: &str) -> Response {
+        self.send("GET", path, "")
+    }
+
+    fn get_with(&self, headers: &[(&str, &str)], path: &str) -> Response {
+        send(&self.all.address, "GET", path, headers, "").unwrap()
+    }
+
+    /// A good answer to the token `shop`.
+    fn own(&self, path: &str) -> Response {
+        let answer = self.get_with(&[SHOP], path);
+        assert_eq!(answer.status, 200, "{path}: {answer:?}");
+        answer
+    }
+
+    /// Every line of a list, by following `next`.
+    fn list(&self, query: &str) -> Vec<Value> {
+        let (mut lines, mut after) = (Vec::new(), String::new());
+        loop {
+            let page = self.own(&format!("/v1/payments/{OWN}?{query}{after}")).json();
+            lines.extend(page["lines"].as_array().unwrap().iter().cloned());
+            let Some(next) = page["next"].as_str() else { return lines };
+            after = format!("&after={next}");
+        }
+    }
+
+    /// Asks the site itself, with the certificate of this name.
+    fn at_site(&self, name: &str, path: &str) -> Result<Value, (String, String)> {
+        let [cert, key] =
+            ["pem", "key"].map(|end| self.deployment.file(&format!("certs/{name}.{end}")));
+        let credentials = Credentials::load(&cert, &key, &self.deployment.file("certs/ca.pem"));
+        let address = self.deployment.address("admin", "tls_listen").parse().unwrap();
+        let client =
+            Client::with_credentials(address, "site-1.site.payswitch", &credentials.unwrap());
+        client.unwrap().get(path).map_err(|error| match error {
+            ClientError::Refused { code, message, .. } => (code, message),
+            other => panic!("{path}: {other}"),
+        })
+    }
+
+    /// Puts a sealed file of an earlier day into the books, as an operator who copies a day does.
+    fn plant(&self, days_ago: i32, count: u64, tags: &Tags) -> PathBuf {
+        let dir = self.deployment.file("data/site-1/books");
+        let name =
+            FileName { day: Day::of(now_ms()).plus(-days_ago), shard: 0, part: Part::Fill(1) };
+        let model: Line = serde_json::from_value(self.list("kind=payment").remove(0)).unwrap();
+        let mut file = Growing::new(name);
+        for nth in 0..count {
+            let transaction_id = TransactionId::new(0, 1_000_000 * days_ago as u64 + nth);
+            let (at, tags) = (name.day.start_ms() + nth, Some(tags.clone()));
+            file.push(Line {
+                at,
+                created_at: at,
+                transaction_id,
+                tags,
+                block: None,
+                ..model.clone()
+            });
+        }
+        let key = std::fs::read_to_string(self.deployment.file("receipt.key")).unwrap();
+        let (key, chain) =
+            (ReceiptKey::from_pem(&key).unwrap(), Chain { last_block: 0, value: [0; 32] });
+        Books::open(&dir).unwrap().seal(&file, chain, &key).unwrap();
+        dir.join("lines").join(name.to_string())
+    }
+}
+
+/// All that can be asked about a merchant.
+fn paths(mch: &str) -> [String; 6] {
+    [
+        "payments/@",
+        "totals/@",
+        "export/@",
+        "payments/@/o|1/refunds",
+        "payments/@/o|1/receipt",
+        "payments/@/o|1/refunds/r-1/receipt",
+    ]
+    .map(|path| format!("/v1/{}", path.replace('@', mch)))
+}
+
+fn amounts(lines: &[Value]) -> Vec<u64> {
+    lines.iter().map(|line| line["amount"].as_u64().unwrap()).collect()
+}
+
+/// What the chunks of a body hold; `None` without the last one.
+fn file(answer: &Response) -> Option<String> {
+    assert_eq!((answer.status, answer.header("transfer-encoding")), (200, Some("chunked")));
+    let (mut rest, mut file) = (answer.body.as_str(), String::new());
+    loop {
+        let (length, after) = rest.split_once("\r\n")?;
+        match usize::from_str_radix(length, 16).unwrap() {
+            0 => return Some(file),
+            length => {
+                file += after.get(..length)?;
+                rest = after.get(length + 2..)?;
+            }
+        }
+    }
+}
+
+#[track_caller]
+fn is_refused(answer: &Response, status: u16, code: &str) {
+    assert_eq!((answer.status, answer.json()["code"].as_str()), (status, Some(code)), "{answer:?}");
+}
+
+fn lists_are_paged_and_added_up(shop: &Shop) {
+    let all = shop.list("");
+    assert_eq!(amounts(&all), [20, 10, 500, 400, 300, 200, 100]);
+    assert_eq!(shop.list("limit=2"), all);
+    let page = shop.own(&format!("/v1/payments/{OWN}?limit=2")).json();
+    assert_eq!(page["lines"].as_array().unwrap()[..], all[..2]);
+    assert!(page["as_of"].is_u64(), "{page}");
+    assert_eq!(amounts(&shop.list("kind=payment&amount_min=200&amount_max=300")), [300, 200]);
+    let refunds = shop.own(&format!("/v1/payments/{OWN}/o%7C1/refunds")).json();
+    assert_eq!(refunds["lines"], json!([all[1], all[0]]));
+    assert_eq!(shop.own(&format!("/v1/payments/{OWN}/o|2/refunds")).json()["lines"], json!([]));
+    is_refused(&shop.get(&format!("/v1/payments/{OWN}/x/refunds")), 404, "ORDER_NOT_FOUND");
+
+    let totals = shop.own(&format!("/v1/totals/{OWN}?utc_offset=+08:00")).json();
+    let groups = totals["groups"].as_array().unwrap();
+    // Midnight may divide them.
+    let sum = |name: &str| groups.iter().map(|group| group[name].as_i64().unwrap()).sum::<i64>();
+    assert_eq!(["paid_count", "paid", "refunded", "net"].map(sum), [5, 1_500, 30, 1_470]);
+    assert_eq!(totals["utc_offset"], "+08:00");
+
+    let export = shop.own(&format!("/v1/export/{OWN}?format=jsonl"));
+    assert!(export.header("payswitch-as-of").is_some(), "{export:?}");
+    let exported = file(&export).unwrap();
+    let exported: Vec<Value> =
+        exported.lines().map(|it| serde_json::from_str(it).unwrap()).collect();
+    assert!(exported.len() == all.len() && all.iter().all(|line| exported.contains(line)));
+}
+
+fn texts_stay_text(shop: &Shop) {
+    let encoded: String = TAG.bytes().map(|byte| format!("%{byte:02X}")).collect();
+    let found = shop.list(&format!("tag.%E5%BA%97={}", encoded.replace("%20", "+")));
+    assert_eq!((amounts(&found), &found[0]["tags"]), (vec![200], &json!({ "店": TAG })));
+    assert_eq!(shop.list("kind=refund")[0]["refund_reason"], REASON);
+    let totals = shop.own(&format!("/v1/totals/{OWN}?by=tag.%E5%BA%97")).json();
+    assert!(totals["groups"].as_array().unwrap().iter().any(|it| it["group"] == TAG), "{totals}");
+
+    let csv = file(&shop.own(&format!("/v1/export/{OWN}"))).unwrap();
+    let cell = format!(",\"{}\",", json!({ "店": TAG }).to_string().replace('"', "\"\""));
+    assert!(csv.contains(&cell) && csv.contains(&format!(",{REASON},")), "{csv}");
+    assert_eq!(csv.lines().count(), 1 + 7, "{csv}");
+    let excel = file(&shop.own(&format!("/v1/export/{OWN}?excel=true"))).unwrap();
+    assert!(excel.starts_with('\u{feff}') && excel.contains(&format!("'{REASON}")), "{excel}");
+}
+
+fn receipts_state_the_line(shop: &Shop) {
+    let keys = shop.get_with(&[], "/v1/receipt-keys");
+    let keys = books::KeySet::from_json(&keys.body).unwrap();
+    let lines = shop.list("out_trade_no=o%7C1");
+    for (path, line) in [("refunds/r-2/", &lines[0]), ("refunds/r-1/", &lines[1]), ("", &lines[2])]
+    {
+        let receipt = shop.own(&format!("/v1/payments/{OWN}/o|1/{path}receipt"));
+        assert_eq!(&json!(keys.verify_receipt(&receipt.body).unwrap().line), line);
+    }
+    let unknown = shop.get(&format!("/v1/payments/{OWN}/o|1/refunds/r-3/receipt"));
+    is_refused(&unknown, 404, "REFUND_NOT_FOUND");
+    let unbooked = |at: &str| {
+        let path = format!("/v1/books/receipt?mch={OWN}&out_trade_no=x{at}");
+        shop.at_site("viewer", &path).unwrap_err().0
+    };
+    assert_eq!(unbooked(&format!("&at={}", now_ms())), "not_booked");
+    assert_eq!(unbooked(&format!("&at={}", now_ms() - 3_600_000)), "not_found");
+    assert_eq!(unbooked(""), "not_found");
+}
+
+fn only_a_token_for_the_merchant_opens_its_books(shop: &Shop) {
+    let made_up =
+        format!("key_id=1, timestamp={}, nonce=1, signature={}", now_ms(), "ab".repeat(32));
+    let signature = ("Payswitch-Signature", made_up.as_str());
+    // It has the form that the front passes on to the switch.
+    let queried = shop.get_with(&[signature], &format!("/v1/payments/{OTHER}/o|1"));
+    is_refused(&queried, 401, "BAD_SIGNATURE");
+    for path in paths(OTHER) {
+        assert_eq!(shop.get(&path).status, 200, "{path}");
+        for headers in [&[][..], &[signature], &[("Authorization", "Bearer guess")]] {
+            is_refused(&shop.get_with(headers, &path), 401, "UNAUTHORISED");
+        }
+        for headers in [&[SHOP][..], &[SHOP, signature]] {
+            is_refused(&shop.get_with(headers, &path), 403, "GATEWAY_NOT_ALLOWED");
+        }
+    }
+    let refusals = [
+        (ELSEWHERE, "GATEWAY_NOT_ALLOWED"),
+        (FAR, "ADDRESS_NOT_ALLOWED"),
+        ("M9", "UNKNOWN_MERCHANT"),
+    ];
+    // Nobody but the front names a caller to the site.
+    let claims = ["Payswitch-Caller", "X-Forwarded-For"].map(|name| (name, "203.0.113.7"));
+    let headers = [("Authorization", &*shop.all.authorization), claims[0], claims[1]];
+    for (mch, code) in refusals {
+        paths(mch).iter().for_each(|path| is_refused(&shop.get_with(&headers, path), 403, code));
+    }
+}
+
+fn no_filter_leads_to_another_merchant(shop: &Shop) {
+    for path in paths(OWN) {
+        for query in [
+            "mch=M000002",
+            "m%63h=M000002",
+            "mch=M000001&mch=M000002",
+            "mch",
+            "mch_id=M000002",
+            "kind=payment;mch=M000002",
+        ] {
+            is_refused(&shop.get_with(&[SHOP], &format!("{path}?{query}")), 400, "INVALID_FIELD");
+        }
+    }
+    for mch in [
+        "M00000%32",
+        "M000001%2F..%2FM000002",
+        "M000001%3Fmch=M000002",
+        "M000001/../M000002",
+        "m000001",
+        "*",
+    ] {
+        for path in paths(mch) {
+            let answer = shop.get_with(&[SHOP], &path);
+            assert!([400, 403, 404].contains(&answer.status), "{path}: {answer:?}");
+        }
+    }
+    let theirs = shop.get(&format!("/v1/payments/{OTHER}?limit=1")).json();
+    let (refund, next) = (&theirs["lines"][0], theirs["next"].as_str().unwrap());
+    let numbers =
+        ["transaction_id", "channel_ref", "refund_no"].map(|it| refund[it].as_str().unwrap());
+    let [id, channel_ref, refund_no] = numbers;
+    let filters = [
+        ("transaction_id", id),
+        ("number", id),
+        ("ref", channel_ref),
+        ("ref", refund_no),
+        ("out_trade_no", "x"),
+        ("tag.%E5%BA%97", OTHER),
+    ];
+    for query in filters.map(|(name, value)| format!("{name}={value}")) {
+        assert_ne!(shop.get(&format!("/v1/payments/{OTHER}?{query}")).json()["lines"], json!([]));
+        assert_eq!(shop.list(&query), [] as [Value; 0], "{query}");
+        assert_eq!(shop.own(&format!("/v1/totals/{OWN}?{query}")).json()["groups"], json!([]));
+        assert_eq!(file(&shop.own(&format!("/v1/export/{OWN}?format=jsonl&{query}"))).unwrap(), "");
+    }
+    let page = shop.own(&format!("/v1/payments/{OWN}?after={next}")).json();
+    let lines = page["lines"].as_array().unwrap();
+    assert!(!lines.is_empty() && lines.iter().all(|line| line["mch_id"] == OWN), "{page}");
+    let totals = shop.own(&format!("/v1/totals/{OWN}?by=mch")).json();
+    assert!(totals["groups"].as_array().unwrap().iter().all(|it| it["group"] == OWN), "{totals}");
+    is_refused(
+        &shop.get_with(&[SHOP], &format!("/v1/payments/{OWN}/x/receipt")),
+        404,
+        "ORDER_NOT_FOUND",
+    );
+}
+
+fn a_gateway_is_held_to_one_merchant_that_allows_it(shop: &Shop) {
+    let refusal = |name: &str, path: &str| shop.at_site(name, path).unwrap_err().0;
+    let number = "?out_trade_no=o%7C1";
+    for what in ["lines", "totals", "export", "refunds", "receipt"] {
+        let of = |mch: &str| format!("/v1/books/merchants/{mch}/{what}{number}");
+        assert_eq!(refusal("http", &format!("/v1/books/{what}{number}&mch={OWN}")), "wrong_role");
+        assert_eq!(refusal("http", &format!("{}&mch={OTHER}", of(OWN))), "bad_request");
+        assert_eq!(refusal("http", &of(ELSEWHERE)), "gateway_not_allowed");
+        assert_eq!(refusal("http", &of(FAR)), "address_not_allowed");
+        // The merchant allows it, but it has no `trust_certificate`.
+        assert_eq!(refusal("gw-1", &of(ELSEWHERE)), "gateway_not_allowed");
+        assert_eq!(refusal("site-1", &of(OWN)), "wrong_role");
+        let plain = shop.deployment.address("admin", "listen");
+        for path in [of(OWN), format!("/v1/books/{what}{number}&mch={OWN}")] {
+            assert_eq!(tests::http::get(&plain, &path).unwrap().status, 403, "{path}");
+        }
+    }
+    for path in ["/v1/books/changes", "/v1/merchant?mch=M000001", "/v1/in-doubt"] {
+        assert_eq!(refusal("http", path), "wrong_role");
+    }
+    let lines =
+        |name, path: &str| amounts(shop.at_site(name, path).unwrap()["lines"].as_array().unwrap());
+    assert_eq!(lines("http", &format!("/v1/books/merchants/{OWN}/lines{number}")), [20, 10, 100]);
+    assert_eq!(lines("viewer", &format!("/v1/books/lines{number}")), [90, 20, 10, 900, 100]);
+}
+
+fn bad_questions_are_told_why(shop: &Shop) {
+    let cases = [
+        ("payments", "form=2026-12-17", "form", "no such parameter"),
+        ("payments", "from=03/04/2026", "from", "year first"),
+        ("payments", "limit=1001", "limit", "1 to 1000"),
+        ("payments", "amount_min=12.50", "amount_min", "minor units"),
+        ("payments", "state=", "state", "empty"),
+        ("payments", "after=x", "after", "\"x\""),
+        ("payments", "tag.a=%FF", "tag.a", "UTF-8"),
+        ("totals", "from=2020-01-01", "from", "92 days"),
+        ("totals", "by=store", "by", "tag.NAME"),
+        ("export", "format=xlsx", "format", "csv"),
+        ("export", "kind=payment&kind=refund", "kind", "twice"),
+    ];
+    for (what, query, field, cause) in cases {
+        let answer = shop.get(&format!("/v1/{what}/{OWN}?{query}"));
+        is_refused(&answer, 400, "INVALID_FIELD");
+        let problem = answer.json();
+        assert_eq!(problem["field"], field, "{problem}");
+        assert!(problem["detail"].as_str().unwrap().contains(cause), "{problem}");
+    }
+    let old = format!("GET /v1/export/{OWN} HTTP/1.0\r\n{}: {}\r\n\r\n", SHOP.0, SHOP.1);
+    is_refused(&exchange(&shop.all.address, &old).unwrap(), 400, "OLD_HTTP");
+}
+
+/// A caller whose variable is empty must not get status 200, which says that a state is final.
+fn an_empty_number_is_still_no_path(shop: &Shop) {
+    for path in ["/", "//", "/o|1/refunds/"] {
+        for method in ["GET", "PUT"] {
+            let answer = shop.send(method, &format!("/v1/payments/{OWN}{path}"), "");
+            is_refused(&answer, 404, "NO_SUCH_PATH");
+        }
+    }
+    is_refused(
+        &shop.get(&format!("/v1/payments/{OWN}/o|1/refunds/receipt")),
+        404,
+        "REFUND_NOT_FOUND",
+    );
+}
+
+fn operators_changes_are_paged(shop: &Shop) {
+    done(&shop.deployment.admin(&["merchant", "suspend", FAR, "--note", "T-1207"]));
+    let changes = |query: &str| shop.at_site("viewer", &format!("/v1/books/changes?{query}"));
+    let newest = || changes(&format!("mch={FAR}&limit=1")).unwrap();
+    wait_until("the change is booked", || newest()["changes"][0]["note"] == "T-1207");
+    let after = newest()["next"].as_str().unwrap().to_owned();
+    let older = changes(&format!("mch={FAR}&after={after}")).unwrap();
+    assert_eq!((&older["changes"][0]["kind"], &older["next"]), (&json!("merchant"), &Value::Null));
+    assert!(changes("merchant=M1").unwrap_err().1.starts_with("merchant: no such parameter"));
+}
+
+fn an_unread_export_keeps_nobody_waiting(shop: &Shop) {
+    // 24 MB: more than the sockets on its way hold.
+    shop.plant(20, 3_000, &Tags::new([("filler", "x".repeat(8_000))]));
+    let path = format!("/v1/export/{OWN}?day={}", Day::of(now_ms()).plus(-20));
+    let mut unread = TcpStream::connect(&shop.all.address).unwrap();
+    write!(unread, "GET {path} HTTP/1.1\r\nHost: shop\r\n{}: {}\r\n\r\n", SHOP.0, SHOP.1).unwrap();
+    let mut status = [0; 12];
+    unread.read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+    assert_eq!(shop.list("").len(), 7);
+    shop.own(&format!("/v1/totals/{OWN}"));
+    assert!(file(&shop.get(&format!("/v1/export/{OTHER}"))).is_some());
+    // It is still under way.
+    let second = || shop.get(&format!("/v1/export/{OWN}"));
+    is_refused(&second(), 503, "OVERLOADED");
+    drop(unread);
+    wait_until("its place is free", || second().status == 200);
+}
+
+fn a_damaged_file_gives_no_smaller_answer(shop: &Shop) {
+    shop.plant(11, 3, &Tags::default());
+    let damaged = shop.plant(10, 3, &Tags::default());
+    let bytes = std::fs::read(&damaged).unwrap();
+    std::fs::write(&damaged, &bytes[..bytes.len() - 1]).unwrap();
+    let (from, name) =
+        (Day::of(now_ms()).plus(-11), damaged.file_name().unwrap().to_str().unwrap());
+    assert!(file(&shop.own(&format!("/v1/export/{OWN}?day={from}"))).is_some());
+    // The connection may break before the head has left.
+    let (path, headers) = (format!("/v1/export/{OWN}?from={from}"), [SHOP]);
+    match send(&shop.all.address, "GET", &path, &headers, "") {
+        Ok(answer) if answer.status == 200 => assert_eq!(file(&answer), None),
+        Ok(answer) => is_refused(&answer, 503, "BOOKS_UNAVAILABLE"),
+        Err(_) => {}
+    }
+    for what in ["payments", "totals"] {
+        let answer = shop.get(&format!("/v1/{what}/{OWN}?from={from}"));
+        is_refused(&answer, 503, "BOOKS_UNAVAILABLE");
+        assert!(!answer.body.contains(name), "{answer:?}");
+    }
+    let (code, message) =
+        shop.at_site("viewer", &format!("/v1/books/totals?from={from}")).unwrap_err();
+    assert!(code == "books_damaged" && message.contains(name), "{code}: {message}");
+}
+
+fn an_open_refund_is_listed_and_has_no_receipt(shop: &Shop) {
+    shop.channel.signal("STOP");
+    let refunds = format!("/v1/payments/{OWN}/o|1/refunds");
+    let asked = shop.send("PUT", &format!("{refunds}/r-3"), r#"{"amount": 30, "currency": "CNY"}"#);
+    assert_eq!(asked.status, 202, "{asked:?}");
+    let listed = || shop.own(&refunds).json()["lines"].as_array().unwrap().clone();
+    wait_until("the books have it", || listed().len() == 3);
+    assert_eq!((amounts(&listed()), &listed()[2]["at"]), (vec![10, 20, 30], &Value::Null));
+    assert_eq!(shop.list("state=open"), listed()[2..]);
+    let receipt = shop.get(&format!("{refunds}/r-3/receipt"));
+    assert_eq!((receipt.status, receipt.json()), (202, json!({ "final": false })));
+    assert_eq!(receipt.header("retry-after"), Some("1"));
+}
+
+/// Runs the page's commands, and its Python on the receipt that they fetch.
+#[test]
+#[ignore = "needs Python: .ci/run tests"]
+fn the_page_leads_to_a_receipt_that_pyjwt_verifies_unless_it_is_changed() {
+    let (deployment, _channel, _switch) = Deployment::serving(1);
+    let caller = Caller::new(&deployment);
+    let mut paid: Value = serde_json::from_str(&order(1_250)).unwrap();
+    paid["tags"] = json!({ "store": "朝阳" });
+    let refund = r#"{"amount": 250, "currency": "CNY", "reason": "one cup too many"}"#;
+    for (path, body) in [("order-1001", &*paid.to_string()), ("order-1001/refunds/r-1", refund)] {
+        wait_until("it is final", || caller.ask("PUT", path, body).status == 200);
+        wait_until("it is booked", || {
+            caller.ask("GET", &format!("{path}/receipt"), "").status == 200
+        });
+    }
+    let (page, dir) = (documents::page("docs/HTTP_BOOKS.md"), deployment.file(""));
+    let blocks = documents::blocks(&page);
+    let of = |kind| blocks.iter().filter(move |(it, _)| *it == kind).map(|(_, text)| *text);
+    let commands = Vec::from_iter(of("sh")).join("\necho\n");
+    let told =
+        done(&documents::run(&dir, deployment.port_base(), &format!("cd /tmp/ps\n{commands}")));
+    let answers: Vec<_> = told.lines().filter(|line| line.starts_with('{')).map(shape).collect();
+    assert_eq!(answers, Vec::from_iter(of("json").map(shape)));
+
+    let verify = || {
+        let mut python = Command::new(tests::python());
+        python.args(["-c", of("python").next().unwrap()]).current_dir(&dir).output().unwrap()
+    };
+    assert_eq!(done(&verify()), "M000001 order-1001 PAID 1250 CNY\n");
+    let receipt = std::fs::read_to_string(dir.join("receipt.jws")).unwrap();
+    let (base64, payload) = (data_encoding::BASE64URL_NOPAD, receipt.split('.').nth(1).unwrap());
+    let stated = String::from_utf8(base64.decode(payload.as_bytes()).unwrap()).unwrap();
+    let changed = base64.encode(stated.replace(":1250,", ":9250,").as_bytes());
+    std::fs::write(dir.join("receipt.jws"), receipt.replace(payload, &changed)).unwrap();
+    assert!(text(&verify()).contains("InvalidSignatureError"), "{}", text(&verify()));
+}
+
+/// An answer's names, without its values.
+fn shape(json: &str) -> Value {
+    fn of(value: Value) -> Value {
+        match value {
+            Value::Object(members) => {
+                members.into_iter().map(|(name, it)| (name, of(it))).collect()
+            }
+            Value::Array(items) => items.into_iter().map(of).collect(),
+            _ => Value::Null,
+        }
+    }
+    of(serde_json::from_str(json).unwrap())
+}

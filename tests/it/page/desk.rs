@@ -1,0 +1,190 @@
+//! Three sites with their console in a browser, and what a person does there again and again.
+
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tests::cluster::Cluster;
+use tests::gateway::now_ms;
+use tests::{Process, browser, done, wait_until};
+
+use crate::browser::Browser;
+use crate::cluster::wait_spread;
+use crate::http::Caller;
+
+/// Text that must stay text. A note has at most 32 characters.
+pub(super) const MARKUP: &str = "<img src=x><b id=taken>店</b>";
+/// As long as a number may be, and without a place to break it.
+pub(super) const ORDER: &str = "WWWWWWWWWWWWWWWWWWWWWWWWWWWWWWW1";
+pub(super) const REFUND: &str = "back-1";
+pub(super) const IN_DOUBT: &str = "in-doubt-1";
+
+pub(super) struct Desk {
+    pub(super) page: Browser,
+    pub(super) cluster: Cluster,
+    channel: Process,
+    pub(super) caller: Caller,
+    downloads: TempDir,
+    _front: Process,
+}
+
+pub(super) fn story_of(order: &str) -> String {
+    format!("payment?mch=M000001&out_trade_no={order}")
+}
+
+impl Desk {
+    /// Three sites with one payment, and a browser without a session.
+    pub(super) fn with_a_refunded_payment() -> Self {
+        let program = browser();
+        let mut cluster = Cluster::init(3, 40);
+        // A payment's story reads whole segments.
+        cluster.sites().for_each(|site| cluster.deployment.small_segments_of(site));
+        let plan = cluster.deployment.file("channel.plan");
+        std::fs::write(&plan, "").unwrap();
+        let channel = cluster.deployment.channel(&["--plan", plan.to_str().unwrap()]);
+        cluster.start();
+        wait_spread(&cluster, 1);
+        let (_front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
+        let downloads = tempfile::tempdir().unwrap();
+        let url = format!("http://{}/", cluster.deployment.address("admin", "listen"));
+        let page = Browser::open(program, downloads.path(), &url);
+        let desk = Self { page, cluster, channel, caller, downloads, _front };
+        desk.pay(ORDER, "PAID");
+        let refund = json!({ "amount": 250, "currency": "CNY", "reason": MARKUP });
+        desk.put(&format!("{ORDER}/refunds/{REFUND}"), &refund, "SUCCESS");
+        desk
+    }
+
+    fn pay(&self, number: &str, state: &str) {
+        let order = json!({
+            "amount": 123_450, "currency": "CNY", "method": "WALLET", "scene": "APP",
+            "payer_token": "tok_1", "time_expire": now_ms() + 3_600_000,
+            "tags": { "store": MARKUP, "till": "=1+1", "subject": "W".repeat(128) },
+        });
+        self.put(number, &order, state);
+    }
+
+    fn put(&self, path: &str, body: &Value, state: &str) {
+        let body = body.to_string();
+        wait_until(state, || self.caller.ask("PUT", path, &body).json()["state"] == state);
+    }
+
+    /// The channel names another amount than it was asked for, and is silent from then on: its
+    /// answer to a query would settle the payment.
+    pub(super) fn leave_a_payment_in_doubt(&self) {
+        let plan = |faults: &str| {
+            let taken = || self.channel.printed().matches("plan taken over").count();
+            let before = taken();
+            std::fs::write(self.cluster.deployment.file("channel.plan"), faults).unwrap();
+            self.channel.signal("HUP");
+            wait_until("the channel has its plan", || taken() > before);
+        };
+        plan("--wrong-amount=100%\n");
+        self.pay(IN_DOUBT, "MANUAL");
+        plan("--drop-request=100%\n");
+    }
+
+    pub(super) fn login_link(&self, who: &str) -> String {
+        let file = |ending| self.cluster.deployment.file(&format!("certs/{who}.{ending}"));
+        let [cert, key] = ["pem", "key"].map(|ending| file(ending).display().to_string());
+        let args = ["--cert", &cert, "--key", &key, "--json", "console"];
+        let output = self.cluster.deployment.admin(&args);
+        done(&output);
+        serde_json::from_slice::<Value>(&output.stdout).unwrap()["url"].as_str().unwrap().into()
+    }
+
+    /// Opens a tab with a session of its own.
+    pub(super) fn log_in(&mut self, who: &str) {
+        let link = self.login_link(who);
+        self.page.open_tab(&link);
+        self.page.shows(".who", "Log out");
+    }
+
+    /// Opens a view anew, and waits until it has loaded.
+    pub(super) fn visit(&mut self, view: &str) {
+        let once =
+            "addEventListener('hashchange', () => window.has_arrived = true, { once: true })";
+        let go = format!("import('/assets/address.js').then(({{ go }}) => go('#/{view}'))");
+        self.page.value(&format!("window.has_arrived = false; {once}; void {go}"));
+        self.page.until("window.has_arrived && !document.querySelector('.loading')");
+    }
+
+    /// Makes a choice about the payment in doubt.
+    pub(super) fn decide(&mut self, button: &str, choice: &str, note: &str, told: &str) {
+        self.visit("decide");
+        self.page.click(button);
+        assert_eq!(self.page.value("document.querySelectorAll('dialog :checked').length"), 0);
+        self.page.click(choice);
+        self.page.fill("note", note);
+        self.page.click("Review");
+        self.page.shows("dialog", "What will happen");
+        self.page.click("Send my decision");
+        self.page.shows("dialog", told);
+        self.page.click("Close");
+    }
+
+    /// Waits until the page has asked for new figures twice, and so has been drawn again.
+    pub(super) fn outlast_polling(&mut self) {
+        self.page.value("performance.clearResourceTimings()");
+        let asked = "performance.getEntriesByType('resource').map(it => it.name)";
+        self.page.until(&format!("{asked}.filter(it => it.includes('/v1/live')).length >= 2"));
+    }
+
+    /// The content of the download whose name begins so.
+    pub(super) fn saved(&self, name: &str) -> String {
+        let find = || -> Option<PathBuf> {
+            let files = std::fs::read_dir(self.downloads.path()).unwrap().flatten();
+            let is_it = |file: &str| file.starts_with(name) && !file.ends_with(".crdownload");
+            let mut whole = files.filter(|file| file.metadata().is_ok_and(|it| it.len() > 0));
+            whole.find(|file| is_it(&file.file_name().to_string_lossy())).map(|file| file.path())
+        };
+        wait_until(name, || find().is_some());
+        std::fs::read_to_string(find().unwrap()).unwrap()
+    }
+
+    /// Takes the browser's note about a request that was meant to be refused off its errors.
+    pub(super) fn expect_refusal(&mut self, path: &str, status: u16) {
+        let (path, status) = (format!("{path}\""), format!("status of {status}"));
+        let is_it = |error: &String| error.contains(&path) && error.contains(&status);
+        wait_until("the browser notes the refusal", || {
+            self.page.value("0");
+            self.page.errors.iter().any(is_it)
+        });
+        self.page.errors.retain(|error| !is_it(error));
+    }
+
+    pub(super) fn has_no_markup(&mut self) {
+        assert_eq!(self.page.value("document.querySelectorAll('img, #taken').length"), 0);
+    }
+
+    pub(super) fn fits_and_names_its_controls(&mut self, view: &str) {
+        let boxes = "[...document.querySelectorAll('html, dialog, .card')]";
+        let wide = format!("{boxes}.filter(it => it.scrollWidth > it.clientWidth)");
+        let wide = self.page.value(&format!("{wide}.map(it => it.ariaLabel ?? it.tagName)"));
+        assert_eq!((self.page.value("innerWidth"), wide), (json!(390), json!([])), "{view}");
+        let controls = self.page.controls();
+        assert!(controls.len() >= 5, "{view}: {controls:?}");
+        assert!(controls.iter().all(|(_, name)| !name.is_empty()), "{view}: {controls:?}");
+    }
+
+    /// Presses Tab once around the page. Returns what looks like a control, and got no focus.
+    pub(super) fn missed_by_tab(&mut self) -> Value {
+        let count = self.page.value(
+            "window.missed = new Set([...document.body.querySelectorAll('*')].filter(it =>
+                it.checkVisibility() && (it.matches('input, select')
+                || getComputedStyle(it).cursor == 'pointer' && !it.parentElement.closest('a, button'))));
+            addEventListener('focusin', event => missed.delete(event.target));
+            document.activeElement.blur();
+            missed.size",
+        );
+        let left = "[...missed].filter(it => it.isConnected).map(it => it.outerHTML)";
+        // A date has a stop for each of its parts.
+        for _ in 0..2 * count.as_u64().unwrap() {
+            self.page.press("Tab");
+            if self.page.value(left) == json!([]) {
+                break;
+            }
+        }
+        self.page.value(left)
+    }
+}

@@ -1,0 +1,101 @@
+//! `loadgen sandbox` as a newcomer uses it.
+
+use serde_json::Value;
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+use tests::{Process, done, http, wait_until};
+
+/// The sandbox, and the file that stands for its keyboard. That input is at its end all the time.
+struct Sandbox {
+    process: Process,
+    keyboard: PathBuf,
+}
+
+impl Sandbox {
+    /// Types a command, and returns what is printed from then on, up to `last` at least.
+    fn types(&self, command: &str, last: &str) -> String {
+        let before = self.process.printed().len();
+        let mut keyboard = std::fs::File::options().append(true).open(&self.keyboard).unwrap();
+        keyboard.write_all(format!("{command}\n").as_bytes()).unwrap();
+        wait_until(last, || self.process.printed()[before..].contains(last));
+        self.process.printed()[before..].to_owned()
+    }
+}
+
+/// The printed `curl` commands.
+fn curls(printed: &str) -> Vec<String> {
+    let joined = printed.replace("\\\n", "");
+    joined.lines().filter(|line| line.starts_with("  curl ")).map(str::to_owned).collect()
+}
+
+fn shell(line: &str) -> Value {
+    let output = Command::new("sh").args(["-c", line]).output().unwrap();
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", tests::text(&output)))
+}
+
+#[test]
+#[ignore = "needs curl: .ci/run tests"]
+fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
+    let dir = tempfile::tempdir().unwrap();
+    let (keyboard, temporary) = (dir.path().join("keyboard"), dir.path().join("it's temporary"));
+    std::fs::write(&keyboard, "").unwrap();
+    std::fs::create_dir(&temporary).unwrap();
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"exec "$0" sandbox --port-base 0 < "$1""#]).env("TMPDIR", &temporary);
+    command.arg(tests::binaries().join("loadgen")).arg(&keyboard);
+    let process = Process::start("sandbox", command, &dir.path().join("out"));
+    let mut it = Sandbox { process, keyboard };
+    wait_until("the greeting", || it.process.printed().contains("quit") || !it.process.runs());
+    let greeting = it.process.printed();
+    let links: Vec<&str> =
+        greeting.split_whitespace().filter(|it| it.contains("#login=")).collect();
+    assert_eq!(links.len(), 2, "{greeting}");
+    let operator = |link: &&str| {
+        let (address, code) = link["http://".len()..].split_once("/#login=").unwrap();
+        let (json, body) =
+            ([("Content-Type", "application/json")], format!(r#"{{"code":"{code}"}}"#));
+        let answer = http::send(address, "POST", "/v1/session", &json, &body).unwrap();
+        answer.json()["session"]["name"].as_str().unwrap().to_owned()
+    };
+    assert_eq!(links.iter().map(operator).collect::<Vec<_>>(), ["admin", "admin-2"]);
+
+    it.types("doubt", "To decide");
+    let [pay, wait] = &curls(&greeting)[..] else { panic!("{greeting}") };
+    assert_eq!(shell(pay)["channel"], 2);
+    wait_until("the payer", || shell(wait)["state"] == "PAID");
+    it.process.says("webhook: payment.paid M000001 order-1");
+
+    let folder = std::fs::read_dir(&temporary).unwrap().next().unwrap().unwrap().path();
+    let payswitch = |words: &[&str]| {
+        let mut command = Command::new(tests::binaries().join("payswitch"));
+        command.args(words).arg("--config").arg(folder.join("site-1.toml"));
+        done(&command.output().unwrap())
+    };
+    let totals = ["books", "totals", "--mch", "M000001", "--day", "yesterday", "--json"];
+    let takings = || serde_json::from_str::<Value>(&payswitch(&totals)).unwrap();
+    wait_until("yesterday's takings", || takings()["groups"][0]["paid"].as_i64() > Some(0));
+    let bill = it.types("bill", "by either number");
+    let number = bill.split_whitespace().find(|word| word.starts_with("420000")).unwrap();
+    let found = || payswitch(&["books", "list", "--ref", number]).contains("PAID");
+    wait_until("the payment on the wallet's bill", found);
+
+    it.types("kill 9", "Which site");
+    it.types("kill 3", "is killed");
+    it.types("away wechat", "refuses all connections");
+    let mut order = 1;
+    wait_until("a QR order at Alipay", || {
+        order += 1;
+        shell(&pay.replace("order-1", &format!("order-{order}")))["offer"]["wallet"] == "alipay"
+    });
+    wait_until("the doubt", || payswitch(&["admin", "in-doubt"]).contains("MANUAL"));
+    assert!(it.types("status", "more ").contains("site 3    does not run"));
+
+    it.process.signal("INT");
+    let (ended, printed) = (it.process.wait(Duration::from_secs(180)), it.process.printed());
+    assert!(ended.success() && printed.contains("\nclean: "), "{printed}");
+    assert!(printed.contains("Both operators decided doubt-"), "{printed}");
+    assert_eq!(printed.matches(" lines checked").count(), 3, "{printed}");
+    assert!(!folder.exists());
+}

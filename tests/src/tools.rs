@@ -1,0 +1,35 @@
+//! Programs that some tests need beside Rust. Such a test is marked as ignored, with the reason,
+//! and fails when it is run without them.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const INSTALL: &str = "`.ci/run tests` installs it";
+
+/// The Python of the project's virtual environment, if that is there.
+pub(crate) fn installed_python() -> Option<PathBuf> {
+    let python = Path::new(env!("CARGO_MANIFEST_DIR")).parent()?.join(".venv/bin/python");
+    python.is_file().then_some(python)
+}
+
+/// The Python that has `tests/python/requirements.txt`.
+pub fn python() -> PathBuf {
+    installed_python().unwrap_or_else(|| panic!(".venv is missing: {INSTALL}"))
+}
+
+/// The Node that finds this package of `tests/node`.
+pub fn node(package: &str) -> &'static Path {
+    let modules = Path::new(env!("CARGO_MANIFEST_DIR")).join("node/node_modules");
+    assert!(modules.join(package).is_dir(), "{package} is missing: {INSTALL}");
+    Path::new("node")
+}
+
+/// The name under which Chromium is installed.
+pub fn browser() -> &'static str {
+    let runs = |name: &&str| {
+        let told = Command::new(name).arg("--version").output();
+        told.is_ok_and(|told| told.status.success())
+    };
+    let found = ["chromium", "chromium-browser", "google-chrome"].into_iter().find(runs);
+    found.unwrap_or_else(|| panic!("Chromium is missing: {INSTALL}"))
+}
