@@ -39,7 +39,7 @@ pub(crate) fn run(dir: &Path, port_base: u16, commands: &str) -> Output {
 fn the_readme_leads_to_a_payment_and_a_refund() {
     let readme = page("README.md");
     let section =
-        readme.split("\n## ").find(|part| part.starts_with("Your first payment")).unwrap();
+        readme.split("\n## ").find(|part| part.starts_with("A site of your own")).unwrap();
     let commands: String =
         blocks(section).iter().fold(String::new(), |all, (_, block)| all + block + "\n");
     assert_eq!(commands.matches("curl").count(), 2);

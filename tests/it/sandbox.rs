@@ -73,6 +73,8 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
         command.args(words).arg("--config").arg(folder.join("site-1.toml"));
         done(&command.output().unwrap())
     };
+    let shop = payswitch(&["admin", "--json", "merchant", "show", "M000001"]);
+    assert_eq!(serde_json::from_str::<Value>(&shop).unwrap()["limits"]["pay_per_minute"], 600);
     let totals = ["books", "totals", "--mch", "M000001", "--day", "yesterday", "--json"];
     let takings = || serde_json::from_str::<Value>(&payswitch(&totals)).unwrap();
     wait_until("yesterday's takings", || takings()["groups"][0]["paid"].as_i64() > Some(0));

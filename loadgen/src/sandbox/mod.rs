@@ -118,6 +118,7 @@ impl Sandbox {
         let webhook = Webhook::listen().await?;
         deployment.add_webhook(&webhook.url, &webhook.secret)?;
         let shops = Rc::new(Shops::new(deployment, seed)?);
+        shops::set_limits(deployment).await?;
         let mut front = deployment.front().await?;
         if has_yesterday {
             println!("Playing some sales of yesterday, with the clock turned back ...");

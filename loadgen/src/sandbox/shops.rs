@@ -62,6 +62,25 @@ const SHOPS: [Shop; 4] = [
     },
 ];
 
+/// Limits as a small chain has them, in place of those for load tests.
+const LIMITS: [&str; 6] = [
+    "--pay-per-minute=600",
+    "--query-per-minute=3000",
+    "--refund-per-minute=300",
+    "--burst=200",
+    "--single-max=5000000",
+    "--daily-cap=500000000",
+];
+
+/// Gives each shop its limits.
+pub(super) async fn set_limits(deployment: &Deployment) -> Result<(), Failure> {
+    for shop in &SHOPS {
+        let words = [&["limit", "set", shop.mch_id], LIMITS.as_slice()].concat();
+        deployment.operate(1, &words).await?;
+    }
+    Ok(())
+}
+
 /// What the shops have been told.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Tally {

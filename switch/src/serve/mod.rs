@@ -1,11 +1,7 @@
 //! The node: everything that touches sockets, files, threads and clocks.
 //!
-//! Three threads: `net` (one tokio current-thread runtime: gateway front,
-//! channel links), `worker` (shards and their log), `admin` (HTTP); in a
-//! deployment of several sites also `peer` (links to the others), where the
-//! site takes payments over HTTP also `http`, and where it keeps books `books`. The main
-//! thread starts them in order, waits for a signal or a failure, and stops them
-//! in the reverse order.
+//! The main thread starts the others in order, waits for a signal or a failure, and stops them in
+//! the reverse order. docs/ARCHITECTURE.md lists the threads and their ports.
 
 mod awake;
 mod bootstrap;
@@ -291,7 +287,7 @@ fn disowned(site: u16, by: u8) -> ServeError {
          exchanged, and with it went votes and blocks that others count on. Under this number \
          the site must not take part any more: where it is a member, `payswitch admin member \
          remove {site}` at a site that serves; then bring this one up under a fresh number with \
-         `member add` (docs/OPERATIONS.md, Replace a site)"
+         `member add` (docs/SITES.md, Replace a site)"
     ))
 }
 

@@ -50,7 +50,7 @@ impl NewIds {
             (0..).zip(shards).map(|(number, shard)| shard.commit_alone(self.blocks(number)));
         frames.collect::<Option<_>>().ok_or_else(|| {
             let text = "other sites vote, too, so this copy must not run: replace the site, or \
-                        force a quorum if most sites are lost (OPERATIONS.md, Several sites)";
+                        force a quorum if most sites are lost (docs/SITES.md)";
             Failure::new(Exit::Usage, text)
         })
     }

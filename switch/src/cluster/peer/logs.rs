@@ -64,7 +64,7 @@ pub(super) enum LogError {
         "its log {found:016x} is not the one that site {site} had ({known:016x}): its disk was \
          wiped or exchanged, and with it its votes and blocks are gone. A number is never used \
          again: `payswitch admin member remove {site}` where it is a member, then bring the site \
-         up under a fresh number with `member add` (docs/OPERATIONS.md, Replace a site)"
+         up under a fresh number with `member add` (docs/SITES.md, Replace a site)"
     )]
     Other { site: u8, known: u64, found: u64 },
     #[error("its log cannot be written down in {}: {error}", path.display())]
