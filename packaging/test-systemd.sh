@@ -91,7 +91,7 @@ done
 on 4 'apt-get install -y ./payswitch-tools_*.deb'
 
 step "the README's first payment and its refund, as a user without rights"
-awk '/^## /{ours = /first payment/} /^```/{code = !code; next} ours && code' README.md |
+awk '/^## /{ours = /site of your own/} /^```/{code = !code; next} ours && code' README.md |
   sed 's|target/release/||' > "$work/4/opt/readme"
 on 4 'systemd-run -u readme --uid nobody -p Type=oneshot -p StandardOutput=file:/root/said bash -e /opt/readme
   cat said; grep \"state\":\"PAID\" said; grep \"state\":\"SUCCESS\" said'
