@@ -36,7 +36,7 @@ impl Browser {
         command.current_dir(dir).args(["-c", "exec \"$0\" \"$@\" 3<to 4>from", program]);
         command.args(["--headless", "--remote-debugging-pipe", "--disable-gpu", "--no-first-run"]);
         command.args(["--disable-dev-shm-usage", "--disable-background-networking"]);
-        command.args(["--disable-component-update", "--disable-sync"]);
+        command.args(["--disable-component-update", "--disable-sync", "--window-size=1280,900"]);
         // Its own requests stay on this machine too.
         command.arg("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1");
         command.arg(format!("--user-data-dir={}", dir.join("profile").display()));

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 const SOURCE: &str = include_str!("../../shim/faults.c");
+const LIBRARY: &str = "libpayswitch_faults.so";
 
 /// Words of the plan, in the order of `struct plan` in `faults.c`.
 const CLOCK_OFFSET_NS: u64 = 0;
@@ -57,7 +58,6 @@ pub(crate) fn possible() -> Result<(), Failure> {
 
 #[derive(Debug)]
 pub(super) struct Shim {
-    library: PathBuf,
     dir: PathBuf,
 }
 
@@ -69,7 +69,7 @@ impl Shim {
         };
         // The library compares whole paths.
         let dir = std::fs::canonicalize(dir).map_err(|error| failed(&error))?;
-        let (source, library) = (dir.join("faults.c"), dir.join("libpayswitch_faults.so"));
+        let (source, library) = (dir.join("faults.c"), dir.join(LIBRARY));
         std::fs::write(&source, SOURCE).map_err(|error| failed(&error))?;
         let output = Command::new("cc")
             .args(["-shared", "-fPIC", "-O1", "-Wall", "-Wextra", "-o"])
@@ -82,7 +82,7 @@ impl Shim {
             let reason = String::from_utf8_lossy(&output.stderr);
             return Err(failed(&reason.lines().next().unwrap_or("cc failed")));
         }
-        Ok(Self { library, dir })
+        Ok(Self { dir })
     }
 
     /// Preloads the library into a site's command. The fault plan survives restarts.
@@ -92,7 +92,12 @@ impl Shim {
         log: &Path,
         command: &mut Command,
     ) -> Result<(), Failure> {
-        command.env("LD_PRELOAD", &self.library);
+        // The loader splits `LD_PRELOAD` at spaces, which a folder's name may have.
+        let mut folders = self.dir.clone().into_os_string();
+        if let Some(others) = std::env::var_os("LD_LIBRARY_PATH").filter(|it| !it.is_empty()) {
+            folders.extend([":".as_ref(), others.as_os_str()]);
+        }
+        command.env("LD_LIBRARY_PATH", folders).env("LD_PRELOAD", LIBRARY);
         command.env("PAYSWITCH_FAULT_PLAN", self.plan(site)?.path);
         command.env("PAYSWITCH_FAULT_DIR", self.dir.join(log));
         Ok(())
