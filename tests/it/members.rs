@@ -56,7 +56,8 @@ fn a_site_is_replaced_and_then_a_majority_is_lost_for_good() {
         })
         .collect();
     let (old, new) = orders.split_at(20);
-    assert_eq!(paid(&deployment, old), [false; 20]);
+    // A request that meets a handover of its shard is sent again, and then counts as repeated.
+    assert!(paid(&deployment, old).contains(&false));
 
     // Site 4 joins, site 3 leaves; both commands may be repeated.
     let fourth = deployment.start_site(4);

@@ -47,7 +47,9 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
     command.arg(tests::binaries().join("loadgen")).arg(&keyboard);
     let process = Process::start("sandbox", command, &dir.path().join("out"));
     let mut it = Sandbox { process, keyboard };
-    wait_until("the greeting", || it.process.printed().contains("quit") || !it.process.runs());
+    for step in ["Playing some sales", "quit"] {
+        wait_until(step, || it.process.printed().contains(step) || !it.process.runs());
+    }
     let greeting = it.process.printed();
     let links: Vec<&str> =
         greeting.split_whitespace().filter(|it| it.contains("#login=")).collect();
