@@ -23,7 +23,7 @@ impl Level {
     /// The first level that [survives restores](Self::survives_restores).
     pub const RESTORES: Self = Self(5);
     /// The highest level that this program reads and writes.
-    pub const NEWEST: Self = Self(6);
+    pub const NEWEST: Self = Self(7);
 
     /// The level of this number, if this program knows it.
     pub fn known(number: u16) -> Option<Self> {
