@@ -86,11 +86,13 @@ async fn ask(settings: &Settings, request: &HttpRequest) -> Result<Answer, NoTic
     let mut why = String::new();
     for access in &settings.access {
         why = match connect(settings, access).await {
-            Ok(mut open) => match timeout(PATIENCE, open.exchange(request)).await {
-                Ok(Exchange::Answered(answer)) if answer.is_served() => return Ok(answer),
-                Ok(Exchange::Answered(answer)) => format!("{access}: HTTP {}", answer.status),
-                Ok(_) | Err(_) => format!("{access}: no answer"),
-            },
+            Ok(mut open) => {
+                match timeout(PATIENCE, open.exchange(request, Instant::now() + PATIENCE)).await {
+                    Ok(Exchange::Answered(answer)) if answer.is_served() => return Ok(answer),
+                    Ok(Exchange::Answered(answer)) => format!("{access}: HTTP {}", answer.status),
+                    Ok(_) | Err(_) => format!("{access}: no answer"),
+                }
+            }
             Err(why) => why,
         };
     }

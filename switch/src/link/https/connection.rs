@@ -1,5 +1,6 @@
 //! One HTTP/1.1 connection to a payment service, used for one request at a time.
 
+use super::deadline::{Deadline, Guarded};
 use super::http::Settings;
 use crate::channel::{HttpMessage, HttpRequest};
 use crate::config::Access;
@@ -9,6 +10,8 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::{Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -29,11 +32,14 @@ pub(super) enum Exchange {
     Answered(Answer),
     /// No byte was written: the connection had already ended.
     NotWritten,
+    /// No byte was written: the deadline had passed.
+    Late,
     /// The request was written in full or in part, and no complete answer came.
     Lost,
 }
 
 /// An answer as received.
+#[derive(Clone)]
 pub(super) struct Answer {
     pub(super) status: u16,
     pub(super) headers: Vec<(String, String)>,
@@ -57,6 +63,7 @@ impl Answer {
 pub(super) struct Connection {
     sender: SendRequest<Full<Bytes>>,
     driver: JoinHandle<()>,
+    deadline: Rc<Cell<Deadline>>,
     host: String,
     /// When the idle timeout closes it.
     pub(super) idle_until: Instant,
@@ -91,21 +98,31 @@ impl Connection {
         Self::over(tls.connect(name, tcp).await.map_err(|error| text(&error))?, access).await
     }
 
-    async fn over(
+    pub(super) async fn over(
         stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
         access: &Access,
     ) -> Result<Self, String> {
+        let deadline = Rc::new(Cell::new(Deadline::None));
+        let stream = Guarded { stream, deadline: Rc::clone(&deadline) };
         let (sender, connection) =
             handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
         let driver = tokio::task::spawn_local(async move { drop(connection.await) });
-        Ok(Self { sender, driver, host: access.to_string(), idle_until: Instant::now() + IDLE })
+        Ok(Self {
+            sender,
+            driver,
+            deadline,
+            host: access.to_string(),
+            idle_until: Instant::now() + IDLE,
+        })
     }
 
-    /// Sends a request and waits for its answer.
-    pub(super) async fn exchange(&mut self, request: &HttpRequest) -> Exchange {
+    /// Writes a request before `until` or never, and waits for its answer.
+    pub(super) async fn exchange(&mut self, request: &HttpRequest, until: Instant) -> Exchange {
         let Some(request) = self.request(request) else { return Exchange::NotWritten };
+        self.deadline.set(Deadline::At(until));
         match self.sender.try_send_request(request).await {
             Ok(response) => self.read(response).await.map_or(Exchange::Lost, Exchange::Answered),
+            Err(_) if self.deadline.get() == Deadline::Missed => Exchange::Late,
             Err(mut error) => match error.take_message() {
                 Some(_) => Exchange::NotWritten,
                 None => Exchange::Lost,

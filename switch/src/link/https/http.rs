@@ -1,5 +1,5 @@
-//! The link to a payment service. It has its own thread, because a signature takes a quarter of a
-//! millisecond.
+//! The link to a payment service. Its own thread serves the connections, and leaves all signing and
+//! verifying to the [`Pool`].
 //!
 //! Each task has one connection and runs one request at a time: queries, reversals and refunds
 //! first. A quarter of the tasks take no new charges, so slow charges never block a query. A
@@ -12,10 +12,11 @@
 use super::addresses::Addresses;
 use super::connection::Answer;
 use super::gate::{Gate, Sign, WAITED_MAX};
+use super::pool::{Pool, Priority};
 use super::queue::{Job, Queue};
 use super::transport::{Line, Sent};
 use crate::channel::{
-    Adapter, Call, HostTime, Loaded, Notice, ServiceCall, ServiceReply, Unsent, Unverified,
+    Adapter, Call, HostTime, Loaded, Notice, Remark, ServiceCall, ServiceReply, Unsent, Unverified,
 };
 use crate::config::{Access, Proxy};
 use crate::engine::input::{Evidence, Operation, OperationId};
@@ -95,11 +96,20 @@ pub fn start(
     keys: Loaded,
     news: mpsc::UnboundedSender<LinkEvent>,
 ) -> std::io::Result<HttpLink> {
+    start_on(Pool::shared()?, settings, keys, news)
+}
+
+pub(super) fn start_on(
+    pool: Arc<Pool>,
+    settings: Settings,
+    keys: Loaded,
+    news: mpsc::UnboundedSender<LinkEvent>,
+) -> std::io::Result<HttpLink> {
     let (orders, taken) = mpsc::unbounded_channel();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new().name(format!("link-{}", settings.name)).spawn(move || {
         let local = tokio::task::LocalSet::new();
-        local.block_on(&runtime, Link::new(settings, keys, news).run(taken));
+        local.block_on(&runtime, Link::new(pool, settings, keys, news).run(taken));
     })?;
     Ok(HttpLink { orders })
 }
@@ -137,6 +147,7 @@ pub(super) struct Link {
     pub(super) service: RefCell<Arc<dyn Adapter>>,
     news: mpsc::UnboundedSender<LinkEvent>,
     queue: Queue,
+    pub(super) pool: Arc<Pool>,
     /// Accounts whose keys the service has confirmed.
     pub(super) proven: RefCell<BTreeSet<ShortText>>,
     /// Those of them whose keys an answer has put in doubt, and the signal that there are some.
@@ -154,7 +165,12 @@ pub(super) struct Link {
 }
 
 impl Link {
-    fn new(settings: Settings, keys: Loaded, news: mpsc::UnboundedSender<LinkEvent>) -> Rc<Self> {
+    fn new(
+        pool: Arc<Pool>,
+        settings: Settings,
+        keys: Loaded,
+        news: mpsc::UnboundedSender<LinkEvent>,
+    ) -> Rc<Self> {
         settings.state.use_files(&keys.broken, &keys.certificates);
         Rc::new(Self {
             addresses: RefCell::new(Addresses::new(settings.access.len())),
@@ -162,6 +178,7 @@ impl Link {
             service: RefCell::new(keys.adapter.into()),
             news,
             queue: Queue::default(),
+            pool,
             proven: RefCell::default(),
             suspects: RefCell::default(),
             suspected: Notify::new(),
@@ -190,8 +207,13 @@ impl Link {
                 Order::Request(job) => self.queue.push(*job),
                 // The key task runs as long as the link does.
                 Order::Replace(keys) => drop(fresh.send(keys)),
-                // The caller may have stopped waiting.
-                Order::Notice(notice, tell) => drop(tell.send(self.hear(&notice))),
+                Order::Notice(notice, tell) => {
+                    let link = Rc::clone(&self);
+                    // The caller may have stopped waiting.
+                    tokio::task::spawn_local(
+                        async move { drop(tell.send(link.hear(notice).await)) },
+                    );
+                }
             }
         }
     }
@@ -240,8 +262,10 @@ impl Link {
         }
     }
 
-    fn hear(&self, notice: &Answer) -> Result<Notice, Unverified> {
-        let read = notice.heard(|heard| self.service.borrow().notice(heard, host_time()));
+    async fn hear(&self, notice: Answer) -> Result<Notice, Unverified> {
+        let adapter = self.adapter();
+        let verify = move || notice.heard(|heard| adapter.notice(heard, host_time()));
+        let read = self.pool.run(Priority::Low, verify).await;
         if let Err(why) = read {
             self.settings.state.refused_notice(why);
         }
@@ -294,12 +318,11 @@ impl Link {
         if job.is_charge() && job.since.elapsed() > WAITED_MAX {
             self.sees(signer, Sign::Waited);
         }
-        // Signing a request that will be dropped would delay those behind it too.
-        if Instant::now() >= job.until {
-            return Some(Evidence::NotSent);
-        }
         let (adapter, nonce) = (self.adapter(), nonce()?);
-        let request = match adapter.request(&asked, host_time(), &nonce) {
+        let Some(signed) = self.sign(&adapter, job, nonce).await else {
+            return Some(Evidence::NotSent);
+        };
+        let request = match signed {
             Ok(Call::Send(request)) => request,
             // It says nothing about the service's health.
             Ok(Call::Reply(reply)) => return Some(reply.evidence(&asked)),
@@ -313,9 +336,10 @@ impl Link {
         };
         let evidence = match self.send(&request, job.until, line).await {
             Sent::Answered(answer, at) => {
-                let reply = answer.heard(|it| adapter.answer(&asked, it, host_time(), &nonce));
-                self.weigh(&reply, (answer.status, at), signer);
-                self.keep_remark(&*adapter, &asked, &answer);
+                let status = answer.status;
+                let (reply, remark) = self.verify(adapter, job, answer, nonce).await?;
+                self.weigh(&reply, (status, at), signer);
+                self.keep_remark(remark, &asked, status);
                 self.heed(&reply, &asked);
                 return Some(reply.evidence(&asked));
             }
@@ -325,6 +349,43 @@ impl Link {
         };
         self.sees(signer, Sign::Failed);
         evidence
+    }
+
+    /// Has a request written and signed. Returns `None` at its deadline, however busy the pool is.
+    async fn sign(
+        &self,
+        adapter: &Arc<dyn Adapter>,
+        job: &Job,
+        nonce: [u8; 16],
+    ) -> Option<Result<Call, Unsent>> {
+        let (adapter, send, sign_by) = (Arc::clone(adapter), job.send.clone(), job.sign_by());
+        // Signing a request that will be dropped would delay those behind it too.
+        let is_in_time = move || Instant::now() < sign_by;
+        if !is_in_time() {
+            return None;
+        }
+        let priority = if job.is_charge() { Priority::Low } else { Priority::High };
+        let signed = self.pool.run(priority, move || {
+            let asked = asked(&send).filter(|_| is_in_time())?;
+            Some(adapter.request(&asked, host_time(), &nonce))
+        });
+        timeout_at(job.until, signed).await.ok()?
+    }
+
+    /// Has an answer verified and read.
+    async fn verify(
+        &self,
+        adapter: Arc<dyn Adapter>,
+        job: &Job,
+        answer: Answer,
+        nonce: [u8; 16],
+    ) -> Option<(ServiceReply, Remark)> {
+        let (send, now) = (job.send.clone(), host_time());
+        let read = move || {
+            let asked = asked(&send)?;
+            Some(answer.heard(|it| (adapter.answer(&asked, it, now, &nonce), adapter.remark(it))))
+        };
+        self.pool.run(Priority::High, read).await
     }
 
     /// Counts an answer, of this status and address, for or against address, gate and keys.
@@ -352,8 +413,7 @@ impl Link {
 
     /// Keeps the service's own words for `admin explain`. Errors of requests that move money are
     /// logged too, which outlives a restart.
-    fn keep_remark(&self, adapter: &dyn Adapter, asked: &ServiceCall<'_>, answer: &Answer) {
-        let mut remark = answer.heard(|it| adapter.remark(it));
+    fn keep_remark(&self, mut remark: Remark, asked: &ServiceCall<'_>, status: u16) {
         // A service may quote what it refuses.
         if let Some(payer) = asked.payer.filter(|payer| !payer.payer_token.is_empty()) {
             remark.message = remark.message.replace(payer.payer_token, "(payer)");
@@ -366,8 +426,8 @@ impl Link {
             Operation::QueryRefund => ("refund query", false),
         };
         let (mch_id, out_trade_no) = (asked.mch_id, asked.out_trade_no);
-        let text = format!("{call}: HTTP {}{remark}", answer.status);
-        let is_error = moves_money && !(remark.code.is_empty() && answer.status < 300);
+        let text = format!("{call}: HTTP {status}{remark}");
+        let is_error = moves_money && !(remark.code.is_empty() && status < 300);
         if is_error {
             let (mch_id, out_trade_no) = (mch_id.as_str(), out_trade_no.as_str());
             info!(mch_id, out_trade_no, "channel {}: {text}", self.settings.name);

@@ -6,6 +6,7 @@
 
 use super::connection::Answer;
 use super::http::{Link, LinkEvent, host_time, nonce};
+use super::pool::Priority;
 use super::transport::{Line, Sent};
 use crate::channel::{AccountCertificate, Adapter, FileError, HttpRequest, Loaded, Unproven};
 use crate::engine::{Verdicts, signer};
@@ -46,15 +47,6 @@ impl From<Loaded> for Pending {
     fn from(Loaded { adapter, broken, certificates }: Loaded) -> Self {
         Self { adapter: RefCell::new(adapter.into()), broken, certificates }
     }
-}
-
-fn with_keys(
-    service: &dyn Adapter,
-    account: &str,
-    fetched: &Answer,
-) -> Result<Arc<dyn Adapter>, Unproven> {
-    let read = fetched.heard(|heard| service.with_keys(account, heard, host_time()));
-    read.map(Arc::from).map_err(Unproven::Refused)
 }
 
 /// Waits for a signal, but at least until `not_before`.
@@ -176,12 +168,14 @@ impl Link {
             let Some(probe) = probes.join_next().await else { return verdicts };
             let (proven, account) = probe.expect("a probe does not panic");
             // Other probes have changed the adapter meanwhile, so the keys are read once more.
-            let verdict = proven.and_then(|fetched| {
-                let Some(fetched) = fetched else { return Ok(()) };
-                let renewed = with_keys(&**service.borrow(), &account, &fetched)?;
-                service.replace(renewed);
-                Ok(())
-            });
+            let verdict = match proven {
+                Ok(Some(fetched)) => {
+                    let current = Arc::clone(&service.borrow());
+                    let renewed = self.with_keys(&current, &account, fetched).await;
+                    renewed.map(|renewed| drop(service.replace(renewed)))
+                }
+                other => other.map(drop),
+            };
             verdicts.push((account, verdict));
         }
     }
@@ -196,9 +190,11 @@ impl Link {
     ) -> Result<Option<Answer>, Unproven> {
         let nonce = nonce().ok_or(Unproven::Unasked)?;
         let mut fetched = Ok(None);
-        if let Some(request) = service.keys_request(account, host_time(), &nonce) {
+        let sign =
+            move |it: &dyn Adapter, account: &str| it.keys_request(account, host_time(), &nonce);
+        if let Some(request) = self.on_pool(&service, account, sign).await {
             let (answer, at) = self.ask(&request).await?;
-            match with_keys(&*service, account, &answer) {
+            match self.with_keys(&service, account, answer.clone()).await {
                 Ok(renewed) => (service, fetched) = (renewed, Ok(Some(answer))),
                 // The probe tells whether it was the service that answered.
                 Err(why) => {
@@ -207,11 +203,10 @@ impl Link {
                 }
             }
         }
-        let request = service.probe(account, host_time(), &nonce);
-        let request = request.map_err(|why| Unproven::Refused(why.to_string()))?;
+        let request = self.probe(&service, account).await?;
         let (answer, at) = self.ask(&request).await?;
         self.check_served(&answer, at)?;
-        let verdict = answer.heard(|heard| service.proves(account, heard, host_time()));
+        let verdict = self.proves(&service, account, answer).await;
         let is_served = !matches!(verdict, Err(Unproven::Unasked | Unproven::Foreign(_)));
         self.judge(at, is_served.then_some(()).ok_or("a probe's answer is not the service's"));
         match verdict {
@@ -219,6 +214,53 @@ impl Link {
             Err(Unproven::Foreign(why)) => Err(Unproven::Refused(why)),
             verdict => fetched.and_then(|fetched| verdict.map(|()| fetched)),
         }
+    }
+
+    /// Signs a probe.
+    pub(super) async fn probe(
+        &self,
+        service: &Arc<dyn Adapter>,
+        account: &str,
+    ) -> Result<HttpRequest, Unproven> {
+        let nonce = nonce().ok_or(Unproven::Unasked)?;
+        let sign = move |it: &dyn Adapter, account: &str| it.probe(account, host_time(), &nonce);
+        self.on_pool(service, account, sign).await.map_err(|why| Unproven::Refused(why.to_string()))
+    }
+
+    /// Verifies the answer to a probe.
+    pub(super) async fn proves(
+        &self,
+        service: &Arc<dyn Adapter>,
+        account: &str,
+        answer: Answer,
+    ) -> Result<(), Unproven> {
+        let verify = move |it: &dyn Adapter, account: &str| {
+            answer.heard(|heard| it.proves(account, heard, host_time()))
+        };
+        self.on_pool(service, account, verify).await
+    }
+
+    /// Verifies fetched keys, and returns an adapter that has them.
+    async fn with_keys(
+        &self,
+        service: &Arc<dyn Adapter>,
+        account: &str,
+        fetched: Answer,
+    ) -> Result<Arc<dyn Adapter>, Unproven> {
+        let verify = move |it: &dyn Adapter, account: &str| {
+            fetched.heard(|heard| it.with_keys(account, heard, host_time()))
+        };
+        self.on_pool(service, account, verify).await.map(Arc::from).map_err(Unproven::Refused)
+    }
+
+    async fn on_pool<T: Send + 'static>(
+        &self,
+        service: &Arc<dyn Adapter>,
+        account: &str,
+        work: impl FnOnce(&dyn Adapter, &str) -> T + Send + 'static,
+    ) -> T {
+        let (service, account) = (Arc::clone(service), account.to_owned());
+        self.pool.run(Priority::High, move || work(&*service, &account)).await
     }
 
     /// Returns the answer, and the place of the address that gave it. Unlike a payment, such a

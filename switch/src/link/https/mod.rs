@@ -7,9 +7,11 @@ pub mod accounts;
 mod addresses;
 pub mod bill;
 mod connection;
+mod deadline;
 mod gate;
 mod http;
 mod keys;
+mod pool;
 mod queue;
 #[cfg(test)]
 pub(crate) mod tests;

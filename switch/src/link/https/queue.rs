@@ -21,6 +21,12 @@ pub(super) struct Job {
 }
 
 impl Job {
+    /// The deadline for beginning its signature. In lasting overload the oldest request is always
+    /// about to expire. Without this margin, every signature would come too late.
+    pub(super) fn sign_by(&self) -> Instant {
+        self.until - (self.until - self.since) / 20
+    }
+
     pub(super) fn is_charge(&self) -> bool {
         self.send.operation.operation == Operation::Charge
     }

@@ -2,7 +2,10 @@
 
 mod addresses;
 mod keys;
+mod signing;
 
+use super::http::start_on;
+use super::pool::Pool;
 use super::*;
 use crate::channel::wechatpay;
 use crate::channel::{
@@ -283,10 +286,19 @@ impl World {
             tls: Arc::new(tls),
         };
         let (sender, news) = mpsc::unbounded_channel();
-        Self { link: start(settings, loaded(keys), sender).unwrap(), state, news }
+        Self {
+            link: start_on(Pool::start(2).unwrap(), settings, loaded(keys), sender).unwrap(),
+            state,
+            news,
+        }
     }
 
     fn ask(&self, operation: Operation, sequence: u64) {
+        let hold = Duration::from_secs(if sequence == LATE { 0 } else { 20 });
+        self.ask_within(operation, sequence, hold);
+    }
+
+    fn ask_within(&self, operation: Operation, sequence: u64, hold: Duration) {
         let (amount, currency) = (Amount::new(100).unwrap(), Currency::new(*b"CNY").unwrap());
         let request = ChannelRequest {
             kind: if operation == Operation::Charge { kind::CHARGE } else { kind::QUERY },
@@ -319,7 +331,6 @@ impl World {
         };
         let service = Some(Arc::new(service));
         let send = Send { channel: 1, operation, term: 1, since_us: 0, request, service };
-        let hold = Duration::from_secs(if sequence == LATE { 0 } else { 20 });
         assert!(self.link.send(&send, hold));
     }
 

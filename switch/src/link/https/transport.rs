@@ -5,7 +5,7 @@
 
 use super::addresses::Addresses;
 use super::connection::{Answer, Connection, Exchange};
-use super::http::{Link, LinkEvent, Settings, host_time, nonce};
+use super::http::{Link, LinkEvent, Settings};
 use crate::channel::HttpRequest;
 use crate::config::Access;
 use crate::egress::{Egress, share};
@@ -96,13 +96,18 @@ impl Link {
             let Some(open) = open.filter(|_| Instant::now() < until) else { break };
             let (open, _) = line.connection.insert((open, at));
             let deadline = Instant::now() + self.settings.reply_timeout;
-            let (sent, why) = match timeout_at(deadline, open.exchange(request)).await {
+            let (sent, why) = match timeout_at(deadline, open.exchange(request, until)).await {
                 Ok(Exchange::Answered(answer)) => {
                     // A gateway that has lost its servers would keep the connection.
                     if matches!(answer.status, 502..=504) {
                         line.leave(at);
                     }
                     return Sent::Answered(answer, at);
+                }
+                // That is no fault of the address.
+                Ok(Exchange::Late) => {
+                    line.close();
+                    break;
                 }
                 // The service had closed the old connection.
                 Ok(Exchange::NotWritten) if !is_new => {
@@ -197,13 +202,13 @@ impl Link {
             let proven = self.proven.borrow();
             proven.iter().nth(round % proven.len().max(1)).copied()
         };
-        let (Some(account), Some(nonce)) = (account, nonce()) else { return false };
+        let Some(account) = account else { return false };
         let (adapter, account) = (self.adapter(), account.as_str());
-        let Ok(request) = adapter.probe(account, host_time(), &nonce) else { return false };
+        let Ok(request) = self.probe(&adapter, account).await else { return false };
         let until = Instant::now() + self.settings.write_timeout;
         let Sent::Answered(answer, _) = self.send_to(at, &request, until, line).await else {
             return false;
         };
-        answer.is_served() && answer.heard(|it| adapter.proves(account, it, host_time())).is_ok()
+        answer.is_served() && self.proves(&adapter, account, answer).await.is_ok()
     }
 }
