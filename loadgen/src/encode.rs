@@ -108,7 +108,8 @@ impl Encoder {
     }
 }
 
-fn pay<'a>(
+/// Payment `k`, without its tags.
+pub(crate) fn pay<'a>(
     plan: &Plan,
     k: u64,
     merchant: &Merchant,

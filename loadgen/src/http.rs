@@ -1,16 +1,18 @@
-//! `loadgen run --http`: the payments of a plan as JSON, to measure the HTTP front.
+//! `loadgen run --http`: the requests of a plan as JSON, to measure the HTTP front.
 //!
 //! A connection carries one request at a time, as in HTTP/1.1. A request that is due while all are
 //! busy waits, and its latency counts from its planned time, as over QUIC. Tested against a mock
 //! front (`tests/http.rs`), and by the system tests against the real one.
 
-use crate::config::{GatewayFile, beside};
-use crate::drive::{Options, Outcome, Phase, cpu_seconds};
+mod json;
+
+use crate::config::beside;
+use crate::drive::{Expiry, Known, Options, Outcome, Phase, cpu_seconds};
 use crate::encode::Encoder;
 use crate::exit::Failure;
 use crate::host::{CpuTimes, Host};
 use crate::interrupt::Stop;
-use crate::measure::{Business, Measure, Sample};
+use crate::measure::{Measure, Sample};
 use crate::pace::Pacer;
 use crate::plan::{Op, Plan};
 use crate::schedule::Schedule;
@@ -19,28 +21,30 @@ use clap::Args;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
-use hyper::{Method, Request, StatusCode};
+use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
-use protocol::code::{Code, OrderState};
-use serde::Deserialize;
-use serde_json::json;
+use json::Call;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 /// Pause before another attempt to connect.
 const PAUSE: Duration = Duration::from_millis(10);
+/// Open files that the generator needs beside its connections.
+const OTHER_FILES: u64 = 64;
 
 /// The HTTP front's address and the caller's token.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct HttpArgs {
-    /// Pay over HTTP at this address instead of QUIC, with a connection for each stream.
+    /// Pay over HTTP at this address instead of QUIC, with a connection for each stream, or for
+    /// each request of --closed.
     #[arg(long, value_name = "IP:PORT")]
     http: Option<SocketAddr>,
     /// The caller's token. Default: http.token beside the configuration.
@@ -86,16 +90,17 @@ impl Front {
     async fn ask(
         &self,
         connection: &mut Connection,
-        method: Method,
-        path: String,
-        body: Bytes,
+        call: &Call,
     ) -> Result<Answered, hyper::Error> {
-        let mut request = Request::new(Full::new(body));
-        *request.method_mut() = method;
+        let mut request = Request::new(Full::new(call.body.clone()));
+        *request.method_mut() = call.method.clone();
         // Merchants and numbers are of letters that need no escaping.
-        *request.uri_mut() = path.parse().unwrap_or_default();
+        *request.uri_mut() = call.path.parse().unwrap_or_default();
         request.headers_mut().insert(HOST, HeaderValue::from_static("payswitch"));
         request.headers_mut().insert(AUTHORIZATION, self.authorization.clone());
+        if let Some(signature) = &call.signature {
+            request.headers_mut().insert("payswitch-signature", signature.clone());
+        }
         connection.ready().await?;
         let answer = connection.send_request(request).await?;
         let status = answer.status();
@@ -103,13 +108,13 @@ impl Front {
     }
 
     /// Fails if the front is unreachable or rejects the token.
-    async fn check(&self, path: String) -> Result<(), Failure> {
+    async fn check(&self, query: &Call) -> Result<(), Failure> {
         let address = self.address;
         let failed = |why: &dyn std::fmt::Display| {
             Failure::environment(format_args!("cannot pay over HTTP at {address}: {why}"))
         };
         let mut connection = self.connect().await.map_err(|error| failed(&error))?;
-        let asked = self.ask(&mut connection, Method::GET, path, Bytes::new()).await;
+        let asked = self.ask(&mut connection, query).await;
         let (status, body) = asked.map_err(|error| failed(&error))?;
         match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
@@ -127,80 +132,92 @@ struct Load {
     encoder: Encoder,
     deadline: Duration,
     start: Instant,
-    /// Requests that are due, with their planned times; the semaphore counts them.
+    /// Until when a closed loop sends; `None`: requests are due by a schedule.
+    closed_until_ns: Option<u64>,
+    /// Requests that are due, with their planned times. The semaphore counts them, and is closed
+    /// at the end of the phase.
     due: RefCell<VecDeque<(u64, u64)>>,
     count: Semaphore,
+    /// An entry for each request so far.
+    known: RefCell<Vec<Known>>,
+    expiry: RefCell<Expiry>,
     measure: RefCell<Measure>,
+}
+
+/// How many connections a phase uses.
+pub(crate) fn connections(phase: &Phase, options: &Options) -> usize {
+    phase.closed.unwrap_or(options.connections * options.streams)
 }
 
 /// Drives a phase to its end; `stop` ends it early.
 pub(crate) async fn drive(
-    gateway: &GatewayFile,
     front: Front,
     (plan, encoder): (Rc<Plan>, Encoder),
     (phase, options): (&Phase, Options),
     stop: &Stop,
 ) -> Result<Outcome, Failure> {
-    if phase.closed.is_some() || (0..1_000).any(|n| plan.op(n) != Op::Pay) {
-        let name = &gateway.name;
-        return Err(Failure::usage(format_args!("{name}: --http takes pays at a --rate only")));
-    }
-    front.check(path(&plan, &encoder, 0)).await?;
-    let cannot_pace =
-        |error: std::io::Error| Failure::environment(format_args!("cannot pace: {error}"));
+    let connections = connections(phase, &options);
+    allow_files(connections as u64)?;
+    let merchant = encoder.merchant(plan.merchant(0));
+    front.check(&json::call(&plan, merchant, (0, Op::Query, 0), (0, 0))).await?;
     let (cpu_before, before, start) = (cpu_seconds(), CpuTimes::read(), Instant::now());
-    let seed = plan.params().seed;
-    let mut schedule = Schedule::new(phase.arrival.clone(), phase.rate, phase.duration, seed);
-    let pacer = Pacer::start(&schedule, start, options.pacing(phase)).map_err(cannot_pace)?;
     let (from_ns, until_ns) = (phase.warmup.as_nanos() as u64, phase.duration.as_nanos() as u64);
     let load = Rc::new(Load {
         front,
+        known: RefCell::new(vec![Known::Paid; plan.params().known as usize]),
+        expiry: RefCell::default(),
         plan,
         encoder,
         deadline: options.deadline,
         start,
+        closed_until_ns: phase.closed.map(|_| until_ns),
         due: RefCell::default(),
         count: Semaphore::new(0),
         measure: RefCell::new(Measure::new(from_ns, until_ns).with_series(0)),
     });
-    let connections = 0..options.connections * options.streams;
     let connections: Vec<_> =
-        connections.map(|_| tokio::task::spawn_local(Rc::clone(&load).serve())).collect();
-    let (mut interrupted, mut next) = (false, 0);
-    while schedule.peek().is_some() {
-        tokio::select! {
-            biased;
-            () = pacer.due() => {}
-            () = stop.notified() => {
-                interrupted = true;
-                load.measure.borrow_mut().ends(load.now_ns());
-                break;
-            }
+        (0..connections).map(|_| tokio::task::spawn_local(Rc::clone(&load).serve())).collect();
+    let cannot_pace =
+        |error: std::io::Error| Failure::environment(format_args!("cannot pace: {error}"));
+    let seed = load.plan.params().seed;
+    let schedule = Schedule::new(phase.arrival.clone(), phase.rate, phase.duration, seed);
+    let pacer =
+        phase.closed.is_none().then(|| Pacer::start(&schedule, start, options.pacing(phase)));
+    let pacer = pacer.transpose().map_err(cannot_pace)?;
+    let offered = async {
+        match &pacer {
+            Some(pacer) => load.pace(schedule, pacer, options.in_flight_max).await?,
+            None => sleep(phase.duration).await,
         }
-        let now_ns = load.now_ns();
-        while schedule.peek().is_some_and(|planned_ns| planned_ns <= now_ns)
-            && let Some(planned_ns) = schedule.next()
-        {
-            load.plan((next, planned_ns), now_ns, options.in_flight_max);
-            next += 1;
+        Ok(())
+    };
+    let interrupted = tokio::select! {
+        offered = offered => offered.map(|()| false).map_err(cannot_pace)?,
+        () = stop.notified() => {
+            load.measure.borrow_mut().ends(load.now_ns());
+            true
         }
-        pacer.wait_for(schedule.peek()).map_err(cannot_pace)?;
-    }
+    };
     // Each connection ends when nothing is due any more.
     load.count.close();
     for connection in connections {
         drop(connection.await);
     }
-    let host = Host::new(before, CpuTimes::read(), Some(pacer.finish()));
+    let host = Host::new(before, CpuTimes::read(), pacer.map(Pacer::finish));
     let mut measure = load.measure.replace(Measure::new(0, 0));
     let timeline = measure.series.take().unwrap_or_default();
     let cpu_s = cpu_seconds() - cpu_before;
     Ok(Outcome { measure, trace: Vec::new(), timeline, start, cpu_s, host, interrupted })
 }
 
-fn path(plan: &Plan, encoder: &Encoder, n: u64) -> String {
-    let merchant = &encoder.merchant(plan.merchant(n)).id;
-    format!("/v1/payments/{merchant}/{}", plan.out_trade_no(n))
+/// Without enough files, the generator's own failures to connect would count against the front.
+fn allow_files(connections: u64) -> Result<(), Failure> {
+    let (limit, needed) = (getrlimit(Resource::Nofile), connections + OTHER_FILES);
+    let current = limit.current.map(|current| current.max(needed));
+    setrlimit(Resource::Nofile, Rlimit { current, ..limit }).map_err(|_| {
+        let text = format_args!("{connections} connections need `ulimit -Hn` of {needed} or more");
+        Failure::environment(text)
+    })
 }
 
 impl Load {
@@ -208,82 +225,110 @@ impl Load {
         self.start.elapsed().as_nanos() as u64
     }
 
-    fn plan(&self, request: (u64, u64), now_ns: u64, waiting_max: usize) {
-        let (mut measure, mut due) = (self.measure.borrow_mut(), self.due.borrow_mut());
-        measure.pulled(request.1, now_ns);
-        if due.len() >= waiting_max {
-            return measure.not_sent(Op::Pay, request.1);
+    fn next_number(&self) -> u64 {
+        let mut known = self.known.borrow_mut();
+        known.push(Known::Nothing);
+        known.len() as u64 - 1
+    }
+
+    /// Makes each request of the schedule due at its time.
+    async fn pace(
+        &self,
+        mut schedule: Schedule,
+        pacer: &Pacer,
+        waiting_max: usize,
+    ) -> std::io::Result<()> {
+        while schedule.peek().is_some() {
+            pacer.due().await;
+            let now_ns = self.now_ns();
+            while schedule.peek().is_some_and(|planned_ns| planned_ns <= now_ns)
+                && let Some(planned_ns) = schedule.next()
+            {
+                self.make_due(planned_ns, now_ns, waiting_max);
+            }
+            pacer.wait_for(schedule.peek())?;
         }
-        due.push_back(request);
+        Ok(())
+    }
+
+    fn make_due(&self, planned_ns: u64, now_ns: u64, waiting_max: usize) {
+        let (mut measure, mut due) = (self.measure.borrow_mut(), self.due.borrow_mut());
+        let n = self.next_number();
+        measure.pulled(planned_ns, now_ns);
+        if due.len() >= waiting_max {
+            return measure.not_sent(self.plan.op(n), planned_ns);
+        }
+        due.push_back((n, planned_ns));
         self.count.add_permits(1);
+    }
+
+    /// The next request of a connection, with its planned time; `None` at the end.
+    async fn next(&self) -> Option<(u64, u64)> {
+        if let Some(until_ns) = self.closed_until_ns {
+            // Requests that are left out wait for nothing.
+            tokio::task::consume_budget().await;
+            let now_ns = self.now_ns();
+            if now_ns >= until_ns || self.count.is_closed() {
+                return None;
+            }
+            return Some((self.next_number(), now_ns));
+        }
+        // Once the semaphore is closed, the remaining due requests are still sent.
+        if let Ok(one) = self.count.acquire().await {
+            one.forget();
+        }
+        self.due.borrow_mut().pop_front()
     }
 
     /// A connection: one request after the other.
     async fn serve(self: Rc<Self>) {
         let mut connection = None;
-        loop {
-            // Once the semaphore is closed, the remaining due requests are still sent.
-            if let Ok(one) = self.count.acquire().await {
-                one.forget();
-            }
-            let Some((n, planned_ns)) = self.due.borrow_mut().pop_front() else { return };
-            let sample = Sample { op: Op::Pay, planned_ns, sent_ns: self.now_ns() };
-            self.measure.borrow_mut().sent(sample);
-            let answer = timeout(self.deadline, self.pay(&mut connection, n)).await;
-            let told = answer.ok().and_then(|(_, body)| told(&body));
-            let mut measure = self.measure.borrow_mut();
-            match told {
-                Some(told) => measure.answered(sample, told, 1, self.now_ns()),
-                None => {
-                    // Drop the connection: a late answer must not be matched to another request.
-                    connection = None;
-                    measure.unanswered(sample);
-                }
-            }
-        }
-    }
-
-    /// Resends a payment until it is answered. Its number makes the resends idempotent.
-    async fn pay(&self, connection: &mut Option<Connection>, n: u64) -> Answered {
-        let plan = &self.plan;
-        let body = json!({
-            "amount": plan.amount(n).minor(), "currency": plan.currency().to_string(),
-            "method": "WALLET", "scene": "APP", "payer_token": format!("P{:06}", plan.payer(n)),
-            "time_expire": plan.params().expire_ms,
-        });
-        let body = Bytes::from(body.to_string());
-        loop {
-            let mut taken = match connection.take() {
-                Some(connection) => connection,
-                None => match self.front.connect().await {
-                    Ok(connection) => connection,
-                    Err(_) => {
-                        sleep(PAUSE).await;
-                        continue;
-                    }
-                },
+        while let Some((n, planned_ns)) = self.next().await {
+            let op = self.plan.op(n);
+            let Some(call) = self.call(n, op) else {
+                self.measure.borrow_mut().skipped(planned_ns);
+                continue;
             };
-            let path = path(plan, &self.encoder, n);
-            if let Ok(answer) = self.front.ask(&mut taken, Method::PUT, path, body.clone()).await {
-                *connection = Some(taken);
-                return answer;
+            let sample = Sample { op, planned_ns, sent_ns: self.now_ns() };
+            self.measure.borrow_mut().sent(sample);
+            let answer = timeout(self.deadline, self.ask(&mut connection, &call)).await;
+            let Some(told) = answer.ok().and_then(|(_, body)| json::told(op, &body)) else {
+                self.measure.borrow_mut().unanswered(sample);
+                continue;
+            };
+            if op == Op::Pay {
+                self.known.borrow_mut()[n as usize].learn(told, false);
+            }
+            self.measure.borrow_mut().answered(sample, told, 1, self.now_ns());
+        }
+    }
+
+    /// Request `n`, which counts as sent; `None` if its payment is not in a state for it.
+    fn call(&self, n: u64, op: Op) -> Option<Call> {
+        let (plan, k) = (&self.plan, self.plan.target(n));
+        self.known.borrow_mut().get_mut(k as usize).filter(|known| known.admits(op))?.sent(op);
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now_ms = now.as_millis() as u64;
+        let times = (now_ms, self.expiry.borrow_mut().of(plan.params(), k, now_ms));
+        Some(json::call(plan, self.encoder.merchant(plan.merchant(k)), (n, op, k), times))
+    }
+
+    /// Resends a request until it is answered; its numbers make that idempotent. The connection is
+    /// put back only then, so a late answer is never matched to another request.
+    async fn ask(&self, connection: &mut Option<Connection>, call: &Call) -> Answered {
+        loop {
+            let is_new = connection.is_none();
+            let taken = if is_new { self.front.connect().await.ok() } else { connection.take() };
+            if let Some(mut taken) = taken {
+                if let Ok(answer) = self.front.ask(&mut taken, call).await {
+                    *connection = Some(taken);
+                    return answer;
+                }
+                self.measure.borrow_mut().resent += 1;
+            }
+            if is_new {
+                sleep(PAUSE).await;
             }
         }
     }
-}
-
-/// Parses an answer; `None` if it does not give the payment's outcome.
-fn told(body: &[u8]) -> Option<(Code, Business)> {
-    #[derive(Deserialize)]
-    struct AnswerBody {
-        state: Option<String>,
-        code: Option<String>,
-    }
-    let AnswerBody { state, code } = serde_json::from_slice(body).ok()?;
-    if let Some(code) = code {
-        let known = Code::ALL.iter().find(|known| known.name() == code);
-        return known.map(|code| (*code, Business::Order(OrderState::None)));
-    }
-    let known = OrderState::ALL.iter().find(|known| Some(known.name()) == state.as_deref());
-    known.map(|state| (Code::Ok, Business::Order(*state)))
 }

@@ -294,15 +294,17 @@ pub(crate) async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> 
     }
     let (plan, encoder) = args.load.plan(&gateway, args.lag())?;
     let acks = args.load.ack_writer(plan.params())?;
+    let over = match front {
+        Some(_) => format!("{} HTTP connections", http::connections(&phase, &options)),
+        None => format!("{} connections x {} streams", options.connections, options.streams),
+    };
     println!(
-        "{}: {} over {} connections x {} streams, seed {}, run {}",
+        "{}: {} over {over}, seed {}, run {}",
         gateway.name,
         phase.closed.map_or_else(
             || format!("{} requests/s for {} s", phase.rate, phase.duration.as_secs_f64()),
             |closed| format!("{closed} in flight for {} s", phase.duration.as_secs_f64()),
         ),
-        options.connections,
-        options.streams,
         plan.params().seed,
         plan.params().run_id,
     );
@@ -312,7 +314,7 @@ pub(crate) async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> 
     let (outcome, ended) = match (front, args.workers) {
         (Some(front), _) => {
             let planned = (Rc::clone(&plan), encoder);
-            let driven = http::drive(&gateway, front, planned, (&phase, options), stop).await;
+            let driven = http::drive(front, planned, (&phase, options), stop).await;
             (driven?, Ok(()))
         }
         (None, 1) => {

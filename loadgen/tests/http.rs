@@ -92,6 +92,4 @@ fn the_plan_is_paid_over_http_and_each_payment_once() {
 
     let refused = run(&["--token", file("other.token").to_str().unwrap()]);
     assert!(format!("{refused:?}").contains("the token is not known here"), "{refused:?}");
-    let refused = run(&["--mix", "pay=50,query=50"]);
-    assert!(format!("{refused:?}").contains("--http takes pays"), "{refused:?}");
 }

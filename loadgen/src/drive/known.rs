@@ -2,7 +2,9 @@
 //!
 //! Pure. Tested by the driver's tests.
 
-use crate::plan::Params;
+use crate::measure::Business;
+use crate::plan::{Op, Params};
+use protocol::code::{Code, OrderState};
 
 /// The known state of each request of the run, for later requests that refer to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,11 +26,47 @@ impl Known {
     pub(crate) fn is_open(self) -> bool {
         matches!(self, Self::Open | Self::Waits)
     }
+
+    /// Whether `op` on such a payment has an answer that can be expected.
+    pub(crate) fn admits(self, op: Op) -> bool {
+        match op {
+            Op::Conflict | Op::Refund => self == Self::Paid,
+            Op::Query | Op::Reverse => matches!(self, Self::Paid | Self::Waits),
+            Op::Close => self != Self::Nothing,
+            Op::Pay | Op::Duplicate | Op::BadSignature => true,
+        }
+    }
+
+    /// A request about the payment has left.
+    pub(crate) fn sent(&mut self, op: Op) {
+        *self = match op {
+            Op::Pay => Self::Open,
+            Op::Reverse if *self == Self::Waits => Self::Open,
+            // Nothing more is asked about it: what it will say is not known.
+            Op::Reverse => Self::Over,
+            _ => return,
+        };
+    }
+
+    /// Its pay was answered, or the query that stands in for the pay.
+    pub(crate) fn learn(&mut self, told: (Code, Business), requery: bool) {
+        *self = match told {
+            (Code::Ok, Business::Order(OrderState::Paid)) => Self::Paid,
+            (Code::Ok, Business::Order(state)) if state.is_final() => Self::Over,
+            (Code::Ok, Business::Order(OrderState::WaitPayer)) => Self::Waits,
+            (Code::Ok, _) => return,
+            // A refusal of the pay is final, one of the query only when it says
+            // that the payment never came to be.
+            (Code::OrderNotFound, _) => Self::Over,
+            (code, _) if !requery && !code.retryable() => Self::Over,
+            _ => return,
+        };
+    }
 }
 
 /// `time_expire` of payments that each have their own.
 #[derive(Default)]
-pub(super) struct Expiry {
+pub(crate) struct Expiry {
     /// When the first of them was sent, Unix milliseconds.
     since_ms: u64,
     /// Milliseconds from then; 0: it was never sent.
@@ -37,7 +75,7 @@ pub(super) struct Expiry {
 
 impl Expiry {
     /// The expiry of payment `k`, fixed when it is first sent, so that every resend has the same.
-    pub(super) fn of(&mut self, params: &Params, k: u64, now_ms: u64) -> u64 {
+    pub(crate) fn of(&mut self, params: &Params, k: u64, now_ms: u64) -> u64 {
         if params.expire_after_ms == 0 {
             return params.expire_ms;
         }

@@ -36,7 +36,7 @@ use crate::socket;
 use crate::tls::{self, ALPN_GATEWAY, Credentials};
 use crate::trace::Done;
 pub(crate) use events::EventCounts;
-pub(crate) use known::Known;
+pub(crate) use known::{Expiry, Known};
 use link::Link;
 use state::State;
 use std::cell::RefCell;

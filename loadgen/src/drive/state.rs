@@ -347,28 +347,15 @@ impl State {
         let op = self.plan.op(n);
         let k = if op == Op::Pay { n } else { self.plan.target(n) };
         let known = self.known.get(k as usize).copied().unwrap_or(Known::Nothing);
-        let fits = match op {
-            Op::Conflict | Op::Refund => known == Known::Paid,
-            Op::Query | Op::Reverse => matches!(known, Known::Paid | Known::Waits),
-            Op::Close => known != Known::Nothing,
-            Op::Pay | Op::Duplicate | Op::BadSignature => true,
-        };
-        if !fits {
+        if !known.admits(op) {
             self.measure.skipped(planned_ns);
             return true;
         }
         if !self.transmit(n, op, k, planned_ns, now_ns) {
             return false;
         }
-        let now = match op {
-            Op::Pay => Known::Open,
-            Op::Reverse if known == Known::Waits => Known::Open,
-            // Nothing more is asked about it: what it will say is not known.
-            Op::Reverse => Known::Over,
-            _ => return true,
-        };
         if let Some(known) = self.known.get_mut(k as usize) {
-            *known = now;
+            known.sent(op);
         }
         true
     }

@@ -3,7 +3,6 @@
 use super::State;
 use crate::acks::{Ack, flag};
 use crate::drive::answer::{Answer, Arrived, decode};
-use crate::drive::known::Known;
 use crate::drive::link::Link;
 use crate::drive::slots::{NO_LINK, uncorrelate};
 use crate::measure::Business;
@@ -100,17 +99,7 @@ impl State {
 
     fn learn(&mut self, k: u64, answer: &Answer, requery: bool) {
         let Some(known) = self.known.get_mut(k as usize) else { return };
-        match (answer.code, answer.state) {
-            (Code::Ok, Business::Order(OrderState::Paid)) => *known = Known::Paid,
-            (Code::Ok, Business::Order(state)) if state.is_final() => *known = Known::Over,
-            (Code::Ok, Business::Order(OrderState::WaitPayer)) => *known = Known::Waits,
-            (Code::Ok, _) => {}
-            // A refusal of the pay is final, one of the query only when it says
-            // that the payment never came to be.
-            (Code::OrderNotFound, _) => *known = Known::Over,
-            (code, _) if !requery && !code.retryable() => *known = Known::Over,
-            _ => {}
-        }
+        known.learn((answer.code, answer.state), requery);
     }
 
     pub(in crate::drive) fn record(&mut self, n: u64, answer: &Answer, now_ns: u64, flags: u8) {

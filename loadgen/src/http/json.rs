@@ -1,0 +1,82 @@
+//! A plan's requests as the HTTP front takes them, and its answers. Pure.
+
+use crate::config::Merchant;
+use crate::encode;
+use crate::measure::Business;
+use crate::plan::{Op, Plan};
+use bytes::Bytes;
+use hyper::Method;
+use hyper::header::HeaderValue;
+use protocol::code::{Code, OrderState, RefundState};
+use protocol::message::Auth;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+/// A request, without the caller's token.
+pub(super) struct Call {
+    pub(super) method: Method,
+    pub(super) path: String,
+    pub(super) body: Bytes,
+    /// A merchant's signature, which counts in place of the token.
+    pub(super) signature: Option<HeaderValue>,
+}
+
+/// Request `n`, which does `op` to payment `k` of this merchant. Times are those of the request and
+/// of the payment's expiry, Unix milliseconds.
+pub(super) fn call(
+    plan: &Plan,
+    merchant: &Merchant,
+    (n, op, k): (u64, Op, u64),
+    (now_ms, expire_ms): (u64, u64),
+) -> Call {
+    let path = format!("/v1/payments/{}/{}", merchant.id, plan.out_trade_no(k));
+    let currency = plan.currency().to_string();
+    let (method, path, body) = match op {
+        Op::Pay | Op::Duplicate | Op::Conflict | Op::BadSignature => {
+            let token = &mut [0; 18];
+            let pay = encode::pay(plan, k, merchant, (token, expire_ms), Auth::NONE);
+            let amount = if op == Op::Conflict { plan.conflicting_amount(k) } else { pay.amount };
+            let body = json!({
+                "amount": amount.minor(), "currency": currency, "time_expire": expire_ms,
+                "method": pay.method.name(), "scene": pay.scene.name(),
+                "payer_token": String::from_utf8_lossy(pay.payer_token),
+            });
+            (Method::PUT, path, Some(body))
+        }
+        Op::Query => (Method::GET, path, None),
+        Op::Close => (Method::POST, path + "/close", None),
+        Op::Reverse => (Method::POST, path + "/reverse", None),
+        Op::Refund => {
+            let amount = plan.refund_amount(n, k).minor();
+            let body = json!({ "amount": amount, "currency": currency, "reason": "load" });
+            (Method::PUT, format!("{path}/refunds/{}", plan.out_refund_no(n)), Some(body))
+        }
+    };
+    let signature = (op == Op::BadSignature).then(|| {
+        let (key_id, wrong) = (merchant.key_id, "01".repeat(merchant.key.signature_len()));
+        let text = format!("key_id={key_id}, timestamp={now_ms}, nonce={n}, signature={wrong}");
+        text.parse().expect("it is printable ASCII")
+    });
+    let body = body.as_ref().map(Value::to_string).unwrap_or_default().into();
+    Call { method, path, body, signature }
+}
+
+/// Parses the answer to `op`; `None` if it does not give an outcome.
+pub(super) fn told(op: Op, body: &[u8]) -> Option<(Code, Business)> {
+    #[derive(Deserialize)]
+    struct Answer<'a> {
+        state: Option<&'a str>,
+        code: Option<&'a str>,
+    }
+    let Answer { state, code } = serde_json::from_slice(body).ok()?;
+    if let Some(code) = code {
+        let known = Code::ALL.iter().find(|known| known.name() == code)?;
+        return Some((*known, Business::Order(OrderState::None)));
+    }
+    let is_named = |known: &Business| Some(known.name()) == state;
+    let state = match op {
+        Op::Refund => RefundState::ALL.iter().copied().map(Business::Refund).find(is_named),
+        _ => OrderState::ALL.iter().copied().map(Business::Order).find(is_named),
+    };
+    Some((Code::Ok, state?))
+}
