@@ -24,6 +24,7 @@ mod merchants;
 pub mod messages;
 pub mod metrics;
 pub mod notices;
+mod open_files;
 mod queues;
 mod replica;
 pub mod secret;

@@ -26,6 +26,7 @@ mod full_disk;
 mod generator;
 mod history;
 mod http;
+mod http_load;
 mod http_refusals;
 mod http_waits;
 mod limits;

@@ -112,6 +112,9 @@ impl Deployment {
             let unset = |text: &str| Some(text.replace("\nqueue_delay_max", "\n# queue_delay_max"));
             deployment.made.rewrite(site, "queue_delay_max_ms", unset).unwrap();
             deployment.edit_site(site, "[worker]", "[worker]\nqueue_delay_max_ms = 10000");
+            // Tests count the front's connections, which would follow the machine's cores.
+            let one = |text: &str| Some(text.replace("\nthreads = ", "\nthreads = 1 # "));
+            deployment.made.rewrite(site, "threads", one).unwrap();
             // A test may block the thread that runs its connection.
             deployment.edit_site(site, "[gateway]", "[gateway]\nidle_timeout_ms = 60000");
         }

@@ -33,6 +33,7 @@ pub(super) fn check(out: &mut impl std::io::Write, path: &Path) -> Result<(), Fa
     let mut warnings = channels::warnings(&config, &kek)?;
     warnings.extend(unknown_gateways(&config, &merchants));
     warnings.extend(fronts::judged_for_their_callers(&config));
+    warnings.extend(fronts::short_of_room(&config));
     warnings.extend(growth::without_copy(&config));
     warnings.extend(growth::disk_too_small(&config));
     warnings.extend(growth::books_without_archives(&config));
@@ -76,6 +77,13 @@ impl Lines {
     fn payments(&mut self, http: &HttpSection, callers: usize) {
         let scheme = if http.cert.is_some() { "HTTPS" } else { "HTTP" };
         self.line("payments", format_args!("{} ({scheme}), {callers} callers", http.listen));
+        let (threads, most, clients) = (http.threads, http.connections_max, http.clients_max());
+        self.line(
+            "front",
+            format_args!(
+                "{threads} threads, up to {most} connections of callers and {clients} to each site"
+            ),
+        );
         if !http.proxies.is_empty() {
             let ranges: Vec<_> = http.proxies.iter().map(format_range).collect();
             self.line("proxies", format_args!("{}", ranges.join(", ")));

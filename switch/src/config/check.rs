@@ -241,6 +241,11 @@ impl Check<'_> {
                 "both of gateway_cert and gateway_key, which the front shows to the sites";
             self.refuse("http.gateway_cert", &http.http.gateway_cert, allowed);
         }
+        let most = config.gateway.connections_per_identity_max;
+        if http.http.threads > most.max(1) as usize {
+            let allowed = format_args!("at most gateway.connections_per_identity_max, {most}");
+            self.refuse("http.threads", http.http.threads, allowed);
+        }
         http.check(self.problems);
     }
 
@@ -352,7 +357,7 @@ impl Check<'_> {
                 );
             }
         }
-        let connections_max = if channel.service().is_some() { 1_024 } else { 64 };
+        let connections_max = if channel.service().is_some() { 8_192 } else { 64 };
         self.range(format_args!("{at}.connections"), channel.connections, 1, connections_max);
         self.range(format_args!("{at}.in_flight_max"), channel.in_flight_max, 1, 1 << 22);
         let life_ms = channel.max_msg_life_ms;

@@ -22,6 +22,10 @@ use std::path::{Path, PathBuf};
 /// The name of the HTTP front among the gateways, in the files of `init` and in the manual.
 pub const FRONT_NAME: &str = "http";
 
+/// The requests that a front puts on one connection to a site. Sites allow 4,096 by default, but
+/// also count those that the front no longer waits for.
+pub const REQUESTS_PER_CLIENT: usize = 3_584;
+
 /// The configuration of a front. Paths are resolved against the file's directory.
 #[derive(Clone, Debug)]
 pub struct HttpConfig {
@@ -39,6 +43,8 @@ pub struct HttpConfig {
     pub webhooks: Vec<WebhookSection>,
     /// The format of the front's log messages.
     pub messages: MessagesConfig,
+    /// The connections to payment services that the same process may have open.
+    pub channel_connections: u64,
 }
 
 /// `[http]`: the server that callers see.
@@ -60,6 +66,12 @@ pub struct HttpSection {
     /// A request without an answer for this long is answered `OUTCOME_UNKNOWN`.
     #[serde(default = "deadline_ms")]
     pub deadline_ms: u64,
+    /// Threads that serve callers.
+    #[serde(default = "threads")]
+    pub threads: usize,
+    /// Callers' connections at once: one more is closed.
+    #[serde(default = "connections_max")]
+    pub connections_max: usize,
     /// Addresses or ranges of the proxies in front of it. Their `X-Forwarded-For` names the caller.
     #[serde(default, deserialize_with = "proxies")]
     pub proxies: Vec<AddressRange>,
@@ -101,6 +113,14 @@ impl BooksSite {
 
 fn deadline_ms() -> u64 {
     30_000
+}
+
+fn threads() -> usize {
+    1
+}
+
+fn connections_max() -> usize {
+    16_384
 }
 
 fn proxies<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<AddressRange>, D::Error> {
@@ -233,8 +253,16 @@ impl HttpConfig {
         else {
             return Err(ConfigError::Invalid { path: path.to_owned(), problems });
         };
-        let mut config =
-            Self { path: path.to_owned(), http, gateway, sites, tokens, webhooks, messages };
+        let mut config = Self {
+            path: path.to_owned(),
+            http,
+            gateway,
+            sites,
+            tokens,
+            webhooks,
+            messages,
+            channel_connections: 0,
+        };
         config.check(&mut problems);
         if config.http.gateway_cert.is_some() || config.http.gateway_key.is_some() {
             refuse(
@@ -298,6 +326,7 @@ impl HttpConfig {
             tokens: config.tokens.clone(),
             webhooks: config.webhooks.clone(),
             messages: config.messages.clone(),
+            channel_connections: config.channel_connections(),
         })
     }
 
@@ -312,7 +341,8 @@ impl HttpConfig {
 
     /// Validates the tables that a site's file and `http.toml` have in common.
     pub(super) fn check(&self, problems: &mut Vec<Problem>) {
-        let HttpSection { listen, cert, key, ca, deadline_ms, .. } = &self.http;
+        let HttpSection { listen, cert, key, ca, deadline_ms, threads, connections_max, .. } =
+            &self.http;
         if cert.is_some() != key.is_some() {
             refuse(problems, "http.cert", "only together with http.key");
         }
@@ -323,9 +353,14 @@ impl HttpConfig {
         if ca.is_some() && cert.is_none() {
             refuse(problems, "http.ca", "only together with http.cert");
         }
-        if !(1_000..=240_000).contains(deadline_ms) {
-            let allowed = "1000 to 240000";
-            refuse(problems, "http.deadline_ms", format_args!("{deadline_ms}; allowed: {allowed}"));
+        for (key, value, least, most) in [
+            ("http.deadline_ms", *deadline_ms, 1_000, 240_000),
+            ("http.threads", *threads as u64, 1, 64),
+            ("http.connections_max", *connections_max as u64, 16, 65_536),
+        ] {
+            if !(least..=most).contains(&value) {
+                refuse(problems, key, format_args!("{value}; allowed: {least} to {most}"));
+            }
         }
         for (at, BooksSite { server_name, .. }) in self.http.books.iter().enumerate() {
             if ServerName::try_from(server_name.as_str()).is_err() {
@@ -374,6 +409,11 @@ impl HttpConfig {
 }
 
 impl HttpSection {
+    /// The most gateway clients of the front. Each has one connection to every site.
+    pub fn clients_max(&self) -> usize {
+        self.threads.max(self.connections_max.div_ceil(REQUESTS_PER_CLIENT))
+    }
+
     /// Every path in it.
     pub(super) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let own = [&mut self.cert, &mut self.key, &mut self.ca];

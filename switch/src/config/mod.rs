@@ -332,6 +332,11 @@ impl Config {
         (u64::from(self.history.recent_mib) << 20) / PAYMENT_BYTES / u64::from(self.shards)
     }
 
+    /// The most connections to all payment services together.
+    pub fn channel_connections(&self) -> u64 {
+        self.channels.iter().map(|channel| u64::from(channel.connections)).sum()
+    }
+
     /// The HTTP front that the site runs, if it does.
     pub fn http_front(&self) -> Option<http::HttpConfig> {
         http::HttpConfig::of_site(self)

@@ -44,6 +44,8 @@ impl NoticesSection {
             cert: self.cert.clone(),
             key: self.key.clone(),
             ca: None,
+            threads: 1,
+            connections_max: 0,
             deadline_ms: 0,
             proxies: Vec::new(),
             books: Vec::new(),

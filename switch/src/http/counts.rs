@@ -3,12 +3,14 @@
 use axum::http::StatusCode;
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
-use tokio::sync::watch;
+use std::time::{Duration, Instant};
+
+/// How often a stopping front looks for requests under way. A signal would cost each one a lock.
+const SETTLE_PAUSE: Duration = Duration::from_millis(2);
 
 /// Requests under way and answered.
 pub(super) struct Counts {
-    under_way: watch::Sender<u64>,
+    under_way: AtomicU64,
     /// By the status from 100 to 599.
     answered: [AtomicU64; 500],
     /// Time that they took together, microseconds.
@@ -24,13 +26,13 @@ pub(super) struct UnderWay<'a> {
 impl Default for Counts {
     fn default() -> Self {
         let answered = std::array::from_fn(|_| AtomicU64::new(0));
-        Self { under_way: watch::Sender::new(0), answered, took_us: AtomicU64::new(0) }
+        Self { under_way: AtomicU64::new(0), answered, took_us: AtomicU64::new(0) }
     }
 }
 
 impl Counts {
     pub(super) fn begin(&self) -> UnderWay<'_> {
-        self.under_way.send_modify(|count| *count += 1);
+        self.under_way.fetch_add(1, Ordering::SeqCst);
         UnderWay { counts: self, since: Instant::now() }
     }
 
@@ -43,8 +45,9 @@ impl Counts {
 
     /// Waits until nothing is under way.
     pub(super) async fn settled(&self) {
-        // The sender lives as long as `self`.
-        drop(self.under_way.subscribe().wait_for(|count| *count == 0).await);
+        while self.under_way.load(Ordering::SeqCst) > 0 {
+            tokio::time::sleep(SETTLE_PAUSE).await;
+        }
     }
 
     pub(super) fn render(&self) -> String {
@@ -74,7 +77,7 @@ impl Counts {
              # HELP payswitch_http_in_flight Requests without an answer.\n\
              # TYPE payswitch_http_in_flight gauge\n\
              payswitch_http_in_flight {}",
-            *self.under_way.borrow()
+            self.under_way.load(Ordering::Relaxed)
         );
         text
     }
@@ -84,6 +87,6 @@ impl Drop for UnderWay<'_> {
     fn drop(&mut self) {
         let took = self.since.elapsed().as_micros() as u64;
         self.counts.took_us.fetch_add(took, Ordering::Relaxed);
-        self.counts.under_way.send_modify(|count| *count -= 1);
+        self.counts.under_way.fetch_sub(1, Ordering::SeqCst);
     }
 }

@@ -1,16 +1,17 @@
-//! The state that a front's requests share: the client of the sites, the callers and the counters.
+//! The state that a front's requests share: the clients of the sites, the callers and the counters.
 
 use super::books::Books;
 use super::caller::Callers;
 use super::counts::Counts;
 use super::hold::Held;
+use super::server::Slots;
 use super::way::Way;
 use super::webhooks::{Targets, Webhooks};
 use crate::config::http::HttpConfig;
 use crate::engine::merchant::AddressRange;
 use crate::tls::Certificate;
 use std::fmt::Write;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -27,11 +28,18 @@ pub(super) struct Front {
     pub(super) webhooks: Webhooks,
     /// The certificates that it presents to callers and sites.
     certificates: Mutex<Vec<Certificate>>,
+    slots: Arc<Slots>,
     stopping: watch::Sender<bool>,
 }
 
 impl Front {
-    pub(super) fn new(config: &HttpConfig, way: Way, books: Books, webhooks: Targets) -> Self {
+    pub(super) fn new(
+        config: &HttpConfig,
+        way: Way,
+        books: Books,
+        webhooks: Targets,
+        slots: Arc<Slots>,
+    ) -> Self {
         Self {
             way,
             books,
@@ -39,7 +47,8 @@ impl Front {
             proxies: config.http.proxies.clone(),
             deadline: Duration::from_millis(config.http.deadline_ms),
             counts: Counts::default(),
-            held: Held::default(),
+            held: Held::among(slots.all),
+            slots,
             webhooks: Webhooks::new(webhooks),
             certificates: Mutex::default(),
             stopping: watch::Sender::new(false),
@@ -78,18 +87,20 @@ impl Front {
         let mut text = self.counts.render();
         self.webhooks.render(&mut text);
         // Writing to a String cannot fail.
-        let _ = write!(
-            text,
-            "# HELP payswitch_http_sites_up Sites that the front is connected to.\n\
-             # TYPE payswitch_http_sites_up gauge\npayswitch_http_sites_up {}\n",
-            self.way.sites_up()
-        );
-        let _ = write!(
-            text,
-            "# HELP payswitch_http_held Requests that are held until their state is final.\n\
-             # TYPE payswitch_http_held gauge\npayswitch_http_held {}\n",
-            self.held.count()
-        );
+        let mut sample = |name: &str, kind: &str, help: &str, value: u64| {
+            let name = format!("payswitch_http_{name}");
+            let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
+        };
+        for (name, help, value) in [
+            ("sites_up", "Sites that the front is connected to.", self.way.sites_up()),
+            ("held", "Requests that are held until their state is final.", self.held.count()),
+            ("connections", "Open connections of callers.", self.slots.taken()),
+            ("connections_max", "The limit on connections of callers.", self.slots.all),
+        ] {
+            sample(name, "gauge", help, value as u64);
+        }
+        let help = "Connections that were closed at the limit.";
+        sample("connections_refused_total", "counter", help, self.slots.refused());
         let name = "payswitch_http_certificate_end_timestamp_seconds";
         let _ = write!(text, "# HELP {name} When a certificate ends.\n# TYPE {name} gauge\n");
         for of in &*self.certificates.lock().unwrap_or_else(PoisonError::into_inner) {

@@ -4,6 +4,7 @@
 //! state changes or after a short while, and takes none of them from the merchant's rate.
 
 use super::front::Front;
+use super::hangup::Hangup;
 use axum::http::HeaderMap;
 use protocol::client::{Client, ClientError, WithParts};
 use protocol::code::{Code, RefundState};
@@ -16,10 +17,8 @@ use tokio::time::{Instant, sleep_until};
 
 /// The longest that a GET is held. Load balancers give an answer a minute.
 const HOLD_MAX: Duration = Duration::from_secs(30);
-/// Most GETs that are held, so that payments find connections, and most of one merchant. One more
-/// is answered at once.
-pub(super) const HELD_MAX: usize = 512;
-const OF_MERCHANT_MAX: usize = HELD_MAX / 2;
+/// Most GETs that are held. One more is answered at once.
+const HELD_MAX: usize = 512;
 /// How long a site may keep one query. A stopping site waits for that.
 pub(super) const ROUND_MS: u32 = 2_000;
 /// The least time from one query to the next. A site that does not keep them, as earlier versions
@@ -67,13 +66,13 @@ impl Told for RefundReply {
     }
 }
 
-/// Follows `told` with `watch` until it is final, the time is over or the front stops. Returns the
-/// newest state that is known: trouble on the way does not turn it into an error.
+/// Follows `told` with `watch` until it is final, the time is over, the caller hangs up or the front
+/// stops. Returns the newest state that is known: trouble on the way does not turn it into an error.
 pub(super) async fn follow<T: Told, F: Future<Output = Result<T, ClientError>>>(
     front: &Front,
-    (mch_id, until): (MchId, Instant),
+    (mch_id, until, hangup): (MchId, Instant, &Hangup),
     mut told: T,
-    watch: impl Fn(Client) -> F,
+    watch: impl Fn(Arc<Client>) -> F,
 ) -> T {
     if told.code() != Code::Ok || told.is_final() || Instant::now() >= until {
         return told;
@@ -94,6 +93,7 @@ pub(super) async fn follow<T: Told, F: Future<Output = Result<T, ClientError>>>(
     tokio::select! {
         () = rounds => {}
         () = sleep_until(until) => {}
+        () = hangup.happened() => {}
         () = front.stopped() => {}
     }
     told
@@ -107,12 +107,6 @@ pub(super) struct Held {
     places: Arc<Mutex<Places>>,
 }
 
-impl Default for Held {
-    fn default() -> Self {
-        Self::new(HELD_MAX, OF_MERCHANT_MAX)
-    }
-}
-
 #[derive(Default)]
 struct Places {
     all: usize,
@@ -123,6 +117,12 @@ struct Places {
 pub(super) struct Place(Held, MchId);
 
 impl Held {
+    /// Leaves half of the connections to payments, and half of its places to other merchants.
+    pub(super) fn among(connections: usize) -> Self {
+        let all_max = HELD_MAX.min(connections / 2);
+        Self::new(all_max, all_max / 2)
+    }
+
     pub(super) fn new(all_max: usize, of_merchant_max: usize) -> Self {
         Self { all_max, of_merchant_max, places: Arc::default() }
     }
@@ -180,7 +180,8 @@ mod tests {
 
     #[test]
     fn one_merchant_leaves_places_to_the_others_and_all_come_back() {
-        let held = Held::default();
+        assert_eq!(Held::among(16).all_max, 8);
+        let held = Held::among(16_384);
         let fill = |name: &str| -> Vec<_> {
             let mch_id = MchId::parse(name.as_bytes()).unwrap();
             std::iter::from_fn(|| held.take(mch_id)).collect()

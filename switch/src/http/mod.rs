@@ -9,6 +9,7 @@ mod caller;
 mod counts;
 mod fields;
 mod front;
+mod hangup;
 mod hold;
 mod json;
 mod message;
@@ -22,6 +23,7 @@ mod signature;
 pub mod stream;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod way;
 mod webhooks;
 
@@ -29,35 +31,26 @@ use self::books::Books;
 pub use self::books::{AS_OF, CALLER};
 use crate::config::ConfigError;
 use crate::config::http::{GatewaySite, HttpConfig, TokenSection};
+use crate::open_files;
 use crate::signals::Signals;
 use crate::tls::{FrontTls, Shown, TlsError};
 use front::Front;
 use protocol::client::{ClientConfig, ConnectError};
 use server::{Bounds, Port, ServerTls};
 use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
-use std::thread::JoinHandle;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
-use tokio::runtime::{self, Runtime};
+use threads::Thread;
+use tokio::runtime;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 use way::Way;
 use webhooks::Targets;
 
-const BOUNDS: Bounds = Bounds {
-    connections_max: 1_024,
-    handshake: Duration::from_secs(5),
-    // An idle connection may wait for all of this time.
-    head: Duration::from_secs(75),
-    // Up to this size, a head above 16 KiB gets the front's own error response.
-    head_max: 64 << 10,
-    age: Duration::MAX,
-};
-// Load balancers keep an idle connection for 60 s. They must be the first to close it, or a request
-// can cross the close.
-const _: () = assert!(BOUNDS.head.as_secs() > 60);
-const _: () = assert!(2 * hold::HELD_MAX <= BOUNDS.connections_max);
+/// How long a connection may be idle. Load balancers keep one for 60 s. They must be the first to
+/// close it, or a request can cross the close.
+const IDLE_MAX: Duration = Duration::from_secs(75);
 /// Longest time for which first callers wait for sites that have just started.
 const HELD_MAX: Duration = Duration::from_secs(10);
 /// The pause between two checks of the sites' readiness.
@@ -115,17 +108,17 @@ impl Parties {
     }
 }
 
-/// A front on its own thread. When dropped, it stops once the requests in flight are answered.
+/// A front on its own threads. When dropped, it stops once the requests in flight are answered.
 pub struct HttpServer {
     config: HttpConfig,
     address: SocketAddr,
     front: Arc<Front>,
     tls: Option<ServerTls>,
-    /// Where its tasks run.
-    runtime: runtime::Handle,
     stop: watch::Sender<bool>,
     answered: watch::Receiver<bool>,
-    thread: Option<JoinHandle<()>>,
+    /// Disconnects when the port has closed.
+    closed: mpsc::Receiver<()>,
+    _threads: Vec<Thread>,
 }
 
 impl HttpServer {
@@ -149,37 +142,30 @@ impl HttpServer {
         let client = client(&config, tls.sites);
         let books = Books::new(&config.http.books, tls.books);
         let tls = tls.callers.map(|callers| ServerTls::new(callers.fit()));
-        let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
-        let handle = runtime.handle().clone();
-        let open = || {
-            // The sockets and the client's tasks must be registered with this runtime.
-            let _entered = handle.enter();
-            let port = Port::new(listener, tls.clone(), BOUNDS)?;
-            Ok((port, Arc::new(Front::new(&config, Way::open(client)?, books, webhooks))))
-        };
-        let (port, front) = match open() {
-            Ok(opened) => opened,
-            Err(error) => {
-                // The caller may be on a runtime, which must not block on another's shutdown.
-                runtime.shutdown_background();
-                return Err(error);
-            }
-        };
+        let threads = (0..config.http.threads).map(Thread::start).collect::<Result<Vec<_>, _>>()?;
+        let runtimes: Vec<_> = threads.iter().map(|thread| thread.runtime.clone()).collect();
+        // The first thread also accepts connections and sends webhooks.
+        let first = runtimes[0].clone();
+        let _entered = first.enter();
+        let port = Port::new(listener, tls.clone(), bounds(&config))?.shared_with(&runtimes[1..]);
+        let way = Way::open(client, runtimes, config.http.clients_max())?;
+        let front = Arc::new(Front::new(&config, way, books, webhooks, port.slots()));
         front.shows(certificates);
         let (stop, stopped) = watch::channel(false);
         let (tell, answered) = watch::channel(false);
         let served = Arc::clone(&front);
         let sites = config.sites.clone();
-        let run = move || {
+        let (open, closed) = mpsc::channel();
+        first.spawn(async move {
             let since = Instant::now();
             while !is_ready() && !*stopped.borrow() && since.elapsed() < HELD_MAX {
-                std::thread::sleep(READY_PAUSE);
+                sleep(READY_PAUSE).await;
             }
-            serve(&runtime, port, &served, &sites, stopped, &tell);
-        };
-        let thread = Some(std::thread::Builder::new().name("http".to_owned()).spawn(run)?);
+            serve(port, &served, &sites, stopped, &tell).await;
+            drop(open);
+        });
         info!("HTTP is served on {address}");
-        Ok(Self { config, address, front, tls, runtime: handle, stop, answered, thread })
+        Ok(Self { config, address, front, tls, stop, answered, closed, _threads: threads })
     }
 
     /// Where it listens.
@@ -202,7 +188,6 @@ impl HttpServer {
         if let (Some(port), Some(callers)) = (&self.tls, tls.callers) {
             port.replace(callers.fit());
         }
-        let _entered = self.runtime.enter();
         self.front.way.replace(client(&self.config, tls.sites));
         self.front.books.replace(tls.books);
         self.front.callers.replace(parties.tokens);
@@ -214,7 +199,7 @@ impl HttpServer {
     /// Stops taking new requests, and returns when those in flight are answered.
     pub async fn drain(&self) {
         self.stop.send_replace(true);
-        // An error means that the thread has ended.
+        // An error means that the port has closed.
         drop(self.answered.clone().wait_for(|answered| *answered).await);
     }
 }
@@ -222,9 +207,23 @@ impl HttpServer {
 impl Drop for HttpServer {
     fn drop(&mut self) {
         self.stop.send_replace(true);
-        if let Some(thread) = self.thread.take() {
-            drop(thread.join());
-        }
+        let _ = self.closed.recv();
+    }
+}
+
+fn bounds(config: &HttpConfig) -> Bounds {
+    let wanted = config.http.connections_max;
+    let connections_max = wanted.min(open_files::for_callers(config.channel_connections));
+    if connections_max < wanted {
+        warn!("note: `ulimit -Hn` lowers http.connections_max from {wanted} to {connections_max}");
+    }
+    Bounds {
+        connections_max,
+        handshake: Duration::from_secs(5),
+        head: IDLE_MAX,
+        // Up to this size, a head above 16 KiB gets the front's own error response.
+        head_max: 64 << 10,
+        age: Duration::MAX,
     }
 }
 
@@ -235,29 +234,26 @@ fn client(config: &HttpConfig, pem: Shown<[Vec<u8>; 3]>) -> ClientConfig {
 }
 
 /// Serves until `stop` is set, then answers the requests in flight.
-fn serve(
-    runtime: &Runtime,
+async fn serve(
     port: Port,
     front: &Arc<Front>,
     sites: &[GatewaySite],
     mut stop: watch::Receiver<bool>,
     answered: &watch::Sender<bool>,
 ) {
-    runtime.block_on(async {
-        let (close, closing) = watch::channel(false);
-        let serving = tokio::spawn(port.serve(routes::app(Arc::clone(front)), closing));
-        let (following, sites) = (Arc::clone(front), sites.to_vec());
-        tokio::spawn(async move { following.way.follow(&sites).await });
-        tokio::spawn(webhooks::run(Arc::clone(front)));
-        tokio::spawn(webhooks::report(Arc::clone(front)));
-        // An error means that the server object is gone: stop as well.
-        drop(stop.wait_for(|stop| *stop).await);
-        front.stop();
-        drop(timeout(DRAIN_MAX, front.counts.settled()).await);
-        answered.send_replace(true);
-        close.send_replace(true);
-        drop(timeout(CLOSE_MAX, serving).await);
-    });
+    let (close, closing) = watch::channel(false);
+    let serving = tokio::spawn(port.serve(routes::app(Arc::clone(front)), closing));
+    let (following, sites) = (Arc::clone(front), sites.to_vec());
+    tokio::spawn(async move { following.way.follow(&sites).await });
+    tokio::spawn(webhooks::run(Arc::clone(front)));
+    tokio::spawn(webhooks::report(Arc::clone(front)));
+    // An error means that the server object is gone: stop as well.
+    drop(stop.wait_for(|stop| *stop).await);
+    front.stop();
+    drop(timeout(DRAIN_MAX, front.counts.settled()).await);
+    answered.send_replace(true);
+    close.send_replace(true);
+    drop(timeout(CLOSE_MAX, serving).await);
 }
 
 /// `payswitch http`: a front as a process of its own, until SIGTERM or SIGINT. SIGHUP reads
@@ -266,6 +262,7 @@ fn serve(
 /// # Errors
 /// [`HttpError`].
 pub fn run(config: HttpConfig, mut signals: Signals) -> Result<(), HttpError> {
+    open_files::raise(config.channel_connections);
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let tls = FrontTls::read(&config.http, &config.gateway)?;

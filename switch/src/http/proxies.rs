@@ -50,7 +50,11 @@ mod tests {
 
     fn check(from: &str, lines: &[&str], expected: &str) {
         let proxies = ["127.0.0.1", "10.0.0.0/8"].map(|range| parse_range(range).unwrap());
-        let peer = Peer { address: SocketAddr::new(from.parse().unwrap(), 1), identity: None };
+        let peer = Peer {
+            address: SocketAddr::new(from.parse().unwrap(), 1),
+            identity: None,
+            hangup: Default::default(),
+        };
         let mut headers = HeaderMap::new();
         for line in lines {
             headers.append(FORWARDED_FOR, line.parse().unwrap());

@@ -333,10 +333,11 @@ async fn pay(
 
 async fn query(
     State(front): State<Arc<Front>>,
+    Extension(peer): Extension<Peer>,
     asked: Asked,
     uri: Uri,
 ) -> Result<Response, Problem> {
-    let (held, signer) = ((asked.mch_id, hold::until(asked.wait)), asked.signer());
+    let (held, signer) = ((asked.mch_id, hold::until(asked.wait), &peer.hangup), asked.signer());
     let request =
         &OrderRequest { wait_ms: hold::ROUND_MS, ..order_request(&asked, refresh(&uri)?) };
     let (front, within) = (&*front, front.deadline);
@@ -344,7 +345,7 @@ async fn query(
         let told = front.way.client().await?.query_with_parts(request, signer, within).await;
         told.map_err(|error| Problem::from(error).of_reading())
     };
-    let watch = |client: Client| async move { client.watch(request, signer, within).await };
+    let watch = |client: Arc<Client>| async move { client.watch(request, signer, within).await };
     let (first, first_ms) = (ask().await?, now_ms());
     let mut told = hold::follow(front, held, first, watch).await;
     // The newest answer may be from before its offer ended.
@@ -421,14 +422,16 @@ async fn refund(
 async fn query_refund(
     State(front): State<Arc<Front>>,
     AskedRefund { asked, out_refund_no }: AskedRefund,
+    Extension(peer): Extension<Peer>,
 ) -> Result<Response, Problem> {
     let (mch_id, order, auth) = (asked.mch_id, asked.order(), Auth::NONE);
     let query = &QueryRefund { mch_id, order, out_refund_no, auth };
     let (held, signer, within) =
-        ((mch_id, hold::until(asked.wait)), asked.signer(), front.deadline);
+        ((mch_id, hold::until(asked.wait), &peer.hangup), asked.signer(), front.deadline);
     let first = front.way.client().await?.query_refund(query, signer, within).await;
     let first = first.map_err(|error| Problem::from(error).of_reading())?;
-    let watch = |client: Client| async move { client.watch_refund(query, signer, within).await };
+    let watch =
+        |client: Arc<Client>| async move { client.watch_refund(query, signer, within).await };
     let told = hold::follow(&front, held, first, watch).await;
     asked.told(reply::refund(asked.names(), &out_refund_no, &told)).map_err(Problem::of_reading)
 }

@@ -1,6 +1,7 @@
 //! An HTTP/1.1 listener: its connections, TLS, and limits on every resource that a peer can hold.
 //! It serves the caller's [`Router`], whose handlers find the [`Peer`] in the request's extensions.
 
+use super::hangup::{self, Hangup};
 use crate::tls::{Identity, IdentityError, identity};
 use axum::Router;
 use axum::body::Body;
@@ -14,11 +15,12 @@ use rustls::ServerConfig;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt;
@@ -49,6 +51,7 @@ pub struct Peer {
     pub address: SocketAddr,
     /// The identity in its certificate; `None`: it presented none.
     pub identity: Option<Result<Identity, IdentityError>>,
+    pub(super) hangup: Hangup,
 }
 
 /// A port's certificate, key and authorities, which can be replaced while it is served.
@@ -77,6 +80,27 @@ pub struct Port {
     listener: TcpListener,
     tls: Option<ServerTls>,
     bounds: Bounds,
+    slots: Arc<Slots>,
+    /// The runtimes that take turns with the port's own.
+    others: Vec<Handle>,
+}
+
+/// A port's room for connections.
+pub(super) struct Slots {
+    pub(super) all: usize,
+    free: Arc<Semaphore>,
+    refused: AtomicU64,
+}
+
+impl Slots {
+    pub(super) fn taken(&self) -> usize {
+        self.all - self.free.available_permits()
+    }
+
+    /// Connections that were closed because no slot was free.
+    pub(super) fn refused(&self) -> u64 {
+        self.refused.load(Ordering::Relaxed)
+    }
 }
 
 impl Port {
@@ -90,43 +114,63 @@ impl Port {
         bounds: Bounds,
     ) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
-        Ok(Self { listener: TcpListener::from_std(listener)?, tls, bounds })
+        let all = bounds.connections_max;
+        // Peers that overflow the usual backlog of 128 try again only after a second.
+        rustix::net::listen(&listener, all.max(128).try_into().unwrap_or(i32::MAX))?;
+        let slots = Arc::new(Slots { all, free: Arc::new(Semaphore::new(all)), refused: 0.into() });
+        let listener = TcpListener::from_std(listener)?;
+        Ok(Self { listener, tls, bounds, slots, others: Vec::new() })
+    }
+
+    /// Deals connections out in turn, to these runtimes and to its own.
+    pub(super) fn shared_with(self, others: &[Handle]) -> Self {
+        Self { others: others.to_vec(), ..self }
+    }
+
+    pub(super) fn slots(&self) -> Arc<Slots> {
+        Arc::clone(&self.slots)
     }
 
     /// Serves until `stop` says so, then lets open requests end.
     pub async fn serve(self, app: Router, mut stop: watch::Receiver<bool>) {
-        let slots = Arc::new(Semaphore::new(self.bounds.connections_max));
-        loop {
+        for turn in (0..=self.others.len()).cycle() {
             let accepted = tokio::select! {
-                accepted = self.accept(&slots) => accepted,
+                accepted = self.accept() => accepted,
                 // An error means that the sender is gone: stop as well.
                 _ = stop.wait_for(|stop| *stop) => break,
             };
             let (stream, address, slot) = accepted;
             let (app, stop, tls) = (app.clone(), stop.clone(), self.tls.clone());
-            tokio::spawn(async move {
+            let serve = move |stream| async move {
                 greet(stream, address, tls, self.bounds, app, stop).await;
                 drop(slot);
-            });
+            };
+            let Some(other) = self.others.get(turn) else {
+                tokio::spawn(serve(stream));
+                continue;
+            };
+            // A socket wakes the runtime that it is registered with.
+            let _entered = other.enter();
+            if let Ok(stream) = stream.into_std().and_then(TcpStream::from_std) {
+                other.spawn(serve(stream));
+            }
         }
         // All slots are free when all connections have ended.
-        drop(slots.acquire_many(self.bounds.connections_max as u32).await);
+        drop(self.slots.free.acquire_many(self.slots.all as u32).await);
     }
 
     /// The next connection, with its slot. Without a free slot a connection is closed at
     /// once: the kernel's queue is no place to wait.
-    async fn accept(
-        &self,
-        slots: &Arc<Semaphore>,
-    ) -> (TcpStream, SocketAddr, OwnedSemaphorePermit) {
+    async fn accept(&self) -> (TcpStream, SocketAddr, OwnedSemaphorePermit) {
         loop {
             let Ok((stream, address)) = self.listener.accept().await else {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             };
-            if let Ok(slot) = Arc::clone(slots).try_acquire_owned() {
+            if let Ok(slot) = Arc::clone(&self.slots.free).try_acquire_owned() {
                 return (stream, address, slot);
             }
+            self.slots.refused.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
@@ -141,15 +185,17 @@ async fn greet(
 ) {
     // Answers are small and awaited.
     drop(stream.set_nodelay(true));
+    let (stream, hangup) = hangup::watch(stream);
     let Some(tls) = tls else {
-        return connection(stream, Peer { address, identity: None }, bounds, app, stop).await;
+        let peer = Peer { address, identity: None, hangup };
+        return connection(stream, peer, bounds, app, stop).await;
     };
     let Some(acceptor) = tls.acceptor() else { return };
     let handshake = tokio::time::timeout(bounds.handshake, acceptor.accept(stream));
     if let Ok(Ok(stream)) = handshake.await {
         let chain = stream.get_ref().1.peer_certificates();
         let identity = chain.and_then(|chain| chain.first()).map(identity);
-        connection(stream, Peer { address, identity }, bounds, app, stop).await;
+        connection(stream, Peer { address, identity, hangup }, bounds, app, stop).await;
     }
 }
 

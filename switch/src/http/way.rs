@@ -1,14 +1,22 @@
-//! The front's gateway client of the sites. It is replaced when certificates are reloaded or a
-//! site's name resolves to a new address. Requests in flight finish on the old client.
+//! The front's gateway clients of the sites.
+//!
+//! Each thread has its own. A site takes only so many requests on a connection, so a thread whose
+//! client is full borrows another. Spare clients are opened only when all are full, because all
+//! fronts with one certificate share the sites' limit on connections.
+//!
+//! The clients are replaced when certificates are reloaded or a site's name resolves to a new
+//! address. Requests in flight finish on the old ones.
 
 use super::problem::{NO_SITE, Problem};
+use super::threads;
 use crate::config::Address;
-use crate::config::http::GatewaySite;
+use crate::config::http::{GatewaySite, REQUESTS_PER_CLIENT};
 use crate::lookup::look_up;
 use protocol::client::{Client, ClientConfig, ConnectError, Site};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -32,52 +40,118 @@ pub(super) fn sites(sites: &[GatewaySite]) -> Vec<Site> {
     sites.iter().map(site).collect()
 }
 
-pub(super) struct Way(Mutex<(ClientConfig, Client)>);
+pub(super) struct Way {
+    /// Those of the front's threads. Clients take them in turn.
+    runtimes: Vec<Handle>,
+    clients_max: usize,
+    clients: RwLock<Clients>,
+}
+
+struct Clients {
+    config: ClientConfig,
+    /// By thread, then the spare ones. Each request holds a reference, so their count is the load.
+    open: Vec<Arc<Client>>,
+}
+
+impl Clients {
+    fn open(config: ClientConfig, runtimes: &[Handle]) -> Result<Self, ConnectError> {
+        let mut clients = Self { config, open: Vec::new() };
+        runtimes.iter().try_for_each(|runtime| clients.add(runtime))?;
+        Ok(clients)
+    }
+
+    fn add(&mut self, runtime: &Handle) -> Result<(), ConnectError> {
+        // Its socket and its tasks go to the current runtime.
+        let _entered = runtime.enter();
+        self.open.push(Arc::new(Client::open(self.config.clone())?));
+        Ok(())
+    }
+
+    /// Those that take another request, the calling thread's own first.
+    fn with_room(&self) -> impl Iterator<Item = &Arc<Client>> {
+        let (before, from_own) = self.open.split_at(threads::current());
+        from_own.iter().chain(before).filter(|it| Arc::strong_count(it) <= REQUESTS_PER_CLIENT)
+    }
+}
+
+fn sites_up(client: &Client) -> usize {
+    client.sites().iter().flatten().count()
+}
 
 impl Way {
-    /// Needs a runtime.
-    pub(super) fn open(config: ClientConfig) -> Result<Self, ConnectError> {
-        let client = Client::open(config.clone())?;
-        Ok(Self(Mutex::new((config, client))))
+    pub(super) fn open(
+        config: ClientConfig,
+        runtimes: Vec<Handle>,
+        clients_max: usize,
+    ) -> Result<Self, ConnectError> {
+        let clients = RwLock::new(Clients::open(config, &runtimes)?);
+        Ok(Self { runtimes, clients_max, clients })
     }
 
-    fn lock(&self) -> MutexGuard<'_, (ClientConfig, Client)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn read(&self) -> RwLockReadGuard<'_, Clients> {
+        self.clients.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn client_now(&self) -> Client {
-        self.lock().1.clone()
+    fn write(&self) -> RwLockWriteGuard<'_, Clients> {
+        self.clients.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The client, once it reaches a site: one may just be starting.
-    pub(super) async fn client(&self) -> Result<Client, Problem> {
-        let client = self.client_now();
-        // Drop the cause: callers could do nothing about it.
-        client.greeted(REACH_MAX).await.map_err(|_| NO_SITE)?;
-        Ok(client)
+    /// A client for one request, whether it reaches a site or not.
+    pub(super) fn client_now(&self) -> Arc<Client> {
+        self.connected().unwrap_or_else(|| self.connecting())
     }
 
-    /// Requests from now on go over a client with these settings. Needs a runtime.
+    /// A client for one request, once it reaches a site: one may just be starting.
+    pub(super) async fn client(&self) -> Result<Arc<Client>, Problem> {
+        if let Some(client) = self.connected() {
+            return Ok(client);
+        }
+        let client = self.connecting();
+        match client.greeted(REACH_MAX).await {
+            Ok(()) => Ok(client),
+            // Drop the cause: callers could do nothing about it.
+            Err(_) => self.connected().ok_or_else(|| NO_SITE.into()),
+        }
+    }
+
+    fn connected(&self) -> Option<Arc<Client>> {
+        self.read().with_room().find(|client| sites_up(client) > 0).cloned()
+    }
+
+    /// A client with room, a new one if need be. Failing that, a full one refuses the request.
+    fn connecting(&self) -> Arc<Client> {
+        let mut clients = self.write();
+        let count = clients.open.len();
+        if clients.with_room().next().is_none()
+            && count < self.clients_max
+            && let Err(error) = clients.add(&self.runtimes[count % self.runtimes.len()])
+        {
+            warn!("the HTTP front cannot open another connection to the sites: {error}");
+        }
+        Arc::clone(clients.with_room().next().unwrap_or(&clients.open[0]))
+    }
+
+    /// Requests from now on go over clients with these settings.
     pub(super) fn replace(&self, mut config: ClientConfig) {
-        for (new, known) in config.sites.iter_mut().zip(&self.lock().0.sites) {
+        for (new, known) in config.sites.iter_mut().zip(&self.read().config.sites) {
             if new.address == NOWHERE {
                 new.address = known.address;
             }
         }
-        match Client::open(config.clone()) {
-            Ok(client) => *self.lock() = (config, client),
+        match Clients::open(config, &self.runtimes) {
+            Ok(clients) => *self.write() = clients,
             Err(error) => warn!("the HTTP front keeps its connections to the sites: {error}"),
         }
     }
 
     pub(super) fn sites_up(&self) -> usize {
-        self.client_now().sites().iter().filter(|site| site.is_ok()).count()
+        self.read().open.iter().map(|client| sites_up(client)).max().unwrap_or(0)
     }
 
     /// Re-resolves the sites' names periodically. Returns at once if all have IP addresses.
     pub(super) async fn follow(&self, sites: &[GatewaySite]) {
         while sites.iter().any(|site| matches!(site.address, Address::Name { .. })) {
-            let mut config = self.lock().0.clone();
+            let mut config = self.read().config.clone();
             let mut has_moved = false;
             for (site, known) in sites.iter().zip(&mut config.sites) {
                 // If the lookup fails, keep the old address.

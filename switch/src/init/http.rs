@@ -49,10 +49,14 @@ ca = "certs/ca.pem"
 
 fn listen(ports: Ports) -> String {
     let port = ports.http();
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let threads = (cores / 2).clamp(1, 8);
     format!(
         r#"[http]
 # Without a certificate a loopback address: it is plain HTTP.
 listen = "127.0.0.1:{port}"
+threads = {threads}                         # each keeps a connection to every site
+# connections_max = 16384           # of callers; one more is closed
 # cert = "certs/public.pem"
 # key = "certs/public.key"
 # ca = "certs/callers.pem"          # callers may show a certificate in place of a token

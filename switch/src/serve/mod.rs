@@ -25,7 +25,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use history::History;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use storage::{Notify, Recovery};
 use tracing::{info, warn};
 
@@ -80,22 +79,13 @@ enum Event {
     Drained,
 }
 
-/// Connections to payment services come and go by the hundred. Under the usual soft limit of 1,024
-/// they could leave the log without a file.
-fn raise_open_files() {
-    let limit = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        warn!("note: the limit on open files cannot be raised: {error}");
-    }
-}
-
 /// Serves until the signals say that it shall end, or until the log fails.
 ///
 /// # Errors
 /// [`ServeError`], with one line that says what to do.
 pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     let started = Instant::now();
-    raise_open_files();
+    crate::open_files::raise(config.channel_connections());
     let config_error = |error: &dyn std::fmt::Display| ServeError::Config(error.to_string());
     storage::disk::make_dir(&config.data_dir)
         .map_err(|error| environment(&config.data_dir, &error))?;

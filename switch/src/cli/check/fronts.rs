@@ -1,7 +1,8 @@
-//! Warns of HTTP fronts whose own address is judged in place of their callers'.
+//! Warns of HTTP fronts whose own address is judged in place of their callers', and of a site that
+//! has too little room for its front.
 
 use crate::config::Config;
-use crate::config::http::FRONT_NAME;
+use crate::config::http::{FRONT_NAME, REQUESTS_PER_CLIENT};
 use crate::tls::identity;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
@@ -19,6 +20,24 @@ pub(super) fn judged_for_their_callers(config: &Config) -> Vec<String> {
         )
     };
     fronts.filter(|front| !front.trust_caller_address).map(|front| warning(&front.name)).collect()
+}
+
+/// A warning for each limit of `[gateway]` that refuses callers before `http.connections_max` does.
+pub(super) fn short_of_room(config: &Config) -> Vec<String> {
+    let (Some(http), gateway) = (&config.http, &config.gateway) else { return Vec::new() };
+    let callers = http.connections_max;
+    let limits = [
+        ("connections_per_identity_max", gateway.connections_per_identity_max, http.clients_max()),
+        ("in_flight_max", gateway.in_flight_max, callers.min(REQUESTS_PER_CLIENT)),
+    ];
+    let short = limits.into_iter().filter(|(_, is, needed)| (*is as usize) < *needed);
+    let warning = |(key, is, needed)| {
+        format!(
+            "gateway.{key} is {is}, and the HTTP front needs {needed} for {callers} waiting \
+             callers. Raise it, or lower http.connections_max"
+        )
+    };
+    short.map(warning).collect()
 }
 
 /// The name in the certificate that the site's own front shows to the sites.

@@ -1,0 +1,31 @@
+//! The limit on open files. Connections come and go by the thousand, and must never leave the log
+//! without a file.
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tracing::warn;
+
+/// For the log, the history, the books, webhooks and the smaller ports.
+const RESERVED: u64 = 2_048;
+
+/// Raises the limit to the hard one, and says if that is too low for the channels' connections.
+pub fn raise(channel_connections: u64) {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        warn!("note: the limit on open files cannot be raised: {error}");
+    }
+    let (limit, needed) = (limit(), RESERVED + channel_connections);
+    if limit < needed {
+        warn!("note: {needed} open files may be needed, and `ulimit -Hn` allows {limit}");
+    }
+}
+
+/// How many files are left for callers' connections. Under a very low limit, a quarter of it.
+pub fn for_callers(channel_connections: u64) -> usize {
+    let limit = limit();
+    let left = limit.saturating_sub(RESERVED + channel_connections).max(limit / 4);
+    left.try_into().unwrap_or(usize::MAX)
+}
+
+fn limit() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}

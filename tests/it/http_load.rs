@@ -1,0 +1,190 @@
+//! The front's threads and limits, and the load that `loadgen` sends it.
+
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::process::Command;
+use std::time::Duration;
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use serde_json::Value;
+use tests::http::get;
+use tests::{Deployment, Process, binaries, done, text, wait_until};
+
+use crate::http::{Caller, order};
+
+fn with_threads(threads: usize) -> Deployment {
+    let deployment = Deployment::init(20);
+    deployment.edit("\nthreads = ", &format!("\nthreads = {threads} # "));
+    deployment
+}
+
+fn metric(caller: &Caller, name: &str) -> Option<u64> {
+    let (page, name) = (get(&caller.address, "/metrics").ok()?, format!("payswitch_http_{name} "));
+    page.body.lines().find_map(|line| line.strip_prefix(&name))?.parse().ok()
+}
+
+/// Sends a request that waits as long as it may, and leaves its answer unread.
+fn begin(caller: &Caller, method: &str, path: &str, body: &str) -> TcpStream {
+    let (mut tcp, length) = (TcpStream::connect(&caller.address).unwrap(), body.len());
+    let request = format!(
+        "{method} /v1/payments/{path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\
+         Prefer: wait=240\r\nAuthorization: {}\r\nContent-Length: {length}\r\n\r\n{body}",
+        caller.authorization
+    );
+    tcp.write_all(request.as_bytes()).unwrap();
+    tcp
+}
+
+fn answer(mut tcp: TcpStream) -> String {
+    let mut answer = String::new();
+    tcp.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
+    tcp.read_to_string(&mut answer).unwrap();
+    answer
+}
+
+/// The clients of two threads do not hold them all, so a spare one is opened.
+#[test]
+fn ten_thousand_callers_wait_with_a_payment_each_and_none_is_refused() {
+    const CALLERS: u64 = 10_000;
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    assert!(maximum.is_none_or(|files| files >= 13_000), "`ulimit -Hn` is too low for this test");
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    let deployment = with_threads(2);
+    deployment.edit("[http]", "[http]\ndeadline_ms = 240000");
+    deployment.edit("[engine]", "[engine]\nsync_wait_ms = 240000");
+    deployment
+        .edit("reply_timeout_ms = 1000", "reply_timeout_ms = 240000\nreverse_after_ms = 600000");
+    let (silent, _switch) = (deployment.channel(&["--drop-reply", "100%"]), deployment.serve());
+    let (caller, body) = (Caller::new(&deployment), order(5));
+
+    let mut callers = Vec::new();
+    for n in 1..=CALLERS {
+        callers.push(begin(&caller, "PUT", &format!("M{:06}/{n}", n % 20 + 1), &body));
+        // In steps, which overflow no kernel's backlog.
+        if n % 500 == 0 {
+            wait_until(&format!("{n} wait at the site"), || deployment.metric("in_flight") == n);
+        }
+    }
+    wait_until("all are connected", || metric(&caller, "connections") == Some(CALLERS + 1));
+    assert_eq!(deployment.metric("connections"), 3);
+
+    silent.stop();
+    let _channel = deployment.channel(&[]);
+    for answer in callers.into_iter().map(answer) {
+        assert!(answer.contains("\"state\":\"PAID\""), "{answer}");
+    }
+}
+
+#[test]
+fn a_connection_past_the_limit_is_closed_and_counted() {
+    let deployment = with_threads(3);
+    deployment.edit("[http]", "[http]\nconnections_max = 16");
+    let (_switch, caller) = (deployment.serve(), Caller::new(&deployment));
+    let connect = |_| TcpStream::connect(&caller.address).unwrap();
+    let mut all: Vec<_> = (0..17).map(connect).collect();
+    assert_eq!(answer(all.pop().unwrap()), "");
+    for mut tcp in all {
+        tcp.write_all(b"GET /metrics HTTP/1.1\r\nConnection: close\r\n\r\n").unwrap();
+        assert!(answer(tcp).contains("\npayswitch_http_connections_refused_total 1\n"));
+    }
+    wait_until("their room is free", || metric(&caller, "connections") == Some(1));
+}
+
+#[test]
+fn a_front_raises_its_limit_on_files_and_stays_below_it() {
+    let deployment = tests::cluster::Cluster::init(3, 1).deployment;
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"ulimit -Sn 256; ulimit -Hn 4000; exec "$0" http --config "$1""#]);
+    command.arg(binaries().join("payswitch")).arg(deployment.file("http.toml"));
+    let front = Process::start("payswitch http", command, &deployment.file("http.out"));
+    front.says("lowers http.connections_max from 16384 to 1952");
+    let caller = Caller::new(&deployment);
+    wait_until("it shows the limit", || metric(&caller, "connections_max") == Some(1_952));
+}
+
+#[test]
+fn check_compares_the_front_s_needs_with_the_site_s_limits() {
+    let deployment = with_threads(2);
+    assert!(!done(&deployment.check(1)).contains("the HTTP front needs"));
+    deployment.edit("[gateway]", "[gateway]\nconnections_per_identity_max = 2\nin_flight_max = 9");
+    let said = done(&deployment.check(1));
+    for part in ["identity_max is 2, and the HTTP front needs 5", "in_flight_max is 9"] {
+        assert!(said.contains(part), "{said}");
+    }
+    for (from, to, refusal) in [
+        ("threads = 2", "threads = 3", "3; allowed: at most gateway.connections_per_identity_max"),
+        ("threads = 3", "threads = 0", "http.threads: 0; allowed: 1 to 64"),
+        ("threads = 0", "connections_max = 65537", "65537; allowed: 16 to 65536"),
+    ] {
+        deployment.edit(from, to);
+        let said = deployment.check(1);
+        assert!(!said.status.success() && text(&said).contains(refusal), "{}", text(&said));
+    }
+}
+
+#[test]
+fn a_held_get_ends_with_its_caller() {
+    let deployment = with_threads(2);
+    let _running = (deployment.channel(&["--payers", "600s"]), deployment.serve());
+    let caller = Caller::new(&deployment);
+    wait_until("the payer must act", || {
+        caller.ask("PUT", "a", &order(5)).body.contains("WAIT_PAYER")
+    });
+    // The first is the first whose time would end.
+    let [stays, leaves, half_closes] = [1, 2, 3].map(|held| {
+        let tcp = begin(&caller, "GET", "M000001/a", "");
+        wait_until("it is held", || metric(&caller, "held") == Some(held));
+        tcp
+    });
+    drop(leaves);
+    half_closes.shutdown(Shutdown::Write).unwrap();
+    assert!(answer(half_closes).starts_with("HTTP/1.1 202"));
+    wait_until("only the first is held", || metric(&caller, "held") == Some(1));
+    caller.ask("POST", "a/close", "");
+    assert!(answer(stays).contains("\"state\":\"CLOSED\""));
+}
+
+#[test]
+fn a_closed_loop_sends_every_operation_over_http() {
+    let deployment = with_threads(2);
+    deployment.edit("[engine]", "[engine]\nsync_wait_ms = 20000");
+    let _running = (deployment.channel(&[]), deployment.serve());
+    let (gateway, json) = (deployment.file("gateway.toml"), deployment.file("run.json"));
+    let load = format!(
+        "run --http {} --closed 4 --duration 2 --warmup 0 --deadline 30 --expire 600 \
+         --mix pay=50,qr=10,query=10,refund=10,close=10,reverse=10 \
+         --duplicates 10% --conflicts 10% --bad-signatures 10%",
+        deployment.http_address()
+    );
+    let files = ["--config", gateway.to_str().unwrap(), "--json", json.to_str().unwrap()];
+    let load: Vec<_> = load.split(' ').chain(files).collect();
+    // A slow machine may need several runs to meet them all.
+    let mut met = BTreeSet::new();
+    wait_until("all eight operations have had their expected answer", || {
+        let said = done(&deployment.loadgen(&load));
+        let report: Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
+        assert!(said.contains("4 in flight for 2 s over 4 HTTP connections"), "{said}");
+        assert_eq!(report["unanswered"], 0, "{said}");
+        let operations = report["operations"].as_object().unwrap();
+        assert_eq!(operations["pay"]["refused"], 0, "{said}");
+        met.extend(operations.iter().filter(|(_, of)| of["ok"] != 0).map(|(op, _)| op.clone()));
+        met.len() == 8
+    });
+}
+
+#[test]
+fn a_reload_and_a_stop_answer_the_callers_of_every_thread() {
+    let deployment = with_threads(3);
+    let (_channel, switch) = (deployment.channel(&["--payers", "600s"]), deployment.serve());
+    let caller = Caller::new(&deployment);
+    wait_until("the payer must act", || caller.ask("PUT", "a", &order(5)).status == 202);
+    let callers = [(); 3].map(|()| begin(&caller, "GET", "M000001/a", ""));
+    wait_until("they are held", || metric(&caller, "held") == Some(3));
+    switch.signal("HUP");
+    switch.says("the tokens and webhooks read now are in use");
+    (0..3).for_each(|_| assert_eq!(caller.ask("GET", "a", "").status, 202));
+    wait_until("the old clients have closed", || deployment.metric("connections") == 3);
+    assert!(switch.stop().success());
+    assert!(callers.map(answer).iter().all(|answer| answer.starts_with("HTTP/1.1 202")));
+}
