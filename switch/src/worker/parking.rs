@@ -6,6 +6,9 @@
 //! requests get INTERNAL, because nothing was started. Channel answers are kept, and their lookup
 //! is retried.
 //!
+//! Pays have a lane of their own, with its own threads and limits. So a new payment that the filter
+//! mistakes for an old one never waits behind queries.
+//!
 //! Tested in `sim/history` and, where every site forgets early, under every seed of the simulation.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -28,14 +31,14 @@ use crate::engine::output::Reply;
 use crate::engine::{NotDone, Now, Wanted, digest_of};
 use crate::queues::exchange::{Exchange, Item};
 
-/// Requests of a shard that may wait; more are refused.
+/// Requests of a shard that may wait in each lane; more are refused.
 const PARKED_MAX: usize = 256;
 /// The same limit for one merchant, who may be querying all of last year's payments.
 const OF_MERCHANT_MAX: usize = 64;
 /// Retry delay advised with that refusal, milliseconds. Most lookups take less than one.
 const RETRY_MS: u32 = 20;
-/// Lookup threads. Each waits for the disk most of the time.
-const READERS: usize = 4;
+/// Lookup threads of each lane. Each waits for the disk most of the time.
+const READERS: [usize; 2] = [4, 16];
 /// Lookups that may be queued for one thread.
 const LOOKUPS_MAX: usize = 64;
 /// Delay before a failed lookup is retried, microseconds.
@@ -44,10 +47,30 @@ const AGAIN_US: u64 = 1_000_000;
 /// An item, and the content if it is a pay.
 type Parked = (Item, Vec<u8>);
 
+/// Lookups that share threads and limits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lane {
+    Pays,
+    /// Also refunds, cancels, channels' answers and operators' commands.
+    Queries,
+}
+
+impl Lane {
+    fn of(item: &Item) -> Self {
+        if matches!(item, Item::Pay(..)) { Self::Pays } else { Self::Queries }
+    }
+}
+
 /// A shard's parked items, by the payment that they wait for.
 pub(super) struct Parking {
     pub(super) history: Arc<dyn History>,
     parked: BTreeMap<Wanted, Vec<Parked>>,
+    lanes: [Waiting; 2],
+}
+
+/// What waits in one lane of a shard.
+#[derive(Default)]
+struct Waiting {
     /// Number of parked gateway requests.
     requests: usize,
     of_merchant: HashMap<MchId, usize>,
@@ -57,14 +80,7 @@ pub(super) struct Parking {
 
 impl Parking {
     pub(super) fn new(history: &Arc<dyn History>) -> Self {
-        let (parked, fresh) = (BTreeMap::new(), VecDeque::new());
-        Self {
-            history: Arc::clone(history),
-            parked,
-            requests: 0,
-            of_merchant: HashMap::new(),
-            fresh,
-        }
+        Self { history: Arc::clone(history), parked: BTreeMap::new(), lanes: Default::default() }
     }
 
     /// Whether a payment with this digest is perhaps in the store.
@@ -74,13 +90,30 @@ impl Parking {
 
     fn take(&mut self, wanted: &Wanted) -> Vec<Parked> {
         let parked = self.parked.remove(wanted).unwrap_or_default();
-        for origin in parked.iter().filter_map(|(item, _)| item.origin()) {
-            self.requests -= 1;
-            if let Some(count @ 2..) = self.of_merchant.remove(&origin.mch_id) {
-                self.of_merchant.insert(origin.mch_id, count - 1);
+        for (item, _) in &parked {
+            if let Some(origin) = item.origin() {
+                self.lane(Lane::of(item)).leave(origin.mch_id);
             }
         }
         parked
+    }
+
+    fn lane(&mut self, lane: Lane) -> &mut Waiting {
+        &mut self.lanes[lane as usize]
+    }
+}
+
+impl Waiting {
+    fn enter(&mut self, mch_id: MchId) {
+        self.requests += 1;
+        *self.of_merchant.entry(mch_id).or_default() += 1;
+    }
+
+    fn leave(&mut self, mch_id: MchId) {
+        self.requests -= 1;
+        if let Some(count @ 2..) = self.of_merchant.remove(&mch_id) {
+            self.of_merchant.insert(mch_id, count - 1);
+        }
     }
 
     /// Whether one more request of a merchant may wait.
@@ -141,8 +174,9 @@ impl Shard {
     }
 
     fn park(&mut self, wanted: Wanted, item: &Item, arena: &[u8], now: Now) {
+        let lane = Lane::of(item);
         if let Some(origin) = item.origin() {
-            if !self.parking.has_room(&origin.mch_id) {
+            if !self.parking.lane(lane).has_room(&origin.mch_id) {
                 let refusal = Reply::refusal(origin.waiter, Code::Overloaded, RETRY_MS);
                 return self.out.replies.push(refusal);
             }
@@ -150,15 +184,15 @@ impl Shard {
             if is_query && !self.engine.prepay_query(origin, now, &mut self.out) {
                 return;
             }
-            self.parking.requests += 1;
-            *self.parking.of_merchant.entry(origin.mch_id).or_default() += 1;
+            self.parking.lane(lane).enter(origin.mch_id);
         }
-        let Parking { parked, fresh, .. } = &mut self.parking;
-        let waiting = parked.entry(wanted).or_insert_with(|| {
-            fresh.push_back(wanted);
-            Vec::new()
-        });
-        waiting.extend(keep(item, arena));
+        // A pay does not rely on a query's lookup. The first result resumes both, in their order.
+        let is_pay = |(item, _): &Parked| Lane::of(item) == Lane::Pays;
+        let is_served = |parked: &Vec<Parked>| lane == Lane::Queries || parked.iter().any(is_pay);
+        if !self.parking.parked.get(&wanted).is_some_and(is_served) {
+            self.parking.lane(lane).fresh.push_back(wanted);
+        }
+        self.parking.parked.entry(wanted).or_default().extend(keep(item, arena));
     }
 
     /// Resumes the items that waited for this lookup, whether or not it found a payment. Returns
@@ -244,6 +278,7 @@ fn keep(item: &Item, arena: &[u8]) -> Option<Parked> {
 /// A lookup in the store.
 pub(super) struct Lookup {
     at: usize,
+    lane: Lane,
     shard: u16,
     wanted: Wanted,
     /// The engine's `stored_edition` when the lookup was requested.
@@ -282,11 +317,47 @@ impl Runner for Reading {
     }
 }
 
-/// The lookups of a worker's shards.
-pub(super) struct Lookups {
-    readers: Vec<JobQueue<Reading>>,
+/// The threads of a lane.
+struct Readers {
+    lane: Lane,
+    queues: Vec<JobQueue<Reading>>,
     /// The reader and the shard whose turn it is.
     turn: (usize, usize),
+    /// Lookups whose results are not taken yet. Most turns have none, and poll no queue.
+    pending: usize,
+}
+
+impl Readers {
+    fn take(&mut self) -> Option<<Reading as Runner>::Done> {
+        let left = self.pending.checked_sub(1)?;
+        self.queues.iter_mut().find_map(JobQueue::take).inspect(|_| self.pending = left)
+    }
+
+    /// Submits the shards' lookups round-robin, so that a slow disk starves no shard.
+    fn hand_in(&mut self, shards: &mut [Shard]) {
+        let ((reader, at), lane, mut idle) = (&mut self.turn, self.lane, 0);
+        while idle < shards.len() {
+            let Shard { parking, engine, .. } = &mut shards[*at];
+            let fresh = &mut parking.lane(lane).fresh;
+            idle += 1;
+            if let Some(wanted) = fresh.pop_front() {
+                let (shard, edition) = (engine.shard(), engine.stored_edition());
+                *reader = (*reader + 1) % self.queues.len();
+                match self.queues[*reader].offer(Lookup { at: *at, lane, shard, wanted, edition }) {
+                    Ok(()) => self.pending += 1,
+                    Err(NotTaken::Full(_)) => return fresh.push_front(wanted),
+                    Err(NotTaken::Ended) => {}
+                }
+                idle = 0;
+            }
+            *at = (*at + 1) % shards.len();
+        }
+    }
+}
+
+/// The lookups of a worker's shards.
+pub(super) struct Lookups {
+    lanes: [Readers; 2],
     /// Failed lookups, and when they are retried.
     again: Vec<(usize, Wanted)>,
     again_us: u64,
@@ -305,34 +376,52 @@ impl Lookups {
     ) -> std::io::Result<Self> {
         let reader =
             |_| JobQueue::thread("history", Reading(Arc::clone(history)), LOOKUPS_MAX, exchange);
-        (0..READERS).map(reader).collect::<Result<_, _>>().map(Self::over)
+        let [pays, queries] = READERS.map(|count| (0..count).map(reader).collect::<Result<_, _>>());
+        Ok(Self::over([pays?, queries?]))
     }
 
     /// Lookups without threads: the test harness runs them.
     #[cfg(test)]
     pub(super) fn here(history: &Arc<dyn History>) -> Self {
-        Self::over(vec![JobQueue::here(Reading(Arc::clone(history)), LOOKUPS_MAX)])
+        let reader = || JobQueue::here(Reading(Arc::clone(history)), LOOKUPS_MAX);
+        Self::over([vec![reader()], vec![reader()]])
     }
 
-    fn over(readers: Vec<JobQueue<Reading>>) -> Self {
-        Self { readers, turn: (0, 0), again: Vec::new(), again_us: 0, fails: false }
+    fn over([pays, queries]: [Vec<JobQueue<Reading>>; 2]) -> Self {
+        let readers = |lane, queues| Readers { lane, queues, turn: (0, 0), pending: 0 };
+        let lanes = [readers(Lane::Pays, pays), readers(Lane::Queries, queries)];
+        Self { lanes, again: Vec::new(), again_us: 0, fails: false }
     }
 
-    /// The job queue, for the test harness.
+    /// A queue in which a job waits, if there is one, for the test harness.
     #[cfg(test)]
     pub(super) fn jobs(&mut self) -> &mut JobQueue<Reading> {
-        &mut self.readers[0]
+        let lane = if self.jobs_of(Lane::Pays).waits() { Lane::Pays } else { Lane::Queries };
+        self.jobs_of(lane)
+    }
+
+    #[cfg(test)]
+    pub(super) fn jobs_of(&mut self, lane: Lane) -> &mut JobQueue<Reading> {
+        &mut self.lanes[lane as usize].queues[0]
     }
 
     /// Handles finished lookups and submits new ones.
     pub(super) fn run(&mut self, shards: &mut [Shard], shared: &Shared, now: Now) {
         let (metrics, full) = (&shared.metrics, shared.storage_full.load(Ordering::Relaxed));
-        while let Some((look, row)) = self.readers.iter_mut().find_map(JobQueue::take) {
+        while let Some((look, row)) = self.lanes.iter_mut().find_map(Readers::take) {
             let Some(shard) = shards.get_mut(look.at) else { continue };
             metrics.history_reads.add(1);
-            if shard.engine.stored_edition() != look.edition {
-                shard.parking.fresh.push_back(look.wanted);
+            if !shard.parking.parked.contains_key(&look.wanted) {
+                // The other lane was quicker.
                 continue;
+            }
+            if shard.engine.stored_edition() != look.edition {
+                shard.parking.lane(look.lane).fresh.push_back(look.wanted);
+                continue;
+            }
+            // Lookups that nobody waits for would pile up in a stalled lane.
+            for lane in &mut shard.parking.lanes {
+                lane.fresh.retain(|wanted| *wanted != look.wanted);
             }
             let gone_on = row.and_then(|row| {
                 shard.go_on(look.wanted, row, full, now).then_some(()).ok_or(Damage::Row.into())
@@ -351,30 +440,10 @@ impl Lookups {
         }
         if now.mono_us >= self.again_us {
             for (at, wanted) in self.again.drain(..) {
-                shards[at].parking.fresh.push_back(wanted);
+                shards[at].parking.lane(Lane::Queries).fresh.push_back(wanted);
             }
         }
-        self.hand_in(shards);
-    }
-
-    /// Submits the shards' lookups round-robin, so that a slow disk starves no shard.
-    fn hand_in(&mut self, shards: &mut [Shard]) {
-        let ((reader, at), mut idle) = (&mut self.turn, 0);
-        while idle < shards.len() {
-            let Shard { parking, engine, .. } = &mut shards[*at];
-            idle += 1;
-            if let Some(wanted) = parking.fresh.pop_front() {
-                let (shard, edition) = (engine.shard(), engine.stored_edition());
-                *reader = (*reader + 1) % self.readers.len();
-                let offered =
-                    self.readers[*reader].offer(Lookup { at: *at, shard, wanted, edition });
-                if let Err(NotTaken::Full(_)) = offered {
-                    return parking.fresh.push_front(wanted);
-                }
-                idle = 0;
-            }
-            *at = (*at + 1) % shards.len();
-        }
+        self.lanes.iter_mut().for_each(|readers| readers.hand_in(shards));
     }
 
     /// Logs when lookups start or stop failing.
@@ -401,9 +470,12 @@ mod tests {
         let settings = WorkerSettings::of(&Cluster::new(1).configs[0]);
         let recovering = Recovering::new(&settings, None::<&storage::Checkpoints>).unwrap();
         let (mut shards, _) = recovering.finish(&history());
-        shards[0].parking.fresh.extend((0..1_000).map(Wanted::Payment));
-        shards[1].parking.fresh.push_back(Wanted::Payment(1));
-        Lookups::here(&history()).hand_in(&mut shards);
-        assert_eq!([0, 1].map(|at| shards[at].parking.fresh.len()), [1_001 - LOOKUPS_MAX, 0]);
+        shards[0].parking.lane(Lane::Queries).fresh.extend((0..1_000).map(Wanted::Payment));
+        shards[1].parking.lane(Lane::Queries).fresh.push_back(Wanted::Payment(1));
+        Lookups::here(&history()).lanes[Lane::Queries as usize].hand_in(&mut shards);
+        assert_eq!(
+            [0, 1].map(|at| shards[at].parking.lane(Lane::Queries).fresh.len()),
+            [1_001 - LOOKUPS_MAX, 0]
+        );
     }
 }

@@ -19,6 +19,7 @@ use crate::engine::Input;
 use crate::engine::input::{Evidence, Operation, PayInput};
 use crate::engine::output::{Fields, Send};
 use crate::queues::exchange::Item;
+use crate::worker::parking::Lane;
 
 /// A store that can be made to fail. Like the real one it writes keys before states.
 #[derive(Default)]
@@ -26,6 +27,8 @@ struct Faulty {
     rows: MemoryHistory,
     keys: Mutex<Keys>,
     fails: AtomicBool,
+    /// Every new number is a false positive.
+    is_unsure: AtomicBool,
     /// It fails from this step of its writes on, counted from 1.
     fails_at_step: AtomicI64,
 }
@@ -79,7 +82,7 @@ impl History for Faulty {
     }
 
     fn perhaps(&self, digest: &[u8; 16]) -> bool {
-        self.keys().contains_key(digest)
+        self.is_unsure.load(Ordering::Relaxed) || self.keys().contains_key(digest)
     }
 
     fn cover(&self, shard: u16, block: u64) -> Result<(), HistoryError> {
@@ -284,6 +287,34 @@ fn requests_that_the_store_cannot_keep_up_with_are_refused() {
     let answers = scene.answers();
     let of = |code| answers.iter().filter(|answer| answer.1 == code).count();
     assert_eq!((of(Code::Ok), of(Code::Overloaded)), (64, 236));
+}
+
+#[test]
+fn a_new_payment_never_waits_behind_queries() {
+    let mut scene = Scene::new();
+    scene.store.is_unsure.store(true, Ordering::Relaxed);
+    let first = scene.sites.setup.keys.len();
+    for number in 100..165 {
+        let setup = &mut scene.sites.setup;
+        scene.key = setup.keys.len();
+        setup.keys.push(setup.key(&setup.merchants[0], number, 60_000));
+        scene.ask(Ask::Query { refresh: false });
+        scene.sites.turn(0);
+    }
+    // The merchant's limit and the readers' queue are full, and no query is ever read.
+    assert_eq!(scene.answers_without_store(), [(scene.asked, Code::Overloaded, OrderState::None)]);
+    // A query waits for the second of these numbers.
+    for key in [scene.key, first] {
+        scene.key = key;
+        scene.ask(Ask::Pay { minor: 100 });
+        let read = Cell::new(0);
+        let send = sent(&mut scene.sites, |sites| {
+            let looks = sites.process(0).worker.looks.as_mut().unwrap();
+            read.set(read.get() + u32::from(looks.jobs_of(Lane::Pays).work()));
+        });
+        assert_eq!((send.operation.operation, read.get()), (Operation::Charge, 1));
+    }
+    assert_eq!(scene.answers().iter().filter(|it| it.1 == Code::OrderNotFound).count(), 63);
 }
 
 #[test]
