@@ -5,13 +5,15 @@
 //! The site must be the only one of a `payswitch init` deployment. It must be stopped and have a
 //! checkpoint of every shard. The switch's own engine applies the payments and its own history
 //! stores them. To the site, the result looks like a snapshot from another site. No log or channel
-//! has these payments, so the deployment cannot be audited afterwards.
+//! has these payments, so the deployment cannot be audited afterwards. Their keys are merged into
+//! generations of `history.generation_keys`, if the site's format level has generations.
 
 use std::error::Error;
 use std::ops::ControlFlow;
 use std::path::Path;
+use std::time::Duration;
 
-use history::{DiskHistory, History, Row};
+use history::{DiskHistory, History, Opening, Row};
 use protocol::channel::order_digest;
 use protocol::code::{Method, OrderState, Reason, Scene};
 use protocol::id::{MchId, OutTradeNo, ShortText};
@@ -43,8 +45,12 @@ fn main() -> Result<()> {
     }
     let each = payments.parse::<u64>()? / u64::from(config.shards);
     // Fails while the site runs.
-    let history = &DiskHistory::open(&config.data_dir.join(HISTORY), config.cluster)?;
+    let opening = Opening::start(&config.data_dir.join(HISTORY));
+    let history = &opening.finish(config.cluster, config.history.generation_keys)?;
     let mut shards = Shard::restore_all(config)?;
+    if shards.iter().any(|shard| shard.engine.level().has_generations()) {
+        history.allow_generations();
+    }
     let half = shards.len().div_ceil(2);
     std::thread::scope(|scope| {
         let fill = |shards: &mut [Shard]| -> Result<()> {
@@ -52,6 +58,13 @@ fn main() -> Result<()> {
         };
         let threads: Vec<_> =
             shards.chunks_mut(half).map(|shards| scope.spawn(move || fill(shards))).collect();
+        // Epochs that are sealed at once are spared the merge of their tables.
+        while !threads.iter().all(|thread| thread.is_finished()) {
+            if !history.merge_step()? {
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        }
+        while history.merge_step()? {}
         threads.into_iter().try_for_each(|thread| thread.join().expect("no panic"))
     })
 }
@@ -132,11 +145,14 @@ impl Shard {
         let index = self.engine.begin_checkpoint(&mut |_| {});
         while self.engine.checkpoint_slice(SLICE, &mut |_| {}) != Slice::None {}
         let packed = self.engine.checkpoint_rows();
-        let row = |(sequence, state): (u64, &[u8])| {
-            Some(Row { sequence, digest: digest_of(state)?, state: state.to_vec() })
+        let row = |(sequence, state): (u64, &[u8])| Row {
+            sequence,
+            digest: digest_of(state).expect("a payment"),
+            state: state.to_vec(),
         };
-        let all: Vec<_> = rows(&packed).filter_map(row).collect();
-        history.put(self.at.shard, index, &mut all.into_iter())?;
+        // Collected, so that the store knows how many come.
+        let all: Vec<_> = rows(&packed).collect();
+        history.put(self.at.shard, index, &mut all.into_iter().map(row))?;
         self.engine.checkpoint_is_durable(Now::default());
         self.engine.release(0, u32::MAX, Now { mono_us: u64::MAX, ..Now::default() });
         Ok(())
@@ -155,7 +171,8 @@ impl Shard {
 
 /// Appends the two records of a payment that is as large, and as random, as the load generator's.
 fn pay(block: &mut Vec<u8>, now_us: u64, sequence: u64, mch_id: MchId) {
-    let out_trade_no = OutTradeNo::parse(format!("old-{sequence:016}").as_bytes()).expect("valid");
+    let out_trade_no =
+        OutTradeNo::parse(&numbered(*b"old-0000000000000000", sequence)).expect("valid");
     let digest = order_digest(&mch_id, &out_trade_no);
     let random =
         u128::from_le_bytes(digest).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
@@ -192,8 +209,17 @@ fn pay(block: &mut Vec<u8>, now_us: u64, sequence: u64, mch_id: MchId) {
         order_state: OrderState::Paid,
         reason: Reason::None,
         amount,
-        channel_ref: ShortText::new(format!("P{:012x}", random >> 80).as_bytes()).expect("short"),
+        channel_ref: ShortText::new(&numbered(*b"P000000000000", (random >> 80) as u64))
+            .expect("short"),
         offer: None,
     };
     append(block, now_us, &Record::Outcome(outcome));
+}
+
+/// Overwrites the last 12 bytes with a number in hexadecimal, more cheaply than `format!`.
+fn numbered<const N: usize>(mut text: [u8; N], number: u64) -> [u8; N] {
+    for (place, digit) in text.iter_mut().rev().take(12).enumerate() {
+        *digit = b"0123456789abcdef"[(number >> (4 * place)) as usize % 16];
+    }
+    text
 }

@@ -3,11 +3,8 @@
 //! rows cannot: a refund changes a row and adds none. Tested by `tests/model.rs` and
 //! `tests/damage.rs`.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
-
-use xxhash_rust::xxh3::xxh3_64;
 
 use crate::error::{Damage, HistoryError};
 use crate::files;
@@ -17,10 +14,8 @@ const NAME: &str = "covered";
 /// Shards and their blocks.
 pub(crate) fn read(store: &Path, cluster: u64) -> Result<Vec<(u16, u64)>, HistoryError> {
     let file = store.join(NAME);
-    let bytes = files::read(&file)?;
-    let sound = bytes.split_last_chunk().filter(|(body, sum)| xxh3_64(body).to_le_bytes() == **sum);
-    let parts = sound.and_then(|(body, _)| body.split_first_chunk());
-    let (owner, body) = parts.ok_or(Damage::Checksum(file))?;
+    let bytes = files::read_summed(&file)?;
+    let (owner, body) = bytes.split_first_chunk().ok_or(Damage::Checksum(file))?;
     if *owner != cluster.to_le_bytes() {
         return Err(HistoryError::Foreign(u64::from_le_bytes(*owner)));
     }
@@ -41,11 +36,5 @@ pub(crate) fn write(
         bytes.extend(shard.to_le_bytes());
         bytes.extend(block.to_le_bytes());
     }
-    bytes.extend(xxh3_64(&bytes).to_le_bytes());
-    let new = store.join(NAME).with_extension("new");
-    let mut file = File::create(&new)?;
-    file.write_all(&bytes)?;
-    file.sync_data()?;
-    fs::rename(new, store.join(NAME))?;
-    File::open(store)?.sync_all()
+    files::write_summed(&store.join(NAME), bytes)
 }

@@ -8,9 +8,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+use std::thread::{self, JoinHandle};
 
-use crate::filter::Filter;
-use crate::store::{EPOCH_BYTES, Store};
+use crate::generations::{Generations, Loaded, Step};
+use crate::manifest::Kind;
+use crate::sizes::{GENERATION_KEYS, Sizes};
+use crate::store::Store;
 use crate::{Extent, History, HistoryError, Notice, Row, Scrub, covered, files, foreign};
 
 /// The store's subdirectory, and its temporary name during creation.
@@ -28,10 +31,13 @@ const SPACE: usize = 16 << 20;
 pub struct DiskHistory {
     dir: PathBuf,
     cluster: u64,
-    epoch_bytes: u64,
+    sizes: Sizes,
     damaged: AtomicBool,
     /// Outside the store's lock, because the payment path must not block.
-    filter: Filter,
+    generations: Generations,
+    allows_generations: AtomicBool,
+    /// Held during a step of merging. How many epochs of keys are known to be deleted.
+    retired: Mutex<Option<u32>>,
     /// `None` after a failed reopen.
     store: RwLock<Option<Store>>,
     extents: Mutex<HashMap<u16, Extent>>,
@@ -49,26 +55,61 @@ impl Notices {
     }
 }
 
+/// A store whose filters are loaded in the background. Nothing is written before [`Self::finish`].
+pub struct Opening {
+    dir: PathBuf,
+    loading: Option<JoinHandle<Result<Loaded, HistoryError>>>,
+}
+
+impl Opening {
+    /// Starts to load the store in a directory, if there is one.
+    pub fn start(dir: &Path) -> Opening {
+        let (store, thread) =
+            (dir.join(NAMES[0]), thread::Builder::new().name("history-load".into()));
+        Opening { dir: dir.to_owned(), loading: thread.spawn(move || Loaded::read(&store)).ok() }
+    }
+
+    /// As [`DiskHistory::open`], with generations of so many keys.
+    ///
+    /// # Errors
+    /// [`HistoryError`].
+    pub fn finish(self, cluster: u64, generation_keys: u64) -> Result<DiskHistory, HistoryError> {
+        // What has failed is repeated under the store's lock, and reported then.
+        let loaded =
+            || self.loading.and_then(|thread| thread.join().ok()?.ok()).unwrap_or_default();
+        DiskHistory::open_loaded(&self.dir, cluster, Sizes::new(generation_keys), loaded)
+    }
+}
+
 impl DiskHistory {
     /// Opens a cluster's store in a directory, and creates both if they are not there.
     ///
     /// # Errors
     /// [`HistoryError`].
     pub fn open(dir: &Path, cluster: u64) -> Result<DiskHistory, HistoryError> {
-        DiskHistory::open_with(dir, cluster, EPOCH_BYTES)
+        DiskHistory::open_with(dir, cluster, Sizes::new(GENERATION_KEYS))
     }
 
     pub(crate) fn open_with(
         dir: &Path,
         cluster: u64,
-        epoch_bytes: u64,
+        sizes: Sizes,
+    ) -> Result<DiskHistory, HistoryError> {
+        DiskHistory::open_loaded(dir, cluster, sizes, Loaded::default)
+    }
+
+    fn open_loaded(
+        dir: &Path,
+        cluster: u64,
+        sizes: Sizes,
+        loaded: impl FnOnce() -> Loaded,
     ) -> Result<DiskHistory, HistoryError> {
         let [name, new] = NAMES.map(|name| dir.join(name));
         if !name.try_exists()? {
-            create(&new, &name, cluster, epoch_bytes)?;
+            create(&new, &name, cluster, sizes)?;
         }
         let notices = Notices::default();
-        let store = open(dir, epoch_bytes, &notices)?;
+        let store = open(dir, sizes, &notices)?;
         let mut extents = store.extents();
         for (shard, block) in covered::read(&name, cluster)? {
             extents.entry(shard).or_default().covered = block;
@@ -76,14 +117,65 @@ impl DiskHistory {
         Ok(DiskHistory {
             dir: dir.to_owned(),
             cluster,
-            epoch_bytes,
+            sizes,
             damaged: AtomicBool::new(false),
-            filter: store.filter()?,
+            generations: Generations::open(&name, &store, sizes, loaded())?,
+            allows_generations: AtomicBool::new(false),
+            retired: Mutex::new(None),
             extents: Mutex::new(extents),
             store: RwLock::new(Some(store)),
             sound: Mutex::new(true),
             notices,
         })
+    }
+
+    /// Takes the next step of merging keys into generations, which may last many seconds. Puts and
+    /// lookups go on meanwhile. `false`: there is nothing to do for now, or the store waits for
+    /// [`History::allow_generations`].
+    ///
+    /// # Errors
+    /// [`HistoryError`]. Nothing is lost, and the step can be repeated.
+    pub fn merge_step(&self) -> Result<bool, HistoryError> {
+        let mut retired = self.retired.lock().unwrap_or_else(PoisonError::into_inner);
+        let generations = &self.generations;
+        match generations.sealed_keys() {
+            None if !self.allows_generations.load(Ordering::Relaxed) => return Ok(false),
+            None => {
+                let _writes = self.lock_sound()?;
+                self.ask(|store| generations.begin(store))?;
+            }
+            Some(sealed) if *retired != Some(sealed) => {
+                let is_converted = generations.index(Kind::Keys).view().is_converted();
+                self.ask(|store| store.retire(sealed, is_converted))?;
+                *retired = Some(sealed);
+            }
+            Some(_) => return self.write_run().inspect_err(|error| self.note(error)),
+        }
+        Ok(true)
+    }
+
+    /// `false`: no run is due.
+    fn write_run(&self) -> Result<bool, HistoryError> {
+        match self.ask(|store| Ok(self.generations.next_step(store)))? {
+            Some(Step::Seal(kind, epoch)) => {
+                let mut entries = Vec::new();
+                self.ask(|store| store.entries(kind, epoch, |entry| entries.push(entry)))?;
+                self.generations.seal(kind, epoch, entries)?;
+            }
+            Some(Step::Merge(runs)) => self.generations.merge(&runs)?,
+            None => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Whether the store has generations, and earlier payments that are in none yet.
+    pub fn is_converting(&self) -> bool {
+        self.generations.is_converting()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn keys_index(&self) -> &crate::index::Index {
+        self.generations.index(Kind::Keys)
     }
 
     /// Reads the next part of the files, so that their checksums reveal damage. Returns the bytes
@@ -149,6 +241,16 @@ impl DiskHistory {
         self.damaged.fetch_or(error.is_damage(), Ordering::Relaxed);
     }
 
+    /// Takes the writer's lock, and reopens the store if it has failed.
+    fn lock_sound(&self) -> Result<MutexGuard<'_, bool>, HistoryError> {
+        let mut sound = self.sound.lock().unwrap_or_else(PoisonError::into_inner);
+        if !*sound || !self.merges() {
+            self.open_again().inspect_err(|error| self.note(error))?;
+            *sound = true;
+        }
+        Ok(sound)
+    }
+
     /// Reopens the store, which removes a failed put's leftovers and restarts merging.
     fn open_again(&self) -> Result<(), HistoryError> {
         let probe = self.dir.join("space");
@@ -160,28 +262,27 @@ impl DiskHistory {
         self.note_failed_merge(&store);
         // The old instance must close before the new one opens.
         drop(store.take());
-        *store = Some(open(&self.dir, self.epoch_bytes, &self.notices)?);
+        self.generations.direct(store.insert(open(&self.dir, self.sizes, &self.notices)?));
         Ok(())
     }
 }
 
-fn open(dir: &Path, epoch_bytes: u64, notices: &Notices) -> Result<Store, HistoryError> {
+fn open(dir: &Path, sizes: Sizes, notices: &Notices) -> Result<Store, HistoryError> {
     let store = dir.join(NAMES[0]);
     files::check(&store)?;
     foreign::clear(&store, &dir.join(FOREIGN), |notice| notices.lock().push(notice))?;
-    Store::open(&store, epoch_bytes)
+    Store::open(&store, sizes)
 }
 
 /// Creates an empty store. It is renamed once complete, so a file missing later was lost.
-fn create(new: &Path, name: &Path, cluster: u64, epoch_bytes: u64) -> Result<(), HistoryError> {
+fn create(new: &Path, name: &Path, cluster: u64, sizes: Sizes) -> Result<(), HistoryError> {
     if new.try_exists()? {
         fs::remove_dir_all(new)?;
     }
     fs::create_dir_all(new)?;
-    drop(Store::open(new, epoch_bytes)?);
+    drop(Store::open(new, sizes)?);
     covered::write(new, cluster, std::iter::empty())?;
-    fs::rename(new, name)?;
-    name.parent().map_or(Ok(()), |dir| Ok(fs::File::open(dir)?.sync_all()?))
+    Ok(files::rename(new, name)?)
 }
 
 impl History for DiskHistory {
@@ -191,15 +292,12 @@ impl History for DiskHistory {
         block: u64,
         rows: &mut dyn Iterator<Item = Row>,
     ) -> Result<(), HistoryError> {
-        let mut sound = self.sound.lock().unwrap_or_else(PoisonError::into_inner);
-        if !*sound || !self.merges() {
-            self.open_again().inspect_err(|error| self.note(error))?;
-        }
+        let mut sound = self.lock_sound()?;
         *sound = false;
         // Updated before any reader can see the rows.
         self.change(shard, |extent| extent.newest = extent.newest.max(block));
         let count = self.ask(|store| {
-            store.put(shard, block, rows, &self.filter)?;
+            store.put(shard, block, rows, &self.generations)?;
             Ok(store.count(shard))
         })?;
         self.change(shard, |extent| extent.payments = count);
@@ -218,19 +316,23 @@ impl History for DiskHistory {
     }
 
     fn state(&self, shard: u16, sequence: u64) -> Result<Option<Vec<u8>>, HistoryError> {
-        self.ask(|store| store.state(shard, sequence))
+        self.ask(|store| store.state(shard, sequence, &self.generations))
     }
 
     fn find(&self, digest: &[u8; 16]) -> Result<Option<(u16, u64)>, HistoryError> {
-        self.ask(|store| store.find(digest))
+        self.ask(|store| store.find(digest, &self.generations))
     }
 
     fn perhaps(&self, digest: &[u8; 16]) -> bool {
-        self.filter.contains(digest)
+        self.generations.index(Kind::Keys).view().contains(digest)
     }
 
     fn warm(&self, digest: &[u8; 16]) {
-        self.filter.warm(digest);
+        self.generations.index(Kind::Keys).view().warm(digest);
+    }
+
+    fn allow_generations(&self) {
+        self.allows_generations.store(true, Ordering::Relaxed);
     }
 
     fn is_damaged(&self) -> bool {

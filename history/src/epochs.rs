@@ -54,6 +54,8 @@ impl End {
 struct Ends {
     /// The newest epoch and its size.
     newest: (u32, u64),
+    /// Size at which an epoch ends.
+    bytes_max: u64,
     /// Each shard's totals, for the epochs in which it has rows.
     shards: HashMap<u16, Vec<(u32, End)>>,
 }
@@ -71,8 +73,6 @@ impl Ends {
 
 pub(crate) struct Epochs {
     pub(crate) keyspace: Keyspace,
-    /// Size at which an epoch ends.
-    pub(crate) bytes_max: u64,
     ends: RwLock<Ends>,
 }
 
@@ -84,7 +84,7 @@ impl Epochs {
         bytes_max: u64,
     ) -> Result<Epochs, HistoryError> {
         let keyspace = db.keyspace(name, options)?;
-        let mut ends = Ends::default();
+        let mut ends = Ends { bytes_max, ..Ends::default() };
         let newest = keyspace.last_key_value().map(Guard::key).transpose()?;
         let newest = newest.map(|key| epoch_of(&key)).transpose()?;
         for epoch in newest.map_or(0..0, |newest| 0..newest + 1) {
@@ -94,7 +94,7 @@ impl Epochs {
                 ends.add(u16::from_be_bytes(*shard), epoch, End::decode(&end)?);
             }
         }
-        Ok(Epochs { keyspace, bytes_max, ends: RwLock::new(ends) })
+        Ok(Epochs { keyspace, ends: RwLock::new(ends) })
     }
 
     fn ends(&self) -> RwLockReadGuard<'_, Ends> {
@@ -104,6 +104,23 @@ impl Epochs {
     /// The epoch that is being written.
     pub(crate) fn newest(&self) -> u32 {
         self.ends().newest.0
+    }
+
+    /// No epoch from this number on has rows.
+    pub(crate) fn count(&self) -> u32 {
+        let (newest, bytes) = self.ends().newest;
+        newest + u32::from(bytes > 0)
+    }
+
+    pub(crate) fn bytes_max(&self) -> u64 {
+        self.ends().bytes_max
+    }
+
+    /// Ends the epochs before `first`, and sets the size of the others. No put may run meanwhile.
+    pub(crate) fn continue_from(&self, first: u32, bytes_max: u64) {
+        let mut ends = self.ends.write().unwrap_or_else(PoisonError::into_inner);
+        ends.newest = ends.newest.max((first, 0));
+        ends.bytes_max = bytes_max;
     }
 
     pub(crate) fn end(&self, shard: u16) -> Option<End> {
@@ -162,14 +179,15 @@ impl Epochs {
         &self,
         epoch: u32,
     ) -> impl Iterator<Item = fjall::Result<(Slice, Slice)>> + use<> {
-        self.keyspace.range(key(epoch, &[])..key(epoch, &END)).map(Guard::into_inner)
+        self.keyspace.range(key(epoch, &[])..=key(epoch, &END)).map(Guard::into_inner)
     }
 
     /// Starts to write a shard's rows. One writer at a time. Rows that are `apart` share their
     /// epoch with no others.
     pub(crate) fn writer(&self, shard: u16, block: u64, apart: bool) -> Writer<'_> {
         let (newest, bytes) = self.ends().newest;
-        let full = bytes >= self.bytes_max || apart && bytes > 0;
+        let bytes_max = self.bytes_max();
+        let full = bytes >= bytes_max || apart && bytes > 0;
         let end = self.end(shard).unwrap_or_default();
         Writer {
             epochs: self,
@@ -177,6 +195,7 @@ impl Epochs {
             sink: sink(&self.keyspace),
             epoch: newest + u32::from(full),
             end: End { bytes: if full { 0 } else { bytes }, block: end.block.max(block), ..end },
+            bytes_max,
             ended: Vec::new(),
             apart,
             rows: false,
@@ -220,7 +239,9 @@ pub(crate) struct Writer<'a> {
     epochs: &'a Epochs,
     shard: u16,
     sink: Sink<'a>,
-    epoch: u32,
+    /// Where the next row goes.
+    pub(crate) epoch: u32,
+    bytes_max: u64,
     /// The shard's totals so far. The caller updates them before it writes a row.
     pub(crate) end: End,
     /// Epochs that ended with this put.
@@ -241,7 +262,7 @@ impl Writer<'_> {
         self.sink(row, value)?;
         self.rows = true;
         self.end.bytes += (row.len() + value.len()) as u64;
-        if self.end.bytes < self.epochs.bytes_max { Ok(()) } else { self.end_epoch() }
+        if self.end.bytes < self.bytes_max { Ok(()) } else { self.end_epoch() }
     }
 
     fn sink(&mut self, row: &[u8], value: &[u8]) -> fjall::Result<()> {
@@ -265,7 +286,7 @@ impl Writer<'_> {
     /// When this returns `Ok`, the rows are durable and visible.
     pub(crate) fn finish(mut self) -> fjall::Result<()> {
         if self.apart {
-            self.end.bytes = self.epochs.bytes_max;
+            self.end.bytes = self.bytes_max;
         }
         if self.rows {
             self.end_epoch()?;

@@ -61,6 +61,9 @@ pub enum Damage {
     /// The disk cannot read a file.
     #[error("{} cannot be read: {}", .0.display(), .1)]
     Unreadable(PathBuf, #[source] io::Error),
+    /// The generations lack keys that the tables no longer have.
+    #[error("{} is missing, or older than the rest of the history", .0.display())]
+    Outdated(PathBuf),
     /// A table is corrupt.
     #[error("{0}")]
     Table(#[source] fjall::Error),

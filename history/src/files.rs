@@ -4,13 +4,15 @@
 //! does not name, and does not verify the list's checksum. So a lost or damaged list would silently
 //! lose payments. Its errors name no file either. Tested by `tests/damage.rs` and `tests/scrub.rs`.
 
-use std::fs;
-use std::io;
+use std::fs::{self, File};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
+use crate::crash_point;
 use crate::error::{Damage, HistoryError};
+use crate::manifest::{self, Manifest};
 use crate::sections::{self, take};
 
 /// Numbers of the library's own list of keyspaces, and of those that `store` opens.
@@ -20,18 +22,19 @@ pub(crate) const JOURNAL: &str = "0.jnl";
 /// The content of the file `version`.
 const VERSION: &[u8] = b"FJL\x03";
 
-/// A table that a list names.
+/// A table that a list names, or a run that the manifest names.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Table {
-    keyspace: PathBuf,
-    number: u64,
+    /// The directory of its list.
+    dir: PathBuf,
+    name: String,
     /// The checksum of the whole file.
     pub(crate) sum: u128,
 }
 
 impl Table {
     pub(crate) fn path(&self) -> PathBuf {
-        self.keyspace.join(format!("tables/{}", self.number))
+        self.dir.join(&self.name)
     }
 
     /// Calls `open` with the table's file. `None`: a merge has replaced the table.
@@ -39,8 +42,9 @@ impl Table {
         &self,
         open: impl FnOnce(&Path) -> Result<T, HistoryError>,
     ) -> Result<Option<T>, HistoryError> {
+        let list = if self.dir.ends_with(manifest::DIR) { runs } else { listed };
         match open(&self.path()) {
-            Err(_) if !listed(&self.keyspace)?.contains(self) => Ok(None),
+            Err(_) if !list(&self.dir)?.contains(self) => Ok(None),
             opened => opened.map(Some),
         }
     }
@@ -72,15 +76,52 @@ pub(crate) fn read(file: &Path) -> Result<Vec<u8>, HistoryError> {
     fs::read(file).map_err(|error| failed(file, error))
 }
 
+/// Reads a file that [`write_summed`] wrote.
+pub(crate) fn read_summed(file: &Path) -> Result<Vec<u8>, HistoryError> {
+    let bytes = read(file)?;
+    let sound = bytes.split_last_chunk().filter(|(body, sum)| xxh3_64(body).to_le_bytes() == **sum);
+    Ok(sound.ok_or_else(|| Damage::Checksum(file.to_owned()))?.0.to_vec())
+}
+
+/// Replaces a file by these bytes and their checksum, durably and atomically.
+pub(crate) fn write_summed(path: &Path, mut bytes: Vec<u8>) -> io::Result<()> {
+    bytes.extend(xxh3_64(&bytes).to_le_bytes());
+    let new = path.with_extension("new");
+    let mut file = File::create(&new)?;
+    crash_point();
+    file.write_all(&bytes)?;
+    file.sync_data()?;
+    rename(&new, path)
+}
+
+/// Renames durably, within a directory.
+pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    crash_point();
+    fs::rename(from, to)?;
+    crash_point();
+    sync_parent(to)
+}
+
+pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
+    path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
+}
+
 /// The error for a file of the store that cannot be read. Damage names the file.
 pub(crate) fn failed(file: &Path, error: io::Error) -> HistoryError {
     match error.kind() {
         io::ErrorKind::NotFound => Damage::Missing(file.to_owned()).into(),
+        io::ErrorKind::UnexpectedEof => Damage::Checksum(file.to_owned()).into(),
         _ if error.raw_os_error() == Some(libc::EIO) => {
             Damage::Unreadable(file.to_owned(), error).into()
         }
         _ => error.into(),
     }
+}
+
+/// The runs in the directory of the generations.
+pub(crate) fn runs(dir: &Path) -> Result<Vec<Table>, HistoryError> {
+    let runs = Manifest::read(dir)?.into_iter().flat_map(|manifest| manifest.runs);
+    Ok(runs.map(|run| Table { dir: dir.to_owned(), name: run.name(), sum: run.sum }).collect())
 }
 
 /// The tables of a keyspace.
@@ -121,7 +162,11 @@ fn decode_list(keyspace: &Path, list: &[u8]) -> Option<Vec<Table>> {
                 let _sum_kind: [u8; 1] = take(rest)?;
                 let sum = u128::from_le_bytes(take(rest)?);
                 let _sequence: [u8; 8] = take(rest)?;
-                tables.push(Table { keyspace: keyspace.to_owned(), number, sum });
+                tables.push(Table {
+                    dir: keyspace.to_owned(),
+                    name: format!("tables/{number}"),
+                    sum,
+                });
             }
         }
     }

@@ -9,6 +9,7 @@
 //! Tested by `tests/model.rs`, which runs both implementations against a plain map, and by the
 //! tests that each module names.
 
+mod bloom;
 mod covered;
 mod disk;
 mod epochs;
@@ -16,19 +17,25 @@ mod error;
 mod files;
 mod filter;
 mod foreign;
+mod generations;
 mod hints;
+mod index;
+mod manifest;
 mod memory;
 mod page;
+mod run;
 mod scrub;
 mod sections;
+mod sizes;
 mod store;
 #[cfg(test)]
 mod tests;
 
-pub use disk::DiskHistory;
+pub use disk::{DiskHistory, Opening};
 pub use error::{Damage, HistoryError, Notice};
 pub use memory::MemoryHistory;
 pub use scrub::Scrub;
+pub use sizes::GENERATION_KEYS;
 
 /// Longest state of a payment in bytes.
 pub const STATE_BYTES_MAX: usize = u16::MAX as usize;
@@ -100,6 +107,9 @@ pub trait History: Send + Sync {
     /// Prefetches the memory that [`Self::perhaps`] will read.
     fn warm(&self, _digest: &[u8; 16]) {}
 
+    /// Lets the store take a form that versions without generations cannot open. Never blocks.
+    fn allow_generations(&self) {}
+
     /// Whether any operation has found damage in the store.
     fn is_damaged(&self) -> bool {
         false
@@ -130,4 +140,10 @@ fn check(shard: u16, last: Option<u64>, row: &Row) -> Result<(), HistoryError> {
         return Ok(());
     }
     Err(HistoryError::Row { shard, sequence: row.sequence })
+}
+
+/// Stands between two changes on disk. Tests kill the process at each of these in turn.
+fn crash_point() {
+    #[cfg(test)]
+    tests::conversion::count_down();
 }

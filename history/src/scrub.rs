@@ -1,7 +1,8 @@
 //! Reads every byte of a store that a lookup or a start reads.
 //!
-//! A table list has a checksum of each whole table. So one pass over the file covers rows, indexes,
-//! filters and metadata, whatever the library has in its cache. Tested by `tests/scrub.rs`.
+//! A table list has a checksum of each whole table, and the manifest of each run. So one pass over
+//! the file covers rows, indexes, filters and metadata, whatever is in memory. Tested by
+//! `tests/scrub.rs`.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -10,9 +11,9 @@ use std::path::Path;
 use rustix::fs::{Advice, fadvise};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::covered;
 use crate::error::{Damage, HistoryError};
 use crate::files::{self, Table};
+use crate::{covered, manifest};
 
 /// Bytes that a scrub reads at once.
 const STEP_BYTES: usize = 256 << 10;
@@ -46,7 +47,9 @@ impl Scrub {
     ) -> Result<Option<usize>, HistoryError> {
         let Some(tables) = &mut self.tables else {
             covered::read(store, cluster)?;
-            self.tables = Some(files::tables(store)?);
+            let mut tables = files::tables(store)?;
+            tables.extend(files::runs(&store.join(manifest::DIR))?);
+            self.tables = Some(tables);
             return Ok(Some(0));
         };
         let Some(table) = tables.last() else { return Ok(None) };

@@ -5,7 +5,7 @@
 //! | `pages` | shard, sequence / 64 | states of a shard's payments in the order they came |
 //! | `late` | shard, sequence | state of a payment that settled late, or changed later |
 //! | `keys` | digest | shard, sequence |
-//! | `saved` | (no epoch) | the filter, and which keys it holds |
+//! | `saved` | (no epoch) | the legacy filter, and a note on it and on the deleted epochs of `keys` |
 //!
 //! A shard's border is the highest sequence in its pages. Rows up to it are late, and rows above it
 //! go into pages, so a complete page is never rewritten. A payment's newest late row overrides its
@@ -17,7 +17,7 @@
 
 use std::collections::HashMap;
 use std::iter::Peekable;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,15 +26,23 @@ use std::time::Duration;
 
 use fjall::compaction::Leveled;
 use fjall::config::{CompressionPolicy, PartitioningPolicy};
-use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Slice};
+use fjall::{
+    AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, PersistMode, SeqNo,
+    Slice,
+};
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::epochs::{Epochs, Writer, row_key, sink};
 use crate::error::{Damage, HistoryError};
 use crate::filter::Filter;
+use crate::generations::Generations;
+use crate::index::Index;
+use crate::manifest::Kind;
 use crate::page::{self, PAGE};
-use crate::{Extent, Row, check};
+use crate::run::{self, Entry};
+use crate::sizes::Sizes;
+use crate::{Extent, Row, check, crash_point};
 
-const CACHE_BYTES: u64 = 64 << 20;
 /// Tables that stay open. Many systems let a process open 1,024 files, and the log needs some.
 const FILES_MAX: usize = 256;
 /// Added to the nice value of the thread that merges: it gets a tenth of what others get.
@@ -44,18 +52,12 @@ const MERGE_NICE: i32 = 10;
 pub(crate) const MERGED_AT: u8 = 64;
 /// Waiting tables at which a put blocks. The library never blocks, and its format ends at 255.
 const WAITING_MAX: usize = 160;
-/// Size at which an epoch ends: 6 million keys. Smaller ones cost less to merge; larger ones are
-/// fewer to search.
-pub(crate) const EPOCH_BYTES: u64 = 128 << 20;
 /// A put that announces this many rows gets pages that are not merged with others.
 const LARGE_ROWS: usize = if cfg!(test) { 150 } else { 1 << 15 };
-/// Epochs of late rows are this many times larger, because every state lookup searches them.
+/// Legacy epochs of late rows are this many times larger, because every state lookup searches them.
 const LATE: u64 = 2;
 /// Epochs of keys by which a large saved filter may lag. Start-up adds their keys.
 const UNSAVED_MAX: u64 = 2;
-
-/// Approximate size of a row in `keys`: digest, shard, and a sequence without leading zeros.
-const KEY_BYTES: u64 = 21;
 
 /// Key in `saved` of the note that describes the saved filter.
 const NOTE: [u8; 1] = [0];
@@ -96,6 +98,22 @@ fn place(shard: u16, number: u64) -> [u8; 10] {
     place
 }
 
+/// Stands for a place of `late` in filters and runs.
+fn late_digest(place: &[u8]) -> [u8; 16] {
+    xxh3_128(place).to_be_bytes()
+}
+
+/// Deletes the tables that have only keys before `end`. The keyspace must have no other reader of
+/// ranges: that one might need an earlier table list.
+fn drop_tables(keyspace: &Keyspace, end: &[u8]) -> fjall::Result<()> {
+    keyspace.tree.drop_range::<&[u8], _>(..end)?;
+    crash_point();
+    // Earlier lists keep the files until the library's next merge, which may never come.
+    keyspace.tree.get_version_history_lock().maintenance(keyspace.path(), SeqNo::MAX)?;
+    crash_point();
+    Ok(())
+}
+
 /// The sequence, or the number of the page.
 fn number(place: &[u8]) -> Result<u64, Damage> {
     place.last_chunk().map(|number| u64::from_be_bytes(*number)).ok_or(Damage::Row)
@@ -116,12 +134,12 @@ fn decode_found(bytes: &[u8]) -> Result<(u16, u64), Damage> {
 
 /// A merge takes a core for seconds, and can wait while payments need it. Its thread inherits
 /// the priority of the one that opens the database.
-fn open_database(dir: &Path) -> Result<Database, HistoryError> {
+fn open_database(dir: &Path, cache_bytes: u64) -> Result<Database, HistoryError> {
     let open = || {
         // Best effort: the lower priority only helps other threads.
         let _ = rustix::process::nice(MERGE_NICE);
         // With more threads than one, the first spins while another one merges.
-        let db = Database::builder(dir).worker_threads(1).cache_size(CACHE_BYTES);
+        let db = Database::builder(dir).worker_threads(1).cache_size(cache_bytes);
         db.max_cached_files(Some(FILES_MAX)).open()
     };
     std::thread::scope(|scope| {
@@ -131,8 +149,9 @@ fn open_database(dir: &Path) -> Result<Database, HistoryError> {
 }
 
 impl Store {
-    pub(crate) fn open(dir: &Path, epoch_bytes: u64) -> Result<Store, HistoryError> {
-        let db = open_database(dir)?;
+    pub(crate) fn open(dir: &Path, sizes: Sizes) -> Result<Store, HistoryError> {
+        let (db, epoch_bytes) = (open_database(dir, sizes.cache_bytes)?, sizes.epoch_bytes);
+        // The order gives the keyspaces of a new store their numbers.
         Ok(Store {
             pages: Epochs::open(&db, "pages", page_options, epoch_bytes)?,
             late: Epochs::open(&db, "late", options, LATE * epoch_bytes)?,
@@ -186,9 +205,41 @@ impl Store {
         self.pages.shards().into_iter().map(extent).collect()
     }
 
-    pub(crate) fn state(&self, shard: u16, sequence: u64) -> Result<Option<Vec<u8>>, HistoryError> {
-        let late = self.late.of_shard(shard, sequence).into_iter();
-        if let Some(state) = self.late.newest_of(late, &place(shard, sequence))? {
+    pub(crate) fn epochs(&self, kind: Kind) -> &Epochs {
+        match kind {
+            Kind::Keys => &self.keys,
+            Kind::Late => &self.late,
+        }
+    }
+
+    /// Passes on an entry for each row of an epoch.
+    pub(crate) fn entries(
+        &self,
+        kind: Kind,
+        epoch: u32,
+        mut take: impl FnMut(Entry),
+    ) -> Result<(), HistoryError> {
+        for row in self.epochs(kind).all(epoch) {
+            let (key, value) = row?;
+            let key = row_key(&key);
+            take(match kind {
+                Kind::Keys => {
+                    let (shard, sequence) = decode_found(&value)?;
+                    run::entry(key.try_into().map_err(|_| Damage::Row)?, shard, sequence)
+                }
+                Kind::Late => run::entry(&late_digest(key), 0, epoch.into()),
+            });
+        }
+        Ok(())
+    }
+
+    pub(crate) fn state(
+        &self,
+        shard: u16,
+        sequence: u64,
+        generations: &Generations,
+    ) -> Result<Option<Vec<u8>>, HistoryError> {
+        if let Some(state) = self.late_state(shard, sequence, generations.index(Kind::Late))? {
             return Ok(Some(state.to_vec()));
         }
         let Some(&epoch) = self.pages.of_shard(shard, sequence).first() else { return Ok(None) };
@@ -196,9 +247,34 @@ impl Store {
         Ok(page::state(&page, sequence)?)
     }
 
-    pub(crate) fn find(&self, digest: &[u8; 16]) -> Result<Option<(u16, u64)>, HistoryError> {
-        let found = self.keys.newest_of(0..self.keys.newest() + 1, digest)?;
-        Ok(found.map(|found| decode_found(&found)).transpose()?)
+    fn late_state(
+        &self,
+        shard: u16,
+        sequence: u64,
+        index: &Index,
+    ) -> Result<Option<Slice>, HistoryError> {
+        let (place, epochs) = (place(shard, sequence), self.late.of_shard(shard, sequence));
+        let (digest, view) = (late_digest(&place), index.view());
+        let unsealed = epochs.into_iter().filter(|epoch| view.must_search(*epoch, &digest));
+        if let Some(state) = self.late.newest_of(unsealed, &place)? {
+            return Ok(Some(state));
+        }
+        let Some((_, epoch)) = view.find(&digest)? else { return Ok(None) };
+        Ok(Some(self.late.get(epoch as u32, &place)?.ok_or(Damage::Row)?))
+    }
+
+    pub(crate) fn find(
+        &self,
+        digest: &[u8; 16],
+        generations: &Generations,
+    ) -> Result<Option<(u16, u64)>, HistoryError> {
+        // While the view is held, the tables of its unsealed epochs stay.
+        let (count, view) = (self.keys.count(), generations.index(Kind::Keys).view());
+        let unsealed = (view.sealed()..count).filter(|epoch| view.must_search(*epoch, digest));
+        match self.keys.newest_of(unsealed, digest)? {
+            Some(found) => Ok(Some(decode_found(&found)?)),
+            None => view.find(digest),
+        }
     }
 
     pub(crate) fn put(
@@ -206,7 +282,7 @@ impl Store {
         shard: u16,
         block: u64,
         rows: &mut dyn Iterator<Item = Row>,
-        filter: &Filter,
+        generations: &Generations,
     ) -> Result<(), HistoryError> {
         self.wait()?;
         let border = self.pages.end(shard).map(|end| end.last);
@@ -223,26 +299,37 @@ impl Store {
                 pages.push(row.sequence, &row.state)?;
                 continue;
             }
-            late.end.payments += u64::from(self.is_new(shard, &row, filter)?);
+            late.end.payments += u64::from(self.is_new(shard, &row, generations)?);
             late.end.last = late.end.last.max(row.sequence);
-            late.write(&place(shard, row.sequence), &row.state)?;
+            let place = place(shard, row.sequence);
+            generations.index(Kind::Late).insert(late.epoch, &late_digest(&place));
+            late.write(&place, &row.state)?;
         }
-        self.put_keys(shard, keys, filter)?;
+        let index = generations.index(Kind::Keys);
+        let legacy = index.view().legacy.clone().filter(|_| generations.sealed_keys().is_none());
+        legacy.iter().for_each(|filter| filter.reserve(keys.len() as u64));
+        self.put_keys(shard, keys, index)?;
         late.finish()?;
         pages.finish()?;
-        self.save(filter)
+        legacy.map_or(Ok(()), |filter| self.save(&filter))
     }
 
     /// Whether a late row is the payment's first row.
-    fn is_new(&self, shard: u16, row: &Row, filter: &Filter) -> Result<bool, HistoryError> {
-        Ok(!filter.contains(&row.digest) || self.state(shard, row.sequence)?.is_none())
+    fn is_new(
+        &self,
+        shard: u16,
+        row: &Row,
+        generations: &Generations,
+    ) -> Result<bool, HistoryError> {
+        let is_known = generations.index(Kind::Keys).view().contains(&row.digest);
+        Ok(!is_known || self.state(shard, row.sequence, generations)?.is_none())
     }
 
     fn put_keys(
         &self,
         shard: u16,
         mut keys: Vec<([u8; 16], u64)>,
-        filter: &Filter,
+        index: &Index,
     ) -> Result<(), HistoryError> {
         keys.sort_unstable_by_key(|(digest, sequence)| (u128::from_be_bytes(*digest), *sequence));
         keys.dedup_by(|next, kept| {
@@ -250,12 +337,11 @@ impl Store {
             kept.1 = if same { next.1 } else { kept.1 };
             same
         });
-        filter.reserve(keys.len() as u64);
-        keys.iter().for_each(|(digest, _)| filter.insert(digest));
         let mut writer = self.keys.writer(shard, 0, false);
         let mut found = Vec::new();
         for (digest, sequence) in keys {
             encode_found(shard, sequence, &mut found);
+            index.insert(writer.epoch, &digest);
             writer.write(&digest, &found)?;
         }
         Ok(writer.finish()?)
@@ -265,14 +351,14 @@ impl Store {
     fn save(&self, filter: &Filter) -> Result<(), HistoryError> {
         let newest = self.keys.newest();
         let note = self.note()?;
-        let unsaved = (filter.newest_bytes() / self.keys.bytes_max).min(UNSAVED_MAX) as u32;
+        let unsaved = (filter.newest_bytes() / self.keys.bytes_max()).min(UNSAVED_MAX) as u32;
         if newest <= note.epoch + unsaved {
             return Ok(());
         }
         let mut rows = sink(&self.saved);
         let parts = filter.part_count();
         let digests = filter.digests(parts - 1);
-        let saved = Note { epoch: newest, parts: parts as u32, digests };
+        let saved = Note { epoch: newest, parts: parts as u32, digests, retired: None };
         rows(Some((&NOTE, &saved.encode())))?;
         // Parts before the one that was being filled last time have not changed since.
         for part in (note.parts as usize).saturating_sub(1)..parts {
@@ -288,8 +374,34 @@ impl Store {
         Ok(note.map_or(Ok(Note::default()), |note| Note::decode(&note))?)
     }
 
-    /// The filter as it was saved, and all digests since.
-    pub(crate) fn filter(&self) -> Result<Filter, HistoryError> {
+    /// How many epochs of `keys` may be deleted. `None`: the store relies on no generations.
+    pub(crate) fn retired(&self) -> Result<Option<u32>, HistoryError> {
+        Ok(self.note()?.retired)
+    }
+
+    /// Deletes the sealed epochs of `keys`, and the saved filter once the store is converted. The
+    /// note comes first, so that a store whose runs are lost never passes for whole.
+    pub(crate) fn retire(&self, sealed: u32, is_converted: bool) -> Result<(), HistoryError> {
+        let mut note = self.note()?;
+        if is_converted && note.parts > 0 {
+            drop_tables(&self.saved, &[u8::MAX])?;
+            note = Note::default();
+        }
+        if note.retired != Some(sealed) {
+            let mut rows = sink(&self.saved);
+            rows(Some((&NOTE, &Note { retired: Some(sealed), ..note }.encode())))?;
+            crash_point();
+            rows(None)?;
+            crash_point();
+        }
+        if sealed > 0 {
+            drop_tables(&self.keys.keyspace, &sealed.to_be_bytes())?;
+        }
+        Ok(())
+    }
+
+    /// The filter as it was saved, and the digests of those of these epochs that came since.
+    pub(crate) fn legacy_filter(&self, epochs: Range<u32>) -> Result<Filter, HistoryError> {
         let filter = Filter::new();
         let note = self.note()?;
         for part in 0..note.parts as usize {
@@ -299,12 +411,9 @@ impl Store {
                 return Err(Damage::Row.into());
             }
         }
-        for epoch in note.epoch..self.keys.newest() + 1 {
-            filter.reserve(self.keys.bytes(epoch) / KEY_BYTES);
-            for row in self.keys.all(epoch) {
-                let (key, _) = row?;
-                filter.insert(row_key(&key).try_into().map_err(|_| Damage::Row)?);
-            }
+        for epoch in epochs.start.max(note.epoch)..epochs.end {
+            filter.reserve(self.keys.bytes(epoch) / Sizes::row_bytes(Kind::Keys));
+            self.entries(Kind::Keys, epoch, |entry| filter.insert(run::digest(&entry)))?;
         }
         Ok(filter)
     }
@@ -407,18 +516,26 @@ struct Note {
     parts: u32,
     /// Digests of its last part.
     digests: u64,
+    /// See [`Store::retired`]. Versions without generations refuse a note that has it.
+    retired: Option<u32>,
 }
 
 impl Note {
-    fn encode(&self) -> [u8; 16] {
+    fn encode(&self) -> Vec<u8> {
         let numbers = [u128::from(self.epoch) << 96, u128::from(self.parts) << 64];
-        (numbers[0] | numbers[1] | u128::from(self.digests)).to_be_bytes()
+        let filter = (numbers[0] | numbers[1] | u128::from(self.digests)).to_be_bytes();
+        filter.into_iter().chain(self.retired.into_iter().flat_map(u32::to_be_bytes)).collect()
     }
 
     fn decode(bytes: &[u8]) -> Result<Note, Damage> {
-        let numbers = u128::from_be_bytes(bytes.try_into().map_err(|_| Damage::Row)?);
+        let (filter, rest) = bytes.split_first_chunk().ok_or(Damage::Row)?;
+        let retired = match rest {
+            [] => None,
+            _ => Some(u32::from_be_bytes(rest.try_into().map_err(|_| Damage::Row)?)),
+        };
+        let numbers = u128::from_be_bytes(*filter);
         let (epoch, parts) = ((numbers >> 96) as u32, (numbers >> 64) as u32);
-        Ok(Note { epoch, parts, digests: numbers as u64 })
+        Ok(Note { epoch, parts, digests: numbers as u64, retired })
     }
 }
 

@@ -1,19 +1,32 @@
 //! Test payments. Each is fully determined by its shard and sequence.
 
+pub(crate) mod conversion;
 mod damage;
 mod foreign;
 mod full;
+mod generations;
 mod kill;
 mod merge;
 mod model;
 mod parts;
 mod scrub;
 
-use crate::Row;
+use crate::sizes::Sizes;
+use crate::{DiskHistory, History, Row};
 
 const CLUSTER: u64 = 7;
 /// Epochs that end after some puts of a few rows.
-const SMALL: u64 = 2048;
+const SMALL: Sizes =
+    Sizes { epoch_bytes: 2048, epoch_rows: 100, generation_keys: 400, cache_bytes: 64 << 20 };
+
+fn open(dir: &std::path::Path) -> DiskHistory {
+    DiskHistory::open_with(dir, CLUSTER, SMALL).unwrap()
+}
+
+fn merge_all(history: &DiskHistory) {
+    history.allow_generations();
+    while history.merge_step().unwrap() {}
+}
 
 /// In memory where there is such a place: each put waits for the disk some twenty times.
 fn dir() -> tempfile::TempDir {

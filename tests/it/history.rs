@@ -28,16 +28,23 @@ fn with_old_payment() -> (Deployment, Merchant, Vec<u8>) {
     deployment.edit("reply_timeout_ms = 1000", "reply_timeout_ms = 3000");
     deployment.small_segments();
     deployment.edit("[log]", "[log]\ncheckpoint_mib = 1");
-    deployment.edit("[engine]", "[history]\nrecent_mib = 0\n[engine]");
+    deployment.edit("[engine]", "[history]\nrecent_mib = 0\ngeneration_keys = 8000\n[engine]");
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);
     let old = signed_pay(&m, &pay(&m, "old", 100), 1);
     assert_eq!(ask(&deployment, &old).state, OrderState::Paid);
     pay_until_forgotten(&deployment, &m, "h");
+    wait_until("its key is in a run", || has_runs(&deployment.file("data/site-1/history")));
     assert!(switch.stop().success());
     deployment.without_channel();
     (deployment, m, old)
+}
+
+/// Whether the oldest keys of a history have moved to its generations.
+pub fn has_runs(history: &Path) -> bool {
+    let mut files = fs::read_dir(history.join("store/generations")).into_iter().flatten().flatten();
+    files.any(|file| file.file_name().to_string_lossy().starts_with("keys-0-"))
 }
 
 /// Pays until all earlier payments are in the history.
@@ -219,6 +226,7 @@ fn a_site_alone_finds_damage_and_gets_its_history_back_from_a_copy_and_the_log()
         copying.kill().and_then(|()| copying.wait()).unwrap();
     }
     make_copy();
+    assert!(has_runs(&copy.join("history")));
     refund(&deployment, &m);
     pay_until_forgotten(&deployment, &m, "later");
     switch.kill();

@@ -210,6 +210,37 @@ fn released_history_is_opened_whole_raised_refunded_from_and_opened_again() {
     pay_more_and_audit(&deployment);
 }
 
+/// Crate `history` kills a process at every step of the same conversion.
+#[test]
+fn released_history_converts_while_it_serves_once_the_level_has_risen() {
+    let deployment = with_history();
+    let generations = deployment.file("data/site-1/history/store/generations");
+    let old = payments(&deployment);
+    let _channel = deployment.channel(&[]);
+    let switch = deployment.serve();
+    wait_until("what was open has ended", || sum(&deployment, "open") == 0);
+    let before = told(&deployment, &old);
+    assert!(!generations.exists(), "the release can be put back");
+
+    raise(&deployment);
+    wait_until("the history is converted", || {
+        assert_eq!(told(&deployment, &old), before);
+        switch.printed().contains("history: converted to generations")
+    });
+    assert!(generations.join("keys-0-1").exists());
+    switch.kill();
+
+    let _switch = deployment.serve();
+    let again = |(mch, no): &(MchId, OutTradeNo)| {
+        let m = owner(&deployment, *mch);
+        signed_pay(&m, &pay(&m, no.as_str(), 1), 1)
+    };
+    let replies = ask_all(&deployment, old.iter().map(again));
+    assert!(replies.iter().all(|reply| reply.code == Code::IdempotencyConflict), "{replies:?}");
+    assert!(deployment.metric("history_reads_total") > 250, "they were in memory");
+    assert_eq!(told(&deployment, &old), before);
+}
+
 /// Adds payments and refunds, and audits the whole log against the service's whole ledger.
 fn pay_more_and_audit(deployment: &Deployment) {
     let [dir, gateway, acks] =

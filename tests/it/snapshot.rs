@@ -27,7 +27,11 @@ fn sites(sites: u8, voters: u8) -> Cluster {
         deployment.small_segments_of(site);
         deployment.edit_site(site, "[log]", "[log]\ncheckpoint_mib = 1");
         deployment.edit_site(site, "keep_mib = 1024", "keep_mib = 1");
-        deployment.edit_site(site, "[engine]", "[history]\nrecent_mib = 0\n[engine]");
+        deployment.edit_site(
+            site,
+            "[engine]",
+            "[history]\nrecent_mib = 0\ngeneration_keys = 16000\n[engine]",
+        );
     }
     cluster
 }

@@ -1,13 +1,16 @@
-//! A process is killed in the middle of puts. Every put that was reported durable survives.
+//! A process is killed in the middle of puts and merges. Every put that was reported durable
+//! survives.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 
 use super::{CLUSTER, SMALL, digest, dir, row, state};
 use crate::{DiskHistory, History};
 
 const DIR: &str = "HISTORY_TEST_DIR";
+const MERGES: &str = "HISTORY_TEST_MERGES";
 const KILLS: u64 = 12;
 
 /// Puts of different sizes. Each also changes payments of the one before.
@@ -20,7 +23,16 @@ fn rows(put: u64) -> std::ops::Range<u64> {
 #[test]
 fn child() {
     let Some(dir) = std::env::var_os(DIR) else { return };
-    let history = DiskHistory::open_with(Path::new(&dir), CLUSTER, SMALL).unwrap();
+    let history = Arc::new(super::open(Path::new(&dir)));
+    if std::env::var(MERGES).unwrap() == "true" {
+        let history = Arc::clone(&history);
+        std::thread::spawn(move || {
+            loop {
+                super::merge_all(&history);
+                std::thread::yield_now();
+            }
+        });
+    }
     let done = (0..).find(|put| history.state(0, rows(*put).end - 1).unwrap().is_none()).unwrap();
     // The last put may be there in part only. It is put again, as the interface asks for.
     for put in done.saturating_sub(1).. {
@@ -36,6 +48,7 @@ fn killed_in_the_middle_of_puts() {
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "tests::kill::child", "--nocapture"])
             .env(DIR, dir.path())
+            .env(MERGES, (kill >= KILLS / 2).to_string())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();

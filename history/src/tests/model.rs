@@ -9,8 +9,14 @@ use crate::{DiskHistory, History, MemoryHistory, Row, STATE_BYTES_MAX};
 
 #[derive(Debug, Clone)]
 enum Step {
-    Put { shard: u16, sequences: BTreeSet<u64>, bytes: usize },
+    Put {
+        shard: u16,
+        sequences: BTreeSet<u64>,
+        bytes: usize,
+    },
     Open,
+    /// So many steps of merging.
+    Merge(u8),
 }
 
 type Model = BTreeMap<(u16, u64), Vec<u8>>;
@@ -23,7 +29,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let shard = prop_oneof![Just(0), Just(7), Just(u16::MAX)];
     let put = (shard, prop_oneof![some, run], bytes)
         .prop_map(|(shard, sequences, bytes)| Step::Put { shard, sequences, bytes });
-    prop::collection::vec(prop_oneof![4 => put, 1 => Just(Step::Open)], 1..16)
+    let merge = (1..12_u8).prop_map(Step::Merge);
+    prop::collection::vec(prop_oneof![4 => put, 1 => Just(Step::Open), 2 => merge], 1..22)
 }
 
 fn rows(step: u64, shard: u16, sequences: &BTreeSet<u64>, bytes: usize) -> Vec<Row> {
@@ -64,7 +71,8 @@ fn check(history: &dyn History, model: &Model) {
     }
 }
 
-fn run(steps: &[Step], mut history: Box<dyn History>, open: &dyn Fn() -> Box<dyn History>) {
+fn run<H: History>(steps: &[Step], open: impl Fn() -> H, merge: fn(&H)) {
+    let mut history = open();
     let mut model = Model::new();
     let (mut blocks, mut covered) = (BTreeMap::new(), BTreeMap::new());
     for (block, step) in (1..).zip(steps) {
@@ -77,17 +85,21 @@ fn run(steps: &[Step], mut history: Box<dyn History>, open: &dyn Fn() -> Box<dyn
                 blocks.extend(rows.iter().map(|row| ((*shard, row.sequence), block)));
                 model.extend(rows.into_iter().map(|row| ((*shard, row.sequence), row.state)));
             }
+            Step::Merge(count) => {
+                history.allow_generations();
+                (0..*count).for_each(|_| merge(&history));
+            }
             Step::Open => {
                 drop(history);
                 history = open();
             }
         }
     }
-    check(&*history, &model);
+    check(&history, &model);
     for (shard, last) in covered {
         assert_eq!(history.extent(shard).covered, last);
         for since in 1..=last {
-            let found = changed(&*history, shard, since);
+            let found = changed(&history, shard, since);
             assert!(found.iter().all(|(sequence, state)| model[&(shard, *sequence)] == *state));
             for ((_, sequence), block) in blocks.range((shard, 0)..=(shard, u64::MAX)) {
                 assert!(
@@ -126,14 +138,13 @@ proptest! {
     #[test]
     fn memory_is_a_map(steps in steps()) {
         let history = MemoryHistory::default();
-        run(&steps, Box::new(history.clone()), &|| Box::new(history.clone()));
+        run(&steps, || history.clone(), |_| {});
     }
 
     #[test]
     fn disk_is_a_map(steps in steps()) {
         let dir = dir();
-        let open = || Box::new(DiskHistory::open_with(dir.path(), CLUSTER, SMALL).unwrap()) as Box<dyn History>;
-        run(&steps, open(), &open);
+        run(&steps, || super::open(dir.path()), |history| _ = history.merge_step().unwrap());
     }
 }
 
@@ -145,6 +156,9 @@ fn readers_see_old_or_new_rows() {
     let put = |version| {
         let rows = (0..300).map(|sequence| super::row(1, sequence, version));
         history.put(1, 1, &mut rows.chain([super::row(1, 300 + version, version)])).unwrap();
+        if version >= 20 {
+            super::merge_all(&history);
+        }
     };
     put(0);
     let done = std::sync::atomic::AtomicBool::new(false);

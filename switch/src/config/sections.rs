@@ -570,10 +570,12 @@ pub struct HistorySection {
     pub recent_mib: u32,
     /// The rate at which the history is scrubbed for damage, MiB per second; 0: never.
     pub scrub_mib_s: u32,
+    /// Keys at which a generation is full.
+    pub generation_keys: u64,
 }
 
 impl Default for HistorySection {
     fn default() -> Self {
-        Self { recent_mib: 1_024, scrub_mib_s: 4 }
+        Self { recent_mib: 1_024, scrub_mib_s: 4, generation_keys: history::GENERATION_KEYS }
     }
 }

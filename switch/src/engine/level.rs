@@ -98,6 +98,11 @@ impl Level {
         self.0 >= 4
     }
 
+    /// A site's history keeps its keys in generations, which earlier versions cannot read.
+    pub fn has_generations(self) -> bool {
+        self.0 >= 7
+    }
+
     /// Operators' "moved" makes an order PAID that had only expired, as the service's success does.
     pub(super) fn pays_expired_orders(self) -> bool {
         self.0 >= 5

@@ -322,6 +322,7 @@ fn recover(
         Err(error) => return Err(log_error(&error)),
     };
     let started = Instant::now();
+    let opening = store::start_opening(config);
     let recovering = Recovering::new(&settings, closed.checkpoints().as_ref());
     let recovering = recovering.map_err(|error| ServeError::Damaged(error.to_string()));
     let mut recovering = recovering?.having_met(met);
@@ -336,7 +337,7 @@ fn recover(
     let opened = closed.open_judged(&mut recovering);
     let (log, recovery) = opened.map_err(|error| log_error(&error))?;
     // Only now: a start that the log refuses writes nothing.
-    let history = store::open(config, &recovering, &shared.metrics)?;
+    let history = store::open(opening, config, &recovering, &shared.metrics)?;
     shared.log_is_empty.store(recovery.frames == 0, Ordering::Release);
     drop(events.send(Event::Recovered(Box::new(recovery), Arc::clone(&history))));
     Worker::new(recovering, log, &history, Arc::clone(shared), settings)

@@ -1,17 +1,17 @@
-//! The site's history: how it is opened, the scrub that looks for damage in it, and the thread that
-//! tells operators of its background work.
+//! The site's history: how it is opened, and the threads that merge it into generations, look for
+//! damage in it, and tell operators of its background work.
 //!
 //! Tested here and by `tests/it/history.rs`.
 
 use std::path::Path;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
-use history::{DiskHistory, History, HistoryError, Notice, Scrub};
+use history::{DiskHistory, History, HistoryError, Notice, Opening, Scrub};
 use storage::disk::become_background;
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
 use super::ServeError;
 use crate::clock;
@@ -23,18 +23,29 @@ use crate::worker::Recovering;
 const SCRUB_PAUSE: Duration = Duration::from_secs(24 * 3600);
 /// From one look at the history's notices to the next.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
+/// From a failed step of merging to the next attempt.
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
+/// Added to the nice value of the thread that merges. It must keep up with the checkpoints' thread.
+const MERGE_NICE: i32 = 5;
 /// The remedy for a single site with a damaged or incomplete history.
 const RESTORE: &str = "`payswitch history copy DIR` makes one from the log: see docs/HISTORY.md";
 
+/// Loads the history's filters while the caller reads the log.
+pub(super) fn start_opening(config: &Config) -> Opening {
+    Opening::start(&config.data_dir.join(HISTORY))
+}
+
 /// Opens the history, and starts its threads. With other sites it need not be whole.
 pub(super) fn open(
+    opening: Opening,
     config: &Config,
     recovering: &Recovering,
     metrics: &Arc<Metrics>,
 ) -> Result<Arc<dyn History>, ServeError> {
     let (dir, alone) = (config.data_dir.join(HISTORY), recovering.is_alone());
-    let opened = match DiskHistory::open(&dir, config.cluster) {
-        Err(error) if error.is_damage() && !alone => begin_anew(&dir, config.cluster, &error),
+    let began = Instant::now();
+    let opened = match opening.finish(config.cluster, config.history.generation_keys) {
+        Err(error) if error.is_damage() && !alone => begin_anew(&dir, config, &error),
         opened => opened,
     };
     let dir = dir.display();
@@ -43,6 +54,7 @@ pub(super) fn open(
         _ if error.is_damage() => ServeError::Damaged(format!("{dir}: {error}. {RESTORE}")),
         _ => ServeError::Environment(format!("{dir}: {error}")),
     })?);
+    info!("history: opened in {} ms", began.elapsed().as_millis());
     if !recovering.has_whole(&*history) {
         let lacks = format!("{dir} lacks settled payments");
         if alone {
@@ -60,12 +72,42 @@ pub(super) fn open(
 fn start_threads(history: &Arc<DiskHistory>, mib_s: u32, metrics: &Arc<Metrics>) -> io::Result<()> {
     let named = |name: &str| thread::Builder::new().name(name.into());
     let (scrub_now, called) = mpsc::sync_channel(1);
+    let (merged, counted, call) = (Arc::downgrade(history), Arc::clone(metrics), scrub_now.clone());
+    named("history-merge").spawn(move || merge(&merged, &counted, &call))?;
     if mib_s > 0 {
         let (history, metrics) = (Arc::downgrade(history), Arc::clone(metrics));
         named("history-scrub").spawn(move || scrub(&history, mib_s, &metrics, &called))?;
     }
     let (history, metrics) = (Arc::downgrade(history), Arc::clone(metrics));
     named("history-watch").spawn(move || watch(&history, &metrics, &scrub_now)).map(drop)
+}
+
+/// Merges the history's keys into generations, once the worker has allowed that.
+fn merge(history: &Weak<DiskHistory>, metrics: &Metrics, scrub_now: &SyncSender<()>) {
+    // Best effort: the lower priority only helps other threads.
+    let _ = rustix::process::nice(MERGE_NICE);
+    let step = |history: Arc<DiskHistory>| (history.merge_step(), history.is_converting());
+    let mut was_converting = false;
+    while let Some((stepped, is_converting)) = history.upgrade().map(step) {
+        match (std::mem::replace(&mut was_converting, is_converting), is_converting) {
+            (false, true) => info!("history: converting to generations"),
+            (true, false) => info!("history: converted to generations"),
+            _ => {}
+        }
+        match stepped {
+            Ok(true) => {}
+            Ok(false) => thread::sleep(WATCH_PAUSE),
+            Err(error) => {
+                error!("keys cannot be merged: {error}: see docs/RUNBOOK.md, Checkpoint fails");
+                metrics.history_merge_failures.add(1);
+                if error.is_damage() {
+                    // A table's error names no file.
+                    let _ = scrub_now.try_send(());
+                }
+                thread::sleep(RETRY_PAUSE);
+            }
+        }
+    }
 }
 
 /// Logs the history's notices. A merge does not say why it failed, so a scrub looks for damage.
@@ -87,11 +129,15 @@ fn watch(history: &Weak<DiskHistory>, metrics: &Metrics, scrub_now: &SyncSender<
 }
 
 /// Starts an empty history. The damaged one is kept, as the other sites' may be damaged too.
-fn begin_anew(dir: &Path, cluster: u64, error: &HistoryError) -> Result<DiskHistory, HistoryError> {
+fn begin_anew(
+    dir: &Path,
+    config: &Config,
+    error: &HistoryError,
+) -> Result<DiskHistory, HistoryError> {
     let aside = dir.with_extension(format!("damaged-{}", clock::now().wall_us / 1_000_000));
     fs::rename(dir, &aside)?;
     error!("{error}. It is moved to {}: delete that once this site leads again", aside.display());
-    DiskHistory::open(dir, cluster)
+    Opening::start(dir).finish(config.cluster, config.history.generation_keys)
 }
 
 /// Reads all of the history again and again, until it is closed or found damaged. A call ends the
@@ -150,6 +196,16 @@ mod tests {
         drop((20..80).try_for_each(put));
         eventually("a scrub is called for", || called.try_recv().is_ok());
         assert!(metrics.history_merge_failures.value() > 0);
+    }
+
+    #[test]
+    fn a_failed_step_towards_generations_is_counted() {
+        let dir = tempfile::tempdir().unwrap();
+        let (history, metrics) = opened(dir.path());
+        fs::write(dir.path().join("store/generations.new"), "no directory").unwrap();
+        history.allow_generations();
+        start_threads(&history, 0, &metrics).unwrap();
+        eventually("it is counted", || metrics.history_merge_failures.value() > 0);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use history::{DiskHistory, History, HistoryError, Notice};
+use history::{DiskHistory, History, HistoryError, Notice, Opening};
 use rustix::io::Errno;
 use storage::{
     CHAIN_START, CheckpointError, CheckpointFault, Checkpoints, Frame, FrameKind, VerifyError,
@@ -139,7 +139,11 @@ fn update(
     goals: Vec<Option<Restored>>,
     tell: fn(Notice),
 ) -> Result<u64, CopyError> {
-    let disk = Arc::new(DiskHistory::open(&dir.join(HISTORY), config.cluster)?);
+    let opening = Opening::start(&dir.join(HISTORY));
+    let disk = Arc::new(opening.finish(config.cluster, config.history.generation_keys)?);
+    if goals.iter().flatten().any(|goal| goal.engine.level().has_generations()) {
+        disk.allow_generations();
+    }
     disk.take_notices().into_iter().for_each(tell);
     let history: Arc<dyn History> = disk.clone();
     let mut shards = shards(config, own, goals, &history)?;
@@ -150,6 +154,7 @@ fn update(
         replayed => replayed,
     }?;
     shards.into_iter().flatten().try_for_each(|shard| shard.finish(own))?;
+    while disk.merge_step()? {}
     disk.take_notices().into_iter().for_each(tell);
     Ok((0..config.shards).map(|shard| history.extent(shard).payments).sum())
 }

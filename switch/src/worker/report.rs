@@ -120,6 +120,10 @@ impl<D: Disk> Worker<D> {
         if self.shards.first().is_some_and(|shard| shard.parking.history.is_damaged()) {
             self.shared.metrics.history_damaged.set(1);
         }
+        // One shard is enough: no earlier version can read this site's log any more.
+        if let Some(shard) = self.shards.iter().find(|it| it.engine.level().has_generations()) {
+            shard.parking.history.allow_generations();
+        }
         let incomplete = report.shards.iter().filter(|shard| shard.incomplete);
         self.shared.metrics.history_incomplete.set(incomplete.count() as u64);
         let misfits = misfits(&report);

@@ -95,6 +95,8 @@ mod tests {
         let row = |n: u8| Row { sequence: n.into(), digest: [n; 16], state: vec![n; 40] };
         history.put(0, 9, &mut (1..=5).map(row)).unwrap();
         history.cover(0, 4).unwrap();
+        history.allow_generations();
+        while history.merge_step().unwrap() {}
         cut(history, &dir, 7, &[3, 0]).unwrap();
         let history = DiskHistory::open(&dir, 7).unwrap();
         assert_eq!(read(&history, 0, 0, u64::MAX).unwrap(), [1, 2, 3].map(row));

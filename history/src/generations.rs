@@ -1,0 +1,227 @@
+//! Turns ended epochs into runs, and runs into generations.
+//!
+//! An epoch that has ended is *sealed*: its keys become a run. The newest runs are merged like the
+//! digits of a binary counter, so that a new payment asks few filters. A run that is large enough
+//! is a *generation*, and is never rewritten.
+//!
+//! A legacy store converts by the same steps. Each writes a run, then the manifest, then switches
+//! the readers over, and only then deletes anything. Tested by `tests/generations.rs` and
+//! `tests/conversion.rs`.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread;
+
+use crate::bloom::Bloom;
+use crate::error::{Damage, HistoryError};
+use crate::index::{Index, View};
+use crate::manifest::{self, Kind, Manifest};
+use crate::run::{self, Entry, Run, RunWriter};
+use crate::sizes::Sizes;
+use crate::store::Store;
+
+/// Threads that load filters at a start.
+const LOADERS: usize = 4;
+
+/// A store's runs, with their filters in memory.
+#[derive(Default)]
+pub(crate) struct Loaded {
+    manifest: Option<Manifest>,
+    runs: Vec<Arc<Run>>,
+}
+
+impl Loaded {
+    /// Writes nothing, and needs no lock.
+    pub(crate) fn read(store: &Path) -> Result<Loaded, HistoryError> {
+        let dir = store.join(manifest::DIR);
+        let Some(manifest) = Manifest::read(&dir)? else { return Ok(Loaded::default()) };
+        let mut runs = Vec::new();
+        for some in manifest.runs.chunks(LOADERS) {
+            runs.extend(in_parallel(some, |listed| Run::open(&dir, listed).map(Arc::new))?);
+        }
+        Ok(Loaded { manifest: Some(manifest), runs })
+    }
+
+    /// Adds the filters that have no file, from the tables.
+    fn view(&self, kind: Kind, store: &Store, sizes: Sizes) -> Result<View, HistoryError> {
+        let runs = self.runs.iter().filter(|run| run.listed.kind == kind).cloned().collect();
+        let legacy_epochs = self.manifest.as_ref().map(|it| it.legacy_epochs[kind as usize]);
+        let mut view = View { runs, legacy_epochs, ..View::default() };
+        let (sealed, count) = (view.sealed(), store.epochs(kind).count());
+        let legacy_end = legacy_epochs.unwrap_or(count);
+        if kind == Kind::Keys && !view.is_converted() {
+            view.legacy = Some(Arc::new(store.legacy_filter(sealed..legacy_end)?));
+        }
+        for epoch in sealed.max(legacy_end)..count {
+            // The epoch may have been written with larger sizes.
+            let rows = store.epochs(kind).bytes(epoch) / Sizes::row_bytes(kind);
+            let mut filter = Bloom::for_digests(sizes.filter_capacity().max(rows));
+            match store.entries(kind, epoch, |entry| filter.insert(run::digest(&entry))) {
+                // Only the lookups that meet a damaged late row need to fail.
+                Err(error) if kind == Kind::Late && error.is_damage() => {
+                    filter = Bloom::saturated()
+                }
+                read => read?,
+            }
+            view.unsealed.push((epoch, Arc::new(filter)));
+        }
+        Ok(view)
+    }
+}
+
+fn in_parallel<I: Sync, O: Send>(
+    inputs: &[I],
+    work: impl Fn(&I) -> Result<O, HistoryError> + Sync,
+) -> Result<Vec<O>, HistoryError> {
+    let work = &work;
+    thread::scope(|scope| {
+        let spawn = |input| thread::Builder::new().spawn_scoped(scope, move || work(input));
+        let threads = inputs.iter().map(spawn).collect::<io::Result<Vec<_>>>()?;
+        let ended = threads.into_iter().map(thread::ScopedJoinHandle::join);
+        ended.map(|ended| ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
+    })
+}
+
+/// What to do next for a keyspace.
+pub(crate) enum Step {
+    Seal(Kind, u32),
+    Merge(Vec<Arc<Run>>),
+}
+
+/// One thread at a time begins, seals or merges.
+pub(crate) struct Generations {
+    dir: PathBuf,
+    sizes: Sizes,
+    /// One for each kind.
+    indexes: Vec<Index>,
+}
+
+impl Generations {
+    /// `loaded` may have been read before the store was locked.
+    pub(crate) fn open(
+        store_dir: &Path,
+        store: &Store,
+        sizes: Sizes,
+        mut loaded: Loaded,
+    ) -> Result<Generations, HistoryError> {
+        let dir = store_dir.join(manifest::DIR);
+        if loaded.manifest != Manifest::read(&dir)? {
+            loaded = Loaded::read(store_dir)?;
+        }
+        let index = |kind: &Kind| {
+            Ok(Index::new(loaded.view(*kind, store, sizes)?, sizes.filter_capacity()))
+        };
+        let this = Generations { dir, sizes, indexes: in_parallel(&Kind::ALL, index)? };
+        if store.retired()? > this.sealed_keys() {
+            return Err(Damage::Outdated(this.dir).into());
+        }
+        if let Some(manifest) = &loaded.manifest {
+            manifest.sweep(&this.dir)?;
+        }
+        this.direct(store);
+        Ok(this)
+    }
+
+    pub(crate) fn index(&self, kind: Kind) -> &Index {
+        &self.indexes[kind as usize]
+    }
+
+    /// How many epochs of `keys` are in runs. `None`: the store has no generations.
+    pub(crate) fn sealed_keys(&self) -> Option<u32> {
+        let view = self.index(Kind::Keys).view();
+        view.legacy_epochs.map(|_| view.sealed())
+    }
+
+    /// Whether a conversion has begun and not ended.
+    pub(crate) fn is_converting(&self) -> bool {
+        let is_converted = |index: &Index| index.view().is_converted();
+        self.sealed_keys().is_some() && !self.indexes.iter().all(is_converted)
+    }
+
+    /// Keeps the puts of a newly opened store out of legacy and sealed epochs.
+    pub(crate) fn direct(&self, store: &Store) {
+        for kind in Kind::ALL {
+            let view = self.index(kind).view();
+            let Some(first) = view.legacy_epochs.map(|end| end.max(view.sealed())) else { return };
+            drop(view);
+            store.epochs(kind).continue_from(first, self.sizes.epoch_bytes_of(kind));
+        }
+    }
+
+    /// Ends the legacy epochs. No put may run meanwhile.
+    pub(crate) fn begin(&self, store: &Store) -> Result<(), HistoryError> {
+        let legacy_epochs = Kind::ALL.map(|kind| store.epochs(kind).count());
+        Manifest { legacy_epochs, runs: Vec::new() }.write(&self.dir)?;
+        for (index, count) in self.indexes.iter().zip(legacy_epochs) {
+            index.change(|view| {
+                view.legacy_epochs = Some(count);
+                view.prune();
+            });
+        }
+        self.direct(store);
+        Ok(())
+    }
+
+    /// `late` comes first: it is small, and must not starve.
+    pub(crate) fn next_step(&self, store: &Store) -> Option<Step> {
+        [Kind::Late, Kind::Keys].into_iter().find_map(|kind| self.next_step_of(kind, store))
+    }
+
+    fn next_step_of(&self, kind: Kind, store: &Store) -> Option<Step> {
+        let (newest, full) = (store.epochs(kind).newest(), self.sizes.generation_keys);
+        let view = self.index(kind).view();
+        let open = view.runs.rsplit(|run| run.listed.keys >= full).next().unwrap_or_default();
+        let keys = |runs: &[Arc<Run>]| runs.iter().map(|run| run.listed.keys).sum::<u64>();
+        if let Some(end) = (2..=open.len()).find(|end| keys(&open[..*end]) >= full) {
+            return Some(Step::Merge(open[..end].to_vec()));
+        }
+        // A backlog is sealed first, so that its keys are merged only once.
+        if view.sealed() < newest {
+            return Some(Step::Seal(kind, view.sealed()));
+        }
+        // Epochs differ a little in size.
+        let is_matched = |at: &usize| 9 * open[*at].listed.keys <= 10 * keys(&open[at + 1..]);
+        let first = (0..open.len().saturating_sub(1)).find(is_matched)?;
+        Some(Step::Merge(open[first..].to_vec()))
+    }
+
+    pub(crate) fn seal(
+        &self,
+        kind: Kind,
+        epoch: u32,
+        mut entries: Vec<Entry>,
+    ) -> Result<(), HistoryError> {
+        entries.sort_unstable_by_key(run::sort_key);
+        let mut writer = RunWriter::new(&self.dir, entries.len() as u64)?;
+        entries.into_iter().try_for_each(|entry| writer.push(&entry))?;
+        self.commit(writer.finish(kind, epoch..epoch + 1)?)
+    }
+
+    pub(crate) fn merge(&self, runs: &[Arc<Run>]) -> Result<(), HistoryError> {
+        self.commit(Run::merge(&self.dir, runs)?)
+    }
+
+    /// Puts a run in the place of those that it covers.
+    fn commit(&self, run: Run) -> Result<(), HistoryError> {
+        let (kind, epochs) = (run.listed.kind, run.listed.epochs.clone());
+        let mut views = Kind::ALL.map(|kind| View::clone(&self.index(kind).view()));
+        let runs = &mut views[kind as usize].runs;
+        let at = |epoch| runs.partition_point(|run| run.listed.epochs.start < epoch);
+        let covered = at(epochs.start)..at(epochs.end);
+        runs.splice(covered, [Arc::new(run)]);
+        let follows =
+            |end, run: &Arc<Run>| (run.listed.epochs.start == end).then_some(run.listed.epochs.end);
+        assert!(runs.iter().try_fold(0, follows).is_some(), "runs leave no epoch out");
+        let manifest = Manifest {
+            legacy_epochs: views.each_ref().map(|view| view.legacy_epochs.expect("it has begun")),
+            runs: views.iter().flat_map(|view| &view.runs).map(|run| run.listed.clone()).collect(),
+        };
+        manifest.write(&self.dir)?;
+        self.index(kind).change(|view| {
+            view.runs.clone_from(&views[kind as usize].runs);
+            view.prune();
+        });
+        Ok(manifest.sweep(&self.dir)?)
+    }
+}

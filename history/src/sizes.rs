@@ -1,0 +1,43 @@
+//! How large the parts of a store grow. A store may be opened with other sizes at any time.
+
+use crate::manifest::Kind;
+
+/// Keys at which a generation is full, unless the caller says otherwise: a file of 3.9 GB.
+pub const GENERATION_KEYS: u64 = 1 << 27;
+/// A start reads the unsealed epochs row by row.
+const EPOCH_ROWS_MAX: u64 = 1_600_000;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sizes {
+    /// Size at which an epoch of pages ends, or a legacy one of keys. Smaller ones cost less to
+    /// merge; larger ones are fewer to search.
+    pub(crate) epoch_bytes: u64,
+    /// Approximate rows of the other epochs.
+    pub(crate) epoch_rows: u64,
+    pub(crate) generation_keys: u64,
+    pub(crate) cache_bytes: u64,
+}
+
+impl Sizes {
+    pub(crate) fn new(generation_keys: u64) -> Sizes {
+        let epoch_rows = (generation_keys / 16).clamp(1, EPOCH_ROWS_MAX);
+        Sizes { epoch_bytes: 128 << 20, epoch_rows, generation_keys, cache_bytes: 64 << 20 }
+    }
+
+    /// Approximate size of a row with its key.
+    pub(crate) fn row_bytes(kind: Kind) -> u64 {
+        match kind {
+            Kind::Keys => 21,
+            Kind::Late => 100,
+        }
+    }
+
+    pub(crate) fn epoch_bytes_of(self, kind: Kind) -> u64 {
+        self.epoch_rows * Sizes::row_bytes(kind)
+    }
+
+    /// With room to spare: an epoch that ends within a sorted put fills its filter unevenly.
+    pub(crate) fn filter_capacity(self) -> u64 {
+        self.epoch_rows * 5 / 4
+    }
+}
