@@ -106,7 +106,7 @@ fn csv(lines: &[Line], first: bool, excel: bool, utc_offset_min: i16) -> io::Res
                 }
                 Cell::Integer(number) => number.to_string().into(),
                 _ => match cell.text().unwrap_or_default() {
-                    text if excel && spreadsheets_change(text) => format!("'{text}").into(),
+                    text if excel => defused(text).into(),
                     text => text.into(),
                 },
             };
@@ -117,18 +117,31 @@ fn csv(lines: &[Line], first: bool, excel: bool, utc_offset_min: i16) -> io::Res
     csv.into_inner().map_err(csv::IntoInnerError::into_error)
 }
 
+/// The text with an apostrophe wherever a spreadsheet needs one. One that expects semicolons or
+/// tabs overlooks our quotes, and begins a cell in the middle of a text.
+fn defused(text: &str) -> String {
+    let mut cell = String::from(if spreadsheets_change(text) { "'" } else { "" });
+    for (place, piece) in text.split_inclusive([';', '\t', '\r', '\n']).enumerate() {
+        let bare = piece.trim_start_matches(|it: char| it.is_whitespace() || it == '"');
+        cell.extend((place > 0 && bare.starts_with(FORMULA)).then_some('\''));
+        cell.push_str(piece);
+    }
+    cell
+}
+
 /// Whether a spreadsheet would run the text as a formula, or take it for a number or date: it keeps
-/// 15 digits, and drops leading zeros. Text that begins with an apostrophe gets another one, so
-/// that removing one always gives the original.
+/// 15 digits, and drops leading zeros. Text that begins with an apostrophe gets another one.
 fn spreadsheets_change(text: &str) -> bool {
     let bare = text.trim_start_matches(|it: char| it.is_whitespace() || it.is_control());
     let numeric = |it: char| it.is_ascii_digit() || it.is_ascii_punctuation() || " eE".contains(it);
     text.starts_with(['\'', '\t', '\r', '\n'])
-        || bare.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
+        || bare.starts_with(FORMULA)
         || bare.contains(|it: char| it.is_ascii_digit())
             && !bare.starts_with(['{', 'e', 'E'])
             && bare.chars().all(numeric)
 }
 
+/// What begins a formula.
+const FORMULA: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 /// Larger than in the books' files: the writer keeps a footer's entry for each until the end.
 const PARQUET_GROUP_LINES: usize = 32_768;

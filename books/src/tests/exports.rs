@@ -25,7 +25,7 @@ fn csv_has_a_header_and_every_value_as_it_is() {
 #[test]
 fn for_spreadsheets_text_stays_text_and_amounts_stay_numbers() {
     let marked = [
-        "=1+1", "+1", "-2+3", "@SUM(A1)", " =cmd", "\t=1", "\r", "＝1", "'", "007", "1E5", "12-17",
+        "=1+1", "+1", "-2+3", "@SUM(A1)", " =cmd", "\ta", "\r", "＝1", "'", "007", "1E5", "12-17",
         "12:30", "50%", "(5)",
     ];
     let plain = ["too small", "太小 =1", "a=1", "order-1", "E5", "2 cups"];
@@ -69,4 +69,15 @@ fn parquet_and_json_leave_in_pieces_and_hold_every_line() {
     let json = String::from_utf8(site.export(Format::Jsonl).unwrap()).unwrap();
     let read = json.lines().map(|line| serde_json::from_str::<Line>(line).unwrap());
     assert_eq!(Vec::from_iter(read), lines[..100]);
+}
+
+#[test]
+fn a_spreadsheet_that_splits_at_semicolons_or_tabs_finds_no_formula() {
+    let site = Site::new();
+    let (refund_reason, tags) = ("a;=1+1;b; c\t@d\n -e;\"+f", Tags::new([("store", "g;=2+2;")]));
+    let line = refund(&payment("M1", 1, MIDNIGHT), 1, MIDNIGHT);
+    site.seal(1, &[Line { refund_reason: Some(refund_reason.into()), tags: Some(tags), ..line }]);
+    let file = String::from_utf8(site.export(Format::Excel).unwrap()).unwrap();
+    assert!(file.contains("a;'=1+1;b; c\t'@d\n' -e;'\"\"+f"), "{file}");
+    assert!(file.contains("g;'=2+2;"), "{file}");
 }

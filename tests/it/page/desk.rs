@@ -59,7 +59,7 @@ impl Desk {
         let order = json!({
             "amount": 123_450, "currency": "CNY", "method": "WALLET", "scene": "APP",
             "payer_token": "tok_1", "time_expire": now_ms() + 3_600_000,
-            "tags": { "store": MARKUP, "till": "=1+1", "subject": "W".repeat(128) },
+            "tags": { "store": MARKUP, "till": "=1+1;=2", "subject": "W".repeat(128) },
         });
         self.put(number, &order, state);
     }

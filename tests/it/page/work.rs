@@ -116,7 +116,7 @@ fn takings_and_a_receipt_are_saved(desk: &mut Desk) {
     desk.page.shows("tfoot", "Total 1 0 0 1 1,234.50 2.50 1,232.00");
     desk.page.click("Save as CSV");
     let totals = desk.saved("totals_M000001_");
-    let defused = ",\"'=1+1\",CNY,1,0,0,1,0.00,1234.50,2.50,1232.00\r\n";
+    let defused = ",\"'=1+1;'=2\",CNY,1,0,0,1,0.00,1234.50,2.50,1232.00\r\n";
     assert!(totals.ends_with(defused), "{totals}");
 }
 

@@ -65,8 +65,9 @@ function blocks(by, groups) {
 /** A file for spreadsheets, with the rows of the tables. @param {Query} query @param {Block[]} all */
 function csv(query, all) {
   const by = query.by ?? "", { from, to } = span(query);
-  // A text that begins like a formula would be run.
-  const text = (/** @type {string} */ cell) => `"${cell.replace(/^[=+\-@\t\r]/, "'$&").replaceAll('"', '""')}"`;
+  // A spreadsheet runs a formula, also behind a semicolon, and makes a number of "007".
+  const changed = /(?<=^|[;\t\r\n])(?=[\s"]*[=+\-@＝＋－＠])|^(?=['\t\r\n]|\s*\d[\d\s.,:/%eE+-]*$)/g;
+  const text = (/** @type {string} */ cell) => `"${cell.replace(changed, "'").replaceAll('"', '""')}"`;
   const head = ["First day", "Last day", "Days in", ...(by ? [grouping(by).name.replace(/[“”]/g, "")] : []), "Currency", ...FIGURES.map(([, name]) => name)];
   const lines = all.flatMap(({ currency, rows }) => rows.map(row => [
     ...(by ? [from, to] : [row.key.slice(1), row.key.slice(1)]), `UTC${offset_of(query)}`, ...(by ? [text(label(by, row))] : []), currency,
