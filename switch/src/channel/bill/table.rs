@@ -73,6 +73,10 @@ impl Header {
                 }
             }
         }
+        // Two such quotes pass for a pair.
+        if cells.len() < width {
+            split_plain(lines.line(), self.separator, cells);
+        }
         if cells.len() < width {
             let cause =
                 format!("it has {} of {width} cells: the file is cut or changed", cells.len());

@@ -200,6 +200,21 @@ fn merchants_texts_move_no_cell() {
 }
 
 #[test]
+fn a_quote_in_a_product_is_not_closed_by_one_in_a_remark() {
+    let noted = |line: &str| match line.contains("咖啡") {
+        true => line.replace("咖啡", "\"a") + "5\" disk\n",
+        false => format!("{line}\n"),
+    };
+    ALIPAY.reads_the_same(ALIPAY.text().lines().map(noted).collect::<String>());
+}
+
+#[test]
+fn a_product_that_is_named_like_the_summary_ends_no_saved_bill() {
+    let saved = WECHATPAY.with("`autotest,", "`总交易单数,").replace('`', "");
+    WECHATPAY.reads_the_same(saved);
+}
+
+#[test]
 fn the_early_layout_of_wechat_pay_is_read() {
     let bill = "交易时间,商户号,子商户号,微信订单号,商户订单号,交易状态,货币种类,总金额,微信退款单号,商户退款单号,退款金额,退款状态,手续费\n\
         `2019-02-19 00:01:00,`1921000401,`77,`42,`a,`SUCCESS,`CNY,`1.50,`0,`0,`0,`,`0.01000\n\

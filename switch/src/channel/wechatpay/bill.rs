@@ -39,7 +39,8 @@ fn read_text(
         if !lines.advance()? {
             return Err(lines.refuse("the file ends here, without its summary: it is cut"));
         }
-        if !lines.line().starts_with(b"`") && decode(lines.line()).contains(COUNT) {
+        // An entry has digits, whatever its product is called.
+        if !lines.line().iter().any(u8::is_ascii_digit) && decode(lines.line()).contains(COUNT) {
             break;
         }
         let row = header.split(lines, &mut cells)?;
