@@ -186,8 +186,9 @@ impl Desk {
             accepted.clone_from(&self.results.record(day, outcome).accepted);
             self.save()?;
         }
-        let (file, totals) =
+        let (file, mut totals) =
             bill.map_or_else(|| (None, unbilled(layout.title)), |it| (it.path, it.totals));
+        totals.remarks.extend(comparison.remark());
         Ok(Report { day, is_over, file, totals, comparison, accepted })
     }
 

@@ -26,6 +26,8 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 pub(super) const SLACK_MS: u64 = 5 * 60_000;
 /// Most payments that are looked up one by one. More are cheaper to find by reading whole days.
 const LOOKUPS_MAX: usize = 100;
+/// So many more are looked up if they were charged before the bill's day, which may be any day.
+const OLDER_LOOKUPS_MAX: usize = 1_000;
 /// Most foreign lines that are listed. All are counted.
 const FOREIGN_MAX: usize = 10_000;
 
@@ -118,6 +120,8 @@ pub struct Comparison {
     /// The days whose whole bills have been read.
     read: BTreeSet<Day>,
     verdicts: Vec<Verdict>,
+    /// The unknown payments that were too many to be looked up.
+    unsought: usize,
 }
 
 /// A payment with entries that the books of another day may explain.
@@ -129,6 +133,15 @@ struct Puzzle {
     is_known: bool,
     /// Whether all its charges were undone. Such a payment is the last to be looked up.
     is_undone: bool,
+    /// Whether the bill has none of its charges.
+    is_older: bool,
+}
+
+impl Puzzle {
+    /// Whether a finding would say that the books have no such payment.
+    fn is_unknown(&self) -> bool {
+        !self.is_known && !self.is_undone
+    }
 }
 
 impl Comparison {
@@ -144,6 +157,7 @@ impl Comparison {
             moved: Moved::default(),
             read: BTreeSet::new(),
             verdicts: Vec::new(),
+            unsought: 0,
         }
     }
 
@@ -190,9 +204,12 @@ impl Comparison {
             self.book(ledger, &next, Some(&kept))?;
             (to, puzzles) = (next.to.unwrap_or(u64::MAX), self.puzzles());
         }
-        for puzzle in puzzles.iter().take(LOOKUPS_MAX) {
-            self.look_up(ledger, puzzle)?;
+        if puzzles.iter().filter(|it| it.is_unknown()).count() > LOOKUPS_MAX {
+            let near = span(from, layout.end_ms(self.day.plus(1)));
+            self.book_of_all_accounts(ledger, near, &kept)?;
+            puzzles = self.puzzles();
         }
+        self.look_up_some(ledger, &puzzles)?;
         self.read_other_bills(bills, &kept);
         self.conclude();
         Ok(())
@@ -214,6 +231,22 @@ impl Comparison {
                     None => self.count(line, &booked),
                 }
                 self.sides.booked.push(booked);
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Takes the lines of some payments that are open or match, whichever account has them.
+    fn book_of_all_accounts(
+        &mut self,
+        ledger: &mut dyn Ledger,
+        filter: Filter,
+        only: &HashSet<Digest>,
+    ) -> Result<(), String> {
+        for filter in [Filter { state: Some(States::Open), ..Filter::default() }, filter] {
+            ledger.lines(&filter, &mut |line| {
+                let booked = self.sides.of_line(&self.scope, line);
+                self.sides.booked.extend(booked.filter(|it| only.contains(&it.payment)));
             })?;
         }
         Ok(())
@@ -273,11 +306,22 @@ impl Comparison {
             if !tails.is_empty() {
                 let is_known = payment.own_line().is_some();
                 let is_undone = verdicts.iter().all(|it| it.why == Why::Unclaimed);
-                puzzles.push(Puzzle { payment: payment.digest, tails, is_known, is_undone });
+                let is_older = payment.billed.iter().all(|it| it.kind != Kind::Charge);
+                let payment = payment.digest;
+                puzzles.push(Puzzle { payment, tails, is_known, is_undone, is_older });
             }
         });
-        puzzles.sort_by_key(|puzzle| puzzle.is_undone);
+        puzzles.sort_by_key(|puzzle| (puzzle.is_undone, puzzle.is_known));
         puzzles
+    }
+
+    /// Looks up as many payments as the limits allow.
+    fn look_up_some(&mut self, ledger: &mut dyn Ledger, puzzles: &[Puzzle]) -> Result<(), String> {
+        let (first, rest) = puzzles.split_at(puzzles.len().min(LOOKUPS_MAX));
+        let unknown = rest.iter().filter(|it| it.is_unknown());
+        let older = unknown.clone().filter(|it| it.is_older).take(OLDER_LOOKUPS_MAX);
+        self.unsought = unknown.count() - older.clone().count();
+        first.iter().chain(older).try_for_each(|puzzle| self.look_up(ledger, puzzle))
     }
 
     /// Takes the lines with these numbers, of any day and account.
@@ -378,6 +422,17 @@ impl Comparison {
     /// Whether a later run may find more, because something is open or undecided.
     pub fn is_unfinished(&self) -> bool {
         [Class::Open, Class::Undecided].iter().any(|class| self.counts.contains_key(class))
+    }
+
+    /// What people should know about the findings.
+    pub fn remark(&self) -> Option<String> {
+        (self.unsought > 0 && self.counts.contains_key(&Class::OnlyThere)).then(|| {
+            format!(
+                "Too many payments are unknown: {} of them were not looked for in earlier days. \
+                 Run a finding's next command before you act on it.",
+                self.unsought
+            )
+        })
     }
 
     /// What moved on this day by the books.

@@ -317,6 +317,47 @@ fn many_late_refunds_are_found_without_a_question_for_each() {
 }
 
 #[test]
+fn many_payments_of_another_account_are_not_taken_for_unknown_ones() {
+    let (mut world, count) = (World::default(), 2 * LOOKUPS_MAX as u64);
+    for payment in 0..count {
+        let line = Line { account: Some("2021".into()), ..paid(payment, at(NOON), at(NOON)) };
+        world.add(&[&line], &[event(Kind::Charge, &line, line.at)]);
+    }
+    assert_eq!(world.compare(DAY, true).counts(), &[(Class::Account, count)].into());
+}
+
+#[test]
+fn many_payments_that_move_to_another_account_at_midnight_are_no_difference() {
+    let mut world = World::default();
+    let times = [0, 1, 20, 30].map(|it| at(MIDNIGHT - 9 * SECOND + it * SECOND));
+    for payment in 0..2 * LOOKUPS_MAX as u64 {
+        Story { plot: 7, times, account: ACCOUNT, channel: 2 }.tell(payment, &mut world);
+    }
+    assert_eq!(world.classes(), []);
+}
+
+#[test]
+fn many_old_charges_that_are_given_back_by_hand_are_no_difference() {
+    let mut world = World::default();
+    for payment in 0..2 * LOOKUPS_MAX as u64 {
+        let then = at(NOON) - payment % 90 * MIDNIGHT;
+        let line = unpaid(State::Failed, &paid(payment, then, then));
+        let back = event(Kind::Refund, &line, at(5 * MIDNIGHT + NOON));
+        world.add(&[&line], &[event(Kind::Charge, &line, line.at), back]);
+    }
+    assert_eq!(world.compare(DAY.plus(5), true).counts(), &BTreeMap::new());
+}
+
+#[test]
+fn a_search_that_is_cut_short_says_so() {
+    let unknown = |payment| event(Kind::Charge, &paid(payment, 0, 0), at(NOON));
+    let events = Vec::from_iter((0..LOOKUPS_MAX as u64 + 7).map(unknown));
+    let remark = |events| World::of(&[], events).compare(DAY, true).remark();
+    assert_eq!(remark(&events[7..]), None);
+    assert!(remark(&events).unwrap().contains(": 7 of them"));
+}
+
+#[test]
 fn a_number_on_very_many_lines_is_listed_on_each() {
     let line = paid(1, at(NOON), at(NOON));
     let mut world = World::of(&[&line], &vec![event(Kind::Charge, &line, line.at); 3_000]);
