@@ -102,6 +102,17 @@ impl Results {
         known
     }
 
+    /// Adds the days of another account. Of two outcomes the one that needs more work stays.
+    pub(super) fn adopt(&mut self, other: Self) {
+        self.expected_from = self.expected_from.into_iter().chain(other.expected_from).min();
+        let work = |it: &Outcome| (it.differs(), it.unfinished);
+        for (day, outcome) in other.days {
+            if self.days.get(&day).is_none_or(|own| work(own) < work(&outcome)) {
+                self.days.insert(day, outcome);
+            }
+        }
+    }
+
     /// The days with differences that nobody has accepted.
     pub fn differing(&self) -> impl Iterator<Item = Day> {
         self.days.iter().filter(|(_, outcome)| outcome.differs()).map(|(day, _)| *day)

@@ -76,7 +76,26 @@ impl Desk {
             true => channels.clone_from(&results.channels),
             false => results.channels.clone_from(channels),
         }
-        Ok(Self { account, folder, results, results_path, now_ms, _lock })
+        let mut desk = Self { account, folder, results, results_path, now_ms, _lock };
+        desk.adopt_results(bills)?;
+        Ok(desk)
+    }
+
+    /// Takes over the results of accounts that held their own bills until they got a `seller_id`.
+    /// No command reaches those under the old name, so their alarms would never end.
+    fn adopt_results(&mut self, bills: &Path) -> Result<(), Trouble> {
+        let Scope { layout, name, signers, .. } = self.scope().clone();
+        for signer in signers.iter().filter(|signer| **signer != name) {
+            let path = Results::path(bills, &file_name(layout, signer));
+            let failed = |error| Trouble::of_file(&path, &error);
+            match Results::read(&path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                read => self.results.adopt(read.map_err(failed)?),
+            }
+            self.save()?;
+            fs::remove_file(&path).map_err(failed)?;
+        }
+        Ok(())
     }
 
     /// Whose bills these are.

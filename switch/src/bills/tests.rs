@@ -129,3 +129,22 @@ fn a_bill_that_is_replaced_stays_on_the_shelf() {
         ["2026-12-17.txt".into(), format!("2026-12-17.zip.until-{}", hours(37))]
     );
 }
+
+#[test]
+fn an_application_that_gets_a_seller_hands_its_days_over() {
+    let mut office = Office::new();
+    let (bills, file) = (folder(office.dir.path()), office.dir.path().join("bill.zip"));
+    let mut account = Accounts::default().named(Layout::of("alipay").unwrap(), "2021").unwrap();
+    let mut desk = Desk::open(&bills, account.clone(), hours(36)).unwrap();
+    desk.pending().unwrap();
+    desk.compare(DAY, Some(&file), &mut office.books).unwrap();
+    drop(desk);
+
+    account.scope.name = SELLER.into();
+    let mut desk = Desk::open(&bills, account, hours(72)).unwrap();
+    assert_eq!(office.alarms(hours(72)), ["alipay S 2026-12-17", "alipay S 2026-12-18"]);
+    for day in [DAY, DAY.plus(1)] {
+        desk.accept(day, "anna".into(), "T-7".into()).unwrap();
+    }
+    assert_eq!(office.alarms(hours(72)), ["", ""]);
+}
