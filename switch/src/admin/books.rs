@@ -188,6 +188,7 @@ impl From<QuestionError> for Refusal {
             QuestionError::Full(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
             QuestionError::Unavailable(_)
             | QuestionError::Incomplete
+            | QuestionError::Behind(_)
             | QuestionError::Books(books::Error::Changed { .. }) => {
                 (StatusCode::SERVICE_UNAVAILABLE, "books_unavailable")
             }

@@ -34,6 +34,8 @@ const SLICE: Duration = Duration::from_millis(5);
 /// A line counts as coming until the books are complete this far beyond its time. Its stamp is the
 /// leader's, and its block may still be on its way here.
 const COMING_MS: u64 = 5 * 60_000;
+/// An operator's export that reaches the present may lack this much, as current books may.
+const EXPORT_LAG_MS: u64 = 30_000;
 
 /// Why a question has no answer.
 #[derive(Debug, thiserror::Error)]
@@ -47,9 +49,12 @@ pub enum QuestionError {
     /// The books answer nothing at present.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// A merchant asks books that are known to lack lines. Operators see that from `as_of`.
+    /// The books are known to lack lines. Operators get lists and totals all the same, with `as_of`.
     #[error("the books are catching up: ask again")]
     Incomplete,
+    /// An export reaches beyond this time, up to which the books are complete.
+    #[error("the books are complete only up to {}: ask again, or end the export there", books::rfc3339(*.0, 0))]
+    Behind(u64),
     /// A file cannot be read, or the question is too wide.
     #[error(transparent)]
     Books(#[from] books::Error),
@@ -153,7 +158,11 @@ impl Questions {
             let query = ExportQuery::parse(parameters, defaults)?;
             // Before the lines, which are at least as new as it says.
             let as_of = view.as_of();
-            Ok((query.format, as_of, view.read(&query.filter)?.export(&query)))
+            let export = view.read(&query.filter)?.export(&query);
+            if asker == Asker::Operator {
+                require_complete(as_of, query.filter.to, defaults.now_ms)?;
+            }
+            Ok((query.format, as_of, export))
         });
         let (format, as_of, rest) = begun.await?;
         Ok(Export { format, as_of, question, rest: Some(rest) })
@@ -247,6 +256,15 @@ fn scoped(view: &View, asker: Asker, mut parameters: Parameters) -> Answer<(Para
     let of_merchant = mch_id.and_then(|mch_id| view.merchant_offset_min(&mch_id));
     let utc_offset_min = of_merchant.unwrap_or(view.utc_offset_min());
     Ok((parameters, Defaults { now_ms: clock::now().wall_us / 1000, utc_offset_min }))
+}
+
+/// Refuses an export that would lack lines: a saved file does not say how far it reaches.
+fn require_complete(as_of: Option<u64>, to: Option<u64>, now_ms: u64) -> Answer<()> {
+    let needed = to.unwrap_or(u64::MAX).min(now_ms.saturating_sub(EXPORT_LAG_MS));
+    match as_of.ok_or(QuestionError::Incomplete)? {
+        as_of if as_of < needed => Err(QuestionError::Behind(as_of)),
+        _ => Ok(()),
+    }
 }
 
 fn query_of(wanted: &Wanted) -> ListQuery {

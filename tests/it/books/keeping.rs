@@ -42,7 +42,7 @@ pub(super) fn refunded(deployment: &Deployment, number: &str, amount: i64) {
 }
 
 /// Waits until a site has booked all that is final now.
-pub(super) fn booked(deployment: &Deployment, site: u8) {
+pub(crate) fn booked(deployment: &Deployment, site: u8) {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
     wait_until("the books are complete", || {
         deployment.site_status(site).is_ok_and(|it| it["books"]["as_of"].as_u64() > Some(now_ms))
@@ -183,6 +183,10 @@ fn released_data_gets_complete_books_and_without_its_archives_says_where_tags_ar
     let view = Books::open(&dir).unwrap().view(Live::default());
     let all = ListQuery { limit: 1_000, ..ListQuery::of(Filter::default()) };
     assert!(view.page(&all, None).unwrap().tags_missing);
+    let day = filled.iter().find(|line| line.tags.is_none()).unwrap().day().to_string();
+    let export = ["books", "export", "--tag", "store=7", "--day", &day, "--dir"];
+    let said = done(&deployment.payswitch(&[&export[..], &[dir.to_str().unwrap()]].concat()));
+    assert!(said.contains("without their tags"), "{said}");
 }
 
 #[test]

@@ -13,6 +13,11 @@ fn questions() -> (tempfile::TempDir, Questions) {
     (dir, Questions::start(view).unwrap())
 }
 
+async fn complete_up_to(questions: &Questions, as_of: u64) {
+    let view = questions.ask(Asker::Operator, |view| Ok(view.clone())).await.unwrap();
+    view.figures().as_of_ms.set(as_of);
+}
+
 #[test]
 fn merchants_leave_places_to_each_other_and_to_operators() {
     let places = Places::default();
@@ -45,6 +50,7 @@ fn exports_leave_places_to_all_other_questions() {
 async fn a_long_question_and_an_unread_export_give_way() {
     static ANSWERED: AtomicBool = AtomicBool::new(false);
     let (_dir, questions) = questions();
+    complete_up_to(&questions, u64::MAX).await;
     let mut export = questions.export(Asker::Operator, Vec::new()).await.unwrap();
     let long = questions.admit(Asker::Operator, Stay::Short).unwrap();
     // It comes first, and ends only when the page has been answered.
@@ -78,4 +84,19 @@ async fn only_operators_are_answered_by_books_that_have_not_caught_up() {
     assert_eq!(questions.page(Asker::Operator, Vec::new()).await.unwrap().as_of, None);
     let totals = questions.totals(merchant(1), Vec::new(), Totals::clone).await;
     assert!(matches!(totals, Err(QuestionError::Incomplete)));
+}
+
+#[tokio::test]
+async fn an_operator_gets_no_export_that_lacks_lines() {
+    let (_dir, questions) = questions();
+    let refusal = async |name: &str, day: &str| {
+        let export = questions.export(Asker::Operator, vec![(name.into(), day.into())]).await;
+        export.err().map(|error| error.to_string()).unwrap_or_default()
+    };
+    assert!(refusal("day", "2020-01-01").await.contains("catching up"));
+    complete_up_to(&questions, "2020-01-02".parse::<books::Day>().unwrap().start_ms()).await;
+    assert_eq!(refusal("day", "2020-01-01").await, "");
+    for (name, day) in [("day", "2020-01-02"), ("from", "2020-01-01")] {
+        assert!(refusal(name, day).await.contains("only up to 2020-01-02T00:00:00.000Z"));
+    }
 }

@@ -7,6 +7,9 @@ use crate::engine::text::Harmless;
 use books::{By, Group, Line, Page, Totals};
 use std::collections::BTreeMap;
 
+pub(super) const TAGS_MISSING: &str =
+    "Some lines were filled in without their tags. No filter on tags finds those.";
+
 pub(super) fn page(page: &Page) -> String {
     let head = [
         "at",
@@ -120,8 +123,7 @@ fn notes(as_of: Option<u64>, tags_missing: bool) -> impl Iterator<Item = String>
         Some(as_of) => format!("Complete up to {}.\n", time(as_of)),
         None => "It is not known up to when these books are complete.\n".into(),
     };
-    let tags = "Some lines were filled in without their tags. No filter on tags finds those.\n";
-    std::iter::once(complete).chain(tags_missing.then(|| tags.into()))
+    std::iter::once(complete).chain(tags_missing.then(|| format!("{TAGS_MISSING}\n")))
 }
 
 pub(super) fn report(report: &Report) -> String {
