@@ -125,6 +125,9 @@ impl Books {
     pub fn delete_before(&self, first_kept: Day) -> Result<Vec<Day>, Error> {
         let mut days = self.days()?;
         days.retain(|day| *day < first_kept);
+        let note = || days.last().map_or(Ok(()), |last| self.note_dropped(*last));
+        // A full disk may have room for the note only afterwards.
+        let noted = note();
         for dir in days.iter().map(|day| self.day_dir(*day)) {
             let aside = temporary(&dir);
             let delete = || {
@@ -139,7 +142,27 @@ impl Books {
             delete().map_err(Error::io(&dir))?;
         }
         self.footers().retain(|name, _| name.day >= first_kept);
+        noted.or_else(|_| note())?;
         Ok(days)
+    }
+
+    /// Notes that lines of this day are deleted or left out, so that it never passes for empty.
+    pub fn note_dropped(&self, day: Day) -> Result<(), Error> {
+        if self.kept_from()? > Some(day) {
+            return Ok(());
+        }
+        let (path, text) = (self.dir().join(KEPT_FROM), format!("{}\n", day.plus(1)));
+        write_atomically(&path, text.as_bytes()).map_err(Error::io(&path))
+    }
+
+    /// The day after the last one that was dropped, if any was.
+    pub(crate) fn kept_from(&self) -> Result<Option<Day>, Error> {
+        let path = self.dir().join(KEPT_FROM);
+        let text = match fs::read_to_string(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            text => text.map_err(Error::io(&path))?,
+        };
+        text.trim().parse().map(Some).map_err(|cause| Error::damaged(&path, cause))
     }
 
     /// `None`: the day has no directory.
@@ -305,6 +328,7 @@ fn is_temporary(name: &str) -> bool {
 }
 
 const LINES: &str = "lines";
+const KEPT_FROM: &str = "kept-from";
 const SYNC_BYTES: usize = 1 << 20;
 /// The footers of a billion lines: 18 KB for a full file, 150 MB in all.
 const FOOTERS_MAX: usize = 8_192;

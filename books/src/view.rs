@@ -116,6 +116,21 @@ impl View {
         Ok(days)
     }
 
+    /// As [`Self::days_of`], unless the search begins in days that are deleted.
+    fn all_days_of(&self, search: &Search) -> Result<Vec<Day>, Error> {
+        let days = self.days_of(search)?;
+        if let Some(from) = search.filter.from.filter(|_| !search.filter.wants_open())
+            && let Some(noted) = self.books.kept_from()?
+        {
+            // Operators may have copied days back.
+            let first = self.books.days()?.into_iter().fold(noted, Day::min);
+            if from < first.start_ms() {
+                return Err(Error::NotKept(first));
+            }
+        }
+        Ok(days)
+    }
+
     /// The runs of one of [those days](Self::days_of) that can hold a line that passes.
     pub(crate) fn runs(&self, day: Day, search: &Search) -> Result<Vec<Run>, Error> {
         let filter = &search.filter;
@@ -222,7 +237,7 @@ impl Scan {
                 self.runs = runs.into_iter().rev().collect();
                 T::default()
             }),
-            (None, None) => self.view.days_of(&self.search).map(|days| {
+            (None, None) => self.view.all_days_of(&self.search).map(|days| {
                 self.days = Some(days.into_iter().rev().collect());
                 T::default()
             }),

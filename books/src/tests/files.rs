@@ -218,3 +218,28 @@ fn lost_lines_leave_the_books_and_are_kept_even_if_it_is_repeated() {
     };
     assert_eq!([lost(3), lost(6)].concat(), some(4..9));
 }
+
+#[test]
+fn no_total_or_export_reaches_into_deleted_days() {
+    let (site, day) = (Site::new(), Day::of(MIDNIGHT));
+    // Both are of 18 December in Beijing.
+    let [early, late] = [20, 30].map(|hour| [payment("M1", hour, MIDNIGHT + hour * HOUR)]);
+    site.seal(1, &early);
+    site.seal(2, &late);
+    let net_from = |hour: u64| {
+        let filter = Filter { from: Some(MIDNIGHT + hour * HOUR), ..Filter::default() };
+        let export = ExportQuery { filter: filter.clone(), utc_offset_min: 0, format: Format::Csv };
+        let totals = site.view().totals(&TotalsQuery { filter, utc_offset_min: 480, by: None });
+        let net = totals.finish().map(|it| it.groups[0].net).map_err(|it| it.to_string());
+        assert_eq!(site.view().export(&export).next().unwrap().is_ok(), net.is_ok());
+        net
+    };
+    site.books.delete_before(day).unwrap();
+    assert_eq!(net_from(16), Ok(2_500));
+    site.books.delete_before(day.plus(1)).unwrap();
+    let refusal = net_from(16).unwrap_err();
+    assert!(refusal.contains("before 2026-12-18T00:00:00Z"), "{refusal}");
+    assert_eq!(net_from(24), Ok(1_250));
+    site.seal(1, &early);
+    assert_eq!(net_from(16), Ok(2_500), "the day was copied back");
+}

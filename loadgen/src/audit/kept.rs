@@ -76,6 +76,9 @@ fn read(payswitch: &Path, data: &Path, books: &mut Books, watch: Watch) -> Resul
     if !dir.exists() {
         return Ok(unchecked(data, "its data directory has no books"));
     }
+    if dir.join("kept-from").exists() {
+        return Ok(unchecked(data, "books.keep_days has deleted some of its days"));
+    }
     let stopped = std::fs::read(dir.join("state/stopped.json")).ok();
     let stopped = stopped.and_then(|json| serde_json::from_slice::<Stopped>(&json).ok());
     let is_at_rest = stopped.is_some();

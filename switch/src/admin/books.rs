@@ -185,6 +185,7 @@ impl From<QuestionError> for Refusal {
             QuestionError::Query(_) | QuestionError::Books(books::Error::TooManyGroups) => {
                 (StatusCode::BAD_REQUEST, "bad_request")
             }
+            QuestionError::Books(books::Error::NotKept(_)) => (StatusCode::NOT_FOUND, "not_kept"),
             QuestionError::Full(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
             QuestionError::Unavailable(_)
             | QuestionError::Incomplete

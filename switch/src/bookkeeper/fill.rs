@@ -189,7 +189,7 @@ fn fill_in(site: &Site, shard: u16, lines: Vec<Line>) -> Result<(), Error> {
             0 => payment = Some(line.clone()),
             _ => refunded.extend(payment.take().map(|it| (it.transaction_id, it))),
         }
-        if line.state.is_final() && site.keeps(line.day()) {
+        if line.state.is_final() && site.keeps(line.day())? {
             days.entry(line.day()).or_default().push(line);
         }
     }

@@ -139,9 +139,10 @@ impl Shard {
                 recall_tags(site, &mut ledger, sequence)?;
             }
             for ended in applied.ended {
-                let Some(line) = ledger.line(ended).filter(|it| site.keeps(it.day())) else {
+                let Some(line) = ledger.line(ended) else { continue };
+                if !site.keeps(line.day())? {
                     continue;
-                };
+                }
                 ledger.book(line);
                 site.view.figures().lines.add(1);
             }
@@ -171,7 +172,7 @@ impl Shard {
         let mut sealed = false;
         for (file, bytes) in self.write_state(site)? {
             let (name, has_changed) = (file.lines.name(), file.written < file.lines.len());
-            if (has_changed || file.end.is_some()) && site.keeps(name.day) {
+            if (has_changed || file.end.is_some()) && site.keeps(name.day)? {
                 site.write_lines(name, &bytes, file.end)?;
             }
             sealed |= file.end.is_some();

@@ -46,6 +46,8 @@ pub(super) struct Site {
     free_bytes_min: u64,
     /// The first day that `keep_days` keeps, as last applied.
     first_day: Cell<Option<Day>>,
+    /// The latest day of which this process has left a line out.
+    dropped_day: Cell<Option<Day>>,
     _lock: File,
     /// The writes that succeed before all fail.
     #[cfg(test)]
@@ -85,6 +87,7 @@ impl Site {
             state_dir,
             free_bytes_min: RESERVES * config.worker_log().reserve_bytes,
             first_day: Cell::new(None),
+            dropped_day: Cell::new(None),
             _lock: lock,
             #[cfg(test)]
             writes_left: Cell::new(u64::MAX),
@@ -185,9 +188,14 @@ impl Site {
         self.view.figures().lost.set(entries.is_ok_and(|mut all| all.next().is_some()).into());
     }
 
-    /// Whether `keep_days` keeps a day.
-    pub(super) fn keeps(&self, day: Day) -> bool {
-        self.first_day.get().is_none_or(|first| day >= first)
+    /// Whether `keep_days` keeps a day that has lines. If not, the books note that they lack it.
+    pub(super) fn keeps(&self, day: Day) -> Result<bool, Error> {
+        let is_kept = self.first_day.get().is_none_or(|first| day >= first);
+        if !is_kept && self.dropped_day.get() < Some(day) {
+            self.books.note_dropped(day)?;
+            self.dropped_day.set(Some(day));
+        }
+        Ok(is_kept)
     }
 
     /// Applies `keep_days`, once a day.

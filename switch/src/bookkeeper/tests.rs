@@ -331,6 +331,23 @@ fn days_beyond_keep_days_are_deleted_and_not_filled_in_again() {
 }
 
 #[test]
+fn days_that_were_too_old_to_be_booked_do_not_pass_for_empty_ones() {
+    let cluster = Cluster::new(3);
+    let (blocks, lines) = two_days(&cluster);
+    for arrive in [Scene::commit, Scene::install] {
+        let mut scene = Scene::new(&cluster);
+        scene.config.books.as_mut().unwrap().keep_days = Some(1);
+        arrive(&mut scene, &blocks);
+        scene.wall_us += DAY_US;
+        scene.book(u64::MAX).unwrap();
+        let view = scene.books().view(books::Live::default());
+        let since = |from| view.all(&Filter { from, ..Filter::default() });
+        assert!(since(lines.iter().map(|line| line.at).min()).is_err());
+        assert!(!since(lines.iter().map(|line| line.at).max()).unwrap().is_empty());
+    }
+}
+
+#[test]
 fn archives_are_held_from_where_a_start_would_read() {
     let cluster = Cluster::new(1);
     let mut scene = Scene::new(&cluster);

@@ -53,6 +53,20 @@ fn merchants_read_their_own_books_and_nobody_elses() {
     an_unread_export_keeps_nobody_waiting(&shop);
     a_damaged_file_gives_no_smaller_answer(&shop);
     an_open_refund_is_listed_and_has_no_receipt(&shop);
+    deleted_days_give_no_smaller_answer(&shop);
+}
+
+fn deleted_days_give_no_smaller_answer(shop: &Shop) {
+    let (dir, kept) = (shop.deployment.file("data/site-1/books"), Day::of(now_ms()).plus(-1));
+    assert!(!Books::open(dir).unwrap().delete_before(kept).unwrap().is_empty());
+    for path in ["totals", "export"] {
+        let answer = shop.get(&format!("/v1/{path}/{OWN}?from={}", kept.plus(-80)));
+        // The site that is away may keep more days.
+        is_refused(&answer, 503, "BOOKS_UNAVAILABLE");
+        let at_site = shop.at_site("viewer", &format!("/v1/books/{path}?from={}", kept.plus(-80)));
+        assert_eq!(at_site.unwrap_err().0, "not_kept");
+        shop.own(&format!("/v1/{path}/{OWN}?from={kept}T00:00:00Z"));
+    }
 }
 
 impl Shop {

@@ -57,11 +57,11 @@ impl From<Unanswered> for Problem {
 }
 
 /// Why the next site is asked. If none answers, the caller hears the greatest of their reasons.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Passed {
     NoBooks,
     /// The site may keep books for fewer days than the others.
-    NotFound,
+    NotFound(String),
     Unavailable,
     NotBooked,
 }
@@ -117,7 +117,7 @@ impl Sites {
         }
         Err(match passed {
             Passed::NoBooks => Unanswered::Problem(NO_BOOKS.into()),
-            Passed::NotFound => Unanswered::Problem(NOT_IN_BOOKS.into()),
+            Passed::NotFound(why) => Unanswered::Problem(Problem::from(NOT_IN_BOOKS).because(why)),
             Passed::Unavailable => Unanswered::Problem(BOOKS_UNAVAILABLE.into()),
             Passed::NotBooked => Unanswered::NotBooked,
         })
@@ -176,7 +176,7 @@ impl Site {
             "too_long" => Err(Problem::from(NO_ANSWER).because("ask for fewer days")),
             // Earlier versions do not know the path.
             "no_books" | "no_such_path" => Ok(Passed::NoBooks),
-            "not_found" => Ok(Passed::NotFound),
+            "not_found" | "not_kept" => Ok(Passed::NotFound(message)),
             "not_booked" => Ok(Passed::NotBooked),
             // The message may name files, which are nothing for callers.
             _ => {
