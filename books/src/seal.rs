@@ -129,7 +129,12 @@ impl Books {
         self.check_seal(name, keys).map(|(_, data)| data)
     }
 
-    fn check_seal(&self, name: FileName, keys: &KeySet) -> Result<(Seal, Data), Error> {
+    /// The block up to which a file's seal says that it reaches.
+    pub fn sealed_through(&self, name: FileName, keys: &KeySet) -> Result<u64, Error> {
+        self.read_seal(name, keys).map(|seal| seal.last_block)
+    }
+
+    fn read_seal(&self, name: FileName, keys: &KeySet) -> Result<Seal, Error> {
         let (file, path) = (self.path(name), self.seal_path(name));
         let jws = match fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -143,6 +148,11 @@ impl Books {
         if seal.file != name.to_string() {
             return Err(Error::damaged(&file, format_args!("its seal is that of {}", seal.file)));
         }
+        Ok(seal)
+    }
+
+    fn check_seal(&self, name: FileName, keys: &KeySet) -> Result<(Seal, Data), Error> {
+        let (file, seal) = (self.path(name), self.read_seal(name, keys)?);
         let bytes = self.bytes(name)?;
         if seal.sha256 != HEXLOWER.encode(&Sha256::digest(&bytes)) {
             return Err(Error::damaged(&file, "its SHA-256 is not the one in its seal"));

@@ -7,7 +7,7 @@
 use std::fs;
 use std::io::ErrorKind;
 
-use books::{Day, Line, Listed, Live, Part, Tags};
+use books::{Day, Growing, Line, Listed, Live, Part, Tags};
 use storage::chain_next;
 use tracing::{error, warn};
 
@@ -234,6 +234,12 @@ fn read_state(site: &Site, shard: u16, files: &[Listed]) -> Result<Option<State>
             Some(State::Follows(ledger, _)) if is_overtaken(&ledger, files) => {
                 "is older than the files"
             }
+            Some(State::Follows(ledger, fill))
+                if is_sealed_beyond(site, &ledger, fill.is_some(), files)?
+                    || is_doubled(site, &ledger) =>
+            {
+                "does not fit the files of another site"
+            }
             state => return Ok(state),
         },
     };
@@ -248,6 +254,32 @@ fn is_overtaken(ledger: &Ledger, files: &[Listed]) -> bool {
             || ledger.files.iter().any(|it| it.end.is_none() && it.lines.name() == file.name);
         matches!(file.name.part, Part::Block(first) if first > ledger.base.index)
             || file.sealed && grows()
+    })
+}
+
+/// Whether a file of the newest days reaches beyond the state, as one from another site may.
+fn is_sealed_beyond(
+    site: &Site,
+    ledger: &Ledger,
+    is_filling: bool,
+    files: &[Listed],
+) -> Result<bool, Error> {
+    let keys = site.books.keys()?;
+    let newest = files.chunk_by(|a, b| a.name.day == b.name.day).rev().take(2).flatten();
+    // Filling seals its own files ahead of the state.
+    let judged = newest.filter(|it| !is_filling || matches!(it.name.part, Part::Block(_)));
+    let mut ends = judged.filter_map(|it| site.books.sealed_through(it.name, &keys).ok());
+    Ok(ends.any(|end| end > ledger.base.index))
+}
+
+/// Whether the first line of an unsealed file stands in another file too. A damaged file must not
+/// stop the books, so it counts as without that line.
+fn is_doubled(site: &Site, ledger: &Ledger) -> bool {
+    ledger.growing().any(|file| {
+        let (name, first) = (file.name(), file.lines().take(1).cloned().collect());
+        // An empty file in memory hides its own copy on disk.
+        let others = site.books.view(Live { growing: vec![Growing::new(name)], ..Live::default() });
+        others.lacking(name.day, name.shard, first).is_ok_and(|lacking| lacking.is_empty())
     })
 }
 

@@ -348,6 +348,41 @@ fn days_that_were_too_old_to_be_booked_do_not_pass_for_empty_ones() {
 }
 
 #[test]
+fn a_day_that_is_replaced_before_the_site_has_finished_it_doubles_no_line() {
+    let (cluster, mut tried) = (Cluster::new(1), 0);
+    for seed in 0..3 {
+        let (blocks, _) = history(seed);
+        let lines = replayed(&cluster, &blocks).1;
+        let day = lines.iter().map(Line::day).min().unwrap();
+        let folder = |scene: &Scene| scene.books().dir().join(format!("lines/day={day}"));
+        // The other site has the day in one file, and this one in many.
+        let mut other = Scene::new(&cluster);
+        let mut keeper = other.open(u64::MAX).unwrap();
+        keeper.site.file_lines = usize::MAX;
+        other.commit(&blocks);
+        other.wall_us += 2 * DAY_US;
+        other.deliver(&mut keeper).unwrap();
+
+        for stop in lines.iter().filter(|line| line.day() == day).filter_map(|line| line.block) {
+            let (mut scene, (early, late)) = (Scene::new(&cluster), blocks.split_at(stop as usize));
+            scene.commit(early);
+            scene.book(u64::MAX).unwrap();
+            fs::remove_dir_all(folder(&scene)).unwrap();
+            fs::create_dir(folder(&scene)).unwrap();
+            for file in fs::read_dir(folder(&other)).unwrap().map(Result::unwrap) {
+                fs::copy(file.path(), folder(&scene).join(file.file_name())).unwrap();
+            }
+            scene.commit(late);
+            scene.book(u64::MAX).unwrap();
+            assert_eq!(scene.lines().len(), lines.len(), "seed {seed}, block {stop}");
+            assert_eq!(money(&scene.lines()), money(&lines), "seed {seed}, block {stop}");
+            tried += 1;
+        }
+    }
+    assert!(tried > 6, "{tried}");
+}
+
+#[test]
 fn archives_are_held_from_where_a_start_would_read() {
     let cluster = Cluster::new(1);
     let mut scene = Scene::new(&cluster);
