@@ -1,5 +1,5 @@
 //! The books of running sites.
 
 mod commands;
-mod keeping;
+pub(crate) mod keeping;
 mod merchants;

@@ -9,6 +9,7 @@ use tests::cluster::Cluster;
 use tests::gateway::Merchant;
 use tests::{done, text, wait_until};
 
+use crate::books::keeping::booked;
 use crate::cluster::{connect, one_of_each_shard, paid, queried, wait_spread};
 use crate::history::{damage_page, tables};
 use crate::run;
@@ -43,10 +44,11 @@ fn first_segment_is_gone(cluster: &Cluster, site: u8) -> bool {
 
 /// Drives load until these sites have compacted their logs.
 fn load_until_released(cluster: &Cluster, on: &[u8]) {
-    let gateway = cluster.deployment.file("gateway.toml");
-    let gateway = gateway.to_str().expect("a UTF-8 path");
+    let files = ["gateway.toml", "acks"].map(|name| cluster.deployment.file(name));
+    let [gateway, acks] = files.each_ref().map(|path| path.to_str().expect("a UTF-8 path"));
     for _ in 0..20 {
-        let args = ["run", "--config", gateway, "--rate", "1500", "--duration", "5"];
+        let args =
+            ["run", "--config", gateway, "--rate", "1500", "--duration", "5", "--acks", acks];
         let ran = cluster.deployment.loadgen(&args);
         assert!(matches!(ran.status.code(), Some(0 | 5)), "{}", text(&ran));
         if on.iter().all(|site| first_segment_is_gone(cluster, *site)) {
@@ -187,7 +189,28 @@ fn a_new_site_joins_when_the_logs_have_lost_their_beginning() {
             assert_eq!(shard["voters"], serde_json::json!([1, 2, 3, 4]), "{shard}");
         }
         check_each(&client, &merchants, "before", &before).await;
+        pay_each(&client, &merchants, "after").await;
     });
+    all_books_pass_the_audit(&mut cluster);
+}
+
+/// Site 4 has had to fill its books in, so it knows only the later payments' tags.
+fn all_books_pass_the_audit(cluster: &mut Cluster) {
+    wait_until("nothing is open", || {
+        let status = cluster.status(1);
+        status["shards"].as_array().is_some_and(|all| all.iter().all(|it| it["open"] == 0))
+    });
+    cluster.sites().for_each(|site| booked(&cluster.deployment, site));
+    cluster.sites().for_each(|site| cluster.stop(site));
+    let [dir, json] = ["", "audit.json"].map(|name| cluster.deployment.file(name));
+    let args = ["audit", dir.to_str().unwrap(), "--json", json.to_str().unwrap()];
+    let said = done(&cluster.deployment.loadgen(&args));
+    let audit: serde_json::Value = serde_json::from_slice(&std::fs::read(json).unwrap()).unwrap();
+    let due = audit["books"]["sums"]["CNY"]["lines"].as_u64().unwrap();
+    let of_sites = |key: &str| [0, 1, 2, 3].map(|at| audit["books"]["sites"][at][key].as_u64());
+    assert_eq!(of_sites("lines"), [Some(due); 4], "{said}");
+    let unknown = of_sites("tags_unknown")[3].unwrap();
+    assert!((1..=due - SHARDS as u64).contains(&unknown), "{said}");
 }
 
 #[test]
