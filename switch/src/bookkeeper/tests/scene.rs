@@ -34,7 +34,11 @@ pub(super) fn history(seed: u64) -> (Vec<Vec<u8>>, i64) {
 
 fn tagged(block: &[u8]) -> Vec<u8> {
     let mut tagged = Vec::new();
-    for stamped in Records::new(block).unwrap().map(Result::unwrap) {
+    for mut stamped in Records::new(block).unwrap().map(Result::unwrap) {
+        // An event's id begins with the model's shard. Here that is 0, or no payment would settle.
+        if let Record::Delivered { event_id, .. } = &mut stamped.record {
+            *event_id &= u64::MAX >> 10;
+        }
         let Record::Begin(begin) = stamped.record else {
             stamped.record.append(stamped.at_us, &mut tagged);
             continue;
