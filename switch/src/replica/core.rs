@@ -513,13 +513,27 @@ impl Replica {
             return;
         }
         self.tick += 1;
-        self.node.tick();
+        self.tick_node();
         self.after_input();
         self.pace_laggards();
         self.stand_again();
         self.place();
         self.leave_joint();
         self.retire();
+    }
+
+    /// The library counts a leader's heartbeats from its election, so each shard would send its
+    /// own packets. Ours follow the site's ticks, and those of all shards share one.
+    fn tick_node(&mut self) {
+        let (led, waiting) = (self.is_leader(), self.node.raft.msgs.len());
+        self.node.tick();
+        if led {
+            // A leader's tick sends nothing but heartbeats.
+            self.node.raft.msgs.truncate(waiting);
+        }
+        if self.tick.is_multiple_of(self.config.timing.heartbeat_ticks.into()) {
+            self.node.ping();
+        }
     }
 
     /// Bounds the unanswered messages to followers that are behind.

@@ -35,7 +35,10 @@ impl<D: Disk> Worker<D> {
                 false => self.has_room_for_blocks() && !self.proposals.holds(now, blocks),
             };
         if propose {
-            self.propose()?;
+            let records = self.propose()?;
+            if self.alone {
+                self.writer.pace.carried(records, now);
+            }
         }
         // Barriers and proposals leave for the other sites before the disk works.
         self.advance(now)?;
@@ -95,8 +98,9 @@ impl<D: Disk> Worker<D> {
         Ok(self.log.submit()?)
     }
 
-    /// Hands the open blocks to consensus, as much as one log write carries.
-    fn propose(&mut self) -> Result<(), WorkerError> {
+    /// Hands the open blocks to consensus, as much as one log write carries. Returns the number of
+    /// records.
+    fn propose(&mut self) -> Result<u64, WorkerError> {
         let mut left = self.settings.blocks_bytes_max;
         let part_min = PART_BYTES_MIN.min(left);
         let mut records = 0;
@@ -111,7 +115,7 @@ impl<D: Disk> Worker<D> {
         }
         self.shared.metrics.records.add(records);
         self.shared.metrics.batch_records.record(records);
-        Ok(())
+        Ok(records)
     }
 
     /// Collects the engines' released outputs and passes them to the network thread.

@@ -67,6 +67,13 @@ impl Pace {
         self.interval_us = wanted.max(self.least_us);
     }
 
+    /// Ends the interval after a write of a single record: nobody is there to share the next one.
+    pub(super) fn carried(&mut self, records: u64, now: Now) {
+        if records == 1 {
+            self.due_us = self.due_us.min(now.mono_us);
+        }
+    }
+
     /// Whether it is too early for `bytes`; large ones never wait.
     fn is_early(&self, now: Now, bytes: usize) -> bool {
         self.due_us > now.mono_us && bytes < WRITE_AT_ONCE_BYTES
@@ -360,6 +367,19 @@ mod tests {
         let mut pace = Pace::new(0, true);
         (0..200).for_each(|_| pace.took(50_000));
         assert!((0..100).all(|_| !pace.holds(at(1_000_000), 1)));
+    }
+
+    #[test]
+    fn lone_writes_are_never_held_and_shared_ones_are() {
+        let mut pace = Pace::new(450, true);
+        let mut is_held = |step: u64, records| {
+            let now = at(1_000_000 + 100 * step);
+            let held = pace.holds(now, 200);
+            pace.carried(records, now);
+            held
+        };
+        assert!((0..100).all(|step| !is_held(step, 1)));
+        assert_eq!([100, 101].map(|step| is_held(step, 2)), [false, true]);
     }
 
     #[test]

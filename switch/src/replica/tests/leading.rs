@@ -250,3 +250,20 @@ fn a_follower_without_memory_falls_behind_and_catches_up() {
     cluster.ticks(200);
     assert_eq!(last(&mut cluster), [before + 1; 3]);
 }
+
+#[test]
+fn heartbeats_leave_in_the_same_ticks_whenever_the_leader_was_elected() {
+    let beats = |elected_after| {
+        let mut cluster = Cluster::led(3);
+        cluster.ticks(elected_after);
+        assert!(cluster.site(1).replica.transfer(2));
+        cluster.settle();
+        cluster.ticks(3 - elected_after);
+        let leader = cluster.site(2);
+        [(); 6].map(|()| {
+            leader.replica.tick();
+            leader.turn().iter().filter(|it| it.get_msg_type() == MessageType::MsgHeartbeat).count()
+        })
+    };
+    assert_eq!([0, 1, 2].map(beats), [[0, 0, 2, 0, 0, 2]; 3]);
+}
