@@ -75,6 +75,7 @@ fn config() -> EngineConfig {
     };
     EngineConfig {
         shard: 0,
+        cell: Default::default(),
         sync_wait_us: 5_000_000,
         orders_max: 1_000_000,
         waiters_per_order_max: 4,

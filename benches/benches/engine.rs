@@ -21,6 +21,7 @@ const SECOND: u64 = 1_000_000;
 fn config() -> EngineConfig {
     EngineConfig {
         shard: 0,
+        cell: Default::default(),
         sync_wait_us: 5 * SECOND,
         orders_max: u64::MAX,
         waiters_per_order_max: 4,

@@ -134,6 +134,7 @@ impl Stage {
         cast.check()?;
         let payswitch = args.payswitch.clone().map_or_else(audit::payswitch_beside, Ok)?;
         let deployment = Deployment::init(Setup {
+            cell: None,
             payswitch,
             earlier: cast.gear.earlier.map(Path::to_owned),
             dir: args.dir.clone(),
@@ -198,7 +199,7 @@ impl Stage {
         let ledger = gateway.channel_ledger_dir.clone();
         let absent = deployment.places().count() - deployment.sites().count();
         let switches = Switches::new(switches, absent);
-        let evidence = Evidence { acks, ledger, logs };
+        let evidence = Evidence { acks, ledger, logs, cell: 0 };
         let stage = Self {
             deployment,
             session,

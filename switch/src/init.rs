@@ -15,6 +15,7 @@ mod tests;
 pub use production::{NewCluster, SiteOptions, init_cluster, init_like};
 
 use crate::config::ConfigError;
+use crate::engine::Cell;
 use crate::hex;
 use crate::secret::{SecretError, make_folder, replace};
 use crate::tls::Identity;
@@ -38,6 +39,8 @@ pub struct InitOptions {
     pub port_base: u16,
     /// The last site only votes and keeps the log: two sites and a witness, say.
     pub witness: bool,
+    /// The cluster's cell.
+    pub cell: Cell,
     /// Replace an existing deployment's files.
     pub force: bool,
 }
@@ -234,13 +237,13 @@ fn range(
 
 fn configuration(options: &InitOptions, token: &str) -> Result<Vec<NewFile>, InitError> {
     let ports = Ports { base: options.port_base };
-    let cluster = random_hex::<8>()?;
+    let cluster = new_cluster_id(options.cell)?;
     let serving = options.sites - u16::from(options.witness);
     let sites = files::Sites { serving, all: options.sites };
     let token = hex::encode(digest::digest(&digest::SHA256, token.as_bytes()).as_ref());
     let mut new: Vec<_> = (1..=options.sites)
         .map(|site| {
-            let mut text = files::site(site, sites, &cluster, ports);
+            let mut text = files::site(site, sites, cluster, ports);
             let path = format!("site-{site}.toml");
             if options.sites > 1 {
                 return NewFile::public(path, text);
@@ -256,6 +259,12 @@ fn configuration(options: &InitOptions, token: &str) -> Result<Vec<NewFile>, Ini
     new.push(NewFile::public("gateway.toml", files::gateway(serving, ports)));
     new.push(NewFile::public("channel.toml", files::channel(ports)));
     Ok(new)
+}
+
+fn new_cluster_id(cell: Cell) -> Result<u64, InitError> {
+    let mut random = [0; 8];
+    rand::fill(&mut random).map_err(|_| InitError::Random)?;
+    Ok(cell.cluster_id(u64::from_le_bytes(random)))
 }
 
 fn refuse_data(data: &Path) -> Result<(), InitError> {

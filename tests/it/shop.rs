@@ -129,6 +129,10 @@ impl Shop {
 }
 
 impl Message {
+    pub fn id(&self) -> &str {
+        header(&self.head, "webhook-id")
+    }
+
     pub fn is_signed_with(&self, secret: &str) -> bool {
         let key = HmacKey::new(&BASE64.decode(&secret.as_bytes()["whsec_".len()..]).unwrap());
         let [id, timestamp, signatures] =

@@ -24,7 +24,7 @@ mod process;
 mod tools;
 
 pub use process::{Process, signal};
-pub use tools::{browser, node, python};
+pub use tools::{browser, nginx, node, python};
 
 /// The folder of the binaries, which are built first unless they are up to date, or
 /// `PAYSWITCH_TEST_PROGRAMS` names one that has them.

@@ -33,3 +33,10 @@ pub fn browser() -> &'static str {
     let found = ["chromium", "chromium-browser", "google-chrome"].into_iter().find(runs);
     found.unwrap_or_else(|| panic!("Chromium is missing: {INSTALL}"))
 }
+
+/// nginx: the one that `.ci/run` unpacks, else the system's.
+pub fn nginx() -> PathBuf {
+    let unpacked = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/nginx/usr/sbin/nginx");
+    let found = [unpacked, "/usr/sbin/nginx".into()].into_iter().find(|path| path.is_file());
+    found.unwrap_or_else(|| panic!("nginx is missing: {INSTALL}"))
+}

@@ -91,6 +91,9 @@ pub(crate) struct AuditArgs {
     /// Payments may be unfinished: the switch was stopped in the middle.
     #[arg(long)]
     pub(crate) unsettled: bool,
+    /// The `cell` of the sites' configuration.
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=55))]
+    pub(crate) cell: u8,
     /// Write the result here.
     #[arg(long)]
     pub(crate) json: Option<PathBuf>,
@@ -105,6 +108,8 @@ pub(crate) struct Evidence {
     pub(crate) ledger: PathBuf,
     /// The switch's log.
     pub(crate) logs: Vec<Source>,
+    /// The cluster's cell, which its ids name and its log does not.
+    pub(crate) cell: u8,
 }
 
 /// The audit's result, as it stands in the JSON.
@@ -215,6 +220,7 @@ impl AuditArgs {
             acks: part(&self.acks, "acks")?,
             ledger: part(&self.ledger, "data/channel")?,
             logs,
+            cell: self.cell,
         })
     }
 }
@@ -300,6 +306,7 @@ pub(crate) struct Moment {
 /// Compares the evidence.
 pub(crate) fn audit(evidence: &Evidence, moment: Moment) -> Result<Audit, Failure> {
     let (mut books, watch) = (Books::new(), Watch::new());
+    books.numbers.cell = evidence.cell;
     match evidence.logs.as_slice() {
         // Detecting replaced blocks needs frames. A site that was always alone replaces none.
         [only] if !only.has_frames() => {

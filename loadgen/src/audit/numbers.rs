@@ -12,6 +12,7 @@ use std::collections::HashMap;
 /// What the log has said about numbers.
 #[derive(Default)]
 pub(super) struct Numbers {
+    pub(super) cell: u8,
     /// By shard, for each record that moved the ids: the sequence behind it, and its first id.
     moves: HashMap<u16, Vec<(u64, u64)>>,
     /// The ordinals of refunds, by payment and hash.
@@ -31,7 +32,8 @@ impl Books {
         let moves = self.numbers.moves.get(&shard).into_iter().flatten();
         let ids =
             moves.filter_map(|(from, first_id)| Some(first_id + sequence.checked_sub(*from)?));
-        TransactionId::new(shard, ids.fold(sequence, u64::max)).as_u64()
+        let of_cell = u64::from(self.numbers.cell) << 44;
+        TransactionId::new(shard, of_cell + ids.fold(sequence, u64::max)).as_u64()
     }
 
     /// Notes a refund's number at the service. Returns its hash, or 0 if the log names none.

@@ -62,7 +62,8 @@ impl Payment {
     fn broken(&self, dir: &Path, sites: &[Vec<Block<'_>>]) -> Vec<u8> {
         let source = |(at, blocks): (usize, &Vec<Block<'_>>)| written(dir, at, blocks);
         let logs = sites.iter().enumerate().map(source).collect();
-        let evidence = Evidence { acks: self.acks.clone(), ledger: self.ledger.clone(), logs };
+        let evidence =
+            Evidence { cell: 0, acks: self.acks.clone(), ledger: self.ledger.clone(), logs };
         let audit = audit(&evidence, AT_REST).unwrap();
         audit.violations.iter().map(|violation| violation.invariant).collect()
     }
@@ -158,7 +159,7 @@ fn replaced_blocks_of_a_dump_without_frames_are_told() {
         };
         let logs = vec![Source::File { records, frames: None }];
         let evidence =
-            Evidence { acks: payment.acks.clone(), ledger: payment.ledger.clone(), logs };
+            Evidence { cell: 0, acks: payment.acks.clone(), ledger: payment.ledger.clone(), logs };
         let audit = audit(&evidence, AT_REST).unwrap();
         let rules: Vec<u8> = audit.violations.iter().map(|found| found.invariant).collect();
         assert_eq!(rules, expected);
@@ -172,7 +173,7 @@ fn several_dumps_without_their_frames_are_refused() {
     let Source::File { records, .. } = written(dir.path(), 0, &[]) else { panic!("a file") };
     let source = Source::File { records, frames: None };
     let (acks, ledger) = (payment.acks, payment.ledger);
-    let evidence = Evidence { acks, ledger, logs: vec![source.clone(), source] };
+    let evidence = Evidence { cell: 0, acks, ledger, logs: vec![source.clone(), source] };
     assert_eq!(audit(&evidence, AT_REST).err().unwrap().exit, Exit::Usage);
 }
 

@@ -74,6 +74,8 @@ pub struct Setup {
     pub spares: u8,
     /// Whether the last founder only votes.
     pub witness: bool,
+    /// The number of its cell; `None`: `init` is told none.
+    pub cell: Option<u8>,
 }
 
 /// The files of a deployment and the binaries that run it.
@@ -106,6 +108,7 @@ impl Deployment {
             .args(["init", "--merchants", &setup.merchants.to_string()])
             .args(["--sites", &sites.to_string()])
             .args(setup.witness.then_some("--witness"))
+            .args(setup.cell.map(|cell| format!("--cell={cell}")))
             .args(["--port-base", &base.to_string(), "--dir"])
             .arg(folder.path())
             .stdin(Stdio::null())

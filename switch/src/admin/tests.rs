@@ -211,6 +211,7 @@ pub(crate) struct Site {
 pub(crate) fn site() -> Site {
     let dir = tempfile::tempdir().unwrap();
     let options = InitOptions {
+        cell: Default::default(),
         dir: dir.path().to_owned(),
         sites: 1,
         merchants: 1,
@@ -762,6 +763,7 @@ fn other_roles_and_other_authorities_are_refused() {
     // An operator of another deployment: same names, another authority.
     let other = tempfile::tempdir().unwrap();
     let options = InitOptions {
+        cell: Default::default(),
         dir: other.path().to_owned(),
         sites: 1,
         merchants: 1,

@@ -2,6 +2,7 @@
 
 use super::{Exit, Failure, finish, print};
 use crate::config::Config;
+use crate::engine::Cell;
 use crate::init::{
     InitError, InitOptions, NewCluster, SiteOptions, certificate, init, init_cluster, init_like,
 };
@@ -31,6 +32,9 @@ pub(super) struct InitArgs {
     /// The last site is a witness: it votes and keeps the log, and never leads.
     #[arg(long)]
     witness: bool,
+    /// Number of this cluster among those of one platform, 0 to 55. It keeps their ids apart.
+    #[arg(long, default_value = "0", value_parser = cell, conflicts_with = "like")]
+    cell: Cell,
     /// Replace an existing deployment's files (never its data).
     #[arg(long)]
     force: bool,
@@ -85,6 +89,10 @@ pub(super) struct CertificateArgs {
     force: bool,
 }
 
+fn cell(text: &str) -> Result<Cell, String> {
+    text.parse().ok().and_then(Cell::new).ok_or_else(|| format!("allowed are 0 to {}", Cell::MAX))
+}
+
 fn identity(text: &str) -> Result<Identity, &'static str> {
     Identity::parse(text).ok_or("expected NAME.ROLE.payswitch, for example shop.gateway.payswitch")
 }
@@ -115,10 +123,10 @@ pub(super) fn run(
 ) -> Result<(), Failure> {
     if let (true, Some(site)) = (args.production, args.site.site) {
         let options = SiteOptions { dir: args.dir, site, force: args.force };
-        return production(out, input, &options, args.site, args.port_base);
+        return production(out, input, &options, args.site, args.port_base, args.cell);
     }
-    let InitArgs { dir, sites, merchants, port_base, witness, force, .. } = args;
-    demo(out, &InitOptions { dir, sites, merchants, port_base, witness, force })
+    let InitArgs { dir, sites, merchants, port_base, witness, cell, force, .. } = args;
+    demo(out, &InitOptions { dir, sites, merchants, port_base, witness, cell, force })
 }
 
 fn demo(out: &mut impl Write, options: &InitOptions) -> Result<(), Failure> {
@@ -156,6 +164,7 @@ fn production(
     options: &SiteOptions,
     args: SiteArgs,
     port_base: u16,
+    cell: Cell,
 ) -> Result<(), Failure> {
     if let Some(like) = &args.like {
         let config = init_like(options, like)?;
@@ -179,6 +188,7 @@ fn production(
     };
     let list = |text: &str| text.split(',').map(|part| part.trim().to_owned()).collect();
     let cluster = NewCluster {
+        cell,
         hosts: list(&hosts),
         port_base,
         channel: channel.to_owned(),

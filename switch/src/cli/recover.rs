@@ -391,6 +391,7 @@ mod tests {
     fn one_of_three(site: u8, witness: bool) -> (tempfile::TempDir, Config) {
         let dir = tempfile::tempdir().unwrap();
         let options = InitOptions {
+            cell: Default::default(),
             dir: dir.path().to_owned(),
             sites: 3,
             merchants: 1,

@@ -3,8 +3,8 @@
 use super::Access;
 use super::STREAMS_MAX;
 use super::{ChannelSection, Config, Problem, RouteSection};
-use crate::engine::Level;
 use crate::engine::routing::ROUTE_MAX;
+use crate::engine::{Cell, Level};
 use protocol::code::{Method, Scene};
 use protocol::id::MchId;
 use protocol::money::Amount;
@@ -110,7 +110,8 @@ impl Check<'_> {
     }
 
     fn cluster(&mut self, config: &Config) {
-        self.range("shards", config.shards, 1, 900);
+        let shards_max = if config.cell == Cell::default() { 900 } else { Cell::SHARDS };
+        self.range("shards", config.shards, 1, shards_max);
         if config.sites.is_empty() || config.sites.len() > SITES_MAX {
             let allowed = format_args!("1 to {SITES_MAX} [[sites]] tables");
             self.refuse("sites", config.sites.len(), allowed);

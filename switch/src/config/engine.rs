@@ -22,6 +22,7 @@ impl Config {
         let engine = &self.engine;
         EngineConfig {
             shard,
+            cell: self.cell,
             sync_wait_us: engine.sync_wait_ms * MS,
             orders_max: engine.orders_max_per_shard,
             waiters_per_order_max: engine.waiters_per_order_max,

@@ -31,7 +31,7 @@ pub use proxy::Proxy;
 pub use sections::*;
 pub use services::under_contract;
 
-use crate::engine::Level;
+use crate::engine::{Cell, Level};
 use crate::replica::Timing;
 use crate::secret::SecretError;
 use serde::de::DeserializeOwned;
@@ -58,6 +58,8 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Number of shards; fixed when the cluster is created.
     pub shards: u16,
+    /// The cluster's number among the platform's clusters; fixed likewise.
+    pub cell: Cell,
     /// All sites, by number.
     pub sites: Vec<SiteConfig>,
     /// The QUIC front.
@@ -231,6 +233,8 @@ impl Config {
         let site = document.required("site");
         let data_dir = document.required("data_dir");
         let shards = document.optional("shards", || 12);
+        let cell = document.optional("cell", || 0);
+        let cell = cell.zip(cluster).and_then(|(cell, cluster)| document.cell(cell, cluster));
         let sites = document.list("sites");
         let gateway = document.required("gateway");
         let admin = document.required("admin");
@@ -257,6 +261,7 @@ impl Config {
             site: site?,
             data_dir: data_dir?,
             shards: shards?,
+            cell: cell?,
             sites: sites?,
             gateway: gateway?,
             admin: admin?,
@@ -500,6 +505,17 @@ impl Document {
             self.problem("cluster", format!("{text:?}; allowed: 1 to 16 hex digits, not zero"));
         }
         value
+    }
+
+    /// The key repeats what the cluster's id says: versions without cells refuse such a file.
+    fn cell(&mut self, number: u8, cluster: u64) -> Option<Cell> {
+        let cell = Cell::of_cluster(cluster);
+        let made = cell.number();
+        if number != made {
+            let why = "`payswitch init --cell` chooses it once";
+            self.problem("cell", format!("{number}; this cluster is cell {made}, and {why}"));
+        }
+        (number == made).then_some(cell)
     }
 
     /// Returns the problems found, plus one for each unknown key.

@@ -7,6 +7,7 @@ use crate::init::{InitOptions, init};
 fn good() -> String {
     let dir = tempfile::tempdir().unwrap();
     let options = InitOptions {
+        cell: Default::default(),
         dir: dir.path().to_owned(),
         sites: 2,
         merchants: 1,
@@ -152,6 +153,7 @@ fn every_bad_value_is_named_with_what_is_allowed() {
         ("\"+00:00\"", "\"+8\"", "\"+8\"; allowed: hours and minutes ahead of UTC"),
         ("receipt_key", "# receipt_key", "books: missing field `receipt_key`"),
         ("shards = 12", "shards = 0", "shards: 0; allowed: 1 to 900"),
+        ("shards = 12", "cell = 1", "cell: 1; this cluster is cell 0"),
         ("shards = 12", "shards = 1000", "shards: 1000"),
         ("shards = 12", "shards = \"12\"", "shards: invalid type"),
         ("shards = 12", "shards = -1", "shards: invalid value"),

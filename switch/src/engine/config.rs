@@ -9,6 +9,8 @@ use protocol::id::ShortText;
 pub struct EngineConfig {
     /// This shard.
     pub shard: u16,
+    /// The cell of its cluster.
+    pub cell: super::Cell,
     /// Longest a pay, close, reverse or refund waits before the early answer
     /// PROCESSING, microseconds.
     pub sync_wait_us: u64,

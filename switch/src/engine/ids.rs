@@ -8,7 +8,7 @@ use super::Engine;
 use super::record::{Body, put_u16, put_u64};
 use protocol::id::TransactionId;
 
-/// All ids of a shard stay below this. The bits above it are free to tell clusters apart.
+/// All ids of a shard stay below this. The bits above it tell cells apart.
 pub(super) const IDS_END: u64 = 1 << 44;
 /// 2026-01-01, Unix milliseconds.
 const EPOCH_MS: u64 = 1_767_225_600_000;
@@ -105,12 +105,12 @@ impl Ids {
 impl Engine {
     #[inline]
     pub(super) fn transaction_id(&self, sequence: u64) -> TransactionId {
-        TransactionId::new(self.config.shard, self.ids.id(sequence))
+        self.config.cell.transaction_id(self.config.shard, self.ids.id(sequence))
     }
 
     /// The sequence that a payment with this id has or would get.
     pub(super) fn sequence_of(&self, id: TransactionId) -> Option<u64> {
-        self.ids.sequence(id.sequence()).filter(|_| id.shard() == self.config.shard)
+        self.ids.sequence(self.config.cell.own_id(id)?).filter(|_| id.shard() == self.config.shard)
     }
 
     /// No id of a payment or an event has reached this number.

@@ -56,6 +56,7 @@ mod admit;
 mod apply;
 mod attempt;
 mod cancel;
+mod cell;
 mod channel_answer;
 mod channels;
 mod checkpoint;
@@ -91,6 +92,7 @@ mod watch;
 
 pub use accounts::{ACCOUNT_MAX, is_account};
 pub use apply::ApplyError;
+pub use cell::Cell;
 pub use channels::{ChannelName, ChannelNames, ChannelUse, Misfit};
 pub use checkpoint::{CHUNK_BYTES_MAX, Restore, RestoreError, Slice};
 pub use config::EngineConfig;
@@ -101,7 +103,7 @@ pub use level::Level;
 pub use lines::Ended;
 pub use merchants::entry::{Effect, Existing};
 pub use merchants::merchant;
-pub use outbox::{EventView, GIVEN_UP_MAX, GivenUpEvents, HeldEvent, event_shard};
+pub use outbox::{EventView, GIVEN_UP_MAX, GivenUpEvents, HeldEvent};
 pub use output::{Done, NotDone, Outputs};
 pub use search::{AccountUse, DailyUse, MerchantUse};
 pub use settled::{Wanted, digest_of, put_row, rows};
@@ -236,7 +238,7 @@ impl Engine {
             merchants: Directory::default(),
             orders: Orders::new(),
             shut: ShutNumbers::default(),
-            outbox: Outbox::new(config.shard, config.outbox_max),
+            outbox: Outbox::new(config.cell.event_prefix(config.shard), config.outbox_max),
             counters: Counters::default(),
             ids: ids::Ids::default(),
             drained: 0,

@@ -109,7 +109,8 @@ impl UndeliveredEvent {
 }
 
 pub(super) struct Outbox {
-    shard: u16,
+    /// Names cell and shard in the ids of events.
+    prefix: u16,
     /// Most events that may wait; above it the leader gives up the oldest.
     max: usize,
     events: Slab<UndeliveredEvent>,
@@ -144,9 +145,9 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    pub(super) fn new(shard: u16, max: usize) -> Self {
+    pub(super) fn new(prefix: u16, max: usize) -> Self {
         Self {
-            shard,
+            prefix,
             max,
             events: Slab::new(),
             places: HashMap::default(),
@@ -181,12 +182,12 @@ impl Outbox {
 
     /// The event's id in the log.
     fn id(&self, event: &UndeliveredEvent) -> u64 {
-        event_id(self.shard, event.payment, event.number)
+        event_id(self.prefix, event.payment, event.number)
     }
 
     /// The event's id for gateways and operators. No event of a payment has the number 0.
     fn shown_id(&self, event: &UndeliveredEvent) -> u64 {
-        if event.alias == 0 { self.id(event) } else { event_id(self.shard, event.alias, 0) }
+        if event.alias == 0 { self.id(event) } else { event_id(self.prefix, event.alias, 0) }
     }
 
     /// The log's id of the event that gateways know by `shown`. The log's id of an event with an
@@ -256,7 +257,7 @@ impl Outbox {
     ) -> impl Iterator<Item = &UndeliveredEvent> {
         let last = if self.places.is_empty() { 0 } else { events };
         (oldest_held(events)..=last).filter_map(move |number| {
-            let place = *self.places.get(&event_id(self.shard, sequence, number))?;
+            let place = *self.places.get(&event_id(self.prefix, sequence, number))?;
             let event = self.events.get(place)?;
             let itself = event.payment == sequence && event.number == number;
             (itself && event.stage != Stage::GivenUp).then_some(event)
@@ -267,7 +268,7 @@ impl Outbox {
     pub(super) fn has_events(&self, sequence: u64, events: u32) -> bool {
         let last = if self.places.is_empty() { 0 } else { events };
         (oldest_held(events)..=last).any(|number| {
-            let place = self.places.get(&event_id(self.shard, sequence, number));
+            let place = self.places.get(&event_id(self.prefix, sequence, number));
             let event = place.and_then(|place| self.events.get(*place));
             event.is_some_and(|event| event.payment == sequence && event.number == number)
         })
@@ -297,14 +298,14 @@ impl Outbox {
     }
 }
 
-/// The shard that an event id belongs to.
-pub fn event_shard(event_id: u64) -> u16 {
+/// The part of an event id that names cell and shard.
+pub(super) fn event_prefix(event_id: u64) -> u16 {
     (event_id >> 54) as u16
 }
 
-/// Shard 10 bits, number within the payment 10, payment sequence 44.
-fn event_id(shard: u16, sequence: u64, number: u32) -> u64 {
-    u64::from(shard) << 54 | u64::from(number & 1023) << 44 | sequence
+/// Prefix 10 bits, number within the payment 10, payment sequence 44.
+pub(super) fn event_id(prefix: u16, sequence: u64, number: u32) -> u64 {
+    u64::from(prefix) << 54 | u64::from(number & 1023) << 44 | sequence
 }
 
 /// The lowest event number that may still be held for a payment with `events` events. Ids repeat

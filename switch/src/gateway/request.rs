@@ -271,7 +271,7 @@ impl Context<'_> {
         match Ack::decode(body) {
             Ok(ack) => {
                 // An event's id leads with its payment's transaction shard.
-                let shard = crate::engine::event_shard(ack.event_id);
+                let shard = self.front.config.cell.event_shard(ack.event_id);
                 // Only a subscribed stream can acknowledge an event. The engine makes the final
                 // check.
                 if self.stream.subscribed.get()

@@ -12,6 +12,7 @@ use std::path::Path;
 fn config() -> (tempfile::TempDir, HttpConfig) {
     let dir = tempfile::tempdir().unwrap();
     let options = InitOptions {
+        cell: Default::default(),
         dir: dir.path().to_owned(),
         sites: 1,
         merchants: 1,

@@ -2,7 +2,7 @@
 //! loads them all.
 
 use super::Ports;
-use crate::engine::Level;
+use crate::engine::{Cell, Level};
 use std::fmt::Write;
 
 /// Far above what a load test asks for.
@@ -48,12 +48,22 @@ pub(super) struct Sites {
     pub(super) all: u16,
 }
 
+/// The lines that name a cluster.
+pub(super) fn identity(cluster: u64) -> String {
+    let id = format!("cluster = \"{cluster:016x}\"        # a log of another cluster is refused");
+    match Cell::of_cluster(cluster).number() {
+        0 => id,
+        cell => format!("{id}\ncell = {cell:<29}# fixed when the cluster is made"),
+    }
+}
+
 /// `site-N.toml`: the keys that an operator must decide. Everything else has a default.
-pub(super) fn site(site: u16, sites: Sites, cluster: &str, ports: Ports) -> String {
+pub(super) fn site(site: u16, sites: Sites, cluster: u64, ports: Ports) -> String {
+    let identity = identity(cluster);
     let mut text = format!(
         r#"# payswitch, site {site}. Paths are relative to this file. docs/OPERATIONS.md, "Settings", has the
 # other keys; `payswitch check` names whatever is wrong.
-cluster = "{cluster}"        # a log of another cluster is refused
+{identity}
 site = {site}
 data_dir = "data/site-{site}"
 shards = 12                         # fixed when the cluster is made

@@ -7,12 +7,12 @@
 use super::certificates::{self, Authority};
 use super::files::{self, BOOKS};
 use super::{
-    InitError, NewFile, RECEIPT_KEY, random_hex, read, receipt_key, refuse_data, refuse_existing,
-    write,
+    InitError, NewFile, RECEIPT_KEY, new_cluster_id, random_hex, read, receipt_key, refuse_data,
+    refuse_existing, write,
 };
 use crate::config::Config;
 use crate::config::http::FRONT_NAME;
-use crate::engine::Level;
+use crate::engine::{Cell, Level};
 use crate::secret::{User, read_private};
 use crate::tls::Role;
 use std::fmt::Write;
@@ -39,6 +39,8 @@ const MERCHANTS: &str = "\
 /// The operator's choices for a new cluster.
 #[derive(Clone, Debug)]
 pub struct NewCluster {
+    /// Its cell.
+    pub cell: Cell,
     /// IP addresses or names of its sites' machines, by site.
     pub hosts: Vec<String>,
     /// First of the four ports at each of them.
@@ -72,10 +74,10 @@ pub struct SiteOptions {
 /// [`InitError`]; nothing is written unless the configuration is valid.
 pub fn init_cluster(options: &SiteOptions, cluster: &NewCluster) -> Result<Config, InitError> {
     refuse_data(&cluster.data_dir)?;
-    let number = random_hex::<8>()?;
-    let (authority, files) = certificates::authority(&format!("payswitch CA {number}"))?;
+    let number = new_cluster_id(cluster.cell)?;
+    let (authority, files) = certificates::authority(&format!("payswitch CA {number:016x}"))?;
     let mut new = Vec::from(files);
-    new.push(NewFile::public(SITE, site_toml(options.site, &number, cluster)));
+    new.push(NewFile::public(SITE, site_toml(options.site, number, cluster)));
     new.push(NewFile::private(KEK, format!("{}\n", random_hex::<32>()?)));
     new.push(receipt_key()?);
     let merchants = format!("{MERCHANTS}{}", files::MERCHANT_KEYS);
@@ -163,13 +165,14 @@ fn give_to_service(dir: &Path, is_new: bool) -> io::Result<()> {
 }
 
 /// The site's file. It is the same at all sites but for `site`.
-fn site_toml(site: u16, number: &str, cluster: &NewCluster) -> String {
+fn site_toml(site: u16, number: u64, cluster: &NewCluster) -> String {
+    let identity = files::identity(number);
     let quoted = |text: &str| toml::Value::from(text).to_string();
     let data_dir = quoted(&cluster.data_dir.to_string_lossy());
     let mut text = format!(
         r#"# payswitch. The same at all sites but for `site`. Paths are relative to this file.
 # docs/OPERATIONS.md, "Settings", has the other keys; `payswitch check` names whatever is wrong.
-cluster = "{number}"        # a log of another cluster is refused
+{identity}
 site = {site}
 data_dir = {data_dir}
 shards = 12                         # fixed when the cluster is made

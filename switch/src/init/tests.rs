@@ -7,6 +7,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 
 fn options(dir: &Path, sites: u16) -> InitOptions {
     InitOptions {
+        cell: Default::default(),
         dir: dir.to_owned(),
         sites,
         merchants: 40,

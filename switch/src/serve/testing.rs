@@ -88,6 +88,7 @@ impl Cluster {
     pub fn new(sites: u16) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let options = InitOptions {
+            cell: Default::default(),
             dir: dir.path().to_owned(),
             sites,
             merchants: 4,

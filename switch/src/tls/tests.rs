@@ -16,6 +16,7 @@ struct Deployment {
 fn deployment() -> Deployment {
     let dir = tempfile::tempdir().unwrap();
     let options = InitOptions {
+        cell: Default::default(),
         dir: dir.path().to_owned(),
         sites: 1,
         merchants: 1,

@@ -21,8 +21,15 @@ impl Cluster {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let (sites, merchants, port_base, force, witness) = (1, 1, 7400, false, false);
-        let options =
-            InitOptions { dir: dir.path().to_owned(), sites, merchants, port_base, force, witness };
+        let options = InitOptions {
+            cell: Default::default(),
+            dir: dir.path().to_owned(),
+            sites,
+            merchants,
+            port_base,
+            force,
+            witness,
+        };
         init(&options).unwrap();
         let config = Config::load(&dir.path().join("site-1.toml")).unwrap();
         Self { dir, id: config.cluster, signers: AdminTls::read(&config.admin).unwrap().signers }

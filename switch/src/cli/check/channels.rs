@@ -147,7 +147,16 @@ mod tests {
         let (sites, merchants, port_base) = (1, 1, 7400);
         let (force, witness) = (false, false);
         let dir_path = dir.path().to_owned();
-        init(&InitOptions { dir: dir_path, sites, merchants, port_base, force, witness }).unwrap();
+        init(&InitOptions {
+            cell: Default::default(),
+            dir: dir_path,
+            sites,
+            merchants,
+            port_base,
+            force,
+            witness,
+        })
+        .unwrap();
         let mut config = Config::load(&dir.path().join("site-1.toml")).unwrap();
         let table = config.channels[0].clone();
         config.channels = (1..)

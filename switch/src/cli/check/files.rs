@@ -160,6 +160,7 @@ mod tests {
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let (site, data_dir) = (dir.path().join("site"), dir.path().join("data"));
         let cluster = NewCluster {
+            cell: Default::default(),
             hosts: vec!["127.0.0.1".into()],
             port_base: 21_000,
             channel: "bank".into(),

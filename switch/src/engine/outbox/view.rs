@@ -35,7 +35,7 @@ impl Engine {
 
     fn event_view(&self, sequence: u64, number: u32) -> EventView {
         let outbox = &self.outbox;
-        let logged_id = event_id(outbox.shard, sequence, number);
+        let logged_id = event_id(outbox.prefix, sequence, number);
         let event = outbox.places.get(&logged_id).and_then(|place| outbox.events.get(*place));
         let held = event.map(|event| {
             let refund = event.refund.and_then(|place| self.orders.refunds.get(place));

@@ -53,6 +53,7 @@ pub(super) fn channel(number: u16) -> ChannelConfig {
 pub(super) fn config(channels: Vec<ChannelConfig>) -> EngineConfig {
     EngineConfig {
         shard: 3,
+        cell: Default::default(),
         sync_wait_us: 10 * SECOND,
         orders_max: 100_000,
         waiters_per_order_max: 4,

@@ -307,6 +307,7 @@ impl Setup {
     pub(super) fn engine(&self, shard: u16) -> EngineConfig {
         EngineConfig {
             shard,
+            cell: Default::default(),
             sync_wait_us: 600 * MS,
             orders_max: 100_000,
             waiters_per_order_max: 4,

@@ -441,7 +441,7 @@ impl Cluster {
             Event::Answer { site, correlation, body } => self.answer(site, correlation, &body),
             Event::Taken { site, life, event_id, waiter } => {
                 if self.sites[usize::from(site) - 1].life == life {
-                    let shard = crate::engine::event_shard(event_id);
+                    let shard = crate::engine::Cell::default().event_shard(event_id);
                     self.give(site, [(shard, Item::Input(Input::EventAck { event_id, waiter }))]);
                 }
             }
