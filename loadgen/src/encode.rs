@@ -57,7 +57,7 @@ impl Encoder {
         canonical.clear();
         let behind = match op {
             Op::Pay | Op::Duplicate | Op::Conflict | Op::BadSignature => {
-                let token = &mut [0; 18];
+                let token = &mut [0; 19];
                 let mut pay = pay(plan, k, merchant, (token, expire_ms), auth);
                 pay.tags = tags(plan.tag(k), &mut self.tags);
                 if op == Op::Conflict {
@@ -112,7 +112,7 @@ fn pay<'a>(
     plan: &Plan,
     k: u64,
     merchant: &Merchant,
-    (token, time_expire_ms): (&'a mut [u8; 18], u64),
+    (token, time_expire_ms): (&'a mut [u8; 19], u64),
     auth: Auth<'a>,
 ) -> Pay<'a> {
     let method = plan.method(k);
@@ -144,11 +144,14 @@ fn tags<'a>(tag: Option<(&str, &str)>, encoded: &'a mut Vec<u8>) -> Tags<'a> {
     Tags { count: tag.is_some().into(), encoded }
 }
 
-/// The payer's number: behind `P` in six hex digits, or in the 18 digits of a code for tills.
-fn payer_token<'a>(plan: &Plan, (k, method): (u64, Method), token: &'a mut [u8; 18]) -> &'a [u8] {
+/// The payer's number: behind `P` in six hex digits, or in the digits of a code for tills.
+fn payer_token<'a>(plan: &Plan, (k, method): (u64, Method), token: &'a mut [u8; 19]) -> &'a [u8] {
     let payer = plan.payer(k);
     let (head, bits, length) = match method {
-        Method::Micropay => (&plan.code_prefix(k)[..], 3, 18),
+        Method::Micropay => match plan.code_prefix(k) {
+            prefix @ b"62" => (&prefix[..], 3, 19),
+            prefix => (&prefix[..], 3, 18),
+        },
         _ => (&b"P"[..], 4, 7),
     };
     token[..head.len()].copy_from_slice(head);
@@ -219,16 +222,17 @@ mod tests {
     }
 
     #[test]
-    fn tills_scan_the_codes_of_both_wallets_by_their_weights() {
-        let mix = Mix::parse("qr=20,code=20,alipay_code=60").unwrap();
+    fn tills_scan_the_codes_of_all_wallets_by_their_weights() {
+        let mix = Mix::parse("qr=5,card=5,code=20,alipay_code=60,unionpay_code=10").unwrap();
         let plan = Plan::new(Params { mix, ..params() }).unwrap();
         let mut counts = std::collections::BTreeMap::<u64, u32>::new();
         for k in (0..10_000).filter(|k| plan.method(*k) == Method::Micropay) {
-            let code = payer_token(&plan, (k, Method::Micropay), &mut [0; 18]).to_vec();
+            let code = payer_token(&plan, (k, Method::Micropay), &mut [0; 19]).to_vec();
             let code: u64 = String::from_utf8(code).unwrap().parse().unwrap();
             *counts.entry(code / 10_u64.pow(16)).or_default() += 1;
         }
         assert!((1_850..2_150).contains(&counts.remove(&13).unwrap()));
+        assert!((880..1_120).contains(&counts.remove(&620).unwrap()), "19 digits");
         assert!(counts.keys().copied().eq(25..=30), "{counts:?}");
         assert!(counts.values().all(|count| (880..1_120).contains(count)), "{counts:?}");
     }

@@ -113,17 +113,39 @@ pub(crate) struct Mix {
     /// Pays whose payer shows a code of Alipay at a till.
     #[serde(default)]
     pub(crate) alipay_code: u32,
+    /// Pays whose payer shows a code of UnionPay at a till.
+    #[serde(default)]
+    pub(crate) unionpay_code: u32,
+    /// Pays by card. Half of `pay` are, too.
+    #[serde(default)]
+    pub(crate) card: u32,
 }
 
 impl Mix {
     /// Only these.
     pub(crate) const fn of(pay: u32, query: u32, refund: u32) -> Self {
-        Self { pay, query, refund, close: 0, reverse: 0, qr: 0, code: 0, alipay_code: 0 }
+        Self {
+            pay,
+            query,
+            refund,
+            close: 0,
+            reverse: 0,
+            qr: 0,
+            code: 0,
+            alipay_code: 0,
+            unionpay_code: 0,
+            card: 0,
+        }
     }
 
     /// Sum of the pays.
     pub(crate) fn pays(self) -> u64 {
-        [self.pay, self.qr, self.code, self.alipay_code].into_iter().map(u64::from).sum()
+        u64::from(self.pay) + u64::from(self.card) + self.scanned()
+    }
+
+    /// Sum of the pays with a code.
+    fn scanned(self) -> u64 {
+        [self.qr, self.code, self.alipay_code, self.unionpay_code].into_iter().map(u64::from).sum()
     }
 
     /// Sum of everything but the pays.
@@ -136,7 +158,7 @@ impl Mix {
         (self.pays() + self.others()) as f64
     }
 
-    /// Reads `pay=80,query=15,refund=5`; close, reverse, qr, code and alipay_code may be added.
+    /// Reads `pay=80,query=15,refund=5`. Every weight has the name of its field.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut mix = Self::of(0, 0, 0);
         let mut seen: Vec<&str> = Vec::new();
@@ -157,9 +179,12 @@ impl Mix {
                 "qr" => &mut mix.qr,
                 "code" => &mut mix.code,
                 "alipay_code" => &mut mix.alipay_code,
+                "unionpay_code" => &mut mix.unionpay_code,
+                "card" => &mut mix.card,
                 other => {
                     return Err(format!(
-                        "{other:?}: pay, qr, code, alipay_code, query, refund, close or reverse"
+                        "{other:?}: pay, card, qr, code, alipay_code, unionpay_code, query, \
+                         refund, close or reverse"
                     ));
                 }
             };
@@ -168,7 +193,7 @@ impl Mix {
         }
         // Everything else needs payments to refer to.
         if mix.pays() == 0 {
-            return Err("pay, qr, code or alipay_code needs a weight".to_owned());
+            return Err("pay, card, qr or one of the codes needs a weight".to_owned());
         }
         if mix.others() / mix.pays() > 1_000 {
             return Err("at most 1000 other requests per pay".to_owned());
@@ -398,26 +423,34 @@ impl Plan {
     /// How the payer of payment `k` pays.
     pub(crate) fn method(&self, k: u64) -> Method {
         let mix = self.params.mix;
-        let scanned = u64::from(mix.qr + mix.code + mix.alipay_code);
-        match (scanned > 0).then(|| self.methods.below(k, mix.pays())) {
+        let scanned = mix.scanned();
+        let named = scanned + u64::from(mix.card);
+        match (named > 0).then(|| self.methods.below(k, mix.pays())) {
             Some(draw) if draw < mix.qr.into() => Method::QrCode,
             Some(draw) if draw < scanned => Method::Micropay,
+            Some(draw) if draw < named => Method::Card,
             _ if self.payer(k) & 1 == 0 => Method::Wallet,
             _ => Method::Card,
         }
     }
 
     /// The first two digits of the code that the payer of payment `k` shows at a till. They name
-    /// the wallet: 10 to 15 are WeChat Pay's, 25 to 30 are Alipay's.
+    /// the wallet: 10 to 15 are WeChat Pay's, 25 to 30 are Alipay's, and 62 is UnionPay's.
     pub(crate) fn code_prefix(&self, k: u64) -> &'static [u8; 2] {
         const ALIPAY: [&[u8; 2]; 6] = [b"25", b"26", b"27", b"28", b"29", b"30"];
-        if self.is_alipay_code(k) { ALIPAY[self.payer(k) as usize % ALIPAY.len()] } else { b"13" }
+        let mix = self.params.mix;
+        match self.methods.below(k, mix.pays()) {
+            _ if self.is_alipay_code(k) => ALIPAY[self.payer(k) as usize % ALIPAY.len()],
+            draw if draw < u64::from(mix.qr + mix.code) => b"13",
+            _ => b"62",
+        }
     }
 
-    /// Whether code payment `k` has a code of Alipay, and none of WeChat Pay.
+    /// Whether code payment `k` has a code of Alipay.
     pub(crate) fn is_alipay_code(&self, k: u64) -> bool {
         let mix = self.params.mix;
-        self.methods.below(k, mix.pays()) >= u64::from(mix.qr + mix.code)
+        let first = u64::from(mix.qr + mix.code);
+        (first..first + u64::from(mix.alipay_code)).contains(&self.methods.below(k, mix.pays()))
     }
 
     /// Nonce of request `n`: 32 bits, which are signed as half the digits of 64.

@@ -30,8 +30,9 @@ pub(crate) struct LoadArgs {
     #[arg(long)]
     pub(crate) config: PathBuf,
     /// Shares of the operations. Of a `qr` the payer must scan a code; of a `code` a till scans
-    /// the payer's code of WeChat Pay, of an `alipay_code` that of Alipay.
-    #[arg(long, default_value = "pay=100", value_parser = Mix::parse, value_name = "pay=W,qr=W,code=W,alipay_code=W,query=W,refund=W,close=W,reverse=W")]
+    /// the payer's code of WeChat Pay, of an `alipay_code` that of Alipay, of a `unionpay_code`
+    /// that of UnionPay. A `card` is paid by card, and so is every other `pay`.
+    #[arg(long, default_value = "pay=100", value_parser = Mix::parse, value_name = "pay=W,card=W,qr=W,code=W,alipay_code=W,unionpay_code=W,query=W,refund=W,close=W,reverse=W")]
     pub(crate) mix: Mix,
     /// Use only the first so many merchants of the file.
     #[arg(long)]

@@ -15,6 +15,7 @@ mod plan;
 pub(crate) mod services;
 #[cfg(test)]
 mod tests;
+pub(crate) mod unionpay;
 mod waiting;
 pub(crate) mod web;
 pub(crate) mod wechatpay;

@@ -3,7 +3,8 @@
 use super::web::Kind;
 
 /// All of them. A deployment has ports for four.
-pub(crate) const SERVICES: &[&Kind] = &[&super::wechatpay::KIND, &super::alipay::KIND];
+pub(crate) const SERVICES: &[&Kind] =
+    &[&super::wechatpay::KIND, &super::alipay::KIND, &super::unionpay::KIND];
 
 /// The service of this kind.
 pub(crate) fn named(name: &str) -> Option<&'static Kind> {

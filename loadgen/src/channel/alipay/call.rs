@@ -6,11 +6,11 @@ use super::code::{
     ACCESS_FORBIDDEN, AUTH_CODE_INVALID, BILL_ARGUMENTS, INVALID_METHOD, Refusal, parameter,
 };
 use super::config::{Account, QrProduct};
-use super::form::Form;
 use super::value::{self, DAY_MS, HOUR_MS, MINUTE_MS};
 use crate::channel::web::bill::Day;
 use crate::channel::web::book::Terms;
 use crate::channel::web::fold;
+use crate::channel::web::form::Form;
 use serde::{Deserialize, Serialize};
 
 /// Longest time to pay.

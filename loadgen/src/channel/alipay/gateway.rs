@@ -6,8 +6,8 @@
 
 use super::code::{INVALID_APP_ID, INVALID_SIGNATURE, INVALID_TOKEN, Refusal, invalid, missing};
 use super::config::Account;
-use super::form::{self, Form};
 use super::value;
+use crate::channel::web::form::{self, Form};
 use crate::channel::web::message::Request;
 use std::rc::Rc;
 

@@ -11,7 +11,6 @@ mod code;
 mod config;
 mod create;
 mod drilled;
-mod form;
 mod gateway;
 mod notice;
 mod payer;

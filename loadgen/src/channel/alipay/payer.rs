@@ -5,33 +5,20 @@
 
 use super::call::{Call, Pay, Product};
 use super::code::{HAS_CLOSE, HAS_SUCCESS, INVALID_METHOD, Refusal, parameter};
-use super::form::Form;
 use super::notice;
 use super::service::{Alipay, HTML};
-use super::value::MINUTE_MS;
 use crate::channel::waiting::STEP_MS;
 use crate::channel::web::entry::{Did, Next, State};
 use crate::channel::web::fold;
+use crate::channel::web::form::Form;
 use crate::channel::web::message::{Reply, Request};
-use protocol::code::Reason;
-
-/// How long a payer stays at the till.
-const AT_THE_TILL_MS: u64 = MINUTE_MS;
-
-/// What a payer does, and after how many milliseconds.
-enum Act {
-    PaysAtOnce,
-    FailsAtOnce,
-    Pays(u64),
-    Fails(u64),
-    StaysAway,
-}
+use crate::channel::web::payer::{AT_THE_TILL_MS, Act};
 
 impl Alipay {
     /// Books a code payment with its payer's course.
     pub(super) fn take_code(&mut self, pay: &Pay, now_ms: u64) -> u32 {
         let closes_ms = pay.closes_ms(now_ms);
-        let (state, next) = match self.act(pay, AT_THE_TILL_MS.min(closes_ms - now_ms)) {
+        let (state, next) = match self.frame.act(pay, AT_THE_TILL_MS.min(closes_ms - now_ms)) {
             Act::PaysAtOnce => (State::Success, None),
             Act::FailsAtOnce => (State::Payerror, None),
             Act::Pays(after_ms) => (State::Userpaying, Some((now_ms + after_ms, State::Success))),
@@ -51,7 +38,7 @@ impl Alipay {
 
     /// The scan, which comes halfway to the payment, and the trade's end. `None`: there is no scan.
     fn course(&self, pay: &Pay, shown_ms: u64, lapses_ms: u64) -> Option<[Next; 2]> {
-        let (after_ms, pays) = match self.act(pay, lapses_ms.checked_sub(shown_ms)?) {
+        let (after_ms, pays) = match self.frame.act(pay, lapses_ms.checked_sub(shown_ms)?) {
             Act::PaysAtOnce => (STEP_MS, true),
             Act::FailsAtOnce => (STEP_MS, false),
             Act::Pays(after_ms) => (after_ms, true),
@@ -64,19 +51,6 @@ impl Alipay {
             closes_ms => (closes_ms, State::Closed),
         };
         (scan_ms < lapses_ms).then_some([(scan_ms, State::Userpaying), end])
-    }
-
-    /// Draws what the payer does within `left_ms`.
-    fn act(&self, pay: &Pay, left_ms: u64) -> Act {
-        let number = fold(pay.out_trade_no.as_bytes());
-        let declines = self.frame.faults.declines(number);
-        match self.frame.faults.payer(number, declines, left_ms) {
-            None if declines => Act::FailsAtOnce,
-            None => Act::PaysAtOnce,
-            Some(wait) if wait.detail == Reason::Expired.wire() => Act::StaysAway,
-            Some(wait) if declines => Act::Fails(u64::from(wait.steps) * STEP_MS),
-            Some(wait) => Act::Pays(u64::from(wait.steps) * STEP_MS),
-        }
     }
 
     fn take(&mut self, pay: &Pay, state: State, next: Vec<Next>, now_ms: u64) -> u32 {

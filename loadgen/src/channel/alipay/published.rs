@@ -4,9 +4,9 @@
 use super::call::Call;
 use super::code::{CALL_LIMITED, DISCORDANT, INVALID_APP_ID, INVALID_SIGNATURE, UNAVAILABLE};
 use super::config::{Account, Certified, QrProduct};
-use super::form::Form;
 use super::view::{self, Member};
 use super::{gateway, notice, serial};
+use crate::channel::web::form::Form;
 use crate::channel::web::keys::{Certificate, Verifier};
 use serde_json::{Value, json};
 use std::rc::Rc;

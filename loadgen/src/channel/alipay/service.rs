@@ -5,10 +5,10 @@
 use super::call::{Call, Pay, Product};
 use super::code::{CALL_LIMITED, INVALID_METHOD, INVALID_SIGNATURE, Refusal, UNAVAILABLE, UNKNOWN};
 use super::config::{Account, Keys, ServiceFile};
-use super::form::{self, Form};
 use super::view::{self, Member};
 use super::{bill, gateway, notice};
 use crate::channel::web::book::{News, Order};
+use crate::channel::web::form::{self, Form};
 use crate::channel::web::frame::{Exchange, Frame};
 use crate::channel::web::message::{Answer, Headers, Notice, Now, Reply, Request};
 use crate::channel::web::service::Service;

@@ -8,11 +8,11 @@ mod trades;
 
 use super::config::ServiceFile;
 use super::create::create;
-use super::form::{Form, MEDIA_TYPE};
 use super::service::Alipay;
 use super::value::time_text;
 use super::{notice, view};
 use crate::channel::FaultArgs;
+use crate::channel::web::form::{Form, MEDIA_TYPE};
 use crate::channel::web::frame::Frame;
 use crate::channel::web::keys::{Certificate, Signer, Verifier};
 use crate::channel::web::message::{Answer, Now, Reply, Request};

@@ -36,7 +36,7 @@ pub(crate) struct BillFaults {
     bill_fault: Vec<Fault>,
 }
 
-/// A day in Beijing.
+/// A day of bills, named by the date in Beijing on which it ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Day {
     /// Unix milliseconds.
@@ -61,7 +61,7 @@ impl Day {
 
 impl fmt::Display for Day {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&time::text(self.begins_ms)[..10])
+        out.write_str(&time::text(self.ends_ms() - 1)[..10])
     }
 }
 

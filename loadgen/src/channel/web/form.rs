@@ -6,20 +6,20 @@ use data_encoding::HEXUPPER_PERMISSIVE;
 use std::collections::BTreeMap;
 
 /// The media type of a form.
-pub(super) const MEDIA_TYPE: &str = "application/x-www-form-urlencoded";
+pub(crate) const MEDIA_TYPE: &str = "application/x-www-form-urlencoded";
 
 /// Fields in the order of their names' bytes. An empty value counts as none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Form(BTreeMap<String, String>);
+pub(crate) struct Form(BTreeMap<String, String>);
 
 impl Form {
     /// `None`: an escape is broken, a text is not UTF-8, or a name has two values.
-    pub(super) fn parse(encoded: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(encoded: &[u8]) -> Option<Self> {
         Self::default().and(encoded)
     }
 
     /// Adds the fields of another encoded form, and fails as [`Self::parse`] does.
-    pub(super) fn and(mut self, encoded: &[u8]) -> Option<Self> {
+    pub(crate) fn and(mut self, encoded: &[u8]) -> Option<Self> {
         for field in encoded.split(|byte| *byte == b'&') {
             let mut halves = field.splitn(2, |byte| *byte == b'=');
             let name = decode(halves.next()?)?;
@@ -32,28 +32,32 @@ impl Form {
         Some(self)
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 
-    pub(super) fn set(&mut self, name: &str, value: impl Into<String>) {
+    pub(crate) fn set(&mut self, name: &str, value: impl Into<String>) {
         let value = value.into();
         if !value.is_empty() {
             self.0.insert(name.to_owned(), value);
         }
     }
 
-    pub(super) fn is_ascii(&self) -> bool {
+    pub(crate) fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    pub(crate) fn is_ascii(&self) -> bool {
         self.0.values().all(|value| value.is_ascii())
     }
 
     /// The text under a signature: all fields but `unsigned`, with raw values.
-    pub(super) fn signed_text(&self, unsigned: &[&str]) -> String {
+    pub(crate) fn signed_text(&self, unsigned: &[&str]) -> String {
         let signed = self.0.iter().filter(|(name, _)| !unsigned.contains(&name.as_str()));
         signed.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&")
     }
 
-    pub(super) fn encode(&self) -> String {
+    pub(crate) fn encode(&self) -> String {
         let field = |(name, value): (&String, &String)| format!("{name}={}", encode(value));
         self.0.iter().map(field).collect::<Vec<_>>().join("&")
     }

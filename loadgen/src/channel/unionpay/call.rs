@@ -1,0 +1,226 @@
+//! What a merchant's request asks for, and the rules of its fields.
+//!
+//! Pure. Tested against the published vectors, and with the service.
+
+use super::code::{BAD_CARD, Code, NOT_ALLOWED};
+use crate::channel::web::book::Terms;
+use crate::channel::web::form::Form;
+use crate::channel::web::time;
+use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
+
+pub(super) const FRONT: &str = "/gateway/api/frontTransReq.do";
+pub(super) const BACK: &str = "/gateway/api/backTransReq.do";
+pub(super) const APP: &str = "/gateway/api/appTransReq.do";
+pub(super) const QUERY: &str = "/gateway/api/queryTrans.do";
+/// The real host of files is another one than the gateway's.
+pub(super) const FILE: &str = "/";
+
+/// What every request, answer and notice says.
+pub(super) const COMMON: [(&str, &str); 4] =
+    [("version", "5.1.0"), ("encoding", "UTF-8"), ("signMethod", "01"), ("accessType", "0")];
+const BIZ_TYPES: [&str; 2] = [Product::Code.biz_type(), Product::App.biz_type()];
+
+/// A request.
+pub(super) enum Call {
+    Purchase(Purchase),
+    Refund(Refund),
+    Query(Name),
+    /// The settlement file of a day, `MMDD`.
+    File {
+        mer_id: String,
+        settle_date: String,
+    },
+}
+
+/// What names a transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Name {
+    pub(super) mer_id: String,
+    pub(super) order_id: String,
+    /// `YYYYMMDDhhmmss`
+    pub(super) txn_time: u64,
+}
+
+/// A way to pay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Product {
+    Code,
+    Qr,
+    App,
+    Page,
+}
+
+/// A code payment or an order.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Purchase {
+    pub(super) name: Name,
+    pub(super) product: Product,
+    pub(super) total: i64,
+    pub(super) back_url: String,
+    pub(super) pay_timeout_ms: Option<u64>,
+}
+
+pub(super) struct Refund {
+    pub(super) name: Name,
+    pub(super) original: Original,
+    pub(super) biz_type: String,
+    pub(super) amount: i64,
+    pub(super) back_url: String,
+}
+
+/// How a refund names its purchase.
+pub(super) enum Original {
+    QueryId(String),
+    Named(Name),
+}
+
+impl Product {
+    pub(super) const fn sub_type(self) -> &'static str {
+        match self {
+            Self::Code => "06",
+            Self::Qr => "07",
+            Self::App | Self::Page => "01",
+        }
+    }
+
+    pub(super) const fn biz_type(self) -> &'static str {
+        match self {
+            Self::Code | Self::Qr => "000000",
+            Self::App | Self::Page => "000201",
+        }
+    }
+}
+
+impl Terms for Purchase {
+    fn account(&self) -> (&str, Option<&str>) {
+        (&self.name.mer_id, None)
+    }
+
+    fn number(&self) -> &str {
+        &self.name.order_id
+    }
+
+    fn total(&self) -> i64 {
+        self.total
+    }
+}
+
+impl Call {
+    pub(super) fn parse(path: &str, form: &Form) -> Result<Self, Code> {
+        let fields = Fields(form);
+        for (name, value) in COMMON {
+            fields.get(name, |text| text.eq_ignore_ascii_case(value))?;
+        }
+        fields.one_of("bizType", &BIZ_TYPES)?;
+        match (path, fields.digits("txnType", 2..=2)?, fields.digits("txnSubType", 2..=2)?) {
+            (BACK, "01", "06") => fields.purchase(Product::Code),
+            (BACK, "01", "07") => fields.purchase(Product::Qr),
+            (APP, "01", "01") => fields.purchase(Product::App),
+            (FRONT, "01", "01") => fields.purchase(Product::Page),
+            (BACK, "04", "00") => fields.refund(),
+            (QUERY, "00", "00") => fields.name("orderId", "txnTime").map(Self::Query),
+            (FILE, "76", "01") => fields.file(),
+            _ => Err(NOT_ALLOWED),
+        }
+    }
+}
+
+struct Fields<'a>(&'a Form);
+
+impl Fields<'_> {
+    fn purchase(&self, product: Product) -> Result<Call, Code> {
+        self.one_of("bizType", &[product.biz_type()])?;
+        self.one_of("channelType", &["07", "08"])?;
+        self.one_of("currencyCode", &["156"])?;
+        self.0.get("frontUrl").map(|_| self.url("frontUrl")).transpose()?;
+        if product == Product::Code {
+            self.word("termId", 8..=8)?;
+            if !self.digits("qrNo", 19..=19)?.starts_with("62") {
+                return Err(BAD_CARD);
+            }
+        }
+        Ok(Call::Purchase(Purchase {
+            name: self.name("orderId", "txnTime")?,
+            product,
+            total: self.amount()?,
+            back_url: self.url("backUrl")?,
+            pay_timeout_ms: self
+                .0
+                .get("payTimeout")
+                .map(|_| self.time("payTimeout"))
+                .transpose()?,
+        }))
+    }
+
+    fn refund(&self) -> Result<Call, Code> {
+        self.one_of("channelType", &["07", "08"])?;
+        let original = match (self.0.get("origQryId"), self.0.get("origOrderId")) {
+            (None, Some(_)) => Original::Named(self.name("origOrderId", "origTxnTime")?),
+            _ => Original::QueryId(self.word("origQryId", 21..=21)?.to_owned()),
+        };
+        Ok(Call::Refund(Refund {
+            name: self.name("orderId", "txnTime")?,
+            original,
+            biz_type: self.one_of("bizType", &BIZ_TYPES)?.to_owned(),
+            amount: self.amount()?,
+            back_url: self.url("backUrl")?,
+        }))
+    }
+
+    fn file(&self) -> Result<Call, Code> {
+        self.one_of("fileType", &["00"])?;
+        self.time("txnTime")?;
+        Ok(Call::File {
+            mer_id: self.word("merId", 15..=15)?.to_owned(),
+            settle_date: self.digits("settleDate", 4..=4)?.to_owned(),
+        })
+    }
+
+    fn name(&self, id: &'static str, time: &'static str) -> Result<Name, Code> {
+        self.time(time)?;
+        Ok(Name {
+            mer_id: self.word("merId", 15..=15)?.to_owned(),
+            order_id: self.word(id, 8..=40)?.to_owned(),
+            txn_time: self.digits(time, 14..=14)?.parse().map_err(|_| Code::malformed(time))?,
+        })
+    }
+
+    fn amount(&self) -> Result<i64, Code> {
+        let fen = self.digits("txnAmt", 1..=12)?.parse().ok();
+        fen.filter(|fen| *fen > 0).ok_or(Code::malformed("txnAmt"))
+    }
+
+    /// Unix milliseconds of a time in Beijing.
+    fn time(&self, name: &'static str) -> Result<u64, Code> {
+        let text = self.digits(name, 14..=14)?;
+        let [month, day, hour, minute, second] = [4, 6, 8, 10, 12].map(|at| &text[at..at + 2]);
+        time::parse(&format!("{}-{month}-{day}T{hour}:{minute}:{second}+08:00", &text[..4]))
+            .ok_or(Code::malformed(name))
+    }
+
+    fn url(&self, name: &'static str) -> Result<String, Code> {
+        let is_url = |text: &str| text.starts_with("http://") || text.starts_with("https://");
+        self.get(name, |text| is_url(text) && text.len() <= 256).map(str::to_owned)
+    }
+
+    fn digits(&self, name: &'static str, length: RangeInclusive<usize>) -> Result<&str, Code> {
+        let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+        self.get(name, |text| length.contains(&text.len()) && is_number(text))
+    }
+
+    fn word(&self, name: &'static str, length: RangeInclusive<usize>) -> Result<&str, Code> {
+        let is_word = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        self.get(name, |text| length.contains(&text.len()) && is_word(text))
+    }
+
+    fn one_of(&self, name: &'static str, values: &[&str]) -> Result<&str, Code> {
+        self.get(name, |text| values.contains(&text))
+    }
+
+    fn get(&self, name: &'static str, fits: impl Fn(&str) -> bool) -> Result<&str, Code> {
+        let text = self.0.get(name).ok_or(Code::missing(name))?;
+        fits(text).then_some(text).ok_or(Code::malformed(name))
+    }
+}

@@ -1,0 +1,100 @@
+//! UnionPay's part of a `channel.toml`, and the keys that it names.
+//!
+//! Parsed strictly; paths are relative to the file. Tested on the files that `create` writes.
+
+use crate::channel::web::config::unusable;
+use crate::channel::web::keys::{Certificate, Signer};
+use crate::config::beside;
+use crate::exit::Failure;
+use serde::Deserialize;
+use std::path::{Path, PathBuf};
+
+/// The file.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ServiceFile {
+    platform: Vec<KeyEntry>,
+    #[serde(default)]
+    forgers: Vec<KeyEntry>,
+    accounts: Vec<AccountEntry>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct KeyEntry {
+    certificate: PathBuf,
+    key: PathBuf,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AccountEntry {
+    mer_id: String,
+    certificate: PathBuf,
+}
+
+/// A merchant.
+pub(super) struct Account {
+    pub(super) mer_id: String,
+    /// The certificate's serial number, in decimal.
+    pub(super) cert_id: String,
+    pub(super) certificate: Certificate,
+}
+
+impl Account {
+    /// `None`: the serial number has more than 128 bits.
+    pub(super) fn new(mer_id: &str, certificate: Certificate) -> Option<Self> {
+        let cert_id = u128::from_str_radix(&certificate.serial, 16).ok()?.to_string();
+        Some(Self { mer_id: mer_id.to_owned(), cert_id, certificate })
+    }
+}
+
+/// A key that signs answers.
+pub(super) struct Key {
+    pub(super) signer: Signer,
+    /// As `signPubKeyCert` has it.
+    pub(super) pem: String,
+}
+
+/// All keys.
+pub(super) struct Keys {
+    /// One at least.
+    pub(super) platform: Vec<Key>,
+    /// Keys that no merchant may believe.
+    pub(super) forgers: Vec<Key>,
+    pub(super) accounts: Vec<Account>,
+}
+
+impl ServiceFile {
+    /// Reads all keys. `config` is the file's own path.
+    pub(super) fn keys(&self, config: &Path) -> Result<Keys, Failure> {
+        if self.platform.is_empty() || self.accounts.is_empty() {
+            return Err(Failure::usage("at least one of [[platform]] and one of [[accounts]]"));
+        }
+        Ok(Keys {
+            platform: self.platform.iter().map(|it| it.load(config)).collect::<Result<_, _>>()?,
+            forgers: self.forgers.iter().map(|it| it.load(config)).collect::<Result<_, _>>()?,
+            accounts: self.accounts.iter().map(|it| it.load(config)).collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+impl KeyEntry {
+    fn load(&self, config: &Path) -> Result<Key, Failure> {
+        let path = beside(config, &self.certificate);
+        let certificate = Certificate::load(&path)?;
+        let signer = Signer::load(&beside(config, &self.key))?;
+        if !signer.fits(&certificate.verifier) {
+            return Err(unusable("the certificate of its key", &path));
+        }
+        Ok(Key { signer, pem: certificate.pem.trim().lines().collect::<Vec<_>>().join("\r\n") })
+    }
+}
+
+impl AccountEntry {
+    fn load(&self, config: &Path) -> Result<Account, Failure> {
+        let path = beside(config, &self.certificate);
+        let account = Account::new(&self.mer_id, Certificate::load(&path)?);
+        account.ok_or_else(|| unusable("a serial number of at most 128 bits", &path))
+    }
+}

@@ -1,0 +1,152 @@
+//! `loadgen channel --config FILE --init unionpay`: a complete test set, random each time.
+//!
+//! Writes the service's own file and keys, and beside them the merchants' side: the keys file of a
+//! switch. As in reality, one authority certifies UnionPay and its merchants. Tested by reading the
+//! set back.
+
+use crate::authority::{dated, years};
+use crate::channel::web::create::{Set, digits, failed};
+use crate::exit::Failure;
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, KeyUsagePurpose,
+    PKCS_RSA_SHA256, SerialNumber,
+};
+use std::net::SocketAddr;
+use std::path::Path;
+
+/// The authority of the service's HTTPS certificate.
+pub(super) const CA: &str = "channels/unionpay-ca.pem";
+/// The common name of who signs answers.
+const SIGNER: &str = "041@SIMULATED@中国银联股份有限公司@00000001";
+const MIDDLE: &str = "Simulated UnionPay OCA1";
+
+/// Writes the set; returns the lines that say how to go on.
+pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failure> {
+    let [first, second] = [(); 2].map(|()| format!("777{}", digits(12)));
+    let file = service_file(listen, [&first, &second]);
+    let set = Set::begin(config, &file, "Simulated UnionPay CA")?;
+    set.write("channels/unionpay.toml", &keys_file(listen, [&first, &second]))?;
+    set.write(CA, &set.issuer.pem())?;
+    set.https(listen).map_err(failed)?.write(&set, "unionpay/https.pem", "unionpay/https.key")?;
+    for (name, pem) in certificates([&first, &second]).map_err(failed)? {
+        set.write(&name, &pem)?;
+    }
+    Ok(format!(
+        "written: {0} and its keys; channels/unionpay.toml beside it is the switch's part\n\
+         start:   loadgen channel --config {0}\n\
+         address: https://{listen}, authority {CA}\n\
+         account: {first}, or {second}",
+        config.display()
+    ))
+}
+
+/// The files of all who sign, by name.
+fn certificates(merchants: [&str; 2]) -> Result<Vec<(String, String)>, rcgen::Error> {
+    let rsa = || KeyPair::generate_for(&PKCS_RSA_SHA256);
+    let root = CertifiedIssuer::self_signed(authority("Simulated UnionPay Root"), rsa()?)?;
+    let middle = CertifiedIssuer::signed_by(authority(MIDDLE), rsa()?, &root)?;
+    let namesake = CertifiedIssuer::self_signed(authority(MIDDLE), rsa()?)?;
+    let forged = holder(SIGNER).signed_by(namesake.key(), &namesake)?;
+    let mut files = vec![
+        ("channels/unionpay_root.pem".to_owned(), root.pem()),
+        ("channels/unionpay_middle.pem".to_owned(), middle.pem()),
+        ("unionpay/forger.pem".to_owned(), forged.pem()),
+        ("unionpay/forger.key".to_owned(), namesake.key().serialize_pem()),
+    ];
+    for (number, mer_id) in (1..).zip(merchants) {
+        let merchant = format!("041@SIMULATED@{mer_id}@00000001");
+        for (stem, name) in [("unionpay/platform", SIGNER), ("channels/unionpay", &merchant)] {
+            let key = rsa()?;
+            let certificate = holder(name).signed_by(&key, &middle)?;
+            files.push((format!("{stem}-{number}.pem"), certificate.pem()));
+            files.push((format!("{stem}-{number}.key"), key.serialize_pem()));
+        }
+    }
+    Ok(files)
+}
+
+fn authority(name: &str) -> CertificateParams {
+    let mut params = holder(name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params
+}
+
+fn holder(name: &str) -> CertificateParams {
+    let mut params = dated(name, years(5));
+    params.serial_number = Some(SerialNumber::from(digits(10).into_bytes()));
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params
+}
+
+/// The keys file for a switch.
+fn keys_file(listen: SocketAddr, [first, second]: [&str; 2]) -> String {
+    format!(
+        r#"# Accounts at the simulated UnionPay. Paths are relative to this file.
+root = "unionpay_root.pem"
+middle = "unionpay_middle.pem"
+# Where a payer's browser goes after the payment.
+return_url = "https://shop.example/back"
+# Where settlement files come from.
+bills = "https://{listen}"
+
+[[accounts]]
+mer_id = "{first}"
+term_id = "00000001"
+certificate = "unionpay-1.pem"
+key = "unionpay-1.key"
+
+[[accounts]]
+mer_id = "{second}"
+term_id = "00000002"
+certificate = "unionpay-2.pem"
+key = "unionpay-2.key"
+"#
+    )
+}
+
+fn service_file(listen: SocketAddr, [first, second]: [&str; 2]) -> String {
+    format!(
+        r#"# The simulated UnionPay, `loadgen channel`. Paths are relative to this file.
+kind = "unionpay"
+name = "unionpay"
+listen = "{listen}"
+# Without these two: plain HTTP, on a loopback address.
+cert = "unionpay/https.pem"
+key = "unionpay/https.key"
+# Its book of orders and refunds; survives its restart. `loadgen audit` reads it.
+ledger_dir = "data/channel"
+# Notices go to loopback addresses, and to these hosts.
+notify_hosts = []
+# notify_ca = "ca.pem"      # authorities of https addresses of notices
+
+# The first one signs, until --platform-certificate names another.
+[[platform]]
+certificate = "unionpay/platform-1.pem"
+key = "unionpay/platform-1.key"
+
+[[platform]]
+certificate = "unionpay/platform-2.pem"
+key = "unionpay/platform-2.key"
+
+# These sign under --bad-signature and --notice-forged: a merchant of the right authority,
+# and UnionPay's name under a wrong one.
+[[forgers]]
+certificate = "channels/unionpay-2.pem"
+key = "channels/unionpay-2.key"
+
+[[forgers]]
+certificate = "unionpay/forger.pem"
+key = "unionpay/forger.key"
+
+[[accounts]]
+mer_id = "{first}"
+certificate = "channels/unionpay-1.pem"
+
+[[accounts]]
+mer_id = "{second}"
+certificate = "channels/unionpay-2.pem"
+"#
+    )
+}

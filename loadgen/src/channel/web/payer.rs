@@ -1,0 +1,36 @@
+//! What the fault plan makes a payer do.
+//!
+//! Pure. Tested through the services.
+
+use super::book::Terms;
+use super::fold;
+use super::frame::Frame;
+use crate::channel::waiting::STEP_MS;
+use protocol::code::Reason;
+
+/// How long a payer stays at the till.
+pub(crate) const AT_THE_TILL_MS: u64 = 60_000;
+
+/// What a payer does, and after how many milliseconds.
+pub(crate) enum Act {
+    PaysAtOnce,
+    FailsAtOnce,
+    Pays(u64),
+    Fails(u64),
+    StaysAway,
+}
+
+impl<T: Terms> Frame<T> {
+    /// Draws what the payer does within `left_ms`.
+    pub(crate) fn act(&self, terms: &T, left_ms: u64) -> Act {
+        let number = fold(terms.number().as_bytes());
+        let declines = self.faults.declines(number);
+        match self.faults.payer(number, declines, left_ms) {
+            None if declines => Act::FailsAtOnce,
+            None => Act::PaysAtOnce,
+            Some(wait) if wait.detail == Reason::Expired.wire() => Act::StaysAway,
+            Some(wait) if declines => Act::Fails(u64::from(wait.steps) * STEP_MS),
+            Some(wait) => Act::Pays(u64::from(wait.steps) * STEP_MS),
+        }
+    }
+}
