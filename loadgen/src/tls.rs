@@ -66,28 +66,34 @@ impl Credentials {
         Ok(config)
     }
 
-    /// QUIC server settings that demand a client certificate.
-    pub(crate) fn server(
-        &self,
-        alpn: &[u8],
-        transport: TransportConfig,
-    ) -> Result<quinn::ServerConfig, Failure> {
+    /// TLS server settings that demand a client certificate.
+    pub(crate) fn tls_server(&self) -> Result<rustls::ServerConfig, Failure> {
         let failed = |error: &dyn std::fmt::Display| Failure::usage(format_args!("TLS: {error}"));
         let provider = Arc::new(crypto_provider());
         let verifier =
             WebPkiClientVerifier::builder_with_provider(self.roots.clone(), provider.clone())
                 .build()
                 .map_err(|error| failed(&error))?;
-        let mut tls = rustls::ServerConfig::builder_with_provider(provider)
+        rustls::ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|error| failed(&error))?
             .with_client_cert_verifier(verifier)
             .with_single_cert(self.chain.clone(), self.key.clone_key())
-            .map_err(|error| failed(&error))?;
+            .map_err(|error| failed(&error))
+    }
+
+    /// QUIC server settings that demand a client certificate.
+    pub(crate) fn server(
+        &self,
+        alpn: &[u8],
+        transport: TransportConfig,
+    ) -> Result<quinn::ServerConfig, Failure> {
+        let mut tls = self.tls_server()?;
         tls.alpn_protocols = vec![alpn.to_vec()];
         tls.send_tls13_tickets = 0;
         tls.max_early_data_size = 0;
-        let crypto = QuicServerConfig::try_from(tls).map_err(|error| failed(&error))?;
+        let crypto = QuicServerConfig::try_from(tls)
+            .map_err(|error| Failure::usage(format_args!("TLS: {error}")))?;
         let mut config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
         config.transport_config(Arc::new(transport));
         Ok(config)

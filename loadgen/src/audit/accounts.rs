@@ -23,6 +23,7 @@ impl Books {
         self.accounts.contains_key(&(at, attempt))
             && self.table.attempt(at, attempt) == Attempt::Void
             && !self.was_awaited(at)
+            && !self.is_by_card(at, attempt)
     }
 
     /// A service was asked about a charge or refund, in the name of this account: `mchid`, or

@@ -9,7 +9,7 @@ use crate::channel::number::Number;
 use protocol::channel::{ChannelStatus, kind};
 
 /// Clocks of log and channel may differ by this.
-const CLOCK_SLACK_MS: u64 = 1_000;
+pub(super) const CLOCK_SLACK_MS: u64 = 1_000;
 
 impl Books {
     /// Prefetches the memory for a payment's look-up.

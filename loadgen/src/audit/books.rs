@@ -6,6 +6,7 @@
 //! acknowledgements (`told`), then check the final states (`closing`). Tested with doctored
 //! histories for every rule, and with clean ones.
 
+use super::cards::{Cards, Purchases};
 use super::events::Noticed;
 use super::late::Late;
 use super::limits::{Edit, Merchants, Pay};
@@ -76,6 +77,8 @@ pub(crate) struct Checked {
     pub(crate) waited: u64,
     /// Payments whose cancel was confirmed while there was something to undo.
     pub(crate) cancels: u64,
+    /// Payments by card.
+    pub(crate) purchases: Purchases,
     /// Logs that were compared.
     pub(crate) sites: u64,
     /// Blocks that most of several sites hold.
@@ -146,6 +149,7 @@ pub(crate) struct Books {
     pub(super) later: HashMap<(u32, u8), u64>,
     /// The account that each attempt charges, if the log names one.
     pub(super) accounts: HashMap<(u32, u8), Box<str>>,
+    pub(super) cards: Cards,
     pub(super) late: Late,
     pub(super) numbers: Numbers,
     pub(super) shut: Shut,
@@ -170,6 +174,7 @@ impl Books {
             last: HashMap::new(),
             later: HashMap::new(),
             accounts: HashMap::new(),
+            cards: Cards::default(),
             late: Late::default(),
             numbers: Numbers::default(),
             shut: Shut::new(),
@@ -283,6 +288,7 @@ impl Books {
             Fact::Attempt(attempt) => {
                 self.attempt(at, attempt, line.at_us / 1_000);
                 self.names_account(at, attempt, line.account);
+                self.cards.note((line.trace, line.at_us), at, attempt, None);
             }
             Fact::End { attempt, ending, goes_on, said } => {
                 let (undone, expired) =
@@ -307,6 +313,7 @@ impl Books {
             Fact::Offered => self.offers(at),
             Fact::Cancel(cause) => self.cancel(at, cause),
             Fact::Refund { ordinal, attempt, amount, out_refund_no, refund_no } => {
+                self.cards.note((line.trace, line.at_us), at, attempt, Some(ordinal));
                 let line = RefundLine {
                     begun_ms: line.at_us / 1_000,
                     amount,
@@ -407,6 +414,7 @@ impl Books {
             Ok(at) => {
                 self.table.set_attempt(at, 1, Attempt::Open);
                 self.names_account(at, 1, line.account);
+                self.cards.note((line.trace, at_us), at, 1, None);
             }
             Err(last) => {
                 let (shard, sequence) = (line.shard, line.sequence);

@@ -1,6 +1,7 @@
 //! One doctored history per rule, each caught, and a clean one that passes.
 
 mod accounts;
+mod cards;
 mod events;
 mod late;
 mod lines;
@@ -77,6 +78,7 @@ impl History {
             fact,
             card: false,
             account: "",
+            trace: 0,
         };
         self.books.record(&line);
     }
@@ -112,6 +114,7 @@ impl History {
             fact,
             card: false,
             account: "",
+            trace: 0,
         };
         self.books.record(&line);
     }
@@ -636,6 +639,7 @@ fn rule_12_a_term_never_falls() {
             fact,
             card: false,
             account: "",
+            trace: 0,
         }
     };
     let mut history = History::new();
@@ -668,6 +672,7 @@ fn rule_13_nobody_pays_who_may_not() {
             fact,
             card: false,
             account: "",
+            trace: 0,
         };
         history.books.record(&record);
         history.records = 1;
@@ -692,6 +697,7 @@ fn rule_15_no_card_number_in_a_text() {
         fact,
         card: true,
         account: "",
+        trace: 0,
     };
     history.books.record(&line);
     assert_eq!(history.broken(), [15]);

@@ -35,6 +35,7 @@ impl Books {
         if settled {
             self.finish_late();
         }
+        self.finish_cards();
         self.finish_events(events);
         open.sort();
         for (invariant, at, detail) in open {

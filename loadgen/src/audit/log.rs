@@ -194,6 +194,8 @@ pub(crate) struct Line<'a> {
     pub(crate) card: bool,
     /// The account that an attempt charges; empty if the line names none.
     pub(crate) account: &'a str,
+    /// The trace number of an attempt or refund at a card channel; 0 elsewhere.
+    pub(crate) trace: u32,
 }
 
 /// All fields of all kinds.
@@ -236,6 +238,8 @@ struct Raw<'a> {
     cause: &'a str,
     #[serde(default)]
     account: &'a str,
+    #[serde(default)]
+    trace: u32,
     ending: Option<Ending>,
     #[serde(default)]
     goes_on: bool,
@@ -353,8 +357,8 @@ pub(crate) fn parse(line: &str) -> Result<Line<'_>, String> {
     // by chance.
     let texts = [&raw.operator, &raw.second, &raw.note, &raw.second_note];
     let card = texts.into_iter().any(|text| looks_like_card(text));
-    let Raw { shard, index, term, record, at_us, sequence, account, .. } = raw;
-    Ok(Line { shard, index, term, record, at_us, sequence, fact, card, account })
+    let Raw { shard, index, term, record, at_us, sequence, account, trace, .. } = raw;
+    Ok(Line { shard, index, term, record, at_us, sequence, fact, card, account, trace })
 }
 
 /// A payment's state by its name.

@@ -12,6 +12,7 @@ mod books;
 #[cfg(test)]
 mod books_tests;
 mod caps;
+mod cards;
 mod closing;
 mod events;
 mod kept;
@@ -30,7 +31,7 @@ mod told;
 
 use crate::acks::{self, AckLog, AckWriter};
 use crate::channel::book::Entry;
-use crate::channel::ledger;
+use crate::channel::{acquirer, ledger};
 use crate::config::GatewayFile;
 use crate::drive::{Options, Part, Session};
 use crate::encode::Encoder;
@@ -40,6 +41,7 @@ use crate::pace::{Pace, TICK};
 use crate::plan::{Op, Plan};
 use ahead::ahead;
 pub(crate) use books::{Books, Checked, Sums, Violation};
+pub(crate) use cards::Purchases;
 use clap::Args;
 use kept::Kept;
 pub(crate) use log::Source;
@@ -175,6 +177,7 @@ impl Audit {
                 checked.waited, checked.cancels
             );
         }
+        checked.purchases.print();
         let sums = &self.sums;
         println!(
             "books     log: paid {} refunded {}; channel: charged {} refunded {} (minor units)",
@@ -309,6 +312,7 @@ pub(crate) fn audit(evidence: &Evidence, moment: Moment) -> Result<Audit, Failur
         several => read_several(several, moment, &mut books, watch)?,
     }
     read_ledger(&evidence.ledger, &mut books)?;
+    acquirer::ledger::read(&evidence.ledger, |entry| books.host_entry(&entry))?;
     ledger::asked(&evidence.ledger, |number, account| books.asked(number, account))?;
     watch.check(AUDIT)?;
     for path in acks::logs_of(&evidence.acks)? {
@@ -319,7 +323,7 @@ pub(crate) fn audit(evidence: &Evidence, moment: Moment) -> Result<Audit, Failur
     let kept = Kept::check(&evidence.logs, &mut books, watch)?;
     let (violation_count, violations) = books.violations();
     let violations = violations.to_vec();
-    timeline::print(evidence, &violations, TIMELINES_MAX)?;
+    timeline::print(evidence, &books, TIMELINES_MAX)?;
     Ok(Audit { checked: books.checked(), sums, books: kept, violation_count, violations })
 }
 

@@ -1,11 +1,11 @@
 //! The history of a payment with a violation: its log records, ledger entries and acknowledgements,
 //! in order of time.
 
-use super::books::Violation;
+use super::books::Books;
 use super::log::{self, Fact};
 use super::{Evidence, open_run};
 use crate::acks::{self, AckLog};
-use crate::channel::ledger;
+use crate::channel::{acquirer, ledger};
 use crate::exit::Failure;
 use crate::plan::SEEDED_BELOW;
 use protocol::channel::order_digest;
@@ -17,13 +17,9 @@ use std::time::UNIX_EPOCH;
 type Digest = [u8; 16];
 
 /// Prints the time lines of the first payments at fault.
-pub(super) fn print(
-    evidence: &Evidence,
-    violations: &[Violation],
-    most: usize,
-) -> Result<(), Failure> {
+pub(super) fn print(evidence: &Evidence, books: &Books, most: usize) -> Result<(), Failure> {
     let mut wanted: BTreeMap<Digest, Vec<(u64, String)>> = BTreeMap::new();
-    for digest in violations.iter().filter_map(|violation| violation.digest) {
+    for digest in books.violations().1.iter().filter_map(|violation| violation.digest) {
         if wanted.len() < most {
             wanted.entry(digest).or_default();
         }
@@ -35,6 +31,13 @@ pub(super) fn print(
     ledger::read(&evidence.ledger, |entry| {
         if let Some(lines) = wanted.get_mut(&entry.charge.digest) {
             lines.push((entry.at_ms * 1_000, format!("channel  {entry:?}")));
+        }
+    })?;
+    acquirer::ledger::read(&evidence.ledger, |entry| {
+        if let acquirer::ledger::Entry::Booking { at_ms, did, terms } = entry
+            && let Some(lines) = books.digest_of(&terms, at_ms).and_then(|it| wanted.get_mut(&it))
+        {
+            lines.push((at_ms * 1_000, format!("host     {did:?} {terms:?}")));
         }
     })?;
     from_acks(evidence, &mut wanted)?;

@@ -7,7 +7,7 @@
 
 use super::book::Entry;
 use super::number::Number;
-use super::services::SERVICES;
+use super::services::wallets;
 use super::web;
 use crate::exit::Failure;
 use crate::growing::GrowingFile;
@@ -64,10 +64,10 @@ impl Ledger {
     }
 }
 
-/// Reads the ledgers of all services in `dir` without changing them; `false` when there is none.
+/// Reads the ledgers of the native channel and the wallets in `dir`; `false` when there is none.
 pub(crate) fn read(dir: &Path, mut apply: impl FnMut(&Entry)) -> Result<bool, Failure> {
     let mut found = read_native(dir, &mut apply)?;
-    for kind in SERVICES {
+    for kind in wallets() {
         found |= web::ledger::read(dir, kind.name, &mut apply)?;
     }
     Ok(found)
@@ -75,7 +75,7 @@ pub(crate) fn read(dir: &Path, mut apply: impl FnMut(&Entry)) -> Result<bool, Fa
 
 /// Calls `apply` with each charge or refund number sent to a payment service, and its account.
 pub(crate) fn asked(dir: &Path, mut apply: impl FnMut(Number, &str)) -> Result<(), Failure> {
-    SERVICES.iter().try_for_each(|kind| web::ledger::asked(dir, kind.name, &mut apply))
+    wallets().try_for_each(|kind| web::ledger::asked(dir, kind.name, &mut apply))
 }
 
 fn read_native(dir: &Path, apply: impl FnMut(&Entry)) -> Result<bool, Failure> {

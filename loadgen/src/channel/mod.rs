@@ -3,8 +3,9 @@
 //! A QUIC server that speaks the native channel protocol to sites, keeps a book that survives a
 //! restart, and injects planned faults. `book` decides, `ledger` persists, `faults` chooses the
 //! faults, and this module does the I/O. Never knows orders or merchants. `services` lists
-//! the other kinds, which speak HTTPS. Tested over loopback.
+//! the other kinds. Tested over loopback.
 
+pub(crate) mod acquirer;
 pub(crate) mod alipay;
 pub(crate) mod book;
 mod charges;

@@ -2,6 +2,7 @@
 //!
 //! Pure but for reading. Tested on good plans and bad ones.
 
+use super::acquirer::CardFaults;
 use super::faults::{Distribution, Faults, Late, Outage};
 use super::waiting::Slow;
 use super::web::bill::BillFaults;
@@ -83,6 +84,8 @@ pub(crate) struct FaultArgs {
     pub(crate) bills: BillFaults,
     #[command(flatten)]
     pub(crate) wechat: WechatFaults,
+    #[command(flatten)]
+    pub(crate) cards: CardFaults,
 }
 
 /// A plan of faults as it stands in a file.

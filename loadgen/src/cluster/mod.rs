@@ -43,7 +43,7 @@ const BOOKED_MAX: Duration = Duration::from_secs(120);
 /// The relay needs a port for each pair.
 pub(crate) const SITES_MAX: u8 = 5;
 /// Maximum number of sites, including a spare.
-const PLACES_MAX: u8 = SITES_MAX + 1;
+pub(crate) const PLACES_MAX: u8 = SITES_MAX + 1;
 /// Offsets from the base port: for each site, the relay and the channel.
 const SITE_PORTS: [u16; 6] = [0, 1, 2, 3, services::NOTICES_PORT, front::PORT];
 const SITE_STEP: u16 = 10;

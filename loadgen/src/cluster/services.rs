@@ -1,6 +1,7 @@
-//! The simulated HTTPS services of a deployment: QR orders and code payments go there.
+//! The simulated services of a deployment: QR orders, code payments and cards go there.
 
 use super::{Deployment, Process, SITE_STEP, here, loopback};
+use crate::channel::acquirer;
 use crate::channel::services::SERVICES;
 use crate::channel::web::wallet::{self, Spent};
 use crate::channel::web::{Accounts, Kind, console};
@@ -43,7 +44,7 @@ impl Channels {
 
 impl Deployment {
     /// Starts the services and configures the sites, which must not run yet. Routes prefer the
-    /// services in this order.
+    /// wallets in this order. The acquirer's host comes last, because it has only one channel.
     pub(crate) async fn services(
         &self,
         all: &[Served],
@@ -58,12 +59,14 @@ impl Deployment {
             let (name, [first, second]) = (kind.name, self.addresses(kind));
             let config = self.file(&format!("{name}.toml"));
             (kind.create)(&config, first)?;
-            listen_also(&config, second)?;
-            let access = format!("[\"https://{first}\", \"https://{second}\"]");
-            let Channels { order, code } = Channels::at(place);
-            let numbered = kind.channels.replace("ORDER_NUMBER", &order.to_string());
-            entries +=
-                &numbered.replace("CODE_NUMBER", &code.to_string()).replace("ACCESS", &access);
+            if kind.is_wallet() {
+                listen_also(&config, second)?;
+                let access = format!("[\"https://{first}\", \"https://{second}\"]");
+                let Channels { order, code } = Channels::at(place);
+                let numbered = kind.channels.replace("ORDER_NUMBER", &order.to_string());
+                entries +=
+                    &numbered.replace("CODE_NUMBER", &code.to_string()).replace("ACCESS", &access);
+            }
             self.write_plan(name, faults)?;
             let mut command = Command::new(here()?);
             command.args(["channel", "--config"]).arg(config).arg(format!("--seed={seed}"));
@@ -71,21 +74,31 @@ impl Deployment {
             let (title, output) = (format!("loadgen channel ({name})"), format!("{name}.out"));
             processes.push(self.printing_ready(&title, command, &output).await?);
         }
-        entries += &routes(all);
+        self.name_channels(all, &entries)?;
+        Ok(processes)
+    }
+
+    /// Adds the wallets' `entries` and all that goes with the services to the sites' files.
+    fn name_channels(&self, all: &[Served], entries: &str) -> Result<(), Failure> {
+        let wallets = all.iter().take_while(|served| served.kind.is_wallet()).count();
+        let (routes, number) = (routes(wallets), Channels::at(wallets).order);
+        let host = all.get(wallets).map(|host| self.addresses(host.kind));
         let notices =
             |site: u8| loopback(self.base + u16::from(site - 1) * SITE_STEP + NOTICES_PORT);
         for site in self.places() {
             // All notices go to site 1, which forwards those for shards it does not lead.
             let (listen, public) = (notices(site), notices(1));
+            let cards =
+                host.map(|host| acquirer::drilled::entries(site, number, host)).unwrap_or_default();
             let entries = format!(
-                "{entries}\n[notices]\nlisten = \"{listen}\"\npublic = \"http://{public}/notice\"\n\n\
-                 [[gateways]]"
+                "{entries}{cards}{routes}\n[notices]\nlisten = \"{listen}\"\n\
+                 public = \"http://{public}/notice\"\n\n[[gateways]]"
             );
             self.rewrite(site, "[[gateways]]", |text| {
                 text.contains("[[gateways]]").then(|| text.replacen("[[gateways]]", &entries, 1))
             })?;
         }
-        Ok(processes)
+        Ok(())
     }
 
     fn addresses(&self, kind: &Kind) -> [SocketAddr; ADDRESSES as usize] {
@@ -124,11 +137,14 @@ fn listen_also(config: &Path, address: SocketAddr) -> Result<(), Failure> {
     })
 }
 
-/// The sites' routes to these services.
-fn routes(all: &[Served]) -> String {
-    let codes: Vec<u16> = (0..all.len()).map(|place| Channels::at(place).code).collect();
-    let orders: Vec<u16> = (0..all.len()).map(|place| Channels::at(place).order).collect();
-    let any_wallet = if all.len() > 1 { "any_wallet = true\n" } else { "" };
+/// The sites' routes to so many wallets.
+fn routes(wallets: usize) -> String {
+    if wallets == 0 {
+        return String::new();
+    }
+    let codes: Vec<u16> = (0..wallets).map(|place| Channels::at(place).code).collect();
+    let orders: Vec<u16> = (0..wallets).map(|place| Channels::at(place).order).collect();
+    let any_wallet = if wallets > 1 { "any_wallet = true\n" } else { "" };
     format!(
         "\n[[routes]]\nmethods = [\"MICROPAY\"]\nchannels = {codes:?}\n\n\
          [[routes]]\nmethods = [\"QR_CODE\"]\nchannels = {orders:?}\n{any_wallet}"

@@ -5,6 +5,7 @@
 use super::DrillArgs;
 use super::action::{Action, Course, Needs, Planned, Target};
 use super::before::Before;
+use super::cards::{self, CardGoal};
 use super::script::HOME_MAX;
 use super::targets::Targets;
 use crate::channel::web::Kind;
@@ -363,6 +364,14 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
             ..case(["wallet-down", "QR orders and the codes of WeChat Pay and Alipay; WeChat Pay hangs, answers 502 and refuses connections, for 30 s each",
  "how soon new orders go to Alipay alone, and how soon they return"],
  planned(&wallet_down, 155), Targets { wallets: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
+        Case { share: 0.025, mix: cards::CANCELLING_MIX, needs: cards::host(&cards::FAULTS),
+            ..case(["cards", "purchases and refunds at an acquirer's host, in three dialects; its answers are lost, late, cut and partial, the vault fails, and five times a site is killed that leads payments in every state",
+ "that no purchase is sent twice, and that each one in doubt is reversed"],
+ planned(&kills_in_every_state, 29), Targets { cards: Some(CardGoal::EveryDoubt), ..only(&["CHANNEL_UNAVAILABLE"]) }) },
+        Case { share: 0.025, mix: cards::CALM_MIX, needs: cards::host(&cards::SLOW),
+            ..case(["cards-restart", "every site is stopped (SIGTERM) and started, one by one, while purchases wait for an acquirer's host",
+ "that a leader waits for its purchases before it hands over"],
+ Each(Action::Restart), Targets { cards: Some(CardGoal::NoReversal), ..no_failure() }) },
         // Both ends of every handshake use this machine's CPU.
         case(["reconnect-storm", "gateways connect and go, as fast as sixteen at a time can",
  "what the others' requests feel of it"],
@@ -452,11 +461,12 @@ mod tests {
     }
 
     #[test]
-    fn wallets_are_drilled_under_every_fault() {
+    fn services_are_drilled_under_every_fault() {
         use crate::channel::FaultArgs;
         let all = <FaultArgs as clap::Args>::augment_args(clap::Command::new("faults"));
-        let drilled =
-            |name: &&str| SERVICE_FAULTS.iter().any(|it| it.starts_with(&format!("--{name}=")));
+        let of_cards = |it: &&&str| it.starts_with("--host-") || it.starts_with("--vault-");
+        let faults = || SERVICE_FAULTS.iter().chain(cards::FAULTS.iter().filter(of_cards));
+        let drilled = |name: &&str| faults().any(|it| it.starts_with(&format!("--{name}=")));
         let names = all.get_arguments().filter_map(clap::Arg::get_long);
         // Drills fetch no bills, and only the native channel can be mute.
         let concerns_drills = |name: &&str| !name.starts_with("bill-") && *name != "mute-amount";
@@ -464,6 +474,7 @@ mod tests {
         // --rotate-at raises the first, and nothing ends under the second.
         assert_eq!(others, ["platform-certificate", "revoked"]);
         assert!(FaultArgs::parse(&SERVICE_FAULTS.join(" ")).is_ok());
+        assert!(FaultArgs::parse(&cards::FAULTS.join(" ")).is_ok());
     }
 
     #[test]

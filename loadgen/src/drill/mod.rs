@@ -6,6 +6,7 @@
 mod action;
 mod all;
 mod before;
+mod cards;
 mod catalogue;
 mod figures;
 mod inject;

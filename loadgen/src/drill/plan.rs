@@ -410,6 +410,7 @@ fn goals_of(table: Table, mistakes: &mut Vec<String>) -> Targets {
         admitted_p99,
         level_ms,
         wallets: false,
+        cards: None,
     };
     goals.end();
     targets

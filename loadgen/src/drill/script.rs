@@ -4,7 +4,7 @@
 //! and all its processes. `inject` injects the faults.
 
 use super::action::{Action, Course, Planned, Target};
-use super::services::OPEN_STATES;
+use super::services::open_states;
 use super::steady::{Changes, Sizes};
 use super::turns::Turns;
 use super::wallet_down::Wallets;
@@ -158,7 +158,7 @@ impl<'a> Script<'a> {
         let timing = Timing::new(seed, repetition, duration);
         let moments = Stream::new(seed, 300);
         let turns = Turns::new(stage.deployment.places().count());
-        let unmet = RefCell::new(OPEN_STATES.to_vec());
+        let unmet = RefCell::new(open_states(stage));
         // The first draw is the timing's.
         Self { stage, moments, repetition, draws: Cell::new(1), duration, timing, turns, unmet }
     }

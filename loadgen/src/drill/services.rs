@@ -13,11 +13,19 @@ use std::time::{Duration, Instant};
 /// The number of the channel that is no HTTPS service.
 const NATIVE: &str = "1";
 /// The states that are open at the service: three of attempts, and the last one of refunds.
-pub(super) const OPEN_STATES: [&str; 4] = ["AWAITING", "UNKNOWN", "REVERSING", "PROCESSING"];
+const OPEN_STATES: [&str; 4] = ["AWAITING", "UNKNOWN", "REVERSING", "PROCESSING"];
 /// Longest time for which a kill waits for them.
 const STATES_IN: Duration = Duration::from_secs(1);
 /// Between two tries of an operator.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// The states in which a drill's kills must meet a leader.
+pub(super) fn open_states(stage: &Stage) -> Vec<&'static str> {
+    match stage.services.iter().any(|(served, _)| served.kind.is_wallet()) {
+        true => OPEN_STATES.to_vec(),
+        false => super::cards::OPEN_STATES.to_vec(),
+    }
+}
 
 impl Script<'_> {
     /// Kills a site once it leads payments in the states that no kill has met yet.

@@ -1,5 +1,6 @@
 //! A drill's pass criteria, from the clients' view, and their descriptions.
 
+use super::cards::CardGoal;
 use super::wallet_down::MOVED_IN_MS;
 use std::fmt;
 
@@ -41,6 +42,8 @@ pub(super) struct Targets {
     pub(super) level_ms: Option<f64>,
     /// The other wallet takes the QR orders of one that is down, and nothing else.
     pub(super) wallets: bool,
+    /// What must become of the purchases by card.
+    pub(super) cards: Option<CardGoal>,
 }
 
 impl fmt::Display for Targets {
@@ -70,6 +73,7 @@ impl fmt::Display for Targets {
         parts.extend(self.wallets.then(|| format!(
 "no QR order fails, orders move and return within {MOVED_IN_MS} ms, an alarm stands, \
                  the other wallet's codes are paid, no code changes its wallet")));
+        parts.extend(self.cards.map(|goal| goal.text().to_owned()));
         parts.push("every payment ended".to_owned());
         f.write_str(&parts.join(", "))
     }

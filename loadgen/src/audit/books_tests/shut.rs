@@ -22,6 +22,7 @@ impl History {
             fact,
             card: false,
             account: "",
+            trace: 0,
         };
         self.books.record(&line);
     }
@@ -57,6 +58,7 @@ impl History {
             fact,
             card: false,
             account: "",
+            trace: 0,
         };
         self.books.record(&line);
         self.end(1, Ending::Declined, false);

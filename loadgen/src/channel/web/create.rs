@@ -55,6 +55,11 @@ impl<'a> Set<'a> {
         self.signed(params, KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)
     }
 
+    /// For a client of mutual TLS.
+    pub(crate) fn client(&self, name: &str) -> Result<Pair, rcgen::Error> {
+        self.signed(dated(name, years(5)), KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)
+    }
+
     /// For signatures, as the service and its merchants make them.
     pub(crate) fn pair(&self, name: &str) -> Result<Pair, rcgen::Error> {
         let mut params = dated(name, years(5));

@@ -26,7 +26,7 @@ impl Ledger {
     pub(crate) fn open<T: DeserializeOwned>(
         dir: &Path,
         kind: &str,
-        apply: impl FnMut(Entry<T>),
+        apply: impl FnMut(T),
     ) -> Result<Self, Failure> {
         let path = file(dir, kind);
         let failed = |error: std::io::Error| {
@@ -41,7 +41,7 @@ impl Ledger {
     }
 
     /// Takes an entry; it is written at the next [`Ledger::flush`].
-    pub(crate) fn push<T: Serialize>(&mut self, entry: &Entry<T>) {
+    pub(crate) fn push(&mut self, entry: &impl Serialize) {
         let out = self.0.buffer();
         // Writing to memory does not fail, and all keys are texts.
         let _ = serde_json::to_writer(&mut *out, entry);
@@ -60,16 +60,11 @@ pub(crate) fn read(
     kind: &str,
     mut apply: impl FnMut(&crate::channel::book::Entry),
 ) -> Result<bool, Failure> {
-    let path = file(dir, kind);
-    if !path.exists() {
-        return Ok(false);
-    }
-    each(&path, |entry: Entry<IgnoredAny>| {
+    lines(dir, kind, |entry: Entry<IgnoredAny>| {
         if entry.did != Did::Missed {
             apply(&entry.for_audit());
         }
-    })?;
-    Ok(true)
+    })
 }
 
 /// Calls `apply` with each of the switch's charge or refund numbers in the ledger, and its account.
@@ -78,17 +73,24 @@ pub(crate) fn asked(
     kind: &str,
     mut apply: impl FnMut(Number, &str),
 ) -> Result<(), Failure> {
+    lines(dir, kind, |entry: Entry<IgnoredAny>| {
+        entry.asked().iter().for_each(|(number, account)| apply(*number, account));
+    })
+    .map(drop)
+}
+
+/// Hands each line of a ledger to `apply`; `false` when there is none.
+pub(crate) fn lines<T: DeserializeOwned>(
+    dir: &Path,
+    kind: &str,
+    apply: impl FnMut(T),
+) -> Result<bool, Failure> {
     let path = file(dir, kind);
-    if path.exists() {
-        each(&path, |entry: Entry<IgnoredAny>| {
-            entry.asked().iter().for_each(|(number, account)| apply(*number, account));
-        })?;
-    }
-    Ok(())
+    if path.exists() { each(&path, apply).map(|_| true) } else { Ok(false) }
 }
 
 /// Hands all whole lines to `apply`; returns where they end.
-fn each<T: DeserializeOwned>(path: &Path, mut apply: impl FnMut(Entry<T>)) -> Result<u64, Failure> {
+fn each<T: DeserializeOwned>(path: &Path, mut apply: impl FnMut(T)) -> Result<u64, Failure> {
     let failed = |reason: &dyn std::fmt::Display| {
         Failure::environment(format_args!("ledger {}: {reason}", path.display()))
     };

@@ -22,7 +22,7 @@ pub(crate) mod payer;
 pub(crate) mod plan;
 mod planted;
 pub(crate) mod post;
-mod server;
+pub(crate) mod server;
 pub(crate) mod service;
 pub(crate) mod time;
 pub(crate) mod wallet;
@@ -54,7 +54,7 @@ pub(crate) struct Kind {
     pub(crate) serve: for<'a> fn(&'a ChannelArgs, &'a Stop) -> Serving<'a>,
     /// The authority of its HTTPS certificate, within the test set.
     pub(crate) ca: &'static str,
-    /// The `[[channels]]` of a drill's sites. `ACCESS` stands for the list of its addresses,
+    /// The `[[channels]]` of a drill's sites. A wallet's `ACCESS` stands for its addresses,
     /// and `ORDER_NUMBER` and `CODE_NUMBER` for the channels of QR orders and code payments.
     pub(crate) channels: &'static str,
     /// The accounts of a drill's merchants, given the service's file.

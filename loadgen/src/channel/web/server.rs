@@ -57,14 +57,14 @@ struct Address {
 }
 
 /// Opens a port.
-pub(super) async fn listen(listen: SocketAddr) -> Result<Port, Failure> {
+pub(crate) async fn listen(listen: SocketAddr) -> Result<Port, Failure> {
     let opened = TcpListener::bind(listen).await;
     opened.and_then(|listener| Ok((listener.local_addr()?, listener))).map_err(|error| {
         Failure::environment(format_args!("cannot open TCP {listen}: {error}; is it in use?"))
     })
 }
 
-fn now() -> Now {
+pub(crate) fn now() -> Now {
     let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Now { at: Instant::now(), unix_ms: unix.as_millis() as u64 }
 }
@@ -178,54 +178,17 @@ impl<S: Service> Server<S> {
         }
         // Only an optimization, so a failure is ignored.
         let _ = stream.set_nodelay(true);
-        match &self.tls {
-            None => self.talk(address, stream).await,
-            Some(tls) => {
-                if let Ok(Ok(stream)) = tokio::time::timeout(IDLE, tls.accept(stream)).await {
-                    self.talk(address, stream).await;
-                }
-            }
-        }
-    }
-
-    async fn talk(self: &Rc<Self>, address: &Address, stream: impl AsyncRead + AsyncWrite + Unpin) {
-        let service = service_fn(|request| self.handle(address, request));
-        let mut http = http1::Builder::new();
-        http.timer(TokioTimer::new()).header_read_timeout(IDLE);
-        // Ignore the error: the peer sees that the connection ended.
-        drop(http.serve_connection(TokioIo::new(stream), service).await);
-    }
-
-    async fn handle(
-        self: &Rc<Self>,
-        address: &Address,
-        request: hyper::Request<Incoming>,
-    ) -> Result<Response<Full<Bytes>>, Error> {
-        let (head, body) = request.into_parts();
-        let body = Limited::new(body, BODY_MAX).collect().await.map_err(|_| unanswered())?;
-        let body = body.to_bytes();
-        let request = Request {
-            method: head.method.as_str(),
-            url: head.uri.path_and_query().map_or("/", |url| url.as_str()),
-            headers: &head.headers,
-            body: &body,
-        };
-        let answer = match self.down(address) {
-            None => self.answer(&request),
+        let answer = |request: &Request<'_>| match self.down(address) {
+            None => self.answer(request),
             Some(Way::BadGateway) => Answer::Reply(Reply::bad_gateway(), Duration::ZERO),
             Some(way) => Answer::Lost { ends: way == Way::Refuses },
         };
-        match answer {
-            Answer::Reply(reply, after) => {
-                // Even a zero sleep would cost a timer tick.
-                if !after.is_zero() {
-                    tokio::time::sleep(after).await;
+        match &self.tls {
+            None => talk(stream, answer).await,
+            Some(tls) => {
+                if let Ok(Ok(stream)) = tokio::time::timeout(IDLE, tls.accept(stream)).await {
+                    talk(stream, answer).await;
                 }
-                response(reply)
-            }
-            Answer::Lost { ends } => {
-                tokio::time::sleep(if ends { Duration::ZERO } else { SILENCE }).await;
-                Err(unanswered())
             }
         }
     }
@@ -240,6 +203,46 @@ impl<S: Service> Server<S> {
         let answer = console.unwrap_or_else(|| self.service.borrow_mut().answer(request, now));
         self.after();
         answer
+    }
+}
+
+/// Answers the requests of one connection.
+pub(crate) async fn talk(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    answer: impl Fn(&Request<'_>) -> Answer,
+) {
+    let service = service_fn(|request| handle(request, &answer));
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(IDLE);
+    // Ignore the error: the peer sees that the connection ended.
+    drop(http.serve_connection(TokioIo::new(stream), service).await);
+}
+
+async fn handle(
+    request: hyper::Request<Incoming>,
+    answer: impl Fn(&Request<'_>) -> Answer,
+) -> Result<Response<Full<Bytes>>, Error> {
+    let (head, body) = request.into_parts();
+    let body = Limited::new(body, BODY_MAX).collect().await.map_err(|_| unanswered())?;
+    let body = body.to_bytes();
+    let request = Request {
+        method: head.method.as_str(),
+        url: head.uri.path_and_query().map_or("/", |url| url.as_str()),
+        headers: &head.headers,
+        body: &body,
+    };
+    match answer(&request) {
+        Answer::Reply(reply, after) => {
+            // Even a zero sleep would cost a timer tick.
+            if !after.is_zero() {
+                tokio::time::sleep(after).await;
+            }
+            response(reply)
+        }
+        Answer::Lost { ends } => {
+            tokio::time::sleep(if ends { Duration::ZERO } else { SILENCE }).await;
+            Err(unanswered())
+        }
     }
 }
 

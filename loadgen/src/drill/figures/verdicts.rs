@@ -1,5 +1,6 @@
 //! Compares a drill's measurements with its targets.
 
+use super::super::cards::CardGoal;
 use super::super::maximum::Distance;
 use super::super::wallet_down::{MOVED_IN_MS, Wallets};
 use super::repetition::Affected;
@@ -104,6 +105,7 @@ impl Report {
         if wanted.wallets {
             verdicts.extend(self.wallets());
         }
+        verdicts.extend(wanted.cards.into_iter().flat_map(|goal| self.cards(goal)));
         verdicts.extend(wanted.waited.map(|least| self.waited(least)));
         verdicts.extend(wanted.only.as_ref().filter(|_| any).map(|codes| self.only(codes)));
         verdicts
@@ -123,6 +125,20 @@ impl Report {
             goal("codes at the wrong wallet", "", 0, |it| it.codes_astray),
         ];
         goals.into_iter().flatten()
+    }
+
+    /// Whether the host's ledger shows what the drill is about.
+    fn cards(&self, goal: CardGoal) -> impl Iterator<Item = Verdict> {
+        let counts = self.audit.as_ref().map(|audit| audit.checked.purchases);
+        let seen = |(what, count): (&str, u64)| Verdict {
+            target: format!("{what} >= 1"),
+            met: count > 0,
+            measured: if count > 0 { count.to_string() } else { NO_DATA.to_owned() },
+        };
+        let bound = (goal == CardGoal::NoReversal).then_some(0.0);
+        let reversed =
+            at_most("reversed purchases", "", bound, counts.map(|it| it.reversed as f64));
+        goal.evidence(counts.unwrap_or_default()).into_iter().map(seen).chain(reversed)
     }
 
     /// Whether the log shows a large enough share of payers who had to act.

@@ -1,0 +1,86 @@
+//! `loadgen channel --config FILE --init iso8583`: a complete test set, and the file's keys.
+//!
+//! Beside the host's own files stand the switch's: the manual's profiles, and a certificate for each
+//! site. Tested by the drills.
+
+use super::drilled;
+use crate::channel::web::create::{Set, failed};
+use crate::cluster::PLACES_MAX;
+use crate::exit::Failure;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+/// The authority of host, vault and sites.
+pub(super) const CA: &str = "channels/acquirer-ca.pem";
+/// The switch's profile for each dialect.
+pub(super) const PROFILES: [(&str, &str); 3] = [
+    ("ascii", include_str!("../../../../docs/cards/ascii.toml")),
+    ("bcd", include_str!("../../../../docs/cards/bcd.toml")),
+    ("ebcdic", include_str!("../../../../docs/cards/ebcdic.toml")),
+];
+
+/// The host's file. [`host_file`] explains its keys.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct HostFile {
+    #[serde(rename = "kind")]
+    _kind: IgnoredAny,
+    pub(super) name: String,
+    pub(super) listen: SocketAddr,
+    pub(super) vault: SocketAddr,
+    pub(super) tls: Option<TlsFiles>,
+    pub(super) ledger_dir: PathBuf,
+    pub(super) terminals: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TlsFiles {
+    pub(super) cert: PathBuf,
+    pub(super) key: PathBuf,
+    pub(super) ca: PathBuf,
+}
+
+/// Writes the set; returns the lines that say how to go on.
+pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failure> {
+    let port = listen.port().checked_add(1).filter(|port| *port > 1);
+    let port = port.ok_or_else(|| Failure::usage("--listen: the vault needs the next port"))?;
+    let vault = SocketAddr::new(listen.ip(), port);
+    let set = Set::begin(config, &host_file(listen, vault), "Simulated acquirer CA")?;
+    set.write(CA, &set.issuer.pem())?;
+    set.https(listen).map_err(failed)?.write(&set, "acquirer/host.pem", "acquirer/host.key")?;
+    for (dialect, profile) in PROFILES {
+        set.write(&format!("channels/acquirer-{dialect}.toml"), profile)?;
+    }
+    for site in 1..=PLACES_MAX {
+        let [cert, key] = ["pem", "key"].map(|end| format!("channels/acquirer-site-{site}.{end}"));
+        set.client(&format!("site-{site}")).map_err(failed)?.write(&set, &cert, &key)?;
+    }
+    Ok(format!(
+        "written: {0} and its keys; channels/ beside it is the switch's part\n\
+         start:   loadgen channel --config {0}\n\
+         account: MERCHANT0000001/TERM0001/5411\n\
+         add this to the file of site 1:\n{1}",
+        config.display(),
+        drilled::entries(1, 2, [listen, vault]).trim_end()
+    ))
+}
+
+fn host_file(listen: SocketAddr, vault: SocketAddr) -> String {
+    format!(
+        r#"# A simulated acquirer's host and vault, `loadgen channel`. Paths are relative to this file.
+kind = "iso8583"
+name = "cards"
+listen = "{listen}"
+vault = "{vault}"
+# Both ask for a certificate of `ca`. Without this line: plain TCP and HTTP, on loopback addresses.
+tls = {{ cert = "acquirer/host.pem", key = "acquirer/host.key", ca = "{CA}" }}
+# Its book of purchases and refunds; survives its restart. `loadgen audit` reads it.
+ledger_dir = "data/channel"
+# Fields 42 and 41.
+terminals = ["MERCHANT0000001/TERM0001", "SHOP2/T2"]
+"#
+    )
+}

@@ -1,0 +1,31 @@
+//! `loadgen channel` with `kind = "iso8583"`: an acquirer's host, and the vault of its cards.
+//!
+//! Written from the protocol's reference alone, and shares no code with the switch. `server` has the
+//! sockets and `wire` the bytes. `request` judges a message, `book` decides, and `host` adds the
+//! faults of `plan`. `ledger` is what the audit reads.
+
+mod book;
+mod create;
+pub(crate) mod drilled;
+mod host;
+pub(crate) mod ledger;
+mod plan;
+mod request;
+mod server;
+#[cfg(test)]
+mod tests;
+mod vault;
+mod wire;
+
+use super::web::Kind;
+pub(super) use plan::CardFaults;
+
+/// The host in the list of services.
+pub(crate) const KIND: Kind = Kind {
+    name: "iso8583",
+    create: create::create,
+    serve: server::serve,
+    ca: create::CA,
+    channels: drilled::CHANNEL,
+    accounts: drilled::accounts,
+};

@@ -1,0 +1,46 @@
+//! Faults of the acquirer's host and the vault, as arguments beside those of every channel.
+//!
+//! Pure. Tested with the host.
+
+use crate::channel::faults::Late;
+use crate::goal::parse_percent;
+use clap::Args;
+
+/// Streams of the seed, behind those of the HTTPS services.
+pub(super) mod stream {
+    pub(in super::super) const PARTIAL: u64 = 60;
+    pub(in super::super) const HELD: u64 = 61;
+    pub(in super::super) const CUT: u64 = 62;
+    pub(in super::super) const GARBLED: u64 = 63;
+    pub(in super::super) const VAULT_UNKNOWN: u64 = 64;
+    pub(in super::super) const VAULT_ERROR: u64 = 65;
+    pub(in super::super) const VAULT_LATE: u64 = 66;
+}
+
+/// The faults to inject into host and vault only.
+#[derive(Args, Clone, Debug, PartialEq)]
+#[command(next_help_heading = "Of the acquirer's host and the vault only")]
+pub(crate) struct CardFaults {
+    /// Purchases of which half the amount is approved (code 10), in percent.
+    #[arg(long, default_value = "0%", value_parser = parse_percent)]
+    pub(super) host_partial: f64,
+    /// Purchases that reach the book late, so that their reversal can overtake them:
+    /// PERCENT:MILLISECONDS.
+    #[arg(long, value_parser = Late::parse)]
+    pub(super) host_held: Option<Late>,
+    /// Answers within which the connection ends, in percent.
+    #[arg(long, default_value = "0%", value_parser = parse_percent)]
+    pub(super) host_cut: f64,
+    /// Answers whose frame is whole and cannot be decoded, in percent.
+    #[arg(long, default_value = "0%", value_parser = parse_percent)]
+    pub(super) host_garbled: f64,
+    /// Tokens that the vault does not know, in percent.
+    #[arg(long, default_value = "0%", value_parser = parse_percent)]
+    pub(super) vault_unknown: f64,
+    /// Answers of the vault that are errors or malformed, and still hold the card, in percent.
+    #[arg(long, default_value = "0%", value_parser = parse_percent)]
+    pub(super) vault_error: f64,
+    /// Answers of the vault that come late: PERCENT:MILLISECONDS.
+    #[arg(long, value_parser = Late::parse)]
+    pub(super) vault_late: Option<Late>,
+}

@@ -1,0 +1,71 @@
+//! What a financial message asks for, and the fields that it must have.
+//!
+//! Pure. Tested with the host.
+
+use super::ledger::{Name, Terms};
+use super::wire::{BadField, Message};
+use crate::channel::web::fold;
+
+/// The fields of every financial message.
+const REQUIRED: [u8; 12] = [2, 3, 4, 7, 11, 12, 13, 32, 37, 41, 42, 49];
+
+/// What is asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Operation {
+    Purchase,
+    Reversal,
+    /// As a request, which can be refused.
+    Refund,
+    RefundAdvice,
+}
+
+/// A financial message that is well formed.
+pub(super) struct Request {
+    pub(super) operation: Operation,
+    pub(super) terms: Terms,
+    pub(super) message: Message,
+}
+
+impl Request {
+    pub(super) fn parse(message: &Message, sender: &str) -> Result<Self, BadField> {
+        let (operation, more): (_, &[u8]) = match (message.mti, message.get(3).get(..2)) {
+            (200 | 201, Some("00")) => (Operation::Purchase, &[18, 22, 25]),
+            (200 | 201, Some("20")) => (Operation::Refund, &[18, 22, 25, 90]),
+            (220 | 221, Some("20")) => (Operation::RefundAdvice, &[18, 22, 25, 90]),
+            (400 | 401 | 420 | 421, Some("00")) => (Operation::Reversal, &[39, 90]),
+            _ => return Err(BadField(3)),
+        };
+        let is_missing = |field: &&u8| message.get(**field).trim().is_empty();
+        if let Some(field) = REQUIRED.iter().chain(more).find(is_missing) {
+            return Err(BadField(*field));
+        }
+        let own = name(message.get(11), message.get(7)).ok_or(BadField(11))?;
+        let purchase = match operation {
+            Operation::Purchase => own,
+            _ => original(message).ok_or(BadField(90))?,
+        };
+        let is_refund = matches!(operation, Operation::Refund | Operation::RefundAdvice);
+        let terms = Terms {
+            sender: sender.to_owned(),
+            terminal: format!("{}/{}", message.get(42).trim_end(), message.get(41).trim_end()),
+            purchase,
+            refund: is_refund.then_some(own),
+            amount: message.get(4).parse().ok().filter(|it| *it > 0).ok_or(BadField(4))?,
+            currency: message.get(49).to_owned(),
+            card: fold(message.get(2).as_bytes()) as u16,
+            reference: [37, 13, 12].map(|field| message.get(field)).join(" "),
+        };
+        Ok(Self { operation, terms, message: message.clone() })
+    }
+}
+
+fn name(trace: &str, time: &str) -> Option<Name> {
+    Some(Name { trace: trace.parse().ok().filter(|trace| *trace > 0)?, time: time.parse().ok()? })
+}
+
+/// The purchase that field 90 names, if it is one of the same institutions.
+fn original(message: &Message) -> Option<Name> {
+    let institutions = format!("{:0>11}{:0>11}", message.get(32), message.get(33));
+    let named = message.get(90).strip_prefix("0200")?.strip_suffix(&institutions)?;
+    named.split_at_checked(6).and_then(|(trace, time)| name(trace, time))
+}

@@ -1,0 +1,233 @@
+//! The sockets of host and vault: TCP, with or without mutual TLS.
+//!
+//! Knows no payment. Tested with real processes.
+
+use super::create::{HostFile, TlsFiles};
+use super::host::{Heard, Host, Output, Peer};
+use super::wire::Dialect;
+use crate::channel::web::Serving;
+use crate::channel::web::message::{Answer, Request};
+use crate::channel::web::server::{listen, now, talk};
+use crate::channel::{ChannelArgs, at_hangup};
+use crate::config::{beside, read};
+use crate::exit::Failure;
+use crate::interrupt::Stop;
+use crate::tls::Credentials;
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, mpsc};
+use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio_rustls::TlsAcceptor;
+
+/// Between the host's echoes. The handshake and the first message have as long.
+const ECHO_EVERY: Duration = Duration::from_secs(10);
+/// So many unanswered echoes end a connection.
+const ECHOES_MAX: u8 = 2;
+/// Answers that may wait for a connection which does not read. Further ones are lost.
+const UNWRITTEN_MAX: usize = 65_536;
+/// The pause after a failed `accept`: other files close in time.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Copy)]
+enum Port {
+    Host,
+    Vault,
+}
+
+struct Server {
+    host: RefCell<Host>,
+    tls: Option<TlsAcceptor>,
+    /// Of the ledger.
+    failure: Cell<Option<Failure>>,
+    failed: Notify,
+}
+
+/// Serves until `stop`, or until the ledger fails.
+pub(super) fn serve<'a>(args: &'a ChannelArgs, stop: &'a Stop) -> Serving<'a> {
+    Box::pin(async move {
+        let file: HostFile = read(&args.config)?;
+        let server = Rc::new(Server::new(&file, args)?);
+        let (host, vault) = (listen(file.listen).await?, listen(file.vault).await?);
+        let replanned = Rc::clone(&server);
+        at_hangup(args, move |plan, seed| replanned.host.borrow_mut().replan(plan, seed));
+        let [tcp, http] = if file.tls.is_some() { ["tls", "https"] } else { ["tcp", "http"] };
+        println!(
+            "ready: channel {} on {tcp}://{}, vault on {http}://{}",
+            file.name, host.0, vault.0
+        );
+        tokio::select! {
+            never = server.accept(host.1, Port::Host) => match never {},
+            never = server.accept(vault.1, Port::Vault) => match never {},
+            () = server.failed.notified() => {}
+            () = stop.notified() => {}
+        }
+        let Host { book, breaches, .. } = &*server.host.borrow();
+        println!("book: {} purchases and refunds; breaches of the protocol {breaches}", book.len());
+        server.failure.take().map_or(Ok(()), Err)
+    })
+}
+
+impl Server {
+    fn new(file: &HostFile, args: &ChannelArgs) -> Result<Self, Failure> {
+        let is_local = file.listen.ip().is_loopback() && file.vault.ip().is_loopback();
+        if file.tls.is_none() && !is_local {
+            return Err(Failure::usage("without tls it listens on loopback only"));
+        }
+        let tls = file.tls.as_ref().map(|files| acceptor(files, &args.config)).transpose()?;
+        let dir = beside(&args.config, &file.ledger_dir);
+        let host = Host::open(&dir, file.terminals.clone(), args.planned()?, args.seed)?;
+        Ok(Self { host: RefCell::new(host), tls, failure: Cell::new(None), failed: Notify::new() })
+    }
+
+    /// Lets the host act, and writes its ledger. `None`: that has failed, and nothing may leave.
+    fn act<T>(&self, act: impl FnOnce(&mut Host) -> T) -> Option<T> {
+        let mut host = self.host.borrow_mut();
+        let done = act(&mut host);
+        let Some(failure) = self.failure.take().or_else(|| host.ledger.flush().err()) else {
+            return Some(done);
+        };
+        self.failure.set(Some(failure));
+        self.failed.notify_one();
+        None
+    }
+
+    async fn accept(self: &Rc<Self>, listener: TcpListener, port: Port) -> Infallible {
+        loop {
+            match listener.accept().await {
+                Ok((stream, _)) => drop(spawn_local(Rc::clone(self).greet(stream, port))),
+                Err(_) => sleep(ACCEPT_PAUSE).await,
+            }
+        }
+    }
+
+    /// Finds out who has connected, and serves them.
+    async fn greet(self: Rc<Self>, stream: TcpStream, port: Port) -> Option<()> {
+        stream.set_nodelay(true).ok()?;
+        let address = stream.peer_addr().ok()?.to_string();
+        match &self.tls {
+            None => self.connection(stream, address, port).await,
+            Some(tls) => {
+                let stream = timeout(ECHO_EVERY, tls.accept(stream)).await.ok()?.ok()?;
+                let name = common_name(stream.get_ref().1.peer_certificates()?.first()?);
+                self.connection(stream, name.unwrap_or(address), port).await;
+            }
+        }
+        Some(())
+    }
+
+    async fn connection(
+        self: &Rc<Self>,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+        sender: String,
+        port: Port,
+    ) {
+        if let Port::Vault = port {
+            let answer = |request: &Request<'_>| {
+                let (reply, after) = self.host.borrow_mut().vault(request);
+                Answer::Reply(reply, after)
+            };
+            return talk(stream, answer).await;
+        }
+        let (reader, writer) = tokio::io::split(stream);
+        let (outbox, outputs) = mpsc::channel(UNWRITTEN_MAX);
+        tokio::select! {
+            _ = self.read(reader, sender, &outbox) => {}
+            _ = write(writer, outputs) => {}
+        }
+    }
+
+    /// Reads until the connection must end.
+    async fn read(
+        self: &Rc<Self>,
+        mut reader: impl AsyncRead + Unpin,
+        sender: String,
+        outbox: &mpsc::Sender<Output>,
+    ) -> Option<Infallible> {
+        let (mut first, mut echo_at) = ([0; 3], Instant::now() + ECHO_EVERY);
+        timeout_at(echo_at, reader.read_exact(&mut first)).await.ok()?.ok()?;
+        let mut peer = Peer { sender, dialect: Dialect::of(first), is_signed_on: false, echoes: 0 };
+        let mut received = first.to_vec();
+        loop {
+            self.hear(&mut peer, &mut received, outbox)?;
+            match timeout_at(echo_at, reader.read_buf(&mut received)).await {
+                Ok(Ok(1..)) => {}
+                Err(_) if peer.echoes < ECHOES_MAX => {
+                    outbox.try_send(self.act(|host| host.echo(&mut peer, now()))?).ok()?;
+                    echo_at = Instant::now() + ECHO_EVERY;
+                }
+                _ => return None,
+            }
+        }
+    }
+
+    /// Takes all whole frames. `None`: the connection must end.
+    fn hear(
+        self: &Rc<Self>,
+        peer: &mut Peer,
+        received: &mut Vec<u8>,
+        outbox: &mpsc::Sender<Output>,
+    ) -> Option<()> {
+        while let Ok(message) = peer.dialect.unframe(received) {
+            let Some(message) = message else { return Some(()) };
+            if !message.is_empty() {
+                let heard = self.act(|host| host.hear(peer, &message, now()))?;
+                spawn_local(Rc::clone(self).answer(heard, outbox.clone()));
+            }
+        }
+        self.act(|host| host.breach(&peer.sender, "a bad length or header".to_owned(), now()));
+        None
+    }
+
+    /// Each answer takes its own time, so they overtake each other.
+    async fn answer(self: Rc<Self>, heard: Heard, outbox: mpsc::Sender<Output>) -> Option<()> {
+        let output = match heard {
+            Heard::Nothing => return None,
+            Heard::Answer(output) => output,
+            Heard::Request(request, held) => {
+                pause(held).await;
+                self.act(|host| host.carry_out(&request, now()))??
+            }
+        };
+        pause(output.after).await;
+        outbox.try_send(output).ok()
+    }
+}
+
+/// Writes until the connection must end.
+async fn write(
+    mut writer: impl AsyncWrite + Unpin,
+    mut outputs: mpsc::Receiver<Output>,
+) -> std::io::Result<()> {
+    while let Some(output) = outputs.recv().await {
+        writer.write_all(&output.bytes).await?;
+        writer.flush().await?;
+        if output.is_last {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Even a zero sleep would cost a timer tick.
+async fn pause(time: Duration) {
+    if !time.is_zero() {
+        sleep(time).await;
+    }
+}
+
+fn acceptor(files: &TlsFiles, config: &Path) -> Result<TlsAcceptor, Failure> {
+    let [cert, key, ca] = [&files.cert, &files.key, &files.ca].map(|path| beside(config, path));
+    Ok(Arc::new(Credentials::load(&cert, &key, &ca)?.tls_server()?).into())
+}
+
+fn common_name(certificate: &[u8]) -> Option<String> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    Some(parsed.subject().iter_common_name().next()?.as_str().ok()?.to_owned())
+}

@@ -1,0 +1,219 @@
+//! Host and vault without sockets, on `vectors.json`: messages that another program packed.
+
+use super::host::{Heard, Host, Output, Peer};
+use super::ledger::{self, Entry};
+use super::vault::has_check_digit;
+use super::wire::{BadField, Dialect, Message};
+use crate::channel::FaultArgs;
+use crate::channel::web::message::Request;
+use crate::channel::web::server::now;
+use crate::rng::mix64;
+use data_encoding::HEXUPPER;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::Path;
+use tempfile::TempDir;
+
+const DIALECTS: [(&str, Dialect); 3] =
+    [("ascii-binary", Dialect::Ascii), ("bcd", Dialect::Bcd), ("ebcdic", Dialect::Ebcdic)];
+const PURCHASE: &str = "purchase_0200";
+const REVERSAL: &str = "reversal_advice_0420";
+const REFUND: &str = "refund_0200";
+
+fn vectors(kind: &str) -> Vec<Value> {
+    let all: Value = serde_json::from_str(include_str!("vectors.json")).unwrap();
+    all[kind].as_array().unwrap().clone()
+}
+
+fn bytes(hex: &Value) -> Vec<u8> {
+    HEXUPPER.decode(hex.as_str().unwrap().as_bytes()).unwrap()
+}
+
+fn message(name: &str) -> Message {
+    let mut vector = vectors("messages").into_iter().find(|it| it["name"] == name).unwrap();
+    let mut fields: BTreeMap<u8, String> = serde_json::from_value(vector["fields"].take()).unwrap();
+    Message { mti: fields.remove(&0).unwrap().parse().unwrap(), fields }
+}
+
+fn opened(dir: &Path, plan: &str) -> Host {
+    let terminals = vec!["MERCHANT0000001/TERM0001".to_owned()];
+    Host::open(dir, terminals, FaultArgs::parse(plan).unwrap(), 1).unwrap()
+}
+
+/// A host, and a site that has signed on.
+struct Bench {
+    host: Host,
+    peer: Peer,
+    dir: TempDir,
+}
+
+impl Bench {
+    fn new(plan: &str) -> Self {
+        let (dir, sender) = (tempfile::tempdir().unwrap(), "site-1".to_owned());
+        let peer = Peer { sender, dialect: Dialect::Ascii, is_signed_on: false, echoes: 0 };
+        let mut bench = Self { host: opened(dir.path(), plan), peer, dir };
+        assert_eq!(bench.code(message("sign_on_0800")), "00");
+        bench
+    }
+
+    fn hear(&mut self, message: &Message) -> Heard {
+        self.host.hear(&mut self.peer, &Dialect::Ascii.encode(message), now())
+    }
+
+    fn send(&mut self, message: &Message) -> Option<Output> {
+        match self.hear(message) {
+            Heard::Nothing => None,
+            Heard::Answer(output) => Some(output),
+            Heard::Request(request, _) => self.host.carry_out(&request, now()),
+        }
+    }
+
+    fn code(&mut self, message: Message) -> String {
+        let frame = self.send(&message).unwrap().bytes;
+        Dialect::Ascii.decode(&frame[2..]).unwrap().get(39).to_owned()
+    }
+
+    fn ledger(&mut self) -> Vec<String> {
+        let mut lines = Vec::new();
+        self.host.ledger.flush().unwrap();
+        let told = |entry| match entry {
+            Entry::Booking { did, .. } => format!("{did:?}"),
+            Entry::Breach { breach, .. } => breach,
+        };
+        ledger::read(self.dir.path(), |entry| lines.push(told(entry))).unwrap();
+        lines
+    }
+}
+
+#[test]
+fn published_messages_are_read_and_written_and_malformed_ones_refused() {
+    for (profile, dialect) in DIALECTS {
+        for vector in vectors("messages") {
+            let name = vector["name"].as_str().unwrap();
+            let (message, packed) = (message(name), bytes(&vector["packed"][profile]));
+            assert_eq!(dialect.encode(&message), packed, "{name} {profile}");
+            assert!(dialect.decode(&packed) == Ok(message), "{name} {profile}");
+            assert_eq!(Dialect::of(*dialect.frame(&packed).first_chunk().unwrap()), dialect);
+        }
+        for vector in vectors("malformed").iter().filter(|it| it["profile"] == profile) {
+            assert!(dialect.decode(&bytes(&vector["hex"])).is_err(), "{}", vector["name"]);
+        }
+    }
+}
+
+#[test]
+fn a_damaged_message_is_refused_or_reads_as_it_is_written() {
+    let (mut bench, reversal) = (Bench::new(""), message(REVERSAL));
+    for bits in (0..3_000).map(mix64) {
+        let dialect = DIALECTS[bits as usize % 3].1;
+        let mut packed = dialect.encode(&reversal);
+        let at = (bits >> 8) as usize % packed.len();
+        packed[at] ^= 1 << (bits >> 61);
+        assert!(dialect.decode(&packed[..at]).is_err());
+        if let Ok(message) = dialect.decode(&packed) {
+            assert_eq!(dialect.encode(&message), packed);
+            bench.send(&message);
+        }
+    }
+}
+
+#[test]
+fn frames_come_in_any_pieces_and_a_bad_length_or_header_ends_them() {
+    let (mut received, mut messages) = (Vec::new(), Vec::new());
+    for byte in [0, 0, 0, 6, 0x60, 0, 1, 0, 2, 7] {
+        received.push(byte);
+        messages.extend(Dialect::Bcd.unframe(&mut received).unwrap());
+    }
+    assert_eq!(messages, [vec![], vec![7]]);
+    assert!(Dialect::Bcd.unframe(&mut Dialect::Bcd.frame(&[7])).is_err(), "addresses are swapped");
+    assert!(Dialect::Ascii.unframe(&mut b"GET /".to_vec()).is_err());
+}
+
+#[test]
+fn a_reversal_that_overtakes_its_purchase_prevents_nothing() {
+    let mut bench = Bench::new("--host-held=100%:500");
+    let Heard::Request(purchase, held) = bench.hear(&message(PURCHASE)) else { panic!() };
+    assert_eq!((held.as_millis(), bench.code(message(REVERSAL))), (500, "25".to_owned()));
+    bench.host.carry_out(&purchase, now());
+    assert_eq!(bench.code(Message { mti: 421, ..message(REVERSAL) }), "00");
+    assert_eq!(bench.code(message(REFUND)), "13");
+    assert_eq!(bench.ledger(), ["Heard", "Unmatched", "Approved", "Reversed", "Declined"]);
+}
+
+#[test]
+fn a_repeat_moves_no_money_also_after_a_restart_and_an_advice_is_never_too_high() {
+    let mut bench = Bench::new("");
+    let advice = |mti| Message { mti, ..message(REFUND) }.with(4, "000000009999");
+    assert_eq!([bench.code(message(PURCHASE)), bench.code(advice(221))], ["00", "00"]);
+    bench.ledger();
+    bench.host = opened(bench.dir.path(), "");
+    assert_eq!(bench.code(message(PURCHASE)), "94");
+    assert!(["00", "94"].contains(&bench.code(advice(220)).as_str()));
+    assert_eq!(bench.ledger(), ["Heard", "Approved", "Approved", "Heard"]);
+}
+
+#[test]
+fn what_the_protocol_forbids_is_refused_and_recorded() {
+    let mut bench = Bench::new("");
+    let original = message(REVERSAL).get(90).to_owned();
+    for (name, field, value, code) in [
+        (REFUND, 11, "000111", "25"),
+        (PURCHASE, 11, "000101", "00"),
+        (PURCHASE, 41, "TERM0002", "03"),
+        (PURCHASE, 7, "0101005959", "94"),
+        (PURCHASE, 4, "000000000000", "30"),
+        (PURCHASE, 2, "", "30"),
+        (REVERSAL, 4, "000000000087", "77"),
+        (REVERSAL, 37, "600100000121", "77"),
+        (REVERSAL, 32, "87654321", "30"),
+        (REVERSAL, 90, &format!("{}1{}", &original[..19], &original[20..]), "25"),
+        (REFUND, 2, "6200000000000013", "77"),
+        ("sign_on_0800", 70, "002", "00"),
+        (PURCHASE, 11, "000102", "30"),
+    ] {
+        assert_eq!(bench.code(message(name).with(field, value)), code, "{name} {field} {value}");
+    }
+    assert_eq!(bench.host.breaches, 9);
+    assert_eq!(bench.ledger().last().unwrap(), "0200 with no sign-on");
+}
+
+#[test]
+fn money_moves_behind_every_fault_of_an_answer() {
+    let output = |fault: &str, did: &str| {
+        let mut bench = Bench::new(&format!("--{fault}=100%"));
+        let output = bench.send(&message(PURCHASE));
+        assert_eq!(bench.ledger().last().unwrap(), did, "{fault}");
+        output
+    };
+    let answer = |fault, did| Dialect::Ascii.decode(&output(fault, did).unwrap().bytes[2..]);
+    assert!(
+        output("drop-reply", "Approved").is_none() && output("drop-request", "Heard").is_none()
+    );
+    assert_eq!(answer("heard-twice", "Approved").unwrap().get(39), "94");
+    assert_ne!(answer("system-error", "Approved").unwrap().get(39), "00");
+    assert_eq!(answer("host-garbled", "Approved").err(), Some(BadField(2)));
+    let part = answer("host-partial", "PartlyApproved").unwrap();
+    assert_eq!([part.get(39), part.get(4)], ["10", "000000000044"]);
+    let mut cut = output("host-cut", "Approved").unwrap();
+    assert!(cut.is_last && Dialect::Ascii.unframe(&mut cut.bytes) == Ok(None));
+}
+
+#[test]
+fn the_vault_gives_a_token_the_same_card_for_each_purpose() {
+    let (mut bench, mut headers) = (Bench::new(""), hyper::HeaderMap::new());
+    headers.insert("content-type", "application/json".parse().unwrap());
+    let mut ask = |token: &str, purpose| {
+        let body = json!({"token": token, "mch_id": "M000001", "purpose": purpose}).to_string();
+        let request =
+            Request { method: "POST", url: "/card", headers: &headers, body: body.as_bytes() };
+        let reply = bench.host.vault(&request).0;
+        let pan = serde_json::from_slice::<Value>(&reply.body).unwrap()["pan"].take();
+        pan.as_str().map(str::to_owned).ok_or(reply.status)
+    };
+    for token in ["a", "b", "c", "卡"] {
+        assert!(has_check_digit(&ask(token, "charge").unwrap()));
+        assert_eq!(ask(token, "charge"), ask(token, "refund"));
+    }
+    assert_eq!([ask("", "charge"), ask("a", "look")], [Err(404), Err(400)]);
+    assert!(has_check_digit("4111111111111111") && !has_check_digit("4111111111111112"));
+}

@@ -1,0 +1,83 @@
+//! The vault: it makes a card of any token, and always the same one.
+//!
+//! Never touches a socket. Tested without one.
+
+use super::host::Host;
+use super::plan::stream;
+use crate::channel::web::fold;
+use crate::channel::web::message::{Reply, Request};
+use serde::Deserialize;
+use serde_json::json;
+use std::time::Duration;
+
+/// Every card's number begins so, and every one-time value. One search finds any of them.
+const PREFIX: &str = "999100738264";
+const JSON: &str = "application/json";
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Wanted {
+    token: String,
+    mch_id: String,
+    purpose: Purpose,
+}
+
+#[derive(Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+enum Purpose {
+    Charge,
+    Reverse,
+    Refund,
+}
+
+impl Host {
+    /// The vault's answer, and how long it waits.
+    pub(super) fn vault(&mut self, request: &Request<'_>) -> (Reply, Duration) {
+        let bits = self.draw();
+        let (status, body) = match serde_json::from_slice(request.body) {
+            _ if (request.method, request.url) != ("POST", "/card") => (405, String::new()),
+            _ if !request.header("content-type").starts_with(JSON) => (415, String::new()),
+            Ok(wanted) => self.card(&wanted, bits),
+            Err(error) => (400, json!({"error": error.to_string()}).to_string()),
+        };
+        let after = self.delay(stream::VAULT_LATE, bits, self.plan.cards.vault_late);
+        (Reply::new(status, JSON, body), after)
+    }
+
+    fn card(&self, wanted: &Wanted, bits: u64) -> (u16, String) {
+        let card = fold(format!("{}/{}", wanted.mch_id, wanted.token).as_bytes());
+        let plan = &self.plan.cards;
+        if wanted.token.is_empty() || self.hit(stream::VAULT_UNKNOWN, card, plan.vault_unknown) {
+            return (404, json!({"error": "no such token"}).to_string());
+        }
+        let pan = pan(card);
+        let mut answer = json!({"pan": pan, "expiry": "4912"});
+        if wanted.purpose == Purpose::Charge && card & 2 == 0 {
+            answer["fields"] = json!({"48": format!("{PREFIX}+{:x}/3ds=", bits >> 32)});
+        }
+        // Each error tempts its reader to quote the card.
+        match self.hit(stream::VAULT_ERROR, bits, plan.vault_error).then_some(bits % 4) {
+            None => (200, answer.to_string()),
+            Some(0) => (503, answer.to_string()),
+            Some(1) => (200, format!(r#"{{"pan": {pan}, "expiry": "4912"}}"#)),
+            Some(2) => (200, format!(r#"{{"pan": "{pan}?", "expiry": "4912"}}"#)),
+            Some(_) => (200, format!(r#""{pan}""#)),
+        }
+    }
+}
+
+/// 16 or 19 digits: an odd count needs a filler in BCD.
+fn pan(card: u64) -> String {
+    let own = format!("{:06}", (card >> 8) % 1_000_000);
+    let body = format!("{PREFIX}{}", &own[..if card & 1 == 0 { 3 } else { 6 }]);
+    format!("{body}{}", (10 - luhn(&format!("{body}0"))) % 10)
+}
+
+pub(super) fn has_check_digit(pan: &str) -> bool {
+    luhn(pan) == 0
+}
+
+fn luhn(digits: &str) -> usize {
+    let weighed = digits.bytes().rev().enumerate().map(|(at, it)| usize::from(it & 15) << (at % 2));
+    weighed.map(|value| value / 10 + value % 10).sum::<usize>() % 10
+}

@@ -1,0 +1,79 @@
+//! What the drills of cards ask of the acquirer's host, and of the audit's counts.
+//!
+//! Pure. Tested with real processes.
+
+use super::action::{Action, Needs};
+use crate::audit::Purchases;
+use crate::channel::acquirer;
+use crate::cluster::Served;
+use crate::plan::Mix;
+
+/// Closes come while a purchase is under way, and reverses after it.
+pub(super) const CANCELLING_MIX: Mix = Mix { card: 70, close: 3, reverse: 3, ..Mix::of(0, 14, 10) };
+/// No gateway asks for a reversal.
+pub(super) const CALM_MIX: Mix = Mix { card: 80, ..Mix::of(0, 15, 5) };
+/// A working host. It is so slow that each leader always has purchases under way.
+pub(super) const SLOW: [&str; 1] = ["--latency=uniform:100ms..400ms"];
+/// The sites reverse after two seconds, and are promised that no request travels for four.
+pub(super) const FAULTS: [&str; 18] = [
+    SLOW[0],
+    "--decline=3%",
+    "--drop-request=1%",
+    "--drop-reply=2%",
+    "--late=1%:2000",
+    "--stragglers=2%:uniform:1s..12s",
+    "--duplicate=5%",
+    "--system-error=1%",
+    "--heard-twice=1%",
+    "--outage=23:24",
+    "--unavailable=26:27",
+    "--host-partial=2%",
+    "--host-held=2%:3000",
+    "--host-cut=0.1%",
+    "--host-garbled=0.5%",
+    "--vault-unknown=1%",
+    "--vault-error=1%",
+    "--vault-late=0.5%:3500",
+];
+/// The states that the sites list: of a purchase in doubt, and of a refund. A kill with a purchase
+/// under way shows as its reversal by another site.
+pub(super) const OPEN_STATES: [&str; 2] = ["REVERSING", "PROCESSING"];
+
+/// What must become of the purchases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CardGoal {
+    /// Each kind of doubt has occurred. The audit checks how it ended.
+    EveryDoubt,
+    NoReversal,
+}
+
+impl CardGoal {
+    pub(super) const fn text(self) -> &'static str {
+        match self {
+            Self::EveryDoubt => {
+                "purchases are partly approved, overtaken, and reversed by another site"
+            }
+            Self::NoReversal => "no purchase is reversed",
+        }
+    }
+
+    /// The counts without which the drill proves nothing.
+    pub(super) fn evidence(self, counts: Purchases) -> Vec<(&'static str, u64)> {
+        let mut all = vec![("paid purchases", counts.paid)];
+        if self == Self::EveryDoubt {
+            all.push(("partial approvals", counts.partly_approved));
+            all.push(("overtaken by a reversal", counts.overtaken));
+            all.push(("reversed by another site", counts.reversed_elsewhere));
+        }
+        all
+    }
+}
+
+/// A host with these faults. The log is so short that tokens and trace numbers must survive in
+/// checkpoints and in the history.
+pub(super) fn host(faults: &[&str]) -> Needs {
+    let faults = faults.iter().map(ToString::to_string).collect();
+    let mut settings = Action::FullDisk.needs().settings;
+    settings.push(("keep_mib = 1024".to_owned(), "keep_mib = 4".to_owned()));
+    Needs { services: vec![Served { kind: &acquirer::KIND, faults }], settings, ..Needs::default() }
+}
