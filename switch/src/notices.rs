@@ -260,6 +260,7 @@ impl Receiver {
 /// notice to another charge's URL.
 fn is_about(notice: &Notice, known: &ChargeView, service: &Service) -> bool {
     notice.charge_no == known.charge_no
+        && notice.begun_s.is_none_or(|begun_s| begun_s == known.began_ms / 1000)
         && (service.kind.is_same_account)(&notice.account, &known.account)
         && service.number == known.channel
 }

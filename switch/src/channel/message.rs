@@ -3,7 +3,7 @@
 use crate::engine::input::OperationId;
 use crate::engine::payer::PayerDetails;
 use protocol::channel::{ChannelRequest, ChannelStatus};
-use protocol::code::Reason;
+use protocol::code::{Method, Reason, Scene};
 use protocol::id::{MchId, OutTradeNo, ShortText};
 use protocol::message::Offer;
 use protocol::money::{Amount, Currency};
@@ -35,6 +35,10 @@ pub struct ServiceCall<'a> {
     pub begun_ms: u64,
     /// When the attempt began, Unix milliseconds; also in a call about its refund.
     pub charge_begun_ms: u64,
+    /// How the payer pays.
+    pub method: Method,
+    /// Where the payment happens.
+    pub scene: Scene,
     /// The service's own number of the charge; empty until the service has named it.
     pub channel_ref: ShortText,
     /// The merchant's reason for a refund, as written; may be empty.

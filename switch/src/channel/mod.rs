@@ -9,6 +9,7 @@ mod adapter;
 pub mod alipay;
 pub mod bill;
 mod evidence;
+mod form;
 pub mod http;
 pub mod keys;
 mod keys_file;
@@ -28,7 +29,8 @@ use crate::engine::payer::PayerDetails;
 use protocol::code::Method;
 
 /// Every payment service that has an adapter.
-pub const SERVICES: &[&Service] = &[&wechatpay::SERVICE, &alipay::SERVICE, &http::SERVICE];
+pub const SERVICES: &[&Service] =
+    &[&wechatpay::SERVICE, &alipay::SERVICE, &http::SERVICE, &unionpay::SERVICE];
 
 /// All that the switch knows of a kind of payment service. Each adapter's folder exports one.
 pub struct Service {
@@ -118,11 +120,16 @@ pub struct Contract {
     pub reversible: bool,
     /// A reversed number can never be charged.
     pub fences: bool,
+    /// The answer to a charge or a refund only accepts it. A notice or a query tells its outcome.
+    pub defers_outcomes: bool,
     /// Longest time that a request may be in transit before the service acts on it, milliseconds.
     pub max_msg_life_ms: u64,
     /// How long a charge stays in doubt before it is reversed, unless the configuration says
     /// otherwise; milliseconds.
     pub reverse_after_ms: u64,
+    /// Delays between queries about a charge, unless the configuration says otherwise;
+    /// milliseconds. The first also passes before the first query, and the last repeats.
+    pub query_plan_ms: &'static [u64],
     /// Delays between queries about a refund, unless the configuration says otherwise;
     /// milliseconds. The last repeats.
     pub refund_plan_ms: &'static [u64],

@@ -26,6 +26,8 @@ pub struct Notice {
     pub charge_no: ChannelNo,
     /// Number of the refund, where it is about one.
     pub refund_no: Option<ChannelNo>,
+    /// When the charge began, Unix seconds, at a service where that is a part of its name.
+    pub begun_s: Option<u64>,
     /// The reported outcome.
     pub said: ServiceReply,
 }

@@ -123,7 +123,7 @@ enum ChannelCommand {
         /// Its number.
         number: u16,
     },
-    /// Let a drained channel take new charges again.
+    /// Let a drained channel take new charges again, or release one that is held since a restore.
     Undrain {
         /// Its number.
         number: u16,

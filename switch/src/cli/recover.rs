@@ -12,7 +12,7 @@ use super::finish;
 use super::print;
 use super::{Exit, Failure};
 use crate::config::Config;
-use crate::engine::record::{Record, Records};
+use crate::engine::record::Records;
 use crate::inspect::known::{self, NotRead};
 use crate::replica::{
     Append, Base, HardState, Recovering, ReplicaConfig, Timing, preference, sites,
@@ -56,7 +56,7 @@ pub(super) fn run(
     let history = survivor::whole_history(&config, &replayed)?;
     tell(out, &config, &read.shards)?;
     let frames = force(read.shards)?;
-    let ids = NewIds::at(now_us(), &replayed)?;
+    let ids = NewIds::at(now_us(), &config, &replayed)?;
     print(out, format_args!("{}", ids.warning()))?;
     confirm(out, input, &config)?;
     survivor::fit_history(history, &config, &replayed)?;
@@ -78,7 +78,7 @@ pub(super) fn run(
 pub(super) fn restored(out: &mut impl Write, config: &Path) -> Result<(), Failure> {
     let config = Config::load(config)?;
     let (log, read, replayed) = open(out, &config)?;
-    let ids = NewIds::at(now_us(), &replayed)?;
+    let ids = NewIds::at(now_us(), &config, &replayed)?;
     let frames = ids.frames(read.shards)?;
     let history = survivor::whole_history(&config, &replayed)?;
     survivor::fit_history(history, &config, &replayed)?;
@@ -90,7 +90,7 @@ pub(super) fn restored(out: &mut impl Write, config: &Path) -> Result<(), Failur
             "the log ends at {end}: payments, refunds and changes of later times are lost\n\
              later payments and events get ids that no lost one has had\n{}\
              next: payswitch serve --config {}\n\
-             Then send lost payments and refunds again (BACKUP.md).\n",
+             Then send lost payments and refunds again, except those of held channels (BACKUP.md).\n",
             ids.warning(),
             config.path.display()
         ),
@@ -238,7 +238,7 @@ impl Replay for ReadBack {
         // An earlier run of this command says nothing about when the log was cut.
         if let (FrameKind::Block, Ok(mut records)) = (frame.kind, Records::new(frame.payload))
             && let Some(Ok(first)) = records.next()
-            && !matches!(first.record, Record::Level(_) | Record::FirstId(_))
+            && !ids::is_of_recovery(&first.record)
         {
             self.newest_us = self.newest_us.max(first.at_us);
         }

@@ -71,10 +71,12 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
         problems.push(Problem { key: key.to_owned(), message });
     };
     let Some(notices) = &config.notices else {
-        let offers = |channel: &&super::ChannelSection| {
-            channel.service().is_some_and(|product| product.contract.rules.offers)
+        let needs = |channel: &&super::ChannelSection| {
+            channel
+                .service()
+                .is_some_and(|it| it.contract.rules.offers || it.contract.defers_outcomes)
         };
-        if let Some(channel) = config.channels.iter().find(offers) {
+        if let Some(channel) = config.channels.iter().find(needs) {
             let (name, product) = (&channel.name, &channel.product);
             refuse(
                 "notices",

@@ -89,7 +89,7 @@ pub fn under_contract(channel: ChannelConfig, product: &Product, keys: String) -
 
 fn defaults(product: &Product) -> [(&'static str, Value); 15] {
     let contract = &product.contract;
-    let refund_plan = contract.refund_plan_ms.iter().map(|ms| Value::from(*ms as i64));
+    let plan = |steps: &[u64]| Value::Array(steps.iter().map(|ms| (*ms as i64).into()).collect());
     [
         // Placeholders: a payment service is reached through `access`.
         ("address", "0.0.0.0:443".into()),
@@ -106,9 +106,9 @@ fn defaults(product: &Product) -> [(&'static str, Value); 15] {
         // A request holds a connection until it is answered, or for all of `reply_timeout_ms` if it
         // is lost. Connections are opened on demand.
         ("connections", 256.into()),
-        ("first_query_after_ms", 5_000.into()),
-        ("query_plan_ms", Value::Array(vec![5_000.into()])),
-        ("refund_plan_ms", Value::Array(refund_plan.collect())),
+        ("first_query_after_ms", (contract.query_plan_ms[0] as i64).into()),
+        ("query_plan_ms", plan(contract.query_plan_ms)),
+        ("refund_plan_ms", plan(contract.refund_plan_ms)),
         ("reverse_after_ms", (contract.reverse_after_ms as i64).into()),
     ]
 }

@@ -162,6 +162,8 @@ impl Engine {
             total: Amount::new(charged)?,
             begun_ms: attempt.began_ms,
             charge_begun_ms: attempt.began_ms,
+            method: order.method,
+            scene: order.scene,
             channel_ref: attempt.channel_ref,
             reason: None,
             mch_id: self.merchants.at(order.merchant).merchant.mch_id,

@@ -264,6 +264,8 @@ impl Engine {
         if let Some(live) = live.filter(|live| live.fits && live.signers.lacks(account)) {
             live.signers.refused(account, now);
             Err(Refused(Code::ChannelUnavailable, ELSEWHERE_RETRY_MS))
+        } else if self.is_held(number) {
+            Err(Refused(Code::ChannelUnavailable, ELSEWHERE_RETRY_MS))
         } else if self.has_room(number) {
             Ok(())
         } else if self.channel(number).is_some() {

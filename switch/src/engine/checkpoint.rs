@@ -290,6 +290,7 @@ impl Engine {
         }
         self.guide = Arc::clone(&from.guide);
         self.drains_of_first = Arc::clone(&from.drains_of_first);
+        self.restore_of_first = from.restore_of_first;
         self.routes = Arc::clone(&from.routes);
         self.look_at_channels();
         self.outbox.inherit(&mut from.outbox);

@@ -120,6 +120,9 @@ pub struct Rules {
     pub reverse_not_before_us: u64,
     /// It takes refund numbers of 32 characters, which follow from the merchant's number.
     pub hashed_refund_numbers: bool,
+    /// It cannot recognise a lost charge or refund that is sent again. So it gets none after a
+    /// restore, until an operator releases it (docs/STATES.md, C18).
+    pub held_after_restore: bool,
 }
 
 impl Rules {
@@ -132,6 +135,7 @@ impl Rules {
         may_fail_over: true,
         reverse_not_before_us: 0,
         hashed_refund_numbers: false,
+        held_after_restore: false,
     };
 }
 

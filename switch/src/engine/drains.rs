@@ -1,7 +1,10 @@
 //! Channels that operators have drained: they get no new charges, and everything else goes on.
 //!
+//! A *hold* is a drain in the name of `payswitch recover`. It stops refunds too, at a channel that
+//! cannot recognise what a lost part of the log has sent (docs/STATES.md, C18).
+//!
 //! The records stand in shard 0, and its state holds for all shards of a site. From format level 6
-//! on. Tested in `tests/rules/routes.rs`.
+//! on. Tested in `tests/rules/routes.rs` and `tests/rules/holds.rs`.
 
 use super::Engine;
 use super::output::Outputs;
@@ -9,6 +12,17 @@ use super::record::{Body, ChannelDrain, put_text, put_u16, put_u64};
 use protocol::id::ShortText;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// The operator that a hold names.
+pub const RECOVERY: &str = "payswitch recover";
+
+impl ChannelDrain {
+    /// The records that hold a channel. The first ends an operator's drain, which would stay.
+    pub fn hold(channel: u16) -> [Self; 2] {
+        let operator = ShortText::new(RECOVERY.as_bytes()).unwrap_or_default();
+        [false, true].map(|drained| Self { operator, channel, drained })
+    }
+}
 
 /// Who drained a channel, and when.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,14 +72,29 @@ impl Engine {
     }
 
     /// Adopts the drains of shard 0.
-    pub fn heed_drains(&mut self, drains: &Arc<Drains>) {
+    pub fn heed_drains(&mut self, first: &Self) {
+        let drains = &first.drains;
+        self.restore_of_first = first.ids.newest_restore();
         if !Arc::ptr_eq(drains, &self.drains_of_first) {
             self.drains_of_first = Arc::clone(drains);
         }
     }
 
     pub(super) fn is_drained(&self, channel: u16) -> bool {
-        self.drains.of(channel).or(self.drains_of_first.of(channel)).is_some()
+        self.drain_of(channel).is_some() || self.is_held(channel)
+    }
+
+    /// Whether the channel gets neither charges nor refunds.
+    pub(super) fn is_held(&self, channel: u16) -> bool {
+        // A site may lead this shard before its shard 0 has reached the same restore and its holds.
+        let may_be = || self.config.shard != 0 && self.restore_of_first < self.ids.newest_restore();
+        let is_hold = |drain: &Drain| drain.operator.as_str() == RECOVERY;
+        self.contract(channel).rules.held_after_restore
+            && (self.drain_of(channel).is_some_and(is_hold) || may_be())
+    }
+
+    fn drain_of(&self, channel: u16) -> Option<&Drain> {
+        self.drains.of(channel).or(self.drains_of_first.of(channel))
     }
 
     /// Validates a command. One that changes nothing is recorded too: its opposite may be proposed

@@ -55,6 +55,11 @@ impl Ids {
         !self.runs.is_empty()
     }
 
+    /// The first id after the newest restore, which is the same in all shards; 0: there was none.
+    pub(super) fn newest_restore(&self) -> u64 {
+        self.runs.last().map_or(0, |run| run.id)
+    }
+
     /// The highest id that this log is about to issue, with `sequence` as its next payment.
     fn next(&self, sequence: u64) -> u64 {
         self.id(sequence).max(self.next_event)

@@ -22,6 +22,8 @@ impl Level {
     pub const FIRST: Self = Self(1);
     /// The first level that [survives restores](Self::survives_restores).
     pub const RESTORES: Self = Self(5);
+    /// The first level at which channels are drained and held.
+    pub const DRAINS: Self = Self(6);
     /// The highest level that this program reads and writes.
     pub const NEWEST: Self = Self(7);
 
@@ -128,7 +130,7 @@ impl Level {
 
     /// Operators drain channels.
     pub(super) fn drains_channels(self) -> bool {
-        self.0 >= 6
+        self >= Self::DRAINS
     }
 
     /// Daily caps apply per currency, and payments that end unpaid free their amount. Limits have a

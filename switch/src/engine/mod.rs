@@ -94,7 +94,7 @@ pub use apply::ApplyError;
 pub use channels::{ChannelName, ChannelNames, ChannelUse, Misfit};
 pub use checkpoint::{CHUNK_BYTES_MAX, Restore, RestoreError, Slice};
 pub use config::EngineConfig;
-pub use drains::{Drain, Drains};
+pub use drains::{Drain, Drains, RECOVERY};
 pub use ids::first_id;
 pub use input::{Input, Now};
 pub use level::Level;
@@ -147,6 +147,8 @@ pub struct Engine {
     drains: Arc<Drains>,
     /// The same, as shard 0 has them.
     drains_of_first: Arc<Drains>,
+    /// The newest restore that shard 0 has applied at this site.
+    restore_of_first: u64,
     /// This site's routing table.
     routes: Arc<Routes>,
     /// Accounts that attempts name.
@@ -245,6 +247,7 @@ impl Engine {
             guide: Arc::default(),
             drains: Arc::default(),
             drains_of_first: Arc::default(),
+            restore_of_first: 0,
             routes: Arc::new(Routes::new(config.routes.clone(), config.default_route.clone())),
             accounts: AccountTexts::new(),
             accounts_of_all: Accounts::default(),

@@ -227,6 +227,10 @@ pub struct ServiceRequest {
     pub begun_ms: u64,
     /// When the attempt began, Unix milliseconds; also in a request about its refund.
     pub charge_begun_ms: u64,
+    /// How the payer pays.
+    pub method: Method,
+    /// Where the payment happens.
+    pub scene: Scene,
     /// The service's own number of the charge; empty until the service has named it.
     pub channel_ref: ShortText,
     /// The merchant's reason for a refund, as written.

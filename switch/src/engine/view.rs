@@ -173,6 +173,8 @@ pub struct ChargeView {
     pub account: Arc<str>,
     /// Number at the channel.
     pub charge_no: ChannelNo,
+    /// When it began, Unix milliseconds.
+    pub began_ms: u64,
     /// The log says that the payer paid, or that the charge has a refund.
     pub is_paid: bool,
 }
@@ -359,6 +361,7 @@ impl Engine {
             channel: attempt.channel,
             account: Arc::clone(self.accounts.text(attempt.account)),
             charge_no: charge_number(&order.digest, ordinal),
+            began_ms: attempt.began_ms,
             is_paid: attempt.state == AttemptState::Succeeded || goes_back,
         })
     }

@@ -80,10 +80,29 @@ fn a_genuine_notice_counts_at_its_own_address_alone() {
     let notice = Notice { charge_no: number(1), ..genuine() };
     let known = |channel, account: &str, ordinal| {
         let (account, charge_no) = (account.into(), number(ordinal));
-        is_about(&notice, &ChargeView { channel, account, charge_no, is_paid: false }, &service)
+        is_about(
+            &notice,
+            &ChargeView { channel, account, charge_no, began_ms: 0, is_paid: false },
+            &service,
+        )
     };
     assert!(known(2, "1900000109", 1));
     assert!(!known(1, "1900000109", 1), "another channel");
     assert!(!known(2, "1900000110", 1), "another merchant");
     assert!(!known(2, "1900000109", 2), "another attempt");
+}
+
+#[test]
+fn a_notice_that_names_another_second_is_about_another_charge() {
+    let Notice { account, charge_no, .. } = genuine();
+    let known = ChargeView {
+        channel: 2,
+        account: account.into(),
+        charge_no,
+        began_ms: 7_999,
+        is_paid: false,
+    };
+    let service = service();
+    let counts = |begun_s| is_about(&Notice { begun_s, ..genuine() }, &known, &service);
+    assert_eq!([None, Some(7), Some(8)].map(counts), [true, true, false]);
 }

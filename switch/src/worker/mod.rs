@@ -591,7 +591,7 @@ impl<D: Disk> Worker<D> {
     /// Tells the other shards which channels are drained in shard 0.
     fn share_drains(&mut self) {
         let Some((first, others)) = self.shards.split_first_mut() else { return };
-        others.iter_mut().for_each(|shard| shard.engine.heed_drains(first.engine.drains()));
+        others.iter_mut().for_each(|shard| shard.engine.heed_drains(&first.engine));
     }
 
     /// Tells the replicas which sites shall not lead.

@@ -69,7 +69,8 @@ function drain({ rules, channels }, { number, name, drained: was_drained, last_o
   };
   ask({
     title: `${verb} channel ${name}?`,
-    body: () => (was_drained ? html`<p>It gets its share of new payments again at once, at every site.</p>`
+    body: () => (was_drained ? html`<p>It gets its share of new payments again at once, at every site.</p>
+      ${was_drained.operator === "payswitch recover" ? html`<p><b>It is held since a restore.</b> Reconcile first: a lost payment or refund that is sent again moves money twice.</p>` : nothing}`
       : html`<p>It gets no new payments at any site until somebody undrains it. Its open payments and its refunds go on.</p>
         <ul>${rules.filter(rule => rule.channels.some(of => of.number === number)).map(effect)}</ul>`),
     action: `${verb} ${name}`,

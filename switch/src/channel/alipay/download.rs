@@ -2,7 +2,7 @@
 
 use super::envelope::Envelope;
 use super::{Alipay, answer, codes, request};
-use crate::channel::bill::{Downloads, Holder, NoTicket, Ticket};
+use crate::channel::bill::{Delivery, Downloads, Holder, NoTicket, Ticket, Tickets};
 use crate::channel::{HostTime, HttpMessage, HttpRequest, Unsent, Unverified};
 use books::Day;
 use serde::Deserialize;
@@ -44,6 +44,12 @@ impl Downloads for Alipay {
         request::signed(self.account(signer)?, METHOD, &content, &[], now).map(request::post)
     }
 
+    fn delivery(&self) -> Delivery<'_> {
+        Delivery::Ticket(self)
+    }
+}
+
+impl Tickets for Alipay {
     fn ticket(
         &self,
         signer: &str,

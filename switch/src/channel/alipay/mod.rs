@@ -9,7 +9,6 @@ pub mod bill;
 mod codes;
 mod download;
 mod envelope;
-mod form;
 mod keys_file;
 mod notice;
 mod request;
@@ -21,7 +20,7 @@ mod yuan;
 use super::bill::Downloads;
 use super::{
     Adapter, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, Product, Remark, Service,
-    ServiceCall, ServiceReply, Unproven, Unsent, Unverified,
+    ServiceCall, ServiceReply, Unproven, Unsent, Unverified, form,
 };
 use crate::engine::config::Rules;
 use crate::engine::payer::PayerDetails;
@@ -49,8 +48,10 @@ pub static CODE: Product = Product {
         queryable: true,
         reversible: true,
         fences: true,
+        defers_outcomes: false,
         max_msg_life_ms: 60_000,
         reverse_after_ms: 45_000,
+        query_plan_ms: &[5_000],
         // Alipay asks for ten seconds between a refund and its query.
         refund_plan_ms: &[10_000, 60_000, 300_000, 1_800_000],
         rules: Rules {
@@ -61,6 +62,7 @@ pub static CODE: Product = Product {
             may_fail_over: false,
             reverse_not_before_us: 0,
             hashed_refund_numbers: true,
+            held_after_restore: false,
         },
     },
     methods: &[Method::Micropay],

@@ -83,6 +83,7 @@ impl Fields {
             account: self.text("app_id").to_owned(),
             charge_no: number("out_trade_no")?,
             refund_no,
+            begun_s: None,
             said: ServiceReply { channel_ref: short(self.text("trade_no")), ..said },
         })
     }

@@ -109,6 +109,8 @@ fn call(kind: u8) -> ServiceCall<'static> {
         total: Amount::new(88).unwrap(),
         begun_ms: NOW.0,
         charge_begun_ms: NOW.0,
+        method: Method::Micropay,
+        scene: protocol::code::Scene::Pos,
         channel_ref: ShortText::EMPTY,
         reason: "",
         mch_id: MchId::parse(b"M1").unwrap(),

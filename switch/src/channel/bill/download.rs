@@ -1,5 +1,4 @@
-//! What a download asks of an adapter. It takes two requests: the first gets a short-lived
-//! address, and the second fetches the file from there.
+//! What a download asks of an adapter.
 
 use crate::channel::{HostTime, HttpMessage, HttpRequest, Unsent};
 use books::Day;
@@ -9,7 +8,7 @@ pub trait Downloads {
     /// Whose bills the adapter has keys for.
     fn holders(&self) -> Vec<Holder>;
 
-    /// Builds the request for the address of a day's bill.
+    /// Builds the request for a day's bill.
     ///
     /// # Errors
     /// [`Unsent`].
@@ -21,7 +20,33 @@ pub trait Downloads {
         nonce: &[u8; 16],
     ) -> Result<HttpRequest, Unsent>;
 
-    /// Verifies the answer to [`Self::ask`], then reads it.
+    /// How the answer leads to the file.
+    fn delivery(&self) -> Delivery<'_>;
+}
+
+/// How a service delivers a bill.
+pub enum Delivery<'a> {
+    /// The answer names a short-lived address, and a second request fetches the file from there.
+    Ticket(&'a dyn Tickets),
+    /// The answer holds the file.
+    Enclosed(&'a dyn Enclosures),
+}
+
+/// The steps of [`Delivery::Enclosed`].
+pub trait Enclosures {
+    /// The address that is asked, in place of the channel's.
+    fn access(&self) -> &str;
+
+    /// Verifies the body of the answer to [`Downloads::ask`], then takes the file out.
+    ///
+    /// # Errors
+    /// [`NoTicket`].
+    fn file(&self, signer: &str, answer: &[u8], now: HostTime) -> Result<Vec<u8>, NoTicket>;
+}
+
+/// The steps of [`Delivery::Ticket`].
+pub trait Tickets {
+    /// Verifies the answer to [`Downloads::ask`], then reads it.
     ///
     /// # Errors
     /// [`NoTicket`].
@@ -66,7 +91,7 @@ pub struct Ticket {
     pub domains: &'static [&'static str],
 }
 
-/// Why an answer names no address.
+/// Why an answer leads to no bill.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NoTicket {
     /// The service has no bill: nothing moved that day, or it has not begun to write it.

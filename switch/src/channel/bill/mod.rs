@@ -11,7 +11,7 @@ mod tests;
 pub(super) mod unpack;
 pub(super) mod value;
 
-pub use download::{Downloads, Holder, NoTicket, Ticket};
+pub use download::{Delivery, Downloads, Enclosures, Holder, NoTicket, Ticket, Tickets};
 pub use value::yuan;
 
 use books::Day;

@@ -67,7 +67,13 @@ pub(super) fn notice(account: &str, body: &[u8]) -> Option<Notice> {
     };
     // ISO 4217's code for no currency. Only a success is used, and it names its own.
     let said = answer.state(Currency::new(*b"XXX")?)?;
-    Some(Notice { account: account.into(), charge_no: number(&answer.charge_no)?, refund_no, said })
+    Some(Notice {
+        account: account.into(),
+        charge_no: number(&answer.charge_no)?,
+        refund_no,
+        begun_s: None,
+        said,
+    })
 }
 
 /// Whether the answer to the probe confirms token and clock.

@@ -2,7 +2,7 @@
 
 use super::request::{Unsigned, signed};
 use super::{WechatPay, answer, platform, refusal};
-use crate::channel::bill::{Downloads, Holder, NoTicket, Ticket};
+use crate::channel::bill::{Delivery, Downloads, Holder, NoTicket, Ticket, Tickets};
 use crate::channel::{HostTime, HttpMessage, HttpRequest, Unsent};
 use books::Day;
 use data_encoding::HEXLOWER_PERMISSIVE;
@@ -32,6 +32,12 @@ impl Downloads for WechatPay {
         self.fetch(signer, &path, now, nonce)
     }
 
+    fn delivery(&self) -> Delivery<'_> {
+        Delivery::Ticket(self)
+    }
+}
+
+impl Tickets for WechatPay {
     fn ticket(
         &self,
         signer: &str,

@@ -76,8 +76,10 @@ pub static ORDER: Product = Product {
         queryable: true,
         reversible: true,
         fences: true,
+        defers_outcomes: false,
         max_msg_life_ms: 60_000,
         reverse_after_ms: 45_000,
+        query_plan_ms: &[5_000],
         refund_plan_ms: &[10_000, 60_000, 300_000, 1_800_000],
         rules: Rules {
             offers: true,
@@ -87,6 +89,7 @@ pub static ORDER: Product = Product {
             may_fail_over: true,
             reverse_not_before_us: 0,
             hashed_refund_numbers: true,
+            held_after_restore: false,
         },
     },
     methods: &[Method::QrCode, Method::Wallet],

@@ -62,6 +62,7 @@ fn opened(product: &Product, account: &Account, body: &[u8]) -> Result<Notice, U
                 account: paid.of.account(&account.mchid),
                 charge_no,
                 refund_no: None,
+                begun_s: None,
                 said,
             })
         }
@@ -73,7 +74,13 @@ fn opened(product: &Product, account: &Account, body: &[u8]) -> Result<Notice, U
             let charge_no = number(&refund.out_trade_no)?;
             let refund_no = Some(number(&refund.out_refund_no)?);
             let said = refund.said().ok_or(unreadable)?;
-            Ok(Notice { account: refund.of.account(&account.mchid), charge_no, refund_no, said })
+            Ok(Notice {
+                account: refund.of.account(&account.mchid),
+                charge_no,
+                refund_no,
+                begun_s: None,
+                said,
+            })
         }
         _ => Err(unreadable),
     }

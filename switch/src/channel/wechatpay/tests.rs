@@ -98,6 +98,8 @@ fn asked(kind: u8) -> ServiceCall<'static> {
         total: Amount::new(100).unwrap(),
         begun_ms: 1_767_225_600_000,
         charge_begun_ms: 1_767_225_600_000,
+        method: Method::Micropay,
+        scene: Scene::Pos,
         channel_ref: ShortText::EMPTY,
         reason: "",
         mch_id: MchId::parse(b"M1").unwrap(),

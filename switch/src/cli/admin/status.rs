@@ -3,6 +3,7 @@
 use super::certificate::certificates;
 use super::show::{table, time};
 use crate::admin::api::{BooksStatus, RaisedAlarm, ShardStatus, SiteState, SiteStatus, Status};
+use crate::engine::RECOVERY;
 use std::fmt::Write as _;
 
 /// Formats a site's status as text.
@@ -110,7 +111,9 @@ fn routes(status: &Status) -> String {
     for channel in &status.channels {
         if let Some(drain) = &channel.drained {
             let (number, operator, since) = (channel.number, &drain.operator, time(drain.since_ms));
-            let _ = writeln!(text, "channel {number} is drained, by {operator} since {since}");
+            let state =
+                if operator == RECOVERY { "held (no charges, no refunds)" } else { "drained" };
+            let _ = writeln!(text, "channel {number} is {state}, by {operator} since {since}");
         }
     }
     if let Some(routes) = &status.routes {

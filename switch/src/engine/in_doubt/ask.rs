@@ -8,6 +8,9 @@ use crate::engine::order::{AttemptState, CancelCause};
 use crate::engine::output::Outputs;
 use protocol::code::RefundState;
 
+const HELD: &str = "its channel is held since a restore: look in the service's bill whether the \
+    money has gone back already, then `payswitch admin channel undrain`";
+
 impl Engine {
     /// Queues the cases that are due, then asks as many as the channels can take.
     pub(in crate::engine) fn work_due(&mut self, now: Now, out: &mut Outputs) {
@@ -99,6 +102,9 @@ impl Engine {
         let Some(operation) = self.next_operation(case, channel, now) else {
             return self.schedule_deadline(case, now);
         };
+        if operation == Operation::Refund && self.is_held(number) {
+            return self.refund_is_turned_away(case, Some(HELD), now);
+        }
         let (takes_turns, life_us) = (channel.rules.settled_by_state, channel.max_msg_life_us);
         let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
         let (again, phase) = (open.sent, open.quiet.send(operation, life_us, now));

@@ -3,7 +3,7 @@
 
 use super::connection::{Answer, Connection, Exchange};
 use super::http::{Settings, host_time, nonce};
-use crate::channel::bill::{NoTicket, Ticket, shown};
+use crate::channel::bill::{Delivery, NoTicket, Ticket, shown};
 use crate::channel::{Adapter, HttpRequest};
 use crate::config::{Access, ChannelSection};
 use crate::egress::Egress;
@@ -16,6 +16,8 @@ use tokio::time::{Instant, timeout};
 
 /// Largest file, bytes.
 pub const BYTES_MAX: u64 = 16 << 30;
+/// Largest answer that holds a file, bytes. It is verified in memory.
+const ENCLOSING_MAX: u64 = 256 << 20;
 /// How long a connection, an answer or the next piece of a file is waited for.
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -71,14 +73,37 @@ async fn fetch(
     let bills = renewed.as_deref().unwrap_or(adapter).bills();
     let bills = bills.ok_or_else(|| refused("this service has no bills"))?;
     let request = bills.ask(signer, day, host_time(), &nonce()?).map_err(refused)?;
-    let ticket =
-        ask(settings, &request).await?.heard(|it| bills.ticket(signer, it, host_time()))?;
-    let (access, path) = destination(&ticket, &settings.access).map_err(refused)?;
-    let request = bills.fetch(signer, path, host_time(), &nonce()?).map_err(refused)?;
-    let mut connection = connect(settings, &access).await.map_err(refused)?;
-    let streamed = connection.stream(&request, (BYTES_MAX, PATIENCE), sink).await;
-    streamed.map_err(|why| refused(format_args!("the download from {access} failed: {why}")))?;
-    Ok(ticket.sha1)
+    match bills.delivery() {
+        Delivery::Ticket(tickets) => {
+            let answer = ask(settings, &request).await?;
+            let ticket = answer.heard(|it| tickets.ticket(signer, it, host_time()))?;
+            let (access, path) = destination(&ticket, &settings.access).map_err(refused)?;
+            let request = tickets.fetch(signer, path, host_time(), &nonce()?).map_err(refused)?;
+            stream(settings, &access, &request, BYTES_MAX, sink).await?;
+            Ok(ticket.sha1)
+        }
+        Delivery::Enclosed(enclosures) => {
+            let (url, mut answer) = (enclosures.access(), Vec::new());
+            let unfit =
+                || refused(format_args!("{url}: expected https://NAME or https://NAME:PORT"));
+            let access = Access::parse(url).ok_or_else(unfit)?;
+            stream(settings, &access, &request, ENCLOSING_MAX, &mut answer).await?;
+            sink.write_all(&enclosures.file(signer, &answer, host_time())?).map_err(refused)?;
+            Ok(None)
+        }
+    }
+}
+
+async fn stream(
+    settings: &Settings,
+    access: &Access,
+    request: &HttpRequest,
+    bytes_max: u64,
+    sink: &mut dyn Write,
+) -> Result<(), NoTicket> {
+    let mut connection = connect(settings, access).await.map_err(refused)?;
+    let streamed = connection.stream(request, (bytes_max, PATIENCE), sink).await;
+    streamed.map_err(|why| refused(format_args!("the download from {access} failed: {why}")))
 }
 
 /// Sends a request to the first address that answers. These requests change nothing.

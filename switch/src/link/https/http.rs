@@ -420,6 +420,8 @@ fn asked(send: &Send) -> Option<ServiceCall<'_>> {
         total: *total,
         begun_ms: *begun_ms,
         charge_begun_ms: request.charge_begun_ms,
+        method: request.method,
+        scene: request.scene,
         channel_ref: request.channel_ref,
         reason: request.reason.as_deref().unwrap_or_default(),
         mch_id: request.mch_id,

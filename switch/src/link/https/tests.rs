@@ -57,7 +57,7 @@ pub(crate) fn genuine() -> Notice {
     let said = ServiceReply::nothing(Currency::new(*b"CNY").unwrap());
     let said = ServiceReply { status: ChannelStatus::Success, amount: 1, ..said };
     let charge_no = charge_number(&[7; 16], 1);
-    Notice { account: "1900000109".into(), charge_no, refund_no: None, said }
+    Notice { account: "1900000109".into(), charge_no, refund_no: None, begun_s: None, said }
 }
 
 impl Adapter for Plain {
@@ -303,6 +303,8 @@ impl World {
             total: amount,
             begun_ms: 0,
             charge_begun_ms: 0,
+            method: Method::Micropay,
+            scene: Scene::Pos,
             channel_ref: protocol::id::ShortText::EMPTY,
             reason: None,
             mch_id: MchId::parse(b"m").unwrap(),

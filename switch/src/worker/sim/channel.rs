@@ -27,6 +27,8 @@ pub(super) struct Charge {
     /// At a payment service: the account that all requests name, and when the charge arrived.
     pub(super) account: Option<Arc<str>>,
     pub(super) began_ms: u64,
+    /// When the charge and each refund began, by number, as their first request has said.
+    pub(super) times_ms: BTreeMap<String, u64>,
     /// An offer that cannot be withdrawn works, although the service knows no order yet.
     pub(super) offered: bool,
     /// A payer has seen its offer.
@@ -124,6 +126,8 @@ impl Request<'_> {
 
 /// Something that happens at a channel without a request.
 pub(super) enum Later {
+    /// The service tells that a charge has succeeded, which it had only accepted.
+    Notice,
     /// The payer confirms the charge, or refuses it.
     Payer,
     /// The payer opens an offer that cannot be withdrawn, and the service learns of the order.

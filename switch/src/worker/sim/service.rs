@@ -19,7 +19,13 @@ pub(super) fn act(contract: &Contract, charge: &mut Charge, request: &mut Reques
     let named = named.unwrap_or_else(|| panic!("C16: a request about {number} names no account"));
     let account = charge.account.get_or_insert_with(|| named.account.clone());
     assert!(*account == named.account, "C16: requests about {number} name two accounts");
-    match send.operation.operation {
+    // At some services the time is a part of the name.
+    let own = (send.request.refund_no.unwrap_or(number), named.begun_ms);
+    for (number, begun_ms) in [(number, named.charge_begun_ms), own] {
+        let first_ms = *charge.times_ms.entry(number.to_string()).or_insert(begun_ms);
+        assert!(first_ms == begun_ms, "C16: requests about {number} name two times");
+    }
+    let said = match send.operation.operation {
         Operation::Charge if contract.idempotent && charge.state.is_some() => {
             state(contract, charge)
         }
@@ -34,6 +40,18 @@ pub(super) fn act(contract: &Contract, charge: &mut Charge, request: &mut Reques
             refund(charge, request, named.again && contract.rules.refused_repeat_counts)
         }
         Operation::QueryRefund => Said::Status(charge.refund_status(request)),
+    };
+    if contract.defers_outcomes { deferred(contract, send.operation.operation, said) } else { said }
+}
+
+/// What is heard of an answer where requests are only accepted.
+fn deferred(contract: &Contract, asked: Operation, said: Said) -> Said {
+    use ChannelStatus::{Pending, Success};
+    match (asked, &said) {
+        (Operation::Charge, Said::Status(Success | Pending)) => NOTHING,
+        (Operation::Query, Said::Status(Pending)) if !contract.rules.offers => NOTHING,
+        (Operation::Refund, Said::Status(Success)) => Said::Status(Pending),
+        _ => said,
     }
 }
 
@@ -46,6 +64,9 @@ fn take(contract: &Contract, charge: &mut Charge, request: &mut Request) -> Said
     charge.began_ms = request.wall_ms;
     if !contract.rules.offers {
         charge.take(request);
+        if contract.defers_outcomes && charge.charged > 0 {
+            request.later = Some(Later::Notice);
+        }
         return state(contract, charge);
     }
     charge.amount = request.minor();

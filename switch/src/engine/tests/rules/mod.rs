@@ -7,6 +7,7 @@ mod decisions;
 mod doubt;
 mod duplicates;
 mod failed;
+mod holds;
 mod late;
 mod offers;
 mod overtaken;

@@ -399,7 +399,7 @@ fn a_drain_stands_in_the_log_and_in_checkpoints_from_its_level_on() {
     assert_eq!(world.goes(QR), Ok(2));
 
     let mut other = World::with(channels());
-    other.engine.heed_drains(world.engine.drains());
+    other.engine.heed_drains(&world.engine);
     assert_eq!(other.goes(QR), Ok(2), "it holds for every shard");
     other.assert_follower_agrees();
 }
@@ -409,7 +409,7 @@ fn an_engine_from_a_snapshot_routes_like_the_one_that_it_replaces() {
     let channels = || config((1..=4).map(channel).collect());
     let (mut first, mut world) = (World::with(channels()), World::with(channels()));
     first.drain(2, true).unwrap();
-    world.engine.heed_drains(first.engine.drains());
+    world.engine.heed_drains(&first.engine);
     world.route(vec![rule(&[2, 3, 4])], Vec::new());
     world.set_reached(3, false);
     world.give(Input::StepDown);

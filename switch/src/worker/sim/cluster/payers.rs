@@ -59,6 +59,7 @@ impl Cluster {
                     self.notify(send);
                 }
             }
+            Later::Notice => self.notify(send),
             Later::PayerOpens => self.channels.payer_opens(channel, number),
             Later::OfferEnds => {
                 // The last moment at which its payer can pay.
@@ -73,7 +74,7 @@ impl Cluster {
         self.checker.books(self.key_of(send), &self.channels, &self.setup);
     }
 
-    /// The notice that an offer is paid goes to the leader. No contract promises one.
+    /// The notice that a charge is paid goes to the leader. No contract promises one.
     fn notify(&mut self, send: &Send) {
         let leader = self.leader_of(usize::from(send.operation.shard));
         if let Some(site) = leader.filter(|_| self.random.percent(60)) {

@@ -1,0 +1,190 @@
+//! What UnionPay's answers prove.
+
+use super::*;
+use ChannelStatus::{Declined, NotFound, Pending, Success, Unavailable};
+use fields::Fields;
+use proptest::prelude::*;
+use protocol::code::Reason;
+
+fn heard(product: &'static Product, call: &ServiceCall<'_>, more: &[(&str, &str)]) -> ServiceReply {
+    adapter(product, KEYS).answer(call, &message(&body(call, more)), NOW, NONCE)
+}
+
+/// A verified answer to a query, which has found this code.
+fn found(product: &'static Product, kind: u8, code: &str) -> ServiceReply {
+    let said =
+        [("respCode", "00"), ("origRespCode", code), ("txnAmt", "88"), ("queryId", QUERY_ID)];
+    let reply = heard(product, &call(kind), &said);
+    assert_eq!(reply.unverified, None);
+    reply
+}
+
+#[test]
+fn the_vectors_have_their_meanings() {
+    assert_eq!(vectors("responses").len(), 23);
+    for vector in vectors("responses") {
+        let (name, mut product) = (text(&vector, "name"), &CODE);
+        let (mut call, expected) = match name {
+            "consume_refused_signature" => (call(kind::CHARGE), Ok(Declined)),
+            _ if name.starts_with("consume_") => (call(kind::CHARGE), Ok(Unavailable)),
+            "apply_qr" => (call(kind::CHARGE), Ok(Pending)),
+            "refund_accepted" => (call(kind::REFUND), Ok(Pending)),
+            _ => (call(kind::QUERY), of_query(name)),
+        };
+        if name == "apply_qr" {
+            (product, call.method) = (&ORDER, Method::QrCode);
+            call.request.charge_no = number("SW20260101000000000022");
+        }
+        let reply =
+            adapter(product, KEYS).answer(&call, &message(text(&vector, "raw")), NOW, NONCE);
+        assert_eq!(expected.is_ok(), vector["expect"] == "accept", "{name}");
+        let expected = (expected.unwrap_or(Unavailable), expected.err());
+        assert_eq!((reply.status, reply.unverified), expected, "{name}");
+        assert_eq!(reply.amount, if reply.status == Success { 88 } else { 0 }, "{name}");
+        assert_eq!(reply.slow, name == "query_too_many");
+        assert_eq!(reply.keys_refused, name == "consume_refused_signature");
+        assert!(!reply.turned_away, "{name}");
+        let code =
+            (name == "apply_qr").then_some("https://qr.95516.com/00010000/62001234567890?a=1");
+        assert_eq!(reply.offer.map(|it| it.text).as_deref(), code);
+    }
+}
+
+fn of_query(name: &str) -> Result<ChannelStatus, Unverified> {
+    match name {
+        "query_success" | "query_success_a6" | "nested_braces" => Ok(Success),
+        "query_pending" | "query_itself_failed" | "query_too_many" => Ok(Unavailable),
+        "query_failed" => Ok(Declined),
+        "query_not_found" => Ok(NotFound),
+        "no_signature" => Err(Unverified::Unsigned),
+        "no_cert" | "cert_of_merchant" | "cert_of_other_ca" => Err(Unverified::UnknownKey),
+        _ => Err(Unverified::Forged),
+    }
+}
+
+#[test]
+fn a_querys_code_is_read_by_what_it_asks_about() {
+    for (codes, expected) in [
+        ("00 A6", [Success, Success, Success]),
+        ("05 83", [Unavailable, Pending, Pending]),
+        ("03 04 12 42 74 75", [Unavailable; 3]),
+        // The payer of an order may try again.
+        ("01 02 39 60 64 65", [Declined, NotFound, Declined]),
+        ("06 70 99 ZZ", [Unavailable, NotFound, Unavailable]),
+    ] {
+        for code in codes.split(' ') {
+            let asked = [(&CODE, kind::QUERY), (&ORDER, kind::QUERY), (&ORDER, kind::QUERY_REFUND)];
+            assert_eq!(asked.map(|(of, kind)| found(of, kind, code).status), expected, "{code}");
+        }
+    }
+}
+
+#[test]
+fn only_a_success_keeps_its_query_id() {
+    let [paid, failed] = ["00", "64"].map(|code| found(&CODE, kind::QUERY, code));
+    assert_eq!([paid.channel_ref.as_str(), failed.channel_ref.as_str()], [QUERY_ID, "64"]);
+    assert_eq!(failed.detail, Reason::InsufficientFunds.wire());
+    assert!(found(&ORDER, kind::QUERY, "05").channel_ref.is_empty());
+}
+
+#[test]
+fn a_refused_query_says_nothing_about_its_transaction() {
+    for code in ["00", "01", "02", "10", "11", "31", "64"] {
+        let reply = heard(&CODE, &call(kind::QUERY), &[("respCode", code), ("txnAmt", "88")]);
+        assert_eq!((reply.status, reply.detail), (Unavailable, 0), "{code}");
+    }
+}
+
+#[test]
+fn a_success_counts_only_with_its_name_and_its_money() {
+    let with = |field| {
+        let said = [("respCode", "00"), ("origRespCode", "00"), ("txnAmt", "88"), field];
+        let reply = heard(&CODE, &call(kind::QUERY), &said);
+        (reply.status, reply.amount)
+    };
+    for other in [
+        ("merId", "777290058110049"),
+        ("orderId", REFUND_NO),
+        ("orderId", ""),
+        ("txnTime", "20260101080001"),
+        ("txnAmt", "0.88"),
+        ("txnAmt", "-88"),
+        ("txnAmt", "99999999999999999999"),
+    ] {
+        assert_eq!(with(other), (Unavailable, 0), "{other:?}");
+    }
+    assert_eq!(with(("settleAmt", "80")), (Success, 88));
+    assert_eq!(with(("reserved", "")), (Success, 88));
+    assert_eq!(with(("currencyCode", "840")), (Success, 0));
+}
+
+#[test]
+fn the_refusal_of_a_repeated_refund_leaves_the_first_in_doubt() {
+    let refused = Reason::ChannelDeclined.wire();
+    for (code, again, expected) in [
+        ("35", false, (Declined, refused, false)),
+        ("35", true, (Unavailable, refused, false)),
+        ("12", true, (Unavailable, 0, false)),
+        ("03", false, (Unavailable, 0, false)),
+        ("06", true, (Unavailable, 0, true)),
+    ] {
+        let reply =
+            heard(&CODE, &ServiceCall { again, ..call(kind::REFUND) }, &[("respCode", code)]);
+        assert_eq!((reply.status, reply.detail, reply.turned_away), expected, "{code}");
+    }
+}
+
+#[test]
+fn an_outage_counts_against_the_address_and_only_a_signed_one_ends_a_charge() {
+    let charge = call(kind::CHARGE);
+    let busy = heard(&CODE, &charge, &[("respCode", "06")]);
+    assert!(busy.failed && busy.turned_away);
+    for body in ["respCode=06", "<html>Bad gateway</html>", ""] {
+        let reply = adapter(&CODE, KEYS).answer(&charge, &message(body), NOW, NONCE);
+        assert_eq!((reply.status, reply.failed, reply.turned_away), (Unavailable, true, false));
+    }
+}
+
+#[test]
+fn an_app_gets_its_tn() {
+    let order = ServiceCall { method: Method::Wallet, scene: Scene::App, ..call(kind::CHARGE) };
+    let offer = |tn| heard(&ORDER, &order, &[("respCode", "00"), ("tn", tn)]).offer;
+    assert_eq!(offer("611").unwrap().text, r#"{"tn":"611"}"#);
+    assert_eq!(offer(""), None);
+}
+
+#[test]
+fn operators_read_the_code_that_is_no_success() {
+    let remark = |name| answer::remark(&message(&vector("responses", name, "raw"))).to_string();
+    assert_eq!(remark("query_failed"), ", 64, 卡上的余额不足[6400000]");
+    assert_eq!(remark("query_not_found"), ", 34, 查无此交易[3400000]");
+    assert_eq!(remark("query_success"), format!(", request {QUERY_ID}"));
+}
+
+#[test]
+fn a_name_counts_once_and_fields_are_bounded() {
+    let many: String = (0..256).map(|at| format!("&f{at}=1")).collect();
+    for rest in ["&respCode=01", &many] {
+        assert!(Fields::of_answer(format!("respCode=00{rest}").as_bytes()).is_none());
+    }
+}
+
+proptest! {
+    #[test]
+    fn an_answer_is_split_outside_brackets(
+        mut all in prop::collection::btree_map(
+            "[a-q]{1,8}",
+            r"([a-z+=%成]|\{[a&=]{0,4}(\{[a&=]{0,4}\})?[a&=]{0,4}\}|\[[a&=]{0,4}\]){0,5}",
+            0..8,
+        ),
+    ) {
+        all.insert("respCode".into(), "00".into());
+        let body = form::signed_text(pairs(&all));
+        prop_assert!(Fields::of_answer(body.as_bytes()).unwrap().signed().eq(pairs(&all)));
+    }
+
+    #[test]
+    fn a_time_is_read_back(unix_ms in 0..4_000_000_000_000_u64) {
+        prop_assert_eq!(fields::unix_s(&fields::time(unix_ms)), Some(unix_ms / 1000));
+    }
+}

@@ -1,0 +1,51 @@
+//! What UnionPay's notices prove.
+
+use super::*;
+
+fn heard(body: &str) -> Result<Notice, Unverified> {
+    adapter(&CODE, KEYS).notice(&message(body), NOW)
+}
+
+#[test]
+fn the_vectors_are_verified_and_only_a_payment_counts() {
+    let [paid, refunded, tampered] = ["consume_success", "refund_success", "tampered"]
+        .map(|name| heard(&vector("notifications", name, "form_body")));
+    let paid = paid.unwrap();
+    assert!(paid.reports_payment());
+    let name = (&*paid.account, paid.charge_no.as_str(), paid.begun_s);
+    assert_eq!(name, (MER_ID, CHARGE_NO, Some(BEGUN_MS / 1000)));
+    assert_eq!((paid.said.amount, paid.said.channel_ref.as_str()), (88, QUERY_ID));
+    assert!(!refunded.unwrap().reports_payment());
+    assert_eq!(tampered, Err(Unverified::Forged));
+}
+
+#[test]
+fn an_acceptance_that_is_posted_as_a_notice_pays_nothing() {
+    let answer = vector("responses", "consume_accepted", "raw");
+    let posted = form::encode(answer.split('&').map(|field| field.split_once('=').unwrap()));
+    assert!(!heard(&posted).unwrap().reports_payment());
+}
+
+#[test]
+fn a_payment_is_a_successful_purchase_of_one_of_the_accounts() {
+    for (field, expected) in [
+        (("respCode", "A6"), Ok(true)),
+        (("reqReserved", "100%25+"), Ok(true)),
+        (("respCode", "64"), Ok(false)),
+        (("txnType", "31"), Ok(false)),
+        (("origRespCode", "05"), Ok(false)),
+        (("origRespCode=05&origRespMsg", "x"), Err(Unverified::Unreadable)),
+        (("merId", "777290058110049"), Err(Unverified::UnknownKey)),
+    ] {
+        let said =
+            [("respCode", "00"), ("txnType", "01"), ("txnAmt", "88"), ("settleAmt", "88"), field];
+        let notice = heard(&form::encode(pairs(&signed(&call(kind::CHARGE), &said))));
+        assert_eq!(notice.map(|it| it.reports_payment()), expected, "{field:?}");
+    }
+}
+
+#[test]
+fn the_acknowledgement_is_200() {
+    let statuses = [Ok(()), Err((503, "later"))].map(|it| (SERVICE.notice_reply)(it).status);
+    assert_eq!(statuses, [200, 503]);
+}
