@@ -10,11 +10,46 @@ use crate::engine::Input;
 use crate::engine::input::Evidence;
 use crate::engine::output::Send;
 use crate::link::lease_gate::{self, Fate, LeaseGate};
-use crate::link::native::AnyLink;
+use crate::link::native::Link;
+use crate::link::service::ServiceLink;
 use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::Item;
 use crate::queues::inbox::Inbox;
+
+/// A channel's link, of any protocol.
+#[derive(Clone)]
+pub enum AnyLink {
+    /// Our own frames.
+    Native(Rc<Link>),
+    /// A payment service over HTTPS.
+    Service(Rc<ServiceLink>),
+}
+
+impl AnyLink {
+    /// Takes a request. False: provably not sent.
+    pub fn send(&self, send: &Send) -> bool {
+        match self {
+            Self::Native(link) => link.send(send),
+            Self::Service(link) => link.send(send),
+        }
+    }
+
+    /// Wakes the writers of streams that have new data.
+    pub fn wake_streams(&self) {
+        if let Self::Native(link) = self {
+            link.wake_streams();
+        }
+    }
+
+    /// Waits until a connection attempt has succeeded or failed. Supports one waiter.
+    pub async fn tried(&self) {
+        match self {
+            Self::Native(link) => link.tried().await,
+            Self::Service(link) => link.tried().await,
+        }
+    }
+}
 
 /// The links to all channels, behind the lease gate.
 pub struct Links {

@@ -1,8 +1,10 @@
 //! The links to payment services: our own frames over QUIC, or HTTPS. Knows no gateway and no
 //! other site.
 
+mod health;
 pub mod https;
 pub mod lease_gate;
 pub mod links;
 pub mod native;
 pub mod service;
+mod stream;

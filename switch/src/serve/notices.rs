@@ -10,7 +10,7 @@ use super::net::Net;
 use crate::config::Config;
 use crate::engine::Input;
 use crate::failure::ServeError;
-use crate::link::native::AnyLink;
+use crate::link::links::AnyLink;
 use crate::notices::{NoticeServer, Service};
 use crate::queues::exchange::Item;
 use crate::tls::Shown;

@@ -3,14 +3,13 @@
 use super::http::Settings;
 use crate::channel::{HttpMessage, HttpRequest};
 use crate::config::Access;
+use crate::link::stream::{self, Stream};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::{Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
-use rustls_pki_types::ServerName;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -77,22 +76,12 @@ impl Connection {
         access: &Access,
         tcp: TcpStream,
     ) -> Result<Self, String> {
-        let text = |error: &dyn std::fmt::Display| error.to_string();
-        let options = tcp.set_zero_linger().and_then(|()| {
-            let ms = settings.write_timeout.as_millis() as u32;
-            rustix::net::sockopt::set_tcp_user_timeout(&tcp, ms).map_err(Into::into)
-        });
-        options.map_err(|error| text(&error))?;
-        if access.is_plain {
-            return Self::over(tcp, access).await;
-        }
-        let name = ServerName::try_from(access.host.clone()).map_err(|error| text(&error))?;
-        let tls = tokio_rustls::TlsConnector::from(settings.tls.clone());
-        Self::over(tls.connect(name, tcp).await.map_err(|error| text(&error))?, access).await
+        let stream = stream::open(tcp, access, settings.tls.clone(), settings.write_timeout);
+        Self::over(stream.await?, access).await
     }
 
-    async fn over(
-        stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
+    pub(in crate::link) async fn over(
+        stream: Box<dyn Stream>,
         access: &Access,
     ) -> Result<Self, String> {
         let (sender, connection) =

@@ -4,10 +4,8 @@
 //! those. Only the engine repeats a request that was written.
 
 pub mod accounts;
-mod addresses;
 pub mod bill;
 mod connection;
-mod gate;
 mod http;
 mod keys;
 mod queue;
@@ -15,4 +13,5 @@ mod queue;
 pub(crate) mod tests;
 mod transport;
 
+use super::health::{addresses, gate};
 pub use http::{HttpLink, LinkEvent, Settings, start};

@@ -22,8 +22,6 @@ use protocol::frame::Splitter;
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
-use crate::link::service::ServiceLink;
-
 use crate::clock;
 use crate::config::ChannelSection;
 use crate::engine::Input;
@@ -48,40 +46,6 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 type BiStream = (quinn::SendStream, quinn::RecvStream);
 /// One operation in this many is timed.
 const SAMPLE: u64 = 64;
-
-/// A channel's link, of either protocol.
-#[derive(Clone)]
-pub enum AnyLink {
-    /// Our own frames.
-    Native(Rc<Link>),
-    /// A payment service over HTTPS.
-    Service(Rc<ServiceLink>),
-}
-
-impl AnyLink {
-    /// Takes a request. False: provably not sent.
-    pub fn send(&self, send: &Send) -> bool {
-        match self {
-            Self::Native(link) => link.send(send),
-            Self::Service(link) => link.send(send),
-        }
-    }
-
-    /// Wakes the writers of streams that have new data.
-    pub fn wake_streams(&self) {
-        if let Self::Native(link) = self {
-            link.wake_streams();
-        }
-    }
-
-    /// Waits until a connection attempt has succeeded or failed. Supports one waiter.
-    pub async fn tried(&self) {
-        match self {
-            Self::Native(link) => link.tried().await,
-            Self::Service(link) => link.tried().await,
-        }
-    }
-}
 
 /// The bytes queued for a stream's writer.
 struct Outgoing {

@@ -12,7 +12,7 @@ const STAY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(
 const RECOVERED: Duration = Duration::from_secs(900);
 
 /// Addresses by their place in `access`.
-pub(super) struct Addresses {
+pub(in crate::link) struct Addresses {
     count: usize,
     current: usize,
     /// Consecutive failures of the current address.
@@ -24,30 +24,30 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    pub(super) fn new(count: usize) -> Self {
+    pub(in crate::link) fn new(count: usize) -> Self {
         Self { count, current: 0, failures: 0, given_up: 0, left: None }
     }
 
-    pub(super) fn current(&self) -> usize {
+    pub(in crate::link) fn current(&self) -> usize {
         self.current
     }
 
     /// Every address has failed in turn.
-    pub(super) fn is_away(&self) -> bool {
+    pub(in crate::link) fn is_away(&self) -> bool {
         self.given_up >= self.count
     }
 
-    pub(super) fn is_on_standby(&self) -> bool {
+    pub(in crate::link) fn is_on_standby(&self) -> bool {
         self.current > 0 && !self.is_away()
     }
 
     /// Whether the first address may be probed, in order to return to it.
-    pub(super) fn may_return(&self, now: Instant) -> bool {
+    pub(in crate::link) fn may_return(&self, now: Instant) -> bool {
         self.current > 0 && self.left.is_none_or(|(since, stay)| now >= since + stay)
     }
 
     /// A request was answered.
-    pub(super) fn worked(&mut self, at: usize) {
+    pub(in crate::link) fn worked(&mut self, at: usize) {
         if self.is_away() || at == self.current {
             self.choose(at);
         }
@@ -55,12 +55,12 @@ impl Addresses {
     }
 
     /// Uses an address that has answered.
-    pub(super) fn choose(&mut self, at: usize) {
+    pub(in crate::link) fn choose(&mut self, at: usize) {
         (self.current, self.failures, self.given_up) = (at, 0, 0);
     }
 
     /// A request failed. Those that were under way at another address count for nothing.
-    pub(super) fn failed(&mut self, at: usize, now: Instant) {
+    pub(in crate::link) fn failed(&mut self, at: usize, now: Instant) {
         self.failures += u32::from(at == self.current);
         if self.failures < FAILURES_MAX {
             return;

@@ -10,13 +10,13 @@ use tokio::time::Instant;
 /// Consecutive failures that close the gate.
 const FAILURES_MAX: u32 = 5;
 /// The gate closes if a new charge waits longer than this for a connection.
-pub(super) const WAITED_MAX: Duration = Duration::from_millis(100);
+pub(in crate::link) const WAITED_MAX: Duration = Duration::from_millis(100);
 /// Shortest and longest pause; each that follows another is twice as long.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 /// An observation of the service's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Sign {
+pub(in crate::link) enum Sign {
     /// A verified answer.
     Answered,
     /// No answer, or one that says nothing.
@@ -29,7 +29,7 @@ pub(super) enum Sign {
 
 /// The gate of one account. While it is closed, the service is the last choice.
 #[derive(Default, PartialEq)]
-pub(super) struct Gate {
+pub(in crate::link) struct Gate {
     failures: u32,
     pause: Duration,
     closed_until: Option<Instant>,
@@ -39,11 +39,11 @@ pub(super) struct Gate {
 
 impl Gate {
     /// Until when it is closed; `None`: it is open.
-    pub(super) fn closed_until(&self, now: Instant) -> Option<Instant> {
+    pub(in crate::link) fn closed_until(&self, now: Instant) -> Option<Instant> {
         self.closed_until.filter(|until| now < *until)
     }
 
-    pub(super) fn sees(&mut self, sign: Sign, now: Instant) {
+    pub(in crate::link) fn sees(&mut self, sign: Sign, now: Instant) {
         let is_closed = self.closed_until(now).is_some();
         match sign {
             Sign::Answered => {
