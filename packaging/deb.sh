@@ -50,6 +50,7 @@ install -Dm644 -t "$root/usr/lib/systemd/system" $files/*.{service,timer}
 install -Dm644 $files/payswitch.sysusers "$root/usr/lib/sysusers.d/payswitch.conf"
 install -Dm644 -t "$root/usr/share/payswitch" $files/prometheus.yml packaging/{alerts.yml,dashboard.json} docs/openapi.json
 install -Dm644 -t "$root/usr/share/doc/payswitch" docs/*.md
+install -Dm644 -t "$root/usr/share/doc/payswitch/cards" docs/cards/*.toml
 install -Dm644 -t "$root/usr/share/doc/payswitch/own_service" docs/own_service/{openapi.yaml,service.py}
 install -D -t "$root/DEBIAN" $files/{postinst,prerm,postrm}
 pack payswitch payswitch ", ca-certificates, systemd-standalone-sysusers | systemd-sysusers" \

@@ -20,6 +20,7 @@ pub use reading::Reading;
 pub use stalls::Stalls;
 
 use crate::config::Config;
+use crate::engine::input::Evidence;
 use crate::engine::routing::Passed;
 use protocol::code::{Code, OrderState, RefundState};
 use service::ServiceState;
@@ -303,6 +304,17 @@ pub struct ChannelMetrics {
     pub passed: Table<{ Passed::NAMES.len() }>,
     /// What its link knows of a payment service.
     pub service: Arc<ServiceState>,
+}
+
+impl ChannelMetrics {
+    /// Counts the outcome of a request.
+    pub fn count(&self, evidence: &Evidence) {
+        match evidence {
+            Evidence::NotSent => self.not_sent.add(1),
+            Evidence::Lost => self.lost.add(1),
+            _ => self.answered.add(1),
+        }
+    }
 }
 
 /// The expiry of a certificate that the site presents, Unix seconds.

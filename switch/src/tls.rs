@@ -22,7 +22,7 @@ pub use certificate::{Audience, Certificate, Shown, Unfit, date};
 pub use https::{FrontTls, http_server};
 pub use identity::{Identity, IdentityError, Role, identity, peer_identity, peer_site};
 pub use peer::{PeerTls, peer_endpoint, require_site_role};
-pub use service::service_client;
+pub use service::{mutual_client, service_client};
 pub use site::SiteTls;
 pub use transport::{
     EndpointKeys, channel_client, channel_endpoint, channel_transport, gateway_endpoint,
@@ -165,9 +165,7 @@ impl Credentials {
     /// [`TlsError`] naming the file at fault.
     pub fn load(cert: &Path, key: &Path, ca: &Path) -> Result<Self, TlsError> {
         let chain = certificates(cert)?;
-        let pem = read_private(key)?;
-        let private = PrivateKeyDer::from_pem_slice(pem.expose())
-            .map_err(|source| unreadable("a private key", key, pem.expose(), source))?;
+        let private = private_key(key)?;
         let mut roots = RootCertStore::empty();
         let authorities = certificates(ca)?;
         for authority in &authorities {
@@ -303,4 +301,11 @@ pub fn crypto_provider() -> CryptoProvider {
 pub fn refuse_early_data(config: &ServerConfig) -> Result<(), TlsError> {
     let off = config.max_early_data_size == 0 && config.send_tls13_tickets == 0;
     if off { Ok(()) } else { Err(TlsError::EarlyData) }
+}
+
+/// Reads a PEM file that must be private to its owner.
+fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
+    let pem = read_private(path)?;
+    PrivateKeyDer::from_pem_slice(pem.expose())
+        .map_err(|source| unreadable("a private key", path, pem.expose(), source))
 }

@@ -7,6 +7,7 @@ mod bad_input;
 mod bills;
 mod books;
 mod browser;
+mod card_hosts;
 mod certificates;
 mod channels;
 mod checkpoint;

@@ -272,10 +272,10 @@ impl Command for AccountRequest {
             _ => return Err(Refusal::bad_request("exactly one of mch and shard")),
         };
         if !account.is_empty() && !is_account(&service, &account) {
-            let message = match crate::channel::service(&service) {
+            let message = match crate::channel::kinds().find(|kind| *kind == service) {
                 Some(_) => format!("account: not one of the service {service:?}"),
                 None => {
-                    let kinds: Vec<_> = crate::channel::SERVICES.iter().map(|it| it.kind).collect();
+                    let kinds: Vec<_> = crate::channel::kinds().collect();
                     format!("service: {service:?}; allowed: {}", kinds.join(", "))
                 }
             };

@@ -81,14 +81,7 @@ impl KeysFile<'_> {
         let bytes = self.files.read(self.path, true)?;
         let text = std::str::from_utf8((*bytes).as_ref())
             .map_err(|_| self.invalid("is not UTF-8; save it in that encoding"))?;
-        toml::from_str(text).map_err(|error| {
-            let before = error.span().and_then(|span| text.get(..span.start));
-            self.invalid(format_args!(
-                "{}{}",
-                before.map(place).unwrap_or_default(),
-                error.message()
-            ))
-        })
+        toml::from_str(text).map_err(|error| self.invalid(describe(text, &error)))
     }
 
     /// A fault in the keys file.
@@ -179,6 +172,12 @@ impl KeysFile<'_> {
         let bytes = self.files.read(&path, is_secret)?;
         parse((*bytes).as_ref()).map_err(|problem| FileError::new(&path, problem))
     }
+}
+
+/// A fault in a TOML text, with its line and key.
+pub(super) fn describe(text: &str, error: &toml::de::Error) -> String {
+    let before = error.span().and_then(|span| text.get(..span.start));
+    before.map(place).unwrap_or_default() + error.message()
 }
 
 /// Names the line and the key at the end of a text: `line 4, mchid: `.

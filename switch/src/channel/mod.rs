@@ -1,4 +1,4 @@
-//! Adapters for HTTP payment services: they build and sign requests, and interpret answers.
+//! Adapters for payment services: they build and sign requests, and interpret answers.
 //!
 //! Pure: keys, time and nonces are arguments. An adapter uses no socket, clock, file or random
 //! source, and sees only the current request of a payment. Each service has a folder, tested
@@ -11,6 +11,7 @@ pub mod bill;
 mod evidence;
 mod form;
 pub mod http;
+pub mod iso8583;
 pub mod keys;
 mod keys_file;
 mod message;
@@ -28,7 +29,7 @@ use crate::engine::config::Rules;
 use crate::engine::payer::PayerDetails;
 use protocol::code::Method;
 
-/// Every payment service that has an adapter.
+/// Every payment service that is reached over HTTP.
 pub const SERVICES: &[&Service] =
     &[&wechatpay::SERVICE, &alipay::SERVICE, &http::SERVICE, &unionpay::SERVICE];
 
@@ -78,9 +79,9 @@ impl PartialEq for Product {
 }
 
 impl Product {
-    /// The service that it belongs to.
-    pub fn service(&self) -> &'static Service {
-        service(self.kind).unwrap_or_else(|| unreachable!("products come from the list"))
+    /// The service that it belongs to; `None` for cards, which do not travel over HTTP.
+    pub fn service(&self) -> Option<&'static Service> {
+        service(self.kind)
     }
 
     /// Whether it takes this currency.
@@ -96,16 +97,29 @@ pub fn service(kind: &str) -> Option<&'static Service> {
 
 /// Every product of every service.
 pub fn products() -> impl Iterator<Item = &'static Product> {
-    SERVICES.iter().flat_map(|service| service.products).copied()
+    SERVICES.iter().flat_map(|service| service.products).copied().chain([&iso8583::PURCHASE])
+}
+
+/// The products of one kind.
+pub fn products_of(kind: &str) -> impl Iterator<Item = &'static Product> {
+    products().filter(move |product| product.kind == kind)
+}
+
+/// Every `kind` at which merchants have accounts.
+pub fn kinds() -> impl Iterator<Item = &'static str> {
+    SERVICES.iter().map(|service| service.kind).chain([iso8583::KIND])
 }
 
 /// The product that a `[[channels]]` entry names.
 pub fn product(kind: &str, name: &str) -> Option<&'static Product> {
-    service(kind)?.products.iter().copied().find(|product| product.name == name)
+    products_of(kind).find(|product| product.name == name)
 }
 
 /// Whether a text names an account at this kind of service.
 pub fn is_account(kind: &str, account: &str) -> bool {
+    if kind == iso8583::KIND {
+        return iso8583::is_account(account);
+    }
     account.len() <= ACCOUNT_MAX && service(kind).is_some_and(|it| (it.is_account)(account))
 }
 
@@ -145,7 +159,7 @@ mod tests {
     fn products_are_found_by_their_names() {
         for known in products() {
             assert_eq!(product(known.kind, known.name), Some(known));
-            assert!(known.service().products.contains(&known));
+            assert!(kinds().any(|kind| kind == known.kind));
         }
         assert_eq!(product("wechatpay", "refund"), None);
         assert_eq!(product("native", "code"), None);

@@ -60,6 +60,15 @@ impl Access {
             is_plain,
         })
     }
+
+    /// Reads `tls://NAME:PORT`, and the same with `tcp://` for loopback.
+    pub fn parse_stream(url: &str) -> Option<Self> {
+        match url.split_once("://").filter(|(_, rest)| rest.contains(':'))? {
+            ("tls", rest) => Self::parse(&format!("https://{rest}")),
+            ("tcp", rest) => Self::parse(&format!("http://{rest}")),
+            _ => None,
+        }
+    }
 }
 
 fn usual_port(is_plain: bool) -> u16 {

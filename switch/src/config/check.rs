@@ -29,6 +29,7 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
     check.routes(config);
     check.gateways(config);
     check.http(config);
+    super::cards::check(config, check.problems);
     super::notices::check(config, check.problems);
     super::books::check(config, check.problems);
 }
@@ -344,7 +345,8 @@ impl Check<'_> {
             self.server_name(format_args!("{at}.server_name"), &channel.server_name);
         } else {
             self.range(format_args!("{at}.access (entries)"), channel.access.len(), 1, 8);
-            for url in channel.access.iter().filter(|url| Access::parse(url).is_none()) {
+            let urls = channel.access.iter().filter(|_| channel.cards.is_none());
+            for url in urls.filter(|url| Access::parse(url).is_none()) {
                 self.refuse(
                     format_args!("{at}.access"),
                     url,

@@ -1,6 +1,6 @@
 //! Converts the file's settings to the engine's: microseconds and parsed ids.
 
-use super::{ChannelSection, Config, under_contract};
+use super::{ChannelSection, Config, card_channel, under_contract};
 use crate::engine::config::{ChannelConfig, EngineConfig, Rules};
 use protocol::code::Method;
 use protocol::id::ShortText;
@@ -76,9 +76,11 @@ impl Config {
             rules: Rules { hashed_refund_numbers: section.hashed_refund_numbers, ..Rules::NATIVE },
             service: None,
         };
-        match section.service() {
-            Some(product) => under_contract(channel, product, section.keys.display().to_string()),
-            None => channel,
+        let keys = section.keys.display().to_string();
+        match (&section.cards, section.service()) {
+            (Some(cards), _) => card_channel(channel, cards.engine(self.shards), keys),
+            (None, Some(product)) => under_contract(channel, product, keys),
+            (None, None) => channel,
         }
     }
 }

@@ -7,6 +7,7 @@
 
 mod address;
 pub mod books;
+pub mod cards;
 mod changes;
 mod check;
 mod engine;
@@ -29,7 +30,7 @@ pub use engine::HOLD_US;
 pub use levels::LevelSettings;
 pub use proxy::Proxy;
 pub use sections::*;
-pub use services::under_contract;
+pub use services::{card_channel, under_contract};
 
 use crate::engine::Level;
 use crate::replica::Timing;
@@ -303,8 +304,13 @@ impl Config {
         self.books.iter_mut().for_each(|books| books.resolve_paths(directory, &self.data_dir));
         for channel in &mut self.channels {
             let paths = [&mut channel.cert, &mut channel.key, &mut channel.ca, &mut channel.keys];
+            let vault = channel.cards.iter_mut().flat_map(cards::CardSection::paths);
             // Native channels have no keys file, payment services no certificate of ours.
-            paths.into_iter().filter(|path| !path.as_os_str().is_empty()).for_each(resolve);
+            paths
+                .into_iter()
+                .chain(vault)
+                .filter(|path| !path.as_os_str().is_empty())
+                .for_each(resolve);
         }
     }
 

@@ -64,12 +64,13 @@ fn takes(section: &ChannelSection) -> Takes {
     let wallet = section.wallet.as_deref().or(product.and_then(|product| product.wallet));
     let prefixes = product.map_or(&[][..], |product| product.payer_prefixes);
     let prefixes = || prefixes.iter().map(ToString::to_string).collect();
-    let currencies = product.iter().flat_map(|product| product.currencies);
+    let currencies = product.iter().flat_map(|product| product.currencies).copied();
+    let of_host = section.cards.iter().flat_map(|it| it.currencies.keys().map(String::as_str));
     Takes {
         wallet: wallet.and_then(|it| ShortText::new(it.as_bytes())).filter(|it| !it.is_empty()),
         payer_prefixes: section.payer_prefixes.clone().unwrap_or_else(prefixes),
         methods: product.map_or(&[], |product| product.methods),
-        currencies: currencies.filter_map(|code| currency(code)).collect(),
+        currencies: currencies.filter_map(currency).chain(of_host.filter_map(currency)).collect(),
         fits: product.map(|product| product.fits),
     }
 }

@@ -344,6 +344,9 @@ pub struct ChannelSection {
     /// Of a payment service: the URL for its notifications, derived from `[notices]`.
     #[serde(skip)]
     pub notices: String,
+    /// Of a card channel: its own keys.
+    #[serde(skip)]
+    pub cards: Option<super::cards::CardSection>,
     /// Where it listens.
     pub address: Address,
     /// Name in its certificate.
@@ -419,8 +422,10 @@ pub struct ChannelSection {
 impl<'de> Deserialize<'de> for ChannelSection {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut entry = toml::Table::deserialize(deserializer)?;
+        let cards = super::cards::take(&mut entry).map_err(D::Error::custom)?;
         super::services::complete(&mut entry).map_err(D::Error::custom)?;
         Self::deserialize(toml::Value::Table(entry))
+            .map(|section| Self { cards, ..section })
             .map_err(|error| D::Error::custom(error.message()))
     }
 }

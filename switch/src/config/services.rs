@@ -3,8 +3,8 @@
 //! Such an entry names a product, whose contract is built into the program, and a keys file. This
 //! module fills in the keys of native channels, so that both kinds share one section type.
 
-use crate::channel::{Product, SERVICES, product, service};
-use crate::engine::config::{ChannelConfig, ServiceConfig};
+use crate::channel::{Product, iso8583, kinds, product, products_of};
+use crate::engine::config::{CardConfig, ChannelConfig, ServiceConfig};
 use protocol::id::ShortText;
 use toml::{Table, Value};
 
@@ -33,18 +33,22 @@ pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
     let text = |key: &str| entry.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
     let (kind, name) = (text("kind"), text("product"));
     let of = |keys: &[&'static str]| keys.iter().copied().find(|key| entry.contains_key(*key));
-    let Some(service) = service(&kind) else {
+    if !kinds().any(|known| known == kind) {
         if kind != "native" && entry.contains_key("kind") {
-            let kinds: String = SERVICES.iter().map(|it| format!(", `{}`", it.kind)).collect();
+            let kinds: String = kinds().map(|kind| format!(", `{kind}`")).collect();
             return Err(format!("unknown variant `{kind}`, expected one of `native`{kinds}"));
         }
         return of(&SERVICE)
             .or_else(|| of(&["refund_plan_ms", "proxy"]))
             .map_or(Ok(()), |key| Err(format!("{key}: not for kind {kind:?}")));
-    };
+    }
     let has_choice =
         product_for(&kind, &name, true).is_some() && product_for(&kind, &name, false).is_some();
-    let mut fixed = NATIVE.into_iter().filter(|key| !(has_choice && *key == "reversible"));
+    let is_stated = |key: &str| {
+        has_choice && key == "reversible"
+            || kind == iso8583::KIND && super::cards::STATED.contains(&key)
+    };
+    let mut fixed = NATIVE.into_iter().filter(|key| !is_stated(key));
     if let Some(key) = fixed.find(|key| entry.contains_key(*key)) {
         return Err(format!("{key}: not for kind {kind:?}, whose product says it"));
     }
@@ -54,7 +58,7 @@ pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
     let chosen = entry.get("reversible").and_then(Value::as_bool);
     let chosen = chosen.and_then(|reversible| product_for(&kind, &name, reversible));
     let product = chosen.or_else(|| product(&kind, &name)).ok_or_else(|| {
-        let mut names: Vec<_> = service.products.iter().map(|it| it.name).collect();
+        let mut names: Vec<_> = products_of(&kind).map(|it| it.name).collect();
         names.dedup();
         format!("product: {name:?}; allowed: {}", names.join(", "))
     })?;
@@ -67,8 +71,8 @@ pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
 /// The product of an entry. A service may list a product twice, with and without reversals. Then
 /// the entry's `reversible` chooses, and the first is the default.
 pub(super) fn product_for(kind: &str, name: &str, reversible: bool) -> Option<&'static Product> {
-    let mut products = service(kind)?.products.iter().copied();
-    products.find(|product| product.name == name && product.contract.reversible == reversible)
+    products_of(kind)
+        .find(|product| product.name == name && product.contract.reversible == reversible)
 }
 
 /// The engine's channel for a product: its contract, with the times and budgets of `channel`.
@@ -82,9 +86,17 @@ pub fn under_contract(channel: ChannelConfig, product: &Product, keys: String) -
         reversible: contract.reversible,
         fence_on_cancel: contract.fences,
         rules: contract.rules,
-        service: Some(ServiceConfig { kind, keys }),
+        service: Some(ServiceConfig { kind, keys, cards: None }),
         ..channel
     }
+}
+
+/// As [`under_contract`], for a card channel. Hosts differ in their fence, so `channel` states it.
+pub fn card_channel(channel: ChannelConfig, cards: CardConfig, keys: String) -> ChannelConfig {
+    let fence_on_cancel = channel.fence_on_cancel;
+    let channel = under_contract(channel, &iso8583::PURCHASE, keys);
+    let service = channel.service.map(|service| ServiceConfig { cards: Some(cards), ..service });
+    ChannelConfig { fence_on_cancel, service, ..channel }
 }
 
 fn defaults(product: &Product) -> [(&'static str, Value); 15] {

@@ -13,7 +13,7 @@
 use super::config::{ChannelConfig, ServiceConfig};
 use super::input::{Now, Operation};
 use super::order::Refund;
-use super::output::{Outputs, Payer, ServiceRequest};
+use super::output::{CardRequest, Outputs, Payer, ServiceRequest};
 use super::record::{AccountPut, Begin, ForService};
 use super::{ApplyError, Engine};
 use protocol::id::ShortText;
@@ -104,7 +104,10 @@ impl Engine {
         };
         let own = self.merchants.at(merchant).accounts.of(&service.kind);
         let account = own.or_else(|| self.accounts_of_all.of(&service.kind));
-        account.filter(|_| self.level.names_accounts())
+        account.filter(|account| match &service.cards {
+            Some(cards) => self.level.takes_cards() && cards.charges(account),
+            None => self.level.names_accounts(),
+        })
     }
 
     /// The channel's payment service settings; `None` for a native channel.
@@ -157,6 +160,8 @@ impl Engine {
         let (order, attempt) = (&self.orders[sequence], self.orders.attempt(sequence, ordinal)?);
         let payer = self.leading.payers.get(&sequence).filter(|_| operation == Operation::Charge);
         let charged = if attempt.charged > 0 { attempt.charged } else { order.amount };
+        let card = self.card_request(sequence, ordinal);
+        let reverses_purchase = card.is_some() && operation == Operation::Reverse;
         Some(Arc::new(ServiceRequest {
             account: Arc::clone(self.accounts.text(attempt.account)),
             total: Amount::new(charged)?,
@@ -168,7 +173,8 @@ impl Engine {
             reason: None,
             mch_id: self.merchants.at(order.merchant).merchant.mch_id,
             out_trade_no: order.out_trade_no,
-            again: false,
+            again: reverses_purchase && !self.is_only_copy(order.live.case),
+            card,
             payer: payer.map(|payer| (order.method, order.scene, Arc::clone(payer))),
         }))
     }
@@ -183,7 +189,15 @@ impl Engine {
         let asked =
             self.ask_service(channel, refund.sequence, Operation::QueryRefund, refund.attempt)?;
         let (begun_ms, reason) = (refund.created_ms, refund.reason_text.clone());
-        Some(Arc::new(ServiceRequest { begun_ms, again, reason, ..ServiceRequest::clone(&asked) }))
+        let card = asked.card.clone().zip(refund.trace);
+        let card = card.map(|(card, trace)| CardRequest { trace, ..card });
+        Some(Arc::new(ServiceRequest {
+            begun_ms,
+            again,
+            reason,
+            card,
+            ..ServiceRequest::clone(&asked)
+        }))
     }
 
     /// The time of the first query about a charge that the channel is still processing.

@@ -218,6 +218,7 @@ impl Engine {
         out: &mut Outputs,
     ) {
         let service = self.for_service(merchant, channel, pay.client_ip);
+        let trace = self.take_trace(channel, self.orders.len(), now);
         let begin = Begin {
             sequence: self.orders.len(),
             mch_id: pay.origin.mch_id,
@@ -237,9 +238,11 @@ impl Engine {
             second_signature: pay.second_signature,
             hashed_refunds: self.hashes_refunds(channel),
             behind_cancel: before == CancelBefore::OfEarlier,
-            service: service
-                .as_ref()
-                .map(|(account, client_ip)| ForService { account, client_ip: *client_ip }),
+            service: service.as_ref().map(|(account, client_ip)| ForService {
+                account,
+                client_ip: *client_ip,
+                trace,
+            }),
             content: pay.content,
         };
         let sequence = self.orders.push(order_of(&begin, merchant));

@@ -135,6 +135,10 @@ impl Engine {
     ) -> Result<(), ApplyError> {
         self.preserve(record);
         self.shut.forget(at.us);
+        // Also of a record that is ignored: its leader has gone on to the next number.
+        if let Some((channel, _)) = record.trace() {
+            self.traces.take(channel, at.us);
+        }
         if self.comes_too_late(record) {
             self.counters.ignored_records += 1;
             return Ok(());

@@ -113,6 +113,7 @@ impl Engine {
         }
         if operation.operation == Operation::Reverse && matches!(evidence, Evidence::NotSent) {
             self.reversal_was_not_sent(case);
+            self.copy_was_not_sent(case);
         }
         if is_answer(evidence) {
             self.channel_answers(channel, now);
@@ -199,10 +200,15 @@ impl Engine {
             Class::Declined if statement.needs_reversal => self.case_failed(case, statement.reason),
             _ => {}
         }
+        let is_purchase = self.orders.purchases.contains_key(&sequence);
+        let class = match is_purchase {
+            true => self.class_at_host(sequence, asked, statement.class),
+            false => statement.class,
+        };
         let order = &self.orders[sequence];
         let state = self.state_with_proposals(order);
         let facts = self.facts(order, statement, now);
-        let sound = step(state, asked, statement.class, &facts);
+        let sound = step(state, asked, class, &facts);
         if self.stays_unseen(order, sound, statement, facts.wanted) {
             let unseen = Statement::plain(Class::Silent, Reason::None);
             return self.conclude(sequence, AttemptState::Void, &unseen, now, out);
@@ -233,6 +239,10 @@ impl Engine {
             Step::Orphan | Step::Watch | Step::Residue | Step::Conflict => {
                 debug_assert!(false, "only definitive attempts are contradicted");
             }
+        }
+        // A partial approval settles nothing, but has moved money. Its case may be new.
+        if is_purchase && class == Class::Silent && statement.amount > 0 {
+            self.case_took(self.orders[sequence].live.case, statement.amount);
         }
     }
 

@@ -96,6 +96,17 @@ pub struct ChannelConfig {
 }
 
 impl ChannelConfig {
+    /// Its settings as a card channel, if it is one.
+    #[inline]
+    pub fn cards(&self) -> Option<&CardConfig> {
+        self.service.as_ref()?.cards.as_ref()
+    }
+
+    /// Whether a query follows each reversal.
+    pub fn takes_turns(&self) -> bool {
+        self.rules.settled_by_state && self.queryable
+    }
+
     /// Whether its charges carry payer details. Only the leader that accepted a payment has them.
     pub fn hears_payer(&self) -> bool {
         self.details || self.service.is_some()
@@ -146,4 +157,52 @@ pub struct ServiceConfig {
     pub kind: ShortText,
     /// The file with their keys, for messages.
     pub keys: String,
+    /// Set for a card channel.
+    pub cards: Option<CardConfig>,
+}
+
+/// What a card channel adds to its contract (docs/STATES.md, C19).
+#[derive(Clone, Debug)]
+pub struct CardConfig {
+    /// The shards that share the trace numbers.
+    pub shards: u16,
+    /// The period in which no trace number may repeat.
+    pub period: TracePeriod,
+    /// How the host takes refunds.
+    pub refunds: CardRefunds,
+    /// Patterns that [cover](covers) the channel's terminals.
+    pub terminals: Vec<String>,
+}
+
+impl CardConfig {
+    /// Whether an account, `MERCHANT/TERMINAL/CATEGORY`, is at one of the channel's terminals.
+    pub fn charges(&self, account: &str) -> bool {
+        let terminal = account.rsplit_once('/').map_or(account, |(terminal, _)| terminal);
+        self.terminals.iter().any(|pattern| covers(pattern, terminal))
+    }
+}
+
+/// Whether a text is the pattern, or begins as a pattern with a closing `*` does.
+pub fn covers(pattern: &str, text: &str) -> bool {
+    pattern.strip_suffix('*').map_or(pattern == text, |start| text.starts_with(start))
+}
+
+/// A period of UTC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TracePeriod {
+    /// From one full hour to the next.
+    Hour,
+    /// From midnight to midnight.
+    Day,
+}
+
+/// How an acquirer's host takes refunds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CardRefunds {
+    /// As an advice, which it books once however often it comes.
+    Advice,
+    /// As a request, which must be sent only once.
+    Request,
+    /// Not at all.
+    Off,
 }

@@ -122,7 +122,7 @@ impl Engine {
         if alarm {
             self.alarm_case(case, sequence, ordinal, out);
         }
-        if spent {
+        if spent || self.refund_is_spent(case) {
             let works_on_it = self.level.keeps_what_moved() && self.case_is_known(case);
             let class = if works_on_it { Class::Pending } else { Class::BudgetSpent };
             let statement = Statement::plain(class, Reason::BudgetSpent);

@@ -9,6 +9,7 @@
 mod ask;
 mod held_up;
 mod quiet;
+mod repeats;
 mod silence;
 
 use super::Engine;
@@ -77,8 +78,12 @@ pub(super) struct Case {
     reversal_left: bool,
     /// The next operation is the charge or refund itself.
     resend: bool,
-    /// The refund may have been sent already.
+    /// The refund or reversal may have been sent already.
     sent: bool,
+    /// It may have been sent more than once, or by another leader.
+    repeated: bool,
+    /// A card channel has said that the purchase is reversed.
+    undone: bool,
     /// When a refund that may have been sent before was refused, and why.
     refusal: Option<(u64, Reason)>,
     /// How many times in a row the service has turned the refund away.
@@ -188,6 +193,8 @@ impl Engine {
             reversal_left: false,
             resend: false,
             sent: true,
+            repeated: true,
+            undone: false,
             refusal: None,
             turned_away: 0,
             repeat_us: 0,
@@ -368,7 +375,7 @@ impl Engine {
         }
         let plan = match channel {
             // An accepted reversal proves nothing; only the state of the charge does.
-            Some(channel) if open.ask_charge && channel.rules.settled_by_state => return 1000,
+            Some(channel) if open.ask_charge && channel.takes_turns() => return 1000,
             Some(channel) if refund && !channel.refund_plan_us.is_empty() => {
                 &channel.refund_plan_us
             }
@@ -483,7 +490,7 @@ impl Engine {
         case
     }
 
-    /// The refund that this case is about was not sent yet.
+    /// The refund or reversal that this case is about was not sent yet.
     pub(super) fn was_never_sent(&mut self, case: u32) {
         if let Some(open) = self.leading.resolver.cases.get_mut(case) {
             open.sent = false;

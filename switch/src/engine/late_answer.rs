@@ -119,8 +119,10 @@ impl Engine {
         let key = (sequence, ordinal);
         let Some(attempt) = self.orders.attempt(sequence, ordinal) else { return };
         let state = attempt.state;
+        let is_purchase = self.orders.purchase(sequence, ordinal).is_some();
         // Operators may have ended an attempt whose reversal the channel carried out in silence.
-        let may_be_reversed = attempt.reversal_started && self.verifiable(key).is_some();
+        let may_be_reversed =
+            attempt.reversal_started && (is_purchase || self.verifiable(key).is_some());
         let void_by_reversal = attempt.class == Class::Reversed || may_be_reversed;
         let names_no_amount = statement.class == Class::Integrity && statement.amount == 0;
         let facts = Facts { void_by_reversal, ..Facts::default() };
@@ -129,6 +131,10 @@ impl Engine {
                 self.orders[sequence].state = OrderState::Paid;
             }
             Step::Orphan => self.compensate(key, now, out),
+            // The host has not said that it undid this approval, and no query can tell.
+            Step::Residue if is_purchase && attempt.class != Class::Reversed => {
+                raise(out, AlarmKind::Unverified, sequence, ordinal);
+            }
             Step::Residue => self.residue(key, asked, statement, now, out),
             // The payer cannot pay an offer that was never shown.
             Step::Watch if attempt.class == Class::Silent => {}

@@ -10,6 +10,7 @@ use super::order::{Live, RefundKind};
 use super::output::{NotDone, Outputs, Payer, Reply};
 use super::postponed::Postponed;
 use super::store::slab::NIL;
+use super::traces::Traces;
 use super::waiter::Waiters;
 use super::{Engine, mutation};
 use protocol::code::Code;
@@ -35,6 +36,12 @@ pub(super) struct Leading {
     /// Work that waits for an outcome that may settle its payment.
     pub(super) postponed: Vec<Postponed>,
     pub(super) contradictions: Contradictions,
+    /// The trace numbers that are taken, proposals included.
+    pub(super) traces: Traces,
+    /// Payments that have taken one lately, oldest first.
+    pub(super) at_host: VecDeque<u64>,
+    /// A handover is planned.
+    pub(super) winds_down: bool,
 }
 
 impl Leading {
@@ -49,6 +56,9 @@ impl Leading {
             deferred: Vec::new(),
             postponed: Vec::new(),
             contradictions: Contradictions::new(),
+            traces: Traces::default(),
+            at_host: VecDeque::new(),
+            winds_down: false,
         }
     }
 }
@@ -62,6 +72,7 @@ impl Engine {
         // A leader asks about everything that is open.
         self.overheard.clear();
         self.merchants.forget_admitted();
+        self.leading.traces = self.traces.clone();
         self.compare_channels(now, out);
         let busy: Vec<u64> = self.orders.busy.ones().collect();
         for sequence in busy {

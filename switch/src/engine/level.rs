@@ -128,6 +128,11 @@ impl Level {
         self >= Self::RESTORES
     }
 
+    /// Records take trace numbers, and a purchase keeps its token.
+    pub(super) fn takes_cards(self) -> bool {
+        self.0 >= 7
+    }
+
     /// Operators drain channels.
     pub(super) fn drains_channels(self) -> bool {
         self >= Self::DRAINS

@@ -20,6 +20,7 @@
 //! | `signers` | which accounts this site has keys for |
 //! | `drains` | channels that get no new charges |
 //! | `offers` | QR codes and other data that payers must act on |
+//! | `cards`, `traces` | purchases at an acquirer's host; their trace numbers |
 //! | `decision` | what operators say about money, judged and applied |
 //! | `routing`, `send` | which channel a payment goes to; requests to channels |
 //! | `leading` | what only a leader holds; how leadership begins and ends |
@@ -56,6 +57,7 @@ mod admit;
 mod apply;
 mod attempt;
 mod cancel;
+mod cards;
 mod channel_answer;
 mod channels;
 mod checkpoint;
@@ -85,6 +87,7 @@ mod store;
 #[cfg(test)]
 pub(crate) mod tests;
 mod timer;
+mod traces;
 mod view;
 mod waiter;
 mod watch;
@@ -107,6 +110,7 @@ pub use search::{AccountUse, DailyUse, MerchantUse};
 pub use settled::{Wanted, digest_of, put_row, rows};
 pub use signers::{Verdicts, signer};
 pub(crate) use store::{hasher::FoldHasher, prefetch};
+pub use traces::TRACE_MAX;
 pub use view::{
     AttemptView, ChannelStats, ChargeView, DoubtView, OrderView, Progress, RefundView, Stats,
 };
@@ -157,6 +161,10 @@ pub struct Engine {
     accounts_of_all: Accounts,
     /// Offers, such as QR codes, of payments that wait for their payer.
     offers: HashMap<u64, Arc<Offer>>,
+    /// The trace numbers that committed records have taken.
+    traces: traces::Traces,
+    /// The time of the last input, for routing.
+    now: Now,
     /// For payments whose channel cannot be asked.
     no_contract: config::ChannelConfig,
     /// Index of the last block applied.
@@ -252,6 +260,8 @@ impl Engine {
             accounts: AccountTexts::new(),
             accounts_of_all: Accounts::default(),
             offers: HashMap::new(),
+            traces: traces::Traces::default(),
+            now: Now::default(),
             no_contract: channels::no_contract(),
             applied: 0,
             term: None,
@@ -280,6 +290,7 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<(), ApplyError> {
         let (before, replied) = (out.sends.len(), out.replies.len());
+        self.now = now;
         let taken = self.take(input, now, out);
         offers::withhold_ended(&mut out.replies[replied..], now);
         if let Some(term) = self.term {

@@ -421,6 +421,8 @@ pub(super) struct Refund {
     pub(super) out_refund_no: OutRefundNo,
     /// The merchant's reason, as written; from level 6 on.
     pub(super) reason_text: Option<Arc<str>>,
+    /// Its trace number, at a card channel.
+    pub(super) trace: Option<u32>,
     pub(super) channel_ref: ShortText,
     pub(super) reason: Reason,
     pub(super) kind: RefundKind,

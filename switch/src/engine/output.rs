@@ -243,6 +243,21 @@ pub struct ServiceRequest {
     pub again: bool,
     /// Method, scene and payer details; set only for a charge.
     pub payer: Option<(Method, Scene, Arc<Payer>)>,
+    /// Set at a card channel.
+    pub card: Option<CardRequest>,
+}
+
+/// What the log keeps for the messages to an acquirer's host. Never printed.
+#[derive(Clone)]
+pub struct CardRequest {
+    /// The vault's token.
+    pub token: Arc<str>,
+    /// Where the payer paid.
+    pub scene: Scene,
+    /// The trace number of the refund, or else of the purchase.
+    pub trace: u32,
+    /// The trace number of the purchase.
+    pub purchase_trace: u32,
 }
 
 impl std::fmt::Debug for ServiceRequest {

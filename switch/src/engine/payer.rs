@@ -76,6 +76,11 @@ impl<'a> PayerDetails<'a> {
     }
 }
 
+/// The payer's token in what [`encode_content`] wrote; empty when that is damaged.
+pub(super) fn token_of(content: &[u8]) -> &str {
+    text(content).and_then(|(_notify, rest)| text(rest)).map_or("", |(token, _)| token)
+}
+
 fn text(from: &[u8]) -> Option<(&str, &[u8])> {
     let (len, rest) = from.split_first()?;
     let (text, rest) = rest.split_at_checked(usize::from(*len))?;

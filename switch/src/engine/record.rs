@@ -117,6 +117,8 @@ pub struct ForService<'a> {
     pub account: &'a str,
     /// The payer's address, IPv4 mapped into IPv6; all zero when unknown.
     pub client_ip: [u8; 16],
+    /// The trace number of the first attempt, at a card channel. From level 7 on.
+    pub trace: Option<u32>,
 }
 
 /// A: a further attempt started.
@@ -132,6 +134,8 @@ pub struct NextAttempt<'a> {
     pub account: &'a str,
     /// As [`Begin::hashed_refunds`].
     pub hashed_refunds: bool,
+    /// At a card channel: the trace number and the vault's token. From level 7 on.
+    pub purchase: Option<(u32, &'a str)>,
 }
 
 /// E or Y: evidence, and the resulting states of attempt and order.
@@ -209,6 +213,8 @@ pub struct RefundStart<'a> {
     pub refund_no: Option<ChannelNo>,
     /// The merchant's reason, as written; may be empty. From level 6 on.
     pub reason_text: &'a str,
+    /// At a card channel: its number and the trace number. From level 7 on.
+    pub trace: Option<(u16, u32)>,
     /// A copy of the payment, for replicas that do not have it in memory; empty if the payment was
     /// open. From level 4 on.
     pub state: &'a [u8],
@@ -518,6 +524,17 @@ pub const KEY_MATERIAL_MAX: usize = 128;
 /// Most gateway names, and most address ranges, of a merchant.
 pub const RANGES_MAX: usize = 16;
 impl Record<'_> {
+    /// The channel and the trace number that it takes there.
+    #[inline]
+    pub fn trace(&self) -> Option<(u16, u32)> {
+        match self {
+            Self::Begin(r) => Some((r.channel, r.service.as_ref()?.trace?)),
+            Self::NextAttempt(r) => Some((r.channel, r.purchase?.0)),
+            Self::RefundStart(r) => r.trace,
+            _ => None,
+        }
+    }
+
     /// Appends the record, made at `wall_us`, to an open block.
     pub fn append(&self, wall_us: u64, block: &mut Vec<u8>) {
         append(block, wall_us, self);

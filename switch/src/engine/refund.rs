@@ -197,6 +197,8 @@ impl Engine {
                 .unwrap_or_else(|_| unreachable!("a channel number is a refund number"))
         });
         let Some(amount) = Amount::new(minor) else { return NIL };
+        let channel = self.orders.purchase(sequence, attempt).map(|_| order.attempt.channel);
+        let trace = channel.and_then(|it| Some((it, self.take_trace(it, sequence, now)?)));
         let state = &self.brought_along(sequence);
         let record = RefundStart {
             sequence,
@@ -208,6 +210,7 @@ impl Engine {
             counted,
             refund_no,
             reason_text: reason_text.unwrap_or_default(),
+            trace,
             state,
         };
         let mut refund = refund_of(&record, 0);
@@ -334,7 +337,15 @@ impl Engine {
         {
             self.channel_answers(attempt.channel, now);
         }
+        if matches!(evidence, Evidence::NotSent) {
+            self.copy_was_not_sent(case);
+        }
         let mut statement = self.compare_refund(place, evidence);
+        // A host's answers to the copies of a refund look alike, and another copy may be booked.
+        let is_at_host = self.orders.purchase(operation.sequence, attempt).is_some();
+        if is_at_host && statement.class == Class::Declined && !self.is_only_copy(case) {
+            statement = Statement::plain(Class::Silent, Reason::None);
+        }
         let is_final = matches!(state, RefundState::Success | RefundState::Failed);
         if is_final {
             let contradicts = matches!(
@@ -508,6 +519,7 @@ pub(super) fn refund_of(record: &RefundStart<'_>, created_ms: u64) -> Refund {
         finished_ms: 0,
         out_refund_no: record.out_refund_no,
         reason_text: kept_reason(record.reason_text),
+        trace: record.trace.map(|(_, trace)| trace),
         channel_ref: ShortText::EMPTY,
         reason: Reason::None,
         kind: record.kind,

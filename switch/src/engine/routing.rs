@@ -67,7 +67,9 @@ impl Engine {
     /// The route of a payment's next attempt; `None`: it gets none.
     fn next_choice(&self, sequence: u64) -> Option<Choice> {
         let order = &self.orders[sequence];
-        let may_go_on = self.contract(order.attempt.channel).rules.may_fail_over;
+        let may_go_on = self.contract(order.attempt.channel).rules.may_fail_over
+// Also where this site has no contract of the card channel.
+&& self.orders.purchase(sequence, order.attempt.ordinal).is_none();
         (may_go_on && order.attempt.ordinal < ATTEMPTS_MAX).then_some(())?;
         let wish = Wish {
             method: order.method,
@@ -176,6 +178,8 @@ impl Engine {
             Err(Passed::Down)
         } else if !self.has_room(number) {
             Err(Passed::Full)
+        } else if let Some(passed) = self.refuses_purchase(number) {
+            Err(passed)
         } else if !channel.reached || channel.signers.is_paused(account) {
             Err(Passed::Unhealthy)
         } else {

@@ -5,10 +5,12 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use crate::channel::iso8583;
 use crate::clock;
 use crate::engine::Input;
 use crate::engine::input::Evidence;
 use crate::engine::output::Send;
+use crate::link::iso8583::CardLink;
 use crate::link::lease_gate::{self, Fate, LeaseGate};
 use crate::link::native::Link;
 use crate::link::service::ServiceLink;
@@ -24,6 +26,8 @@ pub enum AnyLink {
     Native(Rc<Link>),
     /// A payment service over HTTPS.
     Service(Rc<ServiceLink>),
+    /// An acquirer's host.
+    Cards(Rc<CardLink>),
 }
 
 impl AnyLink {
@@ -32,6 +36,7 @@ impl AnyLink {
         match self {
             Self::Native(link) => link.send(send),
             Self::Service(link) => link.send(send),
+            Self::Cards(link) => link.send(send),
         }
     }
 
@@ -47,6 +52,7 @@ impl AnyLink {
         match self {
             Self::Native(link) => link.tried().await,
             Self::Service(link) => link.tried().await,
+            Self::Cards(link) => link.tried().await,
         }
     }
 }
@@ -77,14 +83,28 @@ impl Links {
         &self.links
     }
 
+    /// The links to acquirers' hosts.
+    pub fn cards(&self) -> impl Iterator<Item = &CardLink> {
+        self.links.iter().filter_map(|link| match link {
+            AnyLink::Cards(link) => Some(&**link),
+            _ => None,
+        })
+    }
+
     /// Why no service of a kind can charge an account. `None`: one can, or there is none.
     pub fn cannot_charge(&self, kind: &str, account: &str) -> Option<String> {
         let mut why = None;
         for link in &self.links {
-            if let AnyLink::Service(link) = link
-                && link.product().kind == kind
-            {
-                why = Some(link.can_sign(account).err()?);
+            match link {
+                AnyLink::Service(link) if link.product().kind == kind => {
+                    let fault = link.can_sign(account).err()?;
+                    why =
+                        Some(format!("{fault}: add its keys at every site and send SIGHUP first"));
+                }
+                AnyLink::Cards(link) if kind == iso8583::KIND => {
+                    why = Some(link.can_charge(account).err()?)
+                }
+                _ => {}
             }
         }
         why

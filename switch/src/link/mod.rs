@@ -1,8 +1,9 @@
-//! The links to payment services: our own frames over QUIC, or HTTPS. Knows no gateway and no
-//! other site.
+//! The links to payment services: our own frames over QUIC, HTTPS, or ISO 8583. Knows no
+//! gateway and no other site.
 
 mod health;
 pub mod https;
+pub mod iso8583;
 pub mod lease_gate;
 pub mod links;
 pub mod native;

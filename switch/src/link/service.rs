@@ -17,7 +17,7 @@ use crate::config::Access;
 use crate::config::ChannelSection;
 use crate::config::HOLD_US;
 use crate::engine::Input;
-use crate::engine::input::{Evidence, Operation};
+use crate::engine::input::Operation;
 use crate::engine::output::Send;
 use crate::engine::{Verdicts, signer};
 use crate::failure::ServeError;
@@ -28,6 +28,28 @@ use crate::queues::exchange::Item;
 use crate::queues::inbox::Inbox;
 use crate::tls;
 
+/// How long a request may wait before it is written.
+pub(super) struct Hold {
+    other: Duration,
+    /// "Not sent" proves something about a charge only before the engine's time-out.
+    charge: Duration,
+}
+
+impl Hold {
+    pub(super) fn of(channel: &ChannelSection) -> Self {
+        let other = Duration::from_micros(HOLD_US) + Duration::from_millis(channel.link_idle_ms());
+        Self { other, charge: other.min(Duration::from_millis(channel.reply_timeout_ms) * 7 / 10) }
+    }
+
+    /// What is left of it for a request.
+    pub(super) fn left(&self, send: &Send) -> Duration {
+        let waited = Duration::from_micros(clock::mono_us().saturating_sub(send.since_us));
+        let is_charge = send.operation.operation == Operation::Charge;
+        let hold = if is_charge { self.charge } else { self.other };
+        hold.saturating_sub(waited)
+    }
+}
+
 /// The network thread's handle to the link of one payment service.
 pub struct ServiceLink {
     number: u16,
@@ -35,10 +57,7 @@ pub struct ServiceLink {
     /// The keys file, and the accounts in it.
     keys: PathBuf,
     accounts: RefCell<Vec<String>>,
-    /// How long a request may wait before it is written.
-    hold: Duration,
-    /// The same for a charge. "Not sent" proves something only before the engine's time-out.
-    charge_hold: Duration,
+    hold: Hold,
     state: Arc<ServiceState>,
     http: HttpLink,
     up: Cell<bool>,
@@ -63,7 +82,6 @@ impl ServiceLink {
         let state = state.unwrap_or_default();
         let ca = Some(&*channel.ca).filter(|path: &&Path| !path.as_os_str().is_empty());
         let write_timeout = Duration::from_millis(channel.link_idle_ms());
-        let hold = Duration::from_micros(HOLD_US) + write_timeout;
         let settings = Settings {
             name: channel.name.clone(),
             access: channel.access.iter().filter_map(|url| Access::parse(url)).collect(),
@@ -90,8 +108,7 @@ impl ServiceLink {
             product,
             keys: channel.keys.clone(),
             accounts,
-            hold,
-            charge_hold: hold.min(Duration::from_millis(channel.reply_timeout_ms) * 7 / 10),
+            hold: Hold::of(channel),
             state,
             http,
             up: Cell::new(false),
@@ -107,10 +124,7 @@ impl ServiceLink {
 
     /// Hands a request over. False: provably not sent.
     pub fn send(&self, send: &Send) -> bool {
-        let waited = Duration::from_micros(clock::mono_us().saturating_sub(send.since_us));
-        let is_charge = send.operation.operation == Operation::Charge;
-        let hold = if is_charge { self.charge_hold } else { self.hold };
-        self.up.get() && self.http.send(send, hold.saturating_sub(waited))
+        self.up.get() && self.http.send(send, self.hold.left(send))
     }
 
     /// The link that verifies the service's notices.
@@ -178,13 +192,7 @@ impl ServiceLink {
                 (&metrics.tls_reloads_refused, metrics.channel(self.number));
             match news {
                 LinkEvent::Evidence(operation, evidence) => {
-                    if let Some(metrics) = metrics {
-                        match &evidence {
-                            Evidence::NotSent => metrics.not_sent.add(1),
-                            Evidence::Lost => metrics.lost.add(1),
-                            _ => metrics.answered.add(1),
-                        }
-                    }
+                    metrics.inspect(|it| it.count(&evidence));
                     inbox.push(
                         operation.shard,
                         Item::Input(Input::Evidence { operation, evidence }),

@@ -153,6 +153,10 @@ pub struct Replica {
     /// A leader counts on blocks up to here that this log does not hold.
     forgotten: Option<u64>,
     pub(super) stall: Stall,
+    /// Transfers that need no haste wait until they are [started](Self::start_planned_transfer).
+    pub(super) plans_transfers: bool,
+    /// The term and the target of the transfer that waits.
+    pub(super) planned: Option<(u64, u64)>,
     pub(super) fitness: Fitness,
     /// The replica accepts no further blocks.
     pub(super) is_full: bool,
@@ -202,6 +206,8 @@ impl Replica {
             stall: Stall::new(&config.timing),
             fitness: Fitness::Full,
             is_full: false,
+            plans_transfers: false,
+            planned: None,
             lease: Lease::new(config.timing.lease_us()),
             node,
             config,

@@ -29,12 +29,46 @@ impl Replica {
         self.placement.set_witnesses(self.witnesses());
     }
 
-    /// Starts a leadership transfer, if the site may lead.
+    /// From now on a leader that can still commit only plans its transfers.
+    pub fn plan_transfers(&mut self) {
+        self.plans_transfers = true;
+    }
+
+    /// Starts or [plans](Self::plan_transfers) a leadership transfer, if the site may lead.
     pub fn transfer(&mut self, site: u64) -> bool {
-        let possible = self.is_leader()
+        if self.plans_transfers && self.may_propose() && self.may_transfer(site) {
+            self.planned = Some((self.term(), site));
+            return true;
+        }
+        self.start_transfer(site)
+    }
+
+    /// Whether a transfer is planned or under way.
+    pub fn hands_over(&self) -> bool {
+        self.planned_target().is_some() || self.node.raft.lead_transferee.is_some()
+    }
+
+    /// Starts the transfer that is planned, if any.
+    pub fn start_planned_transfer(&mut self) {
+        if let Some(site) = self.planned_target() {
+            self.start_transfer(site);
+        }
+    }
+
+    fn planned_target(&self) -> Option<u64> {
+        self.planned.filter(|(term, _)| *term == self.term()).map(|(_, site)| site)
+    }
+
+    fn may_transfer(&self, site: u64) -> bool {
+        self.is_leader()
             && site != self.config.site
             && self.may_lead(site)
-            && self.node.raft.lead_transferee.is_none();
+            && self.node.raft.lead_transferee.is_none()
+    }
+
+    fn start_transfer(&mut self, site: u64) -> bool {
+        self.planned = None;
+        let possible = self.may_transfer(site);
         if possible {
             self.node.transfer_leader(site);
             self.counters.transfers += 1;
@@ -119,7 +153,11 @@ impl Replica {
             return;
         }
         if let Some(site) = self.successor(stuck) {
-            self.transfer(site);
+            if stuck {
+                self.start_transfer(site);
+            } else {
+                self.transfer(site);
+            }
         } else if stuck && waits > 4 * stall && !self.members.is_alone(self.config.site) {
             // No site has caught up: let the others elect one.
             let term = self.node.raft.term;

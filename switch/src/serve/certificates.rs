@@ -9,6 +9,7 @@ use crate::admin::api::CertificateStatus;
 use crate::channel::{AccountCertificate, FileError};
 use crate::config::ChannelSection;
 use crate::link::https::accounts;
+use crate::link::iso8583;
 use crate::metrics::{CertificateEnds, ChannelMetrics};
 use crate::tls::{Audience, Certificate};
 
@@ -85,11 +86,15 @@ impl Certificates {
 pub fn check_keys(channels: &[ChannelSection]) -> Result<Vec<Certificate>, FileError> {
     let (mut certificates, mut faults) = (Vec::new(), Vec::new());
     for (channel, product) in channels.iter().filter_map(|it| Some((it, it.service()?))) {
-        match accounts::load(channel, product) {
-            Ok(keys) => {
+        let read = match &channel.cards {
+            Some(cards) => iso8583::check(channel, cards),
+            None => accounts::load(channel, product).map(|keys| {
                 faults.extend(keys.broken.into_iter().map(|(_, fault)| fault));
-                certificates.extend(of_accounts(&channel.name, keys.certificates));
-            }
+                keys.certificates
+            }),
+        };
+        match read {
+            Ok(ends) => certificates.extend(of_accounts(&channel.name, ends)),
             Err(fault) => faults.push(fault),
         }
     }

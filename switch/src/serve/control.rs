@@ -332,8 +332,7 @@ pub async fn run_commands(open: Rc<Inbox>, links: Rc<Links>, control: Arc<NodeCo
 fn cannot_charge(links: &Links, command: &AdminCommand) -> Option<String> {
     let AdminCommand::PutAccount { kind, account, .. } = command else { return None };
     let named = Some(account).filter(|account| !account.is_empty())?;
-    let why = links.cannot_charge(kind.as_str(), named)?;
-    Some(format!("{why}: add its keys at every site and send SIGHUP first"))
+    links.cannot_charge(kind.as_str(), named)
 }
 
 /// How far a change of members is, for operators.

@@ -39,6 +39,7 @@ pub use crate::failure::ServeError;
 use crate::failure::environment;
 use crate::gateway::{Front, GO_AWAY_MAX};
 use crate::http::HttpServer;
+use crate::link::iso8583::CardLink;
 use crate::link::links::{AnyLink, Links};
 use crate::link::native::Link;
 use crate::link::service::ServiceLink;
@@ -484,7 +485,7 @@ async fn net_main(
     reload.start(signals.clone());
     tokio::task::spawn_local(Rc::clone(&front).run_sweeper());
     tokio::task::spawn_local(Rc::clone(&front).run(endpoint.clone()));
-    tokio::task::spawn_local(say_listening(net.links, Arc::clone(&control)));
+    tokio::task::spawn_local(say_listening(Rc::clone(&net.links), Arc::clone(&control)));
     tokio::task::spawn_local(supervisor::report(Arc::clone(&control)));
     signals.stop().await;
     if let Some(notices) = &notices {
@@ -494,7 +495,7 @@ async fn net_main(
     if let Some(http) = &http {
         http.drain().await;
     }
-    drain(&front, &control).await;
+    drain(&front, &net.links, &control).await;
     drop(events.send(Event::Drained));
     // The answers of the last commits still have to leave.
     std::future::pending::<()>().await;
@@ -528,6 +529,10 @@ fn start_links(
     let (mut links, mut clients) = (Vec::new(), clients.into_iter());
     let served = config.channels.iter().filter(|_| !config.this_site().witness);
     for channel in served {
+        if let Some(cards) = &channel.cards {
+            links.push(AnyLink::Cards(CardLink::start(config, (channel, cards), inbox, metrics)?));
+            continue;
+        }
         if let Some(product) = channel.service() {
             let link = ServiceLink::start(channel, product, inbox, metrics)?;
             links.push(AnyLink::Service(link));
@@ -570,35 +575,44 @@ async fn say_listening(links: Rc<Links>, control: Arc<NodeControl>) {
 }
 
 /// Hands the shards led here to the other sites, while requests go on.
-async fn transfer_leadership(control: &NodeControl) {
+async fn transfer_leadership(control: &NodeControl, awaits_host: impl Fn() -> bool) {
     if control.cluster_view().sites() == 1 {
         return;
     }
     control.leave();
-    let started = Instant::now();
+    let mut started = Instant::now();
     while control.leads_any() && started.elapsed() < TRANSFER_MAX {
+        if awaits_host() {
+            started = Instant::now();
+        }
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
 
 /// Refuses new payments, tells every gateway, waits for the answers in flight.
-async fn drain(front: &Front, control: &NodeControl) {
+async fn drain(front: &Front, links: &Links, control: &NodeControl) {
     let in_flight = front.load.outstanding.get();
     info!(in_flight, "stopping: {in_flight} requests in flight");
-    transfer_leadership(control).await;
+    // A purchase that is open when its leader stops would be reversed.
+    let stopping = Instant::now();
+    let awaits_host = || control.leads_any() && links.cards().any(|it| it.awaits_host(stopping));
+    transfer_leadership(control, awaits_host).await;
     front.load.draining.set(true);
     control.draining();
     for connection in front.connections.all() {
         connection.go_away();
     }
     let started = Instant::now();
-    while front.load.outstanding.get() > 0 && started.elapsed() < GO_AWAY_MAX {
+    while front.load.outstanding.get() > 0 && started.elapsed() < GO_AWAY_MAX || awaits_host() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     // One more turn for the answers to be written.
     tokio::time::sleep(Duration::from_millis(50)).await;
     for connection in front.connections.all() {
         connection.close(protocol::code::CloseCode::Draining, "the site stops");
+    }
+    for link in links.cards() {
+        link.sign_off().await;
     }
     tokio::time::sleep(Duration::from_millis(50)).await;
 }

@@ -26,9 +26,9 @@ pub fn start(
     net: &Net,
 ) -> Result<Option<Rc<NoticeServer>>, ServeError> {
     let service = |(channel, link): (&crate::config::ChannelSection, &AnyLink)| match link {
-        AnyLink::Native(_) => None,
+        AnyLink::Native(_) | AnyLink::Cards(_) => None,
         AnyLink::Service(link) => {
-            let kind = link.product().service();
+            let kind = link.product().service()?;
             let (number, name, link) = (channel.number, channel.name.clone(), link.http().clone());
             Some(Service { number, name, kind, link })
         }

@@ -20,6 +20,7 @@ use crate::config::{ChannelSection, Config};
 use crate::engine::Input;
 use crate::http::{HttpServer, Parties};
 use crate::link::https::accounts;
+use crate::link::iso8583::{CardLink, CardTls};
 use crate::link::links::{AnyLink, Links};
 use crate::metrics::Metrics;
 use crate::notices::NoticeServer;
@@ -65,6 +66,8 @@ struct Fresh {
     parties: Option<Parties>,
     /// Keys for the payment services, in the order of their channels.
     services: Vec<(String, Loaded)>,
+    /// The same for the card channels.
+    cards: Vec<CardTls>,
 }
 
 impl Reload {
@@ -102,12 +105,14 @@ impl Reload {
         }
         let links = self.config.channels.iter().zip(self.links.all());
         let services = links.filter_map(keys_of).collect::<Result<_, _>>()?;
+        let cards = self.links.cards().map(CardLink::read_tls).collect::<Result<_, _>>();
+        let cards = cards.map_err(|error| error.to_string())?;
         let parties = self.http.as_deref().map(HttpServer::read_parties).transpose();
         let parties = parties.map_err(|error| error.to_string())?;
         let file = self.config.load_again().map_err(|error| error.to_string())?;
         let routed = self.config.with_routes_of(&file).map_err(|error| error.to_string())?;
         let wait_for_restart = self.config.fixed_keys.changed(&file.fixed_keys);
-        Ok(Fresh { routed, wait_for_restart, tls, parties, services })
+        Ok(Fresh { routed, wait_for_restart, tls, parties, services, cards })
     }
 
     fn replace_routes(&self, routed: &Config, wait_for_restart: Vec<String>) {
@@ -119,17 +124,22 @@ impl Reload {
         self.control.use_routes(routed, wait_for_restart);
     }
 
-    fn replace(&self, Fresh { routed, wait_for_restart, tls: fresh, parties, services }: Fresh) {
+    fn replace(
+        &self,
+        Fresh { routed, wait_for_restart, tls: fresh, parties, services, cards }: Fresh,
+    ) {
         self.replace_routes(&routed, wait_for_restart);
         self.control.certificates.replace(fresh.certificates());
         self.endpoint.set_server_config(fresh.gateways.and_then(Shown::fit));
         self.admin.replace(&fresh.admin);
         let (mut clients, mut services) = (fresh.channels.into_iter(), services.into_iter());
+        let mut cards = cards.into_iter();
         for link in self.links.all() {
             match link {
                 AnyLink::Native(link) => {
                     link.replace_client(clients.next().and_then(Shown::fit));
                 }
+                AnyLink::Cards(link) => cards.next().into_iter().for_each(|tls| link.replace(tls)),
                 AnyLink::Service(link) => {
                     services.next().into_iter().for_each(|(name, keys)| link.replace(&name, keys));
                 }

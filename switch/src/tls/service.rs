@@ -1,9 +1,10 @@
-//! TLS towards payment services: server certificates of public authorities, and none of ours.
+//! TLS towards payment services, whose certificates are mostly of public authorities.
 
-use super::certificates;
 use super::{ALPN_ADMIN, TlsError};
+use super::{certificates, private_key};
+use rustls::client::WantsClientCert;
 use rustls::crypto::aws_lc_rs::default_provider;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -13,6 +14,32 @@ use std::sync::Arc;
 /// # Errors
 /// [`TlsError`] naming the file at fault.
 pub fn service_client(ca: Option<&Path>) -> Result<Arc<ClientConfig>, TlsError> {
+    let mut config = trusting(ca)?.with_no_client_auth();
+    config.alpn_protocols = vec![ALPN_ADMIN.to_vec()];
+    Ok(Arc::new(config))
+}
+
+/// As [`service_client`], without an application protocol, and with our certificate and key if
+/// they are given. Also returns the end of that certificate, Unix seconds.
+///
+/// # Errors
+/// [`TlsError`] naming the file at fault.
+pub fn mutual_client(
+    ca: Option<&Path>,
+    own: Option<(&Path, &Path)>,
+) -> Result<(Arc<ClientConfig>, Option<i64>), TlsError> {
+    let builder = trusting(ca)?;
+    let Some((cert, key)) = own else { return Ok((Arc::new(builder.with_no_client_auth()), None)) };
+    let chain = certificates(cert)?;
+    let parsed = chain.first().and_then(|der| x509_parser::parse_x509_certificate(der).ok());
+    let ends_s = parsed.map(|(_, own)| own.validity().not_after.timestamp());
+    let config = builder.with_client_auth_cert(chain, private_key(key)?);
+    let config =
+        config.map_err(|source| TlsError::Certificate { path: cert.to_owned(), source })?;
+    Ok((Arc::new(config), ends_s))
+}
+
+fn trusting(ca: Option<&Path>) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {
     let mut roots = RootCertStore::empty();
     match ca {
         None => roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
@@ -23,11 +50,8 @@ pub fn service_client(ca: Option<&Path>) -> Result<Arc<ClientConfig>, TlsError> 
             }
         }
     }
-    let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    Ok(ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()
         .unwrap_or_else(|_| unreachable!("the provider has suites for both versions"))
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    config.alpn_protocols = vec![ALPN_ADMIN.to_vec()];
-    Ok(Arc::new(config))
+        .with_root_certificates(roots))
 }

@@ -21,6 +21,8 @@ pub(super) enum Limit {
     OutboxEvents(u16),
     /// Unanswered operations at a channel, in the shard that has the most.
     ChannelInFlight(u16),
+    /// A card channel's trace numbers for purchases, in the shard that has used the most.
+    TraceNumbers(u16),
     /// Connections of gateways.
     Connections,
 }
@@ -38,6 +40,7 @@ impl Limit {
             Self::Orders(shard) => format!("engine.orders_max_per_shard, shard {shard}"),
             Self::OutboxEvents(shard) => format!("engine.outbox_max_per_shard, shard {shard}"),
             Self::ChannelInFlight(channel) => format!("in_flight_max of channel {channel}"),
+            Self::TraceNumbers(channel) => format!("trace numbers of channel {channel}"),
             Self::Connections => "gateway.connections_max".to_owned(),
         }
     }
@@ -49,6 +52,7 @@ impl Limit {
             Self::Orders(shard) => ("orders", Some(shard), None),
             Self::OutboxEvents(shard) => ("outbox_events", Some(shard), None),
             Self::ChannelInFlight(channel) => ("channel_in_flight", None, Some(channel)),
+            Self::TraceNumbers(channel) => ("trace_numbers", None, Some(channel)),
             Self::Connections => ("connections", None, None),
         }
     }

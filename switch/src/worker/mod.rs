@@ -42,6 +42,7 @@ mod catchup;
 mod checkpoint;
 mod feed;
 mod fixed;
+mod handover;
 mod jobs;
 mod level;
 mod limits;
@@ -572,6 +573,7 @@ impl<D: Disk> Worker<D> {
             shard.replica.set_readers(readers);
             shard.look_at_fitness(bad_disk, stores_nothing);
             shard.replica.tick();
+            shard.tend_handover(now);
         }
     }
 

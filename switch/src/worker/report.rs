@@ -123,12 +123,24 @@ impl<D: Disk> Worker<D> {
         let incomplete = report.shards.iter().filter(|shard| shard.incomplete);
         self.shared.metrics.history_incomplete.set(incomplete.count() as u64);
         let misfits = misfits(&report);
-        let used = used(&report, &self.settings.engines, &self.shared.metrics);
+        let mut used = used(&report, &self.settings.engines, &self.shared.metrics);
         drop(report);
+        used.extend(self.traces_used(now));
         self.say_misfits(misfits);
         self.say_missing_keys(now);
         self.say_limits(used);
         self.say_archives_removed();
+    }
+
+    /// The usage and the maximum of each card channel's trace numbers.
+    fn traces_used(&self, now: Now) -> impl Iterator<Item = (Limit, u64, u64)> {
+        let channels = self.settings.engines.first().into_iter().flat_map(|it| &it.channels);
+        channels.filter_map(move |channel| {
+            let max = channel.cards()?.purchases_max();
+            let used =
+                self.shards.iter().map(|shard| shard.engine.traces_used(channel.number, now));
+            Some((Limit::TraceNumbers(channel.number), used.max()?, max))
+        })
     }
 
     /// Logs each account without keys once.

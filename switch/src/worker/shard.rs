@@ -9,6 +9,7 @@ use storage::FRAME_HEADER_BYTES;
 use tracing::{error, warn};
 
 use super::WorkerError;
+use super::handover::Handover;
 use super::parking::Parking;
 use super::rise::Rise;
 use super::rows::Gap;
@@ -53,6 +54,8 @@ pub(super) struct Shard {
     pub(super) gap: Option<Gap>,
     /// The progress of a format level change.
     pub(super) rise: Rise,
+    /// The handover that waits for card purchases.
+    pub(super) handover: Option<Handover>,
     /// Commands that wait for the log to begin.
     pub(super) early: Vec<AdminInput>,
     /// Applied blocks that wait for their delivery to the bookkeeper, if there is one.
@@ -80,10 +83,13 @@ struct Reads {
 impl Shard {
     pub(super) fn new(
         engine: Engine,
-        replica: Replica,
+        mut replica: Replica,
         out: Outputs,
         history: &Arc<dyn History>,
     ) -> Self {
+        if engine.card_timeout_us().is_some() {
+            replica.plan_transfers();
+        }
         Self {
             engine,
             replica,
@@ -97,6 +103,7 @@ impl Shard {
             parking: Parking::new(history),
             gap: None,
             rise: Rise::NONE,
+            handover: None,
             early: Vec::new(),
             for_books: None,
             no_lease: None,
@@ -310,6 +317,7 @@ impl Shard {
         reads.extend(self.reads.waiting.drain(..).flat_map(|(_, items)| items));
         self.refuse_all(reads);
         self.refuse_parked();
+        self.end_handover();
         Ok(())
     }
 

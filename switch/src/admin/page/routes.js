@@ -31,6 +31,8 @@ const PASSED = {
   unfit: "The service does not take such a payment",
   full: "Too many requests wait for its answer",
   unhealthy: "The service fails at present",
+  no_trace: "Its trace numbers are used up for now",
+  handover: "The shard is changing its leader",
 };
 const NAMED_MAX = 5;
 

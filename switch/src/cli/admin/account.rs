@@ -14,7 +14,7 @@ pub(super) struct AccountArgs {
     /// Kind of the service, as `kind` of its [[channels]] entry.
     service: String,
     /// The account: for wechatpay MCHID, or MCHID/SUB_MCHID of a partner; for alipay APP_ID; for
-    /// http its id; "" for none.
+    /// http its id; for iso8583 MERCHANT/TERMINAL/CATEGORY; "" for none.
     account: String,
 }
 

@@ -3,11 +3,13 @@
 use super::{ApplyError, At};
 use crate::engine::Engine;
 use crate::engine::admit::{new_attempt, order_of};
+use crate::engine::cards::Purchase;
 use crate::engine::channel_answer::Statement;
 use crate::engine::input::Now;
 use crate::engine::mutation::Mutation;
 use crate::engine::order::{Attempt, AttemptState, CancelCause, Class, EarlierAttempt, RefundKind};
 use crate::engine::output::{Outputs, Stage};
+use crate::engine::payer::token_of;
 use crate::engine::record::{Begin, CancelStart, NextAttempt, Outcome, Record};
 use crate::engine::waiter::Owner;
 use protocol::code::{OrderState, Reason};
@@ -54,6 +56,10 @@ impl Engine {
         let began_ms = self.began_ms(at);
         let attempt = &mut self.orders[sequence].attempt;
         (attempt.began_ms, attempt.account) = (began_ms, account);
+        if let Some(trace) = begin.service.and_then(|service| service.trace) {
+            let token = token_of(begin.content).into();
+            self.orders.purchases.insert(sequence, Purchase { trace, token });
+        }
         self.orders.committed += 1;
         self.orders.busy.put(sequence, true);
         let counts = !self.mutated(Mutation::LimitsStayUnused);
@@ -136,6 +142,9 @@ impl Engine {
         order.live.starting = false;
         order.live.in_flight = at.leads;
         self.forget_offer(next.sequence);
+        if let Some((trace, token)) = next.purchase {
+            self.orders.purchases.insert(next.sequence, Purchase { trace, token: token.into() });
+        }
         if at.leads {
             self.start_attempt(next.sequence, now, out);
         }
@@ -332,10 +341,13 @@ impl Engine {
         if let Some(live) = self.live_channel(channel) {
             live.in_flight += 1;
         }
+        let purchase = self.take_trace(channel, sequence, now).map(|trace| {
+            (trace, self.leading.payers.get(&sequence).map_or("", |payer| token_of(&payer.content)))
+        });
         let account = self.account(self.orders[sequence].merchant, channel);
         let account = account.map_or("", |account| &**account);
         let hashed_refunds = self.hashes_refunds(channel);
-        let next = NextAttempt { sequence, ordinal, channel, account, hashed_refunds };
+        let next = NextAttempt { sequence, ordinal, channel, account, hashed_refunds, purchase };
         self.propose(now, &Record::NextAttempt(next), out);
     }
 
@@ -445,6 +457,7 @@ impl Engine {
         }
         if reverses {
             let case = self.restart_case(sequence, now.mono_us, now);
+            self.was_never_sent(case);
             self.start_now(case, now, out);
         } else {
             self.advance(sequence, now, out);

@@ -2,6 +2,7 @@
 
 use super::Engine;
 use crate::engine::accounts::Accounts;
+use crate::engine::cards::Purchase;
 use crate::engine::level::Level;
 use crate::engine::merchant::{Merchant, Suspension};
 use crate::engine::merchants::daily::{Daily, Sum};
@@ -41,6 +42,9 @@ impl Engine {
         }
         if self.level.drains_channels() {
             self.drains.encode(b);
+        }
+        if self.level.takes_cards() {
+            self.traces.encode(b);
         }
     }
 
@@ -89,22 +93,30 @@ impl Engine {
         for ordinal in 1..order.attempt.ordinal {
             // Ordinals count from 1 without a gap.
             if let Some(earlier) = self.orders.attempt(sequence, ordinal) {
-                self.encode_attempt(b, earlier, None);
+                self.encode_attempt(b, earlier, None, None);
             }
         }
         let offer = self.offers.get(&sequence);
-        self.encode_attempt(b, &order.attempt, offer.map(|offer| &**offer));
+        let purchase = self.orders.purchases.get(&sequence);
+        self.encode_attempt(b, &order.attempt, offer.map(|offer| &**offer), purchase);
         self.encode_refunds(b, sequence);
     }
 
-    fn encode_attempt(&self, b: &mut Vec<u8>, attempt: &Attempt, offer: Option<&Offer>) {
+    fn encode_attempt(
+        &self,
+        b: &mut Vec<u8>,
+        attempt: &Attempt,
+        offer: Option<&Offer>,
+        purchase: Option<&Purchase>,
+    ) {
         b.extend_from_slice(&[
             attempt.state as u8,
             attempt.class as u8,
             u8::from(attempt.noted)
                 | u8::from(attempt.reversal_started) << 1
                 | u8::from(offer.is_some()) << 2
-                | u8::from(attempt.hashed_refunds) << 3,
+                | u8::from(attempt.hashed_refunds) << 3
+                | u8::from(purchase.is_some()) << 4,
         ]);
         put_u16(b, attempt.channel);
         put_u16(b, attempt.reason.wire());
@@ -116,6 +128,10 @@ impl Engine {
         }
         if let Some(offer) = offer {
             offer.encode(b);
+        }
+        if let Some(Purchase { trace, token }) = purchase {
+            b.extend_from_slice(&trace.to_le_bytes());
+            put_text(b, token.as_bytes());
         }
     }
 
@@ -148,6 +164,9 @@ impl Engine {
         }
         if self.level.keeps_texts() {
             put_text(b, refund.reason_text.as_deref().unwrap_or_default().as_bytes());
+        }
+        if self.orders.purchases.contains_key(&refund.sequence) {
+            b.extend_from_slice(&refund.trace.unwrap_or(0).to_le_bytes());
         }
     }
 

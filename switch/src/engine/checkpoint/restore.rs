@@ -4,6 +4,7 @@
 use super::sum_of;
 use super::{CHUNK_BYTES_MAX, HEADER_LEN, Kind, MAGIC, SUMMED_LEN};
 use crate::engine::accounts::{AccountTexts, Accounts};
+use crate::engine::cards::Purchase;
 use crate::engine::ids::{IDS_END, Ids};
 use crate::engine::level::Level;
 use crate::engine::merchant::{Merchant, Suspension, Temporary};
@@ -19,6 +20,7 @@ use crate::engine::refund::kept_reason;
 use crate::engine::settled::Stored;
 use crate::engine::shut::Number;
 use crate::engine::store::slab::NIL;
+use crate::engine::traces::Traces;
 use crate::engine::{ChannelNames, Drains, Engine, EngineConfig};
 use protocol::code::{Method, OrderState, RefundState, Scene};
 use protocol::id::{OutRefundNo, OutTradeNo};
@@ -236,6 +238,9 @@ impl Restore {
         if self.engine.level.drains_channels() {
             self.engine.drains = Arc::new(Drains::read(b)?);
         }
+        if self.engine.level.takes_cards() {
+            self.engine.traces = Traces::read(b)?;
+        }
         if self.engine.level.forgets() {
             self.engine.orders.begin_at(self.payments + 1);
         }
@@ -334,11 +339,13 @@ impl Engine {
         }
         let attempts = b.u8().filter(|count| *count > 0)?;
         for ordinal in 1..attempts {
-            let (attempt, None) = read_attempt(b, ordinal, level, accounts)? else { return None };
+            let (attempt, None, None) = read_attempt(b, ordinal, level, accounts)? else {
+                return None;
+            };
             let earlier = EarlierAttempt { attempt, next: order.earlier };
             order.earlier = orders.earlier.insert(earlier);
         }
-        let (newest, offer) = read_attempt(b, attempts, level, accounts)?;
+        let (newest, offer, purchase) = read_attempt(b, attempts, level, accounts)?;
         order.attempt = newest;
         if let Some(offer) = offer {
             self.offers.insert(sequence, offer);
@@ -348,9 +355,14 @@ impl Engine {
         }
         let (events, merchant) = (order.events, order.merchant);
         orders.put(sequence, order);
+        let has_traces = purchase.is_some();
+        orders.purchases.extend(purchase.map(|purchase| (sequence, purchase)));
         let mut places = Vec::new();
         for _ in 0..b.u16()? {
-            let refund = read_refund(b, sequence, level)?;
+            let mut refund = read_refund(b, sequence, level)?;
+            if has_traces {
+                refund.trace = Some(b.u32()?).filter(|trace| *trace > 0);
+            }
             if !(1..=attempts).contains(&refund.attempt) || refund.amount <= 0 {
                 return None;
             }
@@ -437,7 +449,7 @@ fn read_attempt(
     ordinal: u8,
     level: Level,
     accounts: &mut AccountTexts,
-) -> Option<(Attempt, Option<Arc<Offer>>)> {
+) -> Option<(Attempt, Option<Arc<Offer>>, Option<Purchase>)> {
     let (state, class) = (AttemptState::from_wire(b.u8()?)?, Class::from_wire(b.u8()?)?);
     let flags = b.u8()?;
     let mut attempt = Attempt {
@@ -461,8 +473,14 @@ fn read_attempt(
         attempt.account = accounts.place(account);
     }
     let offer = if flags & 4 != 0 && level.keeps_offers() { Some(b.offer()?) } else { None };
-    let known = u8::from(offer.is_some()) << 2 | u8::from(attempt.hashed_refunds) << 3;
-    (flags & !3 == known).then_some((attempt, offer))
+    let purchase = match flags & 16 != 0 && level.takes_cards() {
+        true => Some(Purchase { trace: b.trace()?, token: b.token()?.into() }),
+        false => None,
+    };
+    let known = u8::from(offer.is_some()) << 2
+        | u8::from(attempt.hashed_refunds) << 3
+        | u8::from(purchase.is_some()) << 4;
+    (flags & !3 == known).then_some((attempt, offer, purchase))
 }
 
 fn read_refund(b: &mut Body<'_>, sequence: u64, level: Level) -> Option<Refund> {
@@ -478,6 +496,7 @@ fn read_refund(b: &mut Body<'_>, sequence: u64, level: Level) -> Option<Refund> 
         attempt: b.u8()?,
         out_refund_no: OutRefundNo::parse(b.text()?).ok()?,
         reason_text: None,
+        trace: None,
         channel_ref: b.short()?,
         class: Class::Silent,
         next: NIL,

@@ -105,7 +105,7 @@ impl Engine {
         if operation == Operation::Refund && self.is_held(number) {
             return self.refund_is_turned_away(case, Some(HELD), now);
         }
-        let (takes_turns, life_us) = (channel.rules.settled_by_state, channel.max_msg_life_us);
+        let (takes_turns, life_us) = (channel.takes_turns(), channel.max_msg_life_us);
         let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
         let (again, phase) = (open.sent, open.quiet.send(operation, life_us, now));
         match operation {
@@ -113,6 +113,7 @@ impl Engine {
             Operation::Refund => {
                 // The refusal of an earlier request says nothing about this one.
                 (open.resend, open.sent, open.refusal) = (false, true, None);
+                open.repeated = again;
                 if open.turned_away > 0 {
                     open.step = 0;
                 }
@@ -120,6 +121,7 @@ impl Engine {
             Operation::Query => open.ask_charge = false,
             Operation::Reverse => {
                 open.reversals = open.reversals.saturating_add(1);
+                (open.sent, open.repeated) = (true, again);
                 open.ask_charge |= takes_turns;
                 (open.has_reversed, open.reversal_left) = (true, true);
             }
@@ -152,7 +154,7 @@ impl Engine {
         let sequence = match open.subject {
             Subject::Refund(place) => {
                 let refund = self.orders.refunds.get(place)?;
-                if refund.ending || !refund.is_open() {
+                if refund.ending || !refund.is_open() || self.refund_is_spent(case) {
                     return None;
                 }
                 // Operators may be about to say that it failed.

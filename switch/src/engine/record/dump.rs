@@ -19,6 +19,9 @@ impl Stamped<'_> {
             let _ = write!(out, ",\"sequence\":{sequence}");
         }
         let _ = self.write_fields(out);
+        if let Some((_, trace)) = self.record.trace() {
+            let _ = write!(out, ",\"trace\":{trace}");
+        }
         out.push('}');
     }
 

@@ -18,6 +18,7 @@ use crate::engine::merchant::{
 };
 use crate::engine::order::{AttemptState, CancelCause, Class, RefundKind};
 use crate::engine::text::Note;
+use crate::engine::traces::TRACE_MAX;
 use protocol::code::{Method, OrderState, Reason, RefundState, Scene};
 use protocol::id::{ChannelNo, MchId, OutRefundNo, OutTradeNo, ShortText};
 use protocol::message::{Offer, Parts};
@@ -240,6 +241,15 @@ impl<'a> Body<'a> {
         std::str::from_utf8(text).ok()
     }
 
+    pub(in crate::engine) fn trace(&mut self) -> Option<u32> {
+        self.u32().filter(|trace| (1..=TRACE_MAX).contains(trace))
+    }
+
+    /// A vault's token.
+    pub(in crate::engine) fn token(&mut self) -> Option<&'a str> {
+        str::from_utf8(self.text()?).ok()
+    }
+
     /// An offer, encoded as the same part as in replies.
     pub(in crate::engine) fn offer(&mut self) -> Option<Arc<Offer>> {
         let [_, l0, l1] = *self.0.first_chunk()?;
@@ -269,9 +279,11 @@ impl<'a> Body<'a> {
 
 fn known_flags(kind: u8) -> u8 {
     match kind {
-        kind::BEGIN => 31,
-        kind::DECISION | kind::REFUND_START => 15,
-        kind::CANCEL_START | kind::NEXT_ATTEMPT => 3,
+        kind::BEGIN => 63,
+        kind::REFUND_START => 31,
+        kind::DECISION => 15,
+        kind::NEXT_ATTEMPT => 7,
+        kind::CANCEL_START => 3,
         kind::EVIDENCE
         | kind::CANCEL_RESULT
         | kind::DELIVERED
@@ -292,6 +304,7 @@ fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
             channel: b.u16()?,
             account: if flags & 1 != 0 { b.account().filter(|text| !text.is_empty())? } else { "" },
             hashed_refunds: flags & 2 != 0,
+            purchase: if flags & 4 != 0 { Some((b.trace()?, b.token()?)) } else { None },
         }),
         kind::CANCEL_START => Record::CancelStart(CancelStart {
             sequence: b.u64()?,
@@ -314,6 +327,7 @@ fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
             } else {
                 ""
             },
+            trace: if flags & 16 != 0 { Some((b.u16()?, b.trace()?)) } else { None },
             state: if flags & 2 != 0 { b.rest()? } else { &[] },
         }),
         kind::REFUND_OUTCOME => Record::RefundOutcome(RefundOutcome {
@@ -478,7 +492,13 @@ fn read_begin(flags: u8, mut b: Body<'_>) -> Option<Record<'_>> {
         behind_cancel: flags & 4 != 0,
         hashed_refunds: flags & 16 != 0,
         service: if flags & 8 != 0 {
-            Some(ForService { account: b.account()?, client_ip: b.array()? })
+            Some(ForService {
+                account: b.account()?,
+                client_ip: b.array()?,
+                trace: if flags & 32 != 0 { Some(b.trace()?) } else { None },
+            })
+        } else if flags & 32 != 0 {
+            return None;
         } else {
             None
         },

@@ -55,6 +55,7 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
                 r.behind_cancel,
                 r.service.is_some(),
                 r.hashed_refunds,
+                record.trace().is_some(),
             ];
             (kind::BEGIN, bits(flags))
         }
@@ -65,7 +66,14 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
             if !r.account.is_empty() {
                 put_text(b, r.account.as_bytes());
             }
-            (kind::NEXT_ATTEMPT, u8::from(!r.account.is_empty()) | u8::from(r.hashed_refunds) << 1)
+            if let Some((trace, token)) = r.purchase {
+                b.extend_from_slice(&trace.to_le_bytes());
+                put_text(b, token.as_bytes());
+            }
+            (
+                kind::NEXT_ATTEMPT,
+                bits([!r.account.is_empty(), r.hashed_refunds, r.purchase.is_some()]),
+            )
         }
         Record::Outcome(r) => {
             put_u64(b, r.sequence);
@@ -92,7 +100,10 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
         Record::RefundStart(r) => {
             write_refund(b, r);
             let (brings, says_why) = (!r.state.is_empty(), !r.reason_text.is_empty());
-            (kind::REFUND_START, bits([r.counted, brings, r.refund_no.is_some(), says_why]))
+            (
+                kind::REFUND_START,
+                bits([r.counted, brings, r.refund_no.is_some(), says_why, r.trace.is_some()]),
+            )
         }
         Record::RefundOutcome(r) => {
             put_u64(b, r.sequence);
@@ -227,6 +238,10 @@ fn write_refund(b: &mut Vec<u8>, r: &RefundStart<'_>) {
     if !r.reason_text.is_empty() {
         put_text(b, r.reason_text.as_bytes());
     }
+    if let Some((channel, trace)) = r.trace {
+        put_u16(b, channel);
+        b.extend_from_slice(&trace.to_le_bytes());
+    }
     b.extend_from_slice(r.state);
 }
 
@@ -247,6 +262,9 @@ fn write_begin(b: &mut Vec<u8>, r: &Begin<'_>) {
     if let Some(service) = &r.service {
         put_text(b, service.account.as_bytes());
         b.extend_from_slice(&service.client_ip);
+        if let Some(trace) = service.trace {
+            b.extend_from_slice(&trace.to_le_bytes());
+        }
     }
     b.extend_from_slice(r.content);
 }

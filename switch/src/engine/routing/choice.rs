@@ -28,11 +28,15 @@ pub enum Passed {
     Full,
     /// Its service fails or asks for a pause. It is chosen only if no other channel is left.
     Unhealthy,
+    /// The shard has used its trace numbers for purchases in this period.
+    NoTrace,
+    /// The shard is about to change its leader, who would reverse an open purchase.
+    Handover,
 }
 
 impl Passed {
     /// The reasons' names in metrics and for operators.
-    pub const NAMES: [&'static str; 11] = [
+    pub const NAMES: [&'static str; 13] = [
         "tried",
         "unwanted",
         "other_payer",
@@ -44,6 +48,8 @@ impl Passed {
         "down",
         "full",
         "unhealthy",
+        "no_trace",
+        "handover",
     ];
 
     /// The field that the channel cannot take, if that is the reason.
@@ -68,6 +74,8 @@ impl Passed {
             Self::Down => 8,
             Self::Full => 9,
             Self::Unhealthy => 10,
+            Self::NoTrace => 11,
+            Self::Handover => 12,
         }
     }
 }
@@ -156,7 +164,12 @@ impl Choice {
     pub fn refusal(&self) -> (Code, Option<&'static str>) {
         let reasons = || self.candidates().iter().filter_map(|candidate| candidate.passed);
         let field = reasons().find_map(Passed::field);
-        if reasons().any(|it| matches!(it, Passed::Drained | Passed::Down | Passed::Full)) {
+        if reasons().any(|it| {
+            matches!(
+                it,
+                Passed::Drained | Passed::Down | Passed::Full | Passed::NoTrace | Passed::Handover
+            )
+        }) {
             (Code::ChannelUnavailable, None)
         } else if field.is_some() {
             (Code::InvalidField, field)

@@ -7,6 +7,7 @@ use super::hasher::FoldHasher;
 use super::index::Index;
 use super::prefetch::prefetch;
 use super::slab::{Bitmap, Chunked, NIL, Slab};
+use crate::engine::cards::Purchase;
 use crate::engine::order::{Attempt, EarlierAttempt, Order, Refund, RefundKind};
 use protocol::channel::{hashed_refund_number, refund_number};
 use protocol::id::{ChannelNo, OutRefundNo, OutTradeNo};
@@ -28,6 +29,8 @@ pub(in crate::engine) struct Orders {
     pub(in crate::engine) busy: Bitmap,
     pub(in crate::engine) earlier: Slab<EarlierAttempt>,
     pub(in crate::engine) refunds: Slab<Refund>,
+    /// Of the payments whose last attempt is at a card channel.
+    pub(in crate::engine) purchases: HashMap<u64, Purchase, BuildHasherDefault<FoldHasher>>,
 }
 
 impl Orders {
@@ -44,6 +47,7 @@ impl Orders {
             busy: Bitmap::default(),
             earlier: Slab::new(),
             refunds: Slab::new(),
+            purchases: HashMap::default(),
         }
     }
 
@@ -124,10 +128,13 @@ impl Orders {
         }
     }
 
-    /// Frees a payment's index entry, earlier attempts and refunds.
+    /// Frees a payment's index entry, purchase, earlier attempts and refunds.
     fn forget(&mut self, sequence: u64) {
         let Order { digest, earlier, refunds, .. } = self[sequence];
         self.index.remove(&digest, sequence);
+        if !self.purchases.is_empty() {
+            self.purchases.remove(&sequence);
+        }
         let mut at = earlier;
         while let Some(earlier) = self.earlier.remove(at) {
             at = earlier.next;
@@ -223,6 +230,12 @@ impl Orders {
             at = earlier.next;
         }
         None
+    }
+
+    /// What attempt `ordinal` keeps, if it is at a card channel.
+    #[inline]
+    pub(in crate::engine) fn purchase(&self, sequence: u64, ordinal: u8) -> Option<&Purchase> {
+        self.purchases.get(&sequence).filter(|_| self[sequence].attempt.ordinal == ordinal)
     }
 
     /// As [`Orders::attempt`], to change it.

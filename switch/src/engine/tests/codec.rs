@@ -154,7 +154,11 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
                     second_signature: flags[1],
                     behind_cancel: flags[2],
                     hashed_refunds: flags[3],
-                    service: service.map(|(account, client_ip)| ForService { account, client_ip }),
+                    service: service.map(|(account, client_ip)| ForService {
+                        account,
+                        client_ip,
+                        trace: trace(n[0]),
+                    }),
                     content,
                 })
             },
@@ -202,6 +206,7 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
                     counted,
                     refund_no: hashed.then(|| super::driver::charge_no("a", small[0])),
                     reason_text: if says_why { "太小 \"\\\u{1b}\n" } else { "" },
+                    trace: trace(sequence).map(|trace| (small[0].into(), trace)),
                     state: if brings { b"a payment" } else { b"" },
                 })
             });
@@ -257,6 +262,7 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
                     channel,
                     account,
                     hashed_refunds,
+                    purchase: trace(sequence).map(|trace| (trace, "tok_1")),
                 })
             }
         ),
@@ -404,4 +410,9 @@ proptest! {
         prop_assert!(parsed["kind"].is_string());
         prop_assert!(!line.contains("payer-secret") && !line.contains('\n'));
     }
+}
+
+/// A trace number for half of all values.
+fn trace(drawn: u64) -> Option<u32> {
+    drawn.is_multiple_of(2).then_some((drawn / 2) as u32 % crate::engine::TRACE_MAX + 1)
 }

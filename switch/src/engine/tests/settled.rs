@@ -229,6 +229,7 @@ fn a_record_about_a_settled_payment_does_the_same_with_and_without_it() {
         outcome(Class::Success),
         outcome(Class::Noted),
         Record::NextAttempt(NextAttempt {
+            purchase: None,
             sequence,
             ordinal: 2,
             channel: 1,

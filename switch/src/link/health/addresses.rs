@@ -62,9 +62,13 @@ impl Addresses {
     /// A request failed. Those that were under way at another address count for nothing.
     pub(in crate::link) fn failed(&mut self, at: usize, now: Instant) {
         self.failures += u32::from(at == self.current);
-        if self.failures < FAILURES_MAX {
-            return;
+        if self.failures >= FAILURES_MAX {
+            self.give_up(now);
         }
+    }
+
+    /// Leaves the current address for the next.
+    pub(in crate::link) fn give_up(&mut self, now: Instant) {
         if self.current == 0 && !self.is_away() {
             let recent = self.left.filter(|(since, _)| now < *since + RECOVERED);
             self.left = Some((now, recent.map_or(STAY.0, |(_, stay)| (stay * 2).min(STAY.1))));

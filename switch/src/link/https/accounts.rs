@@ -21,10 +21,12 @@ pub fn load(channel: &ChannelSection, product: &'static Product) -> Result<Loade
         now_s: (clock::now().wall_us / 1_000_000) as i64,
         files: &Disk,
     };
-    (product.service().load)(product, &file)
+    let service = product.service().ok_or_else(|| file.invalid("is no file of accounts"))?;
+    (service.load)(product, &file)
 }
 
-struct Disk;
+/// The site's files.
+pub(in crate::link) struct Disk;
 
 /// A secret that an adapter may read.
 struct Lent(Secret);

@@ -23,7 +23,7 @@ const IDLE_MARGIN: Duration = Duration::from_secs(2);
 const BODY_MAX: usize = 256 << 10;
 
 /// The outcome of a request.
-pub(super) enum Exchange {
+pub(in crate::link) enum Exchange {
     /// An answer of any status.
     Answered(Answer),
     /// No byte was written: the connection had already ended.
@@ -33,10 +33,10 @@ pub(super) enum Exchange {
 }
 
 /// An answer as received.
-pub(super) struct Answer {
-    pub(super) status: u16,
+pub(in crate::link) struct Answer {
+    pub(in crate::link) status: u16,
     pub(super) headers: Vec<(String, String)>,
-    pub(super) body: Bytes,
+    pub(in crate::link) body: Bytes,
 }
 
 impl Answer {
@@ -53,7 +53,7 @@ impl Answer {
 }
 
 /// A connection; the service may have just closed it.
-pub(super) struct Connection {
+pub(in crate::link) struct Connection {
     sender: SendRequest<Full<Bytes>>,
     driver: JoinHandle<()>,
     host: String,
@@ -91,7 +91,7 @@ impl Connection {
     }
 
     /// Sends a request and waits for its answer.
-    pub(super) async fn exchange(&mut self, request: &HttpRequest) -> Exchange {
+    pub(in crate::link) async fn exchange(&mut self, request: &HttpRequest) -> Exchange {
         let Some(request) = self.request(request) else { return Exchange::NotWritten };
         match self.sender.try_send_request(request).await {
             Ok(response) => self.read(response).await.map_or(Exchange::Lost, Exchange::Answered),
@@ -148,7 +148,7 @@ impl Connection {
     }
 
     /// Whether it takes another request now.
-    pub(super) fn is_open(&self) -> bool {
+    pub(in crate::link) fn is_open(&self) -> bool {
         self.sender.is_ready() && Instant::now() < self.idle_until
     }
 }

@@ -5,7 +5,7 @@
 
 pub mod accounts;
 pub mod bill;
-mod connection;
+pub(super) mod connection;
 mod http;
 mod keys;
 mod queue;

@@ -299,6 +299,7 @@ impl World {
         let payer =
             Payer { client_ip: [0; 16], content: content("134567890123456789", "", &[]).into() };
         let service = ServiceRequest {
+            card: None,
             account: "1900000109/19".into(),
             total: amount,
             begun_ms: 0,

@@ -180,6 +180,7 @@ fn details_follow_a_charge_that_stays_what_it_is() {
     assert!(Details::of(&frame[HEADER_LEN..]).is_none());
     let content = b"\x06notify\x05payer\x03POS\x01\x05store\x017"[..].into();
     let service = ServiceRequest {
+        card: None,
         account: "".into(),
         total: plain.request.amount,
         begun_ms: 0,
@@ -209,6 +210,7 @@ fn details_follow_a_charge_that_stays_what_it_is() {
 fn a_reason_follows_a_refund_and_not_its_query() {
     let plain = charge(1);
     let service = Arc::new(ServiceRequest {
+        card: None,
         account: "".into(),
         total: plain.request.amount,
         begun_ms: 0,

@@ -10,8 +10,8 @@ use protocol::id::ShortText;
 use protocol::message::Offer;
 
 use super::random::Random;
-use super::service;
 use super::setup::{SECOND, Setup};
+use super::{host, service};
 use crate::engine::config::ChannelConfig;
 use crate::engine::input::{Evidence, Operation};
 use crate::engine::output::Send;
@@ -151,12 +151,19 @@ pub(super) enum Said {
     TurnedAway(Option<&'static str>),
     /// The refund is taken, and a person must act.
     Stuck,
+    /// Only this much of a purchase is approved.
+    Partial(i64),
 }
 
 impl Said {
     /// The answer as the engine gets it. `detail` is the reason, if it is a refusal.
     pub(super) fn evidence(self, request: &ChannelRequest, detail: u16) -> Evidence {
         let charge_no = request.charge_no;
+        let amount = match self {
+            Self::Status(ChannelStatus::Success) => request.amount.minor(),
+            Self::Partial(amount) => amount,
+            _ => 0,
+        };
         let (status, detail) = match self {
             Self::Offer(offer) => return Evidence::Offered { charge_no, offer: Arc::new(offer) },
             Self::NeedsReversal => return Evidence::NeedsReversal { detail },
@@ -164,6 +171,7 @@ impl Said {
             Self::Stuck => {
                 return Evidence::Stuck { advice: "help", channel_ref: ShortText::EMPTY };
             }
+            Self::Partial(_) => (ChannelStatus::Unavailable, 0),
             Self::RefusedAgain => (ChannelStatus::Unavailable, detail),
             Self::Status(ChannelStatus::Declined) => (ChannelStatus::Declined, detail),
             Self::Status(status) => (status, 0),
@@ -172,7 +180,7 @@ impl Said {
             status,
             detail,
             charge_no,
-            amount: if status == ChannelStatus::Success { request.amount.minor() } else { 0 },
+            amount,
             currency: request.currency,
             channel_ref: ShortText::EMPTY,
         }
@@ -190,11 +198,12 @@ pub(super) struct Acted {
 pub(super) struct Channels {
     /// By channel number - 1.
     ledgers: Vec<BTreeMap<String, Charge>>,
+    journal: host::Journal,
 }
 
 impl Channels {
     pub(super) fn new(count: usize) -> Self {
-        Self { ledgers: vec![BTreeMap::new(); count] }
+        Self { ledgers: vec![BTreeMap::new(); count], journal: host::Journal::default() }
     }
 
     /// Every charge whose number begins with `prefix`.
@@ -223,9 +232,14 @@ impl Channels {
         faults: bool,
         random: &mut Random,
     ) -> Acted {
+        let is_host = setup.channels[usize::from(send.channel) - 1].cards().is_some();
+        if is_host {
+            self.journal.note(send);
+        }
         let charge = self.charge(send.channel, send.request.charge_no.as_str());
         let mut request = Request { send, wall_ms, chance: random.below(100), later: None };
         let said = match setup.product(send.channel) {
+            _ if is_host => host::act(setup, charge, &request),
             Some(product) => service::act(&product.contract, charge, &mut request),
             None => {
                 let contract = &setup.channels[usize::from(send.channel) - 1];

@@ -21,11 +21,13 @@
 //! | `setup` | the parameters that a seed picks at the start |
 //! | `site`, `disk` | a site across restarts, its disk in virtual time |
 //! | `client`, `channel`, `service` | simulated gateways, native channels and adapters' products |
+//! | `host` | a simulated acquirer |
 //! | `check` | the invariants |
 //! | `rig` | consensus that refuses blocks early |
 //! | `random` | the seed |
 //! | `hand` | by hand: sites whose turns a test gives |
 //! | `blocked` | one shard that cannot propose |
+//! | `handover` | a leader that waits for card purchases |
 //! | `proposals` | blocks that are split, refused or unreadable |
 //! | `history` | payments that have left memory, and a store that fails |
 //! | `level` | format levels: how a log begins, and what waits while one rises |
@@ -38,7 +40,9 @@ mod cluster;
 mod disk;
 mod faults;
 mod hand;
+mod handover;
 mod history;
+mod host;
 mod level;
 mod operators;
 mod proposals;

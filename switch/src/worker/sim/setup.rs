@@ -8,9 +8,9 @@ use protocol::id::{MchId, OutTradeNo, ShortText};
 use protocol::money::Currency;
 
 use super::random::Random;
-use crate::channel::{Product, products};
-use crate::config::{HOLD_US, LevelSettings, under_contract};
-use crate::engine::config::{ChannelConfig, Rules};
+use crate::channel::{Product, iso8583, products};
+use crate::config::{HOLD_US, LevelSettings, card_channel, under_contract};
+use crate::engine::config::{CardConfig, CardRefunds, ChannelConfig, Rules, TracePeriod};
 use crate::engine::merchant::{Limits, Merchant, MerchantStatus};
 use crate::engine::mutation::Mutation;
 use crate::engine::{EngineConfig, Level};
@@ -243,6 +243,9 @@ impl Setup {
             if random.percent(70) || only.is_some() {
                 let drawn = only.unwrap_or(*random.pick(&products().collect::<Vec<_>>()));
                 (*channel, *product) = (service(drawn, channel), Some(drawn));
+                if *drawn == iso8583::PURCHASE {
+                    *channel = host(channel, (self.shards, self.patient), random);
+                }
             }
         }
         if self.levels.after_us == 0 {
@@ -403,6 +406,20 @@ fn service(product: &Product, native: &ChannelConfig) -> ChannelConfig {
     channel.rules.reverse_not_before_us /= HASTE;
     channel.refund_plan_us = vec![200 * MS, 600 * MS];
     channel
+}
+
+/// A card channel with one of the contracts that hosts have. Refund requests need operators.
+fn host(
+    channel: &ChannelConfig,
+    (shards, patient): (u16, bool),
+    random: &mut Random,
+) -> ChannelConfig {
+    let refunds =
+        if patient || random.percent(50) { CardRefunds::Advice } else { CardRefunds::Request };
+    let cards =
+        CardConfig { shards, period: TracePeriod::Hour, refunds, terminals: vec!["*".into()] };
+    let channel = ChannelConfig { fence_on_cancel: random.percent(50), ..channel.clone() };
+    card_channel(channel, cards, String::new())
 }
 
 fn merchant(shard: u16, shards: u16, limited: bool) -> Merchant {

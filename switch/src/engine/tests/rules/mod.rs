@@ -1,6 +1,7 @@
 //! The rules of docs/STATES.md, one check each; C3 and so on are their numbers.
 
 mod cancels;
+mod cards;
 mod channels;
 mod crashes;
 mod decisions;

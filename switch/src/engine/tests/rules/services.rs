@@ -131,6 +131,7 @@ fn records_of_level_3_have_these_bytes() {
         assert_eq!(Records::new(&block).unwrap().next().unwrap().unwrap().record, record);
     };
     let attempt = |account| NextAttempt {
+        purchase: None,
         sequence: 7,
         ordinal: 2,
         channel: 1,
@@ -178,7 +179,7 @@ fn records_of_level_3_have_these_bytes() {
         block.split_off(8)
     };
     let (without, with) = (bytes(begin(None)), |account| {
-        bytes(begin(Some(ForService { account, client_ip: [9; 16] })))
+        bytes(begin(Some(ForService { account, client_ip: [9; 16], trace: None })))
     });
     assert_eq!((without[1], with("19")[1]), (0, 8));
     let (head, rest) = without.split_at(without.len() - 4);

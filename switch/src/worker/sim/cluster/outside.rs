@@ -194,7 +194,7 @@ impl Cluster {
             12..=15 => {
                 let channel = &self.setup.channels[usize::from(send.channel) - 1];
                 let repeats = operation.operation != Operation::Charge || channel.idempotent_pay;
-                copies += u32::from(repeats);
+                copies += u32::from(repeats && channel.cards().is_none());
             }
             _ => {}
         }

@@ -1,0 +1,119 @@
+//! The table of fields: what each holds, and how long it is.
+
+use serde::Deserialize;
+use std::collections::BTreeMap;
+
+/// The number of a field that holds data: 2 to 128. Bits 1 and 65 announce further bitmaps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(try_from = "String")]
+pub(super) struct Number(pub(super) u8);
+
+impl TryFrom<String> for Number {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        match text.parse::<u8>() {
+            Ok(number @ (2..=64 | 66..=128)) if number.to_string() == text => Ok(Self(number)),
+            _ => Err(format!("{text:?} is no field; allowed: 2 to 128, except 65")),
+        }
+    }
+}
+
+/// What a field holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// `n`: digits.
+    Digits,
+    /// `z`: digits and the separator of a track.
+    Track,
+    /// `an`: letters, digits and blanks.
+    Alphanumeric,
+    /// `ans`: printable characters.
+    Text,
+    /// `b`: bytes.
+    Bytes,
+}
+
+/// A field's form, written as in specifications: `n6`, `ans..25`, `b...255`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub(super) struct Format {
+    pub(super) kind: Kind,
+    /// Digits of the length prefix; 0: the length is fixed.
+    pub(super) prefix: usize,
+    /// Most digits, characters or bytes.
+    pub(super) max: usize,
+}
+
+impl Format {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let (kind, rest) = text.split_at(text.find(|it: char| !it.is_ascii_lowercase())?);
+        let kind = match kind {
+            "n" => Kind::Digits,
+            "z" => Kind::Track,
+            "an" => Kind::Alphanumeric,
+            "ans" => Kind::Text,
+            "b" => Kind::Bytes,
+            _ => return None,
+        };
+        let max = rest.trim_start_matches('.');
+        let (prefix, max) = (rest.len() - max.len(), max.parse().ok()?);
+        let limit = *[999, 9, 99, 999, 9_999].get(prefix)?;
+        (1..=limit).contains(&max).then_some(Self { kind, prefix, max })
+    }
+}
+
+impl TryFrom<String> for Format {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        Self::parse(&text).ok_or_else(|| {
+            format!(
+                "{text:?} is no format; expected n, z, an, ans or b, up to 4 dots, and a length"
+            )
+        })
+    }
+}
+
+/// The formats by field number: those of 1987, with a profile's changes.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(from = "BTreeMap<Number, Format>")]
+pub(super) struct Table(Vec<Option<Format>>);
+
+impl Table {
+    pub(super) fn format(&self, number: u8) -> Option<Format> {
+        *self.0.get(usize::from(number))?
+    }
+}
+
+impl Default for Table {
+    fn default() -> Self {
+        Self(STANDARD.split_whitespace().map(Format::parse).collect())
+    }
+}
+
+impl From<BTreeMap<Number, Format>> for Table {
+    fn from(changes: BTreeMap<Number, Format>) -> Self {
+        let mut table = Self::default();
+        for (Number(number), format) in changes {
+            table.0[usize::from(number)] = Some(format);
+        }
+        table
+    }
+}
+
+/// Ten fields a line, from 0. Amounts with a sign (28 to 31, 97) stand here as text.
+const STANDARD: &str = "
+    - - n..19 n6 n12 n12 n12 n10 n8 n8
+    n8 n6 n6 n4 n4 n4 n4 n4 n4 n3
+    n3 n3 n3 n3 n3 n2 n2 n1 an9 an9
+    an9 an9 n..11 n..11 ans..28 z..37 z...104 an12 an6 an2
+    an3 ans8 ans15 ans40 ans..25 ans..76 ans...999 ans...999 ans...999 n3
+    n3 n3 b8 n16 ans...120 b...255 ans...999 ans...999 ans...999 ans...999
+    ans...999 ans...999 ans...999 ans...999 b8 - n1 n2 n3 n3
+    n3 n4 n4 n6 n10 n10 n10 n10 n10 n10
+    n10 n10 n12 n12 n12 n12 n16 n16 n16 n16
+    n42 an1 an2 an5 an7 an42 b8 an17 ans25 n..11
+    n..11 ans..17 ans..28 ans..28 ans...100 ans...999 ans...999 ans...999 ans...999 ans...999
+    ans...999 ans...999 ans...999 ans...999 ans...999 ans...999 ans...999 ans...999 ans...999 ans...999
+    ans...999 ans...999 ans...999 ans...999 ans...999 ans...999 ans...999 ans...999 b8";

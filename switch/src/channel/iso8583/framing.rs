@@ -1,0 +1,129 @@
+//! Frames on a stream: a length, perhaps a header, and a message.
+
+use data_encoding::HEXUPPER_PERMISSIVE;
+use serde::Deserialize;
+
+/// Most bytes of a header with its message.
+const BODY_MAX: usize = 8_192;
+/// Most bytes of a frame.
+pub const FRAME_MAX: usize = 4 + BODY_MAX;
+
+/// How a host frames its messages.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Framing {
+    pub(super) length: Length,
+    /// The length counts itself.
+    #[serde(default)]
+    pub(super) inclusive: bool,
+    #[serde(default)]
+    pub(super) header: Header,
+    /// The header is an identifier, a destination and a source.
+    #[serde(default)]
+    pub(super) tpdu: bool,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Length {
+    Be16,
+    Be32,
+    Ascii4,
+    Bcd2,
+}
+
+/// The bytes before each message of ours.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(try_from = "String")]
+pub(super) struct Header(pub(super) Vec<u8>);
+
+impl TryFrom<String> for Header {
+    type Error = &'static str;
+
+    fn try_from(hex: String) -> Result<Self, Self::Error> {
+        HEXUPPER_PERMISSIVE.decode(hex.as_bytes()).map(Self).map_err(|_| "expected bytes in hex")
+    }
+}
+
+/// A frame as received. Header and message of a keep-alive are empty.
+pub struct Frame<'a> {
+    /// Its bytes on the stream.
+    pub size: usize,
+    /// The host's header.
+    pub header: &'a [u8],
+    /// The message.
+    pub message: &'a [u8],
+}
+
+/// A length that no frame has. Nothing tells where the next frame begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a frame's length is unreadable, shorter than its header, or above {BODY_MAX} bytes")]
+pub struct BadLength;
+
+impl Framing {
+    /// The first frame of a stream; `None`: it is not whole yet.
+    pub(super) fn split<'a>(&self, stream: &'a [u8]) -> Result<Option<Frame<'a>>, BadLength> {
+        let width = self.length.width();
+        let Some((length, rest)) = stream.split_at_checked(width) else { return Ok(None) };
+        let length = match self.length.read(length).ok_or(BadLength)? {
+            0 => 0,
+            length => length.checked_sub(self.own()).ok_or(BadLength)?,
+        };
+        let header = if length == 0 { 0 } else { self.header.0.len() };
+        if !(header..=BODY_MAX).contains(&length) {
+            return Err(BadLength);
+        }
+        let parts = rest.get(..length).map(|body| body.split_at(header));
+        Ok(parts.map(|(header, message)| Frame { size: width + length, header, message }))
+    }
+
+    /// Begins a frame in an empty buffer. `asked` is the header of the request that it answers.
+    pub(super) fn begin(&self, asked: Option<&[u8]>, out: &mut Vec<u8>) {
+        out.resize(self.length.width(), 0);
+        match asked {
+            Some(&[id, a, b, c, d]) if self.tpdu => out.extend([id, c, d, a, b]),
+            _ => out.extend(asked.unwrap_or(&self.header.0)),
+        }
+    }
+
+    /// Writes the length of a frame that is complete.
+    pub(super) fn finish(&self, frame: &mut [u8]) -> Result<(), BadLength> {
+        let (place, body) = frame.split_at_mut(self.length.width());
+        if body.len() > BODY_MAX {
+            return Err(BadLength);
+        }
+        let length = (body.len() + self.own()) as u16;
+        let digits @ [a, b, c, d] = [1_000, 100, 10, 1].map(|unit| (length / unit % 10) as u8);
+        match self.length {
+            Length::Be16 => place.copy_from_slice(&length.to_be_bytes()),
+            Length::Be32 => place.copy_from_slice(&u32::from(length).to_be_bytes()),
+            Length::Ascii4 => place.copy_from_slice(&digits.map(|digit| b'0' + digit)),
+            Length::Bcd2 => place.copy_from_slice(&[a << 4 | b, c << 4 | d]),
+        }
+        Ok(())
+    }
+
+    /// What a length counts of itself.
+    fn own(&self) -> usize {
+        if self.inclusive { self.length.width() } else { 0 }
+    }
+}
+
+impl Length {
+    fn width(self) -> usize {
+        match self {
+            Self::Be16 | Self::Bcd2 => 2,
+            Self::Be32 | Self::Ascii4 => 4,
+        }
+    }
+
+    fn read(self, bytes: &[u8]) -> Option<usize> {
+        let append =
+            |length: usize, digit: u8| (digit < 10).then(|| length * 10 + usize::from(digit));
+        bytes.iter().try_fold(0, |length, byte| match self {
+            Self::Be16 | Self::Be32 => Some(length << 8 | usize::from(*byte)),
+            Self::Ascii4 => append(length, byte.wrapping_sub(b'0')),
+            Self::Bcd2 => append(append(length, byte >> 4)?, byte & 0xf),
+        })
+    }
+}

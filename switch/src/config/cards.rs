@@ -1,0 +1,176 @@
+//! The keys that only a card channel's entry has (docs/CARDS.md).
+//!
+//! They hold all that the engine relies on. The profile holds the dialect, which only the link reads.
+
+use super::{Access, ChannelSection, Config, Problem};
+use crate::channel::iso8583;
+use crate::engine::config::{CardConfig, CardRefunds, TracePeriod, covers};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use toml::{Table, Value};
+
+/// The keys of native channels that a card channel states too.
+pub(super) const STATED: [&str; 4] = ["cert", "key", "fence_on_cancel", "max_msg_life_ms"];
+const OWN: [&str; 5] = ["terminals", "currencies", "vault", "refunds", "trace_unique"];
+
+/// A card channel's own keys.
+#[derive(Clone, Debug, Deserialize)]
+pub struct CardSection {
+    /// The accounts that it charges, as `MERCHANT/TERMINAL`. A closing `*` stands for any rest.
+    pub terminals: Vec<String>,
+    /// The currencies that the host takes, with their numbers.
+    pub currencies: BTreeMap<String, u16>,
+    /// Where card numbers come from.
+    pub vault: VaultSection,
+    /// How the host takes refunds.
+    #[serde(deserialize_with = "refunds")]
+    pub refunds: CardRefunds,
+    /// The period in which no trace number may repeat.
+    #[serde(deserialize_with = "period")]
+    pub trace_unique: TracePeriod,
+}
+
+/// A card channel's `vault`. A path that is not given is empty.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct VaultSection {
+    /// Its address.
+    pub access: String,
+    /// Its certificate authorities, PEM.
+    #[serde(default)]
+    pub ca: PathBuf,
+    /// Our certificate chain, PEM.
+    #[serde(default)]
+    pub cert: PathBuf,
+    /// Our private key, PEM.
+    #[serde(default)]
+    pub key: PathBuf,
+}
+
+impl CardSection {
+    /// The engine's settings in a cluster of so many shards.
+    pub fn engine(&self, shards: u16) -> CardConfig {
+        let terminals = self.terminals.clone();
+        CardConfig { shards, period: self.trace_unique, refunds: self.refunds, terminals }
+    }
+
+    /// An entry of `terminals` that names a terminal of the other channel.
+    pub fn shared_with(&self, other: &Self) -> Option<&str> {
+        let is_shared =
+            |own: &&str| other.terminals.iter().any(|it| covers(own, it) || covers(it, own));
+        self.terminals.iter().map(String::as_str).find(is_shared)
+    }
+
+    pub(super) fn paths(&mut self) -> [&mut PathBuf; 3] {
+        [&mut self.vault.ca, &mut self.vault.cert, &mut self.vault.key]
+    }
+}
+
+/// Takes a card channel's own keys out of its entry, and fills in the times that suit a host.
+pub(super) fn take(entry: &mut Table) -> Result<Option<CardSection>, String> {
+    if entry.get("kind").and_then(Value::as_str) != Some(iso8583::KIND) {
+        return Ok(None);
+    }
+    let defaults: [(&str, Value); 4] = [
+        ("trace_unique", "day".into()),
+        ("reply_timeout_ms", 30_000.into()),
+        ("first_query_after_ms", 1.into()),
+        // A reversal without a fence takes a minute and a half.
+        ("in_doubt_alarm_ms", alarm_ms(entry).into()),
+    ];
+    for (key, value) in defaults {
+        entry.entry(key).or_insert(value);
+    }
+    let own: Table =
+        OWN.iter().filter_map(|key| Some((key.to_string(), entry.remove(*key)?))).collect();
+    own.try_into().map(Some).map_err(|error| error.to_string().trim().replace('\n', " "))
+}
+
+fn alarm_ms(entry: &Table) -> i64 {
+    entry.get("manual_after_ms").and_then(Value::as_integer).unwrap_or(i64::MAX).min(300_000)
+}
+
+/// Validates the card channels.
+pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
+    for (at, channel) in config.channels.iter().enumerate() {
+        let Some(cards) = &channel.cards else { continue };
+        let mut refuse = |key: &str, message: String| {
+            problems.push(Problem { key: format!("channels[{at}].{key}"), message });
+        };
+        check_ways(channel, &cards.vault, &mut refuse);
+        if cards.terminals.is_empty() || !cards.terminals.iter().all(|it| is_pattern(it)) {
+            let allowed = "MERCHANT/TERMINAL of up to 15 and 8 characters, or its beginning and *";
+            refuse(
+                "terminals",
+                format!("{:?}; allowed: one or more of {allowed}", cards.terminals),
+            );
+        }
+        for other in &config.channels[..at] {
+            if let Some(shared) = other.cards.as_ref().and_then(|it| cards.shared_with(it)) {
+                let why = "the host would get each trace number twice";
+                refuse("terminals", format!("{shared:?} is also of channel {}: {why}", other.name));
+            }
+        }
+        let is_currency = |(code, number): (&String, &u16)| {
+            super::engine::currency(code).is_some() && (1..=999).contains(number)
+        };
+        if cards.currencies.is_empty() || !cards.currencies.iter().all(is_currency) {
+            let allowed = "ISO 4217 codes with their numbers, for example { EUR = 978 }";
+            refuse("currencies", format!("{:?}; allowed: {allowed}", cards.currencies));
+        }
+        if channel.max_msg_life_ms == 0 {
+            refuse("max_msg_life_ms", "0; a card channel must state it".to_owned());
+        }
+    }
+}
+
+fn check_ways(
+    channel: &ChannelSection,
+    vault: &VaultSection,
+    refuse: &mut impl FnMut(&str, String),
+) {
+    let is_given = |path: &PathBuf| !path.as_os_str().is_empty();
+    for url in channel.access.iter().filter(|url| Access::parse_stream(url).is_none()) {
+        refuse("access", format!("{url:?}; allowed: tls://NAME:PORT; tcp:// on loopback"));
+    }
+    if is_given(&channel.cert) != is_given(&channel.key) {
+        refuse("cert", "cert and key go together".to_owned());
+    }
+    match Access::parse(&vault.access) {
+        None => {
+            let allowed = "https://NAME or https://NAME:PORT; http:// on loopback";
+            refuse("vault.access", format!("{:?}; allowed: {allowed}", vault.access));
+        }
+        Some(access) if access.is_plain || is_given(&vault.cert) && is_given(&vault.key) => {}
+        Some(_) => refuse("vault", "needs cert and key: the vault must know who asks".to_owned()),
+    }
+}
+
+fn is_pattern(text: &str) -> bool {
+    match text.strip_suffix('*') {
+        Some(start) => {
+            ["", "T", "/T", "M/T"].iter().any(|rest| iso8583::is_terminal(&[start, rest].concat()))
+        }
+        None => iso8583::is_terminal(text),
+    }
+}
+
+fn refunds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<CardRefunds, D::Error> {
+    let value = Value::deserialize(deserializer)?;
+    match (value.as_str(), value.as_bool()) {
+        (Some("advice"), _) => Ok(CardRefunds::Advice),
+        (Some("request"), _) => Ok(CardRefunds::Request),
+        (_, Some(false)) => Ok(CardRefunds::Off),
+        _ => Err(D::Error::custom("expected \"advice\", \"request\" or false")),
+    }
+}
+
+fn period<'de, D: Deserializer<'de>>(deserializer: D) -> Result<TracePeriod, D::Error> {
+    match String::deserialize(deserializer)?.as_str() {
+        "hour" => Ok(TracePeriod::Hour),
+        "day" => Ok(TracePeriod::Day),
+        other => Err(D::Error::unknown_variant(other, &["hour", "day"])),
+    }
+}

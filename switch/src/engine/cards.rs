@@ -1,0 +1,107 @@
+//! Card channels: when they take a purchase or refund, and what any leader needs to undo one
+//! (docs/STATES.md, C19). From format level 7 on.
+//!
+//! An acquirer's host cannot be queried, so a leader that leaves in the middle of a purchase makes
+//! its successor reverse it. Before a planned handover the leader therefore winds down.
+//!
+//! Tested in `tests/rules/cards.rs`.
+
+use super::Engine;
+use super::admit::Refused;
+use super::config::{CardConfig, CardRefunds};
+use super::input::Now;
+use super::order::AttemptState;
+use super::output::CardRequest;
+use super::routing::Passed;
+use protocol::code::Code;
+use std::sync::Arc;
+
+/// Retry delays of a refund, milliseconds.
+const HANDOVER_RETRY_MS: u32 = 200;
+const NO_TRACE_RETRY_MS: u32 = 60_000;
+
+/// What a payment keeps of its attempt at a card channel, which is always its last.
+pub(super) struct Purchase {
+    pub(super) trace: u32,
+    /// The vault's token.
+    pub(super) token: Arc<str>,
+}
+
+impl Engine {
+    /// The longest reply time-out of the card channels, microseconds; `None`: there are none.
+    pub fn card_timeout_us(&self) -> Option<u64> {
+        let cards = self.config.channels.iter().filter(|channel| channel.cards().is_some());
+        cards.map(|channel| channel.reply_timeout_us).max()
+    }
+
+    /// While it winds down, a leader starts nothing at card channels.
+    pub fn wind_down(&mut self, winds_down: bool) {
+        self.leading.winds_down = winds_down;
+    }
+
+    /// Whether a handover now would put a purchase or refund in doubt.
+    pub fn awaits_host(&self) -> bool {
+        self.leading.at_host.iter().any(|sequence| self.is_at_host(*sequence))
+    }
+
+    /// The trace numbers that this shard has used at a channel in the current period.
+    pub fn traces_used(&self, channel: u16, now: Now) -> u64 {
+        let traces = if self.term.is_some() { &self.leading.traces } else { &self.traces };
+        self.cards(channel).map_or(0, |cards| traces.used(channel, cards.period, now.wall_us))
+    }
+
+    pub(super) fn cards(&self, channel: u16) -> Option<&CardConfig> {
+        self.contract(channel).cards()
+    }
+
+    /// Why a card channel takes no purchase now.
+    pub(super) fn refuses_purchase(&self, channel: u16) -> Option<Passed> {
+        let cards = self.cards(channel)?;
+        if self.traces_used(channel, self.now) >= cards.purchases_max() {
+            return Some(Passed::NoTrace);
+        }
+        self.leading.winds_down.then_some(Passed::Handover)
+    }
+
+    /// Checks that a card channel takes a merchant's refund now. Other channels pass.
+    pub(super) fn judge_card_refund(&self, channel: u16, now: Now) -> Result<(), Refused> {
+        let Some(cards) = self.cards(channel) else { return Ok(()) };
+        if cards.refunds == CardRefunds::Off {
+            Err(Code::NoRoute.into())
+        } else if self.traces_used(channel, now) >= cards.refunds_max() {
+            Err(Refused(Code::ChannelUnavailable, NO_TRACE_RETRY_MS))
+        } else if self.leading.winds_down {
+            Err(Refused(Code::ChannelUnavailable, HANDOVER_RETRY_MS))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Takes the trace number for a record about to be proposed; `None` at other channels.
+    #[inline]
+    pub(super) fn take_trace(&mut self, channel: u16, sequence: u64, now: Now) -> Option<u32> {
+        let trace = self.leading.traces.next(channel, self.config.shard, self.cards(channel)?);
+        self.leading.traces.take(channel, now.wall_us);
+        while self.leading.at_host.front().is_some_and(|first| !self.is_at_host(*first)) {
+            self.leading.at_host.pop_front();
+        }
+        self.leading.at_host.push_back(sequence);
+        Some(trace)
+    }
+
+    /// Whether the first request of the payment or of a refund has no committed result yet.
+    fn is_at_host(&self, sequence: u64) -> bool {
+        let Some(order) = self.orders.get(sequence) else { return false };
+        let mut refunds = self.orders.refunds_of(sequence);
+        order.live.starting
+            || order.attempt.state == AttemptState::Started
+            || refunds.any(|(_, it)| it.proposed || it.ending || self.awaits_first_answer(it.case))
+    }
+
+    /// What a request about a purchase carries; `None` for other attempts.
+    pub(super) fn card_request(&self, sequence: u64, ordinal: u8) -> Option<CardRequest> {
+        let Purchase { trace, token } = self.orders.purchase(sequence, ordinal)?;
+        let (token, scene) = (Arc::clone(token), self.orders[sequence].scene);
+        Some(CardRequest { token, scene, trace: *trace, purchase_trace: *trace })
+    }
+}

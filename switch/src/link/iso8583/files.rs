@@ -1,0 +1,71 @@
+//! Reads a card channel's profile and certificates. `payswitch check` and a start both do it here,
+//! so they find the same faults.
+
+use crate::channel::iso8583::{Acquirer, Profile};
+use crate::channel::{AccountCertificate, FileError, Files};
+use crate::config::ChannelSection;
+use crate::config::cards::CardSection;
+use crate::link::https::accounts::Disk;
+use crate::{clock, tls};
+use rustls::ClientConfig;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The TLS settings towards host and vault.
+pub struct CardTls {
+    pub(super) host: Arc<ClientConfig>,
+    pub(super) vault: Arc<ClientConfig>,
+    pub(super) certificates: Vec<AccountCertificate>,
+}
+
+impl CardTls {
+    pub(super) fn read(channel: &ChannelSection, cards: &CardSection) -> Result<Self, FileError> {
+        let mut certificates = Vec::new();
+        let mut client = |of: &str, [ca, cert, key]: [&PathBuf; 3]| {
+            let (config, ends_s) = tls::mutual_client(given(ca), given(cert).zip(given(key)))
+                .map_err(|error| FileError { message: error.to_string(), denied: None })?;
+            let (account, path) = (format!("client of the {of}"), cert.clone());
+            certificates.extend(ends_s.map(|ends_s| AccountCertificate { account, path, ends_s }));
+            Ok::<_, FileError>(config)
+        };
+        let host = client("host", [&channel.ca, &channel.cert, &channel.key])?;
+        let vault = client("vault", [&cards.vault.ca, &cards.vault.cert, &cards.vault.key])?;
+        Ok(Self { host, vault, certificates })
+    }
+
+    /// Refuses a certificate that has ended, unless it is among those `in_use`. A start takes one,
+    /// because the other channels must go on.
+    pub(super) fn valid(self, in_use: &[AccountCertificate]) -> Result<Self, FileError> {
+        let now_s = (clock::now().wall_us / 1_000_000) as i64;
+        match self.certificates.iter().find(|it| it.ends_s < now_s && !in_use.contains(it)) {
+            Some(it) => Err(FileError::new(&it.path, format!("ended on {}", tls::date(it.ends_s)))),
+            None => Ok(self),
+        }
+    }
+}
+
+/// Validates a card channel's files, and returns its certificates.
+///
+/// # Errors
+/// The first fault.
+pub fn check(
+    channel: &ChannelSection,
+    cards: &CardSection,
+) -> Result<Vec<AccountCertificate>, FileError> {
+    acquirer(channel, cards)?;
+    Ok(CardTls::read(channel, cards)?.valid(&[])?.certificates)
+}
+
+pub(super) fn acquirer(
+    channel: &ChannelSection,
+    cards: &CardSection,
+) -> Result<Acquirer, FileError> {
+    let bytes = Disk.read(&channel.keys, false)?;
+    Profile::parse((*bytes).as_ref())
+        .and_then(|profile| Acquirer::new(profile, cards.currencies.clone(), cards.refunds))
+        .map_err(|fault| FileError::new(&channel.keys, fault))
+}
+
+fn given(path: &Path) -> Option<&Path> {
+    Some(path).filter(|path| !path.as_os_str().is_empty())
+}

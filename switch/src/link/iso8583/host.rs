@@ -1,0 +1,385 @@
+//! The link's thread: keeps a session with the host, and takes requests through the vault to it.
+
+use super::files::CardTls;
+use super::outstanding::Outstanding;
+use super::session::{Job, Session};
+use super::vault::Vault;
+use crate::channel::iso8583::{Acquirer, Call, Card, MatchKey, Message, Wire, declined};
+use crate::clock;
+use crate::config::cards::CardSection;
+use crate::config::{Access, ChannelSection, Proxy};
+use crate::egress::Egress;
+use crate::engine::TRACE_MAX;
+use crate::engine::input::{Evidence, Operation, OperationId};
+use crate::engine::output::Send;
+use crate::link::health::addresses::Addresses;
+use crate::link::health::gate::{Gate, Sign};
+use crate::metrics::service::{KeptRemark, ServiceState};
+use protocol::channel::ChannelStatus;
+use protocol::code::Reason;
+use protocol::id::ShortText;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::oneshot;
+use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+/// Shortest and longest pause between attempts to sign on.
+const RECONNECT: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+const SWEEP: Duration = Duration::from_secs(1);
+/// A warning is logged once in so many sweeps, and so many different ones at most.
+const WARNINGS: (u64, usize) = (30, 32);
+
+pub(super) struct Settings {
+    name: String,
+    pub(super) access: Vec<Access>,
+    proxy: Option<Proxy>,
+    vault: Access,
+    vault_connections: u16,
+    pub(super) reply_timeout: Duration,
+    pub(super) write_timeout: Duration,
+    message_life: Duration,
+    /// This site's number from 1, and the count of sites.
+    place: (u32, u32),
+    state: Arc<ServiceState>,
+}
+
+impl Settings {
+    pub(super) fn new(
+        channel: &ChannelSection,
+        cards: &CardSection,
+        place: (u32, u32),
+        state: Arc<ServiceState>,
+    ) -> Self {
+        let vault = Access::parse(&cards.vault.access);
+        Self {
+            name: channel.name.clone(),
+            access: channel.access.iter().filter_map(|url| Access::parse_stream(url)).collect(),
+            proxy: channel.proxy.clone(),
+            vault: vault.unwrap_or_else(|| unreachable!("the configuration is validated")),
+            vault_connections: channel.connections,
+            reply_timeout: Duration::from_millis(channel.reply_timeout_ms),
+            write_timeout: Duration::from_millis(channel.link_idle_ms()),
+            message_life: Duration::from_millis(channel.max_msg_life_ms),
+            place,
+            state,
+        }
+    }
+}
+
+/// What the switch wants of the link. The engines' `in_flight_max` bounds the requests.
+pub(super) enum Command {
+    /// A request, which is not written after this time.
+    Request(Box<Send>, Instant),
+    Replace(CardTls),
+    /// The sender is dropped when that is done.
+    SignOff(oneshot::Sender<()>),
+}
+
+/// A report from the link to the switch.
+#[derive(Debug)]
+pub(super) enum Event {
+    Evidence(OperationId, Evidence),
+    /// Whether a session is signed on.
+    Up(bool),
+    /// Whether host and vault serve requests.
+    Healthy(bool),
+    /// A frame could not be decoded, or answers nothing.
+    Dropped,
+}
+
+/// Starts the link's thread, which ends with the sender.
+pub(super) fn start(
+    settings: Settings,
+    acquirer: Acquirer,
+    tls: CardTls,
+    events: UnboundedSender<Event>,
+) -> std::io::Result<UnboundedSender<Command>> {
+    let (commands, taken) = unbounded_channel();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    std::thread::Builder::new().name(format!("link-{}", settings.name)).spawn(move || {
+        let link = Rc::new(Link::new(settings, acquirer, tls, events));
+        tokio::task::LocalSet::new().block_on(&runtime, link.run(taken));
+    })?;
+    Ok(commands)
+}
+
+pub(super) struct Link {
+    pub(super) settings: Settings,
+    pub(super) acquirer: Acquirer,
+    pub(super) tls: RefCell<CardTls>,
+    pub(super) outstanding: RefCell<Outstanding>,
+    vault: Vault,
+    events: UnboundedSender<Event>,
+    /// The number and the queue of the session that takes requests.
+    current: RefCell<Option<(u64, UnboundedSender<Job>)>>,
+    network_messages: Cell<u64>,
+    gate: RefCell<Gate>,
+    /// The warnings that were logged lately.
+    warned: RefCell<BTreeSet<String>>,
+}
+
+/// Why a request has no frame.
+enum Unprepared {
+    UnknownToken,
+    Vault(String),
+    Unfit(String),
+}
+
+impl Link {
+    fn new(
+        settings: Settings,
+        acquirer: Acquirer,
+        tls: CardTls,
+        events: UnboundedSender<Event>,
+    ) -> Self {
+        settings.state.use_files(&[], &tls.certificates);
+        Self {
+            outstanding: Outstanding::new(settings.reply_timeout, settings.message_life).into(),
+            vault: Vault::new(
+                settings.vault.clone(),
+                settings.vault_connections,
+                settings.write_timeout,
+            ),
+            // A restart goes on about where the echoes had come to.
+            network_messages: Cell::new(
+                clock::now().wall_us / 1_000 / acquirer.profile.echo_after_ms,
+            ),
+            settings,
+            acquirer,
+            tls: tls.into(),
+            events,
+            current: RefCell::default(),
+            gate: RefCell::default(),
+            warned: RefCell::default(),
+        }
+    }
+
+    async fn run(self: Rc<Self>, mut commands: UnboundedReceiver<Command>) {
+        let connecting = spawn_local(Rc::clone(&self).keep_session());
+        spawn_local(Rc::clone(&self).sweep());
+        while let Some(command) = commands.recv().await {
+            match command {
+                Command::Request(send, until) => {
+                    drop(spawn_local(Rc::clone(&self).request(send, until)))
+                }
+                Command::Replace(tls) => {
+                    self.settings.state.use_files(&[], &tls.certificates);
+                    self.tls.replace(tls);
+                }
+                Command::SignOff(done) if self.acquirer.profile.sign_off => {
+                    connecting.abort();
+                    self.queue(Job::SignOff(done));
+                }
+                Command::SignOff(_) => {}
+            }
+        }
+    }
+
+    /// Signs on at one address after the other, and returns to the first when it is back.
+    async fn keep_session(self: Rc<Self>) {
+        let Settings { name, access, proxy, state, .. } = &self.settings;
+        let mut ways: Vec<_> =
+            access.iter().map(|to| Egress::new(&to.host, to.port, proxy.as_ref())).collect();
+        let (mut addresses, mut pause, mut ready) = (Addresses::new(ways.len()), RECONNECT.0, None);
+        for number in 0.. {
+            let (at, opened) = match ready.take() {
+                Some(session) => (0, Ok(session)),
+                None => {
+                    let at = addresses.current();
+                    (at, Session::open(&self, at, &mut ways[at]).await)
+                }
+            };
+            match opened {
+                Ok(session) => {
+                    let since = Instant::now();
+                    info!("channel {name}: signed on at {}", access[at]);
+                    addresses.choose(at);
+                    state.on_standby.set(addresses.is_on_standby().into());
+                    let (queue, jobs) = unbounded_channel();
+                    self.current.replace(Some((number, queue)));
+                    self.tell(Event::Up(true));
+                    tokio::select! {
+                        _ = spawn_local(Rc::clone(&self).serve(session, number, jobs)) => {}
+                        first = self.probe_first(&addresses, &mut ways[0]), if at > 0 => {
+                            ready = Some(first);
+                            continue;
+                        }
+                    }
+                    if since.elapsed() > RECONNECT.1 {
+                        pause = RECONNECT.0;
+                    }
+                }
+                Err(why) => {
+                    self.warn(format!("no sign-on at {}: {why}", access[at]));
+                    self.tell(Event::Up(false));
+                }
+            }
+            state.on_standby.set(0);
+            ways[at].pass_over();
+            addresses.give_up(Instant::now());
+            sleep(pause).await;
+            pause = (pause * 2).min(RECONNECT.1);
+        }
+    }
+
+    /// Returns when the first address has accepted a sign-on.
+    async fn probe_first(self: &Rc<Self>, addresses: &Addresses, way: &mut Egress) -> Session {
+        loop {
+            sleep(RECONNECT.1).await;
+            if addresses.may_return(Instant::now())
+                && let Ok(session) = Session::open(self, 0, way).await
+            {
+                return session;
+            }
+        }
+    }
+
+    /// Runs a session, and accounts for its requests when it has ended.
+    async fn serve(
+        self: Rc<Self>,
+        session: Session,
+        number: u64,
+        mut jobs: UnboundedReceiver<Job>,
+    ) {
+        if let Err(why) = session.run(number, &mut jobs).await {
+            self.warn(format!("the connection is closed: {why}"));
+        }
+        // First, so that the reversals of what is lost wait for the next session.
+        if self.current.borrow_mut().take_if(|(current, _)| *current == number).is_some() {
+            self.tell(Event::Up(false));
+        }
+        while let Ok(job) = jobs.try_recv() {
+            self.queue(job);
+        }
+        for operation in self.outstanding.borrow_mut().lose(number) {
+            self.tell(Event::Evidence(operation, Evidence::Lost));
+        }
+    }
+
+    /// Gives a job to the current session. Without one, a request counts as not sent.
+    fn queue(&self, job: Job) {
+        let left = match &*self.current.borrow() {
+            Some((_, queue)) => queue.send(job).err().map(|refused| refused.0),
+            None => Some(job),
+        };
+        if let Some(Job::Request { send, .. }) = left {
+            self.tell(Event::Evidence(send.operation, Evidence::NotSent));
+        }
+    }
+
+    async fn request(self: Rc<Self>, send: Box<Send>, until: Instant) {
+        let why = match self.prepare(&send, until).await {
+            Ok((key, frame)) => return self.queue(Job::Request { send, key, frame, until }),
+            Err(Unprepared::UnknownToken) => {
+                let why = "the vault does not know the token".to_owned();
+                if send.operation.operation == Operation::Charge {
+                    self.remark(&send, &why);
+                    let evidence = declined(&send, Reason::PayerInvalid, ShortText::EMPTY);
+                    return self.tell(Event::Evidence(send.operation, evidence));
+                }
+                why
+            }
+            Err(Unprepared::Vault(why)) => {
+                self.sees(Sign::Failed);
+                format!("the vault: {why}")
+            }
+            Err(Unprepared::Unfit(why)) => why,
+        };
+        self.remark(&send, &why);
+        self.warn(format!("a {} is not sent: {why}", noun(&send)));
+        self.tell(Event::Evidence(send.operation, Evidence::NotSent));
+    }
+
+    async fn prepare(&self, send: &Send, until: Instant) -> Result<(MatchKey, Wire), Unprepared> {
+        let keyed = Call::of(send).and_then(|call| Some((call, self.acquirer.key(&call)?)));
+        let (call, key) = keyed
+            .ok_or_else(|| Unprepared::Unfit("it has no trace number or no message".into()))?;
+        let mut card = None;
+        if self.acquirer.needs_card(&call) {
+            let tls = Arc::clone(&self.tls.borrow().vault);
+            let found = self.vault.card(&Card::request(&call), &tls, until).await;
+            card = Some(found.map_err(Unprepared::Vault)?.ok_or(Unprepared::UnknownToken)?);
+        }
+        let frame = self.acquirer.request(&call, card.as_ref());
+        Ok((key, frame.map_err(|why| Unprepared::Unfit(why.to_string()))?))
+    }
+
+    /// Passes an answer on to the engine; `None` if it answers no request.
+    pub(super) fn hear(&self, answer: &Message<'_>) -> Option<()> {
+        let (key, mut outstanding) = (MatchKey::of(answer)?, self.outstanding.borrow_mut());
+        let send = outstanding.find(&key)?;
+        let evidence = self.acquirer.evidence(send, answer)?;
+        if answer.code().as_str() != "00" {
+            self.remark(send, &format!("{:04} with code {}", answer.mti, answer.code()));
+        }
+        let failed =
+            matches!(evidence, Evidence::Answered { status: ChannelStatus::Unavailable, .. });
+        self.sees(if failed { Sign::Failed } else { Sign::Answered });
+        self.tell(Event::Evidence(outstanding.answered(&key, Instant::now())?, evidence));
+        Some(())
+    }
+
+    async fn sweep(self: Rc<Self>) {
+        let mut was_healthy = true;
+        for round in 1_u64.. {
+            sleep(SWEEP).await;
+            let now = Instant::now();
+            (0..self.outstanding.borrow_mut().sweep(now)).for_each(|_| self.sees(Sign::Failed));
+            let is_healthy = self.gate.borrow().closed_until(now).is_none();
+            if std::mem::replace(&mut was_healthy, is_healthy) != is_healthy {
+                self.tell(Event::Healthy(is_healthy));
+            }
+            self.vault.sweep();
+            if round.is_multiple_of(WARNINGS.0) {
+                self.warned.take();
+            }
+        }
+    }
+
+    /// The trace number of the next network message. Sites share those above the engines'.
+    pub(super) fn network_trace(&self) -> u32 {
+        let (site, sites) = self.settings.place;
+        let count = self.network_messages.replace(self.network_messages.get() + 1);
+        TRACE_MAX + site + (count % u64::from((999_999 - TRACE_MAX) / sites)) as u32 * sites
+    }
+
+    fn sees(&self, sign: Sign) {
+        self.gate.borrow_mut().sees(sign, Instant::now());
+    }
+
+    pub(super) fn tell(&self, event: Event) {
+        // The network thread ends only with the process.
+        drop(self.events.send(event));
+    }
+
+    pub(super) fn warn(&self, text: String) {
+        let mut warned = self.warned.borrow_mut();
+        if warned.len() < WARNINGS.1 && !warned.contains(&text) {
+            warn!("channel {}: {text}", self.settings.name);
+            warned.insert(text);
+        }
+    }
+
+    /// Keeps a line for the payment's story.
+    fn remark(&self, send: &Send, words: &str) {
+        let Some(service) = &send.service else { return };
+        let (mch_id, out_trade_no) = (service.mch_id, service.out_trade_no);
+        let (at_ms, text) = (clock::now().wall_us / 1_000, format!("{}: {words}", noun(send)));
+        self.settings.state.keep(KeptRemark { mch_id, out_trade_no, at_ms, text }, true);
+    }
+}
+
+fn noun(send: &Send) -> &'static str {
+    match send.operation.operation {
+        Operation::Charge => "purchase",
+        Operation::Reverse => "reversal",
+        Operation::Refund => "refund",
+        Operation::Query | Operation::QueryRefund => "query",
+    }
+}

@@ -1,0 +1,77 @@
+//! The requests that were written, for as long as an answer may come. Pure.
+
+use crate::channel::iso8583::MatchKey;
+use crate::engine::input::{OperationId, Phase};
+use crate::engine::output::Send;
+use std::collections::HashMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+pub(super) struct Outstanding {
+    requests: HashMap<MatchKey, Request>,
+    reply_timeout: Duration,
+    /// How long a request is remembered.
+    memory: Duration,
+}
+
+/// A request with its repeats.
+struct Request {
+    /// The newest copy, and when it was written.
+    send: Send,
+    written: Instant,
+    /// The session on which its answer is awaited.
+    session: Option<u64>,
+    unanswered: u32,
+    /// When the last copy of [`Phase::Open`] was written that may still be without its answer.
+    early: Option<Instant>,
+}
+
+impl Outstanding {
+    pub(super) fn new(reply_timeout: Duration, message_life: Duration) -> Self {
+        Self { requests: HashMap::new(), reply_timeout, memory: reply_timeout + 2 * message_life }
+    }
+
+    pub(super) fn insert(&mut self, key: MatchKey, send: Send, session: u64, now: Instant) {
+        let before = self.requests.get(&key).filter(|before| before.unanswered > 0);
+        let (unanswered, early) = before.map_or((1, None), |it| (it.unanswered + 1, it.early));
+        let early = if send.operation.phase == Phase::Open { Some(now) } else { early };
+        let request = Request { send, written: now, session: Some(session), unanswered, early };
+        self.requests.insert(key, request);
+    }
+
+    /// The newest request that an answer with this key may be for.
+    pub(super) fn find(&self, key: &MatchKey) -> Option<&Send> {
+        self.requests.get(key).map(|request| &request.send)
+    }
+
+    /// Notes an answer, and returns the operation that it counts for.
+    ///
+    /// Answers to the copies of a reversal look alike. One that may be to a copy from the time
+    /// when the purchase could still arrive must not pass for a later one.
+    pub(super) fn answered(&mut self, key: &MatchKey, now: Instant) -> Option<OperationId> {
+        let request = self.requests.get_mut(key)?;
+        let mut operation = request.send.operation;
+        if request.unanswered == 0 || request.early.is_some_and(|at| now < at + self.memory) {
+            operation.phase = Phase::Open;
+        }
+        (request.unanswered, request.session) = (request.unanswered.saturating_sub(1), None);
+        Some(operation)
+    }
+
+    /// The requests that a closed session leaves without an answer. They stay known, because some
+    /// hosts answer over the next connection.
+    pub(super) fn lose(&mut self, session: u64) -> impl Iterator<Item = OperationId> {
+        self.requests.values_mut().filter_map(move |request| {
+            request.session.take_if(|on| *on == session).map(|_| request.send.operation)
+        })
+    }
+
+    /// Forgets old requests, and returns how many have timed out since the last call.
+    pub(super) fn sweep(&mut self, now: Instant) -> usize {
+        let overdue =
+            self.requests.values_mut().filter(|it| now >= it.written + self.reply_timeout);
+        let timeouts = overdue.filter_map(|request| request.session.take()).count();
+        self.requests.retain(|_, request| now < request.written + self.memory);
+        timeouts
+    }
+}

@@ -1,0 +1,243 @@
+//! The link's thread against a host and a vault that each test plays on loopback.
+
+use super::outstanding::Outstanding;
+use super::*;
+use crate::channel::iso8583::tests::{ASCII, CARD, Fields, PAN, acquirer, fields_of, frame, send};
+use crate::channel::iso8583::{Acquirer, Call};
+use crate::engine::input::{Evidence, Phase};
+use Operation::{Charge, Refund, Reverse};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+async fn soon<T>(awaited: impl Future<Output = T>) -> T {
+    tokio::time::timeout(PATIENCE, awaited).await.expect("it never comes")
+}
+
+struct Rig {
+    hosts: [TcpListener; 2],
+    vault: TcpListener,
+    commands: mpsc::UnboundedSender<Command>,
+    events: mpsc::UnboundedReceiver<Event>,
+}
+
+/// The host's end of a connection.
+struct Host(TcpStream, Acquirer);
+
+impl Rig {
+    /// With these keys in front of the example profile.
+    async fn start(keys: &str) -> Self {
+        let bind = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (hosts, vault) = ([bind().await, bind().await], bind().await);
+        let [first, second, of_vault] =
+            [&hosts[0], &hosts[1], &vault].map(|it| it.local_addr().unwrap());
+        let entry = format!(
+            "number = 1\nname = 'cards'\nkind = 'iso8583'\nproduct = 'purchase'\nkeys = '-'\n\
+             access = ['tcp://{first}', 'tcp://{second}']\nvault.access = 'http://{of_vault}'\n\
+             terminals = ['*']\ncurrencies.EUR = 978\nrefunds = 'advice'"
+        );
+        let channel: ChannelSection = toml::from_str(&entry).unwrap();
+        let cards = channel.cards.as_ref().unwrap();
+        let settings = Settings::new(&channel, cards, (2, 3), Arc::default());
+        let (tls, (told, events)) =
+            (CardTls::read(&channel, cards).unwrap(), mpsc::unbounded_channel());
+        let commands =
+            host::start(settings, acquirer(&format!("{keys}\n{ASCII}")), tls, told).unwrap();
+        Self { hosts, vault, commands, events }
+    }
+
+    /// Answers the next sign-on at an address.
+    async fn sign_on(&mut self, at: usize, code: &str) -> Host {
+        let mut host = Host(soon(self.hosts[at].accept()).await.unwrap().0, acquirer(ASCII));
+        let asked = host.read(800).await;
+        let trace: u32 = asked[&11].parse().unwrap();
+        assert_eq!((&*asked[&70], trace / 10_000, trace % 3), ("001", 99, 2));
+        host.write(810, &asked, code).await;
+        self.hears(&[if code == "00" { "Up(true)" } else { "Up(false)" }]).await;
+        host
+    }
+
+    fn request(&self, send: Send, hold: Duration) {
+        let command = Command::Request(send.into(), (Instant::now() + hold).into());
+        assert!(self.commands.send(command).is_ok());
+    }
+
+    /// Answers the vault's next call, and returns it.
+    async fn vault_says(&self, status: u16, body: &str) -> String {
+        let (mut stream, mut call) = (soon(self.vault.accept()).await.unwrap().0, Vec::new());
+        while !call.ends_with(b"}") {
+            assert!(soon(stream.read_buf(&mut call)).await.unwrap() > 0);
+        }
+        let head =
+            format!("HTTP/1.1 {status} -\r\nconnection: close\r\ncontent-length: {}", body.len());
+        stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
+        String::from_utf8(call).unwrap()
+    }
+
+    /// A purchase as the host gets it, and nothing before it.
+    async fn purchase(&self, host: &mut Host, trace: u32) -> Fields {
+        self.request(send(Charge, trace, false), PATIENCE);
+        self.vault_says(200, CARD).await;
+        let fields = host.read(200).await;
+        assert_eq!((&*fields[&2], fields[&11].parse()), (PAN, Ok(trace)));
+        fields
+    }
+
+    async fn hears(&mut self, expected: &[&str]) {
+        for expected in expected {
+            let heard = match soon(self.events.recv()).await.unwrap() {
+                Event::Evidence(id, Evidence::Answered { status, detail, .. }) => {
+                    format!("{} {status:?} {detail}", id.sequence)
+                }
+                Event::Evidence(id, evidence) => format!("{} {evidence:?}", id.sequence),
+                other => format!("{other:?}"),
+            };
+            assert_eq!(heard, *expected);
+        }
+    }
+}
+
+impl Host {
+    async fn read(&mut self, mti: u16) -> Fields {
+        let mut bytes = vec![0; soon(self.0.read_u16()).await.unwrap().into()];
+        self.0.read_exact(&mut bytes).await.unwrap();
+        let message = self.1.profile.decode(&bytes).unwrap();
+        assert_eq!(message.mti, mti);
+        fields_of(&message)
+    }
+
+    async fn write(&mut self, mti: u16, fields: &Fields, code: &str) {
+        self.0.write_all(&frame(&self.1, mti, fields, &[(39, code)])).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn answers_come_in_any_order_and_pieces_and_bad_frames_are_only_dropped() {
+    let mut rig = Rig::start("").await;
+    let mut host = rig.sign_on(0, "00").await;
+    let (first, second) = (rig.purchase(&mut host, 1).await, rig.purchase(&mut host, 2).await);
+    host.0.write_all(b"\0\0\0\x040210").await.unwrap();
+    host.write(430, &first, "00").await;
+    let last = frame(&host.1, 210, &first, &[(39, "00")]);
+    let both = [&frame(&host.1, 210, &second, &[(39, "51")])[..], &last[..1]].concat();
+    host.0.write_all(&both).await.unwrap();
+    rig.hears(&["Dropped", "Dropped", "2 Declined 1"]).await;
+    host.0.write_all(&last[1..]).await.unwrap();
+    rig.hears(&["1 Success 0"]).await;
+}
+
+#[tokio::test]
+async fn a_bad_length_or_a_cut_frame_loses_the_purchase_and_it_is_not_written_again() {
+    for (bytes, closes) in
+        [(&b"\xff\xff"[..], false), (b"\0\x400210", true), (b"\0\x400210", false)]
+    {
+        let mut rig = Rig::start("echo_timeout_ms = 3000\necho_after_ms = 3600000").await;
+        let mut host = rig.sign_on(0, "00").await;
+        let lost = rig.purchase(&mut host, 1).await;
+        host.0.write_all(bytes).await.unwrap();
+        if closes {
+            drop(host);
+        }
+        rig.hears(&["Up(false)", "1 Lost"]).await;
+        let mut standby = rig.sign_on(1, "00").await;
+        rig.purchase(&mut standby, 2).await;
+        standby.write(210, &lost, "00").await;
+        rig.hears(&["1 Success 0"]).await;
+    }
+}
+
+#[tokio::test]
+async fn the_return_to_the_first_address_loses_no_purchase() {
+    let mut rig = Rig::start("").await;
+    rig.sign_on(0, "91").await;
+    let mut standby = rig.sign_on(1, "00").await;
+    let open = rig.purchase(&mut standby, 1).await;
+    let mut first = rig.sign_on(0, "00").await;
+    rig.purchase(&mut first, 2).await;
+    standby.write(210, &open, "00").await;
+    rig.hears(&["1 Success 0"]).await;
+}
+
+#[tokio::test]
+async fn two_missed_echoes_close_the_connection() {
+    let mut rig = Rig::start("echo_after_ms = 100\necho_timeout_ms = 2000").await;
+    let mut host = rig.sign_on(0, "00").await;
+    let answered = host.read(800).await;
+    host.write(810, &answered, "00").await;
+    for _ in 0..2 {
+        assert_eq!(host.read(800).await[&70], "301");
+    }
+    assert!(soon(host.0.read_u8()).await.is_err());
+    rig.hears(&["Up(false)"]).await;
+}
+
+#[tokio::test]
+async fn the_hosts_network_messages_are_answered() {
+    let mut rig = Rig::start("").await;
+    let mut host = rig.sign_on(0, "00").await;
+    for (function, code) in [("301", "00"), ("101", "40"), ("002", "00")] {
+        let asked = frame(&host.1, 800, &Fields::new(), &[(11, "7"), (70, function)]);
+        host.0.write_all(&asked).await.unwrap();
+        assert!(host.read(810).await.values().eq(["000007", code, function]));
+    }
+    rig.hears(&["Up(false)"]).await;
+}
+
+#[tokio::test]
+async fn a_site_signs_off_only_if_the_profile_says_so() {
+    for signs_off in [false, true] {
+        let mut rig = Rig::start(&format!("sign_off = {signs_off}")).await;
+        let mut host = rig.sign_on(0, "00").await;
+        assert!(rig.commands.send(Command::SignOff(oneshot::channel().0)).is_ok());
+        match signs_off {
+            true => assert_eq!(host.read(800).await[&70], "002"),
+            false => drop(rig.purchase(&mut host, 1).await),
+        }
+    }
+}
+
+#[tokio::test]
+async fn nothing_is_written_without_a_card_and_only_a_purchase_is_declined_for_it() {
+    let mut rig = Rig::start("").await;
+    let mut host = rig.sign_on(0, "00").await;
+    for (operation, purpose, status, expected) in [
+        (Charge, "charge", 404, "1 Declined 3"),
+        (Charge, "charge", 503, "1 NotSent"),
+        (Charge, "charge", 200, "1 NotSent"),
+        (Reverse, "reverse", 404, "1 NotSent"),
+        (Refund, "refund", 404, "1 NotSent"),
+    ] {
+        rig.request(send(operation, 1, false), PATIENCE);
+        let call = rig.vault_says(status, "{}").await;
+        assert!(call.starts_with("POST /card ") && call.contains(purpose), "{call}");
+        rig.hears(&[expected]).await;
+    }
+    rig.purchase(&mut host, 2).await;
+    rig.request(send(Charge, 3, false), Duration::from_millis(50));
+    rig.hears(&["3 NotSent"]).await;
+}
+
+#[test]
+fn an_answer_that_may_be_to_an_early_reversal_does_not_pass_for_a_later_one() {
+    let early = send(Reverse, 1, false);
+    let key = acquirer(ASCII).key(&Call::of(&early).unwrap()).unwrap();
+    let mut quiet = send(Reverse, 1, true);
+    quiet.operation.phase = Phase::Quiet;
+    let start = tokio::time::Instant::now();
+    let at = |seconds| start + Duration::from_secs(seconds);
+    for (is_answered, phase) in [(true, Phase::Quiet), (false, Phase::Open)] {
+        let mut all = Outstanding::new(Duration::from_secs(10), Duration::from_secs(30));
+        all.insert(key.clone(), early.clone(), 0, start);
+        if is_answered {
+            all.answered(&key, start);
+        }
+        for (seconds, phase) in [(65, phase), (69, phase), (70, Phase::Quiet)] {
+            all.insert(key.clone(), quiet.clone(), 0, at(seconds));
+            assert_eq!(all.answered(&key, at(seconds)).unwrap().phase, phase);
+        }
+        for (seconds, is_known) in [(139, true), (140, false)] {
+            assert_eq!((all.sweep(at(seconds)), all.find(&key).is_some()), (0, is_known));
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The connections to the vault. No card is kept.
+
+use crate::channel::HttpRequest;
+use crate::channel::iso8583::Card;
+use crate::config::Access;
+use crate::egress::Egress;
+use crate::link::https::connection::{Answer, Connection, Exchange};
+use crate::link::stream;
+use rustls::ClientConfig;
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+
+pub(super) struct Vault {
+    access: Access,
+    write_timeout: Duration,
+    /// One for each connection that may be open.
+    permits: Semaphore,
+    /// The ways that no call uses, with their connections; the last used comes last.
+    idle: RefCell<Vec<(Egress, Option<Connection>)>>,
+}
+
+impl Vault {
+    pub(super) fn new(access: Access, connections: u16, write_timeout: Duration) -> Self {
+        let permits = Semaphore::new(connections.into());
+        Self { access, write_timeout, permits, idle: RefCell::default() }
+    }
+
+    /// Asks for a card; `None`: the vault does not know the token. No error quotes an answer.
+    pub(super) async fn card(
+        &self,
+        request: &HttpRequest,
+        tls: &Arc<ClientConfig>,
+        until: Instant,
+    ) -> Result<Option<Card>, String> {
+        let _permit = timeout_at(until, self.permits.acquire())
+            .await
+            .map_err(|_| "all connections are busy")?;
+        let idle = self.idle.borrow_mut().pop();
+        let (mut way, kept) =
+            idle.unwrap_or_else(|| (Egress::new(&self.access.host, self.access.port, None), None));
+        let exchanged =
+            timeout_at(until, self.exchange(request, (&mut way, kept), tls, until)).await;
+        let (answer, connection) =
+            match exchanged.unwrap_or_else(|_| Err("no answer in time".to_owned())) {
+                Ok((answer, connection)) => (Ok(answer), Some(connection)),
+                Err(why) => {
+                    way.pass_over();
+                    (Err(why), None)
+                }
+            };
+        self.idle.borrow_mut().push((way, connection));
+        match answer? {
+            Answer { status: 200, body, .. } => Ok(Some(Card::parse(&body)?)),
+            Answer { status: 404, .. } => Ok(None),
+            Answer { status, .. } => Err(format!("HTTP {status}")),
+        }
+    }
+
+    /// Closes the connections that have been idle for too long.
+    pub(super) fn sweep(&self) {
+        for (_, connection) in self.idle.borrow_mut().iter_mut() {
+            connection.take_if(|it| !it.is_open());
+        }
+    }
+
+    /// A request that was written is not repeated: the vault may have spent one-time data on it.
+    async fn exchange(
+        &self,
+        request: &HttpRequest,
+        (way, mut kept): (&mut Egress, Option<Connection>),
+        tls: &Arc<ClientConfig>,
+        until: Instant,
+    ) -> Result<(Answer, Connection), String> {
+        let greet = |tcp| async move {
+            let stream = stream::open(tcp, &self.access, Arc::clone(tls), self.write_timeout);
+            Connection::over(stream.await?, &self.access).await
+        };
+        loop {
+            let (mut connection, is_old) = match kept.take().filter(Connection::is_open) {
+                Some(connection) => (connection, true),
+                None => (way.connect(until, greet).await?, false),
+            };
+            match connection.exchange(request).await {
+                Exchange::Answered(answer) => return Ok((answer, connection)),
+                Exchange::NotWritten if is_old => {}
+                _ => return Err("the connection ended without an answer".to_owned()),
+            }
+        }
+    }
+}
