@@ -7,8 +7,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 use tests::gateway::now_ms;
 use tests::http::send;
-use tests::tools::python;
-use tests::{Deployment, Process, done, text, wait_until};
+use tests::{Deployment, Process, done, python, text, wait_until};
 
 /// The example profiles, each with the host's options for it. Merchant n pays by the n-th.
 const PROFILES: [(&str, &str); 3] = [
