@@ -467,7 +467,8 @@ impl Stage {
     /// events. Returns how many are left.
     pub(crate) async fn settle(&self, stop: &Stop) -> Result<usize, Failure> {
         // A code payment that never arrived there ends after two minutes.
-        let bound = if self.services.is_empty() { SETTLE_MAX } else { SETTLE_MAX * 10 };
+        // An unpaid order at UnionPay ends five minutes after its expiry.
+        let bound = if self.services.is_empty() { SETTLE_MAX } else { SETTLE_MAX * 20 };
         self.settle_within(bound, stop).await
     }
 

@@ -56,6 +56,7 @@ mod shop;
 mod signals;
 mod snapshot;
 mod texts;
+mod unionpay;
 mod watching;
 mod webhooks;
 mod wechatpay;

@@ -17,12 +17,12 @@ fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
-fn back_up(deployment: &Deployment) {
+pub(crate) fn back_up(deployment: &Deployment) {
     copy(&deployment.file("data/site-1"), &deployment.file("backup"));
 }
 
 /// Puts the backup in place, and returns what the command prints.
-fn restore(deployment: &Deployment) -> String {
+pub(crate) fn restore(deployment: &Deployment) -> String {
     fs::remove_dir_all(deployment.file("data/site-1")).unwrap();
     copy(&deployment.file("backup"), &deployment.file("data/site-1"));
     done(&deployment.configured(1, "recover", &["--restored"]))

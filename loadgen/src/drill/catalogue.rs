@@ -9,7 +9,7 @@ use super::cards::{self, CardGoal};
 use super::script::HOME_MAX;
 use super::targets::Targets;
 use crate::channel::web::Kind;
-use crate::channel::{alipay, wechatpay};
+use crate::channel::{alipay, unionpay, wechatpay};
 use crate::cluster::Served;
 use crate::exit::Failure;
 use crate::plan::Mix;
@@ -49,8 +49,8 @@ const STRAGGLERS: [&str; 2] = ["--stragglers=40%:uniform:1s..8s", "--unchecked-r
 const STRAGGLERS_FOR: Duration = Duration::from_secs(7);
 /// The request mix with stragglers: many closes overtake an answer about their payment.
 const CLOSING_MIX: Mix = Mix { close: 25, reverse: 5, ..Mix::of(55, 10, 5) };
-/// Settings of a simulated wallet: payers, faults and notice delivery. Alipay ignores those that
-/// only WeChat Pay has.
+/// Settings of a simulated wallet: payers, faults and notice delivery. Each ignores those that
+/// only another has.
 const SERVICE_FAULTS: [&str; 32] = [
     "--down=1:502:8:12",
     "--down=1:hang:12:18",
@@ -355,6 +355,10 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
         Case { share: 0.02, mix: Mix { code: 0, alipay_code: 10, ..SCANNED_MIX }, expire: Some(PAYERS_TIME), needs: faulty(&alipay::KIND),
             ..case(["alipay", "three requests in ten are orders at Alipay, whose payers scan a code early, late or never, and one is a code payment; some merchants use certificates; the service has all its faults, its first address dies, and five times a site is killed that leads payments in every state",
  "that every order ends, but not while its code can be paid, and that who paid has paid or gets the money back"],
+ planned(&kills_in_every_state, 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
+        Case { share: 0.01, mix: Mix { code: 0, unionpay_code: 10, ..SCANNED_MIX }, expire: Some(PAYERS_TIME), needs: faulty(&unionpay::KIND),
+            ..case(["unionpay", "three requests in ten are orders at UnionPay, whose payers pay early, late, at the second try or never, and one is a code payment; the service has all its faults, its first address dies, and five times a site is killed that leads payments in every state",
+ "that every order ends, but not while it can be paid, and that no number moves money under two times"],
  planned(&kills_in_every_state, 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
         Case { share: 0.01, mix: WALLETS_MIX,
             needs: Needs {

@@ -4,6 +4,7 @@
 use super::operators::{Doubt, MANUAL, doubts};
 use super::script::{Fault, POLL, Script};
 use crate::channel::number::Number;
+use crate::channel::unionpay;
 use crate::cluster::Channels;
 use crate::exit::{Exit, Failure};
 use crate::stage::Stage;
@@ -21,9 +22,13 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// The states in which a drill's kills must meet a leader.
 pub(super) fn open_states(stage: &Stage) -> Vec<&'static str> {
-    match stage.services.iter().any(|(served, _)| served.kind.is_wallet()) {
-        true => OPEN_STATES.to_vec(),
-        false => super::cards::OPEN_STATES.to_vec(),
+    match stage.services.iter().map(|(served, _)| served.kind).find(|kind| kind.is_wallet()) {
+        // Nothing is reversed there.
+        Some(kind) if *kind == unionpay::KIND => {
+            OPEN_STATES.into_iter().filter(|state| *state != "REVERSING").collect()
+        }
+        Some(_) => OPEN_STATES.to_vec(),
+        None => super::cards::OPEN_STATES.to_vec(),
     }
 }
 
