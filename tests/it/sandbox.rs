@@ -84,6 +84,7 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
     let number = bill.split_whitespace().find(|word| word.starts_with("420000")).unwrap();
     let found = || payswitch(&["books", "list", "--ref", number]).contains("PAID");
     wait_until("the payment on the wallet's bill", found);
+    assert!(bill.contains("UnionPay: paid "), "{bill}");
 
     it.types("kill 9", "Which site");
     it.types("kill 3", "is killed");
@@ -101,5 +102,6 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
     assert!(ended.success() && printed.contains("\nclean: "), "{printed}");
     assert!(printed.contains("Both operators decided doubt-"), "{printed}");
     assert_eq!(printed.matches(" lines checked").count(), 3, "{printed}");
+    assert!(printed.contains(" purchases sent, "), "{printed}");
     assert!(!folder.exists());
 }

@@ -10,7 +10,7 @@ mod shops;
 mod webhook;
 
 use crate::channel::web::Kind;
-use crate::channel::{alipay, wechatpay};
+use crate::channel::{acquirer, alipay, unionpay, wechatpay};
 use crate::cluster::{self, Process, Served, shim};
 use crate::drill;
 use crate::drive::Phase;
@@ -29,9 +29,11 @@ const SITES: u8 = 3;
 /// The first port of the manual's examples.
 const WELL_KNOWN: u16 = 7400;
 const DAY_S: i64 = 86_400;
-/// In the order of the routes: QR orders go to Alipay only while WeChat Pay is drained or away.
-const WALLETS: [(&Kind, &str); 2] = [(&wechatpay::KIND, "WeChat Pay"), (&alipay::KIND, "Alipay")];
+/// In the order of the routes: QR orders go to the first one that is not drained or away.
+const WALLETS: [(&Kind, &str); 3] =
+    [(&wechatpay::KIND, "WeChat Pay"), (&alipay::KIND, "Alipay"), (&unionpay::KIND, "UnionPay")];
 const WALLET: [&str; 2] = ["--latency=exp:30ms", "--bill-early"];
+const HOST: [&str; 2] = ["--latency=exp:30ms", "--decline=6%"];
 /// Yesterday's payers all pay at once, so that the start is short.
 const PAYERS: [&str; 2] = ["--payers=60%:uniform:1s..4s", "--decline=4%"];
 /// The native channel keeps silent about a charge over this amount. No other payment is so large.
@@ -85,13 +87,14 @@ pub(crate) async fn run(args: &SandboxArgs, stop: &Stop) -> Result<(), Failure> 
 
 impl Sandbox {
     async fn start(args: &SandboxArgs) -> Result<Self, Failure> {
-        println!("Starting three sites, an HTTP front, and a simulated WeChat Pay and Alipay ...");
+        println!("Starting three sites, an HTTP front, and simulated wallets and cards ...");
         let has_yesterday = !args.no_yesterday && can_turn_back_the_clock();
         let served = |(kind, _)| Served { kind, faults: WALLET.map(str::to_owned).into() };
+        let host = Served { kind: &acquirer::KIND, faults: HOST.map(str::to_owned).into() };
         let mute = format!("--mute-amount={IN_DOUBT}");
         let gear = Gear {
             settings: &SETTINGS.map(|(from, to)| (from.to_owned(), to.to_owned())),
-            services: &WALLETS.map(served),
+            services: &[&WALLETS.map(served)[..], &[host]].concat(),
             port_base: port_base(args.port_base),
             ahead_s: if has_yesterday { -DAY_S } else { 0 },
             is_deaf: true,

@@ -2,6 +2,7 @@
 
 use super::shops::{self, FIRST};
 use super::{DAY_S, IN_DOUBT, SITES, Sandbox, WALLETS};
+use crate::channel::unionpay;
 use crate::channel::web::bill::yuan;
 use crate::channel::web::time;
 use crate::drill::operators::{MANUAL, doubts};
@@ -14,7 +15,7 @@ pub(super) const HELP: &str = "  \
   bill                what the last payers see in their wallets
   doubt               leave a payment for two operators to decide
   kill 2              kill -9 of a site; `start 2` brings it back
-  away wechat         a wallet fails, also alipay; `back wechat` mends it
+  away wechat         a wallet fails, also alipay or unionpay; `back wechat` mends it
   reconcile [wrong]   compare the wallets' bills with the books; wrong: with planted faults
   help                this list
   quit                or Ctrl-C: audit everything, and end";
@@ -48,7 +49,8 @@ impl Order {
         let wallet = |words: &[&str]| match words.concat().as_str() {
             "wechat" | "wechatpay" => Ok(0),
             "alipay" => Ok(1),
-            _ => Err("Which wallet: wechat or alipay?"),
+            "unionpay" => Ok(2),
+            _ => Err("Which wallet: wechat, alipay or unionpay?"),
         };
         let line = line.to_lowercase();
         Ok(match line.split_whitespace().collect::<Vec<_>>().as_slice() {
@@ -188,7 +190,7 @@ impl Sandbox {
         let number = self.shops.pay_into_doubt().await;
         let number = number.ok_or_else(|| Failure::usage("The sites take no payment now."))?;
         println!(
-            "The card service has charged {} CNY for {FIRST} {number}, and will never say so.\n\
+            "A bank has charged {} CNY for {FIRST} {number}, and will never say so.\n\
              In a few seconds it waits in the console, under \"To decide\". Both operators must \
              say that the money moved.",
             yuan(IN_DOUBT)
@@ -228,8 +230,9 @@ impl Sandbox {
     async fn reconcile(&self, is_wrong: bool) -> Result<(), Failure> {
         let (deployment, site) = (&self.stage.deployment, self.a_site()?);
         let at_s = shops::now_s() - if self.has_yesterday { DAY_S } else { 0 };
-        let day = &time::plain(at_s.unsigned_abs() * 1_000)[..10];
         for (kind, _) in WALLETS {
+            let early_ms = if *kind == unionpay::KIND { unionpay::CUT_OFF_MS } else { 0 };
+            let day = &time::plain(at_s.unsigned_abs() * 1_000 + early_ms)[..10];
             let accounts = deployment.accounts(kind)?;
             let account = accounts.first().map(|(_, account)| account.as_str());
             let words =

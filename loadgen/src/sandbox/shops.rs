@@ -169,7 +169,7 @@ impl Shops {
     pub(super) async fn pay_into_doubt(&self) -> Option<String> {
         let number = format!("doubt-{}", self.next());
         let order = json!({
-            "amount": IN_DOUBT, "currency": "CNY", "method": "CARD", "scene": "POS",
+            "amount": IN_DOUBT, "currency": "CNY", "method": "BANK", "scene": "POS",
             "payer_token": "tok_doubt", "time_expire": (now_s() + DAY_S) * 1_000, "notify": true,
             "tags": {"store": SHOPS[0].stores[0], "subject": "Espresso machine"},
         });
@@ -195,11 +195,12 @@ impl Shops {
         let shop = &SHOPS[*self.pick(1, n, &[0, 0, 0, 1, 1, 2, 3])];
         let (subject, price) = *self.pick(2, n, &shop.goods);
         let payer = self.lot(3, n, 10_u64.pow(16));
-        let (method, scene, token) = match self.lot(4, n, 10) {
+        let (method, scene, token) = match self.lot(4, n, 12) {
             0..4 => ("QR_CODE", "WEB", None),
             4..6 => ("MICROPAY", "POS", Some(format!("13{payer:016}"))),
-            6..9 => ("MICROPAY", "POS", Some(format!("28{payer:016}"))),
-            _ => ("CARD", "POS", Some(format!("tok_{:x}", payer >> 24))),
+            6..8 => ("MICROPAY", "POS", Some(format!("28{payer:016}"))),
+            8..10 => ("MICROPAY", "POS", Some(format!("62{payer:017}"))),
+            _ => ("CARD", "WEB", Some(format!("tok_{:x}", payer >> 24))),
         };
         let mut order = json!({
             "amount": price * self.pick(5, n, &[1, 1, 1, 2, 2, 3]), "currency": "CNY",

@@ -21,6 +21,7 @@ mod view;
 use super::web::service::Service;
 use super::web::{self, Kind};
 use service::UnionPay;
+pub(crate) use view::CUT_OFF_MS;
 
 /// UnionPay in the list of services.
 pub(crate) const KIND: Kind = Kind {
