@@ -1,5 +1,6 @@
 //! `loadgen drill` as people start it: the list, plans good and bad.
 
+mod cards;
 mod long;
 
 use serde_json::Value;

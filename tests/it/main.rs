@@ -54,6 +54,7 @@ mod restore;
 mod sandbox;
 mod shop;
 mod signals;
+mod simulated_host;
 mod snapshot;
 mod texts;
 mod unionpay;

@@ -9,13 +9,14 @@ use crate::cluster::Served;
 use crate::plan::Mix;
 
 /// Closes come while a purchase is under way, and reverses after it.
-pub(super) const CANCELLING_MIX: Mix = Mix { card: 70, close: 3, reverse: 3, ..Mix::of(0, 14, 10) };
+pub(super) const CANCELLING_MIX: Mix = Mix { card: 64, close: 3, reverse: 3, ..Mix::of(0, 10, 20) };
 /// No gateway asks for a reversal.
 pub(super) const CALM_MIX: Mix = Mix { card: 80, ..Mix::of(0, 15, 5) };
 /// A working host. It is so slow that each leader always has purchases under way.
 pub(super) const SLOW: [&str; 1] = ["--latency=uniform:100ms..400ms"];
 /// The sites reverse after two seconds, and are promised that no request travels for four.
-pub(super) const FAULTS: [&str; 18] = [
+/// The vault knows every token: without its card, only operators end a purchase that a kill has hit.
+pub(super) const FAULTS: [&str; 17] = [
     SLOW[0],
     "--decline=3%",
     "--drop-request=1%",
@@ -31,7 +32,6 @@ pub(super) const FAULTS: [&str; 18] = [
     "--host-held=2%:3000",
     "--host-cut=0.1%",
     "--host-garbled=0.5%",
-    "--vault-unknown=1%",
     "--vault-error=1%",
     "--vault-late=0.5%:3500",
 ];
@@ -75,5 +75,7 @@ pub(super) fn host(faults: &[&str]) -> Needs {
     let faults = faults.iter().map(ToString::to_string).collect();
     let mut settings = Action::FullDisk.needs().settings;
     settings.push(("keep_mib = 1024".to_owned(), "keep_mib = 4".to_owned()));
+    // No takeover is timed here. With a short lease a busy machine sends nothing, or loses leaders.
+    settings.push(("[replication]".to_owned(), "[replication]\nround_trip_ms = 100".to_owned()));
     Needs { services: vec![Served { kind: &acquirer::KIND, faults }], settings, ..Needs::default() }
 }

@@ -371,7 +371,7 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
         Case { share: 0.025, mix: cards::CANCELLING_MIX, needs: cards::host(&cards::FAULTS),
             ..case(["cards", "purchases and refunds at an acquirer's host, in three dialects; its answers are lost, late, cut and partial, the vault fails, and five times a site is killed that leads payments in every state",
  "that no purchase is sent twice, and that each one in doubt is reversed"],
- planned(&kills_in_every_state, 29), Targets { cards: Some(CardGoal::EveryDoubt), ..only(&["CHANNEL_UNAVAILABLE"]) }) },
+ planned(&kills_in_every_state, 29), Targets { cards: Some(CardGoal::EveryDoubt), ..only(&["CHANNEL_UNAVAILABLE", "ORDER_CANCELLING"]) }) },
         Case { share: 0.025, mix: cards::CALM_MIX, needs: cards::host(&cards::SLOW),
             ..case(["cards-restart", "every site is stopped (SIGTERM) and started, one by one, while purchases wait for an acquirer's host",
  "that a leader waits for its purchases before it hands over"],
@@ -475,8 +475,8 @@ mod tests {
         // Drills fetch no bills, and only the native channel can be mute.
         let concerns_drills = |name: &&str| !name.starts_with("bill-") && *name != "mute-amount";
         let others: Vec<_> = names.filter(concerns_drills).filter(|name| !drilled(name)).collect();
-        // --rotate-at raises the first, and nothing ends under the second.
-        assert_eq!(others, ["platform-certificate", "revoked"]);
+        // --rotate-at raises the first, and nothing ends under the others.
+        assert_eq!(others, ["platform-certificate", "revoked", "vault-unknown"]);
         assert!(FaultArgs::parse(&SERVICE_FAULTS.join(" ")).is_ok());
         assert!(FaultArgs::parse(&cards::FAULTS.join(" ")).is_ok());
     }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{clean, drill, played, targets, told};
+use super::{cards, clean, drill, played, targets, told};
 
 /// Times are not judged here: a busy machine may miss a goal, never the audit.
 #[test]
@@ -114,4 +114,22 @@ fn the_maximum_is_found_without_and_with_distance() {
     assert!(distance["relay_dropped"].is_u64() && distance["udp_buffer_errors"].is_u64());
     assert!(distance["far"]["steps"][0]["relay_cores"].is_f64(), "{printed}");
     assert_eq!(targets(&result, "maximum with the distance >= 80 %").len(), 1, "{printed}");
+}
+
+#[test]
+#[ignore = "a long drill: .ci/run long"]
+fn every_purchase_in_doubt_is_reversed_and_no_site_keeps_card_data() {
+    let kinds = ["wal", "zst unpacked", "history", "parquet unpacked", "dump", "export"];
+    let (printed, result) = cards::searched("cards", "4000", &kinds);
+    for goal in ["partial approvals", "overtaken", "reversed by another", "without final answer"] {
+        assert_eq!(targets(&result, goal)[0]["met"], true, "{printed}");
+    }
+}
+
+/// On a busy machine a leader may lose an election, and that does reverse its purchases.
+#[test]
+#[ignore = "needs a quiet machine: .ci/run long"]
+fn a_rolling_restart_reverses_no_purchase() {
+    let (printed, result) = played(&["cards-restart", "--rate", "4000"]);
+    assert_eq!(result["audit"]["checked"]["purchases"]["reversed"], 0, "{printed}");
 }

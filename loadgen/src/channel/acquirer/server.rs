@@ -153,7 +153,8 @@ impl Server {
         let (mut first, mut echo_at) = ([0; 3], Instant::now() + ECHO_EVERY);
         timeout_at(echo_at, reader.read_exact(&mut first)).await.ok()?.ok()?;
         let mut peer = Peer { sender, dialect: Dialect::of(first), is_signed_on: false, echoes: 0 };
-        let mut received = first.to_vec();
+        let mut received = Vec::with_capacity(16 << 10);
+        received.extend(first);
         loop {
             self.hear(&mut peer, &mut received, outbox)?;
             match timeout_at(echo_at, reader.read_buf(&mut received)).await {
