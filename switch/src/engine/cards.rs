@@ -34,6 +34,15 @@ impl Engine {
         cards.map(|channel| channel.reply_timeout_us).max()
     }
 
+    /// Whether this site has not signed on at a host that its routes name, or has lost it for more
+    /// than a moment. Another site should then lead: it can reverse what is in doubt here.
+    pub fn lacks_host(&self, now: Now) -> bool {
+        self.channels.iter().zip(&self.config.channels).any(|(live, config)| {
+            let is_missed = !live.up && now.mono_us >= live.missed_us;
+            is_missed && config.cards().is_some() && self.routes.names(config.number)
+        })
+    }
+
     /// While it winds down, a leader starts nothing at card channels.
     pub fn wind_down(&mut self, winds_down: bool) {
         self.leading.winds_down = winds_down;

@@ -287,6 +287,7 @@ impl Engine {
         debug_assert!(self.term.is_none() && from.term.is_none(), "only followers are brought up");
         for (channel, old) in self.channels.iter_mut().zip(&mut from.channels) {
             (channel.up, channel.reached) = (old.up, old.reached);
+            channel.missed_us = old.missed_us;
             channel.signers.inherit(&mut old.signers);
         }
         self.guide = Arc::clone(&from.guide);

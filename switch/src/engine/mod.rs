@@ -199,6 +199,8 @@ struct Counters {
 /// The volatile side of one channel.
 struct Channel {
     up: bool,
+    /// While it is down: from when another site should lead for it, monotonic microseconds.
+    missed_us: u64,
     /// Its service answers, as far as its link can tell.
     reached: bool,
     signers: Signers,
@@ -228,6 +230,7 @@ impl Engine {
     pub fn new(config: EngineConfig) -> Self {
         let channels = config.channels.iter().map(|channel| Channel {
             up: false,
+            missed_us: 0,
             reached: true,
             signers: Signers::default(),
             silent_us: None,

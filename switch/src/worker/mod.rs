@@ -571,7 +571,7 @@ impl<D: Disk> Worker<D> {
         for shard in &mut self.shards {
             shard.replica.set_stalled(stalled);
             shard.replica.set_readers(readers);
-            shard.look_at_fitness(bad_disk, stores_nothing);
+            shard.look_at_fitness(bad_disk, stores_nothing, now);
             shard.replica.tick();
             shard.tend_handover(now);
         }

@@ -131,10 +131,10 @@ impl Shard {
 
     /// Tells the replica whether this site can lead, and follow. `stores_nothing`: checkpoints
     /// fail, so settled payments stay in memory.
-    pub(super) fn look_at_fitness(&mut self, bad_disk: bool, stores_nothing: bool) {
+    pub(super) fn look_at_fitness(&mut self, bad_disk: bool, stores_nothing: bool, now: Now) {
         let (held, max) = (self.engine.held(), self.engine.held_max());
         let fills = self.engine.level().forgets() && (stores_nothing || self.gap.is_some());
-        self.replica.set_fitness(match self.engine.fits() {
+        self.replica.set_fitness(match self.engine.fits() && !self.engine.lacks_host(now) {
             _ if bad_disk || fills && held >= max => Fitness::Unfit,
             false => Fitness::Partial,
             true => Fitness::Full,

@@ -103,6 +103,9 @@ impl Engine {
         out: &mut Outputs,
     ) {
         if let Some(channel) = self.live_channel(number) {
+            if channel.up && !up {
+                channel.missed_us = now.mono_us + AWAY_US;
+            }
             channel.up = up;
         }
         if self.term.is_none() {

@@ -80,6 +80,11 @@ impl Routes {
         self.takes(channel)?.wallet.as_ref()
     }
 
+    /// Whether a rule or the default route names a channel.
+    pub(in crate::engine) fn names(&self, channel: u16) -> bool {
+        self.rules.iter().chain([&self.otherwise]).any(|rule| rule.channels.contains(&channel))
+    }
+
     /// The rule for a payment, with its index unless it is the default route.
     pub(super) fn rule(
         &self,

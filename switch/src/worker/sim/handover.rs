@@ -16,8 +16,8 @@ use crate::queues::exchange::Item;
 
 const TIMEOUT_US: u64 = 3 * SECOND;
 
-/// Site 1 has sent a purchase, was told to hand over to site 2, and has got a further pay.
-fn winding_down() -> (Sites, Send) {
+/// Site 1 has sent a purchase.
+fn purchasing() -> (Sites, Send) {
     let mut sites = Sites::with(3, crate::serve::testing::history, |setup| {
         let (period, refunds) = (TracePeriod::Day, CardRefunds::Advice);
         let cards =
@@ -27,12 +27,12 @@ fn winding_down() -> (Sites, Send) {
         setup.levels = LevelSettings { first: Level::NEWEST, after_us: 0 };
         setup.keys = (0..2).map(|at| setup.key(&setup.merchants[0], at, 60_000)).collect();
     });
-    sites.until(|sites| {
-        leads(sites, 0) && sites.process(0).worker.shards[0].engine.level() == Level::NEWEST
-    });
     for site in 0..3 {
         sites.push(site, vec![(0, Item::Input(Input::ChannelUp { channel: 1, up: true }))]);
     }
+    sites.until(|sites| {
+        leads(sites, 0) && sites.process(0).worker.shards[0].engine.level() == Level::NEWEST
+    });
     let kind = sites.setup.kinds().pop_first().unwrap();
     let command =
         AdminCommand::PutAccount { whose: AccountOf::Others(0), kind, account: "M/T/5411".into() };
@@ -40,6 +40,12 @@ fn winding_down() -> (Sites, Send) {
     give(&mut sites, Item::Input(Input::Admin(AdminInput { ticket: 1, operator: kind, command })));
     sites.push(0, vec![sites.pay(0, 1)]);
     let purchase = next(&mut sites, &[0, 1, 2], |out| out.sends.first().cloned());
+    (sites, purchase)
+}
+
+/// It was then told to hand over to site 2, and has got a further pay.
+fn winding_down() -> (Sites, Send) {
+    let (mut sites, purchase) = purchasing();
     give(&mut sites, Item::Transfer(1, 2));
     let second = item(1, Ask::Pay { minor: 100 }, 2, &sites.setup);
     give(&mut sites, second);
@@ -85,4 +91,14 @@ fn a_silent_host_holds_the_shard_for_one_time_out_and_pays_for_less() {
     let sent = next(&mut sites, &[1, 0, 2], |out| Some(out.sends.first()?.operation.operation));
     assert_eq!(sent, Operation::Reverse);
     assert!(sites.clock.get() < since_us + TIMEOUT_US + 100 * MS);
+}
+
+#[test]
+fn a_site_that_stays_without_its_host_lets_another_reverse() {
+    let (mut sites, _) = purchasing();
+    let since_us = sites.clock.get();
+    give(&mut sites, Item::Input(Input::ChannelUp { channel: 1, up: false }));
+    let sent = next(&mut sites, &[1, 0, 2], |out| Some(out.sends.first()?.operation.operation));
+    assert_eq!(sent, Operation::Reverse);
+    assert_eq!((sites.clock.get() - since_us) / SECOND, 10, "a short break moves no shard");
 }
