@@ -12,7 +12,7 @@ use super::attempt::{Asked, Facts, Step, step};
 use super::channel_answer::{Statement, raise};
 use super::input::{Now, Operation, Phase};
 use super::mutation::Mutation;
-use super::order::{Class, RefundKind};
+use super::order::{AttemptState, Class, RefundKind};
 use super::output::{AlarmKind, Outputs};
 use super::postponed::Postponed;
 use super::record::{Outcome, Record};
@@ -126,7 +126,12 @@ impl Engine {
         let void_by_reversal = attempt.class == Class::Reversed || may_be_reversed;
         let names_no_amount = statement.class == Class::Integrity && statement.amount == 0;
         let facts = Facts { void_by_reversal, ..Facts::default() };
-        match step(state, asked, statement.class, &facts) {
+        // Reversals go on while operators decide, so one may undo what they have called paid.
+        let is_undone =
+            is_purchase && state == AttemptState::Succeeded && statement.class == Class::Reversed;
+        let next =
+            if is_undone { Step::Conflict } else { step(state, asked, statement.class, &facts) };
+        match next {
             Step::Orphan if self.mutated(Mutation::LateSuccessFlipsClosed) => {
                 self.orders[sequence].state = OrderState::Paid;
             }

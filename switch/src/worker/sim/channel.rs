@@ -35,6 +35,8 @@ pub(super) struct Charge {
     shown: bool,
     /// An operator had the number blocked, so later requests are refused.
     blocked: bool,
+    /// An operator had the acquirer confirm the purchase, so its host refuses later reversals.
+    pub(super) confirmed: bool,
 }
 
 impl Charge {
@@ -259,6 +261,7 @@ impl Channels {
     pub(super) fn decide_charge(&mut self, channel: u16, number: &str) -> bool {
         let charge = self.charge(channel, number);
         let success = charge.charged == 1;
+        charge.confirmed = success;
         if !success {
             charge.state = Some(ChannelStatus::Reversed);
             charge.blocked = true;

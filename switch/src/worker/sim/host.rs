@@ -52,7 +52,9 @@ pub(super) fn act(setup: &Setup, charge: &mut Charge, request: &Request) -> Said
             }
             ChannelStatus::Success
         }
-        Operation::Reverse if request.chance >= 90 => ChannelStatus::Unavailable,
+        Operation::Reverse if charge.confirmed || request.chance >= 90 => {
+            ChannelStatus::Unavailable
+        }
         Operation::Reverse => match (charge.amount, charge.reverse(channel.fence_on_cancel)) {
             (0, _) => ChannelStatus::NotFound,
             (_, ChannelStatus::Reversed) => ChannelStatus::Reversed,

@@ -237,6 +237,19 @@ fn an_approved_purchase_that_no_reversal_finds_goes_to_operators() {
 }
 
 #[test]
+fn a_reversal_that_crosses_the_operators_word_raises_an_alarm() {
+    let mut world = world();
+    in_doubt(&mut world, "a");
+    let reversal = next(&mut world, Operation::Reverse);
+    world.pass(300 * SECOND);
+    world.decide(None, true, "ben");
+    world.settle();
+    assert_eq!(world.view("a").state, OrderState::Paid);
+    world.answer(&reversal, Reversed);
+    assert!(has_alarm(&world, AlarmKind::Conflict));
+}
+
+#[test]
 fn a_host_may_forget_an_approval_that_it_has_reversed() {
     let mut world = without_fence();
     let (_, purchase) = in_doubt(&mut world, "a");
