@@ -110,7 +110,6 @@ impl Engine {
     /// What a request about a purchase carries; `None` for other attempts.
     pub(super) fn card_request(&self, sequence: u64, ordinal: u8) -> Option<CardRequest> {
         let Purchase { trace, token } = self.orders.purchase(sequence, ordinal)?;
-        let (token, scene) = (Arc::clone(token), self.orders[sequence].scene);
-        Some(CardRequest { token, scene, trace: *trace, purchase_trace: *trace })
+        Some(CardRequest { token: Arc::clone(token), trace: *trace, purchase_trace: *trace })
     }
 }

@@ -252,8 +252,6 @@ pub struct ServiceRequest {
 pub struct CardRequest {
     /// The vault's token.
     pub token: Arc<str>,
-    /// Where the payer paid.
-    pub scene: Scene,
     /// The trace number of the refund, or else of the purchase.
     pub trace: u32,
     /// The trace number of the purchase.

@@ -264,7 +264,7 @@ impl<'a> Call<'a> {
             currency: send.request.currency.as_str(),
             stamp: Stamp { trace: card.trace, unix_ms: service.begun_ms },
             purchase: Stamp { trace: card.purchase_trace, unix_ms: service.charge_begun_ms },
-            scene: card.scene,
+            scene: service.scene,
             account: &service.account,
             order: service.out_trade_no.as_str(),
             channel_ref: service.channel_ref.as_str(),

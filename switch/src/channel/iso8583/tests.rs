@@ -37,7 +37,6 @@ pub(crate) fn send(operation: Operation, trace: u32, again: bool) -> Send {
     let (amount, is_refund) = (Amount::new(1_250).unwrap(), operation == Operation::Refund);
     let card = CardRequest {
         token: "tok_1".into(),
-        scene: Scene::Web,
         trace: trace + u32::from(is_refund),
         purchase_trace: trace,
     };
@@ -51,6 +50,8 @@ pub(crate) fn send(operation: Operation, trace: u32, again: bool) -> Send {
         mch_id: MchId::parse(b"M1").unwrap(),
         out_trade_no: OutTradeNo::parse(b"order-1").unwrap(),
         again,
+        method: Method::Card,
+        scene: Scene::Web,
         payer: None,
         card: Some(card),
     };

@@ -52,8 +52,7 @@ fn only_advices_are_repeated_and_only_their_type_differs() {
 fn scene_and_vault_set_only_the_fields_that_the_profile_gives_them() {
     let (acquirer, mut purchase) = (acquirer(ASCII), send(Charge, 1, false));
     let (_, plain) = write(&acquirer, &purchase, CARD).unwrap();
-    Arc::make_mut(purchase.service.as_mut().unwrap()).card.as_mut().unwrap().scene =
-        Scene::Recurring;
+    Arc::make_mut(purchase.service.as_mut().unwrap()).scene = Scene::Recurring;
     let card = CARD.replace('}', r#", "fields": {"4": "1", "48": "3DS"}}"#);
     let (_, mut other) = write(&acquirer, &purchase, &card).unwrap();
     other.retain(|number, value| plain.get(number) != Some(value));
