@@ -5,10 +5,11 @@
 use super::DrillArgs;
 use super::action::{Action, Course, Needs, Planned, Target};
 use super::before::Before;
+use super::cards::{self, CardGoal};
 use super::script::HOME_MAX;
 use super::targets::Targets;
 use crate::channel::web::Kind;
-use crate::channel::{alipay, wechatpay};
+use crate::channel::{alipay, unionpay, wechatpay};
 use crate::cluster::Served;
 use crate::exit::Failure;
 use crate::plan::Mix;
@@ -48,8 +49,8 @@ const STRAGGLERS: [&str; 2] = ["--stragglers=40%:uniform:1s..8s", "--unchecked-r
 const STRAGGLERS_FOR: Duration = Duration::from_secs(7);
 /// The request mix with stragglers: many closes overtake an answer about their payment.
 const CLOSING_MIX: Mix = Mix { close: 25, reverse: 5, ..Mix::of(55, 10, 5) };
-/// Settings of a simulated wallet: payers, faults and notice delivery. Alipay ignores those that
-/// only WeChat Pay has.
+/// Settings of a simulated wallet: payers, faults and notice delivery. Each ignores those that
+/// only another has.
 const SERVICE_FAULTS: [&str; 32] = [
     "--down=1:502:8:12",
     "--down=1:hang:12:18",
@@ -355,6 +356,10 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
             ..case(["alipay", "three requests in ten are orders at Alipay, whose payers scan a code early, late or never, and one is a code payment; some merchants use certificates; the service has all its faults, its first address dies, and five times a site is killed that leads payments in every state",
  "that every order ends, but not while its code can be paid, and that who paid has paid or gets the money back"],
  planned(&kills_in_every_state, 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
+        Case { share: 0.01, mix: Mix { code: 0, unionpay_code: 10, ..SCANNED_MIX }, expire: Some(PAYERS_TIME), needs: faulty(&unionpay::KIND),
+            ..case(["unionpay", "three requests in ten are orders at UnionPay, whose payers pay early, late, at the second try or never, and one is a code payment; the service has all its faults, its first address dies, and five times a site is killed that leads payments in every state",
+ "that every order ends, but not while it can be paid, and that no number moves money under two times"],
+ planned(&kills_in_every_state, 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
         Case { share: 0.01, mix: WALLETS_MIX,
             needs: Needs {
                 services: [&wechatpay::KIND, &alipay::KIND].map(|kind| Served { kind, faults: words(&WALLET) }).to_vec(),
@@ -363,6 +368,14 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
             ..case(["wallet-down", "QR orders and the codes of WeChat Pay and Alipay; WeChat Pay hangs, answers 502 and refuses connections, for 30 s each",
  "how soon new orders go to Alipay alone, and how soon they return"],
  planned(&wallet_down, 155), Targets { wallets: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
+        Case { share: 0.025, mix: cards::CANCELLING_MIX, needs: cards::host(&cards::FAULTS),
+            ..case(["cards", "purchases and refunds at an acquirer's host, in three dialects; its answers are lost, late, cut and partial, the vault fails, and five times a site is killed that leads payments in every state",
+ "that no purchase is sent twice, and that each one in doubt is reversed"],
+ planned(&kills_in_every_state, 29), Targets { cards: Some(CardGoal::EveryDoubt), ..only(&["CHANNEL_UNAVAILABLE", "ORDER_CANCELLING"]) }) },
+        Case { share: 0.025, mix: cards::CALM_MIX, needs: cards::host(&cards::SLOW),
+            ..case(["cards-restart", "every site is stopped (SIGTERM) and started, one by one, while purchases wait for an acquirer's host",
+ "that a leader waits for its purchases before it hands over"],
+ Each(Action::Restart), Targets { cards: Some(CardGoal::NoReversal), ..no_failure() }) },
         // Both ends of every handshake use this machine's CPU.
         case(["reconnect-storm", "gateways connect and go, as fast as sixteen at a time can",
  "what the others' requests feel of it"],
@@ -452,18 +465,20 @@ mod tests {
     }
 
     #[test]
-    fn wallets_are_drilled_under_every_fault() {
+    fn services_are_drilled_under_every_fault() {
         use crate::channel::FaultArgs;
         let all = <FaultArgs as clap::Args>::augment_args(clap::Command::new("faults"));
-        let drilled =
-            |name: &&str| SERVICE_FAULTS.iter().any(|it| it.starts_with(&format!("--{name}=")));
+        let of_cards = |it: &&&str| it.starts_with("--host-") || it.starts_with("--vault-");
+        let faults = || SERVICE_FAULTS.iter().chain(cards::FAULTS.iter().filter(of_cards));
+        let drilled = |name: &&str| faults().any(|it| it.starts_with(&format!("--{name}=")));
         let names = all.get_arguments().filter_map(clap::Arg::get_long);
         // Drills fetch no bills, and only the native channel can be mute.
         let concerns_drills = |name: &&str| !name.starts_with("bill-") && *name != "mute-amount";
         let others: Vec<_> = names.filter(concerns_drills).filter(|name| !drilled(name)).collect();
-        // --rotate-at raises the first, and nothing ends under the second.
-        assert_eq!(others, ["platform-certificate", "revoked"]);
+        // --rotate-at raises the first, and nothing ends under the others.
+        assert_eq!(others, ["platform-certificate", "revoked", "vault-unknown"]);
         assert!(FaultArgs::parse(&SERVICE_FAULTS.join(" ")).is_ok());
+        assert!(FaultArgs::parse(&cards::FAULTS.join(" ")).is_ok());
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use super::operators::{Doubt, MANUAL, doubts};
 use super::script::{Fault, POLL, Script};
 use crate::channel::number::Number;
+use crate::channel::unionpay;
 use crate::cluster::Channels;
 use crate::exit::{Exit, Failure};
 use crate::stage::Stage;
@@ -13,11 +14,23 @@ use std::time::{Duration, Instant};
 /// The number of the channel that is no HTTPS service.
 const NATIVE: &str = "1";
 /// The states that are open at the service: three of attempts, and the last one of refunds.
-pub(super) const OPEN_STATES: [&str; 4] = ["AWAITING", "UNKNOWN", "REVERSING", "PROCESSING"];
+const OPEN_STATES: [&str; 4] = ["AWAITING", "UNKNOWN", "REVERSING", "PROCESSING"];
 /// Longest time for which a kill waits for them.
 const STATES_IN: Duration = Duration::from_secs(1);
 /// Between two tries of an operator.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// The states in which a drill's kills must meet a leader.
+pub(super) fn open_states(stage: &Stage) -> Vec<&'static str> {
+    match stage.services.iter().map(|(served, _)| served.kind).find(|kind| kind.is_wallet()) {
+        // Nothing is reversed there.
+        Some(kind) if *kind == unionpay::KIND => {
+            OPEN_STATES.into_iter().filter(|state| *state != "REVERSING").collect()
+        }
+        Some(_) => OPEN_STATES.to_vec(),
+        None => super::cards::OPEN_STATES.to_vec(),
+    }
+}
 
 impl Script<'_> {
     /// Kills a site once it leads payments in the states that no kill has met yet.

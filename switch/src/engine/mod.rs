@@ -20,6 +20,7 @@
 //! | `signers` | which accounts this site has keys for |
 //! | `drains` | channels that get no new charges |
 //! | `offers` | QR codes and other data that payers must act on |
+//! | `cards`, `traces` | purchases at an acquirer's host; their trace numbers |
 //! | `decision` | what operators say about money, judged and applied |
 //! | `routing`, `send` | which channel a payment goes to; requests to channels |
 //! | `leading` | what only a leader holds; how leadership begins and ends |
@@ -56,6 +57,7 @@ mod admit;
 mod apply;
 mod attempt;
 mod cancel;
+mod cards;
 mod cell;
 mod channel_answer;
 mod channels;
@@ -86,6 +88,7 @@ mod store;
 #[cfg(test)]
 pub(crate) mod tests;
 mod timer;
+mod traces;
 mod view;
 mod waiter;
 mod watch;
@@ -96,7 +99,7 @@ pub use cell::Cell;
 pub use channels::{ChannelName, ChannelNames, ChannelUse, Misfit};
 pub use checkpoint::{CHUNK_BYTES_MAX, Restore, RestoreError, Slice};
 pub use config::EngineConfig;
-pub use drains::{Drain, Drains};
+pub use drains::{Drain, Drains, RECOVERY};
 pub use ids::first_id;
 pub use input::{Input, Now};
 pub use level::Level;
@@ -109,6 +112,7 @@ pub use search::{AccountUse, DailyUse, MerchantUse};
 pub use settled::{Wanted, digest_of, put_row, rows};
 pub use signers::{Verdicts, signer};
 pub(crate) use store::{hasher::FoldHasher, prefetch};
+pub use traces::TRACE_MAX;
 pub use view::{
     AttemptView, ChannelStats, ChargeView, DoubtView, OrderView, Progress, RefundView, Stats,
 };
@@ -149,6 +153,8 @@ pub struct Engine {
     drains: Arc<Drains>,
     /// The same, as shard 0 has them.
     drains_of_first: Arc<Drains>,
+    /// The newest restore that shard 0 has applied at this site.
+    restore_of_first: u64,
     /// This site's routing table.
     routes: Arc<Routes>,
     /// Accounts that attempts name.
@@ -157,6 +163,10 @@ pub struct Engine {
     accounts_of_all: Accounts,
     /// Offers, such as QR codes, of payments that wait for their payer.
     offers: HashMap<u64, Arc<Offer>>,
+    /// The trace numbers that committed records have taken.
+    traces: traces::Traces,
+    /// The time of the last input, for routing.
+    now: Now,
     /// For payments whose channel cannot be asked.
     no_contract: config::ChannelConfig,
     /// Index of the last block applied.
@@ -191,6 +201,8 @@ struct Counters {
 /// The volatile side of one channel.
 struct Channel {
     up: bool,
+    /// While it is down: from when another site should lead for it, monotonic microseconds.
+    missed_us: u64,
     /// Its service answers, as far as its link can tell.
     reached: bool,
     signers: Signers,
@@ -220,6 +232,7 @@ impl Engine {
     pub fn new(config: EngineConfig) -> Self {
         let channels = config.channels.iter().map(|channel| Channel {
             up: false,
+            missed_us: 0,
             reached: true,
             signers: Signers::default(),
             silent_us: None,
@@ -247,10 +260,13 @@ impl Engine {
             guide: Arc::default(),
             drains: Arc::default(),
             drains_of_first: Arc::default(),
+            restore_of_first: 0,
             routes: Arc::new(Routes::new(config.routes.clone(), config.default_route.clone())),
             accounts: AccountTexts::new(),
             accounts_of_all: Accounts::default(),
             offers: HashMap::new(),
+            traces: traces::Traces::default(),
+            now: Now::default(),
             no_contract: channels::no_contract(),
             applied: 0,
             term: None,
@@ -279,6 +295,7 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<(), ApplyError> {
         let (before, replied) = (out.sends.len(), out.replies.len());
+        self.now = now;
         let taken = self.take(input, now, out);
         offers::withhold_ended(&mut out.replies[replied..], now);
         if let Some(term) = self.term {

@@ -227,6 +227,10 @@ pub struct ServiceRequest {
     pub begun_ms: u64,
     /// When the attempt began, Unix milliseconds; also in a request about its refund.
     pub charge_begun_ms: u64,
+    /// How the payer pays.
+    pub method: Method,
+    /// Where the payment happens.
+    pub scene: Scene,
     /// The service's own number of the charge; empty until the service has named it.
     pub channel_ref: ShortText,
     /// The merchant's reason for a refund, as written.
@@ -239,6 +243,19 @@ pub struct ServiceRequest {
     pub again: bool,
     /// Method, scene and payer details; set only for a charge.
     pub payer: Option<(Method, Scene, Arc<Payer>)>,
+    /// Set at a card channel.
+    pub card: Option<CardRequest>,
+}
+
+/// What the log keeps for the messages to an acquirer's host. Never printed.
+#[derive(Clone)]
+pub struct CardRequest {
+    /// The vault's token.
+    pub token: Arc<str>,
+    /// The trace number of the refund, or else of the purchase.
+    pub trace: u32,
+    /// The trace number of the purchase.
+    pub purchase_trace: u32,
 }
 
 impl std::fmt::Debug for ServiceRequest {

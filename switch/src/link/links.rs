@@ -5,16 +5,57 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use crate::channel::iso8583;
 use crate::clock;
 use crate::engine::Input;
 use crate::engine::input::Evidence;
 use crate::engine::output::Send;
+use crate::link::iso8583::CardLink;
 use crate::link::lease_gate::{self, Fate, LeaseGate};
-use crate::link::native::AnyLink;
+use crate::link::native::Link;
+use crate::link::service::ServiceLink;
 use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::Item;
 use crate::queues::inbox::Inbox;
+
+/// A channel's link, of any protocol.
+#[derive(Clone)]
+pub enum AnyLink {
+    /// Our own frames.
+    Native(Rc<Link>),
+    /// A payment service over HTTPS.
+    Service(Rc<ServiceLink>),
+    /// An acquirer's host.
+    Cards(Rc<CardLink>),
+}
+
+impl AnyLink {
+    /// Takes a request. False: provably not sent.
+    pub fn send(&self, send: &Send) -> bool {
+        match self {
+            Self::Native(link) => link.send(send),
+            Self::Service(link) => link.send(send),
+            Self::Cards(link) => link.send(send),
+        }
+    }
+
+    /// Wakes the writers of streams that have new data.
+    pub fn wake_streams(&self) {
+        if let Self::Native(link) = self {
+            link.wake_streams();
+        }
+    }
+
+    /// Waits until a connection attempt has succeeded or failed. Supports one waiter.
+    pub async fn tried(&self) {
+        match self {
+            Self::Native(link) => link.tried().await,
+            Self::Service(link) => link.tried().await,
+            Self::Cards(link) => link.tried().await,
+        }
+    }
+}
 
 /// The links to all channels, behind the lease gate.
 pub struct Links {
@@ -42,14 +83,28 @@ impl Links {
         &self.links
     }
 
+    /// The links to acquirers' hosts.
+    pub fn cards(&self) -> impl Iterator<Item = &CardLink> {
+        self.links.iter().filter_map(|link| match link {
+            AnyLink::Cards(link) => Some(&**link),
+            _ => None,
+        })
+    }
+
     /// Why no service of a kind can charge an account. `None`: one can, or there is none.
     pub fn cannot_charge(&self, kind: &str, account: &str) -> Option<String> {
         let mut why = None;
         for link in &self.links {
-            if let AnyLink::Service(link) = link
-                && link.product().kind == kind
-            {
-                why = Some(link.can_sign(account).err()?);
+            match link {
+                AnyLink::Service(link) if link.product().kind == kind => {
+                    let fault = link.can_sign(account).err()?;
+                    why =
+                        Some(format!("{fault}: add its keys at every site and send SIGHUP first"));
+                }
+                AnyLink::Cards(link) if kind == iso8583::KIND => {
+                    why = Some(link.can_charge(account).err()?)
+                }
+                _ => {}
             }
         }
         why

@@ -42,6 +42,7 @@ mod catchup;
 mod checkpoint;
 mod feed;
 mod fixed;
+mod handover;
 mod jobs;
 mod level;
 mod limits;
@@ -570,8 +571,9 @@ impl<D: Disk> Worker<D> {
         for shard in &mut self.shards {
             shard.replica.set_stalled(stalled);
             shard.replica.set_readers(readers);
-            shard.look_at_fitness(bad_disk, stores_nothing);
+            shard.look_at_fitness(bad_disk, stores_nothing, now);
             shard.replica.tick();
+            shard.tend_handover(now);
         }
     }
 
@@ -591,7 +593,7 @@ impl<D: Disk> Worker<D> {
     /// Tells the other shards which channels are drained in shard 0.
     fn share_drains(&mut self) {
         let Some((first, others)) = self.shards.split_first_mut() else { return };
-        others.iter_mut().for_each(|shard| shard.engine.heed_drains(first.engine.drains()));
+        others.iter_mut().for_each(|shard| shard.engine.heed_drains(&first.engine));
     }
 
     /// Tells the replicas which sites shall not lead.

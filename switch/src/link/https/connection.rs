@@ -4,16 +4,15 @@ use super::deadline::{Deadline, Guarded};
 use super::http::Settings;
 use crate::channel::{HttpMessage, HttpRequest};
 use crate::config::Access;
+use crate::link::stream::{self, Stream};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::{Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
-use rustls_pki_types::ServerName;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -27,7 +26,7 @@ const IDLE_MARGIN: Duration = Duration::from_secs(2);
 const BODY_MAX: usize = 256 << 10;
 
 /// The outcome of a request.
-pub(super) enum Exchange {
+pub(in crate::link) enum Exchange {
     /// An answer of any status.
     Answered(Answer),
     /// No byte was written: the connection had already ended.
@@ -40,10 +39,10 @@ pub(super) enum Exchange {
 
 /// An answer as received.
 #[derive(Clone)]
-pub(super) struct Answer {
-    pub(super) status: u16,
+pub(in crate::link) struct Answer {
+    pub(in crate::link) status: u16,
     pub(super) headers: Vec<(String, String)>,
-    pub(super) body: Bytes,
+    pub(in crate::link) body: Bytes,
 }
 
 impl Answer {
@@ -60,7 +59,7 @@ impl Answer {
 }
 
 /// A connection; the service may have just closed it.
-pub(super) struct Connection {
+pub(in crate::link) struct Connection {
     sender: SendRequest<Full<Bytes>>,
     driver: JoinHandle<()>,
     deadline: Rc<Cell<Deadline>>,
@@ -84,22 +83,12 @@ impl Connection {
         access: &Access,
         tcp: TcpStream,
     ) -> Result<Self, String> {
-        let text = |error: &dyn std::fmt::Display| error.to_string();
-        let options = tcp.set_zero_linger().and_then(|()| {
-            let ms = settings.write_timeout.as_millis() as u32;
-            rustix::net::sockopt::set_tcp_user_timeout(&tcp, ms).map_err(Into::into)
-        });
-        options.map_err(|error| text(&error))?;
-        if access.is_plain {
-            return Self::over(tcp, access).await;
-        }
-        let name = ServerName::try_from(access.host.clone()).map_err(|error| text(&error))?;
-        let tls = tokio_rustls::TlsConnector::from(settings.tls.clone());
-        Self::over(tls.connect(name, tcp).await.map_err(|error| text(&error))?, access).await
+        let stream = stream::open(tcp, access, settings.tls.clone(), settings.write_timeout);
+        Self::over(stream.await?, access).await
     }
 
-    pub(super) async fn over(
-        stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
+    pub(in crate::link) async fn over(
+        stream: Box<dyn Stream>,
         access: &Access,
     ) -> Result<Self, String> {
         let deadline = Rc::new(Cell::new(Deadline::None));
@@ -117,7 +106,11 @@ impl Connection {
     }
 
     /// Writes a request before `until` or never, and waits for its answer.
-    pub(super) async fn exchange(&mut self, request: &HttpRequest, until: Instant) -> Exchange {
+    pub(in crate::link) async fn exchange(
+        &mut self,
+        request: &HttpRequest,
+        until: Instant,
+    ) -> Exchange {
         let Some(request) = self.request(request) else { return Exchange::NotWritten };
         self.deadline.set(Deadline::At(until));
         match self.sender.try_send_request(request).await {
@@ -176,7 +169,7 @@ impl Connection {
     }
 
     /// Whether it takes another request now.
-    pub(super) fn is_open(&self) -> bool {
+    pub(in crate::link) fn is_open(&self) -> bool {
         self.sender.is_ready() && Instant::now() < self.idle_until
     }
 }

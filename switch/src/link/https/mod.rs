@@ -4,11 +4,9 @@
 //! those. Only the engine repeats a request that was written.
 
 pub mod accounts;
-mod addresses;
 pub mod bill;
-mod connection;
+pub(super) mod connection;
 mod deadline;
-mod gate;
 mod http;
 mod keys;
 mod pool;
@@ -17,4 +15,5 @@ mod queue;
 pub(crate) mod tests;
 mod transport;
 
+use super::health::{addresses, gate};
 pub use http::{HttpLink, LinkEvent, Settings, start};

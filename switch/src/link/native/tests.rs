@@ -180,10 +180,13 @@ fn details_follow_a_charge_that_stays_what_it_is() {
     assert!(Details::of(&frame[HEADER_LEN..]).is_none());
     let content = b"\x06notify\x05payer\x03POS\x01\x05store\x017"[..].into();
     let service = ServiceRequest {
+        card: None,
         account: "".into(),
         total: plain.request.amount,
         begun_ms: 0,
         charge_begun_ms: 0,
+        method: Method::Micropay,
+        scene: Scene::Pos,
         channel_ref: protocol::id::ShortText::EMPTY,
         reason: None,
         mch_id: MchId::parse(b"m").unwrap(),
@@ -207,10 +210,13 @@ fn details_follow_a_charge_that_stays_what_it_is() {
 fn a_reason_follows_a_refund_and_not_its_query() {
     let plain = charge(1);
     let service = Arc::new(ServiceRequest {
+        card: None,
         account: "".into(),
         total: plain.request.amount,
         begun_ms: 0,
         charge_begun_ms: 0,
+        method: Method::Micropay,
+        scene: Scene::Pos,
         channel_ref: ShortText::EMPTY,
         reason: Some("商品质量问题，退款 5%".into()),
         mch_id: MchId::parse(b"m").unwrap(),

@@ -1,12 +1,14 @@
 //! The rules of docs/STATES.md, one check each; C3 and so on are their numbers.
 
 mod cancels;
+mod cards;
 mod channels;
 mod crashes;
 mod decisions;
 mod doubt;
 mod duplicates;
 mod failed;
+mod holds;
 mod late;
 mod offers;
 mod overtaken;
