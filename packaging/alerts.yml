@@ -110,6 +110,15 @@ groups:
           summary: "a limit is used up, or was within ten minutes: that refuses new payments"
           command: "journalctl -u payswitch -g 'used up'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#limit-reached
+      - alert: PayswitchMerchantFrozen
+        expr: "max(payswitch_risk_frozen_merchants) > 0"
+        for: 0s
+        labels:
+          severity: page
+        annotations:
+          summary: "a risk rule has frozen a merchant, whose new payments are refused"
+          command: "payswitch admin risk"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#merchant-frozen
       - alert: PayswitchApprovalsFell
         expr: "sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[5m])) / sum by (channel) (rate(payswitch_channel_outcomes_total[5m])) <= 0.5 * (sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[1h] offset 5m)) / sum by (channel) (rate(payswitch_channel_outcomes_total[1h] offset 5m)) > 0) and sum by (channel) (increase(payswitch_channel_outcomes_total[5m])) >= 50"
         for: 60s
@@ -200,6 +209,15 @@ groups:
           summary: "a channel spoke of money that no record counts; the switch does not follow that up"
           command: "payswitch admin in-doubt"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#unverified
+      - alert: PayswitchRiskFound
+        expr: "max by (rule) (increase(payswitch_risk_findings_total{mode!=\"observe\"}[10m])) > 0"
+        for: 0s
+        labels:
+          severity: ticket
+        annotations:
+          summary: "the risk rule {{ $labels.rule }} has found a merchant"
+          command: "payswitch admin risk"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#risk-found
       - alert: PayswitchBillDiffers
         expr: "payswitch_bills_differing_days > 0"
         for: 0s

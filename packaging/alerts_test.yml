@@ -51,3 +51,23 @@ tests:
         eval_time: 98m
         exp_samples:
           - { labels: '{alertname="PayswitchApprovalsFell", channel="bank"}', value: 1 }
+
+  - name: A finding is told once for all sites, unless it is only observed. A freeze is told until its release.
+    interval: 1m
+    input_series:
+      - { series: 'payswitch_risk_findings_total{site="1", rule="takings", mode="observe"}', values: 0+1x40 }
+      - { series: 'payswitch_risk_findings_total{site="1", rule="night", mode="freeze"}', values: 0x5 1x35 }
+      - { series: 'payswitch_risk_findings_total{site="2", rule="night", mode="freeze"}', values: 0x5 1x35 }
+      - { series: 'payswitch_risk_frozen_merchants{site="1"}', values: 0x5 1x25 0x10 }
+    promql_expr_test:
+      - expr: count by (alertname, rule) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - { labels: '{alertname="PayswitchRiskFound", rule="night"}', value: 1 }
+          - { labels: '{alertname="PayswitchMerchantFrozen"}', value: 1 }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - { labels: '{alertname="PayswitchMerchantFrozen"}', value: 1 }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 38m

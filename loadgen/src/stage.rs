@@ -101,6 +101,10 @@ pub(crate) struct Gear<'a> {
     pub(crate) is_deaf: bool,
     /// All merchants share the first account of each service.
     pub(crate) one_account: bool,
+    /// The merchants of the load; `None`: [`MERCHANTS`].
+    pub(crate) merchants: Option<u32>,
+    /// So many further merchants come first, and get no load.
+    pub(crate) idle_merchants: u32,
 }
 
 pub(crate) struct Stage {
@@ -138,7 +142,7 @@ impl Stage {
             payswitch,
             earlier: cast.gear.earlier.map(Path::to_owned),
             dir: args.dir.clone(),
-            merchants: MERCHANTS,
+            merchants: cast.gear.idle_merchants + cast.gear.merchants.unwrap_or(MERCHANTS),
             founders: cast.sites,
             spares: cast.gear.spare.into(),
             port_base: cast.gear.port_base,
@@ -169,7 +173,7 @@ impl Stage {
         };
         let switches = all_started(&deployment).await?;
         let gateway = &deployment.gateway;
-        let merchants = gateway.load_merchants()?;
+        let merchants = gateway.load_merchants()?.split_off(cast.gear.idle_merchants as usize);
         let ids = merchants.iter().map(|merchant| merchant.id.as_str().to_owned()).collect();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let params = params(args.seed, now.as_millis() as u64, cast, ids);

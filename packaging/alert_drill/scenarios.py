@@ -15,7 +15,7 @@ from datetime import UTC, datetime, timedelta
 from http.client import HTTPConnection
 
 from deployment import MERCHANT, PAYMENT, UNUSED, Deployment
-from processes import PATIENCE_S, address, pause
+from processes import PATIENCE_S, address, pause, wait_until
 
 Steps = Iterator[None]
 Scenario = Callable[[Deployment], Steps]
@@ -331,6 +331,19 @@ def webhook_is_away(it: Deployment) -> Steps:
     up_with_dead_webhook(it, engine="event_retry_ms = 100\nevent_tries_max = 2")
     yield
     it.pay(notify="yes")
+
+
+@causes("RiskFound", "MerchantFrozen")
+def payers_come_from_afar(it: Deployment) -> Steps:
+    it.init()
+    rule = '[risk.addresses]\nmode = "freeze"\nnetworks = 2\n\n[books]'
+    it.edit("site-1.toml", r"^\[books\]", rule)
+    it.start_all()
+    yield
+    # Both must fall into one window of ten minutes.
+    wait_until("a window has time left", lambda: datetime.now(UTC).timestamp() % 600 < 590)
+    it.pay("near", client_ip="192.0.2.1")
+    it.pay("far", client_ip="203.0.113.1")
 
 
 def reconcile(it: Deployment, *options: str) -> None:

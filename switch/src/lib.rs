@@ -27,6 +27,7 @@ pub mod notices;
 mod open_files;
 mod queues;
 mod replica;
+pub mod risk;
 pub mod secret;
 pub mod serve;
 pub mod signals;

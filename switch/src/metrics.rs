@@ -10,6 +10,7 @@ pub mod books;
 mod histogram;
 mod reading;
 mod render;
+pub mod risk;
 pub mod service;
 mod stalls;
 #[cfg(test)]
@@ -452,6 +453,8 @@ pub struct Metrics {
     pub stalls: Stalls,
     /// The books.
     pub books: books::BooksMetrics,
+    /// The risk rules.
+    pub risk: risk::RiskMetrics,
     /// The certificates that the site shows.
     pub certificates: Mutex<Vec<CertificateEnds>>,
     /// Distance of the host's clock from the one that the site carries, which follows it
@@ -567,6 +570,7 @@ impl Metrics {
             tls_reloads_refused: Counter::default(),
             stalls: Stalls::default(),
             books: books::BooksMetrics::default(),
+            risk: risk::RiskMetrics::default(),
             certificates: Mutex::default(),
             clock_offset_s: Gauge::default(),
             limits_reached: Gauge::default(),

@@ -53,6 +53,7 @@ mod reload;
 mod report;
 mod restart;
 mod restore;
+mod risk;
 mod sandbox;
 mod shop;
 mod signals;

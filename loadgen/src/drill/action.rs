@@ -233,6 +233,8 @@ pub(super) enum Course {
     Each(Action),
     /// A rolling upgrade, followed by a rise of the format level.
     Upgrade,
+    /// The patterns of the risk rules, and a kill between finding and freeze.
+    Risk,
     /// Faults with their times, and the load's length and shape.
     Planned {
         /// They may overlap.
@@ -251,7 +253,7 @@ impl Course {
             Self::One(action) | Self::Twice(action) | Self::Each(action) => {
                 usize::from(*action == Action::DamagedMiddle)
             }
-            Self::Second | Self::Steady(_) | Self::Upgrade => 0,
+            Self::Second | Self::Steady(_) | Self::Upgrade | Self::Risk => 0,
             Self::Planned { faults, .. } => {
                 faults.iter().filter(|fault| fault.action == Action::DamagedMiddle).count()
             }
@@ -260,7 +262,7 @@ impl Course {
 
     /// Whether it can be played only once.
     pub(super) fn is_for_good(&self) -> bool {
-        self.left_out() > 0 || *self == Self::Upgrade
+        self.left_out() > 0 || matches!(self, Self::Upgrade | Self::Risk)
     }
 
     /// The prerequisites of all its faults.
@@ -268,6 +270,7 @@ impl Course {
         match self {
             Self::Upgrade => Needs { earlier: Some(PathBuf::new()), ..Needs::default() },
             Self::One(action) | Self::Twice(action) | Self::Each(action) => action.needs(),
+            Self::Risk => Needs { settings: super::risk::settings(), ..Needs::default() },
             Self::Second => Action::Kill.needs(),
             Self::Steady(_) => Needs::default(),
             Self::Planned { faults, .. } => {

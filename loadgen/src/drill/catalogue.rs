@@ -376,6 +376,9 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
             ..case(["cards-restart", "every site is stopped (SIGTERM) and started, one by one, while purchases wait for an acquirer's host",
  "that a leader waits for its purchases before it hands over"],
  Each(Action::Restart), Targets { cards: Some(CardGoal::NoReversal), ..no_failure() }) },
+        Case { share: 0.1, ..case(["risk", "the pattern of each risk rule among 1,000 ordinary merchants, first observed and then frozen; the leader is killed between finding and freeze",
+ "who is found, and who is frozen"],
+ Course::Risk, Targets { freezes: true, ..none() }) },
         // Both ends of every handshake use this machine's CPU.
         case(["reconnect-storm", "gateways connect and go, as fast as sixteen at a time can",
  "what the others' requests feel of it"],

@@ -13,6 +13,7 @@ mod inject;
 mod maximum;
 pub(crate) mod operators;
 mod plan;
+mod risk;
 mod script;
 mod services;
 mod steady;
@@ -227,7 +228,7 @@ async fn told(setting: &Setting<'_>, report: &mut Report, stop: &Stop) -> Result
     case.needs.check()?;
     if args.repeat > 1 && case.course.is_for_good() {
         let text = "--repeat: what this drill does to a cluster is for good (a site replaced by the \
-                    only spare, a format level raised): it can be played only once";
+                    only spare, a format level raised, a freeze): it can be played only once";
         return Err(Failure::usage(text));
     }
     let faults: Vec<&str> = case.channel.iter().map(String::as_str).collect();
@@ -235,7 +236,14 @@ async fn told(setting: &Setting<'_>, report: &mut Report, stop: &Stop) -> Result
     let (shim, spare) = (needs.shim, needs.spare);
     let (authority, earlier) = (needs.authority, needs.earlier.as_deref());
     let (settings, services) = (&needs.settings, &needs.services);
-    let gear = Gear { shim, spare, authority, earlier, settings, services, ..Gear::default() };
+    let mut gear = Gear { shim, spare, authority, earlier, settings, services, ..Gear::default() };
+    if case.course == Course::Risk {
+        (gear.merchants, gear.idle_merchants) = (Some(risk::ORDINARY), risk::SHOPS);
+        tokio::select! {
+            () = risk::avoid_midnight() => {}
+            () = stop.notified() => return Err(stopped()),
+        }
+    }
     let (relay, rate, mix, expire) = (needs.relay, rate * case.share, case.mix, case.expire);
     let cast = Cast { sites, relay, rate, mix, expire, faults: &faults, gear };
     let stage = tokio::select! {
@@ -380,6 +388,9 @@ async fn play(
     };
     if case.targets.wallets {
         told.0.found.wallets = Some(wallet_down::judge(stage, &told.0.faults)?);
+    }
+    if let Some(planted) = told.0.found.planted.take() {
+        told.0.found.freezes = Some(planted.judge(stage).await?);
     }
     Ok(played(stage, (outcome, phase), told, unsettled))
 }

@@ -411,6 +411,7 @@ fn goals_of(table: Table, mistakes: &mut Vec<String>) -> Targets {
         level_ms,
         wallets: false,
         cards: None,
+        freezes: false,
     };
     goals.end();
     targets

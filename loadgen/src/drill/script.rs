@@ -4,6 +4,7 @@
 //! and all its processes. `inject` injects the faults.
 
 use super::action::{Action, Course, Planned, Target};
+use super::risk::{Freezes, Planted};
 use super::services::open_states;
 use super::steady::{Changes, Sizes};
 use super::turns::Turns;
@@ -106,6 +107,12 @@ pub(super) struct Found {
     /// Where the wallets' payments went.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) wallets: Option<Wallets>,
+    /// The risk rules' patterns, until they are judged.
+    #[serde(skip)]
+    pub(super) planted: Option<Planted>,
+    /// Whom the risk rules have frozen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) freezes: Option<Freezes>,
 }
 
 /// When a drill's own faults begin, and how long they last.
@@ -220,6 +227,12 @@ impl<'a> Script<'a> {
                     faults.extend(self.act(action, site, hold).await?);
                 }
                 faults
+            }
+            Course::Risk => {
+                tokio::time::sleep(lead).await;
+                let (fault, planted) = self.risk(self.victim(0).await?).await?;
+                found.planted = Some(planted);
+                vec![fault]
             }
             Course::Upgrade => {
                 tokio::time::sleep(lead).await;

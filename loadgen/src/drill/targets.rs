@@ -44,6 +44,8 @@ pub(super) struct Targets {
     pub(super) wallets: bool,
     /// What must become of the purchases by card.
     pub(super) cards: Option<CardGoal>,
+    /// Each planted merchant is frozen once, and no other is found.
+    pub(super) freezes: bool,
 }
 
 impl fmt::Display for Targets {
@@ -74,6 +76,9 @@ impl fmt::Display for Targets {
 "no QR order fails, orders move and return within {MOVED_IN_MS} ms, an alarm stands, \
                  the other wallet's codes are paid, no code changes its wallet")));
         parts.extend(self.cards.map(|goal| goal.text().to_owned()));
+        let freezes = "each pattern is frozen once (device: an alarm), nobody else is found, and \
+                       nobody is frozen while observed or after a release";
+        parts.extend(self.freezes.then(|| freezes.to_owned()));
         parts.push("every payment ended".to_owned());
         f.write_str(&parts.join(", "))
     }

@@ -6,6 +6,7 @@ use crate::clock;
 use crate::engine::output::AlarmKind;
 use crate::metrics::alarms::Alarm;
 use crate::metrics::{Metrics, Reading};
+use crate::risk::Rule;
 use protocol::code::Code;
 use std::fmt::Display;
 use std::time::Instant;
@@ -173,6 +174,26 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
         if is_raised {
             raise(alarm, &[("site", &site)], &"");
         }
+    }
+    all.extend(risks(metrics, past));
+    all
+}
+
+/// The alarms of the risk rules, each with the figures of its last case.
+fn risks(metrics: &Metrics, past: &Past<'_>) -> Vec<Raised> {
+    let (risk, mut all) = (&metrics.risk, Vec::new());
+    let mut raise = |alarm: Alarm, rule: &str, last: String, count: u64| {
+        let detail = match count {
+            0 => return,
+            1 => last,
+            _ => format!("{last}; and {} more", count - 1),
+        };
+        all.push(Raised { alarm, sentence: alarm.say(&[("rule", &rule)]), detail });
+    };
+    raise(Alarm::MerchantFrozen, "", risk.frozen_last.value(), risk.frozen.value());
+    for rule in Rule::ALL {
+        let [now, then] = [past.now, past.ten_minutes_ago].map(|it| it.risks[rule as usize]);
+        raise(Alarm::RiskFound, rule.name(), risk.alarmed_last(rule), now.saturating_sub(then));
     }
     all
 }

@@ -158,7 +158,7 @@ pub(super) async fn limit(
     Ok(json(&LimitDone { done, warning }))
 }
 
-async fn known(control: &dyn Control, id: &str) -> Result<Merchant, Refusal> {
+pub(super) async fn known(control: &dyn Control, id: &str) -> Result<Merchant, Refusal> {
     named(id, control.merchant(mch_id(id)?)).await
 }
 

@@ -26,6 +26,7 @@ mod number;
 mod page;
 mod relay;
 pub(crate) mod request;
+mod risk;
 mod routes;
 mod routing;
 pub mod server;

@@ -50,6 +50,7 @@ pub(super) const FILES: &[(&str, &str, &str)] = &[
     script!("payment"),
     script!("payments"),
     script!("redraw"),
+    script!("risk"),
     script!("routes"),
     script!("runbook"),
     script!("search"),

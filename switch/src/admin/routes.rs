@@ -13,7 +13,7 @@ use super::live::Live;
 use super::login::Logins;
 use super::neighbours::Neighbours;
 use super::request::{Json, Query, Refusal, Routed, TEXT, json, mch_id, text, wait};
-use super::{cluster, decide, drain, login, lookup, merchants, page, routing, story};
+use super::{cluster, decide, drain, login, lookup, merchants, page, risk, routing, story};
 use crate::channel::is_account;
 use crate::clock;
 use crate::engine::GivenUpEvents;
@@ -87,6 +87,7 @@ pub(super) fn table() -> Table {
         .with(cluster::routes)
         .with(lookup::routes)
         .with(story::routes)
+        .with(risk::routes)
 }
 
 /// The API as one service. Each port adds its `Listener` as an extension.

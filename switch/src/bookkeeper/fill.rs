@@ -113,6 +113,7 @@ fn begin(site: &Site, shard: &mut Shard, fill: Fill, files: &[Listed]) -> Result
         drop(ledger);
         fill_in(site, shard.number, lines)?;
     }
+    site.view.watch().load(&site.view.ledger(shard.number).engine, None);
     shard.fill = (fill.settled > 0).then_some(Fill { since, ..fill });
     (shard.adrift, shard.unwritten_us) = (None, Some(clock::mono_us()));
     shard.write(site)

@@ -8,9 +8,9 @@ use books::Day;
 
 use super::catch_up::{Behind, Stuck, catch_up};
 use super::error::Error;
-use super::fill;
 use super::shard::Shard;
 use super::site::Site;
+use super::{fill, recount};
 use crate::clock;
 use crate::engine::record::Records;
 use crate::queues::books::{Blocks, Delivery, Mark, Position};
@@ -176,6 +176,9 @@ impl Keeper {
 
     /// Does one piece of slow work, if there is any.
     fn work(&mut self, mark: &Mark) -> Result<bool, Error> {
+        if self.site.view.watch().take_new_rules() {
+            self.write_soon();
+        }
         let booked = mark.current.filter(|_| self.has_reached(mark));
         if mark.now.mono_us >= self.look_due_us {
             self.look_due_us = mark.now.mono_us + LOOK_US;
@@ -205,7 +208,8 @@ impl Keeper {
                 return shard.write(&self.site).map(|()| true);
             }
         }
-        fill::step(&self.site, &mut self.shards, booked.map_or(0, |booked| booked.mono_us))
+        Ok(fill::step(&self.site, &mut self.shards, booked.map_or(0, |booked| booked.mono_us))?
+            || recount::step(&self.site, &mut self.shards, mark.now.wall_us / 1000)?)
     }
 
     /// Holds the archives that a start would read.

@@ -14,6 +14,7 @@
 //! | `catch_up` | blocks that are read from the log |
 //! | `fill` | lines whose blocks are gone |
 //! | `review` | lines that a restored log has lost |
+//! | `watch`, `recount` | the feed of the risk rules; their means after a filling |
 //! | `changes` | what operators have done |
 //! | `questions` | the thread that answers, and its waiting places |
 //! | `view` | what those who answer questions see |
@@ -27,6 +28,7 @@ mod fill;
 mod keeper;
 mod ledger;
 pub mod questions;
+mod recount;
 mod review;
 mod shard;
 mod site;
@@ -34,8 +36,10 @@ mod state;
 #[cfg(test)]
 mod tests;
 mod view;
+mod watch;
 
 pub use view::{Unavailable, View};
+pub use watch::Watch;
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -82,7 +82,7 @@ impl Shard {
             None => {}
             Some(State::Foreign) => return Err(Error::Foreign(site.view.dir().to_owned())),
             Some(State::Adrift(since)) => shard.adrift = Some(since),
-            Some(State::Follows(ledger, fill)) => {
+            Some(State::Follows(ledger, fill, risk)) => {
                 // The crash may have come between the state and its files.
                 shard.unwritten_us = (!ledger.files.is_empty()).then(clock::mono_us);
                 // Only filling writes files that the state does not hold.
@@ -91,6 +91,7 @@ impl Shard {
                     files.iter().copied().filter(|it| fill.is_some() && is_filled(it)).collect();
                 shard.fill = fill;
                 shard.replace(site, *ledger);
+                site.view.watch().load(&site.view.ledger(number).engine, risk.as_deref());
                 shard.seal_strays(site, &strays)?;
             }
         }
@@ -104,6 +105,7 @@ impl Shard {
 
     pub(super) fn replace(&mut self, site: &Site, ledger: Ledger) {
         self.booked = ledger.base.index;
+        site.view.watch().load(&ledger.engine, None);
         *site.view.ledger(self.number) = ledger;
     }
 
@@ -133,6 +135,7 @@ impl Shard {
             ledger.apply(block).map_err(|source| Error::Apply { shard, index, source })?;
         self.booked = index;
         if self.adrift.is_none() {
+            site.view.watch().read(&ledger.engine, block.bytes, &applied.ended);
             // An open refund shows its payment's tags. One that began before a filling has none yet.
             let ending = applied.ended.iter().filter(|it| it.ordinal > 0).map(|it| it.sequence);
             for sequence in applied.refunded.into_iter().chain(ending) {
@@ -191,9 +194,10 @@ impl Shard {
 
     /// Returns the files that the state holds, with their bytes.
     fn write_state(&self, site: &Site) -> Result<Vec<(Unsealed, Vec<u8>)>, Error> {
+        let risk = site.view.watch().lock().save(self.number);
         let mut ledger = site.view.ledger(self.number);
         ledger.evict();
-        let snapshot = Snapshot::of(site.settings.cluster, &ledger, self.fill);
+        let snapshot = Snapshot::of(site.settings.cluster, &ledger, self.fill, risk);
         let files = ledger.files.clone();
         drop(ledger);
         let lines: Vec<_> = files.iter().map(|file| file.lines.encode()).collect();
@@ -231,10 +235,10 @@ fn read_state(site: &Site, shard: u16, files: &[Listed]) -> Result<Option<State>
         Err(_) => "is missing",
         Ok(bytes) => match State::decode(&bytes, site.settings.cluster, config) {
             None => "cannot be read",
-            Some(State::Follows(ledger, _)) if is_overtaken(&ledger, files) => {
+            Some(State::Follows(ledger, ..)) if is_overtaken(&ledger, files) => {
                 "is older than the files"
             }
-            Some(State::Follows(ledger, fill))
+            Some(State::Follows(ledger, fill, _))
                 if is_sealed_beyond(site, &ledger, fill.is_some(), files)?
                     || is_doubled(site, &ledger) =>
             {

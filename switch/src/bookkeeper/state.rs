@@ -17,8 +17,8 @@ const MAGIC: &[u8] = b"payswitch books 1\n";
 
 /// What a state file says.
 pub(super) enum State {
-    /// The shard follows the log.
-    Follows(Box<Ledger>, Option<Fill>),
+    /// The shard follows the log. The text is what the risk rules have saved.
+    Follows(Box<Ledger>, Option<Fill>, Option<String>),
     /// It must start again from a checkpoint of the site. Lines after this block may be missing.
     Adrift(u64),
     /// It is the state of another cluster.
@@ -48,6 +48,8 @@ struct Follows {
     files: Vec<File>,
     /// Sequences, and tags as JSON.
     tags: Vec<(u64, String)>,
+    /// A text of its own, so that the books never depend on reading it.
+    risk: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -68,7 +70,7 @@ impl Snapshot {
         Self { head: Head { cluster, place: Place::Adrift { since } }, chunks: Vec::new() }
     }
 
-    pub(super) fn of(cluster: u64, ledger: &Ledger, fill: Option<Fill>) -> Self {
+    pub(super) fn of(cluster: u64, ledger: &Ledger, fill: Option<Fill>, risk: String) -> Self {
         let Base { index, term, chain, members, .. } = ledger.base;
         let files = ledger.files.iter().map(|file| {
             let FileName { day, part: Part::Block(first) | Part::Fill(first), .. } =
@@ -77,7 +79,7 @@ impl Snapshot {
         });
         let tags = ledger.open_tags().map(|(sequence, tags)| (sequence, tags.as_json().to_owned()));
         let (members, files, tags) = (members.encode().to_vec(), files.collect(), tags.collect());
-        let follows = Follows { index, term, chain, members, fill, files, tags };
+        let follows = Follows { index, term, chain, members, fill, files, tags, risk: Some(risk) };
         let mut chunks = Vec::new();
         ledger.engine.checkpoint(&mut |chunk| put(&mut chunks, chunk));
         Self { head: Head { cluster, place: Place::Follows(Box::new(follows)) }, chunks }
@@ -111,7 +113,7 @@ impl State {
             rest.split_off(..length as usize)
         });
         let head: Head = serde_json::from_slice(parts.next()?).ok()?;
-        let Follows { index, term, chain, members, fill, files, tags } = match head.place {
+        let Follows { index, term, chain, members, fill, files, tags, risk } = match head.place {
             _ if head.cluster != cluster => return Some(Self::Foreign),
             Place::Adrift { since } => return Some(Self::Adrift(since)),
             Place::Follows(follows) => *follows,
@@ -128,6 +130,6 @@ impl State {
         let base =
             Base { index, term, chain, members: Members::decode(&members)?, received: false };
         let ledger = Ledger::new(engine, base, tags.collect::<Option<_>>()?, files);
-        Some(Self::Follows(Box::new(ledger), fill))
+        Some(Self::Follows(Box::new(ledger), fill, risk))
     }
 }

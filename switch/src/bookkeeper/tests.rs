@@ -1,5 +1,6 @@
 //! The books of seeded histories, whatever happens to the bookkeeper on the way.
 
+mod risk;
 mod scene;
 
 use std::collections::BTreeSet;

@@ -8,7 +8,7 @@ use books::{Books, Filter, Live, ReceiptKey};
 use protocol::id::MchId;
 
 use super::ledger::Ledger;
-use super::{KeyFileError, read_key};
+use super::{KeyFileError, Watch, read_key};
 use crate::clock;
 use crate::config::Config;
 use crate::config::books::BooksSection;
@@ -40,6 +40,7 @@ struct Shared {
     books: Mutex<Option<Books>>,
     ledgers: Vec<Mutex<Ledger>>,
     queue: Arc<BookQueue>,
+    watch: Watch,
     is_stopping: AtomicBool,
 }
 
@@ -61,6 +62,7 @@ impl View {
             metrics: Arc::clone(metrics),
             books: Mutex::new(None),
             ledgers: (0..config.shards).map(ledger).map(Mutex::new).collect(),
+            watch: Watch::new(config.risk_rules().unwrap_or_default(), config.shards, metrics),
             queue: Arc::default(),
             is_stopping: AtomicBool::new(false),
         }))))
@@ -77,6 +79,7 @@ impl View {
             cluster: format!("{:016x}", 1),
             metrics: Arc::new(Metrics::sized(1, 1, [])),
             ledgers: Vec::new(),
+            watch: Watch::new(Default::default(), 0, &Arc::new(Metrics::sized(1, 1, []))),
             queue: Arc::default(),
             is_stopping: AtomicBool::new(false),
         }))
@@ -153,6 +156,11 @@ impl View {
     pub fn merchant_offset_min(&self, mch_id: &MchId) -> Option<i16> {
         let shards = u16::try_from(self.0.ledgers.len()).ok().filter(|shards| *shards > 0)?;
         self.ledger(mch_id.shard(shards)).engine.utc_offset_min(mch_id)
+    }
+
+    /// The risk rules, which the books feed.
+    pub fn watch(&self) -> &Watch {
+        &self.0.watch
     }
 
     /// Where the worker puts the blocks that it has applied.

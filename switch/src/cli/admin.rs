@@ -13,6 +13,7 @@ mod limit;
 mod lists;
 mod member;
 mod merchant;
+mod risk;
 mod route;
 mod routes;
 pub(super) mod show;
@@ -77,6 +78,8 @@ enum AdminCommand {
     /// Limits of a merchant.
     #[command(subcommand)]
     Limit(LimitCommand),
+    /// What the risk rules have found, and the merchants that they have frozen.
+    Risk(risk::RiskArgs),
     /// Name the account that a payment service charges for a merchant.
     Account(AccountArgs),
     /// Channels.
@@ -197,6 +200,8 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
             if status.alarms.is_some() {
                 status.alarms = Some(client.get("/alarms")?);
             }
+            // Without the comparison of the sites, the rest is still worth showing.
+            status.risk = status.risk.map(|own| client.get("/v1/risk/rules").unwrap_or(own));
             screen.show(&status, status::text)
         }
         AdminCommand::Console(args) => console::run(&mut screen, &client, &config, &args),
@@ -208,6 +213,7 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
         AdminCommand::Explain(args) => explain::run(&mut screen, &client, args),
         AdminCommand::Merchant(command) => merchant::run(&mut screen, &client, command),
         AdminCommand::Limit(LimitCommand::Set(args)) => limit::run(&mut screen, &client, args),
+        AdminCommand::Risk(args) => risk::run(&mut screen, &client, args),
         AdminCommand::Account(args) => account::run(&mut screen, &client, args),
         AdminCommand::Channel(ChannelCommand::Rename { number, name }) => {
             is_used(&client.get("/status")?, number, &name)?;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use toml::{Table, Value};
 
 /// The top-level keys that SIGHUP reads again.
-const RELOADED: [&str; 4] = ["routes", "default_route", "tokens", "webhooks"];
+const RELOADED: [&str; 5] = ["routes", "default_route", "risk", "tokens", "webhooks"];
 
 /// The keys of a file that count only from a start on, each with a hash of its value: some values
 /// are secret.
@@ -58,13 +58,13 @@ impl Config {
         if is_pipe(&self.path) { Ok(self.clone()) } else { Self::load(&self.path) }
     }
 
-    /// This configuration with the routes of a later version of its file.
+    /// This configuration with the routes and risk rules of a later version of its file.
     ///
     /// # Errors
     /// [`ConfigError::Invalid`]: they do not fit the channels that run.
     pub fn with_routes_of(&self, fresh: &Self) -> Result<Self, ConfigError> {
         let (routes, default_route) = (fresh.routes.clone(), fresh.default_route.clone());
-        let config = Self { routes, default_route, ..self.clone() };
+        let config = Self { routes, default_route, risk: fresh.risk.clone(), ..self.clone() };
         let mut problems = Vec::new();
         if config.routes_digest() != self.routes_digest() {
             let routed: BTreeSet<u16> = config.routed().collect();

@@ -17,6 +17,7 @@ pub mod merchants;
 pub mod notices;
 mod proxy;
 mod retired;
+mod risk;
 mod routes;
 mod sections;
 mod services;
@@ -105,6 +106,8 @@ pub struct Config {
     pub notices: Option<notices::NoticesSection>,
     /// The books, where the site keeps them.
     pub books: Option<books::BooksSection>,
+    /// `[risk]`, if the file has it: see [`Self::risk_rules`].
+    pub risk: Option<crate::risk::Rules>,
 }
 
 /// Why a configuration was refused.
@@ -194,8 +197,8 @@ impl Config {
         Self::of_document(path, Document::parse(path, text, Quotes::of_site(text))?)
     }
 
-    /// As [`Config::load`], without `[[routes]]`. Operators edit those while the site runs, and a
-    /// slip there must not keep them from asking it.
+    /// As [`Config::load`], without `[[routes]]` and `[risk]`. Operators edit those while the site
+    /// runs, and a slip there must not keep them from asking it.
     ///
     /// # Errors
     /// As [`Config::load`].
@@ -203,6 +206,7 @@ impl Config {
         let text = read(path)?;
         let mut document = Document::parse(path, &text, Quotes::of_site(&text))?;
         document.table.remove("routes");
+        document.table.remove("risk");
         let config = Self::of_document(path, document)?;
         webhooks::require_private(path, &config.webhooks)?;
         Ok(config)
@@ -256,6 +260,7 @@ impl Config {
         let webhooks = document.list("webhooks");
         let notices = document.optional("notices", || None);
         let books = document.optional("books", || None);
+        let risk = document.optional("risk", || None);
         Some(Self {
             path: path.to_owned(),
             cluster: cluster?,
@@ -285,6 +290,7 @@ impl Config {
             webhooks: webhooks?,
             notices: notices?,
             books: books?,
+            risk: risk?,
         })
     }
 

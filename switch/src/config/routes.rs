@@ -3,6 +3,7 @@
 use super::engine::{currency, method};
 use super::{ChannelSection, Config, RouteSection};
 use crate::engine::routing::{RouteRule, Routes, Takes};
+use crate::risk::Mode;
 use protocol::code::Scene;
 use protocol::id::{MchId, ShortText};
 use sha2::{Digest, Sha256};
@@ -12,7 +13,8 @@ impl Config {
     pub fn routing(&self) -> Routes {
         let rules = self.routes.iter().map(rule).collect();
         let takes = self.channels.iter().map(takes).collect();
-        Routes { takes, ..Routes::new(rules, self.default_route.clone()) }
+        let logs_addresses = self.risk_rules().is_some_and(|it| it.addresses.mode != Mode::Off);
+        Routes { takes, logs_addresses, ..Routes::new(rules, self.default_route.clone()) }
     }
 
     /// The channels that routes name, some more than once.

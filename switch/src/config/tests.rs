@@ -1,4 +1,5 @@
 mod cards;
+mod risk;
 mod routes;
 
 use super::*;

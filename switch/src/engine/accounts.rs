@@ -4,16 +4,17 @@
 //! covers merchants without their own. An attempt keeps the account that was current when it
 //! started, and every later request about it goes there. From format level 3 on.
 //!
-//! The log holds the payer details only for people to read. The leader that accepted the payment
-//! keeps them in memory until the payment ends, and sends them to a service once. Another leader
-//! can query or reverse a charge at that service, but starts none there.
+//! The log holds the payer details only for people and risk rules. The leader that accepted the
+//! payment keeps them in memory until the payment ends, and sends them to a service once. Another
+//! leader can query or reverse a charge at that service, but starts none there.
 //!
 //! Tested in `tests/rules/services.rs`.
 
 use super::config::{ChannelConfig, ServiceConfig};
-use super::input::{Now, Operation};
+use super::input::{Now, Operation, PayInput};
 use super::order::Refund;
 use super::output::{CardRequest, Outputs, Payer, ServiceRequest};
+use super::payer::is_in_person;
 use super::record::{AccountPut, Begin, ForService};
 use super::{ApplyError, Engine};
 use protocol::id::ShortText;
@@ -74,7 +75,7 @@ pub(super) struct AccountTexts {
 impl AccountTexts {
     pub(super) fn new() -> Self {
         // Index 0: no account.
-        Self { texts: vec!["".into()], places: HashMap::from([("".into(), 0)]) }
+        Self { texts: vec!["".into()], places: HashMap::new() }
     }
 
     pub(super) fn text(&self, place: u32) -> &Arc<str> {
@@ -82,6 +83,9 @@ impl AccountTexts {
     }
 
     pub(super) fn place(&mut self, text: &str) -> u32 {
+        if text.is_empty() {
+            return 0;
+        }
         if let Some(place) = self.places.get(text) {
             return *place;
         }
@@ -116,23 +120,35 @@ impl Engine {
     }
 
     /// The account and client address for the B record, if the payment may be charged at a payment
-    /// service, on its first channel or a later one.
+    /// service, on its first channel or a later one, or if a risk rule needs the address.
     pub(super) fn for_service(
         &self,
         merchant: u32,
         channel: u16,
-        client_ip: [u8; 16],
+        pay: &PayInput<'_>,
     ) -> Option<(Arc<str>, [u8; 16])> {
+        let is_watched = self.routes.logs_addresses
+            && is_in_person(pay.scene)
+            && pay.client_ip != [0; 16]
+            && self.level.names_accounts();
+        (is_watched || self.may_tell_payer(merchant)).then_some(())?;
+        Some((Arc::clone(self.account(merchant, channel)?), pay.client_ip))
+    }
+
+    /// Whether a channel that the merchant can use takes payer details.
+    fn may_tell_payer(&self, merchant: u32) -> bool {
         let serves = |channel: &ChannelConfig| {
             channel.hears_payer() && self.account(merchant, channel.number).is_some()
         };
-        self.config.channels.iter().any(serves).then_some(())?;
-        Some((Arc::clone(self.account(merchant, channel)?), client_ip))
+        self.config.channels.iter().any(serves)
     }
 
-    /// Keeps the payer details of a committed payment that this leader accepted.
-    pub(super) fn remember_payer(&mut self, begin: &Begin<'_>) {
-        if let Some(ForService { client_ip, .. }) = begin.service {
+    /// Keeps the payer details of a committed payment that this leader accepted, if a channel may
+    /// need them.
+    pub(super) fn remember_payer(&mut self, begin: &Begin<'_>, merchant: u32) {
+        if let Some(ForService { account, client_ip }) = begin.service
+            && (!account.is_empty() || self.may_tell_payer(merchant))
+        {
             let payer = Payer { client_ip, content: begin.content.into() };
             self.leading.payers.insert(begin.sequence, Arc::new(payer));
         }

@@ -36,10 +36,12 @@ impl Engine {
             }
             AdminCommand::SuspendMerchant { mch_id, note, suspended } => {
                 let wish = Suspend { operator, mch_id, note, suspended };
-                if let Some(already) = self.judge_suspend(&wish)? {
-                    return Ok(Some(already));
-                }
-                Record::Suspend(wish)
+                return self.suspend(wish, admin.ticket, now, out);
+            }
+            AdminCommand::FreezeMerchant { mch_id, note, read } => {
+                self.judge_freeze(read)?;
+                let wish = Suspend { operator, mch_id, note, suspended: true };
+                return self.suspend(wish, admin.ticket, now, out);
             }
             AdminCommand::PutAccount { whose, kind, account } => {
                 let mch_id = match whose {

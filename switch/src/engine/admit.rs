@@ -217,7 +217,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        let service = self.for_service(merchant, channel, pay.client_ip);
+        let service = self.for_service(merchant, channel, pay);
         let trace = self.take_trace(channel, self.orders.len(), now);
         let begin = Begin {
             sequence: self.orders.len(),

@@ -317,6 +317,16 @@ pub enum AdminCommand {
         /// `true` suspends: the merchant can make no new payments.
         suspended: bool,
     },
+    /// Suspend a merchant for a risk rule. It is refused if the shard has a suspension or a release
+    /// that the sender has not read, so that it undoes no release.
+    FreezeMerchant {
+        /// The merchant.
+        mch_id: MchId,
+        /// The rule and its figure.
+        note: Note,
+        /// The last block that the sender has read.
+        read: u64,
+    },
     /// Name the account that a payment service charges for a merchant.
     PutAccount {
         /// The merchants that the account is for.

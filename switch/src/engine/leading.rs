@@ -26,6 +26,8 @@ pub(super) struct Leading {
     pub(super) payers: HashMap<u64, Arc<Payer>>,
     /// Sites whose drain this leader has proposed, a bit per number.
     pub(super) draining: u64,
+    /// H records that are proposed.
+    pub(super) suspensions: u32,
     /// Refunds whose F record is proposed, in log order.
     pub(super) proposed_refunds: VecDeque<(u64, u32)>,
     /// Operators waiting for their record, in log order.
@@ -51,6 +53,7 @@ impl Leading {
             resolver: Resolver::new(),
             payers: HashMap::new(),
             draining: 0,
+            suspensions: 0,
             proposed_refunds: VecDeque::new(),
             tickets: VecDeque::new(),
             deferred: Vec::new(),

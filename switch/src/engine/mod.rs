@@ -104,7 +104,7 @@ pub use ids::first_id;
 pub use input::{Input, Now};
 pub use level::Level;
 pub use lines::Ended;
-pub use merchants::entry::{Effect, Existing};
+pub use merchants::entry::{Effect, Existing, UNREAD_SUSPENSION};
 pub use merchants::merchant;
 pub use outbox::{EventView, GIVEN_UP_MAX, GivenUpEvents, HeldEvent};
 pub use output::{Done, NotDone, Outputs};
@@ -171,6 +171,8 @@ pub struct Engine {
     no_contract: config::ChannelConfig,
     /// Index of the last block applied.
     applied: u64,
+    /// No later block has an H record. A restored engine takes the block of its checkpoint.
+    last_suspension: u64,
     /// The term this replica leads in.
     term: Option<u64>,
     channels: Vec<Channel>,
@@ -269,6 +271,7 @@ impl Engine {
             now: Now::default(),
             no_contract: channels::no_contract(),
             applied: 0,
+            last_suspension: 0,
             term: None,
             leading: Leading::new(),
             overheard: VecDeque::new(),

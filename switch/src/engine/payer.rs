@@ -25,6 +25,11 @@ pub struct PayerDetails<'a> {
     pub tags: Tags<'a>,
 }
 
+/// Whether payer and shop are at the same place.
+pub fn is_in_person(scene: Scene) -> bool {
+    matches!(scene, Scene::Pos | Scene::Unattended)
+}
+
 /// Writes the fields of a pay that only routes and services read: notify target,
 /// payer token, device id and tags, each length-prefixed.
 pub fn encode_content(pay: &Pay<'_>, out: &mut Vec<u8>) {

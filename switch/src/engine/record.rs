@@ -104,7 +104,7 @@ pub struct Begin<'a> {
     pub behind_cancel: bool,
     /// The numbers of the attempt's refunds follow from the merchant's. From level 5 on.
     pub hashed_refunds: bool,
-    /// Set where a payment service may charge it. From level 3 on.
+    /// Set where a payment service may charge it, or a risk rule needs the address. From level 3 on.
     pub service: Option<ForService<'a>>,
     /// Remaining content, opaque.
     pub content: &'a [u8],

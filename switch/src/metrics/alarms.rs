@@ -119,6 +119,10 @@ alarms! {
         "sum without (kind) (increase(payswitch_alarms_total{kind=\"limit_reached\"}[10m])) > 0 or payswitch_limits_reached > 0"
         "a limit is used up, or was within ten minutes: that refuses new payments"
         "journalctl -u payswitch -g 'used up'"
+    MerchantFrozen Page 0
+        "max(payswitch_risk_frozen_merchants) > 0"
+        "a risk rule has frozen a merchant, whose new payments are refused"
+        "payswitch admin risk"
     ApprovalsFell Page 60
         "sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[5m])) / sum by (channel) (rate(payswitch_channel_outcomes_total[5m])) <= 0.5 * (sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[1h] offset 5m)) / sum by (channel) (rate(payswitch_channel_outcomes_total[1h] offset 5m)) > 0) and sum by (channel) (increase(payswitch_channel_outcomes_total[5m])) >= 50"
         "channel {channel} approves at most half of the share that it did in the hour before"
@@ -159,6 +163,10 @@ alarms! {
         "increase(payswitch_alarms_total{kind=\"unverified\"}[10m]) > 0"
         "a channel spoke of money that no record counts; the switch does not follow that up"
         "payswitch admin in-doubt"
+    RiskFound Ticket 0
+        "max by (rule) (increase(payswitch_risk_findings_total{mode!=\"observe\"}[10m])) > 0"
+        "the risk rule {rule} has found a merchant"
+        "payswitch admin risk"
     BillDiffers Ticket 0
         "payswitch_bills_differing_days > 0"
         "a payment service's bill differs from the books of site {site}"

@@ -3,6 +3,7 @@
 use super::{CODES, ChannelMetrics, Metrics, OUTCOMES, Op};
 use crate::channel::Unverified;
 use crate::engine::output::AlarmKind;
+use crate::risk::Rule;
 use protocol::code::Code;
 
 /// Counters that people look at, since the site's start.
@@ -14,6 +15,8 @@ pub struct Reading {
     refusals: Vec<u64>,
     /// Alarms, by kind.
     alarms: [u64; 8],
+    /// Findings that raised the alarm, by risk rule.
+    pub risks: [u64; Rule::ALL.len()],
     /// Times that gateways were told to send less.
     pub throttles: u64,
     /// Checkpoints given up, and merges of the history that failed.
@@ -48,6 +51,7 @@ impl Metrics {
             answers: payments.iter().map(|op| self.replies.of(*op).value()).sum(),
             refusals: Code::ALL.iter().map(refused).collect(),
             alarms: self.alarms.values(),
+            risks: self.risk.alarmed(),
             throttles: self.throttles.value(),
             checkpoint_failures: self.checkpoint_failures.value()
                 + self.history_merge_failures.value(),

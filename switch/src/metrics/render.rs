@@ -1,12 +1,14 @@
 //! Prometheus text (version 0.0.4).
 
 use super::bills::BillMetrics;
+use super::risk::RiskMetrics;
 use super::{
     CertificateEnds, ChannelMetrics, Counter, Gauge, Histogram, Metrics, OUTCOMES, Op, PeerMetrics,
     ShardMetrics,
 };
 use crate::engine::output::AlarmKind;
 use crate::engine::routing::Passed;
+use crate::risk::{Mode, Rule};
 use protocol::code::{Code, OrderState, RefundState};
 use std::fmt::Write;
 use std::time::Instant;
@@ -100,6 +102,19 @@ impl Page<'_> {
         let _ = writeln!(out, "payswitch_{name}_bucket{{site=\"{site}\",le=\"+Inf\"}} {count}");
         let _ = writeln!(out, "payswitch_{name}_sum{{site=\"{site}\"}} {sum}");
         let _ = writeln!(out, "payswitch_{name}_count{{site=\"{site}\"}} {count}");
+    }
+
+    fn risk(&mut self, risk: &RiskMetrics) {
+        self.head("risk_findings_total", "counter", "Merchants that a risk rule has found.");
+        for rule in Rule::ALL {
+            for mode in [Mode::Observe, Mode::Alarm, Mode::Freeze] {
+                let labels = format!(",rule=\"{}\",mode=\"{}\"", rule.name(), mode.name());
+                self.sample("risk_findings_total", &labels, risk.findings(rule, mode));
+            }
+        }
+        self.gauge("risk_frozen_merchants", "Merchants that a risk rule has frozen.", &risk.frozen);
+        let help = "Devices that a full table has forgotten within their window.";
+        self.counter("risk_devices_evicted_total", help, &risk.devices_evicted);
     }
 
     fn time(&mut self, name: &str, help: &str, from: &Histogram) {
@@ -197,6 +212,7 @@ impl Metrics {
         page.counter("books_dropped_total", help, &books.dropped);
         let help = "From a block's stamp until its lines are in answers.";
         page.time("books_delay_seconds", help, &books.delay);
+        page.risk(&self.risk);
     }
 
     fn queues(&self, page: &mut Page<'_>) {

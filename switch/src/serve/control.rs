@@ -221,6 +221,19 @@ impl NodeControl {
         receiver
     }
 
+    /// Executes a command for a thread that may block. `None`: the node is busy, or stops.
+    pub fn command_and_wait(
+        &self,
+        shard: u16,
+        operator: ShortText,
+        command: AdminCommand,
+    ) -> Option<Done> {
+        let permit = self.commands.try_reserve().ok()?;
+        let (ticket, answer) = self.ticket();
+        permit.send((shard, Item::Input(Input::Admin(AdminInput { ticket, operator, command }))));
+        answer.blocking_recv().ok()
+    }
+
     /// The gateway port is open, and the channels were tried.
     pub fn listening(&self) {
         self.listening.store(true, Ordering::Release);
@@ -443,6 +456,7 @@ impl Control for NodeControl {
             }
             AdminCommand::SendEventsAgain(GivenUpEvents::Of(mch_id))
             | AdminCommand::SuspendMerchant { mch_id, .. }
+            | AdminCommand::FreezeMerchant { mch_id, .. }
             | AdminCommand::ChangeLimits { mch_id, .. }
             | AdminCommand::Weigh { mch_id, .. }
             | AdminCommand::Decide { mch_id, .. } => mch_id.shard(self.shards),

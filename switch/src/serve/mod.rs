@@ -12,6 +12,7 @@ mod log_rollback;
 mod net;
 mod notices;
 mod reload;
+mod risk;
 mod store;
 mod supervisor;
 #[cfg(test)]
@@ -472,6 +473,8 @@ async fn net_main(
         peers: peering.map(|peering| peering.peers),
         http: http.clone(),
         notices: notices.clone(),
+        risk: risk::start(&control)
+            .map_err(|error| ServeError::Environment(format!("no thread: {error}")))?,
     };
     reload.start(signals.clone());
     tokio::task::spawn_local(Rc::clone(&front).run_sweeper());

@@ -1,5 +1,5 @@
-//! Certificates, keys, authorities, routes and the HTTP front's tokens and webhooks, read again at
-//! SIGHUP.
+//! Certificates, keys, authorities, routes, risk rules and the HTTP front's tokens and webhooks,
+//! read again at SIGHUP.
 //!
 //! A reload is all or nothing: everything is read and validated before anything is replaced. An
 //! unfit certificate is refused if it would replace a good one. New connections use the new
@@ -7,7 +7,7 @@
 //! Tested by the system tests with a whole new authority.
 
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 
 use tracing::{error, info, warn};
 
@@ -26,6 +26,7 @@ use crate::metrics::Metrics;
 use crate::notices::NoticeServer;
 use crate::queues::exchange::Item;
 use crate::queues::inbox::Inbox;
+use crate::risk::Rules;
 use crate::signals::Signals;
 use crate::tls::{EndpointKeys, Shown, SiteTls};
 
@@ -53,11 +54,13 @@ pub struct Reload {
     pub http: Option<Rc<HttpServer>>,
     /// The server for payment services' notices, if there is one.
     pub notices: Option<Rc<NoticeServer>>,
+    /// The way to the risk rules, if the site applies any.
+    pub risk: Option<mpsc::Sender<Rules>>,
 }
 
 /// Everything that was read.
 struct Fresh {
-    /// The running configuration with the routes of the file.
+    /// The running configuration with the routes and risk rules of the file.
     routed: Config,
     /// The other keys that have changed in the file.
     wait_for_restart: Vec<String>,
@@ -129,6 +132,13 @@ impl Reload {
         Fresh { routed, wait_for_restart, tls: fresh, parties, services, cards }: Fresh,
     ) {
         self.replace_routes(&routed, wait_for_restart);
+        if let Some((risk, rules)) = self.risk.as_ref().zip(routed.risk_rules())
+            && risk.send(rules).is_err()
+        {
+            error!(
+                "reload: the risk rules stay, because their thread has failed: restart the site"
+            );
+        }
         self.control.certificates.replace(fresh.certificates());
         self.endpoint.set_server_config(fresh.gateways.and_then(Shown::fit));
         self.admin.replace(&fresh.admin);

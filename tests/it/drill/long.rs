@@ -133,3 +133,12 @@ fn a_rolling_restart_reverses_no_purchase() {
     let (printed, result) = played(&["cards-restart", "--rate", "4000"]);
     assert_eq!(result["audit"]["checked"]["purchases"]["reversed"], 0, "{printed}");
 }
+
+#[test]
+#[ignore = "a long drill: .ci/run long"]
+fn each_risk_pattern_is_frozen_once_although_its_leader_dies() {
+    let (printed, result) = played(&["risk", "--quick"]);
+    for begins in ["patterns not frozen once", "freezes of others", "stray findings"] {
+        assert_eq!(targets(&result, begins)[0]["met"], true, "{begins}: {printed}");
+    }
+}

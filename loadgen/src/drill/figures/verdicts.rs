@@ -59,6 +59,14 @@ impl Report {
             self.repetitions.iter().map(|one| one.found.changes.map(|all| all.worst() as f64));
         let worst = Spread::of(changes).map(|all| all.max);
         at_most("leader changes", "", wanted.leader_changes, worst);
+        let freezes = self.repetitions.first().and_then(|one| one.found.freezes);
+        for (what, count) in [
+            ("patterns not frozen once", freezes.map(|it| it.not_once)),
+            ("freezes of others", freezes.map(|it| it.of_others)),
+            ("stray findings", freezes.map(|it| it.stray_findings)),
+        ] {
+            at_most(what, "", none(wanted.freezes), count.map(|count| count as f64));
+        }
         let p50 = |latency: &Latency| latency.quantile(0.5).map(|ns| ns as f64 / 1e6);
         let added = p50(during).zip(p50(before)).map(|(during, before)| during - before);
         at_most("added to p50", " ms", wanted.added_p50_ms, added);

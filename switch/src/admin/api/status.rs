@@ -1,6 +1,6 @@
 //! The body of `GET /status`. Load generators and scripts read it: fields are only ever added.
 
-use super::{DrainStatus, RoutesStatus};
+use super::{DrainStatus, RiskStatus, RoutesStatus};
 use serde::{Deserialize, Serialize};
 
 /// `GET /status`.
@@ -49,6 +49,9 @@ pub struct Status {
     /// Its books; absent: it keeps none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub books: Option<BooksStatus>,
+    /// Its risk rules; absent: it applies none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub risk: Option<RiskStatus>,
     /// Format levels.
     #[serde(default)]
     pub level: LevelStatus,

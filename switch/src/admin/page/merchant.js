@@ -6,6 +6,7 @@ import { Failure, get, may_change, post, watch } from "./api.js";
 import { ask } from "./dialog.js";
 import { minute, moment, money, number, parse_amount, percent, sentence } from "./format.js";
 import { aside, card, empty, facts, field, heading, loaded, meter, notice, select, state, table, written } from "./parts.js";
+import { WATCHER, risk_card } from "./risk.js";
 import { AMOUNTS, RATES } from "./words.js";
 
 /** @import { Page, Query, Visit } from "./address.js" */
@@ -105,15 +106,16 @@ function use_today({ today, day_ends_ms }) {
     <small>Paid and open payments count, and refunds free nothing. The merchant's day ends at ${minute(day_ends_ms)}.</small>`;
 }
 
-/** @param {Merchant} merchant @param {() => void} after */
-function shown(merchant, after) {
+/** @param {Merchant} merchant @param {() => void} after @param {unknown} risk */
+function shown(merchant, after, risk) {
   const { id, status, suspended, accounts, keys, gateways, addresses } = merchant;
   const is_stopped = !!suspended || status === "suspended";
   const links = [["payments", "Payments"], ["totals", "Totals"], ["changes", "Changes"]];
   return html`${heading(html`${id} ${state(status)}`, html`${links.map(([page, text]) => html`<a class="button" href=${address(page, { mch: id })}>${text}</a>`)}
       ${may_change() ? html`<button @click=${() => suspend(merchant, !is_stopped, after)}>${is_stopped ? "Resume" : "Suspend"}</button>` : nothing}`)}
-    ${suspended ? notice("bad", html`<span>${suspended.operator} suspended it on ${moment(suspended.since_ms)}, with the note “${written(suspended.note)}”. Its new payments are refused.</span>`) : nothing}
+    ${suspended ? notice("bad", html`<span>${suspended.operator === WATCHER ? "A risk rule froze" : `${suspended.operator} suspended`} it on ${moment(suspended.since_ms)}, with the note “${written(suspended.note)}”. Its new payments are refused.</span>`) : nothing}
     <div class="split"><div class="stack">${card("Accepted today", use_today(merchant))}
+      ${risk}
       ${card("Accounts at payment services", accounts.length
         ? facts(accounts.map(({ service, account, own }) => [service, html`${account}${aside(own ? "" : "shared with other merchants")}`]))
         : html`<p class="soft">None. <code>payswitch admin account</code> names one.</p>`)}
@@ -129,8 +131,9 @@ function shown(merchant, after) {
 export function open({ query: { mch = "" }, signal }) {
   /** @type {Watched<Merchant>} */
   const watched = watch(signal, () => get("/v1/merchant", { mch }, signal), () => 3000);
+  const risk = risk_card(mch, signal);
   const missing = () => html`${heading("Merchant")}<div class="card">${empty(`There is no merchant ${mch}`,
     html`<a href=${address("merchants")}>Look in the list of merchants.</a>`)}</div>`;
-  const view = () => (watched.failure?.code === "not_found" ? missing() : loaded(watched, merchant => shown(merchant, watched.reload)));
+  const view = () => (watched.failure?.code === "not_found" ? missing() : loaded(watched, merchant => shown(merchant, watched.reload, risk())));
   return { title: `Merchant ${mch}`, view };
 }

@@ -67,6 +67,7 @@ fn figures(status: &Status) -> String {
         fsync(log.fsync_us_p99),
     );
     text.extend(status.books.as_ref().map(books));
+    text.extend(status.risk.as_ref().map(super::risk::status_line));
     if let lost @ 1.. = status.messages_lost {
         let _ = writeln!(text, "messages: {lost} lines were lost; look at what reads them");
     }

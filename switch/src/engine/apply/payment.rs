@@ -72,7 +72,7 @@ impl Engine {
         if at.leads {
             out.begun += 1;
             time_stage(Stage::Begin, sequence, at, now, out);
-            self.remember_payer(begin);
+            self.remember_payer(begin, merchant);
             if std::mem::take(&mut self.orders[sequence].live.overdue) {
                 self.answer_overdue(Owner::Order(sequence), out);
             }

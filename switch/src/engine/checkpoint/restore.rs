@@ -160,6 +160,7 @@ impl Restore {
             return Err(RestoreError::Altered { chunk: number });
         }
         (self.sum, self.engine.applied, self.engine.level) = (sum, applied, level);
+        self.engine.last_suspension = applied;
         self.items(kind, items, body)
     }
 

@@ -13,6 +13,9 @@ use crate::engine::output::Outputs;
 use crate::engine::record::{KEY_MATERIAL_MAX, KEYS_MAX, MerchantPut, RANGES_MAX, Record, Suspend};
 use protocol::id::{MchId, ShortText};
 
+/// The refusal of a freeze whose sender is behind the log. It passes by itself.
+pub const UNREAD_SUSPENSION: &str = "a merchant was suspended or resumed meanwhile";
+
 /// How a new entry treats an existing entry of the same merchant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
@@ -135,11 +138,31 @@ impl Engine {
         }
     }
 
-    /// Validates a suspend or resume command. `Ok(Some)`: the merchant is already in that state.
-    pub(in crate::engine) fn judge_suspend(
-        &self,
-        wish: &Suspend,
+    /// Proposes to suspend or resume a merchant. `Ok(None)`: the answer comes with the commit.
+    pub(in crate::engine) fn suspend(
+        &mut self,
+        wish: Suspend,
+        ticket: u64,
+        now: Now,
+        out: &mut Outputs,
     ) -> Result<Option<String>, String> {
+        let already = self.judge_suspend(&wish)?;
+        if already.is_none() {
+            self.leading.suspensions += 1;
+            self.leading.tickets.push_back(ticket);
+            self.propose(now, &Record::Suspend(wish), out);
+        }
+        Ok(already)
+    }
+
+    /// Refuses a freeze if an H record after block `read` is applied or proposed.
+    pub(in crate::engine) fn judge_freeze(&self, read: u64) -> Result<(), String> {
+        let is_current = self.leading.suspensions == 0 && read >= self.last_suspension;
+        if is_current { Ok(()) } else { Err(UNREAD_SUSPENSION.into()) }
+    }
+
+    /// Validates a suspend or resume command. `Ok(Some)`: the merchant is already in that state.
+    fn judge_suspend(&self, wish: &Suspend) -> Result<Option<String>, String> {
         self.level.require(2)?;
         self.level.judge_note(&wish.note)?;
         let merchant = self.merchant(&wish.mch_id).ok_or("no such merchant")?;
@@ -163,6 +186,8 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<(), ApplyError> {
         let place = self.merchants.find(&wish.mch_id).ok_or(ApplyError::UnknownMerchant)?;
+        self.last_suspension = self.applied + 1;
+        self.leading.suspensions = self.leading.suspensions.saturating_sub(leads.into());
         let merchant = &mut self.merchants.at_mut(place).merchant;
         let Suspend { operator, mch_id, note, suspended } = *wish;
         if suspended {

@@ -20,6 +20,8 @@ pub struct Routes {
     pub otherwise: RouteRule,
     /// What each channel takes, indexed by number - 1. A channel without an entry takes everything.
     pub takes: Vec<Takes>,
+    /// The log keeps the addresses of payers in person for a risk rule, whatever their route.
+    pub logs_addresses: bool,
 }
 
 /// One routing rule. An empty or zero condition matches everything.
@@ -67,7 +69,7 @@ impl Routes {
     /// A table whose channels take everything.
     pub fn new(rules: Vec<RouteRule>, default_route: Vec<u16>) -> Self {
         let otherwise = RouteRule { channels: default_route, ..RouteRule::default() };
-        Self { rules, otherwise, takes: Vec::new() }
+        Self { rules, otherwise, takes: Vec::new(), logs_addresses: false }
     }
 
     /// What a channel takes; `None`: everything.

@@ -13,6 +13,7 @@ mod merchants;
 mod model;
 mod replicas;
 mod restores;
+mod risk;
 mod rules;
 mod settled;
 mod table;

@@ -4,7 +4,8 @@ use std::sync::atomic::Ordering;
 
 use super::NodeControl;
 use crate::admin::api::{
-    BooksStatus, ChannelStatus, DrainStatus, LevelStatus, LogStatus, ShardStatus, Status,
+    BooksStatus, ChannelStatus, DrainStatus, LevelStatus, LogStatus, RiskStatus, ShardStatus,
+    Status,
 };
 use crate::admin::control::Work;
 use crate::clock;
@@ -167,6 +168,10 @@ impl NodeControl {
                 fsync_us_p99: metrics.fsync.quantile(0.99),
             },
             books: self.books.as_ref().map(|_| books_status(&metrics.books)),
+            risk: self.books.as_ref().map(|_| RiskStatus {
+                digest: metrics.risk.digest.value(),
+                differs_at: Vec::new(),
+            }),
             level: LevelStatus {
                 in_force: report.levels.in_force.number(),
                 possible: report.levels.possible.number(),

@@ -1,0 +1,255 @@
+//! The drill `risk`: each rule's pattern among ordinary merchants, first observed and then frozen.
+//!
+//! A leader freezes within a moment, so no kill could be timed to fall between finding and freeze.
+//! The drill holds that moment open: the site to be killed only raises alarms, while the others
+//! wait for its freezes. It comes back with their rules, and reads the same payments again.
+
+mod patterns;
+
+use super::script::{Fault, Script};
+use crate::audit::Source;
+use crate::cluster::STATUS_AGE;
+use crate::exit::{Exit, Failure};
+use crate::stage::Stage;
+use patterns::{Pattern, Shops};
+use protocol::id::MchId;
+use serde::Serialize;
+use serde_json::Value;
+use std::time::{Duration, Instant, SystemTime};
+
+pub(super) use patterns::{SHOPS, avoid_midnight};
+
+/// The merchants of the ordinary load.
+pub(super) const ORDINARY: u32 = 1_000;
+/// The books have the lowest priority, so a busy machine finds late.
+const FOUND_IN: Duration = Duration::from_secs(60);
+
+/// What the log and the sites say of the merchants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Freezes {
+    /// Patterns in the mode `freeze` that have not exactly one freeze, with their rule as its note.
+    pub(super) not_once: usize,
+    /// Freezes of other merchants, the observed ones among them.
+    pub(super) of_others: usize,
+    /// Findings that were not planted.
+    pub(super) stray_findings: usize,
+}
+
+/// What the rules must have done.
+#[derive(Clone, Debug)]
+pub(super) struct Planted {
+    found: Vec<Hit>,
+    frozen: Vec<Hit>,
+}
+
+/// A merchant and the name of a rule.
+type Hit = (String, String);
+
+fn hit((shop, pattern): &(MchId, Pattern)) -> Hit {
+    (shop.to_string(), pattern.rule().to_owned())
+}
+
+/// Lines of the sites' configurations, and their replacements.
+pub(super) fn settings() -> Vec<(String, String)> {
+    // An election on a busy machine would freeze before the kill.
+    let patient = "[replication]\nround_trip_ms = 60".to_owned();
+    vec![("[books]".to_owned(), rules("observe")), ("[replication]".to_owned(), patient)]
+}
+
+/// The default bounds, but with a night that never ends and a mean of one day. The ordinary load
+/// has no amount that is so small.
+fn rules(mode: &str) -> String {
+    let device = if mode == "freeze" { "alarm" } else { mode };
+    format!(
+        "[risk]\ntakings = {{ mode = {mode:?}, days_min = 1 }}\n\
+         night = {{ mode = {mode:?}, hours = [0, 24], small = {{ CNY = 99 }} }}\n\
+         addresses.mode = {mode:?}\ndevice.mode = {device:?}\n\n[books]"
+    )
+}
+
+impl Script<'_> {
+    /// Plays the drill with the merchants that this site leads.
+    pub(super) async fn risk(&self, victim: u8) -> Result<(Fault, Planted), Failure> {
+        let (stage, leaders) = (self.stage, self.steady().await?);
+        let all: Vec<u8> = stage.deployment.sites().collect();
+        let others: Vec<u8> = all.iter().copied().filter(|site| *site != victim).collect();
+        let is_led = |shard: u16| leaders.get(usize::from(shard)) == Some(&victim);
+        let shops = Shops::connect(&stage.deployment, is_led).await?;
+
+        let observed = shops.plant_all(0).await?;
+        self.found(&all, &observed, "observed").await?;
+        self.start_freezing(victim, &others).await?;
+        // These stay one payment short, and must not be found.
+        shops.plant_all(1).await?;
+        let planted = shops.plant_all(0).await?;
+        let (freezing, device) = planted.split_at(planted.len() - 1);
+        self.found(&[victim], &planted, "alarmed").await?;
+        self.found(&others, freezing, "pending").await?;
+
+        let what = format!("kill -9 of site {victim}, between finding and freeze");
+        let mut fault = self.begin(victim, what).await;
+        stage.kill(victim).await?;
+        self.found(&others, freezing, "frozen").await?;
+        self.found(&others, device, "alarmed").await?;
+        self.status_says(others[0], "a risk rule has frozen a merchant").await?;
+        self.status_says(others[0], "the risk rule device has found a merchant").await?;
+        for (shop, _) in freezing {
+            shops.is_refused(*shop).await?;
+        }
+        let released = [self.release(&shops, others[0], freezing[0].0).await?];
+        self.found(&others, &released, "released").await?;
+
+        self.write_rules(victim, "alarm", "freeze")?;
+        fault.healed = Instant::now();
+        stage.start(victim).await?;
+        self.level(&mut fault).await?;
+        self.returned(&mut fault).await;
+        self.found(&[victim], &released, "released").await?;
+        let found = observed.iter().chain(&planted).chain(&released).map(hit).collect();
+        Ok((fault, Planted { found, frozen: freezing.iter().map(hit).collect() }))
+    }
+
+    async fn start_freezing(&self, victim: u8, others: &[u8]) -> Result<(), Failure> {
+        let (deployment, before) = (&self.stage.deployment, SystemTime::now());
+        let modes = others.iter().map(|site| (*site, "freeze")).chain([(victim, "alarm")]);
+        for (site, mode) in modes {
+            self.write_rules(site, "observe", mode)?;
+            self.stage.reload(site, "the risk rules are now").await?;
+        }
+        self.status_says(others[0], &format!("site {victim} has other rules")).await?;
+        let is_saved = |shard| {
+            let state = deployment.data(victim).join(format!("books/state/s{shard:03}"));
+            state.metadata().and_then(|it| it.modified()).is_ok_and(|at| at > before)
+        };
+        let all = async || Ok((0..deployment.gateway.shards).all(is_saved));
+        until(&format!("site {victim} does not save what it has observed"), all).await
+    }
+
+    fn write_rules(&self, site: u8, from: &str, to: &str) -> Result<(), Failure> {
+        let (from, to) = (rules(from), rules(to));
+        let change = |text: &str| text.contains(&from).then(|| text.replace(&from, &to));
+        self.stage.deployment.rewrite(site, "[risk]", change)
+    }
+
+    /// Releases a shop, which then shows another pattern.
+    async fn release(
+        &self,
+        shops: &Shops<'_>,
+        site: u8,
+        shop: MchId,
+    ) -> Result<(MchId, Pattern), Failure> {
+        let words = ["merchant", "resume", shop.as_str(), "--note", "drill"];
+        self.stage.deployment.operate(site, &words).await?;
+        shops.plant(Pattern::Addresses, shop, 0).await?;
+        Ok((shop, Pattern::Addresses))
+    }
+
+    /// Waits until these sites list all these findings with this outcome.
+    async fn found(
+        &self,
+        sites: &[u8],
+        planted: &[(MchId, Pattern)],
+        outcome: &str,
+    ) -> Result<(), Failure> {
+        let wanted: Vec<_> = planted.iter().map(hit).collect();
+        for site in sites {
+            let lists_all = async || {
+                let found = findings(self.stage, *site).await?;
+                Ok(wanted.iter().all(|hit| found.iter().any(|it| it.0 == *hit && it.1 == outcome)))
+            };
+            until(&format!("site {site} does not list {wanted:?} as {outcome}"), lists_all).await?;
+        }
+        Ok(())
+    }
+
+    async fn status_says(&self, site: u8, words: &str) -> Result<(), Failure> {
+        let says = async || Ok(self.stage.deployment.ask(site, &["status"]).await?.contains(words));
+        until(&format!("the status of site {site} does not say {words:?}"), says).await
+    }
+}
+
+impl Planted {
+    /// Compares with the log and with every site's findings, once the load has ended.
+    pub(super) async fn judge(&self, stage: &Stage) -> Result<Freezes, Failure> {
+        let mut strays = 0;
+        for site in stage.deployment.sites() {
+            stage.deployment.booked(site).await?;
+            let all = findings(stage, site).await?;
+            strays += all.iter().filter(|(hit, _)| !self.found.contains(hit)).count();
+        }
+        Ok(judge(&logged_freezes(stage)?, &self.frozen, strays))
+    }
+}
+
+/// A site's findings, with their outcomes.
+async fn findings(stage: &Stage, site: u8) -> Result<Vec<(Hit, String)>, Failure> {
+    let words = ["--json", "risk", "--limit=10000"];
+    let report = parse(&stage.deployment.ask(site, &words).await?)?;
+    let all = report["findings"].as_array().into_iter().flatten();
+    Ok(all.map(|it| ((word(it, "mch_id"), word(it, "rule")), word(it, "outcome"))).collect())
+}
+
+/// The suspensions in site 1's log, each with the first word of its note.
+fn logged_freezes(stage: &Stage) -> Result<Vec<Hit>, Failure> {
+    let deployment = &stage.deployment;
+    let (payswitch, data) = (deployment.payswitch.clone(), deployment.data(1));
+    let mut all = Vec::new();
+    Source::Dump { payswitch, data }.read(&mut |_, line| {
+        if line.contains(r#""kind":"suspended""#) {
+            let record = parse(line)?;
+            all.push((word(&record, "mch_id"), word(&record, "note")));
+        }
+        Ok(())
+    })?;
+    Ok(all)
+}
+
+fn judge(logged: &[Hit], planted: &[Hit], stray_findings: usize) -> Freezes {
+    let is_once = |hit: &Hit| logged.iter().filter(|it| it.0 == hit.0).eq([hit]);
+    Freezes {
+        not_once: planted.iter().filter(|hit| !is_once(hit)).count(),
+        of_others: logged.iter().filter(|it| planted.iter().all(|hit| hit.0 != it.0)).count(),
+        stray_findings,
+    }
+}
+
+async fn until(or: &str, holds: impl AsyncFn() -> Result<bool, Failure>) -> Result<(), Failure> {
+    let started = Instant::now();
+    while !holds().await? {
+        if started.elapsed() > FOUND_IN {
+            return Err(Failure::new(Exit::Missed, or));
+        }
+        tokio::time::sleep(STATUS_AGE).await;
+    }
+    Ok(())
+}
+
+fn parse(text: &str) -> Result<Value, Failure> {
+    serde_json::from_str(text)
+        .map_err(|error| Failure::environment(format_args!("payswitch prints no JSON: {error}")))
+}
+
+/// The first word of a field.
+fn word(object: &Value, key: &str) -> String {
+    object[key].as_str().and_then(|text| text.split(' ').next()).unwrap_or_default().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_a_second_and_a_stray_freeze_are_noticed() {
+        let of = |shop: &str, rule: &str| (shop.to_owned(), rule.to_owned());
+        for (logged, expected) in [
+            (vec![of("A", "night")], (0, 0)),
+            (vec![], (1, 0)),
+            (vec![of("A", "takings")], (1, 0)),
+            (vec![of("A", "night"), of("A", "addresses")], (1, 0)),
+            (vec![of("A", "night"), of("B", "night")], (0, 1)),
+        ] {
+            let Freezes { not_once, of_others, .. } = judge(&logged, &[of("A", "night")], 0);
+            assert_eq!((not_once, of_others), expected, "{logged:?}");
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Feeds the risk rules with the blocks that are booked, and shares their watcher.
+//!
+//! Whoever needs a ledger too locks that first. Nobody touches the disk with the watcher locked,
+//! but the bookkeeper may stand still with it: no thread that serves payments may ask for it.
+//! Tested by `tests/risk.rs`.
+
+use std::hash::RandomState;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use books::{Line, State};
+use tracing::warn;
+
+use crate::engine::record::{Record, Records};
+use crate::engine::{Ended, Engine};
+use crate::metrics::Metrics;
+use crate::risk::{Due, Finding, Freeze, Mode, Payment, Rules, Source, Watcher};
+
+/// A site's watcher, with its messages and metrics.
+pub struct Watch {
+    watcher: Mutex<Watcher>,
+    metrics: Arc<Metrics>,
+    has_new_rules: AtomicBool,
+}
+
+impl Watch {
+    pub(super) fn new(rules: Rules, shards: u16, metrics: &Arc<Metrics>) -> Self {
+        metrics.risk.digest.set(rules.digest());
+        let watcher = Mutex::new(Watcher::new(rules, shards, RandomState::new()));
+        Self { watcher, metrics: Arc::clone(metrics), has_new_rules: AtomicBool::new(false) }
+    }
+
+    /// The watcher. This may wait for the bookkeeper.
+    pub fn lock(&self) -> MutexGuard<'_, Watcher> {
+        // A bookkeeper that panics loads every shard again.
+        self.watcher.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Uses these rules from now on. Returns whether they are new.
+    pub fn set_rules(&self, rules: Rules) -> bool {
+        let mut watcher = self.lock();
+        let are_new = *watcher.rules() != rules;
+        self.metrics.risk.digest.set(rules.digest());
+        watcher.set_rules(rules);
+        self.has_new_rules.fetch_or(are_new, Ordering::Relaxed);
+        are_new
+    }
+
+    /// The freezes to send now, for the shards that this site leads.
+    pub fn due(&self, now_ms: u64, leads: impl Fn(u16) -> bool) -> Vec<Freeze> {
+        let Due { freezes, withheld } = self.lock().due(now_ms, leads);
+        withheld.iter().for_each(say);
+        freezes
+    }
+
+    /// Whether the rules have changed since the last call. The states must be written then, or a
+    /// start after a crash would judge earlier payments by the new rules.
+    pub(super) fn take_new_rules(&self) -> bool {
+        self.has_new_rules.swap(false, Ordering::Relaxed)
+    }
+
+    /// Lets a shard go on where this engine stands.
+    pub(super) fn load(&self, engine: &Engine, saved: Option<&str>) {
+        let mut watcher = self.lock();
+        watcher.load((engine.shard(), engine.applied()), saved, engine.merchants());
+        self.show_frozen(&watcher);
+    }
+
+    /// Reads the block that the engine has just applied, and that has ended these.
+    pub(super) fn read(&self, engine: &Engine, block: &[u8], ended: &[Ended]) {
+        let (shard, mut watcher) = (engine.shard(), self.lock());
+        // The engine has refused any block that cannot be parsed.
+        for stamped in Records::new(block).into_iter().flatten().map_while(Result::ok) {
+            match &stamped.record {
+                Record::Begin(begin) => watcher.begin(shard, begin),
+                Record::Suspend(record) => {
+                    watcher.suspended(shard, record, stamped.at_us / 1000);
+                    self.show_frozen(&watcher);
+                }
+                _ => {}
+            }
+        }
+        for &Ended { sequence, .. } in ended.iter().filter(|it| it.ordinal == 0) {
+            let source = watcher.end(shard, sequence);
+            let paid = engine.line(sequence, 0).and_then(|line| payment(engine, &line, source));
+            for finding in paid.iter().flat_map(|paid| watcher.paid(shard, paid)) {
+                self.metrics.risk.count(&finding);
+                say(&finding);
+            }
+        }
+        watcher.has_read(shard, engine.applied());
+        self.metrics.risk.devices_evicted.add(watcher.take_evicted());
+    }
+
+    fn show_frozen(&self, watcher: &Watcher) {
+        let last = watcher.frozen().max_by_key(|it| it.since_ms);
+        let last = last.map(|it| format!("{}, {}", it.mch_id.0, it.note));
+        self.metrics.risk.frozen_last.set(last.unwrap_or_default());
+        self.metrics.risk.frozen.set(watcher.frozen().count() as u64);
+    }
+}
+
+/// `None` unless the line is PAID: strangers' failed tries must not freeze a shop.
+pub(super) fn payment(engine: &Engine, line: &Line, source: Source) -> Option<Payment> {
+    let merchant = engine.merchant(&line.mch_id).filter(|_| line.state == State::Paid)?;
+    Some(Payment {
+        mch_id: line.mch_id,
+        utc_offset_min: merchant.limits.utc_offset_min,
+        is_suspended: merchant.suspended.is_some(),
+        at_ms: line.at,
+        amount: line.moved.try_into().ok()?,
+        currency: line.currency,
+        source,
+    })
+}
+
+fn say(finding: &Finding) {
+    if finding.mode >= Mode::Alarm {
+        let (rule, mch_id) = (finding.figures.rule().name(), finding.mch_id.0.as_str());
+        warn!(rule, mch_id, "risk: {rule} has found {finding} ({})", finding.outcome);
+    }
+}

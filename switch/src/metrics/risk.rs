@@ -1,0 +1,63 @@
+//! What the risk rules have found.
+
+use super::{Counter, Gauge};
+use crate::risk::{Finding, Mode, Rule};
+use std::sync::{Mutex, PoisonError};
+
+/// The figures of the risk rules. All are zero at a site that keeps no books.
+#[derive(Default)]
+pub struct RiskMetrics {
+    /// Merchants that a rule has frozen, and no operator has released.
+    pub frozen: Gauge,
+    /// Devices that a full table has forgotten within their window.
+    pub devices_evicted: Counter,
+    findings: [[Counter; Mode::ALL.len()]; Rule::ALL.len()],
+    /// By rule: the last finding that raised the alarm.
+    alarmed_last: [Text; Rule::ALL.len()],
+    /// The newest of the frozen merchants, with its note.
+    pub frozen_last: Text,
+    /// The digest of the rules in use.
+    pub digest: Text,
+}
+
+impl RiskMetrics {
+    /// Counts a finding.
+    pub fn count(&self, finding: &Finding) {
+        let rule = finding.figures.rule() as usize;
+        if finding.mode >= Mode::Alarm {
+            self.alarmed_last[rule].set(finding.to_string());
+        }
+        self.findings[rule][finding.mode as usize].add(1);
+    }
+
+    /// A rule's findings in one mode.
+    pub fn findings(&self, rule: Rule, mode: Mode) -> u64 {
+        self.findings[rule as usize][mode as usize].value()
+    }
+
+    /// By rule: the findings that raised the alarm.
+    pub fn alarmed(&self) -> [u64; Rule::ALL.len()] {
+        Rule::ALL.map(|rule| self.findings(rule, Mode::Alarm) + self.findings(rule, Mode::Freeze))
+    }
+
+    /// The last of them, with its figures.
+    pub fn alarmed_last(&self, rule: Rule) -> String {
+        self.alarmed_last[rule as usize].value()
+    }
+}
+
+/// A text that one thread sets for others.
+#[derive(Default)]
+pub struct Text(Mutex<String>);
+
+impl Text {
+    /// Replaces the text.
+    pub fn set(&self, text: String) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = text;
+    }
+
+    /// The text.
+    pub fn value(&self) -> String {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}

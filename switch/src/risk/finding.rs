@@ -1,0 +1,170 @@
+//! A finding, its figures, and what has come of it.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{CurrencyCode, Mch, Mode, Rule};
+use crate::engine::text::Note;
+
+/// A rule has found a merchant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// The stamp of the payment that passed the bound, Unix milliseconds.
+    pub at_ms: u64,
+    /// The merchant.
+    pub mch_id: Mch,
+    /// The rule's mode at that time.
+    pub mode: Mode,
+    /// What the rule had counted.
+    pub figures: Figures,
+    /// What has come of it.
+    pub outcome: Outcome,
+}
+
+/// Sorts findings by time. A block that is read again gives the same keys.
+pub(super) type Key = (u64, Mch, Rule);
+
+impl Finding {
+    pub(super) fn key(&self) -> Key {
+        (self.at_ms, self.mch_id, self.figures.rule())
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, {}", self.mch_id.0, self.figures)
+    }
+}
+
+/// What a rule had counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum Figures {
+    /// The day's sum, minor units.
+    Sum {
+        /// The payments' currency.
+        currency: CurrencyCode,
+        /// The day so far.
+        today: u64,
+        /// The mean day.
+        mean: u64,
+        /// The one of the other, rounded up.
+        percent: u64,
+    },
+    /// The day's number of payments.
+    Count {
+        /// The payments' currency.
+        currency: CurrencyCode,
+        /// The day so far.
+        today: u64,
+        /// The mean day.
+        mean: u64,
+        /// The one of the other, rounded up.
+        percent: u64,
+    },
+    /// A window at night.
+    Night {
+        /// Its small payments.
+        payments: u32,
+    },
+    /// A window at a till.
+    Addresses {
+        /// Its payers' networks.
+        networks: u32,
+    },
+    /// A device's window.
+    Device {
+        /// The first half of the log's hash of its id.
+        device: u32,
+        /// Its merchants up to this one, at least.
+        merchants: u32,
+    },
+}
+
+impl Figures {
+    /// The rule that counts this.
+    pub fn rule(&self) -> Rule {
+        match self {
+            Self::Sum { .. } | Self::Count { .. } => Rule::Takings,
+            Self::Night { .. } => Rule::Night,
+            Self::Addresses { .. } => Rule::Addresses,
+            Self::Device { .. } => Rule::Device,
+        }
+    }
+
+    /// The reason that a freeze has in the log.
+    pub(super) fn note(&self) -> Note {
+        let text = match self {
+            Self::Sum { percent, .. } | Self::Count { percent, .. } => {
+                format!("takings {percent}%")
+            }
+            Self::Night { payments } => format!("night {payments} payments"),
+            Self::Addresses { networks } => format!("addresses {networks} networks"),
+            Self::Device { merchants, .. } => format!("device {merchants} merchants"),
+        };
+        Note::parse(&text).expect("the largest numbers make 29 characters")
+    }
+}
+
+impl fmt::Display for Figures {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Sum { currency, today, mean, percent } => {
+                let money = |minor: u64| currency.0.display(minor.try_into().unwrap_or(i64::MAX));
+                write!(f, "{} in a day, {percent}% of the mean {}", money(today), money(mean))
+            }
+            Self::Count { currency, today, mean, percent } => {
+                let code = currency.0.as_str();
+                write!(f, "{today} {code} payments in a day, {percent}% of the mean {mean}")
+            }
+            Self::Night { payments } => write!(f, "{payments} small payments in ten minutes"),
+            Self::Addresses { networks } => {
+                write!(f, "payers from {networks} networks in ten minutes")
+            }
+            Self::Device { device, merchants } => {
+                write!(f, "device {device:08x} at {merchants} or more merchants in ten minutes")
+            }
+        }
+    }
+}
+
+/// What has come of a finding. All from `Pending` on belong to the mode `freeze`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outcome {
+    /// It is only listed.
+    Observed,
+    /// It has raised the alarm.
+    Alarmed,
+    /// Its freeze is not in the log yet.
+    Pending,
+    /// The log has its freeze.
+    Frozen,
+    /// The merchant was suspended already.
+    Suspended,
+    /// An operator has resumed the merchant within a day.
+    Released,
+    /// The last hour had too many freezes.
+    Capped,
+    /// It became too old.
+    Late,
+    /// The watcher has missed blocks within a day, and with them perhaps a release.
+    Filled,
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Observed => "observed",
+            Self::Alarmed => "alarm",
+            Self::Pending => "freeze under way",
+            Self::Frozen => "frozen",
+            Self::Suspended => "suspended already",
+            Self::Released => "not frozen: resumed within 24 hours",
+            Self::Capped => "not frozen: too many freezes in an hour",
+            Self::Late => "not frozen: older than ten minutes",
+            Self::Filled => "not frozen: books filled within 24 hours",
+        })
+    }
+}

@@ -1,0 +1,91 @@
+//! All that is known of one merchant, in at most 2 kB.
+
+use serde::{Deserialize, Serialize};
+
+use super::rules::{Addresses, NETWORKS_MAX, Night};
+use super::takings::Days;
+use super::{CurrencyCode, Figures, Means, Payment, Rule};
+
+const CURRENCIES_MAX: usize = 4;
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Profile {
+    /// The most recently used currency first.
+    takings: Box<[Days]>,
+    /// By rule: the day of its last finding.
+    found: [u16; Rule::ALL.len()],
+    /// No freeze before this time, Unix milliseconds.
+    pub(super) released_until_ms: u64,
+    /// Not saved: the books are copied to other places, and hold nothing about payers.
+    #[serde(skip)]
+    window: Window,
+}
+
+#[derive(Default)]
+struct Window {
+    number: u32,
+    small: u32,
+    networks: Vec<u16>,
+}
+
+impl Profile {
+    /// Adds a payment to the days of its currency, and returns them.
+    pub(super) fn add_takings(&mut self, payment: &Payment) -> &Days {
+        let currency = CurrencyCode(payment.currency);
+        match self.takings.iter().position(|days| days.currency == currency) {
+            Some(at) => self.takings[..=at].rotate_right(1),
+            None => {
+                let kept = std::mem::take(&mut self.takings).into_iter().take(CURRENCIES_MAX - 1);
+                self.takings = std::iter::once(Days::new(currency)).chain(kept).collect();
+            }
+        }
+        self.takings[0].add(payment.day(), payment.amount);
+        &self.takings[0]
+    }
+
+    pub(super) fn means(&self, day: u16) -> Vec<Means> {
+        let mut all: Vec<_> = self.takings.iter().map(|days| days.means(day)).collect();
+        all.sort_by_key(|means| means.currency);
+        all
+    }
+
+    pub(super) fn add_at_night(&mut self, payment: &Payment, rule: &Night) -> Option<Figures> {
+        let small = *rule.small.get(&CurrencyCode(payment.currency))?;
+        if payment.amount > small || !payment.is_within(rule.hours) {
+            return None;
+        }
+        let window = self.window_of(payment);
+        window.small = window.small.saturating_add(1);
+        (window.small >= rule.count).then_some(Figures::Night { payments: window.small })
+    }
+
+    pub(super) fn add_network(&mut self, payment: &Payment, rule: &Addresses) -> Option<Figures> {
+        let network = payment.source.network?;
+        let seen = &mut self.window_of(payment).networks;
+        if seen.len() < NETWORKS_MAX && !seen.contains(&network) {
+            seen.push(network);
+        }
+        let networks = seen.len() as u32;
+        (networks >= rule.networks).then_some(Figures::Addresses { networks })
+    }
+
+    /// Notes a finding; `false` if the rule has had one that day. A clock that steps back over
+    /// midnight gives no second one, and a stamp from the far future does not silence the rule.
+    pub(super) fn note_finding(&mut self, rule: Rule, day: u16) -> bool {
+        let last = &mut self.found[rule as usize];
+        let is_new = !matches!(last.checked_sub(day), Some(0 | 1));
+        if is_new {
+            *last = day;
+        }
+        is_new
+    }
+
+    /// An earlier window starts anew too. Else a clock that steps back an hour would gather that
+    /// hour in one window.
+    fn window_of(&mut self, payment: &Payment) -> &mut Window {
+        if self.window.number != payment.window() {
+            self.window = Window { number: payment.window(), ..Window::default() };
+        }
+        &mut self.window
+    }
+}

@@ -1,0 +1,180 @@
+//! From a finding to a freeze, and what holds one back.
+//!
+//! Every site keeps a freeze pending until it reads the record. So a new leader sends what the old
+//! one could not, and nobody needs the answer to a command.
+
+use protocol::id::MchId;
+use serde::{Deserialize, Serialize};
+
+use super::{Shard, Watcher};
+use crate::engine::merchant::Merchant;
+use crate::engine::record::Suspend;
+use crate::engine::text::Note;
+use crate::risk::{Finding, HOUR_MS, MINUTE_MS, Mch, Mode, OPERATOR, Outcome, Payment};
+
+/// An older finding freezes nobody.
+const AGE_MAX_MS: u64 = 10 * MINUTE_MS;
+/// A merchant is not frozen for so long after a release.
+const GRACE_MS: u64 = 24 * HOUR_MS;
+
+/// A merchant that a rule has frozen, and no operator has released.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Frozen {
+    /// The merchant.
+    pub mch_id: Mch,
+    /// The record's stamp, Unix milliseconds.
+    pub since_ms: u64,
+    /// The rule and its figure.
+    pub note: String,
+}
+
+impl Frozen {
+    pub(super) fn of(merchant: &Merchant) -> Option<Self> {
+        let by = merchant.suspended.as_ref().filter(|by| by.operator.as_str() == OPERATOR)?;
+        Some(Self {
+            mch_id: Mch(merchant.mch_id),
+            since_ms: by.since_ms,
+            note: by.note.to_string(),
+        })
+    }
+}
+
+/// A freeze to propose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Freeze {
+    /// The merchant.
+    pub mch_id: MchId,
+    /// The rule and its figure.
+    pub note: Note,
+    /// The last block of its shard that the watcher has read.
+    pub read: u64,
+}
+
+/// What is to be done about the pending freezes.
+#[derive(Debug, Default)]
+pub struct Due {
+    /// These are to be sent, perhaps not for the first time.
+    pub freezes: Vec<Freeze>,
+    /// These findings will freeze nobody.
+    pub withheld: Vec<Finding>,
+}
+
+impl Watcher {
+    /// Takes a record that suspends or resumes a merchant.
+    pub fn suspended(&mut self, shard: u16, record: &Suspend, at_ms: u64) {
+        let (mch_id, state) = (Mch(record.mch_id), self.shard(shard));
+        let outcome = if !record.suspended {
+            state.frozen.remove(&mch_id);
+            state.profiles.entry(mch_id).or_default().released_until_ms = at_ms + GRACE_MS;
+            Outcome::Released
+        } else if record.operator.as_str() == OPERATOR {
+            let note = record.note.to_string();
+            state.frozen.insert(mch_id, Frozen { mch_id, since_ms: at_ms, note });
+            state.freezes.retain(|earlier| is_within_an_hour(*earlier, at_ms));
+            state.freezes.push(at_ms);
+            self.correct_withheld(record, at_ms);
+            Outcome::Frozen
+        } else {
+            Outcome::Suspended
+        };
+        self.resolve(shard, |finding| (finding.mch_id == mch_id).then_some(outcome));
+    }
+
+    /// Ends a shard's recount. The unread blocks may have held a release.
+    pub fn end_recount(&mut self, shard: u16, now_ms: u64) {
+        let state = self.shard(shard);
+        (state.recount, state.filled_until_ms) = (None, now_ms + GRACE_MS);
+    }
+
+    /// The merchants that are frozen.
+    pub fn frozen(&self) -> impl Iterator<Item = &Frozen> {
+        self.shards.iter().flat_map(|shard| shard.frozen.values())
+    }
+
+    /// Gives up the freezes that may no longer be, and returns those of the shards led here.
+    pub fn due(&mut self, now_ms: u64, leads: impl Fn(u16) -> bool) -> Due {
+        if self.shards.iter().all(|shard| shard.pending.is_empty()) {
+            return Due::default();
+        }
+        let logged = self.shards.iter().flat_map(|shard| &shard.freezes);
+        let logged = logged.filter(|at_ms| is_within_an_hour(**at_ms, now_ms)).count();
+        let allowed = (self.rules.freezes_per_hour_max as usize).saturating_sub(logged);
+        let withheld = self.withhold(now_ms, allowed);
+        let under_way = self.shards.iter().filter(|shard| shard.under_way.is_some()).count();
+        let (mut room, mut freezes) = (allowed.saturating_sub(under_way), Vec::new());
+        for (_, shard) in (0..).zip(&mut self.shards).filter(|(number, _)| leads(*number)) {
+            freezes.extend(shard.next_freeze(&mut room));
+        }
+        Due { freezes, withheld }
+    }
+
+    fn withhold(&mut self, now_ms: u64, allowed: usize) -> Vec<Finding> {
+        let rules = self.rules.clone();
+        let obstacle = |finding: &Finding| {
+            if rules.mode(finding.figures.rule(), Some(finding.mch_id.0)) != Mode::Freeze {
+                Some(Outcome::Alarmed)
+            } else if now_ms.saturating_sub(finding.at_ms) > AGE_MAX_MS {
+                Some(Outcome::Late)
+            } else {
+                (allowed == 0).then_some(Outcome::Capped)
+            }
+        };
+        (0..self.shards.len() as u16).flat_map(|shard| self.resolve(shard, obstacle)).collect()
+    }
+
+    /// Ends the pending findings that get an outcome, and returns them.
+    pub(super) fn resolve(
+        &mut self,
+        shard: u16,
+        outcome: impl Fn(&Finding) -> Option<Outcome>,
+    ) -> Vec<Finding> {
+        let Shard { pending, under_way, .. } = self.shard(shard);
+        pending.iter_mut().for_each(|it| it.outcome = outcome(it).unwrap_or(Outcome::Pending));
+        let ended: Vec<_> = pending.extract_if(.., |it| it.outcome != Outcome::Pending).collect();
+        under_way.take_if(|id| pending.iter().all(|it| it.mch_id != *id));
+        ended.iter().for_each(|finding| self.list(*finding));
+        ended
+    }
+
+    /// The leader's view acts, so the log may have a freeze that this site had given up.
+    fn correct_withheld(&mut self, record: &Suspend, at_ms: u64) {
+        let recent = self.findings.values_mut().rev();
+        for finding in recent.take_while(|it| it.at_ms + AGE_MAX_MS >= at_ms) {
+            if finding.mch_id.0 == record.mch_id && finding.figures.note() == record.note {
+                finding.outcome = Outcome::Frozen;
+            }
+        }
+    }
+}
+
+impl Shard {
+    /// The first outcome of a finding in the mode `freeze`.
+    pub(super) fn judge_freeze(&self, payment: &Payment) -> Outcome {
+        let profile = self.profiles.get(&Mch(payment.mch_id));
+        if payment.is_suspended {
+            Outcome::Suspended
+        } else if profile.is_some_and(|it| payment.at_ms < it.released_until_ms) {
+            Outcome::Released
+        } else if self.recount.is_some() || payment.at_ms < self.filled_until_ms {
+            Outcome::Filled
+        } else {
+            Outcome::Pending
+        }
+    }
+
+    /// One at a time: the leader would refuse a second until the watcher has read the first.
+    fn next_freeze(&mut self, room: &mut usize) -> Option<Freeze> {
+        let finding =
+            self.pending.iter().find(|it| self.under_way.is_none_or(|id| id == it.mch_id))?;
+        if self.under_way.is_none() {
+            *room = room.checked_sub(1)?;
+            self.under_way = Some(finding.mch_id);
+        }
+        Some(Freeze { mch_id: finding.mch_id.0, note: finding.figures.note(), read: self.read })
+    }
+}
+
+/// In either direction, because the leaders' clocks differ.
+fn is_within_an_hour(one_ms: u64, other_ms: u64) -> bool {
+    one_ms.abs_diff(other_ms) < HOUR_MS
+}
