@@ -83,7 +83,7 @@ impl Vault {
                 Some(connection) => (connection, true),
                 None => (way.connect(until, greet).await?, false),
             };
-            match connection.exchange(request).await {
+            match connection.exchange(request, until).await {
                 Exchange::Answered(answer) => return Ok((answer, connection)),
                 Exchange::NotWritten if is_old => {}
                 _ => return Err("the connection ended without an answer".to_owned()),

@@ -157,7 +157,7 @@ async fn a_request_whose_time_ends_while_other_connections_have_their_turn_is_no
         let (ours, mut theirs) = tokio::io::duplex(4_096);
         tokio::task::spawn_local(async { std::thread::sleep(HOLD) });
         let until = Instant::now() + HOLD;
-        let mut open = Connection::over(ours, &local(1)).await.unwrap();
+        let mut open = Connection::over(Box::new(ours), &local(1)).await.unwrap();
         let request = Plain.probe("", HostTime(0), &[0; 16]).unwrap();
         let service = async { assert_eq!(theirs.read(&mut [0; 64]).await.unwrap(), 0) };
         let (outcome, ()) = tokio::join!(open.exchange(&request, until), service);
