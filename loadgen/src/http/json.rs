@@ -33,7 +33,7 @@ pub(super) fn call(
     let currency = plan.currency().to_string();
     let (method, path, body) = match op {
         Op::Pay | Op::Duplicate | Op::Conflict | Op::BadSignature => {
-            let token = &mut [0; 18];
+            let token = &mut [0; 19];
             let pay = encode::pay(plan, k, merchant, (token, expire_ms), Auth::NONE);
             let amount = if op == Op::Conflict { plan.conflicting_amount(k) } else { pay.amount };
             let body = json!({

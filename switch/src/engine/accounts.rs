@@ -146,7 +146,7 @@ impl Engine {
     /// Keeps the payer details of a committed payment that this leader accepted, if a channel may
     /// need them.
     pub(super) fn remember_payer(&mut self, begin: &Begin<'_>, merchant: u32) {
-        if let Some(ForService { account, client_ip }) = begin.service
+        if let Some(ForService { account, client_ip, .. }) = begin.service
             && (!account.is_empty() || self.may_tell_payer(merchant))
         {
             let payer = Payer { client_ip, content: begin.content.into() };

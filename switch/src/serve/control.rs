@@ -35,7 +35,7 @@ use crate::config::{Config, RouteSection};
 use crate::engine::Input;
 use crate::engine::input::{AccountOf, AdminCommand, AdminInput};
 use crate::engine::merchant::Merchant;
-use crate::engine::{Cell, Done, Engine, GivenUpEvents, NotDone};
+use crate::engine::{Done, Engine, GivenUpEvents, NotDone};
 use crate::inspect::engines::Engines;
 use crate::inspect::{doubt, explain, find, known, merchants};
 use crate::link::links::Links;
@@ -452,7 +452,7 @@ impl Control for NodeControl {
             AdminCommand::PutAccount { whose: AccountOf::Others(shard), .. }
             | AdminCommand::SendEventsAgain(GivenUpEvents::All(shard)) => *shard,
             AdminCommand::SendEventsAgain(GivenUpEvents::One(event_id)) => {
-                Cell::of_cluster(self.cluster).event_shard(*event_id)
+                crate::engine::Cell::of_cluster(self.cluster).event_shard(*event_id)
             }
             AdminCommand::SendEventsAgain(GivenUpEvents::Of(mch_id))
             | AdminCommand::SuspendMerchant { mch_id, .. }

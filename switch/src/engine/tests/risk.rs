@@ -76,7 +76,10 @@ fn the_log_keeps_an_address_for_the_rule_and_the_leader_keeps_nothing() {
         let block = world.propose();
         let first = Records::new(&block).unwrap().next().unwrap().unwrap();
         let Record::Begin(begin) = first.record else { panic!("no payment has begun") };
-        assert_eq!(begin.service, is_logged.then_some(ForService { account: "", client_ip }));
+        assert_eq!(
+            begin.service,
+            is_logged.then_some(ForService { account: "", client_ip, trace: None })
+        );
         world.apply(&block);
         assert_eq!((world.out.sends.len(), world.engine.leading.payers.capacity()), (1, 0));
         world.assert_follower_agrees();
