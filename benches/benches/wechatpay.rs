@@ -39,8 +39,8 @@ fn adapter() -> WechatPay {
 fn asked() -> ServiceCall<'static> {
     let amount = Amount::new(1_234).expect("positive");
     ServiceCall {
-        method: protocol::code::Method::Micropay,
-        scene: protocol::code::Scene::Pos,
+        method: Method::Micropay,
+        scene: Scene::Pos,
         id: OperationId {
             shard: 3,
             sequence: 7,

@@ -35,7 +35,7 @@ pub enum Delivery<'a> {
 /// The steps of [`Delivery::Enclosed`].
 pub trait Enclosures {
     /// The address that is asked, in place of the channel's.
-    fn access(&self) -> &str;
+    fn url(&self) -> &str;
 
     /// Verifies the body of the answer to [`Downloads::ask`], then takes the file out.
     ///

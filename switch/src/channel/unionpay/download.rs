@@ -40,7 +40,7 @@ impl Downloads for UnionPay {
 }
 
 impl Enclosures for UnionPay {
-    fn access(&self) -> &str {
+    fn url(&self) -> &str {
         &self.urls.bills
     }
 

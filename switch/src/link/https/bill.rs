@@ -83,7 +83,7 @@ async fn fetch(
             Ok(ticket.sha1)
         }
         Delivery::Enclosed(enclosures) => {
-            let (url, mut answer) = (enclosures.access(), Vec::new());
+            let (url, mut answer) = (enclosures.url(), Vec::new());
             let unfit =
                 || refused(format_args!("{url}: expected https://NAME or https://NAME:PORT"));
             let access = Access::parse(url).ok_or_else(unfit)?;

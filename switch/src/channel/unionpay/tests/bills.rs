@@ -23,9 +23,9 @@ fn the_request_is_that_of_the_vectors_and_goes_to_the_gateways_own_host_of_files
     let request =
         usual.bills().unwrap().ask(MER_ID, "2026-01-01".parse().unwrap(), next_day, NONCE);
     assert_eq!(decoded(&request.unwrap().body), decoded(&vector("requests", "file", "form_body")));
-    assert_eq!(enclosures(&*usual).access(), "https://filedownload.test.example");
+    assert_eq!(enclosures(&*usual).url(), "https://filedownload.test.example");
     let other = adapter(&CODE, &format!("bills = 'https://files.example'{KEYS}"));
-    assert_eq!(enclosures(&*other).access(), "https://files.example");
+    assert_eq!(enclosures(&*other).url(), "https://files.example");
 }
 
 #[test]
