@@ -120,7 +120,8 @@ fn a_cell_is_audited_by_its_number_and_keeps_it() {
     let cell = cell(55);
     let (channel, site) = (cell.channel(&[]), cell.serve());
     let (config, acks) = (path(&cell, "gateway.toml"), path(&cell, "acks"));
-    cell.loadgen(&["run", "--config", &config, "--acks", &acks, "--rate=50", "--duration=1"]);
+    let run = ["run", "--config", &config, "--acks", &acks];
+    cell.loadgen(&[&run[..], &["--rate=50", "--duration=1", "--warmup=0"]].concat());
     assert!(site.stop().success() && channel.stop().success());
     let audit = |number| cell.loadgen(&["audit", &path(&cell, ""), "--cell", number]);
     let (own, other) = (audit("55"), audit("0"));
