@@ -55,15 +55,13 @@ pub(super) fn run(
     let (log, read, replayed) = open(out, &config)?;
     let history = survivor::whole_history(&config, &replayed)?;
     tell(out, &config, &read.shards)?;
-    let frames = force(read.shards)?;
+    let forced = read.shards.iter().filter(|it| !it.members().is_alone(config.site.into())).count();
     let ids = NewIds::at(now_us(), &config, &replayed)?;
+    let frames = force(read.shards, &ids)?;
     print(out, format_args!("{}", ids.warning()))?;
     confirm(out, input, &config)?;
     survivor::fit_history(history, &config, &replayed)?;
     log.finish(&frames)?;
-    let forced = frames.iter().filter(|frames| !frames.is_empty()).count();
-    let (log, read) = Writer::lock(&config)?.read(out, &config)?;
-    log.finish(&ids.frames(read.shards)?)?;
     print(
         out,
         format_args!(
@@ -163,9 +161,10 @@ fn now_us() -> u64 {
 }
 
 /// The frames of every shard. One that cannot be forced ends the command before any is changed.
-fn force(shards: Vec<Recovering>) -> Result<Vec<Vec<Append>>, Failure> {
+fn force(shards: Vec<Recovering>, ids: &NewIds) -> Result<Vec<Vec<Append>>, Failure> {
     let at_us = now_us();
-    let frames = shards.into_iter().map(|shard| shard.force_alone(at_us));
+    let frames =
+        (0..).zip(shards).map(|(number, shard)| shard.force_alone(at_us, ids.blocks(number)));
     frames.collect::<Result<_, _>>().map_err(|error| Failure::new(Exit::Usage, error))
 }
 
@@ -496,7 +495,7 @@ mod tests {
             assert!(shard.members().is_alone(1));
             assert_eq!(shard.committed(), shard.last().0, "what it has counts");
         }
-        assert_eq!(shards[5].last(), (7, 6), "members, level and ids");
+        assert_eq!(shards[5].last(), (7, 5), "level, ids and members");
         log.close().unwrap();
         let (result, text) = recover(&config, &phrase);
         result.unwrap();

@@ -3,6 +3,7 @@
 //! A survivor's log gets ordinary membership changes, marked as committed without a vote. Every
 //! reader of this log derives the same members. Blocks of unknown status are committed with them.
 
+use bytes::Bytes;
 use raft::eraftpb::ConfChangeV2;
 
 use super::HardState;
@@ -20,9 +21,13 @@ pub enum ForceError {
 }
 
 impl Recovering {
-    /// The frames that make this replica the only voter; none if it already is. They must be
-    /// durable before the replica starts again.
-    pub fn force_alone(mut self, at_us: u64) -> Result<Vec<Append>, ForceError> {
+    /// The frames that make this replica the only voter. They must be durable before the replica
+    /// starts again. `blocks` come first, so no crash leaves it alone without them.
+    pub fn force_alone(
+        mut self,
+        at_us: u64,
+        blocks: impl IntoIterator<Item = Bytes>,
+    ) -> Result<Vec<Append>, ForceError> {
         let (shard, site) = (self.config.shard, self.config.site);
         if self.config.witnesses.contains(&site) {
             return Err(ForceError::Witness);
@@ -32,15 +37,13 @@ impl Recovering {
         let committed = self.members;
         self.state.commit = last;
         while self.next_committed().is_some() {}
-        if committed.is_alone(site) && self.members.is_alone(site) {
-            return Ok(Vec::new());
-        }
         if !committed.is_voter(site) && !self.members.is_voter(site) {
             return Err(ForceError::NotVoter(shard));
         }
         let by = By { at_us, forced: true, ..By::default() };
         let term = self.state.term.max(last_term) + 1;
         let mut out = Vec::from_iter(self.begins_anew().map(Append::Base));
+        self.append_offline(blocks, term, &mut out);
         if self.members.is_joint() {
             self.force(&ConfChangeV2::default(), term, &mut out);
         }

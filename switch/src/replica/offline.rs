@@ -17,11 +17,20 @@ impl Recovering {
         self.members.is_alone(site).then_some(())?;
         let term = self.state.term.max(last_term) + 1;
         let mut out = Vec::from_iter(self.begins_anew().map(Append::Base));
+        self.append_offline(blocks, term, &mut out);
+        out.push(Append::HardState(HardState { term, vote: site, commit: self.store.last() }));
+        Some(out)
+    }
+
+    pub(super) fn append_offline(
+        &mut self,
+        blocks: impl IntoIterator<Item = Bytes>,
+        term: u64,
+        out: &mut Vec<Append>,
+    ) {
         for block in blocks {
             let entry = store::entry(self.store.last() + 1, term, block);
             out.push(Append::Block(entry.clone(), self.store.append(entry)));
         }
-        out.push(Append::HardState(HardState { term, vote: site, commit: self.store.last() }));
-        Some(out)
     }
 }

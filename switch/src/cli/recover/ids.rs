@@ -81,7 +81,7 @@ impl NewIds {
     }
 
     /// A shard's blocks. A level is alone in its block.
-    fn blocks(&self, shard: u16) -> impl Iterator<Item = Bytes> {
+    pub(super) fn blocks(&self, shard: u16) -> impl Iterator<Item = Bytes> {
         let rises = self.levels[usize::from(shard)] < self.level();
         let level = rises.then_some(Record::Level(self.level().number()));
         // They come before the ids, by which other shards see that shard 0 has them.

@@ -536,6 +536,23 @@ fn forcing_that_was_cut_short_at_any_frame_is_finished_by_forcing_again() {
     }
 }
 
+/// The block stands for the records that move ids and hold channels.
+#[test]
+fn forcing_that_was_cut_short_lets_no_site_lead_without_its_blocks() {
+    let mut cluster = Cluster::led(3);
+    let site = cluster.site(2);
+    let before = site.durable;
+    site.decree_after(Some(Bytes::from_static(b"hold")), config(2, 3));
+    for durable in before..=site.log.len() {
+        site.durable = durable;
+        let mut again = site.restarted(config(2, 3));
+        again.turn();
+        again.turn();
+        let holds = again.applied.iter().any(|(.., block)| block == b"hold");
+        assert_eq!([again.leads.is_some(), holds], [durable == site.log.len(); 2]);
+    }
+}
+
 /// The library asks nobody when there is one voter, even if that is another site.
 #[test]
 fn a_removed_leader_confirms_no_read_beside_the_only_voter() {
@@ -561,20 +578,24 @@ fn a_removed_leader_confirms_no_read_beside_the_only_voter() {
 
 #[test]
 fn a_site_without_a_vote_is_not_forced() {
-    let learner = Recovering::new(config(4, 3)).force_alone(1);
+    let learner = Recovering::new(config(4, 3)).force_alone(1, []);
     assert_eq!(learner.unwrap_err(), ForceError::NotVoter(0));
     let witness = ReplicaConfig { witnesses: vec![1], ..config(1, 3) };
-    let witness = Recovering::new(witness).force_alone(1);
+    let witness = Recovering::new(witness).force_alone(1, []);
     assert_eq!(witness.unwrap_err(), ForceError::Witness);
 }
 
 impl Site {
     /// Its process ends, and its log is forced to go on alone.
     fn decree(&mut self, config: ReplicaConfig) {
+        self.decree_after(None, config);
+    }
+
+    fn decree_after(&mut self, block: Option<Bytes>, config: ReplicaConfig) {
         let log = &self.log[..self.durable];
         let (_, recovering) = read_back(config.clone(), beginning(&config), log, None).unwrap();
         self.log.truncate(self.durable);
-        self.log.extend(recovering.force_alone(9).unwrap());
+        self.log.extend(recovering.force_alone(9, block).unwrap());
         self.durable = self.log.len();
         *self = self.restarted(config);
     }
