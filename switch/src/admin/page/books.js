@@ -58,6 +58,14 @@ export function file_name(what, query) {
   return `${[what, query.mch, query.tag, query.tag_value, from, to !== from && to].filter(Boolean).join("_")}.csv`;
 }
 
+/** Refuses a file while the form shows other filters than the view has: all shops' figures would pass for one's. */
+export function require_applied() {
+  const inputs = document.querySelector(".filters")?.querySelectorAll("input") ?? [];
+  if ([...inputs].some(({ value, defaultValue }) => value.trim() !== defaultValue.trim())) {
+    throw new Failure("input", "You have changed the filters: press “Apply” first");
+  }
+}
+
 /** @param {string} page @param {Query} query */
 function days(page, query) {
   const { from, to } = span(query);

@@ -6,7 +6,7 @@ import { answer, series } from "./live.js";
 /** @type {typeof import("uplot")} */
 const Plot = /** @type {any} */ (globalThis).uPlot;
 const colour = (/** @type {string} */ name) => getComputedStyle(document.documentElement).getPropertyValue(name).trim();
-const rate = (/** @type {number | null | undefined} */ value) => (value == null ? "–" : `${+value.toFixed(value < 10 ? 1 : 0)}`);
+const rate = (/** @type {number | null | undefined} */ value) => (value == null ? "–" : `${+value.toFixed(value < 1 ? 2 : value < 100 ? 1 : 0)}`);
 
 /**
  * The values between two gaps, which need a point: no line reaches them.

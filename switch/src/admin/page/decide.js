@@ -61,6 +61,7 @@ const request = ({ mch_id, out_trade_no, out_refund_no, currency }, { choice, am
 
 /** @param {InDoubt} item @param {Query} values */
 const form = (item, { choice }) => html`<p>${item.asked} ${item.answered}</p>
+  ${item.number ? html`<p>Our number at the service: ${copyable(item.number)}</p>` : nothing}
   <fieldset><legend>What does ${item.channel_name} show? Look it up there, and never guess.</legend>
     ${choices(item).map(([value, text, meaning]) => html`<label class="choice"><input type="radio" name="choice" value=${value} required>
       <span>${text}<small class="aside">${meaning}</small></span></label>`)}</fieldset>

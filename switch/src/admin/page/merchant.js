@@ -7,7 +7,7 @@ import { ask } from "./dialog.js";
 import { minute, moment, money, number, parse_amount, percent, sentence } from "./format.js";
 import { aside, card, empty, facts, field, heading, loaded, meter, notice, select, state, table, written } from "./parts.js";
 import { WATCHER, risk_card } from "./risk.js";
-import { AMOUNTS, RATES } from "./words.js";
+import { AMOUNTS, RATES, SERVICES, word } from "./words.js";
 
 /** @import { Page, Query, Visit } from "./address.js" */
 /** @import { Watched } from "./api.js" */
@@ -60,7 +60,8 @@ function change_limit(merchant, limit, after) {
     action: "Change the limit",
     run: async values => {
       const { done, warning } = await post("/v1/limit", limit_request(merchant, limit, values).body);
-      return warning ? ["wait", `${sentence(done)} ${sentence(warning)}`] : ["good", sentence(done)];
+      const changed = sentence(done).replace(limit.key, key => `“${RATES[key] ?? AMOUNTS[key]}”`);
+      return warning ? ["wait", `${changed} ${sentence(warning)}`] : ["good", changed];
     },
     after,
   });
@@ -115,16 +116,16 @@ function shown(merchant, after, risk) {
       ${may_change() ? html`<button @click=${() => suspend(merchant, !is_stopped, after)}>${is_stopped ? "Resume" : "Suspend"}</button>` : nothing}`)}
     ${suspended ? notice("bad", html`<span>${suspended.operator === WATCHER ? "A risk rule froze" : `${suspended.operator} suspended`} it on ${moment(suspended.since_ms)}, with the note “${written(suspended.note)}”. Its new payments are refused.</span>`) : nothing}
     <div class="split"><div class="stack">${card("Accepted today", use_today(merchant))}
-      ${risk}
       ${card("Accounts at payment services", accounts.length
-        ? facts(accounts.map(({ service, account, own }) => [service, html`${account}${aside(own ? "" : "shared with other merchants")}`]))
+        ? html`<div class="long">${facts(accounts.map(({ service, account, own }) =>
+          [word(service, SERVICES), html`${account}${aside(own ? "" : "shared with other merchants")}`]))}</div>`
         : html`<p class="soft">None. <code>payswitch admin account</code> names one.</p>`)}
       ${card("Access", facts([
         ["Keys", keys.map(({ key_id, kind }) => `${key_id} (${kind})`).join(", ") || "None"],
         ["Gateways", gateways.join(", ") || "All"],
         ["Addresses", addresses.join(", ") || "All"],
       ]))}</div>
-      ${card("Limits", limit_table(merchant, after))}</div>`;
+      <div class="stack">${card("Limits", limit_table(merchant, after))}${risk}</div></div>`;
 }
 
 /** @param {Visit} visit @returns {Page} */

@@ -5,7 +5,7 @@ import { address, go, submitted } from "./address.js";
 import { get, watch } from "./api.js";
 import { count, minute, money, number } from "./format.js";
 import { aside, empty, field, heading, loaded, merchant_link, select, state, table } from "./parts.js";
-import { STATES } from "./words.js";
+import { SERVICES, STATES, word } from "./words.js";
 
 /** @import { Page, Query, Visit } from "./address.js" */
 /** @import { Watched } from "./api.js" */
@@ -21,7 +21,7 @@ const used_today = ({ today }) => (today.some(({ used }) => used)
 const merchant_table = merchants => table([
   { name: "Merchant", cell: ({ id }) => merchant_link(id) },
   { name: "Status", cell: ({ status }) => state(status) },
-  { name: "Accounts at", cell: ({ accounts }) => accounts.map(({ service }) => service).join(", ") || "–", kind: "more" },
+  { name: "Accounts at", cell: ({ accounts }) => accounts.map(({ service }) => word(service, SERVICES)).join(", ") || "–", kind: "more" },
   { name: "Payments per minute", cell: ({ limits, later }) => html`${number(limits.pay_per_minute)}${aside(later && `limits changed until ${minute(later[0].from_ms)}`)}`, kind: "n more" },
   { name: "Accepted today", cell: used_today, kind: "n" },
 ], merchants);

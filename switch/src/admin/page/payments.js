@@ -3,7 +3,7 @@
 import { html, nothing } from "./lit-html.js";
 import { address, go, payment_address } from "./address.js";
 import { file, site_now } from "./api.js";
-import { OPEN, file_name, filters, gaps, offset_of, paged, parameters, span_text } from "./books.js";
+import { OPEN, file_name, filters, gaps, offset_of, paged, parameters, require_applied, span_text } from "./books.js";
 import { clock, count, decimal, moment } from "./format.js";
 import { channel_name } from "./live.js";
 import { Download, aside, empty, heading, loaded, merchant_link, state, table, time, written } from "./parts.js";
@@ -56,7 +56,10 @@ export function open({ query, signal }) {
   const asked_ms = site_now(), is_open = OPEN.includes(query.state), download = new Download();
   /** @type {ReturnType<typeof paged<Line>>} */
   const { watched, more } = paged(signal, "lines", () => parameters(query));
-  const csv = async () => file("/v1/books/export", { ...parameters(query), format: "csv", excel: true });
+  const csv = async () => {
+    require_applied();
+    return file("/v1/books/export", { ...parameters(query), format: "csv", excel: true });
+  };
   const none = (/** @type {number | undefined} */ back_to) => (back_to
     ? empty(`Nothing matches back to ${moment(back_to)}`, "The search has not reached the first day yet. Go on with “Show older”.")
     : empty(`No ${is_open ? "open" : "finished"} payment ${span_text(query)} matches`, "Choose other days, or clear the filters. The search field finds a payment by any of its numbers, however old."));

@@ -4,6 +4,7 @@ import { html, nothing } from "./lit-html.js";
 import { get, watch } from "./api.js";
 import { capital, clock, count, money } from "./format.js";
 import { aside, card, facts, loaded, table, time } from "./parts.js";
+import { word } from "./words.js";
 
 /** @import { Watched } from "./api.js" */
 /**
@@ -15,6 +16,18 @@ import { aside, card, facts, loaded, table, time } from "./parts.js";
 /** The operator that freezes name. */
 export const WATCHER = "risk.watcher";
 const FINDINGS_MAX = 10;
+/** What each rule finds. @type {Record<string, string>} */
+const RULES = {
+  addresses: "if payers at a till come from many networks",
+  device: "if one device pays at many merchants",
+  night: "if many small payments come at night",
+  takings: "if today is far above the mean day",
+};
+const MODES = { observe: "Only lists a finding", alarm: "Raises an alarm", freeze: "Freezes the merchant" };
+
+/** @param {Report["modes"]} modes */
+const rule_list = modes =>
+  facts(Object.entries(modes).map(([rule, mode]) => [capital(rule), html`${word(mode, MODES)}${aside(RULES[rule])}`]));
 
 /** @param {Means[]} means */
 const mean_table = means => table([
@@ -34,7 +47,7 @@ const shown = ({ as_of, modes, findings, more, means }) => html`
   ${findings.length ? finding_table(findings) : html`<p class="soft">No finding since this site started.</p>`}
   ${more ? html`<p class="soft"><code>payswitch admin risk</code> lists earlier ones.</p>` : nothing}
   ${means.length ? mean_table(means) : nothing}
-  ${facts(Object.entries(modes).map(([rule, mode]) => [capital(rule), capital(mode)]))}
+  ${rule_list(modes)}
   <small>${as_of ? `Payments are counted up to ${clock(as_of)}.` : "The books have not counted all payments."}</small>`;
 
 /** The view of a merchant's card. A site without books has none. @param {string} mch @param {AbortSignal} signal */

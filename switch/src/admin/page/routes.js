@@ -66,7 +66,7 @@ function drain({ rules, channels }, { number, name, drained: was_drained, last_o
   const effect = (/** @type {Rule} */ rule) => {
     const others = channels.filter(it => it.number !== number && !it.drained && it.health !== "down" && rule.channels.some(of => of.number === it.number));
     const left = last_of.includes(rule.index) ? html`<b class="bad">no channel is left, so they are refused.</b>`
-      : `${others.map(it => it.name).join(" and ")} may take them. Those that need the wallet of ${name} are refused.`;
+      : `${others.map(it => it.name).join(" and ")} ${others.length === 1 ? "is" : "are"} left. A payment that only ${name} can take is refused.`;
     return html`<li><b>${matches(rule)}</b> (${rule_name(rule.index)}): ${left}</li>`;
   };
   ask({
@@ -77,7 +77,11 @@ function drain({ rules, channels }, { number, name, drained: was_drained, last_o
         <ul>${rules.filter(rule => rule.channels.some(of => of.number === number)).map(effect)}</ul>`),
     action: `${verb} ${name}`,
     is_grave: !was_drained,
-    run: async () => ["good", sentence((await post("/v1/channel/drain", { channel: number, drained: !was_drained })).done)],
+    run: async () => {
+      const { done } = await post("/v1/channel/drain", { channel: number, drained: !was_drained });
+      // No page shows a channel's number.
+      return ["good", sentence(done).replace(`Channel ${number} `, () => `Channel ${name} `)];
+    },
     after,
   });
 }
@@ -96,7 +100,7 @@ function channel_table(routes, after) {
     { name: "Share", cell: it => percent(it.share), kind: "n" },
     { name: "Attempts", cell: it => number(it.recent.finished), kind: "n more" },
     { name: "Approved", cell: it => approved(it.recent), kind: "n more" },
-    { name: "The hour before", cell: it => approved(it.hour_before), kind: "n more" },
+    { name: "Approved, hour before", cell: it => approved(it.hour_before), kind: "n more" },
     ...(may_change() ? [{ name: "", cell: control, kind: "n" }] : []),
   ], routes.channels);
 }

@@ -89,8 +89,10 @@ function tiles(shards, sites) {
 export function open() {
   const view = () => {
     const status = answer?.own.status;
+    const lead = status?.sites.length === 1 ? "This is the only site, so no other can take over from it."
+      : "To switch away from a site, drain it: it hands its shards to the others, and no payment fails.";
     return html`${heading("Sites")}
-      <p class="lead">To switch away from a site, drain it: it hands its shards to the others, and no payment fails.</p>
+      <p class="lead">${lead}</p>
       ${status ? html`<div class="stack ${silent_ms ? "old" : ""}">
         <section class="sites" aria-label="Sites">${status.sites.map(site => site_card(site, control(site)))}</section>
         ${card("Shards by leader", tiles(status.shards, status.sites))}</div>` : nothing}`;

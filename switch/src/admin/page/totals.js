@@ -3,7 +3,7 @@
 import { html, nothing } from "./lit-html.js";
 import { address, go, submitted } from "./address.js";
 import { get, site_now, watch } from "./api.js";
-import { file_name, filters, gaps, offset_of, parameters, span, span_text } from "./books.js";
+import { file_name, filters, gaps, offset_of, parameters, require_applied, span, span_text } from "./books.js";
 import { clock, count, day_text, decimal, money, number } from "./format.js";
 import { channel_name } from "./live.js";
 import { Download, card, empty, heading, loaded, table, tabs, written } from "./parts.js";
@@ -138,7 +138,10 @@ export function open({ query, signal }) {
     const { lines } = await get("/v1/books/lines", { mch: query.mch }, signal);
     return [...new Set(lines.flatMap((/** @type {{ tags: object | null }} */ line) => Object.keys(line.tags ?? {})))].sort().slice(0, 4);
   });
-  const save = (/** @type {Block[]} */ all) => download.button("Save as CSV", file_name("totals", query), async () => csv(query, all));
+  const save = (/** @type {Block[]} */ all) => download.button("Save as CSV", file_name("totals", query), async () => {
+    require_applied();
+    return csv(query, all);
+  });
   const view = () => html`${heading("Totals", html`<button @click=${() => go(location.hash)}>Refresh</button>
       ${totals.value?.all.length ? save(totals.value.all) : nothing}`)}
     ${filters("totals", query)}${group_by(query, tags.value ?? [])}${download.notice()}

@@ -52,6 +52,9 @@ export const METHODS = { QR_CODE: "QR code", MICROPAY: "Payer's code", WALLET: "
 /** @type {Record<string, string>} */
 export const SCENES = { POS: "Shop counter", WEB: "Web page", APP: "App", UNATTENDED: "Unattended device", RECURRING: "Recurring charge" };
 
+/** Where a merchant has accounts. @type {Record<string, string>} */
+export const SERVICES = { wechatpay: "WeChat Pay", alipay: "Alipay", unionpay: "UnionPay", iso8583: "Card acquirer" };
+
 /** What a line of the books is. @type {Record<string, string>} */
 export const KINDS = { payment: "Payment", refund: "Refund", reversal: "Reversal", orphan: "Late charge given back" };
 
