@@ -24,7 +24,9 @@ fn load(browser: &str, dir: &Path, page: &Path) -> (String, Vec<String>) {
         .unwrap();
     assert!(output.status.success(), "{}", tests::text(&output));
     let errors = String::from_utf8_lossy(&output.stderr);
-    let console = errors.lines().filter(|line| line.contains(":CONSOLE")).map(str::to_owned);
+    // The browser's own pages write there, too.
+    let is_ours = |line: &&str| line.contains(":CONSOLE") && !line.contains("chrome://");
+    let console = errors.lines().filter(is_ours).map(str::to_owned);
     let document = String::from_utf8_lossy(&output.stdout);
     let shown = document.split("<body>").nth(1).and_then(|body| body.split("<script").next());
     (shown.unwrap_or_default().to_owned(), console.collect())

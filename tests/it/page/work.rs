@@ -218,7 +218,7 @@ fn every_page_fits_a_telephone_and_a_keyboard(desk: &mut Desk) {
     let (story, in_doubt) = (story_of(ORDER), story_of(IN_DOUBT));
     let views = [
         ("", "Today's takings"),
-        ("payments?mch=M000001&tag=till&tag_value=%3D1%2B1", ORDER),
+        ("payments?mch=M000001&tag=till&tag_value=%3D1%2B1%3B%3D2", ORDER),
         (&story, "Time line"),
         (&in_doubt, "Go to the decision"),
         ("search?q=M000001", "Its payments"),
