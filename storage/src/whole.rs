@@ -246,7 +246,8 @@ impl<S: Source, F: Files> WholeLog<S, F> {
         let header;
         let begin = match &part.released {
             _ if first == 1 => Begin::Log,
-            Some(released) if first == begins => Begin::Released(released),
+            // A part that ends before the log does may not reach the anchors.
+            Some(released) if first == begins && last.is_none() => Begin::Released(released),
             _ => match self.first_block(first)? {
                 Some(block) if is_zero(&block) && self.is_spare(first, begins) => return Ok(None),
                 Some(block) => {

@@ -169,6 +169,25 @@ fn archives_that_are_gone_are_named_and_the_rest_is_read() {
 }
 
 #[test]
+fn the_first_segment_is_read_alone_although_an_anchor_lies_behind_it() {
+    let (mut node, mut log) = Node::new(3);
+    node.write(&mut log, 30);
+    // A block of another shard keeps the log from here on.
+    let (kind, term, chain) = (FrameKind::Block, 1, chain_next(&CHAIN_START, b""));
+    log.append(&Frame { kind, shard: 1, term, index: 1, chain, payload: b"" }).unwrap();
+    node.write(&mut log, 60);
+    let checkpoints = [(0, 85, node.chains[85]), (1, 0, CHAIN_START)]
+        .map(|(shard, index, chain)| Checkpoint { shard, index, term, chain });
+    let mut release = log.plan_release(&checkpoints).unwrap().unwrap();
+    let first = release.first();
+    release.run().unwrap();
+
+    let mut whole = WholeLog::over(node.disk.clone(), node.disk.clone()).unwrap();
+    let report = whole.read(first..=first, &mut |_| ControlFlow::Continue(()));
+    assert_eq!(report.unwrap().segments, 1);
+}
+
+#[test]
 fn a_missing_segment_of_the_log_itself_is_no_gap() {
     let node = archived(0);
     let first = sizes(&node).len() as u64 + 1;
