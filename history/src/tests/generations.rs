@@ -241,3 +241,18 @@ fn an_early_load_writes_nothing_and_is_repeated_if_the_store_has_changed() {
         (0..900).for_each(|n| assert_eq!(history.find(&digest(0, n)).unwrap(), Some((0, n))));
     }
 }
+
+#[test]
+fn a_new_table_with_the_number_of_a_deleted_one_is_no_damage() {
+    let dir = dir();
+    let history = open(dir.path());
+    (0..4).for_each(|n| put(&history, n..n + 1));
+    let mut slow = Scrub::default();
+    history.scrub(&mut slow).unwrap();
+    merge_all(&history);
+    // The next put reopens the tables of keys. None is left, so their numbers begin anew.
+    history.put(0, 1, &mut [5, 4].map(|sequence| row(0, sequence, 0)).into_iter()).unwrap_err();
+    (4..8).for_each(|n| put(&history, n..n + 1));
+    while history.scrub(&mut slow).unwrap().is_some() {}
+    assert!(!history.is_damaged());
+}
