@@ -5,8 +5,10 @@ use super::*;
 use crate::config::card_channel;
 use crate::engine::config::{CardConfig, CardRefunds, TracePeriod};
 use crate::engine::input::{Input, PayInput};
+use crate::engine::order::RefundKind;
 use crate::engine::payer::tests::content;
-use crate::engine::{Engine, Level};
+use crate::engine::record::Record;
+use crate::engine::{Engine, Level, first_id};
 use protocol::channel::ChannelStatus::{Declined, NotFound, Reversed, Success, Unavailable};
 use protocol::code::{OrderState, RefundState};
 
@@ -335,4 +337,39 @@ fn a_leader_that_winds_down_starts_nothing_and_waits_for_committed_results() {
         world.settle();
         assert!(!world.engine.awaits_host());
     }
+}
+
+/// A restore at the start of an hour, with the channel released at once. "a" was paid before it.
+fn restored() -> (World, Send) {
+    let mut world = world();
+    // The driver's clock starts before the epoch of ids.
+    world.jump(world.now.mono_us + 100 * 86_400 * SECOND);
+    let purchase = world.paid("a", 100);
+    let first = first_id(world.now.wall_us / 1000).unwrap();
+    Record::FirstId(first).append(world.now.wall_us, &mut world.out.block);
+    world.settle();
+    world.engine.restore_of_first = first;
+    (world, purchase)
+}
+
+#[test]
+fn no_trace_number_is_taken_in_the_period_of_a_restore() {
+    let (mut world, _) = restored();
+    assert_eq!(world.paid("b", 100).channel, 2);
+    assert_eq!(refund_code(&mut world, "a", "r", 1), Code::ChannelUnavailable);
+    world.jump(world.now.mono_us + 3_600 * SECOND);
+    assert_eq!(named(&world.charged("c", 100)).1, TRACES[1]);
+    assert_eq!(refund_code(&mut world, "a", "r", 1), Code::Ok);
+}
+
+#[test]
+fn a_refund_of_the_switch_goes_to_operators_in_the_period_of_a_restore() {
+    let (mut world, purchase) = restored();
+    let (sequence, kind) = (purchase.operation.sequence, RefundKind::Reversal);
+    world.engine.start_refund_of_our_own(sequence, kind, 1, 100, world.now, &mut world.out);
+    world.settle();
+    world.pass(300 * SECOND);
+    world.nothing_sent();
+    assert!(has_alarm(&world, AlarmKind::Manual));
+    world.assert_follower_agrees();
 }
