@@ -21,10 +21,14 @@ pub(crate) fn back_up(deployment: &Deployment) {
     copy(&deployment.file("data/site-1"), &deployment.file("backup"));
 }
 
-/// Puts the backup in place, and returns what the command prints.
-pub(crate) fn restore(deployment: &Deployment) -> String {
+pub(crate) fn put_back(deployment: &Deployment) {
     fs::remove_dir_all(deployment.file("data/site-1")).unwrap();
     copy(&deployment.file("backup"), &deployment.file("data/site-1"));
+}
+
+/// Puts the backup in place, and returns what the command prints.
+pub(crate) fn restore(deployment: &Deployment) -> String {
+    put_back(deployment);
     done(&deployment.configured(1, "recover", &["--restored"]))
 }
 

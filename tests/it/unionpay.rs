@@ -5,7 +5,7 @@
 use std::process::{Command, Output};
 
 use books::Day;
-use loadgen::cluster::SiteFaults;
+use loadgen::cluster::{Setup, SiteFaults};
 use protocol::channel::{charge_number, order_digest};
 use protocol::id::{MchId, OutTradeNo};
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use tests::gateway::now_ms;
 use tests::http::{get, send};
 use tests::{Deployment, Process, binaries, done, text, wait_until};
 
-use crate::restore::{back_up, restore};
+use crate::restore::{back_up, put_back, restore};
 
 const MERCHANT: &str = "M000001";
 const PAYERS_CODE: &str = "6220001234567890123";
@@ -310,6 +310,50 @@ fn no_secret_is_shown(world: &World) {
 
 #[test]
 fn a_restore_holds_the_channels_until_an_operator_has_reconciled() {
+    channels_are_held_after(restore);
+}
+
+#[test]
+fn a_forced_quorum_holds_the_channels_until_an_operator_has_reconciled() {
+    channels_are_held_after(|deployment| {
+        put_back(deployment);
+        force_quorum(deployment)
+    });
+}
+
+#[test]
+fn the_survivor_of_three_sites_starts_with_held_channels() {
+    let deployment = Deployment::of(Setup { founders: 3, merchants: 2, ..Setup::default() });
+    let _channel = deployment.channel(&[]);
+    let sites = [1, 2, 3].map(|site| deployment.start_site(site));
+    wait_until("site 1 is ready", || deployment.status().is_ok_and(|it| it["ready"] == true));
+    drop(sites);
+    let (_service, base) = start_service(&deployment, "");
+    configure(&deployment, &base);
+    let said = force_quorum(&deployment);
+    assert!(said.contains("12 of 12 shards forced"), "{said}");
+
+    let _site = deployment.serve();
+    let held = || {
+        let status = text(&deployment.admin(&["status"]));
+        [1, 2, 3].map(|number| status.contains(&format!("channel {number} is held")))
+    };
+    wait_until("UnionPay's channels are held", || held() == [false, true, true]);
+    done(&deployment.admin(&["channel", "undrain", "2"]));
+    wait_until("one is released", || held() == [false, false, true]);
+}
+
+/// Makes site 1 the only voter, and returns what the command prints.
+fn force_quorum(deployment: &Deployment) -> String {
+    let (config, file) = (deployment.config(), deployment.site_file(1));
+    let phrase =
+        format!("lose acknowledged payments of {:0>16}\n", config["cluster"].as_str().unwrap());
+    let recover = ["recover", "--force-quorum", "--config", file.to_str().unwrap()];
+    done(&deployment.payswitch_typed(&recover, &phrase))
+}
+
+/// `recover` goes back to the backup, and returns what its command prints.
+fn channels_are_held_after(recover: fn(&Deployment) -> String) {
     let mut world = World::new("");
     world.charge("old");
     world.ends("old", "PAID");
@@ -324,7 +368,7 @@ fn a_restore_holds_the_channels_until_an_operator_has_reconciled() {
     world.ends("old/refunds/lost", "SUCCESS");
 
     world.site = None;
-    let said = restore(&world.deployment);
+    let said = recover(&world.deployment);
     assert!(
         said.contains("channel 2 (unionpay-code) is held") && !said.contains("channel 1"),
         "{said}"

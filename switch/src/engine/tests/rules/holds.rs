@@ -91,6 +91,41 @@ fn queries_go_on_and_a_refund_of_the_switch_waits_for_the_release() {
 }
 
 #[test]
+fn operators_settle_a_waiting_refund_that_the_lost_log_has_paid() {
+    let mut world = world();
+    let charge = world.charged("a", 100);
+    world.evidence(charge.operation, Evidence::Lost);
+    world.close("a");
+    world.settle();
+    hold(&mut world);
+    let query = next(&mut world, Operation::Query);
+    world.answer(&query, ChannelStatus::Success);
+    let number = world.view("a").refunds[0].out_refund_no;
+    for (moved, state) in [(false, OrderState::Processing), (true, OrderState::Closed)] {
+        world.decide(Some(number.as_str()), moved, "ben");
+        world.settle();
+        assert_eq!(world.query("a").state, state);
+    }
+    drain(&mut world, false);
+    world.pass(3_600 * SECOND);
+    world.nothing_sent();
+    assert_eq!(world.query("a").refunded, 100);
+    world.assert_follower_agrees();
+}
+
+#[test]
+fn a_refund_under_way_is_not_for_operators_without_a_hold() {
+    let mut world = world();
+    world.paid("a", 100);
+    drain(&mut world, true);
+    world.refund("a", "r", 10);
+    world.settle();
+    world.decide(Some("r"), true, "ben");
+    world.settle();
+    assert_eq!(world.query("a").refunded, 0);
+}
+
+#[test]
 fn a_shard_that_is_ahead_of_shard_0_holds_the_channel() {
     let (mut first, mut other) = (world(), world());
     other.paid("a", 100);
