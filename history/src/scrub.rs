@@ -56,7 +56,9 @@ impl Scrub {
         if self.reading.is_none() {
             self.reading = table.open(|path| Reading::open(path, self.from_disk))?;
         }
-        let bytes = self.reading.as_mut().map_or(Ok(0), |reading| reading.step(table))?;
+        let read = self.reading.as_mut().map_or(Ok(0), |reading| reading.step(table));
+        // A reopened store may have given a deleted table's number to a new one.
+        let bytes = table.open(|_| read)?.unwrap_or(0);
         if bytes == 0 {
             self.reading = None;
             tables.pop();
