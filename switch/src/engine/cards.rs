@@ -53,10 +53,23 @@ impl Engine {
         self.leading.at_host.iter().any(|sequence| self.is_at_host(*sequence))
     }
 
-    /// The trace numbers that this shard has used at a channel in the current period.
+    /// The trace numbers that this shard has used at a channel in the current period. In that of a
+    /// restore all count as used, because the lost log may have taken any.
     pub fn traces_used(&self, channel: u16, now: Now) -> u64 {
+        let Some(cards) = self.cards(channel) else { return 0 };
+        let period = cards.period.at(now.wall_us);
+        // This leader's clock may still be in the period before.
+        let is_lost = |at_us| (period..=period + 1).contains(&cards.period.at(at_us));
+        if self.ids.restored_us().is_some_and(is_lost) {
+            return cards.share();
+        }
         let traces = if self.term.is_some() { &self.leading.traces } else { &self.traces };
-        self.cards(channel).map_or(0, |cards| traces.used(channel, cards.period, now.wall_us))
+        traces.used(channel, cards.period, now.wall_us)
+    }
+
+    /// Whether a card channel has a trace number that is new in the current period.
+    pub(super) fn has_trace(&self, channel: u16, now: Now) -> bool {
+        self.cards(channel).is_some_and(|cards| self.traces_used(channel, now) < cards.share())
     }
 
     pub(super) fn cards(&self, channel: u16) -> Option<&CardConfig> {

@@ -60,6 +60,11 @@ impl Ids {
         self.runs.last().map_or(0, |run| run.id)
     }
 
+    /// The time of the newest restore, Unix microseconds: the inverse of [`first_id`].
+    pub(super) fn restored_us(&self) -> Option<u64> {
+        self.runs.last().map(|run| (EPOCH_MS + run.id / IDS_PER_MS) * 1000)
+    }
+
     /// The highest id that this log is about to issue, with `sequence` as its next payment.
     fn next(&self, sequence: u64) -> u64 {
         self.id(sequence).max(self.next_event)

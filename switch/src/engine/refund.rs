@@ -198,6 +198,8 @@ impl Engine {
         });
         let Some(amount) = Amount::new(minor) else { return NIL };
         let channel = self.orders.purchase(sequence, attempt).map(|_| order.attempt.channel);
+        // The host would take a used number for a repeat. A refund without one goes to operators.
+        let channel = channel.filter(|it| self.has_trace(*it, now));
         let trace = channel.and_then(|it| Some((it, self.take_trace(it, sequence, now)?)));
         let state = &self.brought_along(sequence);
         let record = RefundStart {

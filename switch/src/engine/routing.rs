@@ -67,9 +67,9 @@ impl Engine {
     /// The route of a payment's next attempt; `None`: it gets none.
     fn next_choice(&self, sequence: u64) -> Option<Choice> {
         let order = &self.orders[sequence];
+        // A purchase is the last attempt also where this site has no contract of its channel.
         let may_go_on = self.contract(order.attempt.channel).rules.may_fail_over
-// Also where this site has no contract of the card channel.
-&& self.orders.purchase(sequence, order.attempt.ordinal).is_none();
+            && self.orders.purchase(sequence, order.attempt.ordinal).is_none();
         (may_go_on && order.attempt.ordinal < ATTEMPTS_MAX).then_some(())?;
         let wish = Wish {
             method: order.method,

@@ -32,7 +32,7 @@ struct Start {
 
 impl TracePeriod {
     /// The number of the period that holds this Unix time.
-    fn at(self, wall_us: u64) -> u64 {
+    pub(super) fn at(self, wall_us: u64) -> u64 {
         match self {
             Self::Hour => wall_us / 3_600_000_000,
             Self::Day => wall_us / 86_400_000_000,
@@ -41,7 +41,8 @@ impl TracePeriod {
 }
 
 impl CardConfig {
-    fn share(&self) -> u64 {
+    /// The numbers of one shard.
+    pub(super) fn share(&self) -> u64 {
         u64::from(TRACE_MAX) / u64::from(self.shards)
     }
 

@@ -4,6 +4,7 @@
 //! None of this is in the log: a new leader assumes that each was sent. Tested in
 //! `tests/rules/cards.rs`.
 
+use super::Subject;
 use crate::engine::Engine;
 use crate::engine::attempt::Asked;
 use crate::engine::config::CardRefunds;
@@ -31,7 +32,9 @@ impl Engine {
     /// Whether the contract forbids sending this refund, or sending it again.
     pub(in crate::engine) fn refund_is_spent(&self, case: u32) -> bool {
         let Some(open) = self.leading.resolver.cases.get(case) else { return false };
+        let Subject::Refund(place) = open.subject else { return false };
         self.cards(open.channel).is_some_and(|cards| match cards.refunds {
+            _ if self.orders.refunds.get(place).is_some_and(|it| it.trace.is_none()) => true,
             CardRefunds::Advice => false,
             CardRefunds::Request => open.sent,
             CardRefunds::Off => true,
