@@ -33,7 +33,8 @@ impl Refund {
 }
 
 impl Engine {
-    /// Finds the attempt or refund that a decision is about. It must be MANUAL.
+    /// Finds the attempt or refund that a decision is about. It must be MANUAL, or a refund at a
+    /// held channel.
     pub(super) fn find_undecided(
         &self,
         (mch_id, out_trade_no, out_refund_no): (&MchId, &OutTradeNo, Option<&OutRefundNo>),
@@ -53,7 +54,7 @@ impl Engine {
         let refund = self
             .orders
             .refunds_of(sequence)
-            .filter(|(_, refund)| refund.state == RefundState::Manual && !refund.ending)
+            .filter(|(_, refund)| self.is_for_operators(refund) && !refund.ending)
             .find(|(_, refund)| wanted(refund));
         if let Some((place, _)) = refund {
             return Ok(Subject::Refund(place));
@@ -65,6 +66,14 @@ impl Engine {
         subject.ok_or_else(|| {
             format!("it is {}, and nothing of it waits for an operator", order.state.name())
         })
+    }
+
+    /// A lost part of the log may have paid a refund under another time or trace number. No query
+    /// finds that, and the channel's release would send it again.
+    fn is_for_operators(&self, refund: &Refund) -> bool {
+        let attempt = self.orders.attempt(refund.sequence, refund.attempt);
+        let is_held = attempt.is_some_and(|attempt| self.is_held(attempt.channel));
+        refund.state == RefundState::Manual || is_held && refund.is_open() && !refund.proposed
     }
 
     /// Blocks any other outcome of the subject. Returns its payment's sequence and its ordinal.
@@ -404,6 +413,11 @@ fn weigh_refund(refund: &Refund, word: Word) -> Result<Money, String> {
              say --moved when its money went back, --not-moved when it did not"
                 .into(),
         ),
+        (Word::NotMoved, _) if refund.state == RefundState::Processing => {
+            Err("a refund that has not moved needs no decision: it goes on when its channel is \
+                 released"
+                .into())
+        }
         (Word::NotMoved, last @ (Class::Pending | Class::Integrity)) => {
             let last = match last {
                 Class::Pending => "works on this refund",

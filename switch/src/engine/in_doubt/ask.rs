@@ -8,8 +8,8 @@ use crate::engine::order::{AttemptState, CancelCause};
 use crate::engine::output::Outputs;
 use protocol::code::RefundState;
 
-const HELD: &str = "its channel is held since a restore: look in the service's bill whether the \
-    money has gone back already, then `payswitch admin channel undrain`";
+const HELD: &str = "its channel is held since a restore: if the service's bill shows that the \
+    money has gone back already, decide it as moved; only then `payswitch admin channel undrain`";
 
 impl Engine {
     /// Queues the cases that are due, then asks as many as the channels can take.
