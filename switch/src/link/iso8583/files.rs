@@ -3,10 +3,11 @@
 
 use crate::channel::iso8583::{Acquirer, Profile};
 use crate::channel::{AccountCertificate, FileError, Files};
+use crate::clock;
 use crate::config::ChannelSection;
 use crate::config::cards::CardSection;
 use crate::link::https::accounts::Disk;
-use crate::{clock, tls};
+use crate::tls;
 use rustls::ClientConfig;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

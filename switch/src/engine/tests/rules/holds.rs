@@ -108,6 +108,8 @@ fn operators_settle_a_waiting_refund_that_the_lost_log_has_paid() {
     }
     drain(&mut world, false);
     world.pass(3_600 * SECOND);
+    // The query that precedes every decision.
+    world.sent(Operation::QueryRefund);
     world.nothing_sent();
     assert_eq!(world.query("a").refunded, 100);
     world.assert_follower_agrees();
