@@ -1,7 +1,10 @@
 //! The risk rules count each paid line once, whatever happens to the books.
 
 use super::*;
-use crate::risk::Means;
+use crate::bookkeeper::watch::payment;
+use crate::engine::merchant::MerchantStatus;
+use crate::engine::tests::risk::paid_with_status;
+use crate::risk::{Means, Source};
 
 /// Compares a restarted watcher's sums with the lines. Returns how many were paid.
 fn assert_counted_once(scene: &Scene, seed: u64) -> usize {
@@ -60,5 +63,19 @@ fn a_recount_leaves_out_the_lines_that_were_read_meanwhile() {
         scene.settle(&mut keeper).unwrap();
         keeper.finish(PATIENCE).unwrap();
         assert_counted_once(&scene, seed);
+    }
+}
+
+#[test]
+fn a_merchant_that_its_entry_shuts_counts_as_suspended() {
+    for (status, expected) in [
+        (MerchantStatus::Active, false),
+        (MerchantStatus::Limited, false),
+        (MerchantStatus::Suspended, true),
+        (MerchantStatus::Dormant, true),
+    ] {
+        let engine = paid_with_status(status);
+        let line = engine.line(engine.next_sequence() - 1, 0).unwrap();
+        assert_eq!(payment(&engine, &line, Source::default()).unwrap().is_suspended, expected);
     }
 }

@@ -385,3 +385,11 @@ fn every_part_of_a_zip_file_is_read_or_reported() {
         [("INN26121788ZM_777000000000001", &text[..]), ("INN26121788ZME_777000000000001", b"x")];
     assert!(UNIONPAY.read(&zipped(&parts)).unwrap().0.remarks[0].contains("disputes"));
 }
+
+#[test]
+fn a_line_without_its_order_number_is_refused() {
+    let alipay = ALIPAY.with("6ATHRZPRMW8Q15FYHAFSHQ3DTHP01", "");
+    ALIPAY.refuses(alipay, "line 7: 商户订单号 is empty");
+    let wechatpay = WECHATPAY.with("autotest_20190216081946_82335", "");
+    WECHATPAY.refuses(wechatpay, "line 2: 商户订单号 is empty");
+}

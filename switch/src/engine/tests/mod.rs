@@ -13,7 +13,7 @@ mod merchants;
 mod model;
 mod replicas;
 mod restores;
-mod risk;
+pub(crate) mod risk;
 mod rules;
 mod settled;
 mod table;

@@ -2,12 +2,22 @@
 
 use super::driver::*;
 use crate::engine::input::{AdminCommand, AdminInput, Input, PayInput};
+use crate::engine::merchant::{Merchant, MerchantStatus};
 use crate::engine::record::{ForService, Record, Records};
 use crate::engine::routing::Routes;
 use crate::engine::{Engine, Level, NotDone, UNREAD_SUSPENSION};
 use protocol::code::Scene;
 use protocol::id::ShortText;
 use std::sync::Arc;
+
+/// An engine with one PAID payment, whose merchant has this status by now.
+pub(crate) fn paid_with_status(status: MerchantStatus) -> Engine {
+    let mut world = World::new();
+    world.paid("A", 100);
+    world.put_merchant(Merchant { status, ..merchant() });
+    world.settle();
+    world.replay(world.log.len())
+}
 
 fn send(world: &mut World, command: AdminCommand) {
     world.out.admin.clear();

@@ -147,3 +147,18 @@ fn takings_is_silent_until_its_means_are_whole() {
 fn no_certificate_can_name_the_watcher() {
     assert_eq!(crate::tls::Identity::parse(&format!("{OPERATOR}.admin.payswitch")), None);
 }
+
+#[test]
+fn a_shop_that_grew_while_takings_was_off_is_not_held_against_its_old_days() {
+    let on = "takings.mode = 'freeze'";
+    let all_off = Rule::ALL.map(|rule| format!("{}.mode = 'off'", rule.name())).join("\n");
+    for off in ["takings.except = ['M1']", all_off.as_str()] {
+        let mut watcher = watcher(on);
+        for (rules, days, count) in [(on, 0..7, 20), (off, 7..40, 50), (on, 40..47, 50)] {
+            watcher.set_rules(toml::from_str(rules).unwrap());
+            let payments = days.flat_map(|day: u64| times(count, at(NOON + day * DAY_MS, PRICE)));
+            assert_eq!(pay(&mut watcher, payments), []);
+        }
+        assert_eq!(pay(&mut watcher, times(101, at(NOON + 47 * DAY_MS, PRICE))).len(), 1);
+    }
+}
