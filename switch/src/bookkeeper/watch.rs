@@ -106,7 +106,7 @@ pub(super) fn payment(engine: &Engine, line: &Line, source: Source) -> Option<Pa
     Some(Payment {
         mch_id: line.mch_id,
         utc_offset_min: merchant.limits.utc_offset_min,
-        is_suspended: merchant.suspended.is_some(),
+        is_suspended: !merchant.status_now().pays(),
         at_ms: line.at,
         amount: line.moved.try_into().ok()?,
         currency: line.currency,

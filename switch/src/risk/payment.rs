@@ -21,7 +21,7 @@ pub struct Payment {
     pub mch_id: MchId,
     /// How far the merchant's clock is ahead of UTC, minutes.
     pub utc_offset_min: i16,
-    /// The merchant is suspended by now.
+    /// The merchant is suspended or dormant by now.
     pub is_suspended: bool,
     /// The log's stamp of its end, Unix milliseconds.
     pub at_ms: u64,

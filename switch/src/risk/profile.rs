@@ -43,6 +43,10 @@ impl Profile {
         &self.takings[0]
     }
 
+    pub(super) fn forget_takings(&mut self) {
+        self.takings = Box::default();
+    }
+
     pub(super) fn means(&self, day: u16) -> Vec<Means> {
         let mut all: Vec<_> = self.takings.iter().map(|days| days.means(day)).collect();
         all.sort_by_key(|means| means.currency);

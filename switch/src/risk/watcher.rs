@@ -125,10 +125,16 @@ impl Watcher {
     pub fn paid(&mut self, shard: u16, payment: &Payment) -> Vec<Finding> {
         let Self { rules, shards, devices, .. } = self;
         let modes = Rule::ALL.map(|rule| rules.mode(rule, Some(payment.mch_id)));
+        let Shard { profiles, recount, .. } = &mut shards[usize::from(shard)];
+        if modes[Rule::Takings as usize] == Mode::Off
+            && let Some(profile) = profiles.get_mut(&Mch(payment.mch_id))
+        {
+            // The days before a gap would pass for the last ones when the rule returns.
+            profile.forget_takings();
+        }
         if modes == [Mode::Off; Rule::ALL.len()] {
             return Vec::new();
         }
-        let Shard { profiles, recount, .. } = &mut shards[usize::from(shard)];
         let (profile, day) = (profiles.entry(Mch(payment.mch_id)).or_default(), payment.day());
         let mut found = Vec::new();
         for (rule, mode) in Rule::ALL.into_iter().zip(modes).filter(|it| it.1 != Mode::Off) {

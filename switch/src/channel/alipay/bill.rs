@@ -207,7 +207,10 @@ impl Columns {
             second,
             kind,
             sub_merchant: &[],
-            charge_no: row.cell(self.charge_no),
+            charge_no: match kind {
+                Kind::Other => row.cell(self.charge_no),
+                _ => row.required(self.charge_no)?,
+            },
             refund_no: row.cell(self.refund_no),
             fen: value::moved(fen).map_err(|why| row.wrong(self.gross, why))?,
         };

@@ -173,6 +173,14 @@ impl<'a> Row<'a> {
         bare(&self.line[self.cells[column.at + shift].clone()])
     }
 
+    /// A cell that the service never leaves empty.
+    pub(in crate::channel) fn required(&self, column: Column) -> Result<&'a [u8], String> {
+        match self.cell(column) {
+            [] => Err(format!("{} is empty: give the file as it was delivered", column.name)),
+            cell => Ok(cell),
+        }
+    }
+
     /// Blames a cell.
     pub(in crate::channel) fn wrong(&self, column: Column, why: impl std::fmt::Display) -> String {
         let cell = self.cell(column);

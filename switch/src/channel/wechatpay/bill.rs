@@ -150,7 +150,7 @@ impl Columns {
             second: row.second(self.time, day)?,
             kind,
             sub_merchant,
-            charge_no: row.cell(self.charge_no),
+            charge_no: row.required(self.charge_no)?,
             refund_no: optional(self.refund_no),
             fen: if kind == Kind::Charge { paid } else { refunded },
         };

@@ -22,7 +22,7 @@ pub enum MerchantStatus {
 
 impl MerchantStatus {
     /// Whether new payments are possible.
-    pub(in crate::engine) fn pays(self) -> bool {
+    pub(crate) fn pays(self) -> bool {
         matches!(self, Self::Active | Self::Limited)
     }
 
