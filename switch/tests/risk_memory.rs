@@ -75,7 +75,8 @@ fn memory_is_bounded() {
     });
 
     // Ten million payments, each by a new device, and from 100 networks at each merchant.
-    watcher.set_rules(rules("takings.mode = 'off'\nnight.mode = 'off'"));
+    // `takings` stays on: without it the merchants' days would be freed meanwhile.
+    watcher.set_rules(rules("night.mode = 'off'"));
     let pay = |watcher: &mut Watcher, merchant: usize, device, network| {
         let (shard, payment) = all[merchant];
         watcher
