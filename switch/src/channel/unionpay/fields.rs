@@ -11,6 +11,19 @@ use std::collections::BTreeMap;
 
 /// Most fields of a message. UnionPay's have some thirty.
 const FIELDS_MAX: usize = 256;
+/// The fields that say whose transaction it is, and what has become of it.
+const DECISIVE: [&str; 10] = [
+    "merId",
+    "orderId",
+    "txnTime",
+    "txnType",
+    "txnAmt",
+    "currencyCode",
+    "settleAmt",
+    "queryId",
+    "respCode",
+    "origRespCode",
+];
 const BEIJING: Offset = Offset::constant(8);
 const TIME_FORMAT: &str = "%Y%m%d%H%M%S";
 
@@ -47,9 +60,10 @@ impl<'a> Fields<'a> {
         Some(fields)
     }
 
-    /// A name that repeats, or holds a separator, would give a signed text a second reading.
+    /// A name that repeats or holds a separator would give a signed text a second reading. So would
+    /// a value that hides a field.
     fn add(&mut self, name: Cow<'a, str>, value: Cow<'a, str>) -> Option<()> {
-        let fits = self.0.len() < FIELDS_MAX && !name.contains(['&', '=']);
+        let fits = self.0.len() < FIELDS_MAX && !name.contains(['&', '=']) && !hides_field(&value);
         (fits && self.0.insert(name, value).is_none()).then_some(())
     }
 
@@ -68,6 +82,13 @@ impl<'a> Fields<'a> {
         let all = self.0.iter().map(|(name, value)| (&**name, &**value));
         all.filter(|(name, _)| *name != "signature")
     }
+}
+
+/// UnionPay signs for all merchants with one key, and echoes their texts without any escape. So a
+/// merchant can write our number into its own notice, and move its real one into another value.
+fn hides_field(value: &str) -> bool {
+    let mut inner = value.split('&').skip(1).filter_map(|field| field.split_once('='));
+    inner.any(|(name, _)| DECISIVE.contains(&name))
 }
 
 /// A field as it is signed: trimmed, and not at all if it is blank.

@@ -31,6 +31,7 @@ fn a_payment_is_a_successful_purchase_of_one_of_the_accounts() {
     for (field, expected) in [
         (("respCode", "A6"), Ok(true)),
         (("reqReserved", "100%25+"), Ok(true)),
+        (("cardTransData", "{a=1&b=2}"), Ok(true)),
         (("respCode", "64"), Ok(false)),
         (("txnType", "31"), Ok(false)),
         (("origRespCode", "05"), Ok(false)),
@@ -42,6 +43,20 @@ fn a_payment_is_a_successful_purchase_of_one_of_the_accounts() {
         let notice = heard(&form::encode(pairs(&signed(&call(kind::CHARGE), &said))));
         assert_eq!(notice.map(|it| it.reports_payment()), expected, "{field:?}");
     }
+}
+
+#[test]
+fn another_merchants_notice_cannot_be_split_into_one_of_ours() {
+    let ours = format!("x&merId={MER_ID}&orderId={CHARGE_NO}&reqReserved=y");
+    let paid = [("respCode", "00"), ("txnType", "01"), ("txnAmt", "88"), ("settleAmt", "88")];
+    let theirs = [("accessType", "0"), ("merId", "777290058110049"), ("reqReserved", &*ours)];
+    let genuine = signed(&call(kind::CHARGE), &[&paid[..], &theirs].concat());
+    let swallowed = format!("0&merId=777290058110049&orderId={CHARGE_NO}&reqReserved=x");
+    let mut forged = genuine.clone();
+    let split = [("accessType", &*swallowed), ("merId", MER_ID), ("reqReserved", "y")];
+    forged.extend(split.map(|(name, value)| (name.into(), value.into())));
+    assert_eq!(fields::digest(pairs(&forged)), fields::digest(pairs(&genuine)));
+    assert_eq!(heard(&form::encode(pairs(&forged))), Err(Unverified::Unreadable));
 }
 
 #[test]
