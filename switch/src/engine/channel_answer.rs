@@ -94,7 +94,9 @@ impl Engine {
             return self.late((sequence, ordinal), asked, &statement, now, out);
         }
         if self.orders[sequence].live.ending {
-            return self.defer(operation, evidence, statement.class, out);
+            let is_partial = self.approves_part((sequence, ordinal), asked, &statement);
+            let class = if is_partial { Class::Integrity } else { statement.class };
+            return self.defer(operation, evidence, class, out);
         }
         self.decide(sequence, asked, &statement, now, out);
     }

@@ -129,8 +129,11 @@ impl Engine {
         // Reversals go on while operators decide, so one may undo what they have called paid.
         let is_undone =
             is_purchase && state == AttemptState::Succeeded && statement.class == Class::Reversed;
-        let next =
-            if is_undone { Step::Conflict } else { step(state, asked, statement.class, &facts) };
+        let next = match state {
+            _ if is_undone => Step::Conflict,
+            AttemptState::Void if self.approves_part(key, asked, statement) => Step::Residue,
+            _ => step(state, asked, statement.class, &facts),
+        };
         match next {
             Step::Orphan if self.mutated(Mutation::LateSuccessFlipsClosed) => {
                 self.orders[sequence].state = OrderState::Paid;

@@ -7,6 +7,7 @@
 use super::Subject;
 use crate::engine::Engine;
 use crate::engine::attempt::Asked;
+use crate::engine::channel_answer::Statement;
 use crate::engine::config::CardRefunds;
 use crate::engine::order::Class;
 
@@ -39,6 +40,18 @@ impl Engine {
             CardRefunds::Request => open.sent,
             CardRefunds::Off => true,
         })
+    }
+
+    /// Whether a statement is a host's partial approval, which settles nothing but has moved money.
+    pub(in crate::engine) fn approves_part(
+        &self,
+        (sequence, ordinal): (u64, u8),
+        asked: Asked,
+        statement: &Statement,
+    ) -> bool {
+        (asked, statement.class) == (Asked::Charge, Class::Silent)
+            && statement.amount > 0
+            && self.orders.purchase(sequence, ordinal).is_some()
     }
 
     /// The class under which the table takes a statement about a purchase.

@@ -279,6 +279,27 @@ fn an_approval_behind_its_reversal_is_never_refunded_and_alarms_unless_it_was_un
 }
 
 #[test]
+fn a_partial_approval_behind_its_reversal_alarms_unless_it_was_undone() {
+    for (status, is_committed) in [(NotFound, true), (NotFound, false), (Reversed, true)] {
+        let mut world = world();
+        let (_, purchase) = in_doubt(&mut world, "a");
+        let reversal = next(&mut world, Operation::Reverse);
+        world.says(&reversal, status);
+        if is_committed {
+            world.settle();
+        }
+        let mut partial = success(&purchase, 50);
+        if let Evidence::Answered { status, .. } = &mut partial {
+            *status = Unavailable;
+        }
+        world.evidence(purchase.operation, partial);
+        world.settle();
+        world.nothing_sent();
+        assert_eq!(has_alarm(&world, AlarmKind::Unverified), status == NotFound);
+    }
+}
+
+#[test]
 fn a_refusal_ends_a_refund_only_if_no_other_copy_has_left() {
     for (first_fate, state) in
         [(Evidence::NotSent, RefundState::Failed), (Evidence::Lost, RefundState::Processing)]
