@@ -152,7 +152,7 @@ impl Engine {
         // A reversal comes before escalation: an attempt that can be reversed needs no operator.
         if let Some(undo) = self.undo(sequence, open, now).filter(|undo| undo.may_start) {
             self.start_cancel(sequence, undo.cause, false, now, out);
-        } else if spent && !waits_for_payer {
+        } else if spent && !waits_for_payer || self.may_have_been_paid(sequence) {
             self.give_up(sequence, now, out);
         }
     }
@@ -168,6 +168,9 @@ impl Engine {
         };
         if order.cancel.is_cancel() {
             return Some(Undo { cause: CancelCause::GaveUp, from_us: 0, may_start: true });
+        }
+        if self.may_have_been_paid(sequence) {
+            return None;
         }
         let patience_us = match channel.reverse_after_us {
             _ if awaiting => None,

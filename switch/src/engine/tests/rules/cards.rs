@@ -7,7 +7,7 @@ use crate::engine::config::{CardConfig, CardRefunds, TracePeriod};
 use crate::engine::input::{Input, PayInput};
 use crate::engine::order::RefundKind;
 use crate::engine::payer::tests::content;
-use crate::engine::record::Record;
+use crate::engine::record::{ChannelDrain, Record};
 use crate::engine::{Engine, Level, first_id};
 use protocol::channel::ChannelStatus::{Declined, NotFound, Reversed, Success, Unavailable};
 use protocol::code::{OrderState, RefundState};
@@ -393,4 +393,42 @@ fn a_refund_of_the_switch_goes_to_operators_in_the_period_of_a_restore() {
     world.nothing_sent();
     assert!(has_alarm(&world, AlarmKind::Manual));
     world.assert_follower_agrees();
+}
+
+/// A leader that starts from a backup, long after the payments in it have expired.
+fn take_over_held(world: &mut World) {
+    for hold in ChannelDrain::hold(1) {
+        Record::ChannelDrain(hold).append(world.now.wall_us, &mut world.out.block);
+    }
+    world.settle();
+    world.now.wall_us += 86_400 * SECOND;
+    world.hand_over(false);
+}
+
+#[test]
+fn a_purchase_that_a_restore_finds_open_goes_to_operators_and_is_not_reversed() {
+    for (moved, state) in [(true, OrderState::Paid), (false, OrderState::Failed)] {
+        let mut world = world();
+        world.charged("a", 100);
+        take_over_held(&mut world);
+        world.pass(SECOND);
+        world.nothing_sent();
+        assert_eq!(world.view("a").state, OrderState::Manual);
+        world.decide(None, moved, "ben");
+        world.settle();
+        assert_eq!(world.view("a").state, state);
+        world.nothing_sent();
+        world.assert_follower_agrees();
+    }
+}
+
+#[test]
+fn a_reversal_that_a_restore_finds_on_record_goes_on() {
+    let mut world = world();
+    in_doubt(&mut world, "a");
+    next(&mut world, Operation::Reverse);
+    take_over_held(&mut world);
+    let reversal = next(&mut world, Operation::Reverse);
+    world.answer(&reversal, Reversed);
+    assert!(world.view("a").state.is_final());
 }
