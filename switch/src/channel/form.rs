@@ -1,4 +1,4 @@
-//! Forms (`application/x-www-form-urlencoded`), and the text of a form that Alipay signs.
+//! Forms (`application/x-www-form-urlencoded`), and the text of a form that a service signs.
 
 use data_encoding::HEXUPPER;
 
@@ -34,6 +34,15 @@ pub(super) fn signed_text<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str
         text.extend([if text.is_empty() { "" } else { "&" }, name, "=", value]);
     }
     text
+}
+
+/// Whether a field would give a signed text a second reading of one of the `decisive` fields.
+///
+/// A service signs for many merchants with one key, and echoes their texts without any escape. So a
+/// merchant can write our number into its own notice, and move its real one into another field.
+pub(super) fn is_ambiguous(name: &str, value: &str, decisive: &[&str]) -> bool {
+    let mut hidden = value.split('&').skip(1).filter_map(|field| field.split_once('='));
+    name.contains(['&', '=']) || hidden.any(|(name, _)| decisive.contains(&name))
 }
 
 fn escape(text: &str, out: &mut String) {

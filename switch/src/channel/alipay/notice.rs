@@ -12,6 +12,17 @@ use protocol::id::ChannelNo;
 use protocol::money::Currency;
 use std::collections::{BTreeMap, HashMap};
 
+/// The fields that say whose trade it is, and what has become of it.
+const DECISIVE: [&str; 7] = [
+    "app_id",
+    "out_trade_no",
+    "out_biz_no",
+    "trade_no",
+    "trade_status",
+    "total_amount",
+    "refund_fee",
+];
+
 /// Writes the reply to a notice. Alipay repeats it until the body is `success`.
 pub(super) fn reply(outcome: Result<(), (u16, &str)>) -> NoticeReply {
     let (status, body) = match outcome {
@@ -37,9 +48,12 @@ pub(super) fn read(
 struct Fields(BTreeMap<String, String>);
 
 impl Fields {
-    /// `None` if the body is no form, or has a name twice.
+    /// `None` if the body is no form, has a name twice, or hides a field in another.
     fn parse(body: &[u8]) -> Option<Self> {
         let fields = form::decode(body)?;
+        if fields.iter().any(|(name, value)| form::is_ambiguous(name, value, &DECISIVE)) {
+            return None;
+        }
         let count = fields.len();
         Some(Self(fields.into_iter().collect())).filter(|fields| fields.0.len() == count)
     }

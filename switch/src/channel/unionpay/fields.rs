@@ -60,10 +60,9 @@ impl<'a> Fields<'a> {
         Some(fields)
     }
 
-    /// A name that repeats or holds a separator would give a signed text a second reading. So would
-    /// a value that hides a field.
+    /// A name that repeats would give a signed text a second reading, too.
     fn add(&mut self, name: Cow<'a, str>, value: Cow<'a, str>) -> Option<()> {
-        let fits = self.0.len() < FIELDS_MAX && !name.contains(['&', '=']) && !hides_field(&value);
+        let fits = self.0.len() < FIELDS_MAX && !form::is_ambiguous(&name, &value, &DECISIVE);
         (fits && self.0.insert(name, value).is_none()).then_some(())
     }
 
@@ -82,13 +81,6 @@ impl<'a> Fields<'a> {
         let all = self.0.iter().map(|(name, value)| (&**name, &**value));
         all.filter(|(name, _)| *name != "signature")
     }
-}
-
-/// UnionPay signs for all merchants with one key, and echoes their texts without any escape. So a
-/// merchant can write our number into its own notice, and move its real one into another value.
-fn hides_field(value: &str) -> bool {
-    let mut inner = value.split('&').skip(1).filter_map(|field| field.split_once('='));
-    inner.any(|(name, _)| DECISIVE.contains(&name))
 }
 
 /// A field as it is signed: trimmed, and not at all if it is blank.

@@ -98,3 +98,25 @@ fn only_the_acknowledgement_says_success() {
     assert_eq!((taken.status, &*taken.body), (200, "success"));
     assert_eq!((refused.status, &*refused.body), (503, "fail: x"));
 }
+
+#[test]
+fn another_applications_notice_cannot_be_split_into_one_of_ours() {
+    let ours = [
+        ("app_id", APP_ID),
+        ("out_trade_no", CHARGE_NO),
+        ("total_amount", "0.88"),
+        ("trade_no", TRADE_NO),
+        ("trade_status", "TRADE_SUCCESS"),
+    ];
+    let body = format!("x&{}&z=", form::signed_text(ours));
+    let theirs =
+        [("agreement_no", "1"), ("app_id", "2"), ("body", &*body), ("total_amount", "0.01")];
+    let sign = signed_by_alipay(&form::signed_text(theirs));
+    for head in [("agreement_no", "1&app_id=2&body=x"), ("agreement_no=1&app_id=2&body", "x")] {
+        let split = ours.into_iter().chain([head, ("z", "&total_amount=0.01")]);
+        assert_eq!(form::signed_text(split.clone()), form::signed_text(theirs));
+        let forged = form::encode(split.chain([("sign", &*sign)]));
+        assert_eq!(read(WITH_PUBLIC_KEY, &forged), Err(Unverified::Unreadable));
+    }
+    assert!(read(WITH_PUBLIC_KEY, &changed(&[("subject", "tea&milk=2")])).is_ok());
+}
