@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use super::damage::{ask, copy, files, store};
-use super::scrub::{flip, names, scrubbed};
-use super::{CLUSTER, SMALL, digest, dir, merge_all, open, row, state};
+use super::scrub::{flip, names, scrubbed, tables};
+use super::{CLUSTER, SMALL, digest, dir, merge_all, mix, open, row, state};
 use crate::manifest::{Kind, Manifest};
 use crate::sizes::Sizes;
 use crate::{Damage, DiskHistory, GENERATION_KEYS, History, HistoryError, Opening, Row, Scrub};
@@ -255,4 +255,89 @@ fn a_new_table_with_the_number_of_a_deleted_one_is_no_damage() {
     (4..8).for_each(|n| put(&history, n..n + 1));
     while history.scrub(&mut slow).unwrap().is_some() {}
     assert!(!history.is_damaged());
+}
+
+/// Sealing deletes the tables, so a key that it skipped would pass for one that was never stored.
+#[test]
+fn sealing_turns_no_damage_into_a_missing_payment() {
+    let whole = dir();
+    store(whole.path());
+    let (uncached, mut refused) = (Sizes { cache_bytes: 0, ..SMALL }, 0);
+    // Those of `late` and of `keys`.
+    for table in [2, 3].into_iter().flat_map(|keyspace| tables(whole.path(), keyspace)).step_by(8) {
+        for at in (0..fs::metadata(&table).unwrap().len()).step_by(401) {
+            let dir = dir();
+            copy(whole.path(), dir.path());
+            let table = dir.path().join(table.strip_prefix(whole.path()).unwrap());
+            // A start would find most of the damage in such small tables.
+            let history = DiskHistory::open_with(dir.path(), CLUSTER, uncached).unwrap();
+            flip(&table, at);
+            history.allow_generations();
+            while history.merge_step().unwrap_or(false) {}
+            refused += u32::from(history.is_damaged());
+            drop(history);
+            if table.exists() {
+                flip(&table, at);
+            }
+            ask(dir.path()).unwrap();
+        }
+    }
+    assert!(refused > 0);
+}
+
+/// Large tables have an index of several blocks, and most epochs end within a put.
+#[test]
+fn large_tables_are_sealed_whole_while_the_sizes_change() {
+    let (dir, mut next) = (dir(), 0);
+    for (round, keys) in [GENERATION_KEYS, 500_000, 16_000, 1_000_000].into_iter().enumerate() {
+        let history = Opening::start(dir.path()).finish(CLUSTER, keys).unwrap();
+        for rows in [40_000, 1, 7_000] {
+            let changed = (0..next).step_by(50).chain(next..next + rows);
+            history.put(0, 1, &mut changed.map(|sequence| row(0, sequence, next))).unwrap();
+            next += rows;
+            if round > 0 {
+                history.allow_generations();
+                (0..mix(next) % 9).for_each(|_| _ = history.merge_step().unwrap());
+            }
+        }
+    }
+    let history = Opening::start(dir.path()).finish(CLUSTER, 16_000).unwrap();
+    merge_all(&history);
+    assert_eq!(history.extent(0).payments, next);
+    (0..next).for_each(|n| assert_eq!(history.find(&digest(0, n)).unwrap(), Some((0, n))));
+    for n in (0..next - 7_000).step_by(50) {
+        assert_eq!(history.state(0, n).unwrap(), Some(state(0, n, next - 7_000)));
+    }
+}
+
+/// A put that fails has told the filters of its rows, and the next one reopens the tables.
+#[test]
+fn failed_puts_beside_a_merging_thread_hide_no_payment() {
+    let dir = dir();
+    let history = open(dir.path());
+    let check = |history: &DiskHistory, round: u64| {
+        for n in round.saturating_sub(1) * 70..(round + 1) * 70 {
+            assert_eq!(history.state(0, n).unwrap(), Some(state(0, n, round)));
+        }
+        for n in 0..(round + 1) * 70 {
+            assert_eq!(history.find(&digest(0, n)).unwrap(), Some((0, n)));
+        }
+    };
+    std::thread::scope(|scope| {
+        let puts = scope.spawn(|| {
+            for round in 0..40_u64 {
+                let rows = round.saturating_sub(1) * 70..(round + 1) * 70;
+                let mut out_of_order = rows.clone().chain([0]).map(|n| row(0, n, 99));
+                history.put(0, 1, &mut out_of_order).unwrap_err();
+                history.put(0, 1, &mut rows.map(|n| row(0, n, round))).unwrap();
+                check(&history, round);
+            }
+        });
+        while !puts.is_finished() {
+            merge_all(&history);
+            std::thread::yield_now();
+        }
+    });
+    drop(history);
+    check(&open(dir.path()), 39);
 }
