@@ -43,8 +43,8 @@ pub enum Error {
         /// What the file system said.
         source: io::Error,
     },
-    /// The question begins before this UTC day, and the lines from there are deleted.
-    #[error("the books keep no lines from before {0}T00:00:00Z: ask from that time on")]
+    /// The question reaches into deleted days, all of which lie before this UTC day.
+    #[error("the books have deleted days before {0}T00:00:00Z: ask from that time on")]
     NotKept(crate::Day),
     /// The question was too wide.
     #[error("by: more than {GROUPS_MAX} groups; ask for fewer days or lines")]

@@ -116,16 +116,19 @@ impl View {
         Ok(days)
     }
 
-    /// As [`Self::days_of`], unless the search begins in days that are deleted.
+    /// As [`Self::days_of`], unless the search reaches into days that are deleted.
     fn all_days_of(&self, search: &Search) -> Result<Vec<Day>, Error> {
         let days = self.days_of(search)?;
         if let Some(from) = search.filter.from.filter(|_| !search.filter.wants_open())
             && let Some(noted) = self.books.kept_from()?
+            && from < noted.start_ms()
         {
-            // Operators may have copied days back.
-            let first = self.books.days()?.into_iter().fold(noted, Day::min);
-            if from < first.start_ms() {
-                return Err(Error::NotKept(first));
+            // Operators may have copied days back, and not all of them.
+            let there = BTreeSet::from_iter(self.books.days()?);
+            let mut gone = (Day::of(from).0..noted.0).map(Day).filter(|day| !there.contains(day));
+            let is_asked = |day: &Day| search.filter.to.is_none_or(|to| day.start_ms() < to);
+            if let Some(first) = gone.next().filter(is_asked) {
+                return Err(Error::NotKept(gone.next_back().unwrap_or(first).plus(1)));
             }
         }
         Ok(days)

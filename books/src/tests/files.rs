@@ -243,3 +243,21 @@ fn no_total_or_export_reaches_into_deleted_days() {
     site.seal(1, &early);
     assert_eq!(net_from(16), Ok(2_500), "the day was copied back");
 }
+
+#[test]
+fn a_day_that_is_copied_back_does_not_vouch_for_the_deleted_days_behind_it() {
+    let (site, day) = (Site::new(), Day::of(MIDNIGHT));
+    let days = [1, 25, 49].map(|hour| [payment("M1", hour, MIDNIGHT + hour * HOUR)]);
+    for (block, lines) in (1..).zip(&days) {
+        site.seal(block, lines);
+    }
+    site.books.delete_before(day.plus(2)).unwrap();
+    let count_until = |hour: u64| {
+        let (from, to) = (Some(MIDNIGHT), Some(MIDNIGHT + hour * HOUR));
+        site.view().all(&Filter { from, to, ..Filter::default() }).ok().map(|lines| lines.len())
+    };
+    site.seal(1, &days[0]);
+    assert_eq!([24, 29, 72].map(count_until), [Some(1), None, None]);
+    site.seal(2, &days[1]);
+    assert_eq!([24, 29, 72].map(count_until), [Some(1), Some(2), Some(3)]);
+}
