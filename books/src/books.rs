@@ -156,7 +156,7 @@ impl Books {
     }
 
     /// The day after the last one that was dropped, if any was.
-    pub(crate) fn kept_from(&self) -> Result<Option<Day>, Error> {
+    pub fn kept_from(&self) -> Result<Option<Day>, Error> {
         let path = self.dir().join(KEPT_FROM);
         let text = match fs::read_to_string(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),

@@ -185,12 +185,14 @@ fn fill_in(site: &Site, shard: u16, lines: Vec<Line>) -> Result<(), Error> {
     // The booked lines of these may have tags that memory has not.
     let mut refunded = HashMap::new();
     let mut payment = None;
+    // A larger `keep_days` may cover deleted days again. A part of one would pass for all of it.
+    let kept_from = site.books.kept_from()?;
     for line in lines {
         match line.ordinal {
             0 => payment = Some(line.clone()),
             _ => refunded.extend(payment.take().map(|it| (it.transaction_id, it))),
         }
-        if line.state.is_final() && site.keeps(line.day())? {
+        if line.state.is_final() && Some(line.day()) >= kept_from && site.keeps(line.day())? {
             days.entry(line.day()).or_default().push(line);
         }
     }

@@ -349,6 +349,41 @@ fn days_that_were_too_old_to_be_booked_do_not_pass_for_empty_ones() {
 }
 
 #[test]
+fn filling_brings_back_no_part_of_a_deleted_day_when_more_days_are_kept() {
+    let (cluster, mut tried) = (Cluster::new(3), 0);
+    for seed in 0..40 {
+        let (blocks, _) = history(seed);
+        let lines = replayed(&cluster, &blocks).1;
+        let Some(first) = lines.iter().map(Line::day).min() else { continue };
+        let later = lines.iter().filter(|line| line.day() > first);
+        let Some(last) = later.filter_map(|line| line.block).max() else { continue };
+        let (mut scene, (early, late)) = (Scene::new(&cluster), blocks.split_at(last as usize - 1));
+        scene.config.books.as_mut().unwrap().keep_days = Some(1);
+        scene.commit(early);
+        scene.checkpoint();
+        scene.commit(&late[..1]);
+        scene.wall_us += DAY_US;
+        scene.book(u64::MAX).unwrap();
+
+        scene.config.books.as_mut().unwrap().keep_days = None;
+        scene.install(&[&late[1..], &[Vec::new()]].concat());
+        let whole = Filter { from: Some(first.start_ms()), ..Filter::default() };
+        let count = |scene: &mut Scene| {
+            scene.book(u64::MAX).unwrap();
+            scene.books().view(books::Live::default()).all(&whole).ok().map(|it| it.len())
+        };
+        assert_eq!(count(&mut scene).unwrap_or(lines.len()), lines.len(), "seed {seed}");
+
+        // The manual's way to get the days back.
+        fs::remove_dir_all(scene.books().dir().join("state")).unwrap();
+        fs::remove_file(scene.books().dir().join("kept-from")).unwrap();
+        assert_eq!(count(&mut scene), Some(lines.len()), "seed {seed}");
+        tried += 1;
+    }
+    assert!(tried > 3, "{tried}");
+}
+
+#[test]
 fn a_day_that_is_replaced_before_the_site_has_finished_it_doubles_no_line() {
     let (cluster, mut tried) = (Cluster::new(1), 0);
     for seed in 0..3 {
