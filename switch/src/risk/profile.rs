@@ -43,8 +43,15 @@ impl Profile {
         &self.takings[0]
     }
 
-    pub(super) fn forget_takings(&mut self) {
-        self.takings = Box::default();
+    /// Notes that a payment of this day is not counted. Without takings, the day of the last
+    /// finding is free to remember that.
+    pub(super) fn forget_takings(&mut self, day: u16) {
+        (self.takings, self.found[Rule::Takings as usize]) = (Box::default(), day);
+    }
+
+    /// Whether this day has had a payment that was not counted.
+    pub(super) fn lacks_takings_of(&self, day: u16) -> bool {
+        self.takings.is_empty() && self.found[Rule::Takings as usize] == day
     }
 
     pub(super) fn means(&self, day: u16) -> Vec<Means> {

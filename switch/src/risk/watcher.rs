@@ -126,19 +126,16 @@ impl Watcher {
         let Self { rules, shards, devices, .. } = self;
         let modes = Rule::ALL.map(|rule| rules.mode(rule, Some(payment.mch_id)));
         let Shard { profiles, recount, .. } = &mut shards[usize::from(shard)];
-        if modes[Rule::Takings as usize] == Mode::Off
-            && let Some(profile) = profiles.get_mut(&Mch(payment.mch_id))
-        {
-            // The days before a gap would pass for the last ones when the rule returns.
-            profile.forget_takings();
-        }
-        if modes == [Mode::Off; Rule::ALL.len()] {
-            return Vec::new();
-        }
         let (profile, day) = (profiles.entry(Mch(payment.mch_id)).or_default(), payment.day());
+        if modes[Rule::Takings as usize] == Mode::Off {
+            // The days before a gap would pass for the last ones when the rule returns.
+            profile.forget_takings(day);
+        }
         let mut found = Vec::new();
         for (rule, mode) in Rule::ALL.into_iter().zip(modes).filter(|it| it.1 != Mode::Off) {
             let figures = match rule {
+                // A part of a day would lower the mean.
+                Rule::Takings if profile.lacks_takings_of(day) => None,
                 Rule::Takings => {
                     let days = profile.add_takings(payment);
                     days.judge(day, &rules.takings).filter(|_| recount.is_none())

@@ -162,3 +162,20 @@ fn a_shop_that_grew_while_takings_was_off_is_not_held_against_its_old_days() {
         assert_eq!(pay(&mut watcher, times(101, at(NOON + 47 * DAY_MS, PRICE))).len(), 1);
     }
 }
+
+#[test]
+fn the_day_on_which_takings_is_switched_on_does_not_lower_the_mean() {
+    let on = "takings.mode = 'freeze'";
+    let all_off = Rule::ALL.map(|rule| format!("{}.mode = 'off'", rule.name())).join("\n");
+    let of_day = |day: u64, count| times(count, at(NOON + day * DAY_MS, PRICE));
+    for off in ["takings.except = ['M1']", all_off.as_str()] {
+        let mut watcher = watcher(off);
+        pay(&mut watcher, of_day(0, 19));
+        let mut watcher = restarted(&watcher);
+        watcher.set_rules(toml::from_str(on).unwrap());
+        pay(&mut watcher, of_day(0, 1));
+        pay(&mut watcher, (1..=7).flat_map(|day| of_day(day, 20)));
+        assert_eq!(pay(&mut watcher, of_day(8, 40)), []);
+        assert_eq!(pay(&mut watcher, of_day(8, 1)).len(), 1);
+    }
+}
