@@ -25,7 +25,7 @@ impl RiskMetrics {
     pub fn count(&self, finding: &Finding) {
         let rule = finding.figures.rule() as usize;
         if finding.mode >= Mode::Alarm {
-            self.alarmed_last[rule].set(finding.to_string());
+            self.alarmed_last[rule].set(finding.headline());
         }
         self.findings[rule][finding.mode as usize].add(1);
     }
@@ -40,7 +40,7 @@ impl RiskMetrics {
         Rule::ALL.map(|rule| self.findings(rule, Mode::Alarm) + self.findings(rule, Mode::Freeze))
     }
 
-    /// The last of them, with its figures.
+    /// The [headline](Finding::headline) of the last of them.
     pub fn alarmed_last(&self, rule: Rule) -> String {
         self.alarmed_last[rule as usize].value()
     }
@@ -59,5 +59,26 @@ impl Text {
     /// The text.
     pub fn value(&self) -> String {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::risk::{CurrencyCode, Figures, Mch, Outcome};
+
+    #[test]
+    fn an_alarm_does_not_tell_a_merchants_takings() {
+        let (metrics, mch_id) = (RiskMetrics::default(), Mch::try_from("M1".to_owned()).unwrap());
+        let currency = CurrencyCode::try_from("CNY".to_owned()).unwrap();
+        let (today, mean, percent) = (105_000, 50_000, 210);
+        for figures in [
+            Figures::Sum { currency, today, mean, percent },
+            Figures::Count { currency, today, mean, percent },
+        ] {
+            let (mode, outcome) = (Mode::Alarm, Outcome::Alarmed);
+            metrics.count(&Finding { at_ms: 1, mch_id, mode, figures, outcome });
+            assert_eq!(metrics.alarmed_last(Rule::Takings), "M1, 210% of its mean day");
+        }
     }
 }

@@ -26,6 +26,16 @@ pub struct Finding {
 pub(super) type Key = (u64, Mch, Rule);
 
 impl Finding {
+    /// What an alarm says of it. Every gateway may read alarms, so this names no takings.
+    pub fn headline(&self) -> String {
+        match self.figures {
+            Figures::Sum { percent, .. } | Figures::Count { percent, .. } => {
+                format!("{}, {percent}% of its mean day", self.mch_id.0)
+            }
+            _ => self.to_string(),
+        }
+    }
+
     pub(super) fn key(&self) -> Key {
         (self.at_ms, self.mch_id, self.figures.rule())
     }
