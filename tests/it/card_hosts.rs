@@ -106,7 +106,7 @@ fn check_messages(relay: &Process, profile: &str, paid: &Value) {
 }
 
 #[test]
-#[ignore = "needs Python with pyiso8583 and iso8583sim"]
+#[ignore = "needs Python: .ci/run tests"]
 fn a_purchase_a_time_out_and_a_refund_run_in_each_example_profile() {
     let (deployment, port) = with_channels();
     deployment.edit("[engine]", "[engine]\nsync_wait_ms = 100");

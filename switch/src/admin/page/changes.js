@@ -7,7 +7,7 @@ import { clock, minute, moment, money, number, offset_text } from "./format.js";
 import { channel_name } from "./live.js";
 import { limit_text } from "./merchant.js";
 import { aside, empty, field, heading, loaded, merchant_link, table, time, written } from "./parts.js";
-import { AMOUNTS, RATES, word } from "./words.js";
+import { AMOUNTS, RATES, SERVICES, word } from "./words.js";
 
 /** @import { Page, Visit } from "./address.js" */
 /** @typedef {{ at_us: number, kind: string, operator?: string } & Record<string, any>} Change A record, as `payswitch log dump` prints it. */
@@ -40,7 +40,7 @@ const SENTENCES = {
   merchant: ({ mch_id, status }) => html`Added or replaced merchant ${merchant_link(mch_id)}, as ${status.toLowerCase()}`,
   suspended: ({ mch_id }) => html`Suspended merchant ${merchant_link(mch_id)}`,
   resumed: ({ mch_id }) => html`Resumed merchant ${merchant_link(mch_id)}`,
-  account: ({ mch_id, service, account }) => html`${account ? "Set" : "Removed"} the account at ${service}
+  account: ({ mch_id, service, account }) => html`${account ? "Set" : "Removed"} the account at ${word(service, SERVICES)}
     of ${mch_id === "*" ? "all merchants without their own" : merchant_link(mch_id)}${aside(account)}`,
   site: ({ site, drained }) => `${drained ? "Drained" : "Undrained"} site ${site}`,
   member: ({ site, member }) => `Asked to ${member ? "add" : "remove"} site ${site}`,

@@ -77,7 +77,7 @@ function certificates() {
   };
   return table([
     { name: "Shown to", cell: ({ shown_to }) => shown_to },
-    { name: "By site", cell: ({ sites }) => sites.join(", "), kind: "more" },
+    { name: "By site", cell: ({ sites }) => sites.join(", "), kind: "more whole" },
     { name: "Expires", cell: ({ ends }) => (ends === Infinity ? "Unknown" : date(ends)), kind: "n" },
     { name: "Days left", cell: left, kind: "n" },
   ], [...all.values()].sort((a, b) => a.ends - b.ends));

@@ -66,7 +66,8 @@ function texts({ texts = [], tags_known, mch_id }) {
 /** @param {Attempt} attempt */
 const attempt_item = attempt => html`<li><div class="heading"><h3>${attempt.ordinal}. ${attempt.channel_name}</h3>${state(attempt.state)}</div>
   <p>${attempt.sentence}</p>
-  ${facts([["Our number at the service", number_of(attempt.charge_no)], ["The service's number", number_of(attempt.channel_ref)], ["Account", attempt.account]])}</li>`;
+  ${facts([["Our number at the service", number_of(attempt.charge_no)],
+    [attempt.state === "DECLINED" ? "The service's code" : "The service's number", number_of(attempt.channel_ref)], ["Account", attempt.account]])}</li>`;
 
 /** @param {Story} story */
 function time_line({ records, answers = [], beginning_gone, excerpt }) {

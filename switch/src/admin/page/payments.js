@@ -69,6 +69,7 @@ export function open({ query, signal }) {
     ${filters("payments", query)}${download.notice()}
     ${loaded(watched, list => html`${gaps(list, asked_ms)}<section class="card" aria-label="Payments">
       ${list.rows.length ? table(columns(is_open), list.rows) : none(list.next ? list.searched_back_to : undefined)}
-      <div class="foot"><small>${list.next ? "The newest " : ""}${count(list.rows.length, "line")} ${span_text(query)} (UTC${offset_of(query)})${list.as_of ? `, as of ${clock(list.as_of)}` : ""}.</small>${more()}</div></section>`)}`;
+      <div class="foot"><small>${list.next ? "The newest " : ""}${count(list.rows.length, "line")} ${span_text(query)} (UTC${offset_of(query)})${list.as_of ? `, as of ${clock(list.as_of)}` : ""}.
+        The CSV file has amounts in minor units, such as fen.</small>${more()}</div></section>`)}`;
   return { title: "Payments", view };
 }

@@ -111,7 +111,8 @@ function rule_list({ rules, channels }) {
     const channel = channels.find(it => it.number === number), is_out = channel && (channel.drained || channel.health !== "up");
     return html`<span>${channel?.name ?? number} ${is_out ? health(channel) : nothing}</span>${meter(share)}<span class="n">${share || is_out ? percent(share) : "Stands by"}</span>`;
   };
-  return html`<p class="soft">The first rule that matches a payment decides. The shares are those of payments that all its channels could take.</p>
+  return html`<p class="soft">The first rule that matches a payment decides. The shares are those of payments that all its channels could take.
+      A payer's code goes to its own wallet, also where that stands by.</p>
     <ol class="items">${rules.map(rule => html`<li class="rule"><div><h3>${matches(rule)}</h3>
       ${aside(sentence(`${rule_name(rule.index)}${rule.any_wallet ? ". Any of its wallets may take a QR order" : ""}`))}</div>
       <div class="shares">${rule.channels.map(share)}</div></li>`)}</ol>`;

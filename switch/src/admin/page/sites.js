@@ -34,7 +34,7 @@ function figures({ site, state, leads }) {
     ["Shards led", number(leads)],
     ["Answers per second", per_second("answers")],
     ["Refusals per second", per_second("refusals")],
-    ["Most refused for", most_refused && word(most_refused)],
+    ["Most refused for, last minute", most_refused && word(most_refused)],
     ["Free disk space", `${number(Math.round(log.disk_free_bytes / 2 ** 30))} GiB`],
     ["Slowest 1 % of writes", ms(log.fsync_us_p99 == null ? null : log.fsync_us_p99 / 1000)],
     ["Running for", duration(uptime_s)],
