@@ -2,7 +2,7 @@
 """The processor time that the sites spend on one payment, by the way it takes and by thread.
 
     cargo build --release
-    benches/cost.py [--only quic,card] [--seconds 6] [--rounds 3]
+    benches/cost.py [--only quic,card] [--rate N] [--seconds 6] [--rounds 3]
 
 Every deployment is made here, on loopback and in a temporary folder. The load generator and the
 simulated services are not counted. Linux only: the times come from /proc.
@@ -171,20 +171,21 @@ def measure(way: Way, binaries: Path, seconds: int) -> Times:
     return Times({name: spent // paid for name, spent in used.items()})
 
 
-def row(name: str, rounds: list[Times]) -> str:
+def row(name: str, way: Way, rounds: list[Times]) -> str:
     """The round with the median sum, and its threads that take more than 2 %."""
     sums = [times.total() for times in rounds]
     median = rounds[sums.index(statistics.median_low(sums))]
     large = [item for item in median.most_common() if item[1] * 50 > median.total()]
     threads = ", ".join(f"`{thread}` {spent / 1e3:.1f}" for thread, spent in large)
     span = f"{median.total() / 1e3:.1f} ({min(sums) / 1e3:.1f} to {max(sums) / 1e3:.1f})"
-    return f"| `{name}` | {WAYS[name].rate:,} | {span} | {threads} |"
+    return f"| `{name}` | {way.rate:,} | {span} | {threads} |"
 
 
 def main() -> None:
     formatter = argparse.RawDescriptionHelpFormatter
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=formatter)
     parser.add_argument("--only", default=",".join(WAYS), help="of " + ", ".join(WAYS))
+    parser.add_argument("--rate", type=int, help="payments/s, in place of each way's own")
     parser.add_argument("--seconds", type=int, default=6, help="length of each run")
     parser.add_argument("--rounds", type=int, default=3, help="every way so often, in turn")
     release = Path(__file__).resolve().parent.parent / "target/release"
@@ -193,16 +194,17 @@ def main() -> None:
     rounds: dict[str, list[Times]] = {name: [] for name in args.only.split(",")}
     if unknown := rounds.keys() - WAYS.keys():
         parser.error(f"--only: no {', '.join(unknown)}")
-    if args.seconds < 1 or args.rounds < 1:
-        parser.error("--seconds and --rounds: at least 1")
+    if args.seconds < 1 or args.rounds < 1 or (args.rate is not None and args.rate < 1):
+        parser.error("--rate, --seconds and --rounds: at least 1")
     if not (args.binaries / "payswitch").exists():
         parser.error(f"{args.binaries} has no payswitch: cargo build --release")
+    ways = {name: dataclasses.replace(it, rate=args.rate or it.rate) for name, it in WAYS.items()}
     for _ in range(args.rounds):
         for name, measured in rounds.items():
-            measured.append(measure(WAYS[name], args.binaries.resolve(), args.seconds))
+            measured.append(measure(ways[name], args.binaries.resolve(), args.seconds))
     print("| way | payments/s | µs a payment | by thread |\n|---|---|---|---|")
     for name, measured in rounds.items():
-        print(row(name, measured))
+        print(row(name, ways[name], measured))
 
 
 if __name__ == "__main__":
