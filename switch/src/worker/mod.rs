@@ -466,6 +466,7 @@ impl<D: Disk> Worker<D> {
         }
         self.run_timers(now)?;
         let written = self.write(now)?;
+        self.report_drains();
         self.release(now);
         let log = (self.writer.appended_bytes(), self.log.space());
         let shards = &mut self.shards;

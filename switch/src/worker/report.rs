@@ -12,7 +12,7 @@ use super::checkpoint::Last;
 use super::level::Outlook;
 use super::limits::{Limit, News};
 use crate::engine::output::AlarmKind;
-use crate::engine::{Drains, EngineConfig, Misfit, Now};
+use crate::engine::{Drains, Engine, EngineConfig, Misfit, Now};
 use crate::metrics::Metrics;
 use crate::metrics::alarms::Alarm;
 use crate::replica;
@@ -35,6 +35,13 @@ pub struct Report {
     pub levels: Outlook,
     /// Log figures.
     pub log: Option<LogStats>,
+}
+
+impl Report {
+    fn set_drains(&mut self, first: &Engine) {
+        self.drained = first.drained();
+        self.drained_channels = Arc::clone(first.drains());
+    }
 }
 
 /// One shard.
@@ -71,6 +78,16 @@ pub struct ShardReport {
 }
 
 impl<D: Disk> Worker<D> {
+    /// Reports shard 0's drains before its answers leave. An operator who is told that a channel is
+    /// released must not find it held in the status.
+    pub(super) fn report_drains(&self) {
+        if let Some(first) = self.shards.first().filter(|first| !first.out.admin.is_empty())
+            && let Ok(mut report) = self.shared.report.lock()
+        {
+            report.set_drains(&first.engine);
+        }
+    }
+
     /// Refreshes the report periodically.
     pub(super) fn refresh_report(&mut self, now: Now) {
         if now.mono_us < self.report_due_us {
@@ -82,9 +99,8 @@ impl<D: Disk> Worker<D> {
         let Ok(mut report) = self.shared.report.lock() else { return };
         report.at_us = now.mono_us;
         report.log = Some(self.log.stats());
-        report.drained = self.shards.first().map_or(0, |shard| shard.engine.drained());
         if let Some(first) = self.shards.first() {
-            report.drained_channels = Arc::clone(first.engine.drains());
+            report.set_drains(&first.engine);
         }
         report.levels.clone_from(self.levels.outlook());
         for shard in &mut self.shards {
