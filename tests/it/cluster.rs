@@ -217,7 +217,8 @@ fn any_site_answers_through_the_leader_and_says_who_it_is() {
 fn a_drained_site_leads_nothing_until_it_is_let_back() {
     let (mut cluster, _channel) = three_sites();
     cluster.admin(2, &["drain", "3"]);
-    assert_eq!(cluster.leads(2)[3], 0);
+    // Site 1 leads shard 0, so it has answered. The others hear of the last move a little later.
+    assert_eq!(cluster.leads(1)[3], 0);
     // It stays drained over the restart of a whole site.
     cluster.stop(1);
     cluster.bring_up(1);
