@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// The front's configuration that `init` writes for one site.
-fn config() -> (tempfile::TempDir, HttpConfig) {
+pub(super) fn config() -> (tempfile::TempDir, HttpConfig) {
     let dir = tempfile::tempdir().unwrap();
     let options = InitOptions {
         cell: Default::default(),

@@ -151,11 +151,15 @@ impl Way {
     /// Re-resolves the sites' names periodically. Returns at once if all have IP addresses.
     pub(super) async fn follow(&self, sites: &[GatewaySite]) {
         while sites.iter().any(|site| matches!(site.address, Address::Name { .. })) {
+            let mut answers = Vec::new();
+            for site in sites {
+                // A failed lookup keeps the old address.
+                answers.push(look_up(&site.address).await.unwrap_or_default());
+            }
+            // Read after the lookups, because a reload may have come during them.
             let mut config = self.read().config.clone();
             let mut has_moved = false;
-            for (site, known) in sites.iter().zip(&mut config.sites) {
-                // If the lookup fails, keep the old address.
-                let Ok(found) = look_up(&site.address).await else { continue };
+            for (found, known) in answers.iter().zip(&mut config.sites) {
                 if let Some(first) = found.first().filter(|_| !found.contains(&known.address)) {
                     (known.address, has_moved) = (*first, true);
                 }
@@ -165,5 +169,41 @@ impl Way {
             }
             sleep(LOOK_UP_EVERY).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::task::{Context, Waker};
+
+    #[test]
+    fn a_site_that_moves_during_a_reload_does_not_undo_the_reload() {
+        let (dir, mut front) = crate::http::tests::config();
+        let pem = |name: &str| std::fs::read(dir.path().join("certs").join(name)).unwrap();
+        let site = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let address = site.local_addr().unwrap();
+        front.sites[0].address = Address::Name { name: "localhost".into(), port: address.port() };
+        let old =
+            ClientConfig::new(sites(&front.sites), pem("ca.pem"), pem("gw-1.pem"), pem("gw-1.key"));
+        let new =
+            ClientConfig { cert_pem: pem("http.pem"), key_pem: pem("http.key"), ..old.clone() };
+
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.enable_all().max_blocking_threads(1).build().unwrap().block_on(async {
+            let way = Way::open(old, vec![Handle::current()], 1).unwrap();
+            // The lookup waits behind this, as it would for a slow name server.
+            let (answer, name_server) = std::sync::mpsc::channel::<()>();
+            tokio::task::spawn_blocking(move || name_server.recv());
+            let mut following = std::pin::pin!(way.follow(&front.sites));
+            assert!(following.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+
+            way.replace(new);
+            drop(answer);
+            while way.read().config.sites[0].address != address {
+                drop(tokio::time::timeout(Duration::from_millis(5), &mut following).await);
+            }
+            assert!(way.read().config.cert_pem == pem("http.pem"));
+        });
     }
 }
