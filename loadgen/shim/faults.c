@@ -21,6 +21,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/epoll.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/stat.h>
@@ -187,14 +188,25 @@ int getaddrinfo(const char *name, const char *service, const struct addrinfo *hi
     return result;
 }
 
-int ppoll(struct pollfd *fds, nfds_t count, const struct timespec *timeout, const sigset_t *mask) {
-    static int (*next)(struct pollfd *, nfds_t, const struct timespec *, const sigset_t *);
-    if (!next) next = real("ppoll");
+static void hold_worker(void) {
     while (plan && word(&plan->held)) {
         char name[16] = "";
         if (prctl(PR_GET_NAME, name) != 0 || strcmp(name, "worker-0") != 0) break;
         usleep(1000);
     }
+}
+
+int epoll_wait(int fd, struct epoll_event *events, int count, int timeout) {
+    static int (*next)(int, struct epoll_event *, int, int);
+    if (!next) next = real("epoll_wait");
+    hold_worker();
+    return next(fd, events, count, timeout);
+}
+
+int ppoll(struct pollfd *fds, nfds_t count, const struct timespec *timeout, const sigset_t *mask) {
+    static int (*next)(struct pollfd *, nfds_t, const struct timespec *, const sigset_t *);
+    if (!next) next = real("ppoll");
+    hold_worker();
     return next(fds, count, timeout, mask);
 }
 

@@ -3,7 +3,7 @@
 //! A producer publishes its work first and then wakes the worker. The worker checks its queues
 //! after every return of `wait`. Both log backends wake it when a batch completes.
 
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -49,9 +49,22 @@ impl Notify {
         woken || drained || flagged
     }
 
+    /// Lets the next wake signal the descriptor again. An edge-triggered poll loop calls this
+    /// instead of [`Self::wait`], after each event and before it checks its queues.
+    pub fn rearm(&self) {
+        // Not a plain store: this must acquire what a coalesced wake has published.
+        self.inner.pending.swap(false, Ordering::AcqRel);
+    }
+
     /// The descriptor, for an outer poll loop or a ring.
     pub fn fd(&self) -> RawFd {
         self.inner.event.as_raw_fd()
+    }
+}
+
+impl AsFd for Notify {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.inner.event.as_fd()
     }
 }
 

@@ -128,10 +128,21 @@ fn a_site_dies_under_way_and_nothing_acknowledged_is_lost_or_paid_twice() {
     });
 }
 
-/// Its connections stay healthy, so neither the peers nor the client see a crash.
+/// The client's connection stays healthy, and the peers see no crash.
 #[test]
 fn a_site_whose_worker_hangs_fails_no_request() {
+    pay_while_a_worker_hangs(false);
+}
+
+/// Here the peers' connections stay healthy too.
+#[test]
+fn a_site_whose_worker_hangs_beside_its_peer_thread_fails_no_request() {
+    pay_while_a_worker_hangs(true);
+}
+
+fn pay_while_a_worker_hangs(peer_thread: bool) {
     let mut cluster = Cluster::init(3, MERCHANTS);
+    cluster.deployment.edit("[worker]", &format!("[worker]\npeer_thread = {peer_thread}"));
     cluster.sites().for_each(|site| cluster.deployment.small_segments_of(site));
     let faults = cluster.deployment.with_faults();
     let _channel = cluster.deployment.channel(&[]);

@@ -48,7 +48,6 @@ use crate::link::native::Link;
 use crate::link::service::ServiceLink;
 use crate::merchants::directory::Directory;
 use crate::metrics::Metrics;
-use crate::queues::books::BookQueue;
 use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::{Exchange, Item};
 use crate::queues::inbox::Inbox;
@@ -77,8 +76,6 @@ const FORWARDING_MAX: Duration = Duration::from_secs(35);
 const SEAL_MAX: Duration = Duration::from_secs(6);
 
 enum Event {
-    Recovered(Box<Recovery>, Arc<dyn History>),
-    NotRecovered(ServeError),
     WorkerEnded(Result<(), WorkerError>),
     NetEnded(ServeError),
     /// Another site knows another log of this one.
@@ -135,13 +132,10 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     });
 
     info!("site {} starts and reads its log in {}", config.site, config.data_dir.display());
-    let queue = books.as_ref().map(|view| Arc::clone(view.queue()));
-    let worker = spawn_worker(&config, met, notify, Arc::clone(&shared), queue, events.clone())?;
-    let (recovery, history) = match inbox.recv() {
-        Ok(Event::Recovered(recovery, history)) => (recovery, history),
-        Ok(Event::NotRecovered(error)) => return Err(error),
-        _ => return Err(ServeError::Log("the worker ended before it recovered".into())),
-    };
+    let (mut worker, recovery, history) = recover(&config, met, notify, &shared)?;
+    if let Some(view) = &books {
+        worker.feed_books(Arc::clone(view.queue()));
+    }
     report_recovery(&recovery, started);
     let backup = backup::RowReader::start(&config, &history, &metrics)
         .map_err(|error| ServeError::Environment(format!("no thread: {error}")))?;
@@ -151,6 +145,8 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     let sites = tls.sites.take().and_then(Shown::fit);
     let peering =
         Peering::start(&config, &keys, sites, &shared, &net_wake, &recovery, events.clone())?;
+    let peers = peering.as_ref().filter(|_| !config.worker.peer_thread).map(|it| &*it.peers);
+    spawn_worker(worker, peers, events.clone())?;
     let mut control = NodeControl::new(&config, &kek, Arc::clone(&shared), started);
     (control.books, control.backup) = (books, Some(backup));
     let control = Arc::new(control);
@@ -189,10 +185,6 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     }
     let outcome = wait_for_end(&config, &inbox, &shared);
     drop(admin);
-    // The worker has ended or is about to: a failed log must not be waited for.
-    if outcome.is_ok() {
-        drop(worker.join());
-    }
     // A site whose worker failed says no goodbye: the others shall take over.
     if let (Ok(()), Some(peering)) = (&outcome, &peering) {
         peering.peers.stop();
@@ -270,9 +262,8 @@ fn wait_for_end(
             Ok(Event::WorkerEnded(Err(error))) => {
                 return Err(ServeError::Worker(error.to_string()));
             }
-            Ok(Event::NetEnded(error) | Event::NotRecovered(error)) => return Err(error),
+            Ok(Event::NetEnded(error)) => return Err(error),
             Ok(Event::Disowned(by)) => return Err(disowned(config.site, by)),
-            Ok(Event::Recovered(..)) => {}
             Err(mpsc::RecvTimeoutError::Disconnected) => {
                 return Err(ServeError::Log("a thread of the node panicked".into()));
             }
@@ -291,31 +282,21 @@ fn disowned(site: u16, by: u8) -> ServeError {
     ))
 }
 
+/// Starts the worker on the thread of `peers`, or on its own.
 fn spawn_worker(
-    config: &Config,
-    met: u64,
-    notify: Notify,
-    shared: Arc<Shared>,
-    books: Option<Arc<BookQueue>>,
+    worker: Worker,
+    peers: Option<&Peers>,
     events: mpsc::Sender<Event>,
-) -> Result<thread::JoinHandle<()>, ServeError> {
-    let config = config.clone();
+) -> Result<(), ServeError> {
+    let report = move |ended| drop(events.send(Event::WorkerEnded(ended)));
+    if let Some(peers) = peers {
+        peers.spawn(async move { report(worker.run_as_task().await) });
+        return Ok(());
+    }
     thread::Builder::new()
         .name("worker-0".into())
-        .spawn(move || {
-            let mut worker = match recover(&config, met, notify, &shared, &events) {
-                Ok(worker) => worker,
-                Err(error) => {
-                    drop(events.send(Event::NotRecovered(error)));
-                    return;
-                }
-            };
-            if let Some(queue) = books {
-                worker.feed_books(queue);
-            }
-            let ended = worker.run();
-            drop(events.send(Event::WorkerEnded(ended)));
-        })
+        .spawn(move || report(worker.run()))
+        .map(drop)
         .map_err(|error| ServeError::Environment(format!("no thread: {error}")))
 }
 
@@ -324,8 +305,7 @@ fn recover(
     met: u64,
     notify: Notify,
     shared: &Arc<Shared>,
-    events: &mpsc::Sender<Event>,
-) -> Result<Worker, ServeError> {
+) -> Result<(Worker, Recovery, Arc<dyn History>), ServeError> {
     let (log_config, settings) = (config.worker_log(), WorkerSettings::of(config));
     let closed = match storage::Closed::lock(&log_config, notify) {
         Ok(closed) => closed,
@@ -352,8 +332,8 @@ fn recover(
     damaged_checkpoints::start(log.checkpoints(), &shared.metrics)
         .map_err(|error| ServeError::Environment(format!("no thread: {error}")))?;
     shared.log_is_empty.store(recovery.frames == 0, Ordering::Release);
-    drop(events.send(Event::Recovered(Box::new(recovery), Arc::clone(&history))));
     Worker::new(recovering, log, &history, Arc::clone(shared), settings)
+        .map(|worker| (worker, recovery, history))
         .map_err(|error| ServeError::Environment(format!("no thread: {error}")))
 }
 

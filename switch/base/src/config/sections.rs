@@ -288,6 +288,8 @@ pub struct WorkerConfig {
     /// Requests per second from which idle cores are kept awake; 0: never. A log write counts as
     /// eight requests.
     pub awake_from_rate: u32,
+    /// Runs the links to other sites on their own thread instead of the worker's.
+    pub peer_thread: bool,
 }
 
 impl Default for WorkerConfig {
@@ -298,6 +300,7 @@ impl Default for WorkerConfig {
             block_max_bytes: 1 << 20,
             outstanding_max: 65_536,
             awake_from_rate: 5_000,
+            peer_thread: false,
         }
     }
 }

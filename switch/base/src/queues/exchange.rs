@@ -1,14 +1,17 @@
 //! The queues between the network thread and a worker: bounded, of whole batches that are reused.
 //! Only a worker that sleeps is woken.
 
+mod sleeper;
+
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering, fence};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use crossbeam::queue::ArrayQueue;
 use storage::Notify;
 
+pub use self::sleeper::Sleeper;
 use crate::engine::input::{Input, Origin, PayInput, Waiter};
 use crate::engine::merchant::Merchant;
 use crate::engine::output::{EventParts, Reply, Send};
@@ -154,6 +157,8 @@ pub struct Exchange {
     /// A [`Listen`]; other than `Nothing` only while the worker sleeps.
     listens: AtomicU8,
     notify: Notify,
+    /// Set once the worker has a [`Sleeper`]. On its own thread, this wake-up is no system call.
+    packet_wake: OnceLock<tokio::sync::Notify>,
     net_wake: Arc<tokio::sync::Notify>,
     /// [`Batch::load`] of the batches that wait for the worker.
     items: AtomicU64,
@@ -175,6 +180,7 @@ impl Exchange {
             outbox_pool: ArrayQueue::new(batches),
             listens: AtomicU8::new(Listen::Nothing as u8),
             notify,
+            packet_wake: OnceLock::new(),
             net_wake,
             items: AtomicU64::new(0),
             begun: AtomicU64::new(0),
@@ -211,7 +217,10 @@ impl Exchange {
             self.packets_bytes.fetch_sub(bytes, Ordering::Relaxed);
             return Err(packet);
         }
-        self.nudge(Listen::Packets);
+        match self.packet_wake.get() {
+            Some(wake) => wake.notify_one(),
+            None => self.nudge(Listen::Packets),
+        }
         Ok(())
     }
 

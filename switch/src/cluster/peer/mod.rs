@@ -22,6 +22,7 @@ mod tunnel;
 use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::unix::net::UnixStream;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
@@ -31,6 +32,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::code::CloseCode;
 use quinn::RecvStream;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -58,6 +60,8 @@ const FULL_PAUSE: Duration = Duration::from_millis(1);
 /// Closes the connection of a site with another log. Only peer links use this code.
 const OTHER_LOG: u32 = 64;
 
+type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
 #[derive(Clone)]
 pub struct PeerShared {
     pub cluster_view: Arc<ClusterView>,
@@ -73,6 +77,7 @@ pub struct Peers {
     sites: watch::Sender<Vec<SiteConfig>>,
     shared: PeerShared,
     stop: watch::Sender<bool>,
+    tasks: UnboundedSender<Task>,
     /// Of the links and of the liveness connections.
     threads: Mutex<Vec<thread::JoinHandle<()>>>,
 }
@@ -110,7 +115,9 @@ impl Peers {
         let (server, client) = tls.map(|tls| (tls.server, tls.client)).unzip();
         let client = Arc::new(Mutex::new(client));
         let (sites, configured) = watch::channel(config.sites.clone());
+        let (tasks, spawned) = unbounded_channel();
         let start = Start {
+            spawned,
             settings: Settings::new(config, log.id),
             sites: configured,
             log,
@@ -126,17 +133,23 @@ impl Peers {
         };
         let (started, outcome) = mpsc::channel();
         let thread = thread::Builder::new()
-            .name("peer".into())
+            .name(if config.worker.peer_thread { "peer" } else { "worker-0" }.into())
             .spawn(move || start.run(&started))
             .map_err(|error| ServeError::Environment(format!("no thread: {error}")))?;
         match outcome.recv() {
             Ok(Ok(endpoints)) => {
                 let threads = Mutex::new(vec![thread, watching]);
-                Ok(Self { endpoints, client, sites, shared, stop, threads })
+                Ok(Self { endpoints, client, sites, shared, stop, tasks, threads })
             }
             Ok(Err(error)) => Err(named(error)),
             Err(_) => Err(ServeError::Environment("the peer thread panicked".into())),
         }
+    }
+
+    /// Runs a task on the links' thread, until [`Self::stop`].
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        // Fails only after a stop.
+        drop(self.tasks.send(Box::pin(task)));
     }
 
     /// New connections use these settings.
@@ -231,6 +244,7 @@ impl Settings {
 }
 
 struct Start {
+    spawned: UnboundedReceiver<Task>,
     settings: Settings,
     sites: watch::Receiver<Vec<SiteConfig>>,
     log: OwnLog,
@@ -292,10 +306,17 @@ impl Start {
                 handshakes: Cell::new(0),
                 stopped: self.stopped,
             });
+            tokio::task::spawn_local(run_tasks(self.spawned));
             core.run().await;
         });
         // Pending writes may finish. A name server that does not answer is not waited for.
         runtime.shutdown_timeout(BLOCKED_MAX);
+    }
+}
+
+async fn run_tasks(mut spawned: UnboundedReceiver<Task>) {
+    while let Some(task) = spawned.recv().await {
+        tokio::task::spawn_local(task);
     }
 }
 

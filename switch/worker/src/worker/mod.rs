@@ -9,6 +9,7 @@
 //!
 //! | file | what |
 //! |---|---|
+//! | `run` | the loop around the turns |
 //! | `feed` | from the inbox to the engines |
 //! | `parking` | requests that wait for a payment to be loaded from the history |
 //! | `output` | from the engines to consensus, the log and the network thread |
@@ -70,6 +71,7 @@ mod restore;
 mod rise;
 mod rounds;
 mod rows;
+mod run;
 mod shard;
 #[cfg(test)]
 mod sim;
@@ -88,7 +90,6 @@ use storage::disk::Disk;
 use storage::{FileDisk, Log, LogError, Lsn};
 use tracing::info;
 
-use crate::clock::SlewedClock;
 use crate::config::{Config, LevelSettings};
 use crate::engine::record::DecodeError;
 use crate::engine::{ApplyError, ChannelNames, EngineConfig, Input, Misfit, Now};
@@ -227,6 +228,9 @@ pub enum WorkerError {
     /// The log failed. No output was released after the failure.
     #[error("the log failed: {0}")]
     Log(#[from] LogError),
+    /// The worker's timer or event descriptor failed.
+    #[error("the worker cannot wait for input: {0}")]
+    Sleep(std::io::Error),
     /// The recovered log is inconsistent.
     #[error("the log does not fit: {0}")]
     Replay(#[from] ReplayError),
@@ -379,28 +383,6 @@ impl Worker {
         worker.looks = Some(Lookups::start(history, &worker.shared.exchange)?);
         (worker.checkpoints, worker.snapshots) = (Some(checkpoints), snapshots);
         Ok(worker)
-    }
-
-    /// Runs until stopped or failed. After a failure no more output is released.
-    ///
-    /// # Errors
-    /// [`WorkerError`]; the caller ends the process.
-    pub fn run(mut self) -> Result<(), WorkerError> {
-        let mut clock = SlewedClock::start();
-        loop {
-            let now = clock.now();
-            let busy = self.turn(now)?;
-            if self.shared.stop.load(Ordering::Acquire) && self.idle() {
-                self.deliver_last_blocks(now);
-                self.resign(now);
-                self.log.close()?;
-                return Ok(());
-            }
-            if !busy {
-                // Reads the clock again: the turn took time, and deadlines have not moved.
-                self.sleep(clock.now());
-            }
-        }
     }
 }
 
@@ -747,13 +729,6 @@ impl<D: Disk> Worker<D> {
             && self.out.is_empty()
             && self.writer.is_empty()
             && self.shards.iter().all(|shard| shard.out.block.is_empty())
-    }
-
-    fn sleep(&mut self, now: Now) {
-        let (timeout, listen) = self.rest(now);
-        if timeout > 0 {
-            self.shared.exchange.park(timeout, listen);
-        }
     }
 
     /// How long the worker may sleep, microseconds, and which kinds of input should wake it sooner.

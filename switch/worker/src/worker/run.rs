@@ -1,0 +1,72 @@
+//! The loop around the worker's turns, on a thread of its own or as a task.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::{Worker, WorkerError};
+use crate::clock::SlewedClock;
+use crate::engine::Now;
+use crate::queues::exchange::Sleeper;
+
+impl Worker {
+    /// Runs until stopped or failed. After a failure no more output is released.
+    ///
+    /// # Errors
+    /// [`WorkerError`]; the caller ends the process.
+    pub fn run(mut self) -> Result<(), WorkerError> {
+        let mut clock = SlewedClock::start();
+        loop {
+            let now = clock.now();
+            let busy = self.turn(now)?;
+            if self.may_stop() {
+                return self.stop(now);
+            }
+            // Reads the clock again: the turn took time, and deadlines have not moved.
+            if !busy && let (timeout_us @ 1.., listen) = self.rest(clock.now()) {
+                self.shared.exchange.park(timeout_us, listen);
+            }
+        }
+    }
+
+    /// As [`Self::run`], but the thread's other tasks run between turns. With the peer links among
+    /// them, a packet needs no wake-up on its way to or from the socket.
+    ///
+    /// # Errors
+    /// [`WorkerError`]; the caller ends the process.
+    pub async fn run_as_task(mut self) -> Result<(), WorkerError> {
+        let exchange = Arc::clone(&self.shared.exchange);
+        let mut sleeper = Sleeper::new(exchange).map_err(WorkerError::Sleep)?;
+        let (mut clock, mut was_busy) = (SlewedClock::start(), false);
+        loop {
+            let now = clock.now();
+            let busy = self.turn(now)?;
+            if self.may_stop() {
+                return self.stop(now);
+            }
+            if busy {
+                // One pass of the runtime sends packets and polls the socket. A second one reads
+                // it, which a worker that is about to sleep need not wait for.
+                tokio::task::yield_now().await;
+                if was_busy {
+                    tokio::task::yield_now().await;
+                }
+            } else {
+                let now = clock.now();
+                let (timeout_us, listen) = self.rest(now);
+                sleeper.sleep(now.mono_us, timeout_us, listen).await.map_err(WorkerError::Sleep)?;
+            }
+            was_busy = busy;
+        }
+    }
+
+    fn may_stop(&self) -> bool {
+        self.shared.stop.load(Ordering::Acquire) && self.idle()
+    }
+
+    fn stop(mut self, now: Now) -> Result<(), WorkerError> {
+        self.deliver_last_blocks(now);
+        self.resign(now);
+        self.log.close()?;
+        Ok(())
+    }
+}
