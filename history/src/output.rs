@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 use crate::{HistoryError, crash_point, files};
 
 /// Bytes between two syncs. The log would wait behind one large sync.
-const SYNC_BYTES: usize = 4 << 20;
+const SYNC_BYTES: usize = 1 << 20;
 
 /// An unfinished file.
 pub(crate) struct Output {

@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
+use super::remove::remove_gradually;
 use super::{DiskError, DiskOp, sys};
 
 /// Bytes after which the kernel is asked to begin writing them out. Left alone it
@@ -132,7 +133,7 @@ impl Files for DirFiles {
     }
 
     fn remove(&mut self, name: &str) -> Result<(), DiskError> {
-        match std::fs::remove_file(self.dir.join(name)) {
+        match remove_gradually(&self.dir, name) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             other => other.map_err(failed(DiskOp::Directory)),
         }

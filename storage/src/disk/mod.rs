@@ -12,6 +12,7 @@ mod file;
 mod files;
 mod pages;
 mod prepare;
+mod remove;
 mod sim;
 mod sim_files;
 pub(crate) mod sys;

@@ -92,3 +92,17 @@ pub(crate) fn write_out(file: &File, offset: u64, bytes: u64) {
         libc::sync_file_range(file.as_raw_fd(), offset, bytes, libc::SYNC_FILE_RANGE_WRITE);
     }
 }
+
+/// Whether no other handle or mapping of this file exists, in any process: only then does the
+/// kernel grant a write lease. `false` on file systems without leases.
+pub(crate) fn is_only_handle(file: &File) -> bool {
+    /// The same on all supported architectures, but missing from the `libc` crate.
+    const F_SETSIG: libc::c_int = 10;
+    // SAFETY: a borrowed descriptor, and commands that take a plain integer.
+    let set =
+        |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) };
+    // A broken lease sends SIGIO by default, which would end the process. SIGURG is ignored.
+    set(F_SETSIG, libc::SIGURG) == 0
+        && set(libc::F_SETLEASE, libc::F_WRLCK) == 0
+        && set(libc::F_SETLEASE, libc::F_UNLCK) == 0
+}

@@ -14,12 +14,15 @@ use storage::{DiskError, FileDisk, LogRelease, Space};
 use tracing::{error, warn};
 
 use super::jobs::{JobQueue, NotTaken, Runner};
+use super::release::AT_ONCE;
 use crate::engine::Now;
 use crate::queues::exchange::Exchange;
 
-/// Pause between two reads of 256 KiB, so that log writes get their turn. With a longer pause the
-/// archiver would fall behind a log of 100,000 payments a second.
-const PAUSE: Duration = Duration::from_micros(250);
+/// Pause between two reads of 256 KiB with a full backlog. With a longer one, the archiver would
+/// fall behind a log of 100,000 payments a second.
+const PAUSE_MIN: Duration = Duration::from_micros(250);
+/// The same without a backlog: about 25 MB/s.
+const PAUSE_MAX: Duration = Duration::from_millis(10);
 /// Delay before a failed compression is retried, microseconds.
 const RETRY_US: u64 = 10_000_000;
 
@@ -38,7 +41,7 @@ impl Archiver {
     /// # Errors
     /// A thread cannot be spawned.
     pub(super) fn start(max_bytes: u64, exchange: &Arc<Exchange>) -> std::io::Result<Self> {
-        let compressing = Compressing { max_bytes, has_thread: true, disk: PhantomData };
+        let compressing = Compressing { max_bytes, first: 1, has_thread: true, disk: PhantomData };
         Ok(Self::over(JobQueue::thread("log-archive", compressing, 1, exchange)?, max_bytes))
     }
 }
@@ -47,7 +50,7 @@ impl<D: Disk> Archiver<D> {
     /// An archiver without a thread: the test harness runs its jobs.
     #[cfg(test)]
     pub(super) fn here(max_bytes: u64) -> Self {
-        let compressing = Compressing { max_bytes, has_thread: false, disk: PhantomData };
+        let compressing = Compressing { max_bytes, first: 1, has_thread: false, disk: PhantomData };
         Self::over(JobQueue::here(compressing, 1), max_bytes)
     }
 
@@ -121,6 +124,8 @@ impl<D: Disk> Archiver<D> {
 /// The job runner of the archive thread.
 pub(super) struct Compressing<D> {
     max_bytes: u64,
+    /// The first segment after the previous release.
+    first: u64,
     has_thread: bool,
     disk: PhantomData<fn() -> D>,
 }
@@ -133,13 +138,24 @@ impl<D: Disk> Runner for Compressing<D> {
 
     fn run(&mut self, mut release: Self::Job) -> Option<Self::Done> {
         let has_thread = self.has_thread;
+        let pause = pause(release.first().saturating_sub(self.first));
         let result = release.archive(self.max_bytes, &mut || {
             if has_thread {
-                thread::sleep(PAUSE);
+                thread::sleep(pause);
             }
         });
+        if result.is_ok() {
+            self.first = release.first();
+        }
         Some((release, result))
     }
+}
+
+/// Spreads the work thinly, because a burst delays payments. An archiver that falls behind gets
+/// more segments with its next release, and speeds up.
+fn pause(segments: u64) -> Duration {
+    let room = AT_ONCE.saturating_sub(segments) as f64 / AT_ONCE as f64;
+    PAUSE_MAX.mul_f64(room * room).max(PAUSE_MIN)
 }
 
 #[cfg(test)]
@@ -171,6 +187,13 @@ mod tests {
         }
         let checkpoint = Checkpoint { shard: 0, index: 4, term: 1, chain };
         log.plan_release(&[checkpoint]).unwrap().expect("something to release")
+    }
+
+    #[test]
+    fn a_growing_backlog_shortens_the_pause_to_its_minimum() {
+        let pauses = [1, 4, 8, AT_ONCE].map(pause);
+        assert!(pauses.is_sorted_by(|a, b| a > b), "{pauses:?}");
+        assert_eq!([pause(AT_ONCE), pause(u64::MAX)], [PAUSE_MIN; 2]);
     }
 
     /// Uncompressed segments are kept until the disk is full.

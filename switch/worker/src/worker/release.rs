@@ -14,7 +14,7 @@ use super::writer::Writer;
 use crate::engine::Now;
 
 /// Segments deleted per release, so that a large backlog frees space early.
-const AT_ONCE: u64 = 16;
+pub(super) const AT_ONCE: u64 = 16;
 /// Time between two checks of the log's size, microseconds.
 const LOOK_US: u64 = 1_000_000;
 

@@ -1,0 +1,82 @@
+//! Deletes large files without stalling the log.
+//!
+//! A file system mounted with `discard` frees a deleted file in one request, and log writes queue
+//! behind it: 40 ms for a segment on a virtual disk. So the space is returned in small steps.
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::Duration;
+
+use super::sys;
+
+const STEP_BYTES: u64 = 1 << 20;
+/// Limits the rate to 350 MB/s, several times that of the fastest log.
+const PAUSE: Duration = Duration::from_millis(3);
+
+/// As [`fs::remove_file`]: other links and open handles keep the whole content.
+pub(super) fn remove_gradually(dir: &Path, name: &str) -> io::Result<()> {
+    let path = dir.join(name);
+    let is_large = fs::symlink_metadata(&path)?.len() > 2 * STEP_BYTES;
+    let file = is_large.then(|| OpenOptions::new().write(true).open(&path));
+    fs::remove_file(&path)?;
+    if let Some(Ok(file)) = file {
+        // After a failure, closing the file frees the rest at once.
+        let _ = shrink(dir, &file);
+    }
+    Ok(())
+}
+
+fn shrink(dir: &Path, file: &File) -> io::Result<()> {
+    // Otherwise a crash could bring the name back with part of the content.
+    File::open(dir)?.sync_all()?;
+    let metadata = file.metadata()?;
+    if metadata.nlink() > 0 || !sys::is_only_handle(file) {
+        return Ok(());
+    }
+    for step in (0..metadata.len().div_ceil(STEP_BYTES)).rev() {
+        std::thread::sleep(PAUSE);
+        file.set_len(step * STEP_BYTES)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BYTES: u64 = 3 * STEP_BYTES + 1;
+
+    fn large_file() -> tempfile::TempDir {
+        let dir = tempfile::tempdir().unwrap();
+        File::create(dir.path().join("a")).unwrap().set_len(BYTES).unwrap();
+        dir
+    }
+
+    #[test]
+    fn an_unused_file_is_emptied_before_it_is_closed() {
+        let dir = large_file();
+        let file = OpenOptions::new().write(true).open(dir.path().join("a")).unwrap();
+        fs::remove_file(dir.path().join("a")).unwrap();
+        shrink(dir.path(), &file).unwrap();
+        assert_eq!(file.metadata().unwrap().len(), 0);
+    }
+
+    #[test]
+    fn a_reader_keeps_the_whole_file() {
+        let dir = large_file();
+        let reader = File::open(dir.path().join("a")).unwrap();
+        remove_gradually(dir.path(), "a").unwrap();
+        assert!(!dir.path().join("a").exists());
+        assert_eq!(reader.metadata().unwrap().len(), BYTES);
+    }
+
+    #[test]
+    fn another_link_keeps_the_whole_file() {
+        let dir = large_file();
+        fs::hard_link(dir.path().join("a"), dir.path().join("b")).unwrap();
+        remove_gradually(dir.path(), "a").unwrap();
+        assert_eq!(fs::metadata(dir.path().join("b")).unwrap().len(), BYTES);
+    }
+}
