@@ -21,6 +21,10 @@ const WRITE_HALVES: u64 = 3;
 const WRITE_HALVES_AMONG: u64 = 8;
 /// A handful of records, bytes.
 const BUSY_BYTES: usize = 4096;
+/// A block up to this size probably holds a single record, bytes.
+const LONE_BYTES: usize = 512;
+/// A cluster's writes are no longer paced after this many with one such block.
+const LONE_WRITES: u8 = 8;
 /// Upper bound of the interval, microseconds.
 const INTERVAL_MAX_US: u64 = 2_500;
 
@@ -37,6 +41,8 @@ pub(super) struct Pace {
     /// When the next small write is due.
     pub(super) due_us: u64,
     last_us: u64,
+    /// Recent writes that gained nothing by waiting.
+    lone: u8,
     /// More than a handful of records per interval.
     pub(super) busy: bool,
     /// The threshold for `busy`, bytes. The simulation may set it to 0.
@@ -52,6 +58,7 @@ impl Pace {
             halves: if alone { WRITE_HALVES } else { WRITE_HALVES_AMONG },
             due_us: 0,
             last_us: 0,
+            lone: 0,
             busy: false,
             busy_bytes: BUSY_BYTES,
         }
@@ -70,6 +77,18 @@ impl Pace {
     /// Ends the interval after a write of a single record: nobody is there to share the next one.
     pub(super) fn carried(&mut self, records: u64, now: Now) {
         if records == 1 {
+            self.due_us = self.due_us.min(now.mono_us);
+        }
+    }
+
+    /// The same in a cluster. A write costs every site there, so it takes a series of them: that
+    /// is a caller who waits for each response, and not a gap in a steady load.
+    fn carried_blocks(&mut self, blocks: usize, bytes: usize, now: Now) {
+        self.lone = match blocks <= 1 && bytes <= LONE_BYTES {
+            true => (self.lone + 1).min(4 * LONE_WRITES),
+            false => self.lone / 2,
+        };
+        if self.lone >= LONE_WRITES {
             self.due_us = self.due_us.min(now.mono_us);
         }
     }
@@ -143,7 +162,15 @@ impl Writer {
     /// Whether it is too early to write the queue. Elections never wait: each of their steps would
     /// be delayed in turn, while the shard has no leader.
     pub(super) fn holds(&mut self, now: Now) -> bool {
-        !self.urgent && self.pace.holds(now, self.queued_bytes)
+        if self.urgent {
+            return false;
+        }
+        let holds = self.pace.holds(now, self.queued_bytes);
+        if !holds {
+            let blocks = self.queue.iter().filter(|(_, it)| matches!(it, Append::Block(..)));
+            self.pace.carried_blocks(blocks.count(), self.queued_bytes, now);
+        }
+        holds
     }
 
     /// Whether the queue has frames that [`Self::holds`] would let through.
@@ -328,6 +355,24 @@ mod tests {
             log.poll()?;
         }
         Ok(taken)
+    }
+
+    #[test]
+    fn a_cluster_stops_pacing_only_after_a_series_of_lone_blocks() {
+        let held = |pattern: &[(usize, usize)]| {
+            let (mut pace, mut now, mut held) = (Pace::new(1_000, false), Now::default(), 0);
+            for &(blocks, bytes) in pattern.iter().cycle().take(100) {
+                now.mono_us += 300;
+                while pace.holds(now, bytes) {
+                    (now.mono_us, held) = (pace.due_us, held + 1);
+                }
+                pace.carried_blocks(blocks, bytes, now);
+            }
+            held
+        };
+        assert!(held(&[(1, 200)]) <= LONE_WRITES);
+        assert_eq!(held(&[(1, 200), (1, 200), (2, 400)]), 99);
+        assert_eq!(held(&[(1, 2_000)]), 99);
     }
 
     #[test]
