@@ -17,12 +17,13 @@ import sys
 import time
 from pathlib import Path
 
-from deployment import PORT_BASE, Cell, Setup, peak_memory, thread_times
+from deployment import PORT_BASE, Cell, Setup, peak_memory, thread_times, wake_ups
 
 Figures = dict[str, float]
 RATE = "payments/s"
 STEAL = "steal, %"
 WARMUP = 0.5
+IDLE_SECONDS = 0.5
 # Equal builds have disjoint ranges in 3 % of comparisons with four runs each, in 10 % with three.
 RUNS_TO_MARK = 4
 
@@ -31,7 +32,14 @@ def counters(cell: Cell) -> Figures:
     names = {"log writes": "log_batches_total"}
     if len(cell.sites) > 1:
         names["peer packets"] = "peer_packets_sent_total"
-    return {label: sum(cell.metric(name)) for label, name in names.items()}
+    counts = {label: sum(cell.metric(name)) for label, name in names.items()}
+    return {**counts, "wake-ups": wake_ups(cell.sites)}
+
+
+def idle_cores(cell: Cell) -> float:
+    before, started = thread_times(cell.sites), time.monotonic_ns()
+    time.sleep(IDLE_SECONDS)
+    return (thread_times(cell.sites) - before).total() / (time.monotonic_ns() - started)
 
 
 def measure(setup: Setup, load: str) -> Figures:
@@ -52,6 +60,7 @@ def measure(setup: Setup, load: str) -> Figures:
         cell.wait_for_books(paid)
         catch_up = time.monotonic() - ended
         threads["books"] = (thread_times(cell.sites) - sites_before)["books"]
+        idle = idle_cores(cell)
         memory = max(map(peak_memory, cell.sites))
     return {
         RATE: result["achieved_rate"],
@@ -60,6 +69,7 @@ def measure(setup: Setup, load: str) -> Figures:
         "books catch up, s": catch_up,
         **{f"{name}/payment": (counts[name] - counts_before[name]) / paid for name in counts},
         "peak memory of a site, MB": memory / 1e6,
+        "idle sites, cores": idle,
         STEAL: result["host"]["steal_percent"] or 0,
         "generator, µs/payment": result["cpu_us_per_request"],
         "simulator, µs/payment": simulator.total() / paid / 1e3,

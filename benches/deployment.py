@@ -56,6 +56,16 @@ def thread_times(processes: Iterable[subprocess.Popen[bytes]]) -> Times:
     return times
 
 
+def wake_ups(processes: Iterable[subprocess.Popen[bytes]]) -> int:
+    """How often their threads have slept."""
+    count = 0
+    for process in processes:
+        for status in Path(f"/proc/{process.pid}/task").glob("*/status"):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                count += int(re.findall(r"\nvoluntary_ctxt_switches:\s+(\d+)", status.read_text())[0])
+    return count
+
+
 def peak_memory(process: subprocess.Popen[bytes]) -> int:
     """In bytes."""
     status = Path(f"/proc/{process.pid}/status").read_text()
