@@ -14,6 +14,7 @@ pub(crate) mod ledger;
 pub(crate) mod number;
 mod plan;
 pub(crate) mod services;
+pub(crate) mod test_values;
 #[cfg(test)]
 mod tests;
 pub(crate) mod unionpay;

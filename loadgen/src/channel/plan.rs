@@ -78,6 +78,9 @@ pub(crate) struct FaultArgs {
     /// Most operations per second; more are rejected as unavailable.
     #[arg(long)]
     pub(crate) rate_limit: Option<u64>,
+    /// For the sandbox: some amounts select a payment's outcome at wallets and the acquirer.
+    #[arg(long, hide = true)]
+    pub(crate) test_values: bool,
     #[command(flatten)]
     pub(crate) web: WebFaults,
     #[command(flatten)]

@@ -33,6 +33,10 @@ pub(crate) struct Slow {
 }
 
 impl Slow {
+    pub(super) const fn all(time: Distribution) -> Self {
+        Self { share: 1.0, time }
+    }
+
     /// Reads `30%:uniform:1s..5s`; a time alone holds for all.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let share = |(share, time)| Some((parse_percent(share).ok()?, time));

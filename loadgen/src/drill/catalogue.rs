@@ -501,6 +501,7 @@ mod tests {
         let concerns_drills = |name: &&str| !name.starts_with("bill-") && *name != "mute-amount";
         let others: Vec<_> = names.filter(concerns_drills).filter(|name| !drilled(name)).collect();
         let undrilled = [
+            "test-values",          // Only for the sandbox.
             "manual-payers",        // Not a fault.
             "decline-code",         // Only chooses the code of --decline.
             "follow-up-code",       // No refund or share could succeed.

@@ -76,6 +76,11 @@ impl Book {
         self.original(terms).filter(|it| it.last != Did::Declined).map(|it| approval(&it.terms))
     }
 
+    /// The amount of that purchase or authorisation.
+    pub(super) fn amount_of(&self, terms: &Terms) -> Option<i64> {
+        self.original(terms).map(|it| it.terms.amount)
+    }
+
     pub(super) fn rule(&self, operation: Operation, terms: &Terms) -> Ruling {
         let is_same = |known: &Booked| {
             known.terms == Terms { sender: known.terms.sender.clone(), ..terms.clone() }

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 /// The authority of host, vault and sites.
 pub(super) const CA: &str = "channels/acquirer-ca.pem";
 /// The switch's profile for each dialect.
-pub(super) const PROFILES: [(&str, &str); 3] = [
+pub(crate) const PROFILES: [(&str, &str); 3] = [
     ("ascii", include_str!("../../../../docs/cards/ascii.toml")),
     ("bcd", include_str!("../../../../docs/cards/bcd.toml")),
     ("ebcdic", include_str!("../../../../docs/cards/ebcdic.toml")),

@@ -10,6 +10,7 @@ use super::wire::{BadField, Dialect, Message};
 use super::{KIND, vault};
 use crate::channel::FaultArgs;
 use crate::channel::faults::{Fate, Faults, Late, Rate};
+use crate::channel::test_values::{LATE_NS, TestValue};
 use crate::channel::web;
 use crate::channel::web::ledger::Ledger;
 use crate::channel::web::message::Now;
@@ -133,11 +134,18 @@ impl Host {
     /// Draws what happens to a request on its way.
     fn dispatch(&mut self, request: Request, dialect: Dialect, now: Now) -> Heard {
         let (bits, mut held) = (self.draw(), Duration::ZERO);
+        let mut fate = self.faults.fate(bits, 0, now.at.duration_since(self.start));
         if request.operation == Operation::Purchase {
             self.record(Did::Heard, &request.terms, now);
             held = self.delay(stream::HELD, bits, self.plan.cards.host_held);
+            match self.plan.test_value(request.terms.amount) {
+                Some(TestValue::NeverPaid) => fate.request_lost = true,
+                Some(TestValue::PaidLate) => fate.delay_ns = LATE_NS,
+                Some(TestValue::ResponseLost) => fate.reply_lost = true,
+                _ => {}
+            }
         }
-        match self.faults.fate(bits, 0, now.at.duration_since(self.start)) {
+        match fate {
             Fate { request_lost: true, .. } => Heard::Nothing,
             fate => Heard::Request(Box::new(Travelling { request, dialect, fate, bits }), held),
         }
@@ -191,8 +199,9 @@ impl Host {
             self.breach(&terms.sender, "a capture without its approval".to_owned(), now);
             return "25";
         }
-        let is_closed =
-            self.hit(stream::REFUND_DECLINED, bits, self.plan.cards.host_refund_declined);
+        let value = self.book.amount_of(terms).and_then(|amount| self.plan.test_value(amount));
+        let is_closed = (value == Some(TestValue::RefundFailed) && !terms.is_capture)
+            || self.hit(stream::REFUND_DECLINED, bits, self.plan.cards.host_refund_declined);
         let (did, code) = match self.book.rule(*operation, terms) {
             Ruling::New => self.authorize(request, bits),
             Ruling::Book(Did::Approved, _) if is_closed => (Did::Declined, "46"),
@@ -232,6 +241,8 @@ impl Host {
             (Did::Declined, "03")
         } else if !vault::has_check_digit(request.message.get(2)) {
             (Did::Declined, "14")
+        } else if self.plan.test_value(request.terms.amount) == Some(TestValue::Declined) {
+            (Did::Declined, "51")
         } else if self.faults.declines(bits) {
             (Did::Declined, pick(&DECLINES, bits))
         } else if self.hit(stream::PARTIAL, bits, self.plan.cards.host_partial) {

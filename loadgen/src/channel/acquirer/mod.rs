@@ -18,6 +18,7 @@ mod vault;
 mod wire;
 
 use super::web::Kind;
+pub(crate) use create::PROFILES;
 pub(super) use plan::CardFaults;
 
 /// The host in the list of services.

@@ -163,6 +163,11 @@ qr_product_code = "QR_CODE_OFFLINE"
 [[accounts]]
 app_id = "{certified}"
 certificate = "channels/app_cert.pem"
+
+# A payer's agreement to recurring charges.
+[[agreements]]
+account = "{plain}"
+number = "20260101000000000001"
 "#
     )
 }

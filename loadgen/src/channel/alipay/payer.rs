@@ -48,7 +48,7 @@ impl Alipay {
     fn course(&self, pay: &Pay, shown_ms: u64, lapses_ms: u64) -> Option<[Next; 2]> {
         self.frame.has_automatic_payer(pay.body.as_deref()).then_some(())?;
         let (after_ms, pays) = match self.frame.act(pay, lapses_ms.checked_sub(shown_ms)?) {
-            Act::PaysAtOnce => (STEP_MS, true),
+            Act::PaysAtOnce => (self.frame.reaction_ms(), true),
             Act::FailsAtOnce => (STEP_MS, false),
             Act::Pays(after_ms) => (after_ms, true),
             Act::Fails(after_ms) => (after_ms, false),

@@ -14,7 +14,6 @@ use super::view::{self, BUYER_LOGON_ID, Member, Status};
 use crate::channel::waiting::STEP_MS;
 use crate::channel::web::book::RefundTerms;
 use crate::channel::web::entry::State;
-use crate::channel::web::plan::{hit, stream};
 use crate::channel::web::{fold, time};
 use serde_json::json;
 
@@ -54,7 +53,7 @@ impl Alipay {
             return Err(SELLER_BALANCE);
         }
         let terms = RefundTerms { out_refund_no, amount, notify_url: None, digest: 0 };
-        if hit(self.frame.faults.seed, stream::CLOSED, number, self.frame.plan.refund_closed) {
+        if self.frame.closes_refund(at, number) {
             // It is booked so that operators can repay it in the console.
             let course = (State::Processing, vec![(now_ms, State::Closed)]);
             self.frame.book.take_refund(at, &terms, course, now_ms);

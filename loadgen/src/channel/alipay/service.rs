@@ -145,10 +145,13 @@ impl Alipay {
             }
         });
         let call = asked.as_ref().ok().and_then(|(_, call)| call.as_ref().ok());
-        let exchange = match self.frame.begin(&method, call.map_or("", Call::number), now) {
+        let mut exchange = match self.frame.begin(&method, call.map_or("", Call::number), now) {
             Ok(exchange) => exchange,
             Err(lost) => return lost,
         };
+        if let Some(Call::Pay(pay)) = call {
+            self.frame.apply_test_value(&mut exchange, pay);
+        }
         let name = view::member_name(&method);
         let body = match asked {
             Ok((account, call)) => {

@@ -52,7 +52,7 @@ impl UnionPay {
     fn tries(&self, order: &Purchase, shown_ms: u64, lapses_ms: u64) -> Option<Vec<Next>> {
         self.frame.has_automatic_payer(order.req_reserved.as_deref()).then_some(())?;
         let (after_ms, pays) = match self.frame.act(order, lapses_ms.checked_sub(shown_ms)?) {
-            Act::PaysAtOnce => (STEP_MS, true),
+            Act::PaysAtOnce => (self.frame.reaction_ms(), true),
             Act::FailsAtOnce => (STEP_MS, false),
             Act::Pays(after_ms) => (after_ms, true),
             Act::Fails(after_ms) => (after_ms, false),

@@ -82,15 +82,21 @@ impl Service for UnionPay {
 impl UnionPay {
     /// Answers a merchant's request. Refusals are signed too.
     fn call(&mut self, path: &str, form: &Form, now: Now) -> Answer {
-        let exchange = match self.frame.begin(path, form.get("orderId").unwrap_or_default(), now) {
-            Ok(exchange) => exchange,
-            Err(lost) => return lost,
-        };
+        let mut exchange =
+            match self.frame.begin(path, form.get("orderId").unwrap_or_default(), now) {
+                Ok(exchange) => exchange,
+                Err(lost) => return lost,
+            };
         let result = match path {
             _ if exchange.unavailable => Err([NOT_OPEN, BUSY][exchange.bits as usize % 2]),
             QUERY if exchange.limited => Err(TOO_OFTEN),
             _ if exchange.limited => Err(BUSY),
-            _ => self.read(path, form, now.unix_ms).and_then(|call| self.told(call, &exchange)),
+            _ => self.read(path, form, now.unix_ms).and_then(|call| {
+                if let Call::Purchase(purchase) = &call {
+                    self.frame.apply_test_value(&mut exchange, purchase);
+                }
+                self.told(call, &exchange)
+            }),
         };
         self.frame.counters.refused += u64::from(result.is_err());
         let is_declined = result.as_ref().is_err_and(|code| DECLINES.contains(code));

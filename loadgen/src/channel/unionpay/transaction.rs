@@ -80,6 +80,10 @@ impl UnionPay {
         let (book, mut told) = (&self.frame.book, Form::default());
         let order = book.order(at);
         match order.terms.product {
+            // A test needs the same reason each time.
+            Product::Code if order.state == State::Payerror && self.frame.args.test_values => {
+                return Err(NO_FUNDS);
+            }
             // The other half of the declines shows only in a query.
             Product::Code if order.state == State::Payerror && exchange.bits & 4 == 0 => {
                 return Err(DECLINES[(exchange.bits >> 8) as usize % DECLINES.len()]);
@@ -131,7 +135,7 @@ impl UnionPay {
         let out_refund_no = self.new_number(&refund.name)?;
         let order = self.original(&refund).ok_or(NO_ORIGINAL)?;
         self.validate_refund(&refund, order, now_ms)?;
-        let next = self.frame.refund_course(fold(out_refund_no.as_bytes()), now_ms);
+        let next = self.frame.refund_course(order, fold(out_refund_no.as_bytes()), now_ms);
         let terms = RefundTerms {
             out_refund_no,
             amount: refund.amount,

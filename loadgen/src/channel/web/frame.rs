@@ -13,6 +13,7 @@ use super::offers::Offers;
 use super::plan::{WebFaults, hit, stream};
 use crate::channel::FaultArgs;
 use crate::channel::faults::{Fate, Faults, Rate};
+use crate::channel::test_values::TestValue;
 use crate::channel::waiting::STEP_MS;
 use crate::exit::Failure;
 use crate::latency::Latency;
@@ -199,6 +200,15 @@ impl<T: Terms> Frame<T> {
         })
     }
 
+    /// Loses the response to a new payment if its test value says so.
+    pub(crate) fn apply_test_value(&self, exchange: &mut Exchange, terms: &T) {
+        if self.args.test_value(terms.total()) == Some(TestValue::ResponseLost)
+            && self.book.order_named(terms.account().0, terms.number()).is_none()
+        {
+            (exchange.fate.reply_lost, exchange.ends) = (true, true);
+        }
+    }
+
     /// Writes the ledger, and lets the reply leave unless it is lost.
     pub(crate) fn finish(&mut self, exchange: &Exchange, reply: Reply) -> Answer {
         if !self.flush() || exchange.fate.reply_lost {
@@ -210,7 +220,7 @@ impl<T: Terms> Frame<T> {
     }
 
     /// The scheduled state changes of a new refund that the service does not finish at once.
-    pub(crate) fn refund_course(&self, number: u64, now_ms: u64) -> Vec<Next> {
+    pub(crate) fn refund_course(&self, order: u32, number: u64, now_ms: u64) -> Vec<Next> {
         let (seed, plan) = (self.faults.seed, &self.plan);
         let steps = self.faults.refund(number).map_or(1, |wait| u64::from(wait.steps));
         let end_ms = now_ms + steps * STEP_MS;
@@ -219,8 +229,14 @@ impl<T: Terms> Frame<T> {
         if let Some(steps) = abnormal {
             return vec![(end_ms, State::Abnormal), (end_ms + steps * STEP_MS, State::Success)];
         }
-        let closed = hit(seed, stream::CLOSED, number, plan.refund_closed);
+        let closed = self.closes_refund(order, number);
         vec![(end_ms, if closed { State::Closed } else { State::Success })]
+    }
+
+    /// Whether a new refund of an order fails.
+    pub(crate) fn closes_refund(&self, order: u32, number: u64) -> bool {
+        self.args.test_value(self.book.order(order).terms.total()) == Some(TestValue::RefundFailed)
+            || hit(self.faults.seed, stream::CLOSED, number, self.plan.refund_closed)
     }
 
     /// Whether the merchant has no money for a refund yet.

@@ -21,11 +21,18 @@ pub(crate) enum Act {
 }
 
 impl<T: Terms> Frame<T> {
+    /// The least time from an offer to its payment. In the sandbox, the caller must see the offer
+    /// first even on a busy machine.
+    pub(crate) const fn reaction_ms(&self) -> u64 {
+        if self.args.test_values { 1_000 } else { STEP_MS }
+    }
+
     /// Draws what the payer does within `left_ms`.
     pub(crate) fn act(&self, terms: &T, left_ms: u64) -> Act {
         let number = fold(terms.number().as_bytes());
-        let declines = self.faults.declines(number);
-        match self.faults.payer(number, declines, left_ms) {
+        let faults = self.faults.with_payer(self.args.test_value(terms.total()));
+        let declines = faults.declines(number);
+        match faults.payer(number, declines, left_ms) {
             None if declines => Act::FailsAtOnce,
             None => Act::PaysAtOnce,
             Some(wait) if wait.detail == Reason::Expired.wire() => Act::StaysAway,

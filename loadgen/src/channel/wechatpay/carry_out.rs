@@ -127,8 +127,9 @@ impl WechatPay {
             (exchange.now_ms, pay.trade, fold(pay.out_trade_no.as_bytes()));
         let usual_ms = if trade == Trade::Micropay { CODE_MS } else { OFFER_MS };
         let until_ms = pay.expires_ms.unwrap_or(now_ms + usual_ms);
-        let declines = self.frame.faults.declines(number);
-        let wait = self.frame.faults.payer(number, declines, until_ms.saturating_sub(taken_ms));
+        let faults = self.frame.faults.with_payer(self.frame.args.test_value(pay.total));
+        let declines = faults.declines(number);
+        let wait = faults.payer(number, declines, until_ms.saturating_sub(taken_ms));
         let pays = wait.map_or(!declines, |wait| wait.detail == 0);
         let wait_ms = wait.map(|wait| u64::from(wait.steps) * STEP_MS);
         if trade == Trade::Micropay {
@@ -146,7 +147,7 @@ impl WechatPay {
         let left_ms = wait_ms
             .unwrap_or_default()
             .saturating_sub(now_ms.saturating_sub(taken_ms))
-            .max(STEP_MS);
+            .max(self.frame.reaction_ms());
         let dead_ms = until_ms.min(now_ms + if trade == Trade::Mweb { PAGE_MS } else { OFFER_MS });
         let paid_ms = shown_ms.map(|shown_ms| shown_ms + left_ms);
         let next = match paid_ms.filter(|paid_ms| *paid_ms < dead_ms) {
@@ -210,7 +211,7 @@ impl WechatPay {
         {
             return Err(LOW_BALANCE.into());
         }
-        let next = self.frame.refund_course(number, now_ms);
+        let next = self.frame.refund_course(order, number, now_ms);
         let at =
             self.frame.book.take_refund(order, &asked.terms, (State::Processing, next), now_ms);
         Ok(Done { new: true, ..Done::shows(&view::refund(&self.frame.book, at)) })

@@ -90,12 +90,15 @@ impl Service for WechatPay {
         let asked = self.asked(&heard, now.unix_ms / 1_000);
         let number = asked.as_ref().map_or("", |(call, ..)| call.number());
         let path = heard.url.split('?').next().unwrap_or_default();
-        let exchange = match self.frame.begin(path, number, now) {
+        let mut exchange = match self.frame.begin(path, number, now) {
             Ok(exchange) => exchange,
             Err(lost) => return lost,
         };
         if exchange.unavailable {
             return self.frame.finish(&exchange, Reply::bad_gateway());
+        }
+        if let Ok((Call::Pay(pay), ..)) = &asked {
+            self.frame.apply_test_value(&mut exchange, pay);
         }
         let done = asked.and_then(|asked| self.done(&asked, &exchange));
         let reply = self.reply(done, &heard, &exchange);

@@ -42,7 +42,7 @@ impl WechatPay {
             return Ok(Done::shows(&view(asked, party, known, now_ms)));
         }
         let (receiver, amount) = self.transfer(order, &asked.step, now_ms)?;
-        let course = self.frame.refund_course(fold(asked.out_order_no.as_bytes()), now_ms);
+        let course = self.frame.refund_course(at, fold(asked.out_order_no.as_bytes()), now_ms);
         let (end_ms, state) = course[course.len() - 1];
         let end = (end_ms, if receiver.is_some() { state } else { State::Success });
         let share =

@@ -1,0 +1,55 @@
+//! The sandbox's test values: amounts with which a caller chooses a payment's outcome.
+//!
+//! Each selects a fault that the simulators already have, so the responses keep the providers' codes.
+
+use super::faults::{Distribution, Faults};
+use super::plan::FaultArgs;
+use super::waiting::Slow;
+
+/// Longer than a site waits before it responds `PROCESSING`.
+pub(super) const LATE_NS: u64 = 5_000_000_000;
+
+/// An outcome, whose discriminant is the payment's amount in minor units.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TestValue {
+    Declined = 400_001,
+    NeverPaid = 400_002,
+    PaidLate = 400_003,
+    ResponseLost = 400_004,
+    RefundFailed = 400_005,
+}
+
+impl FaultArgs {
+    /// The outcome that a payment's amount selects, if test values are enabled.
+    pub(super) fn test_value(&self, amount: i64) -> Option<TestValue> {
+        use TestValue::{Declined, NeverPaid, PaidLate, RefundFailed, ResponseLost};
+        let all = [Declined, NeverPaid, PaidLate, ResponseLost, RefundFailed];
+        all.into_iter().find(|value| self.test_values && *value as i64 == amount)
+    }
+}
+
+impl Faults {
+    /// These faults, with the payer that a test value selects.
+    pub(super) fn with_payer(&self, value: Option<TestValue>) -> Self {
+        let (usual, late) = (self.clone(), Some(Slow::all(Distribution::Constant(LATE_NS))));
+        match value {
+            Some(TestValue::Declined) => Self { decline: 1.0, ..usual },
+            Some(TestValue::NeverPaid) => Self { payers: late, payers_never: 1.0, ..usual },
+            Some(TestValue::PaidLate) => Self { payers: late, ..usual },
+            _ => usual,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn amounts_select_nothing_outside_the_sandbox() {
+        for (plan, expected) in [("", 0), ("--test-values", 5)] {
+            let plan = FaultArgs::parse(plan).unwrap();
+            assert_eq!((0..500_000).filter_map(|amount| plan.test_value(amount)).count(), expected);
+        }
+    }
+}
