@@ -107,6 +107,17 @@ fn pay_unionpays_code_on_the_desktop(greeting: &str, link: &str) {
 }
 
 #[test]
+fn a_sandbox_that_cannot_start_leaves_no_ready_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("sandbox.json");
+    std::fs::write(&file, "{}").unwrap();
+    let mut command = Command::new(tests::binaries().join("loadgen"));
+    command.args(["sandbox", "--no-yesterday", "--port-base", "65535", "--ready-file"]).arg(&file);
+    assert_eq!(command.output().unwrap().status.code(), Some(3));
+    assert!(!file.exists());
+}
+
+#[test]
 #[ignore = "needs curl: .ci/run tests"]
 fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
     let dir = tempfile::tempdir().unwrap();

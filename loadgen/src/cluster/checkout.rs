@@ -88,7 +88,7 @@ lookups_per_address_minute = 6000
             .map_err(|error| Failure::environment(format_args!("cannot read {name}: {error}")))
     }
 
-    fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
+    pub(crate) fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
         let mut options = std::fs::File::options();
         let file =
             options.write(true).create(true).truncate(true).mode(0o600).open(self.file(name));

@@ -101,7 +101,7 @@ impl Deployment {
         Ok(())
     }
 
-    pub(super) fn addresses(&self, kind: &Kind) -> [SocketAddr; ADDRESSES as usize] {
+    pub(crate) fn addresses(&self, kind: &Kind) -> [SocketAddr; ADDRESSES as usize] {
         let place = SERVICES.iter().position(|listed| *listed == kind).unwrap_or_default();
         [0, 1].map(|at| loopback(self.base + SERVICE_PORTS.start + ADDRESSES * place as u16 + at))
     }

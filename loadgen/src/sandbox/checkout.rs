@@ -1,6 +1,7 @@
 //! The sandbox's payment links, its collection code, and the phone that pays them.
 
 use super::WALLETS;
+use super::setup::{admin, retry};
 use super::shops::{FIRST, Shops};
 use crate::exit::Failure;
 use crate::phone;
@@ -10,16 +11,25 @@ pub(super) struct Checkout {
     code_url: String,
     store_url: String,
     /// The phone's apps and their addresses.
-    apps: Vec<(&'static str, String)>,
+    pub(super) apps: Vec<(&'static str, String)>,
 }
 
 impl Checkout {
     pub(super) async fn open(stage: &Stage) -> Result<Self, Failure> {
         let deployment = &stage.deployment;
-        stage.insist(1, &["merchant", "rename", FIRST, "Harbour Coffee"]).await?;
+        admin(deployment, &["merchant", "rename", FIRST, "Harbour Coffee"]).await?;
         let printed =
-            deployment.ask(1, &["merchant", "code", "create", FIRST, "--store", "harbour"]).await?;
-        let store = deployment.ask(1, &["merchant", "store", "create", FIRST, "harbour"]).await?;
+            admin(deployment, &["merchant", "code", "create", FIRST, "--store", "harbour"]).await?;
+        let store = retry(async || {
+            // If the first response is lost, only a reset shows a URL again.
+            match deployment.ask(1, &["merchant", "store", "create", FIRST, "harbour"]).await {
+                Err(_) => {
+                    deployment.ask(1, &["merchant", "store", "reset", FIRST, "harbour"]).await
+                }
+                created => created,
+            }
+        })
+        .await?;
         let [code_url, store_url] =
             [printed, store].map(|it| it.lines().last().unwrap_or_default().to_owned());
         let apps = phone::start(&deployment.phone(&WALLETS.map(|(kind, _)| kind))).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::{Receiver, channel};
 
 /// Longest line, bytes. The rest counts as another line.
-const LINE_MAX: u64 = 200;
+const LINE_MAX: u64 = 4096;
 /// Between two looks at an input that has nothing to give.
 const PAUSE: Duration = Duration::from_millis(250);
 

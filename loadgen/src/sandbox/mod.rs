@@ -7,12 +7,15 @@
 mod checkout;
 mod keyboard;
 mod orders;
+mod payer;
+mod ready;
+mod setup;
 mod shops;
 mod webhook;
 
 use crate::channel::web::Kind;
 use crate::channel::{acquirer, alipay, unionpay, wechatpay};
-use crate::cluster::{self, Process, Served, shim};
+use crate::cluster::{self, Deployment, Process, Served, shim};
 use crate::drill;
 use crate::drive::Phase;
 use crate::exit::Failure;
@@ -22,7 +25,9 @@ use crate::plan::Mix;
 use crate::stage::{Cast, Gear, Stage, StoryArgs};
 use checkout::Checkout;
 use clap::Args;
+use ready::ReadyFile;
 use shops::Shops;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 use webhook::Webhook;
@@ -34,30 +39,28 @@ const DAY_S: i64 = 86_400;
 /// In the order of the routes: QR orders go to the first one that is not drained or away.
 const WALLETS: [(&Kind, &str); 3] =
     [(&wechatpay::KIND, "WeChat Pay"), (&alipay::KIND, "Alipay"), (&unionpay::KIND, "UnionPay")];
-const WALLET: [&str; 3] = ["--latency=exp:30ms", "--bill-early", cluster::MANUAL_PAYERS];
-const HOST: [&str; 2] = ["--latency=exp:30ms", "--decline=6%"];
-/// Yesterday's payers all pay at once, so that the start is short.
-const PAYERS: [&str; 2] = ["--payers=60%:uniform:1s..4s", "--decline=4%"];
+/// The time lapse lets a payment be shared after a second, and not after a minute.
+const WALLET: [&str; 5] = [
+    "--latency=exp:30ms",
+    "--test-values",
+    "--time-lapse=100",
+    "--bill-early",
+    cluster::MANUAL_PAYERS,
+];
+const HOST: [&str; 2] = ["--latency=exp:30ms", "--test-values"];
 /// The native channel keeps silent about a charge over this amount. No other payment is so large.
 const IN_DOUBT: i64 = 444_444;
-/// Replacements in the sites' files. Such a payment waits for operators after seconds, and not after
-/// hours. Small segments save a gigabyte of disk.
-const SETTINGS: [(&str, &str); 2] = [
-    (
-        "reply_timeout_ms",
-        "reverse_after_ms = 0\nin_doubt_alarm_ms = 3000\nmanual_after_ms = 4000\nreply_timeout_ms",
-    ),
-    ("[log]", "[log]\nsegment_mib = 8\nexpect_backups = false"),
-];
 /// Beside the shops a gateway sends a request a second, whose answers the audit holds against the
 /// logs.
-const MIX: Mix = Mix::of(25, 70, 5);
+const MIX: Mix = Mix { card: 25, ..Mix::of(0, 70, 5) };
+/// The gateway leaves the shops and the application's merchant alone.
+const IDLE_MERCHANTS: u32 = 5;
 /// Its figures are dropped so often.
 const STRETCH: Duration = Duration::from_secs(600);
 /// How long open payments have to end.
 const SETTLE: Duration = Duration::from_secs(8);
 /// How long the sites have to share the shards evenly.
-const BALANCE: Duration = Duration::from_secs(10);
+const BALANCE: Duration = Duration::from_secs(30);
 
 /// Arguments of `loadgen sandbox`.
 #[derive(Args, Clone, Debug)]
@@ -74,12 +77,18 @@ pub(crate) struct SandboxArgs {
     /// `http://127.0.0.1:8000/webhook`.
     #[arg(long, value_name = "URL", value_parser = webhook::parse_url)]
     webhook: Option<String>,
+    /// Write addresses and credentials to this JSON file once payments succeed. It is removed when
+    /// the sandbox stops.
+    #[arg(long, value_name = "FILE")]
+    ready_file: Option<PathBuf>,
 }
 
 struct Sandbox {
     front: Process,
     shops: Rc<Shops>,
     webhook: Webhook,
+    /// The secret of `--webhook`.
+    webhook_secret: Option<String>,
     checkout: Checkout,
     has_yesterday: bool,
     /// Last, because it removes the folder.
@@ -88,9 +97,13 @@ struct Sandbox {
 
 /// Runs the command.
 pub(crate) async fn run(args: &SandboxArgs, stop: &Stop) -> Result<(), Failure> {
+    let ready_file = args.ready_file.as_deref().map(ReadyFile::claim).transpose()?;
     let sandbox = Sandbox::start(args).await?;
     sandbox.greet(args.webhook.as_deref()).await;
-    let played = sandbox.play(stop).await;
+    if let Some(file) = &ready_file {
+        file.publish(&sandbox.describe()?)?;
+    }
+    let played = sandbox.play(stop, ready_file).await;
     drill::weighed(sandbox.end(stop).await, played)
 }
 
@@ -102,12 +115,13 @@ impl Sandbox {
         let host = Served { kind: &acquirer::KIND, faults: HOST.map(str::to_owned).into() };
         let mute = format!("--mute-amount={IN_DOUBT}");
         let gear = Gear {
-            settings: &SETTINGS.map(|(from, to)| (from.to_owned(), to.to_owned())),
+            configure: Some(setup::configure),
             services: &[&WALLETS.map(served)[..], &[host]].concat(),
             port_base: port_base(args.port_base)?,
             ahead_s: if has_yesterday { -DAY_S } else { 0 },
             is_deaf: true,
-            one_account: true,
+            no_accounts: true,
+            idle_merchants: IDLE_MERCHANTS,
             checkout: true,
             ..Gear::default()
         };
@@ -117,7 +131,7 @@ impl Sandbox {
             rate: 1.0,
             mix: MIX,
             expire: Some(STRETCH),
-            faults: &["--latency=exp:30ms", "--decline=6%", &mute],
+            faults: &["--latency=exp:30ms", &mute],
             gear,
         };
         let stage = Stage::build(&args.story, &cast).await?;
@@ -129,12 +143,13 @@ impl Sandbox {
     async fn open(stage: Stage, has_yesterday: bool, args: &SandboxArgs) -> Result<Self, Failure> {
         let deployment = &stage.deployment;
         let webhook = Webhook::listen().await?;
-        deployment.add_webhook("shops", "*", &webhook.url, &webhook.secret)?;
-        if let Some(url) = &args.webhook {
-            deployment.add_webhook("application", shops::APPLICATION, url, &webhook.secret)?;
-        }
+        setup::assign_accounts(&stage).await?;
+        shops::onboard(deployment, &webhook).await?;
+        let webhook_secret = match &args.webhook {
+            Some(url) => Some(setup::set_webhook(deployment, shops::APPLICATION, url).await?),
+            None => None,
+        };
         let shops = Rc::new(Shops::new(deployment, args.story.seed)?);
-        shops::set_limits(deployment).await?;
         let mut front = deployment.front().await?;
         if has_yesterday {
             println!("Playing some sales of yesterday, with the clock turned back ...");
@@ -148,17 +163,14 @@ impl Sandbox {
             front = deployment.front().await?;
         }
         let checkout = Checkout::open(&stage).await?;
-        let sandbox = Self { front, shops, webhook, checkout, has_yesterday, stage };
-        for (kind, _) in WALLETS {
-            sandbox.replan(kind, None).await?;
-        }
-        sandbox.stage.deployment.balanced(BALANCE).await?;
-        Ok(sandbox)
+        deployment.balanced(BALANCE).await?;
+        setup::retry(async || shops.probe().await.and(check_channels(deployment).await)).await?;
+        Ok(Self { front, shops, webhook, webhook_secret, checkout, has_yesterday, stage })
     }
 
     /// Gives a wallet its usual plan, and perhaps one fault more.
     async fn replan(&self, kind: &Kind, fault: Option<&str>) -> Result<(), Failure> {
-        let more: Vec<String> = PAYERS.into_iter().chain(fault).map(str::to_owned).collect();
+        let more: Vec<String> = fault.into_iter().map(str::to_owned).collect();
         self.stage.spoil_service(kind, &more).await
     }
 
@@ -167,23 +179,24 @@ impl Sandbox {
         if let Err(failure) = self.login().await {
             println!("{}", failure.message);
         }
-        println!("\nTake a payment by QR code:\n{}", self.shops.curl_to_pay());
+        let merchant = if webhook_url.is_some() { shops::APPLICATION } else { shops::FIRST };
+        println!("\nTake a payment by QR code:\n{}", self.shops.curl_to_pay(merchant));
         println!("A simulated payer scans the code and pays within seconds. Wait for that:");
-        println!("{}\n", self.shops.curl_to_wait());
+        println!("{}\n", self.shops.curl_to_wait(merchant));
         self.checkout.print(&self.shops).await;
-        if let Some(url) = webhook_url {
+        if let (Some(url), Some(secret)) = (webhook_url, &self.webhook_secret) {
             println!("Events of {} go to {url}. Your application needs:", shops::APPLICATION);
             let front = self.stage.deployment.front_address();
             println!("  export PAYSWITCH_URL=http://{front}");
             println!("  export PAYSWITCH_MERCHANT={}", shops::APPLICATION);
             println!("  export PAYSWITCH_TOKEN=\"{}\"", self.shops.token_in_shell());
-            println!("  export PAYSWITCH_WEBHOOK_SECRET={}\n", self.webhook.secret);
+            println!("  export PAYSWITCH_WEBHOOK_SECRET={secret}\n");
         }
         println!("Type a command here:\n{}", orders::HELP);
     }
 
     /// Sells and obeys until it is stopped.
-    async fn play(&self, stop: &Stop) -> Result<(), Failure> {
+    async fn play(&self, stop: &Stop, ready_file: Option<ReadyFile>) -> Result<(), Failure> {
         let (gateway_stop, shops_stop, failed) = (Stop::new(), Stop::new(), Stop::new());
         let gateway = async {
             let phase = Phase { live: Progress::Silent, ..self.stage.phase(STRETCH) };
@@ -211,6 +224,7 @@ impl Sandbox {
                     break;
                 }
             }
+            drop(ready_file);
             println!("\nEnding: open payments may finish, and then everything is audited ...");
             gateway_stop.notify_one();
             shops_stop.notify_one();
@@ -253,6 +267,17 @@ impl Sandbox {
         println!("clean: nothing acknowledged was lost, and nothing was charged twice.");
         Ok(())
     }
+}
+
+/// Fails unless every site reaches every provider: any of them may lead a caller's shard.
+async fn check_channels(deployment: &Deployment) -> Result<(), Failure> {
+    for site in deployment.sites() {
+        let status = deployment.status(site).await;
+        if !status.is_some_and(|status| status.channels.iter().all(|channel| channel.up)) {
+            return Err(Failure::environment(format_args!("site {site} has a channel down")));
+        }
+    }
+    Ok(())
 }
 
 /// Says so if it cannot.

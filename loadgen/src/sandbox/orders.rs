@@ -1,7 +1,7 @@
 //! What the person at the terminal can have the sandbox do.
 
 use super::shops::{self, FIRST};
-use super::{DAY_S, IN_DOUBT, SITES, Sandbox, WALLETS};
+use super::{DAY_S, IN_DOUBT, SITES, Sandbox, WALLETS, payer};
 use crate::channel::unionpay;
 use crate::channel::web::bill::yuan;
 use crate::channel::web::time;
@@ -12,6 +12,7 @@ use std::ops::ControlFlow;
 pub(super) const HELP: &str = "  \
   login               new links to the console
   link                a new payment link, and the phone that pays it
+  pay URL             pay a payment link without a browser
   status              what runs, and what the shops were told
   bill                what the last payers see in their wallets
   doubt               leave a payment for two operators to decide
@@ -24,9 +25,10 @@ pub(super) const HELP: &str = "  \
 const WRONG: &str = "--bill-fault=missing,amount,extra";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Order {
+enum Order<'a> {
     Login,
     Link,
+    Pay(&'a str),
     Status,
     Kill(u8),
     Start(u8),
@@ -42,8 +44,8 @@ enum Order {
     Quit,
 }
 
-impl Order {
-    fn parse(line: &str) -> Result<Self, &'static str> {
+impl<'a> Order<'a> {
+    fn parse(line: &'a str) -> Result<Self, &'static str> {
         let site = |words: &[&str]| {
             let number = if let [number] = words { number.parse().ok() } else { None };
             number.filter(|site| (1..=SITES).contains(site)).ok_or("Which site: 1, 2 or 3?")
@@ -54,10 +56,11 @@ impl Order {
             "unionpay" => Ok(2),
             _ => Err("Which wallet: wechat, alipay or unionpay?"),
         };
-        let line = line.to_lowercase();
-        Ok(match line.split_whitespace().collect::<Vec<_>>().as_slice() {
+        let lowercase = line.to_lowercase();
+        Ok(match lowercase.split_whitespace().collect::<Vec<_>>().as_slice() {
             ["login"] => Self::Login,
             ["link"] => Self::Link,
+            ["pay", ..] => Self::Pay(line.split_whitespace().nth(1).ok_or("Which link?")?),
             ["status"] => Self::Status,
             ["kill", rest @ ..] => Self::Kill(site(rest)?),
             ["start", rest @ ..] => Self::Start(site(rest)?),
@@ -89,10 +92,11 @@ impl Sandbox {
         ControlFlow::Continue(())
     }
 
-    async fn carry_out(&self, order: Order) -> Result<(), Failure> {
+    async fn carry_out(&self, order: Order<'_>) -> Result<(), Failure> {
         match order {
             Order::Login => self.login().await?,
             Order::Link => self.checkout.print(&self.shops).await,
+            Order::Pay(url) => payer::pay_link(&self.stage.deployment, url).await?,
             Order::Status => self.status().await,
             Order::Kill(site) => self.kill(site).await?,
             Order::Start(site) if self.stage.runs(site).is_ok() => println!("Site {site} runs."),
@@ -259,6 +263,7 @@ mod tests {
     fn commands_are_read_in_any_case_and_a_wrong_one_gets_a_question() {
         assert_eq!(Order::parse("  Kill 2\r\n"), Ok(Order::Kill(2)));
         assert_eq!(Order::parse("away WeChat Pay"), Ok(Order::Away(0)));
+        assert_eq!(Order::parse("Pay /c/aB"), Ok(Order::Pay("/c/aB")));
         for line in ["kill", "kill 0", "start 4", "kill 1 2"] {
             assert_eq!(Order::parse(line), Err("Which site: 1, 2 or 3?"), "{line}");
         }

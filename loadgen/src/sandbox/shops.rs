@@ -1,6 +1,8 @@
 //! Four shops that sell over the HTTP front, as the manual tells merchants to.
 
-use super::{DAY_S, IN_DOUBT};
+use super::webhook::Webhook;
+use super::{DAY_S, IN_DOUBT, setup};
+use crate::channel::test_values::TestValue;
 use crate::channel::web::post::Post;
 use crate::cluster::Deployment;
 use crate::exit::Failure;
@@ -18,7 +20,7 @@ use tokio::task::JoinSet;
 pub(super) const SALE: &str = "sale-";
 /// The merchant of the person's own payments.
 pub(super) const FIRST: &str = SHOPS[0].mch_id;
-/// The merchant of `--webhook`. No shop uses it, so the receiver gets only its own events.
+/// The merchant of the application under test. Nothing else pays there.
 pub(super) const APPLICATION: &str = "M000005";
 const SALES_OF_YESTERDAY: u64 = 80;
 /// The mean time between two sales, milliseconds.
@@ -32,6 +34,8 @@ const PAYABLE_S: i64 = 300;
 const PATIENCE_S: u32 = 10;
 /// One paid sale in so many gets money back.
 const REFUNDS: u64 = 10;
+/// One sale by barcode or card in so many is declined.
+const DECLINES: u64 = 20;
 const REASONS: [&str; 3] = ["returned unopened", "rung up twice", "顾客退货"];
 /// The first of the seed's streams that are drawn from here.
 const STREAMS: u64 = 500;
@@ -76,11 +80,13 @@ const LIMITS: [&str; 6] = [
     "--daily-cap=500000000",
 ];
 
-/// Gives each shop its limits.
-pub(super) async fn set_limits(deployment: &Deployment) -> Result<(), Failure> {
+/// Gives each shop its limits and a stored webhook. A webhook in a file would compete with QUIC
+/// subscribers for the application's events.
+pub(super) async fn onboard(deployment: &Deployment, webhook: &Webhook) -> Result<(), Failure> {
     for shop in &SHOPS {
         let words = [&["limit", "set", shop.mch_id], LIMITS.as_slice()].concat();
-        deployment.operate(1, &words).await?;
+        setup::admin(deployment, &words).await?;
+        webhook.accept(&setup::set_webhook(deployment, shop.mch_id, &webhook.url).await?)?;
     }
     Ok(())
 }
@@ -101,7 +107,7 @@ pub(super) struct Shops {
     /// The base URL of the HTTP API.
     api: String,
     token_file: PathBuf,
-    token: String,
+    pub(super) token: String,
     post: Post,
     seed: u64,
     sales: Cell<u64>,
@@ -126,17 +132,17 @@ impl Shops {
     }
 
     /// The command for a QR order. Its expiry is a fixed time, so that it can be sent again.
-    pub(super) fn curl_to_pay(&self) -> String {
+    pub(super) fn curl_to_pay(&self, merchant: &str) -> String {
         let expires_ms = (now_s() / DAY_S + 3) * DAY_S * 1_000;
         format!(
             "{} -X PUT \\\n    -d '{{\"amount\":1250,\"currency\":\"CNY\",\"method\":\"QR_CODE\",\
              \"scene\":\"WEB\",\"time_expire\":{expires_ms},\"notify\":true}}'",
-            self.curl()
+            self.curl(merchant)
         )
     }
 
-    pub(super) fn curl_to_wait(&self) -> String {
-        format!("{} -H 'Prefer: wait=10'", self.curl())
+    pub(super) fn curl_to_wait(&self, merchant: &str) -> String {
+        format!("{} -H 'Prefer: wait=10'", self.curl(merchant))
     }
 
     /// A shell expression that reads the API token.
@@ -145,10 +151,35 @@ impl Shops {
         format!("$(cat '{file}')")
     }
 
-    fn curl(&self) -> String {
+    fn curl(&self, merchant: &str) -> String {
         let token = self.token_in_shell();
-        let url = format!("{}/payments/{FIRST}/order-1", self.api);
+        let url = format!("{}/payments/{merchant}/order-1", self.api);
         format!("  curl {url} \\\n    -H \"Authorization: Bearer {token}\"")
+    }
+
+    /// Fails unless each provider takes a payment, and the application's shard responds. That
+    /// merchant is only queried, so that its books stay empty.
+    pub(super) async fn probe(&self) -> Result<(), Failure> {
+        let (subject, amount) = SHOPS[0].goods[0];
+        for (method, prefix) in
+            [("CARD", "tok_"), ("MICROPAY", "13"), ("MICROPAY", "28"), ("MICROPAY", "620")]
+        {
+            let n = self.next();
+            let order = json!({
+                "amount": amount, "currency": "CNY", "method": method, "scene": "POS",
+                "payer_token": format!("{prefix}{n:016}"), "time_expire": (now_s() + PAYABLE_S) * 1_000,
+                "tags": {"store": SHOPS[0].stores[0], "subject": subject},
+            });
+            if !self.is_paid(&format!("payments/{FIRST}/{SALE}{n:06}"), &order).await {
+                return Err(Failure::environment(format_args!("a payment is not paid: {order}")));
+            }
+            self.count(|tally| tally.paid += 1);
+        }
+        match self.ask(Method::GET, &format!("payments/{APPLICATION}/{SALE}0"), &Value::Null).await
+        {
+            Some(response) if response["code"] == "ORDER_NOT_FOUND" => Ok(()),
+            _ => Err(Failure::environment(format_args!("{APPLICATION} cannot be queried"))),
+        }
     }
 
     /// Makes all sales of yesterday at once.
@@ -229,6 +260,10 @@ impl Shops {
         });
         if let Some(token) = token {
             order["payer_token"] = token.into();
+            if self.lot(9, n, DECLINES) == 0 {
+                order["amount"] = (TestValue::Declined as i64).into();
+                order["tags"]["subject"] = "Gift card".into();
+            }
         }
         let path = format!("payments/{}/{SALE}{n:06}", shop.mch_id);
         if !self.is_paid(&path, &order).await {

@@ -13,7 +13,7 @@ use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -33,7 +33,6 @@ pub(super) fn parse_url(text: &str) -> Result<String, &'static str> {
         Some("http") => address.is_ok_and(|address| address.is_loopback()),
         _ => false,
     };
-    // The URL is written into a TOML string.
     if !is_allowed || authority.as_str().contains('@') || text.contains(['"', '\\']) {
         return Err(EXPECTED);
     }
@@ -47,7 +46,7 @@ pub(super) struct Webhook {
 }
 
 struct Receiver {
-    key: hmac::Key,
+    keys: RefCell<Vec<hmac::Key>>,
     taken: Cell<u64>,
 }
 
@@ -59,9 +58,17 @@ impl Webhook {
         let url = format!("http://{}/payswitch", listener.local_addr().map_err(failed)?);
         let secret = random_hex::<16>().into_bytes();
         let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
-        let receiver = Rc::new(Receiver { key, taken: Cell::new(0) });
+        let receiver = Rc::new(Receiver { keys: RefCell::new(vec![key]), taken: Cell::new(0) });
         tokio::task::spawn_local(Rc::clone(&receiver).serve(listener));
         Ok(Self { url, secret: format!("whsec_{}", BASE64.encode(&secret)), receiver })
+    }
+
+    /// Also accepts the signatures of a stored webhook's secret.
+    pub(super) fn accept(&self, secret: &str) -> Result<(), Failure> {
+        let bytes = BASE64.decode(secret.trim_start_matches("whsec_").as_bytes());
+        let bytes = bytes.map_err(|_| Failure::environment("a webhook's secret is not Base64"))?;
+        self.receiver.keys.borrow_mut().push(hmac::Key::new(hmac::HMAC_SHA256, &bytes));
+        Ok(())
     }
 
     /// Messages with a good signature until now.
@@ -100,9 +107,11 @@ impl Receiver {
         let header = |name| headers.get(name).map_or(&[][..], |value| value.as_bytes());
         let signed = [header("webhook-id"), header("webhook-timestamp"), body].join(&b'.');
         let signatures = header("webhook-signature").split(|byte| *byte == b' ');
-        signatures
-            .filter_map(|signature| BASE64.decode(signature.strip_prefix(b"v1,")?).ok())
-            .any(|signature| hmac::verify(&self.key, &signed, &signature).is_ok())
+        signatures.filter_map(|signature| BASE64.decode(signature.strip_prefix(b"v1,")?).ok()).any(
+            |signature| {
+                self.keys.borrow().iter().any(|key| hmac::verify(key, &signed, &signature).is_ok())
+            },
+        )
     }
 
     /// Shows only the messages about payments that the person has made.

@@ -1,0 +1,132 @@
+//! The sandbox's configuration: every product of the manual, with timeouts for a busy machine.
+
+use super::shops::{APPLICATION, FIRST};
+use crate::channel::{acquirer, alipay};
+use crate::cluster::Deployment;
+use crate::exit::Failure;
+use crate::stage::Stage;
+use serde_json::Value;
+use std::time::{Duration, Instant};
+
+/// How long one step of the start-up is retried.
+const STEP_MAX: Duration = Duration::from_secs(120);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// Replacements in the sites' files, which are written for drills.
+const SETTINGS: [(&str, &str); 13] = [
+    // Small segments save a gigabyte of disk.
+    ("[log]", "[log]\nsegment_mib = 8\nexpect_backups = false"),
+    // A site that waits for a core is neither dead nor overloaded.
+    ("[replication]", "[replication]\nelection_ms = 1000"),
+    ("[worker]", "[worker]\nqueue_delay_max_ms = 10000"),
+    // The bank's payment in doubt waits for operators after seconds, and not after hours.
+    (
+        "kind = \"native\"",
+        "kind = \"native\"\nauthorise_max_h = 168\nreverse_after_ms = 0\n\
+         in_doubt_alarm_ms = 3000\nmanual_after_ms = 4000",
+    ),
+    ("kind = \"wechatpay\"", "kind = \"wechatpay\"\nsharing = true\nshare_after_ms = 1000"),
+    ("kind = \"iso8583\"", "kind = \"iso8583\"\nauthorise_max_h = 168"),
+    ("keys = \"channels/acquirer-", "keys = \"channels/acquirer-authorise-"),
+    ("CNY = 156", "CNY = 156, EUR = 978, USD = 840"),
+    // Cards and UnionPay's barcodes must outwait a payer who is late.
+    ("reply_timeout_ms = 2000", "reply_timeout_ms = 9000"),
+    ("reverse_after_ms = 4000", "reverse_after_ms = 15000"),
+    ("max_msg_life_ms = 4000", "max_msg_life_ms = 3000"),
+    ("scenes = ['WEB']", "scenes = ['WEB', 'APP']"),
+    // Parallel tests share one gateway certificate.
+    ("\n[gateway]", "\n[gateway]\nconnections_per_identity_max = 256"),
+];
+/// The application under test may run anywhere in the developer's network.
+const WEBHOOK_NETWORKS: &str = "['127.0.0.0/8', '::1', '10.0.0.0/8', '100.64.0.0/10', \
+                                '172.16.0.0/12', '192.168.0.0/16', 'fc00::/7']";
+
+/// Changes the configuration before the sites start.
+pub(super) fn configure(deployment: &Deployment) -> Result<(), Failure> {
+    for (from, to) in SETTINGS {
+        deployment.configure(from, to)?;
+    }
+    deployment.configure("\n[notices]", &format!("{}\n[notices]", agreements(deployment)))?;
+    let edit = |file: &str, from: &str, to: &str| {
+        deployment.write(file, &deployment.read(file)?.replace(from, to))
+    };
+    // This acquirer declines some refunds, so its code 94 does not prove that one was booked.
+    for (dialect, _) in acquirer::PROFILES {
+        let profile = format!("channels/acquirer-authorise-{dialect}.toml");
+        edit(&profile, "\nduplicate_refund_booked = true", "")?;
+    }
+    edit("http.toml", "['127.0.0.1']", WEBHOOK_NETWORKS)
+}
+
+/// The channel and route of recurring charges.
+fn agreements(deployment: &Deployment) -> String {
+    let ([address, _], ca) = (deployment.addresses(&alipay::KIND), alipay::KIND.ca);
+    format!(
+        r#"
+[[channels]]
+number = 9
+name = "alipay-agreement"
+kind = "alipay"
+product = "agreement"
+keys = "channels/alipay.toml"
+access = ["https://{address}"]
+ca = "{ca}"
+reverse_after_ms = 15000
+refund_plan_ms = [1000, 3000]
+
+[[routes]]
+methods = ["WALLET"]
+scenes = ["RECURRING"]
+channels = [9]
+"#
+    )
+}
+
+/// Gives all merchants the first account of each provider.
+pub(super) async fn assign_accounts(stage: &Stage) -> Result<(), Failure> {
+    for kind in stage.services.iter().map(|(served, _)| served.kind) {
+        let Some((_, account)) = stage.deployment.accounts(kind)?.into_iter().next() else {
+            continue;
+        };
+        // The default account takes no recurring charges.
+        let merchants: &[&str] =
+            if *kind == alipay::KIND { &["*", FIRST, APPLICATION] } else { &["*"] };
+        for merchant in merchants {
+            admin(&stage.deployment, &["account", merchant, kind.name, &account]).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Stores a merchant's webhook, and returns its secret.
+pub(super) async fn set_webhook(
+    deployment: &Deployment,
+    merchant: &str,
+    url: &str,
+) -> Result<String, Failure> {
+    // If the first response is lost, only a rotation shows a secret again.
+    for action in [&["set", merchant, url][..], &["rotate", merchant]] {
+        let words = [&["--json", "merchant", "webhook"][..], action].concat();
+        let response: Value = admin(deployment, &words).await?.parse().unwrap_or_default();
+        if let Some(secret) = response["webhook_secret"].as_str() {
+            return Ok(secret.to_owned());
+        }
+    }
+    Err(Failure::environment(format_args!("the webhook of {merchant} has no secret")))
+}
+
+/// Runs `payswitch admin` until it succeeds, and returns its output.
+pub(super) async fn admin(deployment: &Deployment, words: &[&str]) -> Result<String, Failure> {
+    retry(async || deployment.ask(1, words).await).await
+}
+
+/// Retries a step of the start-up, during which leaders still change.
+pub(super) async fn retry<T>(step: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
+    let started = Instant::now();
+    loop {
+        match step().await {
+            Err(_) if started.elapsed() < STEP_MAX => tokio::time::sleep(RETRY_PAUSE).await,
+            result => return result,
+        }
+    }
+}
