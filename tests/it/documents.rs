@@ -1,11 +1,8 @@
 //! Runs the commands of docs/start.md and docs/integrate/ as written, on a fresh deployment.
 
-use std::fmt::Write;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::orders;
-use serde_json::Value;
 use tests::{Deployment, binaries, text};
 
 /// The fenced blocks of a page: the language and content of each.
@@ -61,60 +58,14 @@ fn the_start_page_leads_to_a_payment_and_a_refund() {
     );
 }
 
-/// Fields that differ from the page's answer: times, and numbers and texts that others chose.
-const CHOSEN: [&str; 5] =
-    ["/transaction_id", "/finished_at", "/channel_ref", "/offer/data", "/offer/until"];
-
 #[test]
-#[ignore = "needs curl: .ci/run tests"]
-fn the_commands_of_the_http_page_answer_as_it_says() {
-    let guides = ["payments", "refunds", "errors", "authentication", "webhooks"];
-    let page = guides.map(|name| page(&format!("docs/integrate/{name}.md"))).concat();
-    let blocks = blocks(&page);
-    let commands =
-        |at: usize| blocks.get(at).filter(|(kind, _)| *kind == "sh").map(|(_, text)| text);
-    let answer = |at: usize| blocks.get(at).filter(|(kind, _)| *kind == "json");
-    let mut script = String::new();
-    let mut expected = Vec::new();
-    for at in 0..blocks.len() {
-        let Some(commands) = commands(at) else { continue };
-        writeln!(script, "{commands}\necho; echo '=={at}'").unwrap();
-        expected.push((
-            at,
-            answer(at + 1).map(|(_, text)| serde_json::from_str::<Value>(text).unwrap()),
-        ));
-    }
-    assert_eq!(script.matches("\ncurl").count(), page.matches("\ncurl").count());
-
-    let deployment = Deployment::init(1);
-    let _channel = deployment.channel(&[]);
-    let (_wechatpay, base) = deployment.wechatpay("");
-    orders::route(&deployment, &base, &["QR_CODE"]);
-    let _switch = deployment.serve();
-    orders::take(&deployment);
-    let output = run(&deployment.file(""), deployment.port_base(), &script);
-    let told = text(&output);
-    assert!(output.status.success(), "{told}");
-    let mut rest = told.as_str();
-    for (at, expected) in expected {
-        let (said, after) =
-            rest.split_once(&format!("=={at}\n")).unwrap_or_else(|| panic!("{told}"));
-        rest = after;
-        let Some(mut expected) = expected else { continue };
-        // The last answer of a block is the one that the page shows.
-        let last = said
-            .trim()
-            .rsplit_once("}{")
-            .map_or(said.trim().to_owned(), |(_, last)| format!("{{{last}"));
-        let mut answer: Value =
-            serde_json::from_str(&last).unwrap_or_else(|error| panic!("{error}: {said}"));
-        for field in CHOSEN {
-            let (told, shown) = (answer.pointer_mut(field), expected.pointer_mut(field));
-            assert_eq!(told.is_some(), shown.is_some(), "{field}");
-            for value in told.into_iter().chain(shown) {
-                *value = value.is_string().into();
-            }
-        }
-        assert_eq!(answer, expected);
-    }
+#[ignore = "needs Python, curl and jq: .ci/run tests"]
+fn every_integration_example_works_in_the_sandbox() {
+    // Only its ports are used, not its files.
+    let ports = Deployment::init(1);
+    let mut command = Command::new(tests::python());
+    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("python"));
+    command.args(["-m", "manual"]).arg(binaries()).arg(ports.port_base().to_string());
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{}", text(&output));
 }

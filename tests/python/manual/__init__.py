@@ -1,0 +1,1 @@
+"""Runs every example of docs/integrate against the sandbox."""

@@ -1,0 +1,66 @@
+"""Usage, in tests/python: python -m manual PROGRAMS_DIR PORT_BASE"""
+
+import sys
+import tempfile
+import traceback
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from . import values
+from .examples import Examples
+from .pages import PAGES, Block, blocks
+from .sandbox import Sandbox
+
+# Later pages continue the examples of these.
+FIRST = [PAGES / f"{name}.md" for name in ("testing", "payments", "refunds")]
+failures: list[str] = []
+
+
+@contextmanager
+def checking(what: str) -> Iterator[None]:
+    try:
+        yield
+    except Exception:  # noqa: BLE001 - one run reports every wrong example
+        failures.append(what)
+        print(f"{what}: {traceback.format_exc(limit=-1)}", flush=True)
+
+
+def run_blocks(examples: Examples, todo: list[Block]) -> None:
+    for block in todo:
+        with checking(f"{block.page.name}:{block.line}"):
+            examples.run(block)
+
+
+def run_all(sandbox: Sandbox) -> None:
+    examples = Examples(sandbox)
+    start, *todo, stop = blocks(FIRST[0])
+    for page in FIRST[1:] + sorted(set(PAGES.rglob("*.md")) - set(FIRST)):
+        todo += blocks(page)
+    examples.run(start)
+    cases = list(values.cases())
+    # The examples run meanwhile, so a test value that disturbs other payments fails them.
+    with ThreadPoolExecutor(len(cases)) as pool:
+        payments = [pool.submit(values.pay, sandbox, case) for case in cases]
+        run_blocks(examples, todo)
+    for case, payment in zip(cases, payments, strict=True):
+        with checking(f"{case.name}: {case.body}"):
+            payment.result()
+            values.check(sandbox, case)
+    run_blocks(examples, [stop])
+    assert not (sandbox.folder / "sandbox.json").exists(), "the ready file outlives the sandbox"
+
+
+def main() -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        with (
+            closing(Sandbox(Path(folder), Path(sys.argv[1]).resolve(), int(sys.argv[2]))) as sandbox,
+            checking("sandbox"),
+        ):
+            run_all(sandbox)
+        if failures:
+            sys.exit(f"{Path(folder, 'sandbox.log').read_text()}\n{len(failures)} failures")
+
+
+main()

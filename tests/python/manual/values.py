@@ -1,0 +1,63 @@
+"""Pays every product of testing.md with an ordinary amount and with each test value."""
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from .pages import PAGES, table
+from .sandbox import Sandbox, order
+
+PAGE = PAGES / "testing.md"
+ORDINARY = ["1250", "Ordinary", "`PAID`", "`PAID`", "`PAID`"]
+
+
+@dataclass(frozen=True)
+class Case:
+    order_id: str
+    name: str
+    body: dict[str, Any]
+    has_offer: bool
+    # The state, and perhaps the reason.
+    expected: list[str]
+
+    @property
+    def path(self) -> str:
+        return f"payments/M000005/{self.order_id}"
+
+
+def cases() -> Iterator[Case]:
+    for number, row in enumerate(table(PAGE, "Products")):
+        product, method, scene, token, result = (cell.strip("`") for cell in row)
+        values = [] if "without test values" in product else table(PAGE, "Test values")
+        has_offer = "offer" in result
+        fields = {"method": method, "scene": scene, "payer_token": token, "client_ip": "203.0.113.7"}
+        for wallet in ("wechatpay", "alipay", "unionpay") if method == "QR_CODE" else ("",):
+            for amount, name, card, barcode, offer in [ORDINARY, *values]:
+                body = order(amount=int(amount), tags=wallet and {"wallets": wallet}, **fields)
+                cell = offer if has_offer else card if method == "CARD" else barcode
+                yield Case(f"v{number}{wallet}-{amount}", name, body, has_offer, re.findall(r"`(\w+)`", cell))
+
+
+def pay(sandbox: Sandbox, case: Case) -> None:
+    first = sandbox.call("PUT", case.path, case.body)
+    assert "state" in first, first
+    if "lost" not in case.name and first["state"] != "PROCESSING":
+        assert ("offer" in first) == case.has_offer, first
+    if case.expected == ["WAIT_PAYER"]:
+        return
+    state = sandbox.outcome(case.path)["state"]
+    sandbox.receiver.event(sandbox.ready["webhook_secret"], f"payment.{state.lower()}", case.order_id)
+    if state == "PAID":
+        sandbox.call("PUT", f"{case.path}/refunds/r", {"amount": 100, "currency": "CNY"})
+        refund = sandbox.outcome(f"{case.path}/refunds/r")
+        assert refund["state"] == ("FAILED" if "refunds fail" in case.name else "SUCCESS"), refund
+
+
+def check(sandbox: Sandbox, case: Case) -> None:
+    """Runs after the late payers have paid, so that an open offer has really been left unpaid."""
+    payment = sandbox.outcome(case.path, ("PROCESSING",))
+    assert [payment["state"], payment["reason"]][: len(case.expected)] == case.expected, payment
+    if case.name == "Paid late":
+        # A lower bound, which a slow machine cannot break.
+        assert payment["finished_at"] >= case.body["time_expire"] - 1_800_000 + 4_900, payment
