@@ -140,6 +140,15 @@ fn who_does_not_say_who_he_is_gets_401() {
 }
 
 #[test]
+fn the_reference_needs_no_token_and_loads_nothing() {
+    let (_deployment, _process, front) = front();
+    let page = get(&front.address, "/docs").unwrap();
+    assert_eq!((page.status, page.header("content-type")), (200, Some("text/html; charset=utf-8")));
+    assert!(page.header("content-security-policy").unwrap().starts_with("default-src 'none';"));
+    assert!(page.body.contains("<section id='pay'>") && !page.body.contains("<script"));
+}
+
+#[test]
 fn every_path_and_method_of_the_document_is_served() {
     let (_deployment, _process, front) = front();
     let document = ask(&front, "GET", "/openapi.json", "").json();

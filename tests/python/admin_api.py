@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
+import strict
 from jsonschema import Draft202012Validator  # type: ignore[import-untyped,unused-ignore]
 
 Json = dict[str, Any]
@@ -24,17 +25,11 @@ SHOP: Json = {"mch": "M000001"}
 NEW: Json = {"mch": "tea-shop"}
 
 
-def closed(schema: Json) -> Json:
-    """Makes an undocumented field an error."""
-    return {"unevaluatedProperties": False} | schema if "properties" in schema else schema
-
-
 class Api:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.document = json.loads((Path(__file__).parents[2] / "docs/admin-openapi.json").read_text())
-        schemas = self.document["components"]["schemas"]
-        self.components = {"schemas": {name: closed(schema) for name, schema in schemas.items()}}
+        self.document = strict.load("admin-openapi.json")
+        self.components = self.document["components"]
         self.uncalled = {(method, path) for path, it in self.document["paths"].items() for method in it}
         self.errors: list[str] = []
 
@@ -42,7 +37,7 @@ class Api:
         parameters = [it for it in self.document["paths"][path]["get"]["parameters"] if it["in"] == "query"]
         properties = {it["name"]: it["schema"] for it in parameters}
         required = [it["name"] for it in parameters if it.get("required")]
-        self.validate(f"query of {path}", query or {}, closed({"properties": properties, "required": required}))
+        self.validate(f"query of {path}", query or {}, strict.tighten({"properties": properties, "required": required}))
         target = f"{path.format(mch_id=SHOP['mch'])}?{urlencode(query or {})}"
         return self.check("get", path, status, self.send(1, who, target, None))
 
@@ -109,7 +104,6 @@ def merchants(api: Api) -> None:
     api.post("/v1/merchant/code/create", NEW | {"store": "north"})
     code = NEW | {"id": api.get("/v1/merchant/codes", NEW)[0]["id"]}
     api.get("/v1/merchant/code/poster", code)
-    api.post("/v1/shops/{mch_id}", {"listCodes": {}}, "http")
     api.post("/v1/merchant/code/reset", code | {"grace_ms": 600_000})
     api.post("/v1/merchant/code/revoke", code)
     api.post("/v1/merchant/suspend", NEW | {"suspended": True, "note": "T-1"})
@@ -163,6 +157,18 @@ def stores(api: Api) -> None:
     api.post("/v1/merchant/store/remove", store)
 
 
+def shops(api: Api) -> None:
+    def command(operation: str, **fields: Any) -> Any:
+        return api.post("/v1/shops/{mch_id}", {operation: fields}, "http")
+
+    code = command("createCode", request_id="1", terms=SHOP)
+    store = command("createStore", name="south")
+    command("listCodes")
+    command("listStores")
+    command("codePoster", id=code["id"])
+    command("revokeStore", name="south", issued_ms=store["issued_ms"])
+
+
 def bills(api: Api) -> None:
     day = api.get("/v1/bills")["days"][0]
     api.get("/v1/bills/report", day["id"])
@@ -195,7 +201,7 @@ def cluster(api: Api) -> None:
 
 def call_all(api: Api) -> None:
     try:
-        for tour in (merchants, stores, staff, payments, bills, cluster):
+        for tour in (merchants, stores, shops, staff, payments, bills, cluster):
             tour(api)
         for method, path in sorted(api.uncalled):
             if method == "get":

@@ -5,10 +5,10 @@ prints a line for each: what does not fit, or nothing.
 """
 
 import json
-import pathlib
 import re
 import sys
 
+import strict
 from jsonschema import Draft202012Validator
 
 
@@ -16,9 +16,7 @@ class Document:
     """The published document, made strict: an answer has no field that it does not name."""
 
     def __init__(self):
-        self.document = json.loads((pathlib.Path(__file__).parents[2] / "docs/openapi.json").read_text())
-        for name in ("Payment", "Refund", "Problem", "Message", "Lines", "Line", "Totals", "Group", "Code", "Store"):
-            self.document["components"]["schemas"][name]["additionalProperties"] = False
+        self.document = strict.load("openapi.json")
 
     def fits(self, value, *names):
         """The value fits exactly one of the schemas."""
@@ -43,9 +41,9 @@ class Document:
         if "$ref" in promised:
             promised = self.document["components"]["responses"][promised["$ref"].split("/")[-1]]
         kind = content_type.split(";")[0]
-        schema = promised["content"][kind].get("schema")
+        reference = promised["content"][kind].get("schema", {}).get("$ref")
         value = json.loads(body) if kind.endswith(("/json", "+json")) else body
-        return schema and self.fits(value, schema["$ref"].split("/")[-1])
+        return reference and self.fits(value, reference.split("/")[-1])
 
 
 def main():

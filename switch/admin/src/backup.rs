@@ -18,6 +18,7 @@ const ROWS: &str = "/v1/backup/rows";
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Positions {
     /// The cluster's ID.
+    #[cfg_attr(test, schemars(schema_with = "crate::openapi::shapes::unsigned"))]
     pub cluster: u64,
     /// The first ID after the newest restore or forced quorum; 0: there was none.
     pub newest_restore: u64,
@@ -32,7 +33,7 @@ pub struct Positions {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ShardPosition {
     /// The last block applied here.
-    #[cfg_attr(test, schemars(with = "serde_json::Value"))]
+    #[cfg_attr(test, schemars(with = "crate::openapi::shapes::LogPosition"))]
     pub applied: Position,
     /// The leading site; 0: unknown.
     pub leader: u16,

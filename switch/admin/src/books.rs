@@ -165,6 +165,7 @@ async fn keys(State(site): Site) -> Routed {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct Changes {
+    #[cfg_attr(test, schemars(with = "Vec<crate::openapi::shapes::ChangeRecord>"))]
     changes: Vec<serde_json::Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,

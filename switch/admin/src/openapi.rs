@@ -1,6 +1,8 @@
 //! Generates `docs/admin-openapi.json` from the table of routes and the types of their bodies.
 
 mod operations;
+pub(crate) mod shapes;
+mod simplify;
 
 use crate::access::Access;
 use crate::api::ErrorBody;
@@ -9,16 +11,20 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 use std::path::Path;
+use switch_http::portable;
 
 const JSON: &str = "application/json";
 /// Schemas that the payment API's document defines.
-const SHARED: [&str; 6] = ["Group", "Line", "Lines", "Receipt", "ReceiptKeys", "Totals"];
+const SHARED: [&str; 8] =
+    ["Code", "Group", "Line", "Lines", "Receipt", "ReceiptKeys", "Store", "Totals"];
 
 type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
 /// What the table of routes does not say about a route.
 struct Operation {
     path: String,
+    /// Its group. Generators make a class of each.
+    tag: &'static str,
     summary: &'static str,
     /// Parameters, separated by spaces: see [`parameter`].
     query: String,
@@ -30,8 +36,8 @@ struct Operation {
 
 enum Content {
     Json(SchemaOf),
-    /// A media type without a schema.
-    Other(&'static str),
+    Text,
+    Bytes,
     /// The response and the query parameters of this path in the payment API.
     Like(&'static str),
 }
@@ -39,7 +45,7 @@ enum Content {
 impl Operation {
     fn new(path: &str, summary: &'static str, response: Content) -> Self {
         let (path, query) = (path.to_owned(), String::new());
-        Self { path, summary, query, request: None, response, needs_two: false }
+        Self { path, tag: "", summary, query, request: None, response, needs_two: false }
     }
 
     fn query(self, names: &str) -> Self {
@@ -63,7 +69,11 @@ impl Operation {
         }
         let content = match self.response {
             Content::Json(schema) => json!({ JSON: { "schema": schema(schemas) } }),
-            Content::Other(kind) => json!({ kind: {} }),
+            Content::Text => json!({ "text/plain": { "schema": { "type": "string" } } }),
+            Content::Bytes => {
+                let schema = json!({ "type": "string", "format": "binary" });
+                json!({ "application/octet-stream": { "schema": schema } })
+            }
             Content::Like(path) => {
                 let other = &payments["paths"][path]["get"];
                 assert!(other.is_object(), "the payment API has no {path}");
@@ -75,6 +85,7 @@ impl Operation {
         let id = format!("{}{}", self.method(), Vec::from_iter(words).join("_"));
         let mut operation = json!({
             "operationId": id,
+            "tags": [self.tag],
             "summary": self.summary,
             "description": admitted(access),
             "parameters": parameters,
@@ -161,15 +172,31 @@ fn document(mut operations: Vec<Operation>, payments: &Value) -> Result<Value, V
         let schema = payments["components"]["schemas"][name].clone();
         assert!(schemas.insert(name.to_owned(), schema).is_none(), "two schemas are named {name}");
     }
-    Ok(json!({
+    let mut document = assemble(paths, schemas.into(), error);
+    simplify::simplify(&mut document["components"]["schemas"]);
+    portable::adapt(&mut document);
+    Ok(document)
+}
+
+fn assemble(paths: Value, schemas: Value, error: Schema) -> Value {
+    json!({
         "openapi": "3.1.0",
         "info": { "title": "payswitch admin API", "version": "1" },
+        "servers": [
+            { "url": "https://127.0.0.1:7403", "description": "`admin.tls_listen`, for certificates." },
+            { "url": "http://127.0.0.1:7402", "description": "`admin.listen`, for sessions." },
+        ],
         "security": [{ "certificate": [] }, { "session": [] }],
         "paths": paths,
         "components": {
             "schemas": schemas,
             "responses": { "Error": {
                 "description": "An error. After status 421, retry at the site in `error.leader`.",
+                "headers": { "Location": {
+                    "description": "With status 421: the request's URL at that site, if its \
+                        admin address is configured.",
+                    "schema": { "type": "string" },
+                } },
                 "content": { JSON: { "schema": error } },
             } },
             "securitySchemes": {
@@ -177,7 +204,7 @@ fn document(mut operations: Vec<Operation>, payments: &Value) -> Result<Value, V
                 "session": { "type": "http", "scheme": "bearer" },
             },
         },
-    }))
+    })
 }
 
 fn payment_api() -> Value {
@@ -196,6 +223,23 @@ fn the_file_describes_every_route() {
     }
     let found = std::fs::read_to_string(path).unwrap_or_default();
     assert!(found == expected, "docs/admin-openapi.json is outdated: run this test with UPDATE=1");
+}
+
+/// A `serde_json::Value` in a body needs a description in `shapes`.
+#[test]
+fn every_value_has_a_type() {
+    let mut documents =
+        json!([document(operations::all(), &payment_api()).unwrap(), payment_api()]);
+    portable::each_object(&mut documents, &mut |object| {
+        let members = |key: &str| object.get(key).into_iter().flat_map(portable::members);
+        let fields = members("properties").map(|(_, field)| field);
+        let bodies = members("content").map(|(_, body)| &body["schema"]);
+        let items = object.get("items").filter(|_| object.contains_key("type"));
+        for schema in fields.chain(bodies).chain(items) {
+            let keys = ["type", "$ref", "anyOf", "oneOf"];
+            assert!(keys.iter().any(|key| schema.get(*key).is_some()), "{schema} in {object:?}");
+        }
+    });
 }
 
 #[test]

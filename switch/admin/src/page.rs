@@ -155,6 +155,7 @@ pub(super) struct Other {
     pub(super) machine: String,
     /// The site's answer to `GET /v1/sample`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<Sample>"))]
     pub(super) sample: Option<Value>,
     /// Why there is no answer.
     #[serde(skip_serializing_if = "Option::is_none")]

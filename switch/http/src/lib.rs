@@ -42,6 +42,7 @@ use switch_engine as engine;
 use self::books::Books;
 pub use self::books::{AS_OF, CALLER};
 pub use self::checkout::link::LinkKey;
+pub use self::openapi::portable;
 use crate::config::ConfigError;
 use crate::config::http::{HttpConfig, TokenSection};
 use crate::signals::Signals;

@@ -1,6 +1,9 @@
 //! The OpenAPI document, made of the tables that the code uses: fields, codes, paths. Served
 //! at `/openapi.json`; a test compares it with `docs/openapi.json`.
 
+pub mod portable;
+pub(super) mod reference;
+
 use super::capture::CaptureRequest;
 use super::checkout::api::{self as links, CHECKOUT, CHECKOUT_CLOSE, LINK, LINK_CLOSE};
 use super::json::Schema;
@@ -16,7 +19,18 @@ use std::collections::BTreeMap;
 
 const ABOUT: &str = "Payments, refunds and their outcomes. The merchant's number is the \
      idempotency key: send a request again until it is answered, with the same number and \
-     the same content.";
+     the same content. Responses can gain fields and enumerated values.";
+
+/// The groups of operations. Generators make a class of each.
+const TAGS: [(&str, &str); 7] = [
+    ("Payments", "Take, query and cancel payments."),
+    ("Refunds", "Return all or part of a payment."),
+    ("Shares", "Split a payment among receivers."),
+    ("Links", "Let the payer pay on a hosted page."),
+    ("Shops", "Manage collection codes and stores."),
+    ("Reports", "Get lists, totals, exports and receipts."),
+    ("Webhooks", "Requests that payswitch sends to your server."),
+];
 
 /// One method on one path.
 struct Operation {
@@ -49,65 +63,146 @@ const OPERATIONS: &[Operation] = &[
     Operation { path: CHECKOUT_CLOSE, method: "post", id: "closeLink", about: "Cancel a link unless it is paid. Money that arrives later is refunded.", body: Some("CloseLinkRequest"), answer: "LinkStatus" },
 ];
 
-/// The whole document.
-pub(super) fn document() -> Value {
+fn paths() -> BTreeMap<&'static str, Map<String, Value>> {
     let mut paths = BTreeMap::<_, Map<_, _>>::new();
     for operation in OPERATIONS {
         let path = paths.entry(operation.path).or_insert_with(|| {
             let wait = (!operation.is_about_link()).then(prefer);
-            let parameters: Vec<_> = names(operation.path).chain(wait).collect();
+            let parameters: Vec<_> = parameters(operation.path).chain(wait).collect();
             let parameters = json!({ "parameters": parameters });
             parameters.as_object().cloned().unwrap_or_default()
         });
-        path.insert(operation.method.to_owned(), operation.describe());
+        path.insert(operation.method.to_owned(), complete(operation.describe(), operation.tag()));
     }
-    let reports = books::openapi::operations().map(|(path, get)| (path, "get", get));
-    for (path, method, mut operation) in reports.into_iter().chain(shops::openapi::operations()) {
-        for (status, problem) in refusals() {
-            operation["responses"][status] = problem;
-        }
+    let reports = books::openapi::operations().map(|(path, get)| ("Reports", (path, "get", get)));
+    let shops = shops::openapi::operations().map(|operation| ("Shops", operation));
+    for (tag, (path, method, operation)) in reports.into_iter().chain(shops) {
+        let operation = complete(operation, tag);
         let item =
-            [("parameters".to_owned(), names(path).collect()), (method.to_owned(), operation)];
+            [("parameters".to_owned(), parameters(path).collect()), (method.to_owned(), operation)];
         paths.entry(path).or_default().extend(item);
     }
+    paths
+}
+
+/// Adds what all operations have: a tag, response headers and errors.
+fn complete(mut operation: Value, tag: &str) -> Value {
+    operation["tags"] = json!([tag]);
+    if let Some(responses) = operation["responses"].as_object_mut() {
+        responses.iter_mut().for_each(|(status, it)| add_headers(it, status == "202"));
+        responses.extend(refusals());
+    }
+    operation
+}
+
+fn add_headers(response: &mut Value, may_retry: bool) {
+    for name in ["X-Request-Id"].into_iter().chain(may_retry.then_some("Retry-After")) {
+        response["headers"][name] = json!({ "$ref": format!("#/components/headers/{name}") });
+    }
+}
+
+/// The whole document.
+pub(super) fn document() -> Value {
     let refusals = problems().into_iter().map(|(status, about)| {
         let mut answer = content("application/problem+json", "Problem");
         answer["description"] = about.into();
+        add_headers(&mut answer, true);
         (format!("Problem{status}"), answer)
     });
     let refusals: Map<_, _> = refusals.collect();
-    json!({
+    let mut document = json!({
         "openapi": "3.1.0",
         "info": { "title": "payswitch", "version": "1", "description": ABOUT },
         "servers": [{ "url": "http://127.0.0.1:7406" }],
         "security": [{ "token": [] }, { "signature": [] }, { "certificate": [] }],
-        "paths": paths,
-        "webhooks": { "outcome": { "post": {
-            "operationId": "outcome",
-            "summary": "A payment or refund has its outcome. Signed as Standard Webhooks says.",
-            "requestBody": content("application/json", "Message"),
-            "responses": {
-                "2XX": { "description": "Taken. After anything else it comes again." },
-                "429": { "description": "Not taken. No message comes until `Retry-After`, then one at a time at first." },
-            },
-        } } },
+        "tags": TAGS.map(|(name, about)| json!({ "name": name, "description": about })),
+        "paths": paths(),
+        "webhooks": { "outcome": { "post": webhook() } },
         "components": {
             "schemas": schemas(),
             "responses": refusals,
-            "securitySchemes": {
-                "token": { "type": "http", "scheme": "bearer" },
-                "signature": {
-                    "type": "apiKey", "in": "header", "name": signature::FIRST,
-                    "description": "The merchant's own signature: \
-                     docs/integrate/authentication.md#merchant-signatures.",
-                },
-                "certificate": { "type": "mutualTLS" },
-            },
+            "parameters": { "RequestId": {
+                "name": "X-Request-Id", "in": "header", "schema": { "type": "string" },
+                "description": "Identifies the request in the server's log. It is not an \
+                    idempotency key.",
+            } },
+            "headers": response_headers(),
+            "securitySchemes": security_schemes(),
+        },
+    });
+    portable::adapt(&mut document);
+    document
+}
+
+fn webhook() -> Value {
+    let headers = [
+        ("webhook-id", "The same in every delivery of an event."),
+        ("webhook-timestamp", "When this delivery was signed, Unix seconds."),
+        ("webhook-signature", "One or more signatures, separated by spaces."),
+    ];
+    let parameters = headers.map(|(name, about)| {
+        json!({
+            "name": name, "in": "header", "required": true, "schema": { "type": "string" },
+            "description": about,
+        })
+    });
+    json!({
+        "operationId": "outcome",
+        // In generated code, a webhook overwrites the operations that share its tag.
+        "tags": ["Webhooks"],
+        "summary": "A payment or refund has its outcome. Signed as Standard Webhooks says.",
+        "security": [],
+        "parameters": parameters,
+        "requestBody": content("application/json", "Message"),
+        "responses": {
+            "2XX": { "description": "Taken. After anything else it comes again." },
+            "429": { "description": "Not taken. No message comes until `Retry-After`, then one at a time at first." },
         },
     })
 }
 
+fn response_headers() -> Value {
+    json!({
+        "X-Request-Id": {
+            "schema": { "type": "string" },
+            "description": "The request's own if it has 1 to 128 visible ASCII characters, or else \
+                a new one. Logged rejections carry it, and the trace ID of `traceparent`.",
+        },
+        "Retry-After": {
+            "schema": { "type": "integer" },
+            "description": "Seconds to wait, after status 202 or an error whose `again` is `same`.",
+        },
+    })
+}
+
+fn security_schemes() -> Value {
+    let signature = format!(
+        "The merchant's own signature, in the header `{}`: \
+         docs/integrate/authentication.md#merchant-signatures.",
+        signature::FIRST
+    );
+    json!({
+        "token": {
+            "type": "http", "scheme": "bearer",
+            "description": "An API token: `Authorization: Bearer TOKEN`.",
+        },
+        "signature": {
+            "type": "apiKey", "in": "header", "name": signature::FIRST, "description": signature,
+        },
+        "certificate": { "type": "mutualTLS", "description": "A TLS client certificate." },
+    })
+}
+
 impl Operation {
+    fn tag(&self) -> &'static str {
+        match self.path {
+            REFUND => "Refunds",
+            SHARE => "Shares",
+            _ if self.is_about_link() => "Links",
+            _ => "Payments",
+        }
+    }
+
     fn is_about_link(&self) -> bool {
         self.path.starts_with(LINK) || self.path.starts_with(CHECKOUT)
     }
@@ -125,7 +220,6 @@ impl Operation {
         if matches!(self.path, LINK | CHECKOUT) {
             responses = Map::from_iter([("200".to_owned(), answer("The link."))]);
         }
-        responses.extend(refusals());
         let mut described = json!({
             "operationId": self.id, "summary": self.about, "responses": responses,
         });
@@ -159,6 +253,11 @@ fn refusals() -> impl Iterator<Item = (String, Value)> {
 pub(super) fn content(kind: &str, schema: &str) -> Value {
     let schema = json!({ "$ref": format!("#/components/schemas/{schema}") });
     json!({ "content": { kind: { "schema": schema } } })
+}
+
+/// The parameters of all operations on a path.
+fn parameters(path: &str) -> impl Iterator<Item = Value> {
+    names(path).chain([json!({ "$ref": "#/components/parameters/RequestId" })])
 }
 
 /// The names between braces.
@@ -213,7 +312,20 @@ fn schemas() -> Value {
     for (name, schema) in shops::openapi::schemas(request) {
         schemas[name] = schema;
     }
+    refer_to_payment(&mut schemas);
     schemas
+}
+
+/// Replaces the copies of `Payment` in other schemas, which would each become a separate type.
+fn refer_to_payment(schemas: &mut Value) {
+    let payment = schemas["Payment"].take();
+    portable::each_object(schemas, &mut |schema| {
+        if schema.get("properties") == payment.get("properties") {
+            schema.retain(|key, _| key == "description");
+            schema.insert("$ref".into(), "#/components/schemas/Payment".into());
+        }
+    });
+    schemas["Payment"] = payment;
 }
 
 /// The possible error codes of each HTTP status.

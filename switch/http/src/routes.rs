@@ -118,6 +118,7 @@ pub(super) fn app(front: Arc<Front>) -> Router {
         .merge(books::routes())
         .merge(super::checkout::api::routes())
         .route("/openapi.json", get(describe))
+        .route("/docs", get(openapi::reference::page))
         .route("/ready", get(ready))
         .route("/metrics", get(metrics))
         .method_not_allowed_fallback(async || Problem::from(METHOD_NOT_ALLOWED))

@@ -1,6 +1,7 @@
 //! The summary, parameters and bodies of every route.
 
-use super::Content::{Like, Other};
+use super::Content::{Bytes, Like, Text};
+use super::shapes::ShopResponse;
 use super::{Operation, get, post};
 use crate::api::*;
 use crate::config::merchants::MerchantSpec;
@@ -11,16 +12,26 @@ const LIMIT: &str = "limit:integer?";
 const PART: &str = "shards? limit:integer?";
 
 pub(super) fn all() -> Vec<Operation> {
-    let groups =
-        [health(), staff(), merchants(), stores(), payments(), reports(), bills(), cluster()];
-    groups.into_iter().flatten().collect()
+    let groups = [
+        ("Health", health()),
+        ("Staff", staff()),
+        ("Merchants", merchants()),
+        ("Stores", stores()),
+        ("Payments", payments()),
+        ("Reports", reports()),
+        ("Bills", bills()),
+        ("Cluster", cluster()),
+    ];
+    groups
+        .into_iter()
+        .flat_map(|(tag, group)| group.into_iter().map(move |it| Operation { tag, ..it }))
+        .collect()
 }
 
 fn health() -> Vec<Operation> {
     vec![
-        Operation::new("/ready", "Check readiness for payments or queries", Other("text/plain"))
-            .query("for?"),
-        Operation::new("/metrics", "Get Prometheus metrics", Other("text/plain")),
+        Operation::new("/ready", "Check readiness for payments or queries", Text).query("for?"),
+        Operation::new("/metrics", "Get Prometheus metrics", Text),
         get::<Status>("/status", "Get this site's status"),
         get::<Vec<RaisedAlarm>>("/alarms", "List the alarms of all sites"),
         get::<crate::page::Live>("/v1/live", "Get all sites' figures since a Unix second")
@@ -68,7 +79,7 @@ fn merchants() -> Vec<Operation> {
         get::<Vec<TokenView>>("/v1/merchant/tokens", "List API tokens").query("mch"),
         post::<TokenRequest, TokenCreated>("/v1/merchant/token/create", "Create an API token"),
         post::<RevokeRequest, Done>("/v1/merchant/token/revoke", "Revoke an API token"),
-        post::<ShopCommand, serde_json::Value>("/v1/shops/{mch_id}", "Relay a merchant's command"),
+        post::<ShopCommand, ShopResponse>("/v1/shops/{mch_id}", "Relay a merchant's command"),
         get::<Vec<CollectionCode>>("/v1/merchant/codes", "List collection codes").query("mch"),
         get::<Poster>("/v1/merchant/code/poster", "Get a code for printing").query("mch id"),
         post::<CreateLinkRequest, LinkCreated>("/v1/merchant/link/create", "Create a payment link"),
@@ -205,7 +216,7 @@ fn cluster() -> Vec<Operation> {
         post::<RewrapRequest, RewrapProgress>("/v1/kek/rewrap", "Rewrap a batch of secrets"),
         post::<RaiseRequest, Done>("/v1/level/raise", "Finalise an upgrade"),
         get::<crate::backup::Positions>("/v1/backup/positions", "Get the shards' log positions"),
-        Operation::new("/v1/backup/rows", "Read the history", Other("application/octet-stream"))
+        Operation::new("/v1/backup/rows", "Read the history", Bytes)
             .query("shard:integer since:integer through:integer payments:integer from:integer"),
     ]
 }

@@ -64,7 +64,15 @@ pub(crate) fn schemas() -> [(&'static str, Value); 7] {
     });
     let not_yet =
         [always("final", flag(), "Whether the state is final, and only its line is missing.")];
-    let key = json!({ "type": "object", "required": ["kty", "crv", "kid", "x"] });
+    let key = vec![
+        always("kty", text(), "`OKP`."),
+        always("crv", text(), "`Ed25519`."),
+        always("alg", text(), "`EdDSA`."),
+        always("use", text(), "`sig`."),
+        always("kid", text(), "The key's ID, as in a receipt's header."),
+        always("x", text(), "The public key, in base64url."),
+    ];
+    let key = object_schema("A JSON Web Key.", key);
     let keys = [always("keys", list(key), "Ed25519 keys (RFC 8037), retired ones too.")];
     [
         ("Line", line()),
@@ -109,8 +117,9 @@ fn filters() -> Vec<Value> {
 
 fn file() -> Value {
     let kinds = ["text/csv", "application/vnd.apache.parquet", "application/jsonl"];
+    let bytes = json!({ "schema": { "type": "string", "format": "binary" } });
     let content: serde_json::Map<_, _> =
-        kinds.map(|kind| (kind.to_owned(), json!({}))).into_iter().collect();
+        kinds.map(|kind| (kind.to_owned(), bytes.clone())).into_iter().collect();
     json!({ "200": {
         "description": "The file, in chunks. If it breaks off, the connection ends without the last chunk.",
         "headers": { "Payswitch-As-Of": { "schema": whole(), "description": AS_OF } },
