@@ -4,6 +4,7 @@
 mod capture;
 mod checkout;
 mod context;
+mod existing;
 mod leaders;
 mod link;
 mod parts;
@@ -23,6 +24,7 @@ pub use crate::wire::DecodeError;
 pub use capture::{Authorised, Capture};
 pub use checkout::{Checkout, CheckoutRole, CodeTags, CodeTerms, Profile, WalletRoute, WithoutH5};
 pub use context::{EventContext, PayerAmount};
+pub use existing::Existing;
 pub use leaders::LEADERS_MAX;
 pub use link::{LinkTerms, LinkValidity, Marker};
 pub(crate) use parts::put_part;
@@ -144,6 +146,8 @@ pub mod part {
     pub const LINK_ID: u8 = 32;
     /// See [`EventContext`](super::EventContext).
     pub const CODE_ID: u8 = 33;
+    /// See [`Existing`](super::Existing).
+    pub const EXISTING: u8 = 34;
 }
 
 /// The authentication fields of every signed request.

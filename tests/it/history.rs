@@ -15,6 +15,7 @@ use tests::gateway::{
 use tests::{Deployment, done, wait_until};
 
 use crate::full_disk::is_full;
+use crate::http::{Caller, order};
 use crate::{ask, ask_all, run};
 
 /// The sum of a metric over all shards.
@@ -85,7 +86,11 @@ fn a_payment_of_long_ago_is_told_explained_and_given_back() {
     let switch = deployment.serve();
     assert!(sum(&deployment, "orders_in_memory") < sum(&deployment, "orders") / 2);
     assert_eq!(query(&deployment, &m).state, OrderState::Paid);
-    assert!(deployment.metric("history_reads_total") > 0);
+    let reads = deployment.metric("history_reads_total");
+    assert!(reads > 0);
+    let conflict = Caller::new(&deployment).ask("PUT", "h-2", &order(11)).json();
+    assert_eq!(conflict["existing"]["state"], "PAID", "{conflict}");
+    wait_until("it came from the history", || deployment.metric("history_reads_total") > reads);
     let again = ask(&deployment, &old);
     assert!(again.replayed && again.state == OrderState::Paid);
     let other = ask(&deployment, &signed_pay(&m, &pay(&m, "old", 101), 7));

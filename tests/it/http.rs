@@ -73,6 +73,7 @@ fn payments_are_made_asked_for_refunded_and_undone() {
     let problem = other.json();
     assert_eq!((other.status, &problem["code"]), (409, &json!("IDEMPOTENCY_CONFLICT")));
     assert_eq!((&problem["money"], &problem["again"]), (&json!("no"), &json!("never")));
+    assert_eq!((&problem["existing"], problem.get("payment")), (&told, None));
     let closed = caller.ask("POST", "order|1/close", "");
     let problem = closed.json();
     assert_eq!((closed.status, &problem["code"]), (409, &json!("ORDER_PAID")));

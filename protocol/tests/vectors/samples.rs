@@ -10,9 +10,9 @@ use protocol::code::{CloseCode, Code, Method, OrderState, Reason, RefundState, S
 use protocol::frame;
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText, TransactionId};
 use protocol::message::{
-    Ack, Auth, ErrorFrame, Event, FieldAtFault, GoAway, Hello, Leader, Leaders, Moved, OrderRef,
-    OrderReply, OrderRequest, Pay, Ping, Pong, QueryRefund, Refund, RefundReply, Subscribe, Tags,
-    Throttle, kind,
+    Ack, Auth, ErrorFrame, Event, Existing, FieldAtFault, GoAway, Hello, Leader, Leaders, Moved,
+    OrderRef, OrderReply, OrderRequest, Pay, PayerAmount, Ping, Pong, QueryRefund, Refund,
+    RefundReply, Subscribe, Tags, Throttle, kind,
 };
 use protocol::money::{Amount, Currency};
 use protocol::sign::SigningKey;
@@ -374,6 +374,16 @@ fn replies() -> Vec<Sample> {
         with_parts(
             refund("refund: another amount moved", kind::REFUND, RefundState::Success, 250, 0),
             |out| Moved(200).encode(out),
+        ),
+        with_parts(
+            reply("pay: conflict with a paid order", kind::PAY, refused(Code::IdempotencyConflict)),
+            |out| {
+                Existing::encode_with(out, |out| {
+                    named.encode(out);
+                    PayerAmount(1_500).encode(out);
+                });
+                FieldAtFault(text("time_expire")).encode(out);
+            },
         ),
     ]
 }

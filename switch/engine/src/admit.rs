@@ -90,10 +90,7 @@ impl Engine {
                 self.report_marker(sequence, Requester::Other(pay.origin.waiter), out);
                 return Ok(());
             }
-            return self.pay_again(sequence, pay, now, out).map_err(|refused| {
-                let conflicts = refused.0 == Code::IdempotencyConflict;
-                NotTaken(refused, self.differing_field(sequence, pay).filter(|_| conflicts))
-            });
+            return Ok(self.pay_again(sequence, pay, now, out)?);
         }
         let before = self.cancel_before(pay, now);
         if before == CancelBefore::OfThis {
@@ -157,20 +154,6 @@ impl Engine {
         })
     }
 
-    /// A field in which a pay differs from its payment. Of the texts, only a fingerprint is kept.
-    fn differing_field(&self, sequence: u64, pay: &PayInput<'_>) -> Option<&'static str> {
-        let order = &self.orders[sequence];
-        let fields = [
-            ("amount", order.amount != pay.amount.minor()),
-            ("currency", order.currency != pay.currency),
-            ("capture", order.is_authorisation() != pay.flags.has(PayFlags::AUTHORISE)),
-            ("method", order.method != pay.method),
-            ("scene", order.scene != pay.scene),
-            ("time_expire", order.time_expire_ms != pay.time_expire_ms),
-        ];
-        fields.into_iter().find_map(|(name, differs)| differs.then_some(name))
-    }
-
     /// Handles a pay whose number already has a payment.
     fn pay_again(
         &mut self,
@@ -191,8 +174,11 @@ impl Engine {
         };
         if !is_same {
             // Never reveal a payment that a crash could still lose.
-            let durable = self.is_durable(owner);
-            return Err(if durable { Code::IdempotencyConflict.into() } else { TOO_MANY_ASK });
+            if !self.is_durable(owner) {
+                return Err(TOO_MANY_ASK);
+            }
+            out.replies.push(self.conflict(sequence, pay, now));
+            return Ok(());
         }
         if running && self.attach(owner, pay.origin.waiter, pay.origin.wait_us, true, now) {
             return Ok(());

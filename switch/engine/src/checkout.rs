@@ -233,7 +233,7 @@ impl Engine {
         };
         let (code, tags) = code.map(|it| (it.terms, it.tags)).unzip();
         let mut reply = Reply::refusal(query.origin.waiter, Code::Ok, 0);
-        let parts = reply.body.checkout.get_or_insert_default();
+        let parts = reply.body.rare.get_or_insert_default();
         parts.without_h5 = merchant.settings.without_h5();
         parts.profile = Some(Profile {
             name: merchant.name().unwrap_or_default().to_owned(),

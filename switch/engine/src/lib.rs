@@ -81,6 +81,7 @@ mod channel_answer;
 mod channels;
 mod checkout;
 mod checkpoint;
+mod conflict;
 mod context;
 mod deadline;
 mod decision;

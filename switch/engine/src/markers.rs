@@ -149,7 +149,7 @@ impl Engine {
             }
             Requester::Other(waiter) => (closed_reply(marker, waiter), Marker::Closed),
         };
-        reply.body.checkout.get_or_insert_default().marker = Some(part);
+        reply.body.rare.get_or_insert_default().marker = Some(part);
         out.replies.push(reply);
     }
 
@@ -159,7 +159,7 @@ impl Engine {
         let merchant = self.merchant_of(&query.origin);
         let found = merchant.and_then(|it| self.find_order(it, &query.order, &query.digest));
         let link = found.ok().filter(|it| self.orders.committed(*it).is_some_and(Order::is_link));
-        reply.body.checkout.get_or_insert_default().marker =
+        reply.body.rare.get_or_insert_default().marker =
             link.map(|it| Marker::Link(self.link_terms(it)));
         reply
     }

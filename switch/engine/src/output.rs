@@ -6,8 +6,8 @@ use super::merchant::Merchant;
 use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::id::ShortText;
 use protocol::message::{
-    Authorised, ChannelRef, CodeTags, Event, EventContext, FieldAtFault, Marker, Moved, Offer,
-    OfferWallet, OrderReply, PayerAmount, Profile, RefundOrigin, RefundReply, RetryAdvice,
+    Authorised, ChannelRef, CodeTags, Event, EventContext, Existing, FieldAtFault, Marker, Moved,
+    Offer, OfferWallet, OrderReply, PayerAmount, Profile, RefundOrigin, RefundReply, RetryAdvice,
     WithoutH5, kind,
 };
 use std::sync::Arc;
@@ -188,14 +188,14 @@ pub struct ReplyBody {
     /// What a decline means for another try.
     pub retry_advice: Option<RetryAdvice>,
     /// Boxed, so that other responses stay small.
-    pub checkout: Option<Box<CheckoutParts>>,
+    pub rare: Option<Box<RareParts>>,
     /// Name of the field for which the request is refused.
     pub field_at_fault: Option<&'static str>,
 }
 
-/// The parts of a response that concern links and codes.
+/// The parts of a response that concern links, codes and conflicts.
 #[derive(Clone, Debug, Default)]
-pub struct CheckoutParts {
+pub struct RareParts {
     /// The merchant.
     pub profile: Option<Profile>,
     /// The tags of the profile's code.
@@ -204,9 +204,11 @@ pub struct CheckoutParts {
     pub without_h5: WithoutH5,
     /// What the order ID holds instead of a payment.
     pub marker: Option<Marker>,
+    /// The payment with which the request conflicts.
+    pub existing: Option<ReplyBody>,
 }
 
-impl CheckoutParts {
+impl RareParts {
     fn encode(&self, out: &mut Vec<u8>) {
         if let Some(tags) = &self.code_tags {
             tags.encode(out);
@@ -217,6 +219,9 @@ impl CheckoutParts {
         }
         if let Some(marker) = &self.marker {
             marker.encode(out);
+        }
+        if let Some(existing) = &self.existing {
+            Existing::encode_with(out, |out| existing.encode(out));
         }
     }
 }
@@ -240,7 +245,7 @@ impl From<Fields> for ReplyBody {
             discount: None,
             authorised: None,
             retry_advice: None,
-            checkout: None,
+            rare: None,
             field_at_fault: None,
         }
     }
@@ -295,8 +300,8 @@ impl ReplyBody {
         if let Some(advice) = self.retry_advice {
             advice.encode(out);
         }
-        if let Some(checkout) = &self.checkout {
-            checkout.encode(out);
+        if let Some(rare) = &self.rare {
+            rare.encode(out);
         }
         let name = self.field_at_fault.and_then(|name| ShortText::new(name.as_bytes()));
         if let Some(name) = name {

@@ -39,8 +39,11 @@ impl Engine {
         now: Now,
     ) -> Option<u64> {
         let merchant = self.merchant_of(origin).ok()?;
-        let limits = self.merchants.at(merchant).merchant.limits_at(now.wall_us / 1000);
-        self.find_order(merchant, order, digest).ok().filter(|_| limits.query_per_minute > 0)
+        self.find_order(merchant, order, digest).ok().filter(|_| self.may_query(merchant, now))
+    }
+
+    pub(super) fn may_query(&self, merchant: u32, now: Now) -> bool {
+        self.merchants.at(merchant).merchant.limits_at(now.wall_us / 1000).query_per_minute > 0
     }
 
     fn attach_watch(&mut self, owner: Owner, origin: &Origin, now: Now) -> bool {

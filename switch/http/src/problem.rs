@@ -194,7 +194,7 @@ object! {
     #[derive(Clone, Serialize)]
     struct Problem {
         /// `urn:payswitch:code:` and the code.
-        r#type: String,
+        r#type: Box<str>,
         /// What the code means.
         title: &'static str,
         /// The HTTP status.
@@ -219,6 +219,10 @@ object! {
         /// The payment as it stands, where the refusal is about one.
         #[serde(skip_serializing_if = "Option::is_none")]
         payment: Option<Box<Payment>>,
+        /// After `IDEMPOTENCY_CONFLICT`, the payment that has this order ID, without its offer.
+        /// If this is absent, the order may still be paid.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        existing: Option<Box<Payment>>,
     }
 }
 
@@ -255,7 +259,7 @@ impl From<Kind> for Problem {
     fn from(kind: Kind) -> Self {
         let Kind { code, status, again, money, title } = kind;
         Self {
-            r#type: format!("urn:payswitch:code:{code}"),
+            r#type: format!("urn:payswitch:code:{code}").into(),
             title,
             status,
             code,
@@ -265,6 +269,7 @@ impl From<Kind> for Problem {
             field: None,
             retry_after_ms: (again == Again::Same).then_some(RETRY_AFTER_MS),
             payment: None,
+            existing: None,
         }
     }
 }

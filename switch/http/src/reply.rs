@@ -12,8 +12,8 @@ use axum::response::{IntoResponse, Response};
 use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo};
 use protocol::message::{
-    FieldAtFault, LinkTerms, Offer, OfferKind, OfferWallet, OrderReply, Parts, PayerAmount,
-    RefundReply, RetryAdvice,
+    Existing, FieldAtFault, LinkTerms, Offer, OfferKind, OfferWallet, OrderReply, Parts,
+    PayerAmount, RefundReply, RetryAdvice,
 };
 use serde::Serialize;
 
@@ -219,6 +219,8 @@ pub(super) fn payment_with_warning(
     if reply.state != OrderState::None {
         problem.payment = Some(Box::new(known()));
     }
+    problem.existing = Existing::of(parts)
+        .map(|it| Box::new(Payment::new(mch_id, out_trade_no, &it.reply, it.parts)));
     Err(problem)
 }
 

@@ -1,6 +1,7 @@
 //! Payment links and collection codes (docs/internals/state-machine.md, C22).
 
 mod codes;
+mod conflicts;
 mod links;
 mod terms;
 
@@ -78,7 +79,7 @@ fn ask(world: &mut World, kind: u8, number: &str, by: Checkout) -> ReplyBody {
 }
 
 fn profile(world: &mut World, by: Checkout) -> Option<Profile> {
-    ask(world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..by }).checkout?.profile
+    ask(world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..by }).rare?.profile
 }
 
 /// Gives every request this response until the payment is final. None may be a refund.
@@ -221,7 +222,7 @@ fn h5_is_switched_off_only_from_level_9() {
         world.give(Input::Admin(AdminInput { ticket: 3, operator: short("anna"), command }));
         world.settle();
         let body = ask(&mut world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..LINK });
-        assert_eq!(body.checkout.unwrap().without_h5.wallets().collect::<String>(), expected);
+        assert_eq!(body.rare.unwrap().without_h5.wallets().collect::<String>(), expected);
     }
 }
 

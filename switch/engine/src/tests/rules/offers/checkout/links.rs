@@ -26,7 +26,7 @@ fn create(world: &mut World, id: &str, minor: i64, tags: &[(&str, &str)]) -> Rep
 }
 
 fn terms(body: ReplyBody) -> Option<LinkTerms> {
-    if let Marker::Link(terms) = body.checkout?.marker? { Some(terms) } else { None }
+    if let Marker::Link(terms) = body.rare?.marker? { Some(terms) } else { None }
 }
 
 fn read(world: &mut World, id: &str) -> Option<LinkTerms> {
@@ -112,7 +112,7 @@ fn a_closed_link_stays_closed() {
     let mut world = shop();
     create(&mut world, "a", 100, TEA);
     assert_eq!(
-        ask(&mut world, kind::CLOSE, "a*1", FOR_GOOD).checkout.unwrap().marker.as_ref(),
+        ask(&mut world, kind::CLOSE, "a*1", FOR_GOOD).rare.unwrap().marker.as_ref(),
         Some(&Marker::Closed)
     );
     world.pass(30 * 86_400 * SECOND);
