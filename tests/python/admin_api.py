@@ -61,7 +61,11 @@ class Api:
             time.sleep(0.2)
             return self.send(site, who, target, body)
         if response.status == 421:
-            return self.send(json.loads(content)["error"]["leader"], who, target, body)
+            leader = json.loads(content)["error"]["leader"]
+            admin = tomllib.loads((self.folder / f"site-{leader}.toml").read_text())["admin"]
+            if response.headers["Location"] != f"https://{admin['tls_listen']}{target}":
+                self.errors.append(f"{target}: 421 with Location {response.headers['Location']}")
+            return self.send(leader, who, target, body)
         return response.status, kind, json.loads(content) if kind == JSON else content
 
     def check(self, method: str, path: str, expected: int, response: tuple[int, str, Any]) -> Any:

@@ -224,7 +224,7 @@ async fn guard(
     request.extensions_mut().insert(caller);
     // The command line follows 421 by itself, and a request is passed on only once.
     if listener == Listener::Certificates {
-        return Ok(next.run(request).await);
+        return Ok(relay::with_location(&site.neighbours, request, next).await);
     }
     let mut response = relay::at_leader(&site.neighbours, request, next).await?;
     let headers = response.headers_mut();

@@ -4,7 +4,7 @@
 use super::client::{ClientError, Endpoint, Line, read};
 use super::control::Control;
 use super::page::Other;
-use crate::config::{Config, SiteConfig};
+use crate::config::{Address, Config, SiteConfig};
 use crate::tls::{self, Credentials};
 use bytes::Bytes;
 use hyper::Method;
@@ -98,6 +98,10 @@ impl Neighbours {
     pub(super) async fn connect(&self, site: u16) -> Result<Line, ClientError> {
         let neighbour = self.find(site)?;
         neighbour.within(CONNECT_MAX, neighbour.connect()).await
+    }
+
+    pub(super) fn address(&self, site: u16) -> Option<Address> {
+        self.find(site).ok().map(|neighbour| neighbour.endpoint.address.clone())
     }
 
     fn find(&self, site: u16) -> Result<Arc<Neighbour>, ClientError> {

@@ -8,7 +8,7 @@ use super::neighbours::Neighbours;
 use super::request::{JSON, LARGE_BODY_MAX, Refusal, Routed, read_body};
 use axum::extract::Request;
 use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{CONTENT_TYPE, LOCATION};
 use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -33,6 +33,23 @@ pub(super) async fn at_leader(neighbours: &Neighbours, request: Request, next: N
         }
         sleep(ELECTION_POLL).await;
     }
+}
+
+/// Executes a request here. A response that names another site gets the request's URL there.
+pub(super) async fn with_location(
+    neighbours: &Neighbours,
+    request: Request,
+    next: Next,
+) -> Response {
+    let target = request.uri().path_and_query().cloned();
+    let mut response = next.run(request).await;
+    let address = refusal(&response).and_then(|it| neighbours.address(it.leader?));
+    if let Some((address, target)) = address.zip(target)
+        && let Ok(location) = format!("https://{address}{target}").parse()
+    {
+        response.headers_mut().insert(LOCATION, location);
+    }
+    response
 }
 
 fn refusal(answer: &Response) -> Option<&ErrorDetail> {
