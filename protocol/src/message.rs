@@ -29,8 +29,8 @@ pub use leaders::LEADERS_MAX;
 pub use link::{LinkTerms, LinkValidity, Marker};
 pub(crate) use parts::put_part;
 pub use parts::{
-    Caller, FieldAtFault, Moved, Offer, OfferKind, OfferWallet, Parts, RefundOrigin, RetryAdvice,
-    Watch,
+    Caller, FieldAtFault, LongPoll, Moved, Offer, OfferKind, OfferWallet, Parts, RefundOrigin,
+    RetryAdvice, Watch,
 };
 pub use request::TimeDigits;
 pub use share::{Payout, Receiver, Share};
@@ -112,7 +112,7 @@ pub mod part {
     pub const TAGS: u8 = 5;
     /// See [`RefundReason`](crate::channel::RefundReason).
     pub const REASON: u8 = 6;
-    /// See [`Watch`](super::Watch).
+    /// See [`Watch`](super::Watch) and [`LongPoll`](super::LongPoll).
     pub const WATCH: u8 = 7;
     /// See [`Stalled`](super::Stalled).
     pub const STALLED: u8 = 8;

@@ -25,7 +25,7 @@ fn metric(caller: &Caller, name: &str) -> Option<u64> {
 }
 
 /// Sends a request that waits as long as it may, and leaves its answer unread.
-fn begin(caller: &Caller, method: &str, path: &str, body: &str) -> TcpStream {
+pub(crate) fn begin(caller: &Caller, method: &str, path: &str, body: &str) -> TcpStream {
     let (mut tcp, length) = (TcpStream::connect(&caller.address).unwrap(), body.len());
     let request = format!(
         "{method} /v1/payments/{path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\
@@ -36,7 +36,7 @@ fn begin(caller: &Caller, method: &str, path: &str, body: &str) -> TcpStream {
     tcp
 }
 
-fn answer(mut tcp: TcpStream) -> String {
+pub(crate) fn answer(mut tcp: TcpStream) -> String {
     let mut answer = String::new();
     tcp.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     tcp.read_to_string(&mut answer).unwrap();

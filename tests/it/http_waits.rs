@@ -1,17 +1,21 @@
 //! GETs that the front holds until their payment or refund is final.
 
 use std::thread;
+use std::time::Duration;
 
 use protocol::client::Signer;
 use protocol::code::{Code, OrderState};
-use protocol::message::{Auth, OrderRequest};
+use protocol::message::{Auth, Existing, OrderRequest};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
-use tests::gateway::{by_no, merchant};
+use tests::cluster::Cluster;
+use tests::gateway::{by_no, merchant, pay};
 use tests::http::{Response, get, send};
 use tests::{Deployment, done, wait_until};
 
-use crate::cluster::connect;
+use crate::cluster::{connect, connect_to};
 use crate::http::{Caller, order};
+use crate::http_load::{answer, begin};
 use crate::run;
 use crate::webhooks::steady_cluster;
 
@@ -24,6 +28,22 @@ fn wait(caller: &Caller, path: &str, seconds: u32) -> Response {
 fn wait_held(caller: &Caller, count: usize) {
     let line = format!("\npayswitch_http_held {count}\n");
     wait_until(&line, || get(&caller.address, "/metrics").unwrap().body.contains(&line));
+}
+
+/// The queries that these sites have received from gateways.
+fn queries(deployment: &Deployment, sites: impl IntoIterator<Item = u8>) -> u64 {
+    let page = |site| deployment.site_config(site)["admin"]["listen"].clone();
+    let page = |site| get(page(site).as_str().unwrap(), "/metrics").unwrap().body;
+    let pages: String = sites.into_iter().map(page).collect();
+    let lines = pages.lines().filter(|line| line.starts_with("payswitch_requests_total"));
+    let lines = lines.filter_map(|line| line.split_once("op=\"query\"} "));
+    lines.map(|(_, count)| count.parse::<u64>().unwrap()).sum()
+}
+
+fn open_order(caller: &Caller, id: &str) {
+    wait_until("the payer must act", || {
+        caller.ask("PUT", id, &order(5)).body.contains("WAIT_PAYER")
+    });
 }
 
 fn told(answer: &Response) -> (u16, String) {
@@ -49,25 +69,18 @@ fn tills_are_told_the_end_without_polling_and_keep_their_rate() {
     let limit = ["limit", "set", "M000001", "--query-per-minute", "1", "--burst", &burst];
     let said = done(&cluster.deployment.admin(&[&limit[..], &["--for", "2h"]].concat()));
     assert!(said.contains(&format!("warning: burst is {burst}")), "{said}");
-    let queries = || -> u64 {
-        let page = |site| cluster.deployment.site_config(site)["admin"]["listen"].clone();
-        let page = |site| get(page(site).as_str().unwrap(), "/metrics").unwrap().body;
-        let pages: String = (1..=3).map(page).collect();
-        let lines = pages.lines().filter(|line| line.starts_with("payswitch_requests_total"));
-        let lines = lines.filter_map(|line| line.split_once("op=\"query\"} "));
-        lines.map(|(_, count)| count.parse::<u64>().unwrap()).sum()
-    };
+    let queries = || queries(&cluster.deployment, 1..=3);
     let before = queries();
     thread::scope(|scope| {
         let till = |at: usize| scope.spawn(move || wait(caller, &at.to_string(), 3_600));
         let mut tills: Vec<_> = (0..TILLS).map(till).collect();
         wait_held(caller, TILLS);
-        wait_until("more were asked than the rate has", || queries() > before + 2 * TILLS as u64);
+        wait_until("more were asked than the rate has", || queries() >= before + 2 * TILLS as u64);
         run(async {
             let (mch_id, order, auth) = (m.id, by_no("4"), Auth::NONE);
             let query = OrderRequest { mch_id, order, refresh: false, wait_ms: 30_000, auth };
             let (client, signer) = (connect(&cluster).await, Signer::new(m.key_id, m.key.clone()));
-            let told = client.query(&query, &signer, std::time::Duration::from_secs(60)).await;
+            let told = client.query(&query, &signer, Duration::from_secs(60)).await;
             let told = told.unwrap();
             assert_eq!((told.code, told.state), (Code::Ok, OrderState::WaitPayer));
         });
@@ -93,4 +106,110 @@ fn a_refund_is_waited_for_too() {
     let refund = json!({ "amount": 5, "currency": "CNY" }).to_string();
     assert_eq!(told(&caller.ask("PUT", "a/refunds/r", &refund)), (202, "PROCESSING".into()));
     assert_eq!(told(&wait(&caller, "a/refunds/r", 30)), (200, "SUCCESS".into()));
+}
+
+/// Fills the server with four long polls for each order, of two merchants.
+fn half_of_the_connections_wait(connections: usize) {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    let deployment = Deployment::init(3);
+    deployment.edit("[http]", &format!("[http]\nconnections_max = {connections}"));
+    deployment.edit("[engine]", "[engine]\nsync_wait_ms = 500");
+    let _running = (deployment.channel(&["--payers", "600s"]), deployment.serve());
+    let caller = &Caller::new(&deployment);
+    let paths: Vec<_> = (0..connections / 8).map(|n| format!("M00000{}/{n}", 2 + n % 2)).collect();
+    let ask_all = |method: &str, suffix: &str, body: &str, state: &str| {
+        for paths in paths.chunks(50) {
+            wait_until(state, || {
+                let start = |path| begin(caller, method, &format!("{path}{suffix}"), body);
+                let started: Vec<_> = paths.iter().map(start).collect();
+                started.into_iter().all(|tcp| answer(tcp).contains(state))
+            });
+        }
+    };
+    ask_all("PUT", "", &order(5), "WAIT_PAYER");
+    let mut polls = Vec::new();
+    for paths in paths.chunks(50) {
+        polls
+            .extend(paths.iter().flat_map(|path| [(); 4].map(|()| begin(caller, "GET", path, ""))));
+        wait_held(caller, polls.len());
+    }
+    // Payments still have room, and one more poll has none.
+    open_order(caller, "extra");
+    assert_eq!(wait(caller, "extra", 30).status, 202);
+    // Long enough for short polls to be repeated.
+    thread::sleep(Duration::from_millis(1_200));
+    assert_eq!(queries(&deployment, [1]), 2 * polls.len() as u64 + 1);
+    ask_all("POST", "/close", "", "CLOSED");
+    assert!(polls.into_iter().all(|tcp| answer(tcp).contains("CLOSED")));
+}
+
+#[test]
+fn six_hundred_long_polls_cost_two_queries_each() {
+    half_of_the_connections_wait(1_200);
+}
+
+mod long {
+    #[test]
+    #[ignore = "slow: .ci/run long"]
+    fn eight_thousand_long_polls_cost_two_queries_each() {
+        super::half_of_the_connections_wait(16_384);
+    }
+}
+
+#[test]
+fn callers_that_leave_do_not_pile_up_at_the_site() {
+    let deployment = Deployment::init(1);
+    deployment.edit("[http]", "[http]\nconnections_max = 16");
+    let _running = (deployment.channel(&["--payers", "600s"]), deployment.serve());
+    let caller = &Caller::new(&deployment);
+    for n in 1..=8 {
+        open_order(caller, &n.to_string());
+        let tcp = begin(caller, "GET", &format!("M000001/{n}"), "");
+        wait_until("it reaches the site", || queries(&deployment, [1]) >= 2 * n);
+        drop(tcp);
+        wait_held(caller, 0);
+    }
+    let responses = || deployment.labelled_metric("replies_total", "op=\"query\"");
+    wait_until("the short polls end", || responses() >= 12);
+    assert_eq!(queries(&deployment, [1]) - responses(), 4, "the merchant's share");
+}
+
+#[test]
+fn long_polls_follow_the_leader_and_conflicts_are_forwarded() {
+    let mut cluster = Cluster::init(3, 1);
+    let _channel = cluster.deployment.channel(&["--payers", "600s"]);
+    cluster.start();
+    let _front = cluster.deployment.http_front();
+    let (caller, m) = (&Caller::new(&cluster.deployment), merchant(&cluster.deployment, 0));
+    for (id, fail) in [("stop", Cluster::stop as fn(&mut Cluster, u8)), ("kill", Cluster::kill)] {
+        open_order(caller, id);
+        let before = queries(&cluster.deployment, 1..=3);
+        let poll = begin(caller, "GET", &format!("M000001/{id}"), "");
+        wait_until("a site holds it", || queries(&cluster.deployment, 1..=3) >= before + 2);
+        let mut leader = 0;
+        wait_until("a leader", || {
+            leader = cluster.leader(1, m.id.shard(12));
+            leader != 0
+        });
+        fail(&mut cluster, leader);
+        wait_until("closed", || caller.ask("POST", &format!("{id}/close"), "").status == 200);
+        assert!(answer(poll).contains("CLOSED"), "{id}");
+        cluster.bring_up(leader);
+    }
+    let signer = Signer::new(m.key_id, m.key.clone());
+    for site in cluster.sites() {
+        let conflict = async || {
+            let client = connect_to(&cluster, |it| it == site).await;
+            client.pay_with_parts(&pay(&m, "kill", 6), &signer, Duration::from_secs(30)).await
+        };
+        // The outcome is unknown if the shard moves meanwhile.
+        wait_until("a conflict", || {
+            let response = run(conflict()).ok().filter(|it| !it.reply.code.retryable());
+            let Some(response) = response else { return false };
+            let existing = Existing::of(response.parts()).unwrap().reply;
+            assert_eq!((existing.state, existing.amount), (OrderState::Closed, 5));
+            true
+        });
+    }
 }

@@ -4,7 +4,7 @@ use super::ask::ask;
 use super::{
     Client, ClientError, Signer, WithParts, order_key, order_reply, question, refund_reply,
 };
-use crate::message::{OrderReply, OrderRequest, QueryRefund, RefundReply, Watch, kind};
+use crate::message::{LongPoll, OrderReply, OrderRequest, QueryRefund, RefundReply, Watch, kind};
 use std::time::Duration;
 
 impl Client {
@@ -20,15 +20,40 @@ impl Client {
         signer: &Signer,
         within: Duration,
     ) -> Result<WithParts<OrderReply>, ClientError> {
+        self.watch_order(request, None, signer, within).await
+    }
+
+    /// As [`watch`](Self::watch), for up to 30 seconds. The site holds the query even if this future
+    /// is dropped, and counts it against the connection's limit.
+    ///
+    /// # Errors
+    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
+    pub async fn long_poll(
+        &self,
+        request: &OrderRequest<'_>,
+        poll: LongPoll,
+        signer: &Signer,
+    ) -> Result<WithParts<OrderReply>, ClientError> {
+        self.watch_order(request, Some(poll), signer, deadline(poll)).await
+    }
+
+    async fn watch_order(
+        &self,
+        request: &OrderRequest<'_>,
+        poll: Option<LongPoll>,
+        signer: &Signer,
+        within: Duration,
+    ) -> Result<WithParts<OrderReply>, ClientError> {
         let signed =
             signer.sign(|auth, out| OrderRequest { auth, ..*request }.canonical(kind::QUERY, out));
         let request = OrderRequest { auth: signed.auth(), ..*request };
         let key = order_key(&request.mch_id, &request.order);
         let question = question(kind::QUERY, Some(&request.mch_id), key, within)?;
-        let asked = ask(self, question.waiting(request.wait_ms), |id, out| {
+        let wait_ms = poll.map_or(request.wait_ms, |poll| poll.hold_ms);
+        let asked = ask(self, question.waiting(wait_ms), |id, out| {
             signer.frame((kind::QUERY, id), out, |out| {
                 request.encode(out);
-                Watch.encode(out);
+                encode(poll, out);
             });
         });
         order_reply(asked.await?)
@@ -44,16 +69,68 @@ impl Client {
         signer: &Signer,
         within: Duration,
     ) -> Result<RefundReply, ClientError> {
-        let signed = signer.sign(|auth, out| QueryRefund { auth, ..*query }.canonical(out));
+        self.watch_follow_up((kind::QUERY_REFUND, query), None, signer, within).await
+    }
+
+    /// As [`long_poll`](Self::long_poll), for a refund.
+    ///
+    /// # Errors
+    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
+    pub async fn long_poll_refund(
+        &self,
+        query: &QueryRefund<'_>,
+        poll: LongPoll,
+        signer: &Signer,
+    ) -> Result<RefundReply, ClientError> {
+        self.watch_follow_up((kind::QUERY_REFUND, query), Some(poll), signer, deadline(poll)).await
+    }
+
+    /// As [`long_poll`](Self::long_poll), for a share.
+    ///
+    /// # Errors
+    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
+    pub async fn long_poll_share(
+        &self,
+        query: &QueryRefund<'_>,
+        poll: LongPoll,
+        signer: &Signer,
+    ) -> Result<RefundReply, ClientError> {
+        self.watch_follow_up((kind::QUERY_SHARE, query), Some(poll), signer, deadline(poll)).await
+    }
+
+    async fn watch_follow_up(
+        &self,
+        (kind, query): (u8, &QueryRefund<'_>),
+        poll: Option<LongPoll>,
+        signer: &Signer,
+        within: Duration,
+    ) -> Result<RefundReply, ClientError> {
+        let signed = signer.sign(|auth, out| match kind {
+            kind::QUERY_SHARE => QueryRefund { auth, ..*query }.canonical_for_share(out),
+            _ => QueryRefund { auth, ..*query }.canonical(out),
+        });
         let query = QueryRefund { auth: signed.auth(), ..*query };
         let key = order_key(&query.mch_id, &query.order);
-        let question = question(kind::QUERY_REFUND, Some(&query.mch_id), key, within)?;
-        let asked = ask(self, question.waiting(0), |id, out| {
-            signer.frame((kind::QUERY_REFUND, id), out, |out| {
+        let question = question(kind, Some(&query.mch_id), key, within)?;
+        let asked = ask(self, question.waiting(poll.map_or(0, |poll| poll.hold_ms)), |id, out| {
+            signer.frame((kind, id), out, |out| {
                 query.encode(out);
-                Watch.encode(out);
+                encode(poll, out);
             });
         });
         refund_reply(asked.await?)
+    }
+}
+
+/// Over twice the hold, because a request is also sent to a second site after half of its time.
+fn deadline(poll: LongPoll) -> Duration {
+    let hold = Duration::from_millis(poll.hold_ms.min(LongPoll::HOLD_MAX_MS).into());
+    hold * 2 + Duration::from_secs(5)
+}
+
+fn encode(poll: Option<LongPoll>, out: &mut Vec<u8>) {
+    match poll {
+        Some(poll) => poll.encode(out),
+        None => Watch.encode(out),
     }
 }

@@ -37,6 +37,16 @@ pub struct Caller(pub IpAddr);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watch;
 
+/// A [`Watch`] that may last longer than a payment's wait. Version 0.3.0 reads it as a plain one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LongPoll {
+    /// How long the site may hold the query, milliseconds. It replaces the query's own wait.
+    pub hold_ms: u32,
+    /// The wire number of the state that the client last saw. Any other is reported at once, so
+    /// that no change between two queries is missed.
+    pub known_state: u8,
+}
+
 /// The QR code, link or wallet parameters that the payer needs to pay ([`part::OFFER`]). Every
 /// reply carries it while the payment is `WAIT_PAYER`.
 #[derive(Clone, PartialEq, Eq)]
@@ -169,6 +179,25 @@ impl Watch {
     /// Appends the part to a body.
     pub fn encode(self, out: &mut Vec<u8>) {
         put_part(out, part::WATCH, |_| {});
+    }
+}
+
+impl LongPoll {
+    /// Sites shorten a longer `hold_ms` to this.
+    pub const HOLD_MAX_MS: u32 = 30_000;
+
+    /// Reads it from a body's parts.
+    pub fn of(parts: Parts<'_>) -> Option<Self> {
+        let reader = &mut Reader::new(parts.find(part::WATCH)?);
+        Some(Self { hold_ms: reader.u32("hold").ok()?, known_state: reader.u8("state").ok()? })
+    }
+
+    /// Appends the part to a body.
+    pub fn encode(self, out: &mut Vec<u8>) {
+        put_part(out, part::WATCH, |out| {
+            out.extend_from_slice(&self.hold_ms.to_le_bytes());
+            out.push(self.known_state);
+        });
     }
 }
 
@@ -335,6 +364,16 @@ mod tests {
         out[1..3].copy_from_slice(&length.to_le_bytes());
         out.push(b'x');
         assert_eq!(Offer::of(Parts::new(&out)), None, "too long");
+    }
+
+    #[test]
+    fn a_long_poll_is_a_watch_with_these_bytes() {
+        let (poll, mut out) = (LongPoll { hold_ms: 0x0102, known_state: 2 }, Vec::new());
+        poll.encode(&mut out);
+        assert_eq!(out, [7, 5, 0, 2, 1, 0, 0, 2]);
+        let read = |bytes: &[u8]| (Watch::of(Parts::new(bytes)), LongPoll::of(Parts::new(bytes)));
+        assert_eq!(read(&out), (Some(Watch), Some(poll)));
+        assert_eq!(read(&[7, 0, 0]), (Some(Watch), None));
     }
 
     #[test]

@@ -296,7 +296,7 @@ impl Engine {
     }
 
     pub(super) fn query(&mut self, query: &OrderInput, now: Now, out: &mut Outputs) {
-        if query.watch && query.origin.checkout.is_none() && self.watch_order(query, now) {
+        if query.watch && query.origin.checkout.is_none() && self.watch_order(query, now, out) {
             return;
         }
         let waiter = query.origin.waiter;

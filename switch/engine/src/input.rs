@@ -111,6 +111,8 @@ pub struct OrderInput {
     pub refresh: bool,
     /// Query only: it may wait for a change of an open payment.
     pub watch: bool,
+    /// Makes the watch a [long poll](protocol::message::LongPoll) that lasts for `origin.wait_us`.
+    pub known_state: Option<u8>,
     /// Query only: its rate was taken by [`super::Engine::prepay_query`].
     pub prepaid: bool,
     /// As [`PayInput::signed_ms`].
@@ -185,6 +187,8 @@ pub struct QueryRefundInput {
     pub prepaid: bool,
     /// It may wait for a change of an open refund.
     pub watch: bool,
+    /// Makes the watch a [long poll](protocol::message::LongPoll) that lasts for `origin.wait_us`.
+    pub known_state: Option<u8>,
 }
 
 /// An operator's command, already authenticated and authorised.
@@ -436,6 +440,8 @@ pub enum Input<'a> {
         /// The subscription that acknowledges it.
         waiter: Waiter,
     },
+    /// The site stops: respond to the queries that wait for a change.
+    EndWatches,
     /// A gateway connection ended: forget its waiters and subscriptions.
     ConnectionClosed {
         /// `Waiter::connection`.
@@ -546,6 +552,7 @@ impl Input<'_> {
                 | Self::SubscribeWebhooks { .. }
                 | Self::Unsubscribe { .. }
                 | Self::PauseEvents { .. }
+                | Self::EndWatches
                 | Self::ConnectionClosed { .. }
                 | Self::ChannelUp { .. }
                 | Self::ChannelReached { .. }

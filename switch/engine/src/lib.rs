@@ -403,6 +403,7 @@ impl Engine {
                     self.event_ack(event_id, &waiter, now, out);
                 }
             }
+            Input::EndWatches => self.end_watches(out),
             Input::ConnectionClosed { connection } => self.connection_closed(connection),
             Input::Evidence { operation, ref evidence } => {
                 self.evidence(operation, evidence, now, out);

@@ -286,7 +286,7 @@ impl Engine {
     }
 
     pub(super) fn query_refund(&mut self, query: &QueryRefundInput, now: Now, out: &mut Outputs) {
-        if query.watch && self.watch_refund(query, now) {
+        if query.watch && self.watch_refund(query, now, out) {
             return;
         }
         let waiter = query.origin.waiter;

@@ -42,13 +42,13 @@ pub(super) struct Waiters {
     waits: Slab<Wait>,
     /// Deadlines of the waits that last for the engine's bound.
     ends: Fifo<(u32, u32)>,
-    /// Deadlines of shorter waits.
-    early_ends: Heap<(u32, u32)>,
+    /// Deadlines of shorter waits, and of long polls.
+    other_ends: Heap<(u32, u32)>,
 }
 
 impl Waiters {
     pub(super) fn new() -> Self {
-        Self { waits: Slab::new(), ends: Fifo::new(), early_ends: Heap::new() }
+        Self { waits: Slab::new(), ends: Fifo::new(), other_ends: Heap::new() }
     }
 
     pub(super) fn count(&self) -> u32 {
@@ -57,7 +57,7 @@ impl Waiters {
 
     pub(super) fn next_due(&self) -> Option<u64> {
         let ends = self.ends.front().map(|(due, _)| due);
-        ends.into_iter().chain(self.early_ends.first().map(|(due, _)| due)).min()
+        ends.into_iter().chain(self.other_ends.first().map(|(due, _)| due)).min()
     }
 
     /// Forgets every waiter, telling `each` of it.
@@ -69,7 +69,7 @@ impl Waiters {
             }
         }
         self.ends.clear();
-        self.early_ends.clear();
+        self.other_ends.clear();
     }
 
     /// Removes the entries of ended waits from the front, so that the queue is
@@ -138,27 +138,69 @@ impl Engine {
         replayed: bool,
         now: Now,
     ) -> bool {
-        let Some((head, count)) = head_of(&mut self.orders, owner) else { return false };
-        if *count >= self.config.waiters_per_order_max {
-            return false;
-        }
-        *count += 1;
-        let index = self.leading.waiters.waits.insert(Wait {
-            waiter,
-            replayed,
-            overdue: false,
-            owner,
-            next: *head,
-        });
-        *head = index;
-        let entry = (index, self.leading.waiters.waits.generation(index));
+        let Some(entry) = self.link_waiter(owner, waiter, replayed) else { return false };
         let bound = self.config.sync_wait_us;
         if wait_us == 0 || wait_us >= bound {
             self.leading.waiters.ends.push(now.mono_us + bound, entry);
         } else {
-            self.leading.waiters.early_ends.push(now.mono_us + wait_us, entry);
+            self.leading.waiters.other_ends.push(now.mono_us + wait_us, entry);
         }
         true
+    }
+
+    /// As [`Self::attach`], without the engine's bound on the wait.
+    pub(super) fn attach_until(&mut self, owner: Owner, waiter: Waiter, due_us: u64) -> bool {
+        let Some(entry) = self.link_waiter(owner, waiter, false) else { return false };
+        let Waiters { waits, other_ends, .. } = &mut self.leading.waiters;
+        // Waits that end early leave their deadlines behind.
+        if other_ends.len() > 2 * waits.used() as usize {
+            other_ends.retain(|_, (index, generation)| waits.live(index, generation).is_some());
+        }
+        other_ends.push(due_us, entry);
+        true
+    }
+
+    /// Adds a waiter to its owner's list, and returns its index and generation.
+    #[inline]
+    fn link_waiter(&mut self, owner: Owner, waiter: Waiter, replayed: bool) -> Option<(u32, u32)> {
+        let (head, count) = head_of(&mut self.orders, owner)?;
+        if *count >= self.config.waiters_per_order_max {
+            return None;
+        }
+        *count += 1;
+        let waits = &mut self.leading.waiters.waits;
+        *head = waits.insert(Wait { waiter, replayed, overdue: false, owner, next: *head });
+        Some((*head, waits.generation(*head)))
+    }
+
+    pub(super) fn end_oldest_watch(&mut self, owner: Owner, out: &mut Outputs) {
+        let mut at = head_of(&mut self.orders, owner).map_or(NIL, |(head, _)| *head);
+        let mut oldest = NIL;
+        while let Some(wait) = self.leading.waiters.waits.get(at) {
+            if kind::is_query(wait.waiter.kind) {
+                oldest = at;
+            }
+            at = wait.next;
+        }
+        self.end_watch(oldest, out);
+    }
+
+    pub(super) fn end_watches(&mut self, out: &mut Outputs) {
+        let all: Vec<u32> = self.leading.waiters.waits.indexes().collect();
+        for index in all {
+            self.end_watch(index, out);
+        }
+    }
+
+    /// If this waiter is a query, it gets the current state as soon as that is durable.
+    fn end_watch(&mut self, index: u32, out: &mut Outputs) {
+        let wait = self.leading.waiters.waits.get(index).copied();
+        let Some(wait) = wait.filter(|it| kind::is_query(it.waiter.kind)) else { return };
+        if !self.is_durable(wait.owner) {
+            return self.set_overdue(index, wait.owner);
+        }
+        self.leading.waiters.unlink(index, &mut self.orders);
+        out.replies.push(Reply { waiter: wait.waiter, body: self.as_it_stands(&wait) });
     }
 
     /// Prefetches a payment's first waiter.
@@ -295,7 +337,7 @@ impl Engine {
             let Some((index, generation)) = waiters
                 .ends
                 .pop_due(now.mono_us)
-                .or_else(|| waiters.early_ends.pop_due(now.mono_us))
+                .or_else(|| waiters.other_ends.pop_due(now.mono_us))
             else {
                 return;
             };

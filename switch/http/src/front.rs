@@ -27,6 +27,8 @@ pub(super) struct Front {
     pub(super) deadline: Duration,
     pub(super) counts: Counts,
     pub(super) held: Held,
+    /// The queries that sites may be holding, including those whose callers have left.
+    pub(super) long_polls: Held,
     pub(super) webhooks: Webhooks,
     pub(super) checkout: Option<Arc<Checkout>>,
     /// The certificates that it presents to callers and sites.
@@ -52,6 +54,7 @@ impl Front {
             deadline: Duration::from_millis(config.http.deadline_ms),
             counts: Counts::default(),
             held: Held::among(slots.all),
+            long_polls: Held::among(slots.all),
             slots,
             checkout,
             webhooks: Webhooks::new(webhooks),

@@ -1,7 +1,10 @@
 //! `Prefer: wait` (RFC 7240), and the GETs that are held until their payment or refund is final.
 //!
-//! A held GET is one ordinary query, and then queries that watch: the site answers each when the
-//! state changes or after a short while, and takes none of them from the merchant's rate.
+//! A held GET is one ordinary query and one long poll, which the leader holds until the state
+//! changes. It is repeated only if a site responds early. No events are involved, so none can be
+//! missed: every response is the current state.
+
+mod round;
 
 use super::front::Front;
 use super::hangup::Hangup;
@@ -9,7 +12,8 @@ use axum::http::HeaderMap;
 use protocol::client::{Client, ClientError, WithParts};
 use protocol::code::{Code, RefundState};
 use protocol::id::MchId;
-use protocol::message::{Authorised, OrderReply, RefundReply};
+use protocol::message::{Authorised, LongPoll, OrderReply, RefundReply};
+use round::Round;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,9 +21,9 @@ use tokio::time::{Instant, sleep_until};
 
 /// The longest that a GET is held. Load balancers give an answer a minute.
 const HOLD_MAX: Duration = Duration::from_secs(30);
-/// Most GETs that are held. One more is answered at once.
-const HELD_MAX: usize = 512;
-/// How long a site may keep one query. A stopping site waits for that.
+/// Time for the response that a site sends at the end of the wait.
+const GRACE: Duration = Duration::from_millis(250);
+/// How long a site holds a query if a long poll is not possible.
 pub(super) const ROUND_MS: u32 = 2_000;
 /// The least time from one query to the next. A site that does not keep them, as earlier versions
 /// do not, gets no more than from a caller that obeys `Retry-After`.
@@ -52,12 +56,18 @@ pub(super) fn until(wait: Option<Duration>) -> Instant {
 /// A site's answer about a payment or a refund.
 pub(super) trait Told {
     fn code(&self) -> Code;
+    /// The wire number.
+    fn state(&self) -> u8;
     fn is_final(&self) -> bool;
 }
 
 impl Told for WithParts<OrderReply> {
     fn code(&self) -> Code {
         self.reply.code
+    }
+
+    fn state(&self) -> u8 {
+        self.reply.state.wire()
     }
 
     fn is_final(&self) -> bool {
@@ -74,6 +84,10 @@ impl Told for ForOffer {
         self.0.code()
     }
 
+    fn state(&self) -> u8 {
+        self.0.state()
+    }
+
     fn is_final(&self) -> bool {
         self.0.is_final() || self.0.reply.state == protocol::code::OrderState::WaitPayer
     }
@@ -82,6 +96,10 @@ impl Told for ForOffer {
 impl Told for RefundReply {
     fn code(&self) -> Code {
         self.code
+    }
+
+    fn state(&self) -> u8 {
+        self.state.wire()
     }
 
     fn is_final(&self) -> bool {
@@ -95,7 +113,7 @@ pub(super) async fn follow<T: Told, F: Future<Output = Result<T, ClientError>>>(
     front: &Front,
     (mch_id, until, hangup): (MchId, Instant, &Hangup),
     mut told: T,
-    watch: impl Fn(Arc<Client>) -> F,
+    watch: impl Fn(Arc<Client>, LongPoll) -> F,
 ) -> T {
     if told.code() != Code::Ok || told.is_final() || Instant::now() >= until {
         return told;
@@ -104,9 +122,18 @@ pub(super) async fn follow<T: Told, F: Future<Output = Result<T, ClientError>>>(
     let rounds = async {
         let mut next = Instant::now();
         while !told.is_final() {
-            sleep_until(next).await;
-            next = Instant::now() + ROUND_MIN;
-            match watch(front.way.client_now()).await {
+            sleep_until(next.min(until)).await;
+            let now = Instant::now();
+            if now >= until {
+                break;
+            }
+            next = now + ROUND_MIN;
+            let client = front.way.client_now();
+            let round = Round::start(front.long_polls.take(mch_id), &client, until - now);
+            let poll = LongPoll { hold_ms: round.hold_ms, known_state: told.state() };
+            let response = watch(client, poll).await;
+            round.finish();
+            match response {
                 Ok(newer) if newer.code() == Code::Ok => told = newer,
                 Ok(refusal) if !refusal.code().retryable() => break,
                 _ => {}
@@ -115,7 +142,7 @@ pub(super) async fn follow<T: Told, F: Future<Output = Result<T, ClientError>>>(
     };
     tokio::select! {
         () = rounds => {}
-        () = sleep_until(until) => {}
+        () = sleep_until(until + GRACE) => {}
         () = hangup.happened() => {}
         () = front.stopped() => {}
     }
@@ -127,13 +154,13 @@ pub(super) async fn follow_to_offer<F>(
     front: &Front,
     held: (MchId, Instant, &Hangup),
     told: WithParts<OrderReply>,
-    watch: impl Fn(Arc<Client>) -> F,
+    watch: impl Fn(Arc<Client>, LongPoll) -> F,
 ) -> WithParts<OrderReply>
 where
     F: Future<Output = Result<WithParts<OrderReply>, ClientError>>,
 {
-    let watch = |client| {
-        let next = watch(client);
+    let watch = |client, poll| {
+        let next = watch(client, poll);
         async move { next.await.map(ForOffer) }
     };
     follow(front, held, ForOffer(told), watch).await.0
@@ -159,7 +186,7 @@ pub(super) struct Place(Held, MchId);
 impl Held {
     /// Leaves half of the connections to payments, and half of its places to other merchants.
     pub(super) fn among(connections: usize) -> Self {
-        let all_max = HELD_MAX.min(connections / 2);
+        let all_max = connections / 2;
         Self::new(all_max, all_max / 2)
     }
 
@@ -227,8 +254,8 @@ mod tests {
             std::iter::from_fn(|| held.take(mch_id)).collect()
         };
         let mut places = ["a", "b", "c"].map(fill);
-        assert_eq!(places.each_ref().map(Vec::len), [256, 256, 0]);
-        places[0].truncate(250);
+        assert_eq!(places.each_ref().map(Vec::len), [4_096, 4_096, 0]);
+        places[0].truncate(4_090);
         assert_eq!(["b", "a", "c"].map(|name| fill(name).len()), [0, 6, 6]);
         drop(places);
         assert_eq!((held.count(), held.places().of_merchant.len()), (0, 0));

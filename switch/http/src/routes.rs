@@ -385,7 +385,8 @@ async fn pay(
     let mut told = send(asked.through(&client)).await?;
     if asked.for_offer {
         // It waits by retrying, because a merchant's signature of the pay covers no query.
-        let (replayed, retry) = (told.reply.replayed, |it: Arc<Client>| send(asked.through(&it)));
+        let (replayed, retry) =
+            (told.reply.replayed, |it: Arc<Client>, _| send(asked.through(&it)));
         told = Box::pin(hold::follow_to_offer(&front, held, told, retry)).await;
         told.reply.replayed = replayed;
     }
@@ -407,7 +408,8 @@ async fn query(
         let told = asked.through(&client).query_with_parts(request, signer, within).await;
         told.map_err(|error| Problem::from(error).of_reading())
     };
-    let watch = |client: Arc<Client>| async move { client.watch(request, signer, within).await };
+    let watch =
+        |client: Arc<Client>, poll| async move { client.long_poll(request, poll, signer).await };
     let (first, first_ms) = (ask().await?, now_ms());
     let mut told = match asked.for_offer {
         true => hold::follow_to_offer(front, held, first, watch).await,
@@ -512,8 +514,9 @@ async fn query_refund(
     let first =
         asked.through(&*front.way.client().await?).query_refund(query, signer, within).await;
     let first = first.map_err(|error| Problem::from(error).of_reading())?;
-    let watch =
-        |client: Arc<Client>| async move { client.watch_refund(query, signer, within).await };
+    let watch = |client: Arc<Client>, poll| async move {
+        client.long_poll_refund(query, poll, signer).await
+    };
     let told = hold::follow(&front, held, first, watch).await;
     asked.rule_out_link(&front, told.code).await?;
     asked.told(reply::refund(asked.names(), &out_refund_no, &told)).map_err(Problem::of_reading)

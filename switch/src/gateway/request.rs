@@ -12,8 +12,8 @@ use protocol::code::Code;
 use protocol::frame::Header;
 use protocol::id::MchId;
 use protocol::message::{
-    Ack, Auth, Capture, DecodeError, DeliveryAttempt, DeliveryCause, ErrorFrame, OrderRef,
-    OrderRequest, Parts, Pay, Ping, QueryRefund, Refund, Share, Stalled, Subscribe, kind,
+    Ack, Auth, Capture, DecodeError, DeliveryAttempt, DeliveryCause, ErrorFrame, LongPoll,
+    OrderRef, OrderRequest, Parts, Pay, Ping, QueryRefund, Refund, Share, Stalled, Subscribe, kind,
 };
 
 use crate::cluster::forward::{Incoming, Placed};
@@ -177,7 +177,9 @@ impl Context<'_> {
             request.canonical(self.waiter.kind, out);
         })?;
         let by = Authorised { mch_id: &request.mch_id, authority, second: false };
-        if let Some(to) = self.place(shard, &by, request.wait_ms, body)? {
+        if let Some(to) =
+            self.place(shard, &by, self.hold_ms(parts).unwrap_or(request.wait_ms), body)?
+        {
             self.front.requests.order(shard, (&request, parts), &to);
         }
         self.taken();
@@ -232,11 +234,19 @@ impl Context<'_> {
                 _ => query.canonical(out),
             })?;
         let by = Authorised { mch_id: &query.mch_id, authority, second: false };
-        if let Some(to) = self.place(shard, &by, 0, body)? {
+        if let Some(to) = self.place(shard, &by, self.hold_ms(parts).unwrap_or(0), body)? {
             self.front.requests.query_refund(shard, (&query, parts), &to);
         }
         self.taken();
         Ok(())
+    }
+
+    /// The wait of a long poll. Forwarding shortens it to a payment's, so that only its leader holds
+    /// it for long.
+    fn hold_ms(&self, parts: Parts<'_>) -> Option<u32> {
+        let poll = LongPoll::of(parts).filter(|_| kind::is_query(self.waiter.kind))?;
+        let may_hold = self.front.load.may_hold(self.connection.of_gateway.get());
+        Some(if may_hold { poll.hold_ms.max(1) } else { 1 })
     }
 
     /// Decides where the request runs. `None`: not on this site's worker, at least not now. With a

@@ -7,7 +7,8 @@ use protocol::code::{Code, Method, OrderState, Scene};
 use protocol::frame::{HEADER_LEN, Header};
 use protocol::id::{MchId, OutTradeNo};
 use protocol::message::{
-    Ack, Auth, FieldAtFault, Moved, OrderRef, OrderReply, OrderRequest, Pay, Ping, Subscribe, Tags,
+    Ack, Auth, FieldAtFault, LongPoll, Moved, OrderRef, OrderReply, OrderRequest, Pay, Ping,
+    Subscribe, Tags,
 };
 use protocol::money::{Amount, Currency};
 
@@ -325,6 +326,33 @@ fn one_gateway_has_half_of_the_room_and_the_others_the_rest() {
         site.front.forget(&connections[0]);
         assert!(ask(1, 102).is_none());
         assert_eq!(connections[1].of_gateway.get(), OUTSTANDING_MAX / 2);
+    });
+}
+
+#[test]
+fn long_polls_leave_half_of_the_room_and_do_not_delay_a_stop() {
+    with_room(16, 2, async |site| {
+        let connections = site.registered(&[1, 2]).await;
+        let mut poll = query(1);
+        LongPoll { hold_ms: 9, known_state: 2 }.encode(&mut poll);
+        frame::end(&mut poll, 0);
+        let send = |at: usize, count: usize| {
+            let stream = connections[at].streams.open().unwrap();
+            assert!((0..count).all(|_| !site.take(&connections[at], &stream, &poll)));
+        };
+        site.front.load.draining.set(true);
+        send(0, 1);
+        site.front.load.draining.set(false);
+        send(0, 4);
+        send(1, 4);
+        let mut waits = Vec::new();
+        eventually_async("the batch is handed over", || {
+            let items = site.handed_in();
+            waits.extend(items.iter().filter_map(Item::origin).map(|it| it.wait_us / 1000));
+            waits.len() == 9
+        })
+        .await;
+        assert_eq!(waits, [1, 9, 9, 9, 1, 9, 9, 9, 1]);
     });
 }
 

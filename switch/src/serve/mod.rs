@@ -586,6 +586,7 @@ async fn drain(front: &Front, links: &Links, control: &NodeControl) {
     let awaits_host = || control.leads_any() && links.cards().any(|it| it.awaits_host(stopping));
     transfer_leadership(control, awaits_host).await;
     front.load.draining.set(true);
+    front.inbox.push_for_all(Item::Input(Input::EndWatches));
     control.draining();
     for connection in front.connections.all() {
         connection.go_away();

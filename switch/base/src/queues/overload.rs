@@ -133,6 +133,14 @@ impl Load {
         if self.settings.gateways > 1 { all.div_ceil(2) } else { all }
     }
 
+    /// Whether a long poll may be held. They leave half of each limit to other requests. `own` are
+    /// the unanswered requests of its gateway.
+    pub fn may_hold(&self, own: usize) -> bool {
+        !self.draining.get()
+            && own < self.of_gateway_max() / 2
+            && self.outstanding.get() < self.settings.outstanding_max / 2
+    }
+
     pub fn retry_after_ms(&self) -> u32 {
         (self.settings.queue_delay_max_ms as u32).max(1)
     }

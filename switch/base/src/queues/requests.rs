@@ -8,8 +8,8 @@ use protocol::channel::order_digest;
 use protocol::code::{Code, Method};
 use protocol::id::{MchId, TransactionId};
 use protocol::message::{
-    Auth, Capture, Checkout, OrderRef, OrderRequest, Parts, Pay, QueryRefund, Refund, Share, Watch,
-    kind,
+    Auth, Capture, Checkout, LongPoll, OrderRef, OrderRequest, Parts, Pay, QueryRefund, Refund,
+    Share, Watch, kind,
 };
 use sha2::{Digest, Sha256};
 use tracing::warn;
@@ -177,6 +177,7 @@ impl Requests {
             digest: digest(&request.mch_id, &request.order),
             refresh: request.refresh,
             watch: Watch::of(parts).is_some(),
+            known_state: LongPoll::of(parts).map(|poll| poll.known_state),
             prepaid: false,
             signed_ms: signed_ms(&request.auth),
         };
@@ -244,6 +245,7 @@ impl Requests {
             digest: digest(&query.mch_id, &query.order),
             out_refund_no: query.out_refund_no,
             watch: Watch::of(parts).is_some(),
+            known_state: LongPoll::of(parts).map(|poll| poll.known_state),
             prepaid: false,
         };
         self.inbox.push(shard, Item::Input(Input::QueryRefund(input)));

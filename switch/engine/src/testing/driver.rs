@@ -451,6 +451,7 @@ impl World {
             digest: order_digest(&mch(), &no(number)),
             refresh: false,
             watch: false,
+            known_state: None,
             prepaid: false,
             signed_ms: self.signed_ms,
         }
@@ -522,6 +523,7 @@ impl World {
             digest: order_digest(&mch(), &no(number)),
             out_refund_no: OutRefundNo::parse(refund.as_bytes()).expect("valid"),
             watch: false,
+            known_state: None,
             prepaid: false,
         }));
         origin.waiter.correlation

@@ -15,7 +15,7 @@ use axum::response::Response;
 use protocol::client::Client;
 use protocol::code::{Code, Reason, RefundState};
 use protocol::id::OutRefundNo;
-use protocol::message::{self, Auth, Payout, QueryRefund, Receiver, RefundReply, Watch};
+use protocol::message::{self, Auth, Payout, QueryRefund, Receiver, RefundReply};
 use protocol::money::{Amount, Currency};
 use protocol::text::REASON_MAX;
 use serde::Serialize;
@@ -145,8 +145,8 @@ pub(super) async fn query(
     let first =
         asked.through(&*front.way.client().await?).query_share(query, None, signer, within).await;
     let first = first.map_err(|error| Problem::from(error).of_reading())?;
-    let watch = |client: Arc<Client>| async move {
-        client.query_share(query, Some(Watch), signer, within).await
+    let watch = |client: Arc<Client>, poll| async move {
+        client.long_poll_share(query, poll, signer).await
     };
     let told = hold::follow(&front, held, first, watch).await;
     asked.rule_out_link(&front, told.code).await?;

@@ -69,3 +69,62 @@ fn watches_leave_room_for_a_cancel_and_are_forbidden_with_queries() {
     let asked = watch(&mut world, "a");
     assert_eq!(told(&mut world, asked), Some((Code::RateLimited, OrderState::None)));
 }
+
+fn long_poll(world: &mut World, known: OrderState) -> u64 {
+    let mut query = world.order_input("a", kind::QUERY);
+    (query.watch, query.known_state, query.origin.wait_us) = (true, Some(known.wire()), u64::MAX);
+    world.give(Input::Query(query));
+    world.give(Input::Tick);
+    query.origin.waiter.correlation
+}
+
+const WAITING: Option<(Code, OrderState)> = Some((Code::Ok, OrderState::WaitPayer));
+
+/// The payment "a" waits for its payer, and the merchant's query rate is used up.
+fn with_payer() -> World {
+    let mut world = with_rate(1);
+    let send = world.charged("a", 100);
+    world.answer(&send, ChannelStatus::Pending);
+    assert_eq!(world.query("a").state, OrderState::WaitPayer);
+    world
+}
+
+#[test]
+fn a_long_poll_lasts_thirty_seconds_unless_it_missed_a_change() {
+    let mut world = with_payer();
+    let outdated = long_poll(&mut world, OrderState::Processing);
+    assert_eq!(told(&mut world, outdated), WAITING);
+    let asked = long_poll(&mut world, OrderState::WaitPayer);
+    for (seconds, expected) in [(29, None), (1, WAITING)] {
+        world.jump(world.now.mono_us + seconds * SECOND);
+        world.give(Input::Tick);
+        assert_eq!(told(&mut world, asked), expected);
+    }
+}
+
+#[test]
+fn abandoned_long_polls_make_room_for_new_ones() {
+    let mut world = with_payer();
+    let polls = [(); 20].map(|()| long_poll(&mut world, OrderState::WaitPayer));
+    let (displaced, held) = polls.split_at(18);
+    assert!(displaced.iter().all(|it| told(&mut world, *it) == WAITING));
+    assert!(held.iter().all(|it| told(&mut world, *it).is_none()));
+    world.jump(world.now.mono_us + 30 * SECOND);
+    world.give(Input::Tick);
+    assert!(held.iter().all(|it| told(&mut world, *it) == WAITING));
+}
+
+#[test]
+fn a_stop_ends_long_polls_once_their_payment_is_durable() {
+    let mut world = with_rate(1);
+    let pay = world.pay("a", 100);
+    let asked = long_poll(&mut world, OrderState::Processing);
+    world.give(Input::EndWatches);
+    assert_eq!(told(&mut world, asked), None);
+    world.settle();
+    assert_eq!(told(&mut world, asked), Some((Code::Ok, OrderState::Processing)));
+    let asked = long_poll(&mut world, OrderState::Processing);
+    world.give(Input::EndWatches);
+    assert_eq!(told(&mut world, asked), Some((Code::Ok, OrderState::Processing)));
+    assert_eq!(told(&mut world, pay), None);
+}

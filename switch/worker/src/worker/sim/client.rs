@@ -305,6 +305,7 @@ pub(super) fn item(key: usize, ask: Ask, correlation: u64, setup: &Setup) -> Ite
         digest: key.digest,
         refresh,
         watch: false,
+        known_state: None,
         prepaid: false,
         signed_ms: 0,
     };
@@ -378,6 +379,7 @@ pub(super) fn item(key: usize, ask: Ask, correlation: u64, setup: &Setup) -> Ite
             digest: key.digest,
             out_refund_no: number(refund),
             watch: false,
+            known_state: None,
             prepaid: false,
         })),
     }
