@@ -26,7 +26,7 @@ except KeyError as missing:
 DATABASE = os.environ.get("SHOP_DATABASE", "shop.db")
 PORT = int(os.environ.get("SHOP_PORT", "8000"))
 SHOP_URL = f"http://127.0.0.1:{PORT}"
-PRICE = {"amount": 1250, "currency": "CNY"}
+PRICE, CURRENCY = 1250, "CNY"
 PAYABLE_SECONDS = 600
 ATTEMPTS = 3
 RETRY_AFTER_MAX_SECONDS = 5
@@ -38,9 +38,13 @@ PAGE = """<!doctype html>
 {% if order %}
   <p>Order {{ order.id }}: <strong>{{ order.status }}</strong></p>
   {% if not order.payment %}<p><a href="/orders/{{ order.id }}/pay">Pay</a></p>{% endif %}
-  {% if order.status == "payment.paid" %}
+  {% for refund in refunds %}
+    <p>Refund of {{ refund.amount }} fen: <strong>{{ refund.status }}</strong></p>
+    {% if refund.status == "refund.pending" %}<meta http-equiv="refresh" content="2">{% endif %}
+  {% endfor %}
+  {% if order.status == "payment.paid" and not refunds %}
     <form method="post" action="/orders/{{ order.id }}/refund"><button>Refund</button></form>
-  {% elif order.status.endswith(".pending") %}
+  {% elif order.status == "payment.pending" %}
     <meta http-equiv="refresh" content="2">
   {% endif %}
 {% endif %}
@@ -73,6 +77,9 @@ def put(path: str, body: dict[str, Any]) -> Any:
             with urlopen(call, timeout=15) as response:
                 return json.load(response)
         except HTTPError as error:
+            if error.headers.get_content_type() != "application/problem+json":
+                pause = 1  # A proxy's error says nothing about the outcome.
+                continue
             problem = json.load(error)
             pause = int(error.headers.get("Retry-After", 1))
             if problem["again"] != "same" or pause > RETRY_AFTER_MAX_SECONDS:
@@ -91,7 +98,8 @@ def home() -> ResponseReturnValue:
 def create_order() -> ResponseReturnValue:
     order_id = secrets.token_hex(15)
     time_expire = int(time.time() + PAYABLE_SECONDS) * 1000
-    sql("INSERT INTO orders (id, time_expire) VALUES (?, ?)", order_id, time_expire)
+    insert = "INSERT INTO orders (id, amount, currency, time_expire) VALUES (?, ?, ?, ?)"
+    sql(insert, order_id, PRICE, CURRENCY, time_expire)
     return redirect(f"/orders/{order_id}/pay", 303)
 
 
@@ -99,7 +107,8 @@ def create_order() -> ResponseReturnValue:
 def pay_order(order_id: str) -> ResponseReturnValue:
     order = find_order(order_id)
     body = {
-        **PRICE,
+        "amount": order["amount"],
+        "currency": order["currency"],
         "subject": "Jasmine tea",
         "time_expire": order["time_expire"],
         "return_url": f"{SHOP_URL}/orders/{order_id}",
@@ -109,7 +118,8 @@ def pay_order(order_id: str) -> ResponseReturnValue:
 
 @app.get("/orders/<order_id>")
 def show_order(order_id: str) -> ResponseReturnValue:
-    return render_template_string(PAGE, order=find_order(order_id))
+    refunds = sql("SELECT * FROM refunds WHERE order_id = ?", order_id)
+    return render_template_string(PAGE, order=find_order(order_id), refunds=refunds)
 
 
 @app.post("/webhook")
@@ -118,29 +128,46 @@ def receive_event() -> ResponseReturnValue:
         event = WEBHOOK.verify(request.get_data(), dict(request.headers))
     except WebhookVerificationError:
         abort(401)
-    sequence, payment = event["data"]["sequence"], event["data"]["out_trade_no"]
-    order_id = payment.partition("*")[0]
-    # Comparing the sequence ignores duplicates and events that arrive out of order.
-    update = "UPDATE orders SET status = ?, sequence = ?, payment = ? WHERE id = ? AND sequence < ?"
-    sql(update, event["type"], sequence, payment, order_id, sequence)
+    kind, data = event["type"], event["data"]
+    orders = sql("SELECT * FROM orders WHERE id = ?", data.get("link_id"))
+    if data["mch_id"] != MERCHANT or not orders:
+        return "", 204  # Not this shop's order. An error would only cause redelivery.
+    order = orders[0]
+    if kind == "payment.paid":
+        matches = (data["amount"], data["currency"]) == (order["amount"], order["currency"])
+        update = "UPDATE orders SET status = ?, payment = ? WHERE id = ? AND payment IS NULL"
+        sql(update, kind if matches else "payment.mismatch", data["out_trade_no"], order["id"])
+    elif kind in ("refund.success", "refund.failed"):
+        insert = "INSERT OR REPLACE INTO refunds VALUES (?, ?, ?, ?)"
+        sql(insert, order["id"], data["out_refund_no"], data["amount"], kind)
     return "", 204
 
 
 @app.post("/orders/<order_id>/refund")
 def refund_order(order_id: str) -> ResponseReturnValue:
-    payment = find_order(order_id)["payment"] or abort(409)
-    put(f"payments/{MERCHANT}/{payment}/refunds/refund-1", {**PRICE, "reason": "Returned"})
+    order = find_order(order_id)
+    if order["status"] != "payment.paid":
+        abort(409)
+    body = {"amount": order["amount"], "currency": order["currency"], "reason": "Returned"}
+    put(f"payments/{MERCHANT}/{order['payment']}/refunds/refund-1", body)
     # The refund's event may already have arrived.
-    update = "UPDATE orders SET status = 'refund.pending' WHERE id = ? AND status = 'payment.paid'"
-    sql(update, order_id)
+    insert = "INSERT OR IGNORE INTO refunds VALUES (?, 'refund-1', ?, 'refund.pending')"
+    sql(insert, order_id, order["amount"])
     return redirect(f"/orders/{order_id}", 303)
 
 
 if __name__ == "__main__":
     sql("""CREATE TABLE IF NOT EXISTS orders (
         id TEXT PRIMARY KEY,
+        amount INTEGER NOT NULL,
+        currency TEXT NOT NULL,
         time_expire INTEGER NOT NULL,
         payment TEXT,
-        status TEXT NOT NULL DEFAULT 'payment.pending',
-        sequence INTEGER NOT NULL DEFAULT 0)""")
+        status TEXT NOT NULL DEFAULT 'payment.pending')""")
+    sql("""CREATE TABLE IF NOT EXISTS refunds (
+        order_id TEXT NOT NULL,
+        id TEXT NOT NULL,
+        amount INTEGER NOT NULL,
+        status TEXT NOT NULL,
+        PRIMARY KEY (order_id, id))""")
     app.run("127.0.0.1", PORT)

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use crate::documents::{blocks, page};
 use crate::sandbox::pay_in_wechat;
-use tests::{Deployment, Process, binaries, http, python, wait_until};
+use tests::{Deployment, Process, binaries, done, http, python, wait_until};
 
 const SHOP: &str = "docs/shop/shop.py";
 
@@ -18,6 +18,13 @@ fn the_tutorial_quotes_the_shop_exactly() {
     for (_, excerpt) in excerpts {
         assert!(shop.contains(excerpt), "{SHOP} does not contain:\n{excerpt}");
     }
+}
+
+#[test]
+#[ignore = "needs Python: .ci/run tests"]
+fn the_shop_checks_amounts_and_accepts_events_in_any_order() {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/test_shop.py");
+    done(&Command::new(python()).arg(script).output().unwrap());
 }
 
 fn start_sandbox(dir: &Path, webhook: &str) -> Process {
