@@ -17,6 +17,7 @@ use super::{Client, MayRetry};
 use crate::code::Code;
 use crate::id::MchId;
 use crate::message::kind;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -57,26 +58,22 @@ pub(super) async fn ask(
 ) -> Result<Reply, ClientError> {
     let shared = &*client.0.shared;
     let _permit = shared.permit()?;
-    let (registered, mut answers) = shared.pending.register(question.kind);
-    let mut frame = Vec::with_capacity(512);
+    let registered = shared.pending.register(question.kind);
+    let mut frame = Vec::with_capacity(256);
     encode(registered.correlation, &mut frame);
-    let mut changes = shared.changes.subscribe();
     let mut asking = Asking::new(shared, question, client.1.as_deref());
     loop {
-        changes.borrow_and_update();
         asking.notice_lost();
         asking.notice_leader();
         let wake = asking.send_if_due(registered.correlation, &frame)?;
         tokio::select! {
             // An answer that has arrived takes priority over the deadline.
             biased;
-            Some(answer) = answers.recv() => {
-                if let Some(end) = asking.judge(answer) {
+            answer = poll_fn(|context| registered.poll_next(context)) => {
+                if let Some(end) = answer.and_then(|answer| asking.judge(answer)) {
                     return end;
                 }
             }
-            // The sender lives as long as `shared`.
-            _ = changes.changed() => {}
             () = sleep_until(wake) => {
                 if Instant::now() >= asking.question.deadline {
                     return asking.unanswered(ClientError::NotSent);
@@ -111,14 +108,15 @@ struct Asking<'a> {
     expected: Option<(u64, Instant)>,
     /// Pause after the next refusal.
     pause: Duration,
-    /// Last refusal.
-    refusal: Option<Reply>,
+    /// Last refusal. Boxed, because every request's future contains it.
+    refusal: Option<Box<Reply>>,
     /// The connection that the refusal came on; it is tried last.
     refuser: Option<u64>,
 }
 
 impl<'a> Asking<'a> {
     fn new(shared: &'a Shared, question: Question<'a>, may_retry: Option<&'a MayRetry>) -> Self {
+        let now = Instant::now();
         Self {
             shared,
             question,
@@ -126,9 +124,9 @@ impl<'a> Asking<'a> {
             waiting: Vec::new(),
             sent: 0,
             doubt: false,
-            sent_at: Instant::now(),
+            sent_at: now,
             led: Led::default(),
-            next_send: Instant::now(),
+            next_send: now,
             expected: None,
             pause: Duration::ZERO,
             refusal: None,
@@ -158,8 +156,11 @@ impl<'a> Asking<'a> {
     /// was refused for lack of a leader. A request pending at a third site gets `resend_after`,
     /// because that site forwards it unless it is cut off too.
     fn notice_leader(&mut self) {
+        if self.sent == 0 {
+            return;
+        }
         let now = self.led_now();
-        if now.term <= self.led.term || self.sent == 0 {
+        if now.term <= self.led.term {
             return;
         }
         let old = std::mem::replace(&mut self.led, now).site;
@@ -168,7 +169,7 @@ impl<'a> Asking<'a> {
         if !open_at(now.site) {
             self.expected = None;
         }
-        let code = self.refusal.as_ref().map(Reply::code);
+        let code = self.refusal.as_deref().map(Reply::code);
         let waits = matches!(code, Some(Code::NotLeader | Code::NoLeader));
         if stranded || waits && self.waiting.is_empty() {
             self.refuser = None;
@@ -202,13 +203,13 @@ impl<'a> Asking<'a> {
             }
             return Ok(self.question.deadline);
         }
-        let mut candidates = self.candidates();
+        let led = self.led_now();
+        let mut candidates = self.candidates(led.site);
         let any = !candidates.is_empty();
         // Copies are not throttled: the first one may have moved money.
         if self.sent == 0 {
             // Another site would forward the request to an overloaded leader.
-            let leader = self.led_now().site;
-            if candidates.iter().any(|link| link.hello.site == leader && link.is_throttled(now)) {
+            if candidates.iter().any(|link| link.hello.site == led.site && link.is_throttled(now)) {
                 return Err(ClientError::Full);
             }
             candidates.retain(|link| !link.is_throttled(now));
@@ -223,7 +224,7 @@ impl<'a> Asking<'a> {
                 self.expected = Some((link.id, resend_at + kept));
                 self.waiting.push(link);
                 self.sent += 1;
-                (self.sent_at, self.led) = (now, self.led_now());
+                (self.sent_at, self.led) = (now, led);
             }
             None if !any => return Ok(deadline),
             None if self.sent == 0 => return Err(ClientError::Full),
@@ -235,12 +236,11 @@ impl<'a> Asking<'a> {
 
     /// Connections without a waiting copy, best first: not silent, not the one that just
     /// refused, the leader's, then spread by key.
-    fn candidates(&self) -> Vec<Arc<Link>> {
+    fn candidates(&self, leader: u8) -> Vec<Arc<Link>> {
         let mut links = self.shared.usable_links();
         links.retain(|link| !self.waiting.iter().any(|waiting| waiting.id == link.id));
         let start = self.question.key % links.len().max(1) as u64;
         links.rotate_left(start as usize);
-        let leader = self.led_now().site;
         // Cached, because another thread may change a key during the sort.
         links.sort_by_cached_key(|link| {
             (link.is_silent(), Some(link.id) == self.refuser, link.hello.site != leader)
@@ -264,7 +264,7 @@ impl<'a> Asking<'a> {
         // other copies.
         link?;
         self.doubt |= code.may_have_acted();
-        (self.refusal, self.refuser) = (Some(reply.clone()), Some(answer.link));
+        (self.refusal, self.refuser) = (Some(Box::new(reply.clone())), Some(answer.link));
         let elsewhere = matches!(code, Code::Draining | Code::NotLeader | Code::NoLeader);
         let conclusive = self.reads_only() || (!self.doubt && self.waiting.is_empty());
         if conclusive && !elsewhere {
@@ -316,7 +316,7 @@ impl<'a> Asking<'a> {
 
     /// The end without a conclusive answer; `nothing_sent` when no copy ever left.
     fn unanswered(&self, nothing_sent: ClientError) -> Result<Reply, ClientError> {
-        let refusal = self.refusal.clone();
+        let refusal = self.refusal.as_deref().cloned();
         let open = !self.waiting.is_empty();
         match refusal {
             // No copy is pending and none can have had an effect: the last refusal is final.

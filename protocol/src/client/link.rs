@@ -2,7 +2,7 @@
 //! one writer that drains everything queued into one write, and one reader.
 
 use super::error::LinkError;
-use super::pending::Pending;
+use super::pending::{ById, Pending};
 use super::sites::Shared;
 use crate::code::CloseCode;
 use crate::frame::{HEADER_LEN, Header, Splitter};
@@ -26,6 +26,8 @@ const LEAVE_GRACE: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_millis(200);
 /// Chunks taken from a stream in one go.
 const CHUNKS: usize = 32;
+/// The capacity that a stream's buffers keep between writes.
+const BUFFER_KEPT: usize = 16 << 10;
 
 /// A connection that has received HELLO.
 pub(super) struct Link {
@@ -39,7 +41,7 @@ pub(super) struct Link {
     streams: Vec<Arc<Queue>>,
     /// Correlation ids that the server has not answered here. An asker that
     /// gave up leaves its id behind: the server still counts the request.
-    unanswered: Mutex<HashSet<u64>>,
+    unanswered: Mutex<HashSet<u64, ById>>,
     in_flight_max: usize,
     /// The server's newest THROTTLE: most unanswered requests, and until when.
     throttle: Mutex<Option<(usize, Instant)>>,
@@ -157,7 +159,7 @@ impl Link {
         }
     }
 
-    fn unanswered(&self) -> MutexGuard<'_, HashSet<u64>> {
+    fn unanswered(&self) -> MutexGuard<'_, HashSet<u64, ById>> {
         self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -188,10 +190,14 @@ async fn open_streams(
 /// Drains the queue into the stream for as long as the connection lives. It is
 /// the stream's only writer and never cancelled within a write.
 async fn write(queue: Arc<Queue>, quic: quinn::Connection, mut send: quinn::SendStream) {
+    let mut closed = std::pin::pin!(quic.closed());
+    let mut frames = Vec::new();
     loop {
-        let frames = std::mem::take(&mut *queue.lock());
+        frames.clear();
+        frames.shrink_to(BUFFER_KEPT);
+        std::mem::swap(&mut frames, &mut *queue.lock());
         if !frames.is_empty() {
-            if send.write_chunk(Bytes::from(frames)).await.is_err() {
+            if send.write_all(&frames).await.is_err() {
                 // Lost, or the server does not read this stream any more:
                 // nothing sent on it would ever be answered.
                 close(&quic, CloseCode::ProtocolError, "a stream was stopped");
@@ -201,7 +207,7 @@ async fn write(queue: Arc<Queue>, quic: quinn::Connection, mut send: quinn::Send
         }
         tokio::select! {
             () = queue.wake.notified() => {}
-            _ = quic.closed() => return,
+            _ = &mut closed => return,
         }
     }
 }

@@ -3,6 +3,7 @@
 use crate::frame;
 use crate::message::{Auth, Caller, Checkout};
 use crate::sign::SigningKey;
+use std::cell::RefCell;
 use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -10,19 +11,20 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// `Debug`: it cannot be printed by accident.
 #[derive(Clone)]
 pub struct Signer {
-    first: Option<(u32, SigningKey)>,
-    second: Option<(u32, SigningKey)>,
+    /// Boxed, because servers move a signer with every request.
+    first: Option<Box<(u32, SigningKey)>>,
+    second: Option<Box<(u32, SigningKey)>>,
     /// Signatures made elsewhere, used instead of the keys.
-    signed: Option<Signed>,
+    signed: Option<Box<Signed>>,
     caller: Option<Caller>,
-    checkout: Option<Checkout>,
+    checkout: Option<Box<Checkout>>,
 }
 
 impl Signer {
     /// Signs with `key`, which the switch knows as `key_id` (not 0).
     pub fn new(key_id: u32, key: SigningKey) -> Self {
         Self {
-            first: Some((key_id, key)),
+            first: Some(Box::new((key_id, key))),
             second: None,
             signed: None,
             caller: None,
@@ -41,7 +43,7 @@ impl Signer {
     pub fn signed(first: &Auth<'_>, second: &Auth<'_>) -> Option<Self> {
         let Auth { timestamp_ms, nonce, .. } = *first;
         let (first, second) = (Signature::read(first)?, Signature::read(second)?);
-        let signed = Some(Signed { timestamp_ms, nonce, first, second });
+        let signed = Some(Box::new(Signed { timestamp_ms, nonce, first, second }));
         Some(Self { first: None, second: None, signed, caller: None, checkout: None })
     }
 
@@ -49,7 +51,7 @@ impl Signer {
     /// requests carry one signature.
     #[must_use]
     pub fn with_second(mut self, key_id: u32, key: SigningKey) -> Self {
-        self.second = Some((key_id, key));
+        self.second = Some(Box::new((key_id, key)));
         self
     }
 
@@ -64,7 +66,7 @@ impl Signer {
     /// Marks the requests as the hosted checkout's. The gateway's entry needs `front`.
     #[must_use]
     pub fn for_checkout(mut self, checkout: Checkout) -> Self {
-        self.checkout = Some(checkout);
+        self.checkout = Some(Box::new(checkout));
         self
     }
 
@@ -89,10 +91,10 @@ impl Signer {
     /// Signs the canonical form that `canonical` writes for the signature data
     /// it is given.
     pub(super) fn sign(&self, canonical: impl FnOnce(Auth<'static>, &mut Vec<u8>)) -> Signed {
-        if let Some(signed) = &self.signed {
+        if let Some(signed) = self.signed.as_deref() {
             return signed.clone();
         }
-        let key_id = self.first.as_ref().map_or(0, |(key_id, _)| *key_id);
+        let key_id = self.first.as_deref().map_or(0, |(key_id, _)| *key_id);
         let (timestamp_ms, nonce) = (now_ms(), random());
         let mut form = Vec::new();
         if self.first.is_some() || self.second.is_some() {
@@ -102,8 +104,8 @@ impl Signer {
         Signed {
             timestamp_ms,
             nonce,
-            first: Signature::of(&form, self.first.as_ref()),
-            second: Signature::of(&form, self.second.as_ref()),
+            first: Signature::of(&form, self.first.as_deref()),
+            second: Signature::of(&form, self.second.as_deref()),
         }
     }
 }
@@ -175,9 +177,26 @@ fn since_epoch() -> std::time::Duration {
 /// A random number, or the clock's nanoseconds if the system's generator fails. Nonces and pauses
 /// only have to differ.
 pub(super) fn random() -> u64 {
-    let mut bytes = [0; 8];
-    match aws_lc_rs::rand::fill(&mut bytes) {
-        Ok(()) => u64::from_le_bytes(bytes),
-        Err(_) => since_epoch().as_nanos() as u64,
+    thread_local! {
+        // A call of the generator costs about the same for 8 bytes as for 512.
+        static UNUSED: RefCell<Vec<[u8; 8]>> = const { RefCell::new(Vec::new()) };
+    }
+    let bytes = UNUSED.with_borrow_mut(|unused| {
+        if unused.is_empty() {
+            let mut batch = [[0; 8]; 64];
+            aws_lc_rs::rand::fill(batch.as_flattened_mut()).ok()?;
+            unused.extend(batch);
+        }
+        unused.pop()
+    });
+    bytes.map_or_else(|| since_epoch().as_nanos() as u64, u64::from_le_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn nonces_differ_within_and_across_batches() {
+        let nonces: std::collections::HashSet<_> = (0..200).map(|_| super::random()).collect();
+        assert_eq!(nonces.len(), 200);
     }
 }

@@ -75,6 +75,7 @@ impl Shared {
 
     pub(super) fn changed(&self) {
         self.changes.send_modify(|version| *version = version.wrapping_add(1));
+        self.pending.changed();
     }
 
     pub(super) fn stopped(&self) -> bool {

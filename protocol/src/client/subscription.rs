@@ -7,6 +7,7 @@ use super::sites::{Shared, spread};
 use crate::code::Code;
 use crate::frame::{self, BODY_MAX, HEADER_LEN, Header};
 use crate::message::{Ack, DeliveryAttempt, DeliveryCause, ErrorFrame, Event, kind};
+use bytes::{Buf, BytesMut};
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -143,8 +144,7 @@ impl Subscription {
     /// # Errors
     /// [`ClientError::ConnectionLost`]: the event will come again.
     pub async fn acknowledge_receipt(&mut self, receipt: Receipt) -> Result<(), ClientError> {
-        let answers = self.answers.get_mut(receipt.site).and_then(Option::as_mut);
-        let answers = answers.ok_or(ClientError::ConnectionLost)?;
+        let answers = self.stream(receipt).ok_or(ClientError::ConnectionLost)?;
         answers.acknowledge(receipt.event_id).await.ok_or(ClientError::ConnectionLost)
     }
 
@@ -170,12 +170,44 @@ impl Subscription {
         attempt: &DeliveryAttempt,
         cause: Option<DeliveryCause>,
     ) -> Result<(), ClientError> {
-        let answers = self.answers.get_mut(receipt.site).and_then(Option::as_mut);
-        let answers = answers.ok_or(ClientError::ConnectionLost)?;
-        let start = frame::begin(&mut answers.unsent, kind::PING, answers.correlation);
-        attempt.encode_ping_with_cause(cause, &mut answers.unsent);
-        frame::end(&mut answers.unsent, start);
+        self.buffer_report(receipt, attempt, cause);
+        self.flush(receipt).await
+    }
+
+    /// Adds a report to the next [`Self::flush`]. One write for many events is much cheaper.
+    pub fn buffer_report(
+        &mut self,
+        receipt: Receipt,
+        attempt: &DeliveryAttempt,
+        cause: Option<DeliveryCause>,
+    ) {
+        if let Some(answers) = self.stream(receipt) {
+            let start = frame::begin(&mut answers.unsent, kind::PING, answers.correlation);
+            attempt.encode_ping_with_cause(cause, &mut answers.unsent);
+            frame::end(&mut answers.unsent, start);
+        }
+    }
+
+    /// Adds an acknowledgement to the next [`Self::flush`].
+    pub fn buffer_acknowledgement(&mut self, receipt: Receipt) {
+        if let Some(answers) = self.stream(receipt) {
+            let ack = Ack { event_id: receipt.event_id };
+            ack.encode_frame(answers.correlation, &mut answers.unsent);
+        }
+    }
+
+    /// Writes all that is buffered for the site of this receipt. Call it for each buffered receipt
+    /// before reading more events. Cancel-safe.
+    ///
+    /// # Errors
+    /// [`ClientError::ConnectionLost`]: the event may come again.
+    pub async fn flush(&mut self, receipt: Receipt) -> Result<(), ClientError> {
+        let answers = self.stream(receipt).ok_or(ClientError::ConnectionLost)?;
         answers.flush().await.ok_or(ClientError::ConnectionLost)
+    }
+
+    fn stream(&mut self, receipt: Receipt) -> Option<&mut Answers> {
+        self.answers.get_mut(receipt.site)?.as_mut()
     }
 
     async fn hear(&mut self) -> Result<SiteMessage, ClientError> {
@@ -306,7 +338,7 @@ async fn open(
 ) -> Result<(Answers, Events), Option<Code>> {
     let (send, recv) = quic.open_bi().await.map_err(|_| None)?;
     let mut answers = Answers { send, correlation, unsent: Vec::new() };
-    let mut events = Events { recv, partial: Vec::new() };
+    let mut events = Events { recv, partial: BytesMut::new() };
     let start = frame::begin(&mut answers.unsent, request, correlation);
     frame::end(&mut answers.unsent, start);
     answers.flush().await.ok_or(None)?;
@@ -353,7 +385,7 @@ impl Answers {
 struct Events {
     recv: quinn::RecvStream,
     /// Buffered bytes: at most one frame and one chunk.
-    partial: Vec<u8>,
+    partial: BytesMut,
 }
 
 impl Events {
@@ -371,15 +403,14 @@ impl Events {
         }
     }
 
-    async fn frame(&mut self) -> Option<(Header, Vec<u8>)> {
+    async fn frame(&mut self) -> Option<(Header, BytesMut)> {
         loop {
             if let Some((head, rest)) = self.partial.split_first_chunk::<HEADER_LEN>() {
                 let header = Header::decode(head).ok()?;
                 let length = header.length as usize;
-                if let Some(body) = rest.get(..length) {
-                    let body = body.to_vec();
-                    self.partial.drain(..HEADER_LEN + length);
-                    return Some((header, body));
+                if rest.len() >= length {
+                    self.partial.advance(HEADER_LEN);
+                    return Some((header, self.partial.split_to(length)));
                 }
             }
             let chunk = self.recv.read_chunk(BODY_MAX, true).await.ok()??;
