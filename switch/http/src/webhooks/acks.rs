@@ -46,13 +46,15 @@ impl<R> Acks<R> {
         self.delivered.contains_key(&event_id)
     }
 
+    pub(super) fn is_full(&self) -> bool {
+        self.reports.len() + self.acks.len() >= FRAMES_MAX
+    }
+
     /// When to flush; `None`: nothing waits.
     pub(super) fn due(&self) -> Option<Instant> {
-        match self.reports.len() + self.acks.len() {
-            0 => None,
-            1..FRAMES_MAX => Some(self.flushed_at + INTERVAL),
-            _ => Some(self.flushed_at),
-        }
+        let is_empty = self.reports.is_empty() && self.acks.is_empty();
+        let wait = if self.is_full() { Duration::ZERO } else { INTERVAL };
+        (!is_empty).then(|| self.flushed_at + wait)
     }
 
     /// A new subscription would ignore the old one's receipts.
@@ -67,15 +69,20 @@ impl<R> Acks<R> {
 }
 
 impl Acks<Receipt> {
-    /// The writes share packets, because they yield only under flow control. If one fails, the sites
-    /// offer its event again.
+    /// Makes one write for each site. If that fails, the site offers its events again.
     pub(super) async fn flush(&mut self, events: &mut Subscription, now: Instant) {
         self.flushed_at = now;
-        for (receipt, attempt, cause) in self.reports.drain(..) {
-            let _ = events.report_with_cause(receipt, &attempt, cause).await;
+        for (receipt, attempt, cause) in &self.reports {
+            events.buffer_report(*receipt, attempt, *cause);
+        }
+        for (_, receipt) in &self.acks {
+            events.buffer_acknowledgement(*receipt);
+        }
+        for (receipt, ..) in self.reports.drain(..) {
+            let _ = events.flush(receipt).await;
         }
         for (event_id, receipt) in self.acks.drain(..) {
-            if events.acknowledge_receipt(receipt).await.is_ok() {
+            if events.flush(receipt).await.is_ok() {
                 self.delivered.remove(&event_id);
             }
         }

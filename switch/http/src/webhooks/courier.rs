@@ -79,6 +79,11 @@ impl Courier {
                 // A panic ends the process, and nothing aborts the tasks.
                 Some(Ok((job, outcome))) = self.sending.join_next() => {
                     self.finish(source, job, &outcome);
+                    while !self.acks.is_full()
+                        && let Some(Ok((job, outcome))) = self.sending.try_join_next()
+                    {
+                        self.finish(source, job, &outcome);
+                    }
                 }
                 () = &mut timer => self.tick(source),
                 () = &mut stopped, if !is_stopping => is_stopping = true,

@@ -224,7 +224,8 @@ impl Sender {
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     ) -> Result<Connection, Failure> {
         let mut builder = http1::Builder::new();
-        builder.max_buf_size(self.limits.head_bytes);
+        // Requests are small, so copying one is cheaper than a vectored write.
+        builder.max_buf_size(self.limits.head_bytes).writev(false);
         let (requests, driver) = builder.handshake(TokioIo::new(stream)).await?;
         let task = tokio::spawn(driver).abort_handle();
         Ok(Connection { origin: origin.clone(), requests, task })
