@@ -37,6 +37,7 @@ mod history;
 mod http;
 mod http_fields;
 mod http_load;
+mod http_monitoring;
 mod http_refusals;
 mod http_waits;
 mod keys;

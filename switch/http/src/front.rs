@@ -23,6 +23,7 @@ pub(super) struct Front {
     pub(super) callers: Callers,
     /// The proxies whose `X-Forwarded-For` is believed.
     pub(super) proxies: Vec<AddressRange>,
+    pub(super) metrics_from: Vec<AddressRange>,
     /// A request without an answer for this long gets a time-out error.
     pub(super) deadline: Duration,
     pub(super) counts: Counts,
@@ -51,6 +52,7 @@ impl Front {
             books,
             callers: Callers::new(config.tokens.clone()),
             proxies: config.http.proxies.clone(),
+            metrics_from: config.http.metrics_from.clone(),
             deadline: Duration::from_millis(config.http.deadline_ms),
             counts: Counts::default(),
             held: Held::among(slots.all),

@@ -155,18 +155,46 @@ impl<'de> Deserialize<'de> for Json {
 }
 
 /// The fields of a request that have not been taken yet.
-pub(super) struct Fields(Vec<(String, Json)>);
+pub(super) struct Fields<'a>(Vec<(Cow<'a, str>, Json)>);
 
-impl Fields {
+/// Borrows the names from the body, unless they have escapes.
+impl<'de> Deserialize<'de> for Fields<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(serde::Deserialize)]
+        struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+
+        struct Object;
+        impl<'de> Visitor<'de> for Object {
+            type Value = Fields<'de>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a JSON object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields<'de>, A::Error> {
+                let mut fields = Vec::with_capacity(8);
+                while let Some((Name(name), value)) = map.next_entry()? {
+                    fields.push((name, value));
+                }
+                Ok(Fields(fields))
+            }
+        }
+        deserializer.deserialize_map(Object)
+    }
+}
+
+impl<'a> Fields<'a> {
     /// Reads a body: one JSON object in UTF-8, with or without a byte order mark. An empty
     /// body is an empty object, and so is `[]`.
-    pub(super) fn parse(body: &[u8]) -> Result<Self, Problem> {
+    pub(super) fn parse(body: &'a [u8]) -> Result<Self, Problem> {
         let text = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body);
         if text.trim_ascii().is_empty() {
             return Ok(Self(Vec::new()));
         }
+        if let Ok(Ok(fields)) = str::from_utf8(text).map(serde_json::from_str::<Self>) {
+            return Ok(fields);
+        }
         match serde_json::from_slice(text) {
-            Ok(Json::Object(fields)) => Ok(Self(fields)),
             Ok(Json::EmptyList) => Ok(Self(Vec::new())),
             Ok(other) => Err(Problem::of(Code::MalformedBody)
                 .because(format!("the body is {}; expected a JSON object", other.kind()))),
@@ -206,7 +234,7 @@ impl Fields {
 
 /// A request's body.
 pub(super) trait Body: Sized {
-    fn read(fields: Fields) -> Result<Self, Problem>;
+    fn read(fields: Fields<'_>) -> Result<Self, Problem>;
 }
 
 /// Builds an object's schema from its fields: name, type, description, and whether it is optional.
@@ -268,7 +296,7 @@ macro_rules! request {
 
         impl $crate::json::Body for $name {
             #[allow(unused_mut, reason = "nothing is taken for an object without fields")]
-            fn read(mut fields: $crate::json::Fields) -> Result<Self, $crate::problem::Problem> {
+            fn read(mut fields: $crate::json::Fields<'_>) -> Result<Self, $crate::problem::Problem> {
                 let read = Self { $($field: fields.take(stringify!($field))?,)* };
                 fields.end(&[$(stringify!($field)),*]).map(|()| read)
             }

@@ -6,6 +6,7 @@
 // A running site's logging must never block on a reader: see `messages`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod api;
 mod books;
 mod caller;
 mod capture;
@@ -31,6 +32,7 @@ pub mod stream;
 mod tests;
 mod threads;
 mod throttle;
+mod trace;
 mod way;
 mod webhooks;
 
@@ -51,7 +53,7 @@ use front::Front;
 use protocol::client::{ClientConfig, ConnectError};
 use server::{Bounds, Port, ServerTls};
 use std::net::{SocketAddr, TcpListener};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Weak, mpsc};
 use std::time::{Duration, Instant};
 use threads::Thread;
 use tokio::runtime;
@@ -72,6 +74,8 @@ const READY_PAUSE: Duration = Duration::from_millis(5);
 /// read them.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
 const CLOSE_MAX: Duration = Duration::from_secs(1);
+/// Streams to each site. With fewer, more requests share a write at both ends.
+const STREAMS: u32 = 4;
 
 /// Why the front does not start, or refuses a reload.
 #[derive(Debug, thiserror::Error)]
@@ -149,6 +153,18 @@ impl Parties {
     }
 }
 
+/// The metrics of a server that runs inside a site.
+pub struct HttpMetrics(Weak<Front>);
+
+impl HttpMetrics {
+    /// Appends them as Prometheus text, with the label that all of a site's metrics have.
+    pub fn render(&self, site: u16, out: &mut String) {
+        if let Some(front) = self.0.upgrade() {
+            out.extend(front.render_metrics().lines().map(|line| counts::with_site(line, site)));
+        }
+    }
+}
+
 /// A front on its own threads. When dropped, it stops once the requests in flight are answered.
 pub struct HttpServer {
     config: HttpConfig,
@@ -219,6 +235,11 @@ impl HttpServer {
         });
         info!("HTTP is served on {address}");
         Ok(Self { config, address, front, tls, stop, answered, closed, _threads: threads })
+    }
+
+    /// For the site's own `/metrics`.
+    pub fn metrics(&self) -> HttpMetrics {
+        HttpMetrics(Arc::downgrade(&self.front))
     }
 
     /// Where it listens.
@@ -296,7 +317,7 @@ fn bounds(config: &HttpConfig) -> Bounds {
 /// The gateway client's settings. An unfit certificate is used anyway, for the site to refuse.
 fn client(config: &HttpConfig, pem: Shown<[Vec<u8>; 3]>) -> ClientConfig {
     let [ca, cert, key] = pem.settings;
-    ClientConfig::new(way::sites(&config.sites), ca, cert, key)
+    ClientConfig { streams: STREAMS, ..ClientConfig::new(way::sites(&config.sites), ca, cert, key) }
 }
 
 /// Serves until `stop` is set, then answers the requests in flight.
@@ -307,7 +328,7 @@ async fn serve(
     answered: &watch::Sender<bool>,
 ) {
     let (close, closing) = watch::channel(false);
-    let serving = tokio::spawn(port.serve(routes::app(Arc::clone(front)), closing));
+    let serving = tokio::spawn(port.serve(api::Api::new(Arc::clone(front)), closing));
     let following = Arc::clone(front);
     tokio::spawn(async move { following.way.follow().await });
     // An error means that the server object is gone: stop as well.

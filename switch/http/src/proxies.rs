@@ -58,6 +58,17 @@ fn address(entry: &[u8]) -> Option<IpAddr> {
     bare.parse().ok().or_else(|| entry.parse().ok().map(|socket: SocketAddr| socket.ip()))
 }
 
+/// Whether the request is from loopback or one of `ranges`, and not from a proxy there.
+pub(super) fn comes_directly_from(
+    ranges: &[AddressRange],
+    peer: &Peer,
+    headers: &HeaderMap,
+) -> bool {
+    let sender = peer.address.ip().to_canonical();
+    let is_listed = ranges.iter().any(|range| contains(range, &mapped(sender)));
+    (is_listed || sender.is_loopback()) && !is_proxied(headers)
+}
+
 /// Whether the request says that it came through a proxy, named or not.
 pub(super) fn is_proxied(headers: &HeaderMap) -> bool {
     let marks =
@@ -87,6 +98,24 @@ mod tests {
     fn check(from: &str, lines: &[&str], expected: &str) {
         let (proxies, peer, headers) = request(from, lines);
         assert_eq!(caller(&proxies, Some(&peer), &headers).to_string(), expected, "{lines:?}");
+    }
+
+    #[test]
+    fn a_direct_request_is_from_a_listed_address_without_a_proxy() {
+        for (from, lines, is_direct) in [
+            ("::1", &[][..], true),
+            ("10.1.1.1", &[], true),
+            ("10.1.1.1", &["203.0.113.7"], false),
+            ("192.0.2.1", &[], false),
+            ("192.0.2.1", &["10.1.1.1"], false),
+        ] {
+            let (ranges, peer, headers) = request(from, lines);
+            assert_eq!(
+                comes_directly_from(&ranges, &peer, &headers),
+                is_direct,
+                "{from} {lines:?}"
+            );
+        }
     }
 
     #[test]

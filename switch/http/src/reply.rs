@@ -293,8 +293,9 @@ pub(super) fn refund(
 /// Status 200 for a final state; otherwise 202, and the caller asks again.
 pub(super) fn json(is_final: bool, retry_after_ms: u32, body: &impl Serialize) -> Response {
     // Texts and numbers always serialise.
-    let body = serde_json::to_vec(body).unwrap_or_default();
-    let mut response = Body::from(body).into_response();
+    let mut text = Vec::with_capacity(512);
+    let _ = serde_json::to_writer(&mut text, body);
+    let mut response = Body::from(text).into_response();
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     if !is_final {
         *response.status_mut() = StatusCode::ACCEPTED;

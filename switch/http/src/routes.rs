@@ -10,21 +10,17 @@ use super::front::Front;
 use super::hangup::Hangup;
 use super::json::{Fields, request};
 use super::problem::{
-    BODY_TOO_LARGE, HEAD_TOO_LARGE, METHOD_NOT_ALLOWED, NO_SUCH_PATH, Problem, REQUEST_TIMEOUT,
+    BODY_TOO_LARGE, METHOD_NOT_ALLOWED, NO_SUCH_PATH, Problem, REQUEST_TIMEOUT,
     UNSUPPORTED_ENCODING,
 };
 use super::server::Peer;
 use super::{books, hold, openapi, proxies, reply};
 use axum::Router;
 use axum::body::{Body, to_bytes};
-use axum::extract::{Extension, FromRequestParts, Path, Request, State};
-use axum::http::header::{
-    CACHE_CONTROL, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING,
-    X_CONTENT_TYPE_OPTIONS,
-};
+use axum::extract::{Extension, FromRequestParts, Path, State};
+use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
-use axum::middleware::{Next, from_fn_with_state, map_request};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use bytes::Bytes;
@@ -38,11 +34,9 @@ use protocol::text::{REASON_MAX, TAG_VALUE_MAX};
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tower_http::normalize_path::NormalizePath;
 
-/// Bytes of a body, and of a path with its headers.
+/// Bytes of a body.
 const BODY_MAX: usize = 16 << 10;
-const HEAD_MAX: usize = 16 << 10;
 /// Longest time for a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -105,9 +99,8 @@ pub(super) const CLOSE: &str = "/v1/payments/{mch_id}/{out_trade_no}/close";
 pub(super) const REVERSE: &str = "/v1/payments/{mch_id}/{out_trade_no}/reverse";
 pub(super) const REFUND: &str = "/v1/payments/{mch_id}/{out_trade_no}/refunds/{out_refund_no}";
 
-/// The front as one service.
-pub(super) fn app(front: Arc<Front>) -> Router {
-    let routes = Router::new()
+pub(super) fn router(front: Arc<Front>) -> Router {
+    Router::new()
         .route(PAYMENT, put(pay).get(query))
         .route(CAPTURE, post(capture))
         .route(CLOSE, post(close))
@@ -123,57 +116,11 @@ pub(super) fn app(front: Arc<Front>) -> Router {
         .route("/metrics", get(metrics))
         .method_not_allowed_fallback(async || Problem::from(METHOD_NOT_ALLOWED))
         .fallback(async || Problem::from(NO_SUCH_PATH))
-        .layer(from_fn_with_state(Arc::clone(&front), gate))
-        .with_state(front);
-    // Outside of the router, which would have chosen its route already.
-    let trimmed = Router::new().fallback_service(NormalizePath::trim_trailing_slash(routes));
-    trimmed.layer(map_request(async |mut request: Request| {
-        if request.uri().path().ends_with('/') {
-            request.extensions_mut().insert(EndedInSlash);
-        }
-        request
-    }))
-}
-
-/// Marks a request whose path was trimmed.
-#[derive(Clone)]
-struct EndedInSlash;
-
-/// Middleware that limits the head's size, counts requests and sets the common response headers.
-async fn gate(State(front): State<Arc<Front>>, request: Request, next: Next) -> Response {
-    let _under_way = front.counts.begin();
-    let mut response = match judge_head(&request) {
-        Ok(()) => next.run(request).await,
-        Err(problem) => problem.into_response(),
-    };
-    front.counts.answered(response.status());
-    let headers = response.headers_mut();
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    if front.is_stopping() {
-        headers.insert(CONNECTION, HeaderValue::from_static("close"));
-    }
-    response
-}
-
-fn judge_head(request: &Request) -> Result<(), Problem> {
-    if head_bytes(request) > HEAD_MAX {
-        return Err(HEAD_TOO_LARGE.into());
-    }
-    match request.extensions().get() {
-        Some(EndedInSlash) => books::refuse_empty_number(request.uri().path()),
-        None => Ok(()),
-    }
-}
-
-fn head_bytes(request: &Request) -> usize {
-    let path = request.uri().path_and_query().map_or(0, |path| path.as_str().len());
-    let headers = request.headers().iter();
-    path + headers.map(|(name, value)| name.as_str().len() + value.len() + 4).sum::<usize>()
+        .with_state(front)
 }
 
 /// A request about a payment: the payment, the caller's credentials, and how long the caller waits.
-struct Asked {
+pub(super) struct Asked {
     mch_id: MchId,
     out_trade_no: OutTradeNo,
     authority: Authority,
@@ -227,15 +174,23 @@ impl Names {
 impl Asked {
     async fn read(parts: &mut Parts, front: &Front) -> Result<(Self, Names), Problem> {
         let names = Names::read(parts, front).await?;
-        let (mch_id, out_trade_no) = (names.mch_id()?, names.out_trade_no()?);
-        let peer = parts.extensions.get();
-        let caller = proxies::caller(&front.proxies, peer, &parts.headers);
-        let authority = front.callers.authorise(&parts.headers, (peer, caller), &mch_id)?;
-        let offer_wait = hold::preferred_offer_wait(&parts.headers);
+        let ids = (names.mch_id()?, names.out_trade_no()?);
+        Ok((Self::new(front, ids, parts.extensions.get(), &parts.headers)?, names))
+    }
+
+    pub(super) fn new(
+        front: &Front,
+        (mch_id, out_trade_no): (MchId, OutTradeNo),
+        peer: Option<&Peer>,
+        headers: &HeaderMap,
+    ) -> Result<Self, Problem> {
+        let caller = proxies::caller(&front.proxies, peer, headers);
+        let authority = front.callers.authorise(headers, (peer, caller), &mch_id)?;
+        let offer_wait = hold::preferred_offer_wait(headers);
         let (wait, for_offer) =
-            (offer_wait.or_else(|| hold::preferred_wait(&parts.headers)), offer_wait.is_some());
-        let hangup = peer.map(|peer: &Peer| peer.hangup.clone()).unwrap_or_default();
-        Ok((Self { mch_id, out_trade_no, authority, wait, for_offer, hangup }, names))
+            (offer_wait.or_else(|| hold::preferred_wait(headers)), offer_wait.is_some());
+        let hangup = peer.map(|peer| peer.hangup.clone()).unwrap_or_default();
+        Ok(Self { mch_id, out_trade_no, authority, wait, for_offer, hangup })
     }
 
     /// Stops retries once the caller has disconnected: it may have taken the payment another way.
@@ -351,7 +306,18 @@ async fn pay(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
+    put_payment(&front, &asked, headers, body).await
+}
+
+pub(super) async fn put_payment(
+    front: &Front,
+    asked: &Asked,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Problem> {
     let mut body: PayRequest = read(&headers, body).await?;
+    // The next request can then reuse this memory while it is in the CPU's cache.
+    drop(headers);
     if let Some(subject) = &body.subject {
         body.tags = body.tags.with_subject(subject).map_err(|why| refused("subject", why))?;
     }
@@ -387,7 +353,7 @@ async fn pay(
         // It waits by retrying, because a merchant's signature of the pay covers no query.
         let (replayed, retry) =
             (told.reply.replayed, |it: Arc<Client>, _| send(asked.through(&it)));
-        told = Box::pin(hold::follow_to_offer(&front, held, told, retry)).await;
+        told = Box::pin(hold::follow_to_offer(front, held, told, retry)).await;
         told.reply.replayed = replayed;
     }
     let warning = body.notify.as_ref().and_then(Notify::warning);
@@ -535,14 +501,15 @@ async fn describe() -> Response {
     ([(CONTENT_TYPE, kind)], DOCUMENT.clone()).into_response()
 }
 
-/// For this machine only. A proxy on it speaks for other machines.
+/// For this machine and `http.metrics_from` only. A proxy there speaks for other machines.
 async fn metrics(
     State(front): State<Arc<Front>>,
     Extension(peer): Extension<Peer>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    if !peer.address.ip().to_canonical().is_loopback() || proxies::is_proxied(&headers) {
-        return Err(Problem::from(NO_SUCH_PATH).because("/metrics is for the front's own machine"));
+    if !proxies::comes_directly_from(&front.metrics_from, &peer, &headers) {
+        return Err(Problem::from(NO_SUCH_PATH)
+            .because("/metrics is for the front's own machine and http.metrics_from"));
     }
     let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     Ok(([(CONTENT_TYPE, kind)], front.render_metrics()).into_response())

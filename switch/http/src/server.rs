@@ -1,5 +1,5 @@
 //! An HTTP/1.1 listener: its connections, TLS, and limits on every resource that a peer can hold.
-//! It serves the caller's [`Router`], whose handlers find the [`Peer`] in the request's extensions.
+//! It serves the caller's [`App`].
 
 mod long_lived;
 
@@ -13,14 +13,16 @@ use crate::merchants::directory::{contains, mapped};
 use crate::tls::{Identity, IdentityError, identity};
 use axum::Router;
 use axum::body::Body;
-use axum::extract::Request;
+use axum::response::Response;
 use http_body_util::BodyExt;
+use hyper::Request;
 use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use long_lived::Pool;
 use rustls::ServerConfig;
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -64,6 +66,25 @@ pub struct Peer {
     /// The identity in its certificate; `None`: it presented none.
     pub identity: Option<Result<Identity, IdentityError>>,
     pub(super) hangup: Hangup,
+}
+
+/// What a port serves. It is cloned for each request.
+pub trait App: Clone + Send + Sync + 'static {
+    /// Handles one request.
+    fn respond(
+        self,
+        request: Request<Incoming>,
+        peer: Arc<Peer>,
+    ) -> impl Future<Output = Response> + Send;
+}
+
+/// Its handlers find the [`Peer`] in the request's extensions.
+impl App for Router {
+    async fn respond(self, mut request: Request<Incoming>, peer: Arc<Peer>) -> Response {
+        request.extensions_mut().insert(Peer::clone(&peer));
+        let Ok(response) = self.oneshot(request.map(Body::new)).await;
+        response
+    }
 }
 
 /// A port's certificate, key and authorities, which can be replaced while it is served.
@@ -185,7 +206,7 @@ impl Port {
     }
 
     /// Serves until `stop` says so, then lets open requests end.
-    pub async fn serve(mut self, app: Router, mut stop: watch::Receiver<bool>) {
+    pub async fn serve(mut self, app: impl App, mut stop: watch::Receiver<bool>) {
         for turn in (0..=self.others.len()).cycle() {
             let accepted = tokio::select! {
                 accepted = self.accept() => accepted,
@@ -242,7 +263,7 @@ async fn greet(
     address: SocketAddr,
     tls: Option<ServerTls>,
     bounds: Bounds,
-    app: Router,
+    app: impl App,
     stop: watch::Receiver<bool>,
     slot: &Arc<Slot>,
 ) {
@@ -266,22 +287,23 @@ async fn connection<S>(
     stream: S,
     peer: Peer,
     bounds: Bounds,
-    app: Router,
+    app: impl App,
     mut stop: watch::Receiver<bool>,
     slot: &Arc<Slot>,
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let stream = Probing::new(stream, peer.hangup.clone());
-    let moved = Arc::new(AtomicBool::new(false));
-    let service = service_fn(|request: hyper::Request<Incoming>| {
-        let mut request: Request = request.map(Body::new);
-        request.extensions_mut().insert(peer.clone());
+    let (peer, moved) = (Arc::new(peer), &Arc::new(AtomicBool::new(false)));
+    let service = service_fn(|mut request: Request<Incoming>| {
         if slot.has_pool() {
             request.extensions_mut().insert(Arc::clone(slot));
         }
-        let (answer, moved) = (app.clone().oneshot(request), Arc::clone(&moved));
-        async move { answer.await.map(|answer| slot.review(answer).map(|body| watched(body, moved))) }
+        let (app, peer) = (app.clone(), Arc::clone(&peer));
+        async move {
+            let response = app.respond(request, peer).await;
+            Ok::<_, Infallible>(slot.review(response).map(|body| watched(body, moved)))
+        }
     });
     let mut connection = pin!(
         http1::Builder::new()
@@ -305,10 +327,11 @@ async fn connection<S>(
 }
 
 /// Makes a body of unknown length set `moved` whenever the connection takes a part of it.
-fn watched(body: Body, moved: Arc<AtomicBool>) -> Body {
+fn watched(body: Body, moved: &Arc<AtomicBool>) -> Body {
     if body.size_hint().exact().is_some() {
         return body;
     }
+    let moved = Arc::clone(moved);
     Body::new(body.map_frame(move |frame| {
         moved.store(true, Ordering::Relaxed);
         frame

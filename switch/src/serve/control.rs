@@ -96,6 +96,8 @@ pub struct NodeControl {
     pub backup: Option<RowReader>,
     /// The links that carry operators' requests about accounts.
     http_links: std::sync::OnceLock<Vec<crate::link::https::HttpLink>>,
+    /// Those of the HTTP API server, if the site runs one.
+    pub http_metrics: std::sync::OnceLock<crate::http::HttpMetrics>,
     listening: AtomicBool,
     bootstrapped: AtomicBool,
     draining: AtomicBool,
@@ -136,6 +138,7 @@ impl NodeControl {
             books: None,
             backup: None,
             http_links: Default::default(),
+            http_metrics: std::sync::OnceLock::new(),
             listening: AtomicBool::new(false),
             bootstrapped: AtomicBool::new(false),
             draining: AtomicBool::new(false),
@@ -486,6 +489,9 @@ impl Control for NodeControl {
     fn render_metrics(&self, out: &mut String) {
         self.report();
         self.metrics().render(out);
+        if let Some(http) = self.http_metrics.get() {
+            http.render(self.site, out);
+        }
     }
 
     fn merchant(&self, mch_id: MchId) -> Answer<Merchant> {

@@ -432,6 +432,9 @@ async fn net_main(
     signals.serve();
     let directory = Directory::new(Arc::clone(&kek), config.gateway.timestamp_window_s * 1000);
     let http = start_http(&config, tls.front, &control)?;
+    if let Some(http) = &http {
+        control.http_metrics.get_or_init(|| http.metrics());
+    }
     let config = Rc::new(config);
     let peer_inbox = peering.as_ref().map(|peering| Arc::clone(&peering.peer_inbox));
     let net = Net::new(Rc::clone(&config), &control, directory, peer_inbox, |inbox| {

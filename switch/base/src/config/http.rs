@@ -81,6 +81,9 @@ pub struct HttpSection {
     /// The ranges that may connect with plain HTTP, besides loopback.
     #[serde(default)]
     pub plain_from: PlainFrom,
+    /// The ranges that may read `/metrics`, besides loopback.
+    #[serde(default, deserialize_with = "metrics_from")]
+    pub metrics_from: Vec<AddressRange>,
     /// The sites that are asked for merchants' books, in this order. In a site's file the default is
     /// that site, then the others.
     #[serde(default)]
@@ -150,6 +153,12 @@ pub(super) fn proxies<'de, D: Deserializer<'de>>(
         ))),
         range => range.ok_or_else(|| D::Error::custom(EXPECTED)),
     };
+    Vec::<String>::deserialize(deserializer)?.iter().map(read).collect()
+}
+
+fn metrics_from<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<AddressRange>, D::Error> {
+    const EXPECTED: &str = "metrics_from: expected addresses or ranges, such as 10.0.0.0/24";
+    let read = |text: &String| parse_range(text).ok_or_else(|| D::Error::custom(EXPECTED));
     Vec::<String>::deserialize(deserializer)?.iter().map(read).collect()
 }
 

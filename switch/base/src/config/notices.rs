@@ -51,6 +51,7 @@ impl NoticesSection {
             deadline_ms: 0,
             proxies: Vec::new(),
             plain_from: self.plain_from.clone(),
+            metrics_from: Vec::new(),
             books: Vec::new(),
             webhook_networks: Vec::new(),
             webhook_ca: None,

@@ -17,6 +17,9 @@ const FIRST_BYTE: &[u8] = b"H";
 /// A response that is ready sooner is never split.
 const FIRST_CHECK: Duration = Duration::from_secs(1);
 const CHECK_EVERY: Duration = Duration::from_millis(200);
+/// Up to this size, a copy and `send` are cheaper than `writev`. Hyper's own option for that would
+/// leave each connection with a buffer as large as its largest response.
+const JOINED_MAX: usize = 1_024;
 
 /// Permits the probe while it lives. Its handler must not have responded yet.
 pub(crate) struct Presence(Hangup);
@@ -121,7 +124,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Probing<S> {
         if parts.iter().any(|part| self.skips(part)) {
             return Poll::Ready(Ok(FIRST_BYTE.len()));
         }
-        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+        if parts.iter().map(|part| part.len()).sum::<usize>() > JOINED_MAX {
+            return Pin::new(&mut self.stream).poll_write_vectored(context, parts);
+        }
+        let mut joined = [0; JOINED_MAX];
+        let length = io::Write::write_vectored(&mut joined.as_mut_slice(), parts)?;
+        Pin::new(&mut self.stream).poll_write(context, &joined[..length])
     }
 
     fn is_write_vectored(&self) -> bool {
