@@ -110,6 +110,24 @@ groups:
           summary: "site {{ $labels.site }} takes no new payments"
           command: "payswitch admin status"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#not-ready
+      - alert: PayswitchServerErrors
+        expr: "sum by (instance) (increase(payswitch_http_requests_total{status=~\"5..\"}[1m])) >= 5 and sum by (instance) (increase(payswitch_http_requests_total{status=~\"5..\"}[1m])) > 0.05 * sum by (instance) (increase(payswitch_http_requests_total[1m]))"
+        for: 120s
+        labels:
+          severity: page
+        annotations:
+          summary: "over 5% of the HTTP API's responses at {{ $labels.instance }} are 5xx errors"
+          command: "journalctl -u payswitch -u payswitch-http -g 'HTTP error'"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#server-errors
+      - alert: PayswitchServerSilent
+        expr: "up{job=\"payswitch-http\"} == 0"
+        for: 60s
+        labels:
+          severity: page
+        annotations:
+          summary: "the HTTP API server {{ $labels.instance }} does not respond"
+          command: "systemctl status payswitch-http"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#server-silent
       - alert: PayswitchLimitReached
         expr: "sum without (kind) (increase(payswitch_alarms_total{kind=\"limit_reached\"}[10m])) > 0 or payswitch_limits_reached > 0"
         for: 0s

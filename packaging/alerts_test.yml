@@ -101,3 +101,24 @@ tests:
           - { labels: '{alertname="PayswitchMerchantFrozen"}', value: 1 }
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 38m
+
+  - name: Lasting 5xx responses fire. A burst, a small share, a trickle and 4xx responses do not.
+    interval: 15s
+    input_series:
+      - { series: 'payswitch_http_requests_total{instance="failing", status="200"}', values: 0+90x40 }
+      - { series: 'payswitch_http_requests_total{instance="failing", status="503"}', values: 0+5x24 120x16 }
+      - { series: 'payswitch_http_requests_total{instance="failing", status="504"}', values: 0+4x24 96x16 }
+      - { series: 'payswitch_http_requests_total{instance="burst", status="503"}', values: 0x6 5000x34 }
+      - { series: 'payswitch_http_requests_total{instance="busy", status="200"}', values: 0+1000x40 }
+      - { series: 'payswitch_http_requests_total{instance="busy", status="503"}', values: 0+40x40 }
+      - { series: 'payswitch_http_requests_total{instance="quiet", status="503"}', values: 0+1x40 }
+      - { series: 'payswitch_http_requests_total{instance="misused", status="401"}', values: 0+100x40 }
+      - { series: 'up{job="payswitch-http", instance="down"}', values: 0x24 1x16 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (last_over_time(ALERTS{alertstate="firing"}[10m]))
+        eval_time: 9m
+        exp_samples:
+          - { labels: '{alertname="PayswitchServerErrors", instance="failing"}', value: 1 }
+          - { labels: '{alertname="PayswitchServerSilent", instance="down"}', value: 1 }
+      - expr: ALERTS
+        eval_time: 9m

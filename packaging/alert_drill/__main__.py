@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from deployment import ADMIN, PROMETHEUS, Deployment
+from deployment import ADMIN, HTTP, PROMETHEUS, Deployment
 from processes import INTERRUPTED, Failure, pause, wait_until
 from prometheus import Prometheus, alert_names
 from scenarios import SCENARIOS, Scenario
@@ -62,7 +62,9 @@ class Drill:
     def watch_sound(self, deployment: Deployment, alerts: set[str]) -> Prometheus:
         prometheus = Prometheus(deployment, deployment.port(PROMETHEUS))
         ports = [deployment.port(ADMIN, site) for site in deployment.sites]
-        prometheus.start(self.prometheus, self.rules, ports)
+        servers = [deployment.port(HTTP)] if "http" in deployment.running else []
+        jobs = {"payswitch": ports, "payswitch-http": servers}
+        prometheus.start(self.prometheus, self.rules, jobs)
         pause(QUIET_S)
         wait_until(
             "the alert is silent",

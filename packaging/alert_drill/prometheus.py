@@ -30,12 +30,16 @@ class Prometheus:
         self.processes = processes
         self.port = port
 
-    def start(self, program: Path, rules: str, ports: list[int]) -> None:
-        targets = [{"targets": [address(port) for port in ports]}]
+    def start(self, program: Path, rules: str, jobs: dict[str, list[int]]) -> None:
+        scrapes = [
+            {"job_name": job, "static_configs": [{"targets": list(map(address, ports))}]}
+            for job, ports in jobs.items()
+        ]
+        targets = sum(map(len, jobs.values()))
         config = {
             "global": {"scrape_interval": INTERVAL, "evaluation_interval": INTERVAL},
             "rule_files": ["alerts.yml"],
-            "scrape_configs": [{"job_name": "payswitch", "static_configs": targets}],
+            "scrape_configs": scrapes,
         }
         (self.processes.folder / "prometheus.yml").write_text(json.dumps(config))
         (self.processes.folder / "alerts.yml").write_text(shortened(rules))
@@ -43,7 +47,7 @@ class Prometheus:
         listen = f"--web.listen-address={address(self.port)}"
         self.processes.start("prometheus", program, *files, listen, "--log.level=warn")
         wait_until("Prometheus is ready", lambda: request(self.port, "/-/ready"))
-        wait_until("it reads all sites", lambda: self.query(f"sum(up) == {len(ports)}"))
+        wait_until("it reads all sites", lambda: self.query(f"sum(up) == {targets}"))
 
     def query(self, expression: str) -> list[dict[str, str]]:
         """The labels of the series that an expression yields."""

@@ -15,7 +15,7 @@ from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from http.client import HTTPConnection
 
-from deployment import GATEWAY, MERCHANT, PAYMENT, UNUSED, Deployment
+from deployment import GATEWAY, HTTP, MERCHANT, PAYMENT, UNUSED, Deployment
 from processes import PATIENCE_S, address, pause, wait_until
 
 Steps = Iterator[None]
@@ -67,6 +67,23 @@ def one_site_dies_beside_a_spare(it: Deployment) -> Steps:
     it.start_all()
     yield
     it.kill("site-3")
+
+
+@causes("ServerErrors")
+def http_payments_find_no_provider(it: Deployment) -> Steps:
+    it.up()
+    options = [f"--http={address(it.port(HTTP))}", "--rate=50", "--duration=180"]
+    it.start("load", it.loadgen, "run", "--config=gateway.toml", *options)
+    yield
+    it.kill("channel")
+
+
+@causes("ServerSilent")
+def standalone_server_dies(it: Deployment) -> Steps:
+    it.up(sites=3)
+    it.start("http", it.payswitch, "http", "--config=http.toml")
+    yield
+    it.kill("http")
 
 
 @causes("SiteFlapping")

@@ -12,11 +12,16 @@ use tests::{Deployment, Process, binaries, done, http, wait_until};
 fn rules_and_dashboard_name_metrics_of_a_site() {
     // Links to other sites have metrics, too.
     let deployment = Deployment::of(Setup { founders: 2, merchants: 1, ..Setup::default() });
-    let _site = deployment.start_site(1);
+    let site = deployment.start_site(1);
     let (admin, mut page) = (deployment.address("admin", "listen"), String::new());
     wait_until("the site tells its metrics", || {
         http::get(&admin, "/metrics").map(|reply| page = reply.body).is_ok()
     });
+    site.kill();
+    // Only a single site gets an HTTP API server from `init`.
+    let single = Deployment::init(1);
+    let _single = single.serve();
+    page += &http::get(&single.address("admin", "listen"), "/metrics").unwrap().body;
     for file in ["alerts.yml", "dashboard.json"] {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging").join(file);
         let text = std::fs::read_to_string(path).unwrap();

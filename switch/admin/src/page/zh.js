@@ -1072,6 +1072,8 @@ export const CODES = {
   "alarm.ShardWithoutLeader": "有分片没有主节点",
   "alarm.LinkDown": "站点间直连中断",
   "alarm.SiteAway": "有站点离线",
+  "alarm.ServerErrors": "HTTP API 的 5xx 错误超过 5%",
+  "alarm.ServerSilent": "有 HTTP API 服务器无响应",
   "alarm.SiteSilent": "有站点无响应",
   "alarm.DiskFull": "磁盘已满",
   "alarm.HistoryDamaged": "历史数据已损坏",

@@ -119,6 +119,14 @@ alarms! {
         "payswitch_ready == 0"
         "site {site} takes no new payments"
         "payswitch admin status"
+    ServerErrors Page 120
+        "sum by (instance) (increase(payswitch_http_requests_total{status=~\"5..\"}[1m])) >= 5 and sum by (instance) (increase(payswitch_http_requests_total{status=~\"5..\"}[1m])) > 0.05 * sum by (instance) (increase(payswitch_http_requests_total[1m]))"
+        "over 5% of the HTTP API's responses at {instance} are 5xx errors"
+        "journalctl -u payswitch -u payswitch-http -g 'HTTP error'"
+    ServerSilent Page 60
+        "up{job=\"payswitch-http\"} == 0"
+        "the HTTP API server {instance} does not respond"
+        "systemctl status payswitch-http"
     LimitReached Page 0
         "sum without (kind) (increase(payswitch_alarms_total{kind=\"limit_reached\"}[10m])) > 0 or payswitch_limits_reached > 0"
         "a limit is used up, or was within ten minutes: that refuses new payments"
