@@ -18,6 +18,9 @@ use crate::exit::Failure;
 
 /// Write-back is requested in pieces of this size, bytes.
 const PIECE: u64 = 256 << 10;
+/// Bytes at the end of a file that stay in the page cache. Older pages are freed for reuse, because
+/// a virtual machine's first touch of a page is slow.
+const CACHED: u64 = 16 * PIECE;
 /// Most pieces queued for write-back; further ones are left to the kernel.
 const WAITING_MAX: usize = 64;
 
@@ -95,6 +98,9 @@ fn pieces() -> Option<&'static SyncSender<Piece>> {
             // (posix_fadvise(2)), so none that were just written.
             while let Ok((file, offset)) = receiver.recv() {
                 let _ = fadvise(&*file, offset, NonZeroU64::new(PIECE), Advice::DontNeed);
+                if let Some(old) = offset.checked_sub(CACHED) {
+                    let _ = fadvise(&*file, old, NonZeroU64::new(PIECE), Advice::DontNeed);
+                }
             }
         };
         std::thread::Builder::new().name("write-out".into()).spawn(run).ok().map(|_| sender)

@@ -37,17 +37,16 @@ struct Places {
     /// A power of two.
     places: Vec<Place>,
     taken: usize,
-    /// It grows before it holds more.
-    taken_max: usize,
+    /// The load factor at which it grows.
+    load_max: f64,
 }
 
 impl Places {
     /// Creates table `number`. All tables fill at the same rate, so each grows at its own load
     /// factor, from a third to two thirds. That keeps them from all growing at once.
     fn new(number: usize) -> Self {
-        let share = 2_f64.powf(number as f64 / TABLES as f64) / 3.0;
-        let taken_max = (share * PLACES_MIN as f64) as usize;
-        Self { places: vec![Place::default(); PLACES_MIN], taken: 0, taken_max }
+        let load_max = 2_f64.powf(number as f64 / TABLES as f64) / 3.0;
+        Self { places: vec![Place::default(); PLACES_MIN], taken: 0, load_max }
     }
 
     /// The zero-based row that has this tag and satisfies `is_it`.
@@ -65,8 +64,7 @@ impl Places {
     }
 
     fn insert(&mut self, tag: u32, row: u32) {
-        if self.taken == self.taken_max {
-            self.taken_max *= 2;
+        if self.taken as f64 >= self.load_max * self.places.len() as f64 {
             let wider = vec![Place::default(); self.places.len() * 2];
             let places = std::mem::replace(&mut self.places, wider);
             places.into_iter().filter(|place| place.row > 0).for_each(|place| self.put(place));
@@ -86,12 +84,12 @@ impl Places {
     }
 }
 
-/// Tables are split so that growing one never stops the channel noticeably, and
-/// few enough that their heads stay in the cache.
-const TABLES: usize = 256;
+/// With 30 million charges, growing one table moves 7,000 entries to at most 64 new pages. The
+/// tables' heads still fit in the cache.
+const TABLES: usize = 4_096;
 const ROWS: usize = 1 << 14;
 /// Smallest table.
-const PLACES_MIN: usize = 64;
+const PLACES_MIN: usize = 16;
 
 /// All charges by number.
 pub(super) struct Charges {
