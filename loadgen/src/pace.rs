@@ -35,10 +35,11 @@ pub(crate) enum Pace {
     Spin,
 }
 
-/// A good tick: short against a millisecond, long against a wake-up.
+/// The default tick. Shorter ones make hypervisors pause a guest's cores, which adds more to the
+/// tail than the wait for the tick does. That wait counts as latency.
 pub(crate) const TICK: Duration = Duration::from_micros(TICK_US);
 /// The same in microseconds.
-pub(crate) const TICK_US: u64 = 200;
+pub(crate) const TICK_US: u64 = 1_000;
 const SPIN_NS: u64 = 50_000;
 /// Longest sleep, so that a stopped pacer ends soon.
 const SLEEP_MAX: Duration = Duration::from_millis(20);
