@@ -59,7 +59,7 @@ enum Command {
     Drill(Box<DrillArgs>),
     /// Test a provider of kind "http", and report which guarantees it violates.
     Examine(Box<ExamineArgs>),
-    /// Make an offline HTML report from results: one, two compared, or many drills.
+    /// Make an offline HTML report from results: one, two compared, or many drills. Or plot runs.
     Report(ReportArgs),
     /// Relay between sites: delay, loss, thin links, partitions.
     Wan(Box<WanArgs>),

@@ -85,7 +85,7 @@ impl Goal {
                     "p50" => 0.5,
                     "p90" => 0.9,
                     "p99" => 0.99,
-                    "p999" => 0.999,
+                    "p99.9" | "p999" => 0.999,
                     "max" => 1.0,
                     _ => return Err(usage()),
                 };
@@ -169,6 +169,7 @@ mod tests {
         (1..=100).for_each(|ms| latency.record(ms * 1_000_000));
         assert!(judged("p50=51ms", &latency) && !judged("p50=49ms", &latency));
         assert!(judged("p99@pay<=100ms", &latency) && !judged("max<99ms", &latency));
+        assert!(judged("p99.9=101ms", &latency) && !judged("p99.9=99.5ms", &latency));
         assert!(judged("errors=0.1%", &latency) && !judged("errors<0.05%", &latency));
         assert!(judged("rate>=99%", &latency) && !judged("rate=99.9%", &latency));
     }

@@ -1,18 +1,22 @@
 //! `loadgen run --http`: the requests of a plan as JSON, to measure the HTTP front.
 //!
-//! A connection carries one request at a time, as in HTTP/1.1. A request that is due while all are
-//! busy waits, and its latency counts from its planned time, as over QUIC. Tested against a mock
+//! A connection carries one request at a time, as in HTTP/1.1. A request that finds the pool empty
+//! waits, and its latency counts from its planned time, as over QUIC. Tested against a mock
 //! front (`tests/http.rs`), and by the system tests against the real one.
 
 mod json;
+mod pool;
 
+use crate::acks::{AckWriter, flag};
 use crate::config::beside;
-use crate::drive::{Expiry, Known, Options, Outcome, Phase, cpu_seconds};
+use crate::drive::{Answer, Expiry, Known, Options, Outcome, Phase, cpu_seconds};
 use crate::encode::Encoder;
 use crate::exit::Failure;
 use crate::host::{CpuTimes, Host};
 use crate::interrupt::Stop;
+use crate::live::{Frame, View};
 use crate::measure::{Measure, Sample};
+use crate::output;
 use crate::pace::Pacer;
 use crate::plan::{Op, Plan};
 use crate::schedule::Schedule;
@@ -24,38 +28,43 @@ use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use json::Call;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use std::cell::RefCell;
+pub(crate) use pool::connections;
+use pool::{Pool, Slot};
+use protocol::code::Code;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 /// Pause before another attempt to connect.
 const PAUSE: Duration = Duration::from_millis(10);
-/// Open files that the generator needs beside its connections.
-const OTHER_FILES: u64 = 64;
+/// Interval of everything that is not per request.
+const HOUSEKEEPING: Duration = Duration::from_millis(20);
 
 /// The HTTP front's address and the caller's token.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct HttpArgs {
-    /// Pay over HTTP at this address instead of QUIC, with a connection for each stream, or for
-    /// each request of --closed.
+    /// Pay over HTTP at this address instead of QUIC, with a connection for each request in flight.
+    /// With --connections, their number is that times --streams.
     #[arg(long, value_name = "IP:PORT")]
     http: Option<SocketAddr>,
     /// The caller's token. Default: http.token beside the configuration.
     #[arg(long, value_name = "FILE", requires = "http")]
     token: Option<PathBuf>,
+    /// Request a webhook event for every payment.
+    #[arg(long, requires = "http")]
+    pub(crate) notify: bool,
 }
 
 /// The HTTP front under test.
 pub(crate) struct Front {
     address: SocketAddr,
     authorization: HeaderValue,
+    notify: bool,
 }
 
 type Connection = SendRequest<Full<Bytes>>;
@@ -72,7 +81,7 @@ impl HttpArgs {
         let token = std::fs::read_to_string(&path).map_err(|error| unusable(&error))?;
         let authorization = format!("Bearer {}", token.trim()).parse();
         let authorization = authorization.map_err(|_| unusable(&"it is no text"))?;
-        Ok(Some(Front { address, authorization }))
+        Ok(Some(Front { address, authorization, notify: self.notify }))
     }
 }
 
@@ -132,51 +141,50 @@ struct Load {
     encoder: Encoder,
     deadline: Duration,
     start: Instant,
-    /// Until when a closed loop sends; `None`: requests are due by a schedule.
-    closed_until_ns: Option<u64>,
-    /// Requests that are due, with their planned times. The semaphore counts them, and is closed
-    /// at the end of the phase.
+    /// Until when a closed loop sends; 0 if requests are due by a schedule.
+    closed_until_ns: Cell<u64>,
+    pool: RefCell<Pool>,
+    /// Requests that wait for a connection, with their planned times.
     due: RefCell<VecDeque<(u64, u64)>>,
-    count: Semaphore,
+    acks: Option<RefCell<AckWriter>>,
     /// An entry for each request so far.
     known: RefCell<Vec<Known>>,
     expiry: RefCell<Expiry>,
     measure: RefCell<Measure>,
 }
 
-/// How many connections a phase uses.
-pub(crate) fn connections(phase: &Phase, options: &Options) -> usize {
-    phase.closed.unwrap_or(options.connections * options.streams)
-}
-
-/// Drives a phase to its end; `stop` ends it early.
+/// Drives a phase to its end; `stop` ends it early. A failure in mid-phase is returned with the
+/// outcome so far.
 pub(crate) async fn drive(
     front: Front,
     (plan, encoder): (Rc<Plan>, Encoder),
     (phase, options): (&Phase, Options),
+    acks: Option<AckWriter>,
     stop: &Stop,
-) -> Result<Outcome, Failure> {
-    let connections = connections(phase, &options);
-    allow_files(connections as u64)?;
+) -> Result<(Outcome, Result<(), Failure>), Failure> {
+    let pool = RefCell::new(Pool::new(phase, &options)?);
     let merchant = encoder.merchant(plan.merchant(0));
-    front.check(&json::call(&plan, merchant, (0, Op::Query, 0), (0, 0))).await?;
-    let (cpu_before, before, start) = (cpu_seconds(), CpuTimes::read(), Instant::now());
+    front.check(&json::call(&plan, merchant, (0, Op::Query, 0), (0, 0), false)).await?;
+    let mut known = vec![Known::Paid; plan.params().known as usize];
+    known.reserve(phase.reserved_requests());
     let (from_ns, until_ns) = (phase.warmup.as_nanos() as u64, phase.duration.as_nanos() as u64);
+    let measure = Measure::new(from_ns, until_ns).with_series(0, phase.duration + options.deadline);
+    let (cpu_before, before, start) = (cpu_seconds(), CpuTimes::read(), Instant::now());
     let load = Rc::new(Load {
         front,
-        known: RefCell::new(vec![Known::Paid; plan.params().known as usize]),
+        known: RefCell::new(known),
         expiry: RefCell::default(),
         plan,
         encoder,
         deadline: options.deadline,
         start,
-        closed_until_ns: phase.closed.map(|_| until_ns),
+        closed_until_ns: Cell::new(phase.closed.map_or(0, |_| until_ns)),
+        pool,
         due: RefCell::default(),
-        count: Semaphore::new(0),
-        measure: RefCell::new(Measure::new(from_ns, until_ns).with_series(0)),
+        acks: acks.map(RefCell::new),
+        measure: RefCell::new(measure),
     });
-    let connections: Vec<_> =
-        (0..connections).map(|_| tokio::task::spawn_local(Rc::clone(&load).serve())).collect();
+    (0..phase.closed.unwrap_or(0)).for_each(|_| load.dispatch(load.next_number(), 0, 0));
     let cannot_pace =
         |error: std::io::Error| Failure::environment(format_args!("cannot pace: {error}"));
     let seed = load.plan.params().seed;
@@ -189,35 +197,23 @@ pub(crate) async fn drive(
             Some(pacer) => load.pace(schedule, pacer, options.in_flight_max).await?,
             None => sleep(phase.duration).await,
         }
-        Ok(())
+        std::io::Result::Ok(())
     };
-    let interrupted = tokio::select! {
-        offered = offered => offered.map(|()| false).map_err(cannot_pace)?,
-        () = stop.notified() => {
-            load.measure.borrow_mut().ends(load.now_ns());
-            true
-        }
+    let (interrupted, ended) = tokio::select! {
+        offered = offered => (offered.is_err(), offered.map_err(cannot_pace)),
+        failure = load.housekeeping(phase) => (true, Err(failure)),
+        () = stop.notified() => (true, Ok(())),
     };
-    // Each connection ends when nothing is due any more.
-    load.count.close();
-    for connection in connections {
-        drop(connection.await);
+    if interrupted {
+        load.measure.borrow_mut().ends(load.now_ns());
     }
+    let ended = ended.and(load.drain().await);
     let host = Host::new(before, CpuTimes::read(), pacer.map(Pacer::finish));
     let mut measure = load.measure.replace(Measure::new(0, 0));
+    measure.close_second(measure.seconds.last().map_or(1, |last| last.at_s + 1));
     let timeline = measure.series.take().unwrap_or_default();
     let cpu_s = cpu_seconds() - cpu_before;
-    Ok(Outcome { measure, trace: Vec::new(), timeline, start, cpu_s, host, interrupted })
-}
-
-/// Without enough files, the generator's own failures to connect would count against the front.
-fn allow_files(connections: u64) -> Result<(), Failure> {
-    let (limit, needed) = (getrlimit(Resource::Nofile), connections + OTHER_FILES);
-    let current = limit.current.map(|current| current.max(needed));
-    setrlimit(Resource::Nofile, Rlimit { current, ..limit }).map_err(|_| {
-        let text = format_args!("{connections} connections need `ulimit -Hn` of {needed} or more");
-        Failure::environment(text)
-    })
+    Ok((Outcome { measure, trace: Vec::new(), timeline, start, cpu_s, host, interrupted }, ended))
 }
 
 impl Load {
@@ -233,7 +229,7 @@ impl Load {
 
     /// Makes each request of the schedule due at its time.
     async fn pace(
-        &self,
+        self: &Rc<Self>,
         mut schedule: Schedule,
         pacer: &Pacer,
         waiting_max: usize,
@@ -244,62 +240,109 @@ impl Load {
             while schedule.peek().is_some_and(|planned_ns| planned_ns <= now_ns)
                 && let Some(planned_ns) = schedule.next()
             {
-                self.make_due(planned_ns, now_ns, waiting_max);
+                self.measure.borrow_mut().pulled(planned_ns, now_ns);
+                self.dispatch(self.next_number(), planned_ns, waiting_max);
             }
             pacer.wait_for(schedule.peek())?;
         }
         Ok(())
     }
 
-    fn make_due(&self, planned_ns: u64, now_ns: u64, waiting_max: usize) {
-        let (mut measure, mut due) = (self.measure.borrow_mut(), self.due.borrow_mut());
-        let n = self.next_number();
-        measure.pulled(planned_ns, now_ns);
-        if due.len() >= waiting_max {
-            return measure.not_sent(self.plan.op(n), planned_ns);
+    /// Writes acknowledgements and closes each second, until a write fails.
+    async fn housekeeping(&self, phase: &Phase) -> Failure {
+        let (mut view, mut second) = (View::new(phase.live), 0);
+        loop {
+            sleep(HOUSEKEEPING).await;
+            if let Err(failure) = self.flush() {
+                return failure;
+            }
+            let (in_flight, waiting) = (self.pool.borrow().in_use(), self.due.borrow().len());
+            let mut measure = self.measure.borrow_mut();
+            if let Some(series) = &mut measure.series {
+                series.look(self.now_ns(), in_flight, waiting);
+            }
+            if self.start.elapsed().as_secs() > second {
+                second = self.start.elapsed().as_secs();
+                let frame = measure.frame(second, Some(phase.duration));
+                view.show(&Frame { in_flight, waiting, sites: Vec::new(), ..frame });
+                output::look_after();
+            }
         }
-        due.push_back((n, planned_ns));
-        self.count.add_permits(1);
     }
 
-    /// The next request of a connection, with its planned time; `None` at the end.
-    async fn next(&self) -> Option<(u64, u64)> {
-        if let Some(until_ns) = self.closed_until_ns {
-            // Requests that are left out wait for nothing.
-            tokio::task::consume_budget().await;
-            let now_ns = self.now_ns();
-            if now_ns >= until_ns || self.count.is_closed() {
-                return None;
-            }
-            return Some((self.next_number(), now_ns));
+    /// Waits for the requests that are due or in flight.
+    async fn drain(&self) -> Result<(), Failure> {
+        self.closed_until_ns.set(0);
+        let is_busy = || self.pool.borrow().in_use() > 0;
+        while is_busy() {
+            sleep(HOUSEKEEPING).await;
         }
-        // Once the semaphore is closed, the remaining due requests are still sent.
-        if let Ok(one) = self.count.acquire().await {
-            one.forget();
+        self.flush()
+    }
+
+    fn flush(&self) -> Result<(), Failure> {
+        self.acks.as_ref().map_or(Ok(()), |acks| acks.borrow_mut().flush())
+    }
+
+    /// Sends, queues or sheds a request that is due.
+    fn dispatch(self: &Rc<Self>, n: u64, planned_ns: u64, waiting_max: usize) {
+        let mut due = self.due.borrow_mut();
+        if let Some(slot) = self.pool.borrow_mut().take() {
+            tokio::task::spawn_local(Rc::clone(self).serve(slot, (n, planned_ns)));
+        } else if due.len() < waiting_max {
+            due.push_back((n, planned_ns));
+        } else {
+            self.measure.borrow_mut().not_sent(self.plan.op(n), planned_ns);
+        }
+    }
+
+    /// The next request for a free connection, with its planned time.
+    fn next(&self) -> Option<(u64, u64)> {
+        let now_ns = self.now_ns();
+        if now_ns < self.closed_until_ns.get() {
+            return Some((self.next_number(), now_ns));
         }
         self.due.borrow_mut().pop_front()
     }
 
-    /// A connection: one request after the other.
-    async fn serve(self: Rc<Self>) {
-        let mut connection = None;
-        while let Some((n, planned_ns)) = self.next().await {
-            let op = self.plan.op(n);
-            let Some(call) = self.call(n, op) else {
-                self.measure.borrow_mut().skipped(planned_ns);
-                continue;
-            };
-            let sample = Sample { op, planned_ns, sent_ns: self.now_ns() };
-            self.measure.borrow_mut().sent(sample);
-            let answer = timeout(self.deadline, self.ask(&mut connection, &call)).await;
-            let Some(told) = answer.ok().and_then(|(_, body)| json::told(op, &body)) else {
-                self.measure.borrow_mut().unanswered(sample);
-                continue;
-            };
-            if op == Op::Pay {
-                self.known.borrow_mut()[n as usize].learn(told, false);
+    /// Uses a connection until no request waits for one.
+    async fn serve(self: Rc<Self>, mut slot: Slot, first: (u64, u64)) {
+        let mut next = Some(first);
+        while let Some((n, planned_ns)) = next {
+            self.exchange(&mut slot, n, planned_ns).await;
+            // Requests that are left out wait for nothing.
+            tokio::task::consume_budget().await;
+            next = self.next();
+        }
+        self.pool.borrow_mut().put(slot);
+    }
+
+    /// Sends request `n` and records its outcome.
+    async fn exchange(&self, slot: &mut Slot, n: u64, planned_ns: u64) {
+        let op = self.plan.op(n);
+        let Some(call) = self.call(n, op) else {
+            return self.measure.borrow_mut().skipped(planned_ns);
+        };
+        let sample = Sample { op, planned_ns, sent_ns: self.now_ns() };
+        self.measure.borrow_mut().sent(sample);
+        let response = timeout(self.deadline, self.ask(slot, &call)).await;
+        let now_ns = self.now_ns();
+        let ack = match response.ok().and_then(|(_, body)| json::told(op, &body)) {
+            Some(answer) => {
+                let told = (answer.code, answer.state);
+                if op == Op::Pay {
+                    self.known.borrow_mut()[n as usize].learn(told, false);
+                }
+                self.measure.borrow_mut().answered(sample, told, 1, now_ns);
+                answer.ack(n, now_ns, 0)
             }
-            self.measure.borrow_mut().answered(sample, told, 1, self.now_ns());
+            None => {
+                self.measure.borrow_mut().unanswered(sample);
+                Answer::bare(Code::Ok).ack(n, now_ns, flag::UNKNOWN)
+            }
+        };
+        if let Some(acks) = &self.acks {
+            acks.borrow_mut().push(&ack);
         }
     }
 
@@ -310,15 +353,20 @@ impl Load {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let now_ms = now.as_millis() as u64;
         let times = (now_ms, self.expiry.borrow_mut().of(plan.params(), k, now_ms));
-        Some(json::call(plan, self.encoder.merchant(plan.merchant(k)), (n, op, k), times))
+        let merchant = self.encoder.merchant(plan.merchant(k));
+        Some(json::call(plan, merchant, (n, op, k), times, self.front.notify))
     }
 
     /// Resends a request until it is answered; its numbers make that idempotent. The connection is
     /// put back only then, so a late answer is never matched to another request.
-    async fn ask(&self, connection: &mut Option<Connection>, call: &Call) -> Answered {
+    async fn ask(&self, connection: &mut Slot, call: &Call) -> Answered {
         loop {
             let is_new = connection.is_none();
-            let taken = if is_new { self.front.connect().await.ok() } else { connection.take() };
+            let taken = match connection.take() {
+                // Boxed, so that the task of each request stays small.
+                None => Box::pin(self.front.connect()).await.ok(),
+                open => open,
+            };
             if let Some(mut taken) = taken {
                 if let Ok(answer) = self.front.ask(&mut taken, call).await {
                     *connection = Some(taken);

@@ -5,10 +5,12 @@
 //! the result. Knows no socket. Tested on its percentiles.
 
 pub(crate) use crate::latency::Latency;
+use crate::live::Frame;
 use crate::plan::Op;
 use crate::series::Timeline;
 use protocol::code::{Code, OrderState, RefundState};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// One operation's figures.
 #[derive(Default)]
@@ -229,8 +231,10 @@ impl Measure {
     }
 
     /// Keeps figures over time too, from the beginning of the phase on.
-    pub(crate) fn with_series(self, from_ns: u64) -> Self {
-        Self { series: Some(Timeline::new(from_ns)), ..self }
+    pub(crate) fn with_series(self, from_ns: u64, expected: Duration) -> Self {
+        let mut series = Timeline::new(from_ns);
+        series.reserve(expected);
+        Self { series: Some(series), ..self }
     }
 
     fn counts(&self, planned_ns: u64) -> bool {
@@ -383,6 +387,23 @@ impl Measure {
         self.second.clear();
         self.seconds.push(second);
         second
+    }
+
+    /// Closes a second, and returns what the live view shows of the measurements.
+    pub(crate) fn frame(&mut self, at_s: u64, duration: Option<Duration>) -> Frame {
+        Frame {
+            second: self.close_second(at_s),
+            duration_s: duration.map(|duration| duration.as_secs_f64().ceil() as u64),
+            in_flight: 0,
+            waiting: 0,
+            late_us: self.own_lateness.quantile(0.99).map_or(0, |ns| ns / 1_000),
+            connected: true,
+            codes: self.by_code(),
+            sites: self.series.as_ref().map_or_else(Vec::new, Timeline::last_second),
+            unanswered: self.unanswered,
+            not_sent: self.not_sent,
+            note: None,
+        }
     }
 
     /// Requests sent with those of the warm-up, which the CPU time covers too.

@@ -1,7 +1,7 @@
 //! `loadgen run`: plan, connect, drive, report.
 
 use crate::acks::AckWriter;
-use crate::backlog::Monitor;
+use crate::backlog::{Monitor, Scope};
 use crate::config::{GatewayFile, Merchant};
 use crate::drive::{DURATION_MAX, IN_FLIGHT_LIMIT, Options, Part, Phase, Session};
 use crate::encode::Encoder;
@@ -23,6 +23,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 const DAY_MS: u64 = 86_400_000;
 /// Longest wait for the last events: longer than the switch waits before it repeats one.
 const EVENTS_MAX: Duration = Duration::from_secs(15);
+/// The connections at the start, unless --connections is given.
+const CONNECTIONS: usize = 2;
+/// The default of a site's `gateway.connections_per_identity_max`.
+const SITE_CONNECTIONS_MAX: usize = 16;
 
 /// The arguments that define the requests, shared by all commands that send any.
 #[derive(Args, Clone, Debug)]
@@ -65,9 +69,9 @@ pub(crate) struct LoadArgs {
     /// must act have so long. Default: days.
     #[arg(long, value_parser = parse_expire)]
     pub(crate) expire: Option<f64>,
-    /// Connections, spread over the sites.
-    #[arg(long, default_value_t = 2)]
-    pub(crate) connections: usize,
+    /// Connections, spread over the sites. Default: as many as the requests in flight need.
+    #[arg(long)]
+    pub(crate) connections: Option<usize>,
     /// Streams of each connection.
     #[arg(long, default_value_t = 16)]
     pub(crate) streams: usize,
@@ -91,7 +95,7 @@ pub(crate) struct LoadArgs {
     /// How the sender waits for what is due.
     #[arg(long, value_enum, default_value_t = Pace::Tick)]
     pub(crate) pace: Pace,
-    /// Tick of the pacing, microseconds: longer is later and cheaper.
+    /// Microseconds between batches of requests. The wait counts as latency.
     #[arg(long, default_value_t = TICK_US, value_parser = clap::value_parser!(u64).range(10..=10_000))]
     pub(crate) tick_us: u64,
     /// Write every acknowledgement to a log in this directory, for the audit.
@@ -145,6 +149,12 @@ pub(crate) struct RunArgs {
     /// Write the latency histograms here, as other HDR tools read them.
     #[arg(long)]
     pub(crate) hlog: Option<PathBuf>,
+    /// The result's series in a plot of `loadgen report`. Default: the sites and the protocol.
+    #[arg(long)]
+    pub(crate) label: Option<String>,
+    /// The sites' `log.keep_mib`, to check that archiving keeps up.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) keep_mib: Option<u32>,
 }
 
 impl LoadArgs {
@@ -199,11 +209,13 @@ impl LoadArgs {
         if !(1..=IN_FLIGHT_LIMIT).contains(&self.in_flight) {
             return Err(Failure::usage(format_args!("--in-flight: 1 to {IN_FLIGHT_LIMIT}")));
         }
-        if !(1..=256).contains(&self.connections) || !(1..=64).contains(&self.streams) {
+        let connections = self.connections.unwrap_or(CONNECTIONS);
+        if !(1..=256).contains(&connections) || !(1..=64).contains(&self.streams) {
             return Err(Failure::usage("--connections: 1 to 256, --streams: 1 to 64"));
         }
         Ok(Options {
-            connections: self.connections,
+            connections,
+            grow_to: self.connections.is_none().then_some(SITE_CONNECTIONS_MAX),
             streams: self.streams,
             in_flight_max: self.in_flight,
             ignores_throttle: self.ignore_throttle,
@@ -211,6 +223,7 @@ impl LoadArgs {
             pace: self.pace,
             tick: Duration::from_micros(self.tick_us),
             part: Part::ALL,
+            stops_early: false,
             events: self.events,
         })
     }
@@ -278,6 +291,12 @@ fn seconds(option: &str, value: f64) -> Result<Duration, Failure> {
         .ok_or_else(|| Failure::usage(format_args!("--{option} {value}: seconds above 0")))
 }
 
+/// The default name of a run's series.
+pub(crate) fn label(sites: usize, is_http: bool) -> String {
+    let plural = if sites == 1 { "" } else { "s" };
+    format!("{sites} site{plural}, {}", if is_http { "HTTP" } else { "QUIC" })
+}
+
 /// Runs the load and reports. `stop` ends it early.
 pub(crate) async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> {
     let gateway = GatewayFile::load(&args.load.config)?;
@@ -290,15 +309,20 @@ pub(crate) async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> 
         return Err(Failure::usage("--events: with one worker only"));
     }
     let front = args.http.front(&args.load.config)?;
-    if front.is_some() && (args.load.acks.is_some() || args.workers > 1) {
-        return Err(Failure::usage("--http: without --acks and with one worker only"));
+    if front.is_some() && (options.events || args.workers > 1) {
+        return Err(Failure::usage("--http: without --events and with one worker only"));
     }
     let (plan, encoder) = args.load.plan(&gateway, args.lag())?;
     let acks = args.load.ack_writer(plan.params())?;
-    let over = match front {
-        Some(_) => format!("{} HTTP connections", http::connections(&phase, &options)),
-        None => format!("{} connections x {} streams", options.connections, options.streams),
+    let over = match front.as_ref().map(|_| http::connections(&phase, &options)) {
+        Some(Some(count)) => format!("{count} HTTP connections"),
+        Some(None) => "HTTP connections on demand".to_owned(),
+        None => {
+            let more = options.grow_to.map_or("", |_| " or more");
+            format!("{}{more} connections x {} streams", options.connections, options.streams)
+        }
     };
+    let label = args.label.clone().unwrap_or_else(|| label(gateway.sites.len(), front.is_some()));
     println!(
         "{}: {} over {over}, seed {}, run {}",
         gateway.name,
@@ -316,8 +340,7 @@ pub(crate) async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> 
     let (outcome, ended) = match (front, args.workers) {
         (Some(front), _) => {
             let planned = (Rc::clone(&plan), encoder);
-            let driven = http::drive(front, planned, (&phase, options), stop).await;
-            (driven?, Ok(()))
+            http::drive(front, planned, (&phase, options), acks, stop).await?
         }
         (None, 1) => {
             let session =
@@ -336,7 +359,9 @@ pub(crate) async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> 
     };
     let report = Report::new(plan.params(), &phase, &outcome, &args.goals).paced(pacing);
     let report = report.with_story(&outcome, origin, Events::default()).with_events(events);
-    let report = report.with_backlogs(monitor, &outcome);
+    let scope = Scope { keep_mib: args.keep_mib, events: options.events || args.http.notify };
+    let mut report = report.with_backlogs(monitor, &outcome, scope);
+    report.label = Some(label);
     report.print();
     // A failure to write one file does not stop the others.
     let json = args.json.as_ref().map_or(Ok(()), |path| report::write_json(&report, path));

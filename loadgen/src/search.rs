@@ -219,7 +219,7 @@ pub(crate) async fn run(args: &SearchArgs, stop: &Stop) -> Result<(), Failure> {
             break;
         }
         let report = Report::new(plan.params(), &phase, &outcome, &args.goals);
-        let report = report.with_backlogs(monitor, &outcome);
+        let report = report.with_backlogs(monitor, &outcome, backlog::Scope::default());
         let (verdict, reason) = judge(&report);
         let (kept, confirmation) = (verdict == Verdict::Kept, search.confirming());
         print_step(&report, verdict, confirmation, &reason);

@@ -7,11 +7,14 @@
 use crate::latency::Latency;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// Length of an interval, as long as the phase is short.
 const INTERVAL_NS: u64 = 100_000_000;
 /// Most intervals.
 const POINTS_MAX: usize = 3_000;
+/// A longer phase is likely to be stopped early, and should still have a detailed timeline.
+const RESERVED_MAX: Duration = Duration::from_secs(3_600);
 /// With fewer requests in an interval, a chart shows chance and not the switch.
 const REQUESTS_MIN: usize = 50;
 /// No intervals are merged for that reason if fewer than these would be left.
@@ -103,11 +106,24 @@ impl Timeline {
         Self { from_ns, interval_ns: INTERVAL_NS, points: Vec::new() }
     }
 
-    fn at(&mut self, ns: u64) -> &mut Point {
-        let since_ns = ns.saturating_sub(self.from_ns);
+    /// Chooses the interval for a phase of this length in advance. Merging thousands of histograms
+    /// under load would stall the generator.
+    pub(crate) fn reserve(&mut self, length: Duration) {
+        if length < RESERVED_MAX {
+            self.make_room(length.as_nanos() as u64);
+        }
+        self.points.reserve(POINTS_MAX);
+    }
+
+    fn make_room(&mut self, since_ns: u64) {
         while since_ns / self.interval_ns >= POINTS_MAX as u64 {
             self.coarsen();
         }
+    }
+
+    fn at(&mut self, ns: u64) -> &mut Point {
+        let since_ns = ns.saturating_sub(self.from_ns);
+        self.make_room(since_ns);
         let at = (since_ns / self.interval_ns) as usize;
         if self.points.len() <= at {
             self.points.resize_with(at + 1, Point::new);
@@ -271,6 +287,15 @@ mod tests {
 
     fn at(ms: u64) -> u64 {
         START + ms * MS
+    }
+
+    #[test]
+    fn a_reserved_timeline_merges_nothing_during_the_phase() {
+        let mut series = Timeline::new(0);
+        series.reserve(Duration::from_secs(610));
+        let before = (series.interval_ns, series.points.capacity());
+        (0..=610).for_each(|second| series.sent(second * 1_000_000_000));
+        assert_eq!((series.interval_ns, series.points.capacity()), before);
     }
 
     #[test]

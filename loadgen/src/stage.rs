@@ -213,6 +213,7 @@ impl Stage {
         let plan = Rc::new(plan);
         let options = Options {
             connections: 2,
+            grow_to: None,
             streams: 16,
             in_flight_max: 100_000,
             ignores_throttle: false,
@@ -220,6 +221,7 @@ impl Stage {
             pace: Pace::Tick,
             tick: TICK,
             part: Part::ALL,
+            stops_early: true,
             events: !cast.gear.is_deaf,
         };
         let encoder = Encoder::new(merchants);

@@ -1,9 +1,14 @@
 //! `loadgen sustain`: whether a new deployment with the defaults of `init` holds a rate.
 
+mod webhooks;
+
 use crate::audit::{self, EventsDue, Evidence, Moment, Source};
+use crate::channel::Distribution;
 use crate::cluster::{Deployment, Process, SITES_MAX, Setup};
 use crate::exit::{self, Exit, Failure};
+use crate::goal::Goal;
 use crate::interrupt::{Stop, Watch};
+use crate::pace::TICK_US;
 use crate::report::{self, Report};
 use crate::run::{self, RunArgs};
 use crate::space;
@@ -11,6 +16,7 @@ use crate::stage::{StoryArgs, all_started, all_stopped};
 use clap::{Args, FromArgMatches};
 use std::path::PathBuf;
 use std::time::Duration;
+use webhooks::Deliveries;
 
 /// The default of `init`.
 const MERCHANTS: u32 = 1_000;
@@ -30,8 +36,27 @@ pub(crate) struct SustainArgs {
     /// Seconds. A rate counts as sustained only after 60 or more.
     #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u32).range(2..=86_400))]
     duration: u32,
+    /// Seconds at the start that are not measured.
+    #[arg(long, default_value_t = 1)]
+    warmup: u32,
+    /// A goal that the whole run must meet, such as p99=10ms or p99.9=25ms. Latency includes the
+    /// provider's.
+    #[arg(long = "goal", value_parser = Goal::parse)]
+    goals: Vec<Goal>,
+    /// Pay over HTTP instead of QUIC. Several sites get one HTTP API server.
+    #[arg(long)]
+    http: bool,
+    /// Receive a webhook event for every payment, and fail if one is missing.
+    #[arg(long, requires = "http")]
+    webhooks: bool,
+    /// How long the provider takes: 300ms, uniform:100ms..500ms or exp:300ms.
+    #[arg(long, value_parser = parse_latency)]
+    latency: Option<String>,
+    /// The result's series in a plot of `loadgen report`. Default: a summary of the deployment.
+    #[arg(long)]
+    label: Option<String>,
     /// Microseconds between batches of requests. The wait counts as latency.
-    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(10..=10_000))]
+    #[arg(long, default_value_t = TICK_US, value_parser = clap::value_parser!(u64).range(10..=10_000))]
     tick_us: u64,
     /// Audit the logs even if acknowledgements, charges and books agree. Takes about 5 s for each
     /// million payments at one site.
@@ -40,7 +65,7 @@ pub(crate) struct SustainArgs {
     /// First of the deployment's hundred ports. Default: any free ones.
     #[arg(long)]
     port_base: Option<u16>,
-    /// Write the result here.
+    /// Write the result here, with the figures of each second. Default: result.json in --dir.
     #[arg(long)]
     json: Option<PathBuf>,
     /// Write a report here: one HTML file that needs no network.
@@ -48,10 +73,29 @@ pub(crate) struct SustainArgs {
     report: Option<PathBuf>,
 }
 
+/// Validates the text, which is passed on to the simulator.
+fn parse_latency(text: &str) -> Result<String, String> {
+    Distribution::parse(text).map(|_| text.to_owned())
+}
+
+/// The uncompressed log that `init` has configured; `None` if all of it is kept.
+fn keep_mib(deployment: &Deployment) -> Result<Option<i64>, Failure> {
+    let text = std::fs::read_to_string(deployment.site_file(1)).map_err(Failure::environment)?;
+    let file: toml::Table = toml::from_str(&text).map_err(Failure::environment)?;
+    Ok(file.get("log").and_then(|log| log.get("keep_mib")?.as_integer()).filter(|mib| *mib > 0))
+}
+
 impl SustainArgs {
+    fn label(&self) -> String {
+        let mut parts = vec![run::label(self.sites.into(), self.http)];
+        parts.extend(self.webhooks.then(|| "webhooks".to_owned()));
+        parts.extend(self.latency.as_ref().map(|latency| format!("provider {latency}")));
+        self.label.clone().unwrap_or_else(|| parts.join(", "))
+    }
+
     /// The equivalent `loadgen run`, with that command's defaults.
     fn load(&self, deployment: &Deployment) -> Result<RunArgs, Failure> {
-        let words = [
+        let mut words = vec![
             "run".to_owned(),
             format!("--config={}", deployment.file("gateway.toml").display()),
             format!("--acks={}", deployment.file("acks").display()),
@@ -59,7 +103,15 @@ impl SustainArgs {
             format!("--duration={}", self.duration),
             format!("--tick-us={}", self.tick_us),
             format!("--seed={}", self.story.seed),
+            format!("--warmup={}", self.warmup),
+            format!("--label={}", self.label()),
+            // The deployment is new, and the webhook receiver must know the order IDs.
+            "--run-id=1".to_owned(),
         ];
+        words.extend(self.goals.iter().map(|goal| format!("--goal={goal}")));
+        words.extend(keep_mib(deployment)?.map(|mib| format!("--keep-mib={mib}")));
+        words.extend(self.http.then(|| format!("--http={}", deployment.front_address())));
+        words.extend(self.webhooks.then(|| "--notify".to_owned()));
         let matches = RunArgs::augment_args(clap::Command::new("run")).try_get_matches_from(words);
         matches.and_then(|matches| RunArgs::from_arg_matches(&matches)).map_err(Failure::usage)
     }
@@ -69,6 +121,9 @@ impl SustainArgs {
 pub(crate) async fn run(args: &SustainArgs, stop: &Stop) -> Result<(), Failure> {
     for path in [&args.json, &args.report].into_iter().flatten() {
         exit::writable(path)?;
+    }
+    if args.warmup >= args.duration {
+        return Err(Failure::usage("--warmup: less than --duration"));
     }
     let payments = f64::from(args.rate) * f64::from(args.duration);
     space::check(args.story.dir.as_deref(), space::of_payments(payments, args.sites))?;
@@ -80,28 +135,65 @@ pub(crate) async fn run(args: &SustainArgs, stop: &Stop) -> Result<(), Failure> 
         founders: args.sites,
         ..Setup::default()
     })?;
-    let simulator = deployment.channel(&[]).await?;
-    let sites = Watch::new().unless_told("start-up", all_started(&deployment, None)).await?;
-    let mut report = run::run(&args.load(&deployment)?, stop).await?;
-    let stopped = Watch::new().unless_told("shutdown", shut_down(&deployment, sites)).await;
+    let load = args.load(&deployment)?;
+    let deliveries = match args.webhooks {
+        true => Some(Deliveries::listen(&deployment, &load, payments as usize).await?),
+        false => None,
+    };
+    let latency = args.latency.as_ref().map(|latency| format!("--latency={latency}"));
+    let simulator = deployment.channel(latency.as_slice()).await?;
+    let servers = Watch::new().unless_told("start-up", start(&deployment, args.http)).await?;
+    let mut report = run::run(&load, stop).await?;
+    let stopping = shut_down(&deployment, servers, args.webhooks);
+    let stopped = Watch::new().unless_told("shutdown", stopping).await;
     // Frees the simulator's memory for the audit.
     drop(simulator);
     let checked = stopped.and_then(|()| check(&deployment, args.full_audit, &mut report));
-    let json = args.json.as_ref().map_or(Ok(()), |path| report::write_json(&report, path));
+    let events = deliveries.map(|it| it.compare(&deployment.file("acks"))).transpose();
+    let report = report.with_events(events.as_ref().ok().copied().flatten());
+    if let Ok(Some(events)) = &events {
+        println!("webhooks  {events}");
+    }
+    let json = args.json.clone().unwrap_or_else(|| deployment.file("result.json"));
+    let json = report::write_json(&report, &json);
     let page = args.report.as_ref().map_or(Ok(()), |path| report::write_page(&report, path));
-    let sustained = report.sustained.unwrap_or_default().require();
-    checked.and(json).and(page).and(sustained)
+    checked.and(events).and(json).and(page).and(verdict(&report))
 }
 
-/// Stops the sites once every payment is final and booked.
-async fn shut_down(deployment: &Deployment, sites: Vec<Process>) -> Result<(), Failure> {
+/// A backlog, a missed goal or a lost event outranks doubt about the others.
+fn verdict(report: &Report) -> Result<(), Failure> {
+    let sustained = report.sustained.clone().unwrap_or_default().require();
+    let failures = [sustained, report.verdict()].into_iter().filter_map(Result::err);
+    failures.min_by_key(|failure| failure.exit != Exit::Missed).map_or(Ok(()), Err)
+}
+
+/// Starts the sites and their HTTP API server, and waits until the leaders have stopped moving.
+async fn start(deployment: &Deployment, is_http: bool) -> Result<Vec<Process>, Failure> {
+    let mut servers = all_started(deployment, None).await?;
+    deployment.balanced(SETTLE_MAX).await?;
+    if is_http && servers.len() > 1 {
+        servers.push(deployment.front().await?);
+    }
+    Ok(servers)
+}
+
+/// Stops the servers once every payment is final and booked.
+async fn shut_down(
+    deployment: &Deployment,
+    servers: Vec<Process>,
+    has_webhooks: bool,
+) -> Result<(), Failure> {
     if deployment.settled(SETTLE_MAX).await > 0 {
         return Err(Failure::new(Exit::Missed, "payments are still open, or a site is down"));
+    }
+    if has_webhooks {
+        // The receiver reports those that are still missing then.
+        deployment.delivered(SETTLE_MAX).await;
     }
     for site in deployment.sites() {
         deployment.booked(site).await?;
     }
-    all_stopped(sites).await
+    all_stopped(servers).await
 }
 
 /// Checks that no payment was lost or charged twice, and adds the result to the report.
@@ -133,4 +225,26 @@ fn check(deployment: &Deployment, is_full: bool, report: &mut Report) -> Result<
     audit.print();
     report.set_audit(&audit);
     audit.verdict()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backlog::tests::with;
+    use crate::report::tests::report_of;
+    use protocol::code::Code;
+
+    #[test]
+    fn a_rate_needs_both_its_goals_and_its_backlogs() {
+        let exit = |goal: &str, books_lag: Option<u64>| {
+            let mut report = report_of(0, &[goal], &[Code::Ok; 10]);
+            report.sustained = books_lag.map(|lag| with(&["books_lag_seconds"], |_| lag));
+            verdict(&report).err().map(|failure| failure.exit)
+        };
+        assert_eq!(exit("p99.9=1s", Some(0)), None);
+        assert_eq!(exit("p99.9=1s", Some(9)), Some(Exit::Missed));
+        assert_eq!(exit("p99.9=1s", None), Some(Exit::Invalid));
+        assert_eq!(exit("p99.9=1us", Some(0)), Some(Exit::Missed));
+        assert_eq!(exit("p99.9=1us", None), Some(Exit::Missed));
+    }
 }

@@ -102,6 +102,7 @@ pub(crate) async fn drive(
             },
             options: Options {
                 connections: options.connections.div_ceil(count),
+                grow_to: options.grow_to.map(|limit| share(limit, index, count)),
                 in_flight_max: share(options.in_flight_max, index, count),
                 part: Part { index: index as u64, of: count as u64 },
                 ..options

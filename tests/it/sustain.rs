@@ -2,7 +2,7 @@
 
 use crate::generator::{WITHIN, result, start_run};
 use serde_json::Value;
-use tests::Deployment;
+use tests::{Deployment, wait_until};
 
 #[test]
 fn a_short_run_reads_every_backlog_and_is_not_called_sustained() {
@@ -17,12 +17,60 @@ fn a_short_run_reads_every_backlog_and_is_not_called_sustained() {
     assert!(matches!(output.status.code(), Some(1 | 5)), "{text}");
     let result = result(&unused);
     let backlogs = result["sustained"]["backlogs"].as_array().unwrap();
-    assert_eq!(backlogs.iter().filter(|it| it["peak"].is_number()).count(), 5, "{text}");
+    assert_eq!(backlogs.iter().filter(|it| it["peak"].is_number()).count(), 6, "{text}");
     assert!(result["sustained"]["memory_peak_bytes"].as_u64() > Some(1 << 20), "{text}");
     assert_eq!(result["audit"]["violation_count"], 0, "{text}");
     if result["by_state"]["PAID"] == result["sent"] {
         assert_eq!(result["tally"]["amount"], result["audit"]["sums"]["log_paid"], "{text}");
     }
+}
+
+#[test]
+fn every_http_payment_is_audited_and_has_its_webhook() {
+    for sites in [1, 3] {
+        let unused = Deployment::init(1);
+        let [json, svg] = ["run.json", "p99.svg"].map(|it| unused.file(it).display().to_string());
+        let load = format!(
+            "sustain --sites={sites} --http --webhooks --latency=300ms --goal=p99.9=299ms \
+             --rate=20 --duration=2 --warmup=0 --full-audit --port-base={} --json",
+            unused.port_base()
+        );
+        let output = unused.loadgen(&load.split(' ').chain([json.as_str()]).collect::<Vec<_>>());
+        let text = tests::text(&output);
+        assert!(text.contains("MISSED p99.9=299ms"), "{text}");
+        let result = result(&unused);
+        let code = if result["generator"]["valid"] == true { 1 } else { 5 };
+        assert_eq!(output.status.code(), Some(code), "{text}");
+        let (events, paid) = (&result["events"], result["by_state"]["PAID"].as_u64());
+        assert!(paid > Some(0) && events["received"].as_u64() >= paid, "{text}");
+        assert!(events["missing"] == 0 && events["malformed"] == 0, "{text}");
+        assert!(paid < Some(40) || result["tally"]["payments"] == 40, "{text}");
+        assert_eq!(result["audit"]["violation_count"], 0, "{text}");
+        let seconds = result["seconds"].as_array().unwrap();
+        assert_eq!(seconds.iter().filter_map(|it| it["sent"].as_u64()).sum::<u64>(), 40);
+        assert!(unused.loadgen(&["report", &json, "--out", &svg]).status.success());
+        assert!(std::fs::read_to_string(svg).unwrap().contains("HTTP, webhooks, provider 300ms"));
+    }
+}
+
+#[test]
+fn a_slow_provider_gets_the_connections_that_it_needs() {
+    let deployment = Deployment::init(2);
+    deployment.edit("[gateway]", "[gateway]\nin_flight_max = 64");
+    let _running = (deployment.channel(&["--latency", "700ms"]), deployment.serve());
+    let most_in_flight = |more: &[&str]| {
+        let mut run = start_run(&deployment, &[&["--duration=0.3", "--warmup=0"], more].concat());
+        run.wait(WITHIN);
+        let result = result(&deployment);
+        let in_flight = result["timeline"]["in_flight"].as_array().unwrap();
+        in_flight.iter().filter_map(Value::as_u64).max().unwrap_or(0)
+    };
+    let http = format!("--http={}", deployment.http_address());
+    // On a slow machine a run may end before the handshakes.
+    wait_until("QUIC exceeds two connections", || most_in_flight(&["--closed=150"]) > 128);
+    wait_until("HTTP exceeds 32 connections", || most_in_flight(&["--rate=200", &http]) > 32);
+    assert!(most_in_flight(&["--closed=150", "--connections=2"]) <= 128);
+    assert!(most_in_flight(&["--rate=100", "--connections=1", &http]) <= 16);
 }
 
 #[test]

@@ -467,6 +467,7 @@ async fn requery(config: &Path, dir: &Path, stop: &Stop) -> Result<(), Failure> 
         let writer = AckWriter::create(dir, run.plan.params())?;
         let options = Options {
             connections: 2,
+            grow_to: None,
             streams: 16,
             in_flight_max: 10_000,
             ignores_throttle: false,
@@ -474,6 +475,7 @@ async fn requery(config: &Path, dir: &Path, stop: &Stop) -> Result<(), Failure> 
             pace: Pace::Tick,
             tick: TICK,
             part: Part::ALL,
+            stops_early: false,
             events: false,
         };
         let (plan, encoder) = (Rc::new(run.plan), Encoder::new(merchants));

@@ -61,6 +61,32 @@ const WORK: [Work; 5] = [
     },
 ];
 
+/// The log exceeds `keep_mib` by its spare segments, and by those that wait for a checkpoint.
+const ARCHIVE: Work = Work {
+    name: "archive",
+    unit: "MiB",
+    caught_up: 512.0,
+    limit: f64::INFINITY,
+    lag: |it| it.excess_log_mib,
+};
+const EVENTS: Work =
+    Work { name: "events", unit: "s", caught_up: 2.0, limit: 30.0, lag: |it| it.events_s };
+
+/// The backlogs that only some runs can evaluate.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Scope {
+    /// The sites' `log.keep_mib`, which their metrics do not show.
+    pub(crate) keep_mib: Option<u32>,
+    /// The load requests events, by webhook or subscription.
+    pub(crate) events: bool,
+}
+
+impl Scope {
+    fn work(self) -> impl Iterator<Item = Work> {
+        WORK.into_iter().chain(self.keep_mib.map(|_| ARCHIVE)).chain(self.events.then_some(EVENTS))
+    }
+}
+
 /// From best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -79,6 +105,8 @@ struct Backlog {
     unit: &'static str,
     peak: Option<f64>,
     last: Option<f64>,
+    /// Seconds since the start, and the lag then.
+    samples: Vec<(u64, f64)>,
 }
 
 impl Work {
@@ -97,7 +125,11 @@ impl Work {
         } else {
             State::KeptUp
         };
-        Backlog { name: self.name, state, site, unit: self.unit, peak, last: all.last().copied() }
+        let timed = |round: &Round| {
+            Some(((round.at - rounds[0].at).as_secs(), round.sample(site).and_then(self.lag)?))
+        };
+        let (last, samples) = (all.last().copied(), rounds.iter().filter_map(timed).collect());
+        Backlog { name: self.name, state, site, unit: self.unit, peak, last, samples }
     }
 
     fn at_worst_site(&self, rounds: &[Round]) -> Option<Backlog> {
@@ -136,6 +168,7 @@ pub(crate) struct Load {
     pub(crate) failed: u64,
     /// The run reached its end, and the generator was not the bottleneck.
     pub(crate) is_valid: bool,
+    pub(crate) scope: Scope,
 }
 
 /// The verdict on a run's rate.
@@ -153,11 +186,11 @@ pub(crate) struct Sustained {
 
 impl Sustained {
     pub(crate) fn evaluate(mut rounds: Vec<Round>, load: Load) -> Self {
-        sample::derive_lags(&mut rounds);
+        sample::derive_lags(&mut rounds, load.scope.keep_mib);
         let unusable = unusable(&rounds, load);
         let rounds = if unusable.is_some() { &[] } else { rounds.as_slice() };
         let mut result = Self {
-            backlogs: WORK.iter().filter_map(|work| work.at_worst_site(rounds)).collect(),
+            backlogs: load.scope.work().filter_map(|work| work.at_worst_site(rounds)).collect(),
             memory_peak_bytes: rounds
                 .iter()
                 .flat_map(Round::samples)
@@ -212,7 +245,7 @@ impl Sustained {
     }
 
     pub(crate) fn print(&self) {
-        for Backlog { name, state, site, unit, peak, last } in &self.backlogs {
+        for Backlog { name, state, site, unit, peak, last, .. } in &self.backlogs {
             let state = match state {
                 State::KeptUp => "kept up",
                 State::Unknown => "unknown",

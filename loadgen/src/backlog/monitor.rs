@@ -76,7 +76,7 @@ pub(crate) async fn drained(entries: &[SiteEntry]) {
     while rounds.len() < DRAIN_ROUNDS_MAX {
         tokio::time::sleep(INTERVAL).await;
         rounds.push(read(entries).await);
-        sample::derive_lags(&mut rounds);
+        sample::derive_lags(&mut rounds, None);
         let lags = |sample: &Sample| WORK.iter().any(|it| (it.lag)(sample) > Some(it.caught_up));
         if !sites(&rounds).into_iter().filter_map(|site| rounds.last()?.sample(site)).any(lags) {
             return;

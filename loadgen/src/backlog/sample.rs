@@ -18,6 +18,11 @@ pub(super) struct Sample {
     pub(super) follower_s: Option<f64>,
     /// How long merges have been due without a break. Derived.
     pub(super) merges_s: Option<f64>,
+    /// The age of the oldest undelivered event.
+    pub(super) events_s: Option<f64>,
+    /// Uncompressed log beyond `keep_mib`. Derived.
+    pub(super) excess_log_mib: Option<f64>,
+    log_mib: Option<u64>,
     merge_keys: Option<u64>,
     /// By shard.
     committed: Vec<u64>,
@@ -35,6 +40,8 @@ impl Sample {
             books_s: gauge("payswitch_books_lag_seconds"),
             checkpoints_s: gauge("payswitch_checkpoint_busy_seconds"),
             unsealed_epochs: gauge("payswitch_history_unsealed_epochs"),
+            events_s: values::<f64>(page, "payswitch_outbox_age_seconds").reduce(f64::max),
+            log_mib: total(page, "payswitch_log_bytes").map(|bytes| bytes >> 20),
             merge_keys: total(page, "payswitch_history_merge_backlog_keys"),
             committed: values(page, "payswitch_shard_commit_index").collect(),
             applied: values(page, "payswitch_shard_applied_index").collect(),
@@ -67,7 +74,7 @@ impl Round {
 
 /// Fills in the lags that follow from comparing sites and rounds. A follower's own metrics cannot
 /// show its lag, because it does not know what it has not received.
-pub(super) fn derive_lags(rounds: &mut [Round]) {
+pub(super) fn derive_lags(rounds: &mut [Round], keep_mib: Option<u32>) {
     // For each round so far, the highest commit index of each shard at any site.
     let mut commits: Vec<(Instant, Vec<u64>)> = Vec::new();
     let mut merges_idle_at = HashMap::new();
@@ -87,6 +94,8 @@ pub(super) fn derive_lags(rounds: &mut [Round]) {
             });
             let lag = commits.get(reached).map_or(0.0, |(at, _)| (now - *at).as_secs_f64());
             sample.follower_s = (shards > 0 && sample.applied.len() == shards).then_some(lag);
+            let sizes = sample.log_mib.zip(keep_mib);
+            sample.excess_log_mib = sizes.map(|(log, keep)| log.saturating_sub(keep.into()) as f64);
             let idle_at = merges_idle_at.entry(*site).or_insert(now);
             if sample.merge_keys == Some(0) {
                 *idle_at = now;

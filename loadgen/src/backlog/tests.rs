@@ -4,7 +4,9 @@ use super::*;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-const LOAD: Load = Load { duration_s: 600.0, ok: 1_800_000, failed: 0, is_valid: true };
+const SCOPE: Scope = Scope { keep_mib: Some(1_024), events: true };
+const LOAD: Load =
+    Load { duration_s: 600.0, ok: 1_800_000, failed: 0, is_valid: true, scope: SCOPE };
 
 type Metrics = BTreeMap<&'static str, u64>;
 
@@ -17,6 +19,8 @@ fn healthy(second: u64) -> Metrics {
         ("checkpoint_busy_seconds", second % 50),
         ("history_unsealed_epochs", second % 5),
         ("history_merge_backlog_keys", second % 100),
+        ("log_bytes", (1_152 + 10 * (second % 100)) << 20),
+        ("outbox_age_seconds", second % 10),
         ("shard_commit_index", 100 * second + 20),
         ("shard_applied_index", 100 * second),
     ])
@@ -60,6 +64,8 @@ fn each_growing_backlog_is_named_with_its_site() {
         ("books", with(&["books_lag_seconds"], |second| second / 100)),
         ("followers", with(&["shard_commit_index", "shard_applied_index"], |second| 99 * second)),
         ("checkpoints", with(&["checkpoint_busy_seconds"], |second| second.saturating_sub(400))),
+        ("archive", with(&["log_bytes"], |second| (1_152 + second) << 20)),
+        ("events", with(&[r#"outbox_age_seconds{shard="7"}"#], |second| second / 100)),
         ("history epochs", with(&["history_unsealed_epochs"], |second| second / 100)),
         ("history merges", with(&["history_merge_backlog_keys"], |second| second / 400)),
     ] {
@@ -93,6 +99,8 @@ fn missing_evidence_is_never_sustained() {
         ("missing for checkpoints", without("checkpoint_busy_seconds")),
         ("missing for history epochs", without("history_unsealed_epochs")),
         ("missing for history merges", without("history_merge_backlog_keys")),
+        ("missing for archive", without("log_bytes")),
+        ("missing for events", without("outbox_age_seconds")),
         ("missing for books, followers", silent_at_the_end),
         ("no metrics", run(LOAD, |_, _, metrics| metrics.clear())),
         ("no metrics", Sustained::evaluate(Vec::new(), LOAD)),
@@ -104,6 +112,14 @@ fn missing_evidence_is_never_sustained() {
         assert!(result.reason.contains(reason), "{reason}: {result}");
         assert_eq!(result.require().unwrap_err().exit, Exit::Invalid, "{reason}");
     }
+}
+
+#[test]
+fn a_log_that_is_kept_and_the_events_of_other_loads_are_no_backlog() {
+    let result = run(Load { scope: Scope::default(), ..LOAD }, |_, second, metrics| {
+        metrics.extend([("log_bytes", second << 30), ("outbox_age_seconds", second)]);
+    });
+    assert_eq!(result.verdict, Some(true));
 }
 
 #[test]

@@ -31,7 +31,7 @@ use book::{Book, RequestContext};
 use bytes::{Bytes, BytesMut};
 use clap::Args;
 use faults::Rate;
-pub(crate) use faults::{Fate, Faults};
+pub(crate) use faults::{Distribution, Fate, Faults};
 use ledger::Ledger;
 use number::Number;
 pub(crate) use plan::FaultArgs;

@@ -24,7 +24,8 @@ impl Deployment {
         url: &str,
         secret: &str,
     ) -> Result<(), Failure> {
-        let path = self.file(FILE);
+        // A single site serves HTTP itself.
+        let path = if self.places().count() == 1 { self.site_file(1) } else { self.file(FILE) };
         let entry = format!(
             "\n[[webhooks]]\nname = \"{name}\"\nurl = \"{url}\"\nsecret = \"{secret}\"\n\
              merchants = [\"{merchant}\"]\n"

@@ -2,6 +2,7 @@
 //!
 //! Pure. Tested by the driver's tests, which answer every operation.
 
+use crate::acks::{Ack, flag};
 use crate::measure::Business;
 use protocol::code::{Code, OrderState, Reason};
 use protocol::message::{ErrorFrame, OrderReply, RefundReply, kind, part};
@@ -17,30 +18,30 @@ pub(super) struct Arrived {
 }
 
 /// Fields of an answer that matter here.
-pub(super) struct Answer {
+pub(crate) struct Answer {
     /// Result code.
-    pub(super) code: Code,
+    pub(crate) code: Code,
     /// State of the payment or refund.
-    pub(super) state: Business,
+    pub(crate) state: Business,
     /// Transaction id; 0 if the answer had none.
-    pub(super) transaction: u64,
+    pub(crate) transaction: u64,
     /// Minor units.
-    pub(super) amount: i64,
+    pub(crate) amount: i64,
     /// Total refunded amount, minor units.
-    pub(super) refunded: i64,
+    pub(crate) refunded: i64,
     /// The answer is a replay of a stored one.
-    pub(super) replayed: bool,
+    pub(crate) replayed: bool,
     /// When to try again, milliseconds; 0: no hint.
-    pub(super) retry_after_ms: u32,
+    pub(crate) retry_after_ms: u32,
     /// Site that leads the shard; 0: the one that answered, or unknown.
-    pub(super) leader_hint: u8,
+    pub(crate) leader_hint: u8,
     /// There is something for the payer to act on, or the answer says that it has ended.
-    pub(super) offers: bool,
+    pub(crate) offers: bool,
 }
 
 impl Answer {
     /// An answer with only a code.
-    pub(super) fn bare(code: Code) -> Self {
+    pub(crate) fn bare(code: Code) -> Self {
         Self {
             code,
             state: Business::Order(OrderState::None),
@@ -51,6 +52,23 @@ impl Answer {
             retry_after_ms: 0,
             leader_hint: 0,
             offers: false,
+        }
+    }
+
+    /// Its record in the acknowledgement log, as the response to request `n`.
+    pub(crate) fn ack(&self, n: u64, now_ns: u64, flags: u8) -> Ack {
+        Ack {
+            n,
+            transaction: self.transaction,
+            amount: self.amount,
+            refunded: self.refunded,
+            at_us: now_ns / 1_000,
+            code: self.code.wire(),
+            state: match self.state {
+                Business::Order(state) => state.wire(),
+                Business::Refund(state) => state.wire(),
+            },
+            flags: flags | if self.replayed { flag::REPLAYED } else { 0 },
         }
     }
 }

@@ -96,6 +96,12 @@ impl Link {
         self.up.get() && self.in_flight.get() < window.min(self.window.get())
     }
 
+    /// The requests that may be in flight; `None` while the site is down, silent or overloaded.
+    pub(super) fn capacity(&self) -> Option<u32> {
+        let is_healthy = self.up.get() && !self.quiet.get() && self.throttle.get().is_none();
+        is_healthy.then(|| self.window.get())
+    }
+
     /// Why the last attempt to connect failed.
     pub(super) fn last_error(&self) -> Option<String> {
         self.error.borrow().clone()

@@ -9,6 +9,7 @@ mod answer;
 #[cfg(test)]
 mod cluster_tests;
 mod events;
+mod growth;
 mod known;
 mod link;
 mod multi;
@@ -35,6 +36,7 @@ use crate::series::Timeline;
 use crate::socket;
 use crate::tls::{self, ALPN_GATEWAY, Credentials};
 use crate::trace::Done;
+pub(crate) use answer::Answer;
 pub(crate) use events::EventCounts;
 pub(crate) use known::{Expiry, Known};
 use link::Link;
@@ -51,6 +53,8 @@ pub(crate) use state::DURATION_MAX;
 pub(crate) struct Options {
     /// Connections, spread over the sites; at least one to each.
     pub(crate) connections: usize,
+    /// More are opened on demand, up to this many to each site. `None`: the number is fixed.
+    pub(crate) grow_to: Option<usize>,
     /// Streams of each.
     pub(crate) streams: usize,
     /// Most requests in flight or waiting to be sent.
@@ -65,6 +69,8 @@ pub(crate) struct Options {
     pub(crate) tick: Duration,
     /// Which of the plan's requests are sent here.
     pub(crate) part: Part,
+    /// Phases may be stopped long before their nominal duration, as in a drill.
+    pub(crate) stops_early: bool,
     /// Subscribe to outcome events, at every site.
     pub(crate) events: bool,
 }
@@ -111,6 +117,13 @@ pub(crate) struct Phase {
     pub(crate) traced: bool,
 }
 
+impl Phase {
+    /// The requests to reserve memory for. It is bounded, because a long run may be stopped early.
+    pub(crate) fn reserved_requests(&self) -> usize {
+        (self.arrival.expected(self.rate, self.duration) as usize).min(64 << 20)
+    }
+}
+
 /// The result of a phase.
 pub(crate) struct Outcome {
     /// Figures.
@@ -149,6 +162,8 @@ const SETTLE_PAUSE: Duration = Duration::from_millis(200);
 pub(crate) struct Session {
     state: Rc<RefCell<State>>,
     endpoint: quinn::Endpoint,
+    client: quinn::ClientConfig,
+    sites: Vec<SiteEntry>,
     options: Options,
     seed: u64,
 }
@@ -183,7 +198,7 @@ impl Session {
             link.listens.set(options.events && number < sites.len());
             link.keep_up(&state, &endpoint, &client);
         }
-        let session = Self { state, endpoint, options, seed };
+        let session = Self { state, endpoint, client, sites: sites.to_vec(), options, seed };
         Watch::new().unless_told("start-up", session.wait_connected()).await?;
         Ok(session)
     }
@@ -254,6 +269,7 @@ impl Session {
                     }
                 }
                 _ = housekeeping.tick() => {
+                    self.grow();
                     let mut state = self.state.borrow_mut();
                     ended = state.sweep();
                     let elapsed = start.elapsed();

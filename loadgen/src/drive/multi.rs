@@ -224,7 +224,8 @@ impl State {
         }
         for number in &suspects {
             let site = self.links[*number].site;
-            if self.links.iter().all(|link| link.site != site || link.quiet.get()) {
+            if self.links.iter().all(|link| link.site != site || link.quiet.get() || !link.is_up())
+            {
                 sites.site_lost(site);
             }
         }

@@ -227,6 +227,11 @@ impl Sites {
         pulse.quiet_since_ns.map_or(0, |since| now_ns.saturating_sub(since))
     }
 
+    /// Tracks one more link.
+    pub(super) fn add_link(&mut self) {
+        self.pulses.push(Pulse::default());
+    }
+
     /// A link was lost or connected anew.
     pub(super) fn link_reset(&mut self, link: usize) {
         self.pulses[link] = Pulse::default();

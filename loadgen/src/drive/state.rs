@@ -30,8 +30,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 const STREAM_BATCH: usize = 48 << 10;
 /// Bytes in a stream's buffer above which it takes no more.
 const STREAM_FULL: usize = 1 << 20;
-/// Requests whose place is asked for ahead: a long run may be stopped early.
-const RESERVED_MAX: usize = 64 << 20;
+
 /// The driver's state.
 pub(super) struct State {
     pub(super) plan: Rc<Plan>,
@@ -142,15 +141,16 @@ impl State {
         let start_ns = start.saturating_duration_since(self.base).as_nanos() as u64;
         let end_ns = start_ns + phase.duration.as_nanos() as u64;
         let from_ns = start_ns + phase.warmup.as_nanos() as u64;
-        self.measure = Measure::new(from_ns, end_ns).with_series(start_ns);
+        let length = if self.options.stops_early { Duration::ZERO } else { phase.duration };
+        self.measure =
+            Measure::new(from_ns, end_ns).with_series(start_ns, length + self.options.deadline);
         self.phase_ns = start_ns;
         self.note = None;
         self.trace = phase.traced.then(Vec::new);
         self.closed = phase.closed;
         self.closed_until_ns = end_ns;
         self.schedule = phase.closed.is_none().then_some(schedule);
-        let expected = phase.arrival.expected(phase.rate, phase.duration);
-        self.known.reserve((expected as usize).min(RESERVED_MAX));
+        self.known.reserve(phase.reserved_requests());
     }
 
     /// Asks for the state of these payments, at most `at_once` at a time.
@@ -227,7 +227,7 @@ impl State {
         self.send_closed(now_ns);
         self.send_queries(now_ns);
         self.wake_streams();
-        self.flush()
+        self.failure.take().map_or(Ok(()), Err)
     }
 
     /// When the next request is due, as an offset into the phase.
@@ -509,7 +509,7 @@ impl State {
         sample.planned_ns + self.options.deadline.as_nanos() as u64
     }
 
-    /// Looks after silent sites and gives up what is past its deadline.
+    /// Looks after silent sites, gives up what is past its deadline, and writes acknowledgements.
     pub(super) fn sweep(&mut self) -> Result<(), Failure> {
         let now_ns = self.now_ns();
         if let Some(series) = &mut self.measure.series {
@@ -526,7 +526,8 @@ impl State {
                 self.not_sent(n, planned_ns);
             }
         }
-        self.pump()
+        self.pump()?;
+        self.flush()
     }
 
     /// A planned request is never sent.
@@ -574,19 +575,12 @@ impl State {
 
     /// Closes a second of the live view.
     pub(super) fn close_second(&mut self, at_s: u64, duration: Option<Duration>) -> Frame {
-        let measure = &mut self.measure;
         Frame {
-            second: measure.close_second(at_s),
-            duration_s: duration.map(|duration| duration.as_secs_f64().ceil() as u64),
             in_flight: self.slots.len(),
             waiting: self.backlog.len(),
-            late_us: measure.own_lateness.quantile(0.99).map_or(0, |ns| ns / 1_000),
             connected: self.links.iter().any(|link| link.is_up()),
-            codes: measure.by_code(),
-            sites: measure.series.as_ref().map_or_else(Vec::new, |series| series.last_second()),
-            unanswered: measure.unanswered,
-            not_sent: measure.not_sent,
             note: self.note.clone(),
+            ..self.measure.frame(at_s, duration)
         }
     }
 }

@@ -129,6 +129,7 @@ fn pays(deadline: Duration, events: bool) -> (Rc<Plan>, Encoder, Options) {
     let pace = Pace::Tick;
     let options = Options {
         connections: 1,
+        grow_to: None,
         streams: 4,
         in_flight_max: 50_000,
         ignores_throttle: false,
@@ -136,6 +137,7 @@ fn pays(deadline: Duration, events: bool) -> (Rc<Plan>, Encoder, Options) {
         pace,
         tick: TICK,
         part: Part::ALL,
+        stops_early: false,
         events,
     };
     (plan, encoder, options)

@@ -1,6 +1,7 @@
 //! A plan's requests as the HTTP front takes them, and its answers. Pure.
 
 use crate::config::Merchant;
+use crate::drive::Answer;
 use crate::encode;
 use crate::measure::Business;
 use crate::plan::{Op, Plan};
@@ -9,8 +10,8 @@ use hyper::Method;
 use hyper::header::HeaderValue;
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::message::Auth;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 /// A request, without the caller's token.
 pub(super) struct Call {
@@ -21,6 +22,18 @@ pub(super) struct Call {
     pub(super) signature: Option<HeaderValue>,
 }
 
+#[derive(Serialize)]
+struct Payment<'a> {
+    amount: i64,
+    currency: &'a str,
+    time_expire: u64,
+    method: &'a str,
+    scene: &'a str,
+    payer_token: &'a str,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    notify: bool,
+}
+
 /// Request `n`, which does `op` to payment `k` of this merchant. Times are those of the request and
 /// of the payment's expiry, Unix milliseconds.
 pub(super) fn call(
@@ -28,6 +41,7 @@ pub(super) fn call(
     merchant: &Merchant,
     (n, op, k): (u64, Op, u64),
     (now_ms, expire_ms): (u64, u64),
+    notify: bool,
 ) -> Call {
     let path = format!("/v1/payments/{}/{}", merchant.id, plan.out_trade_no(k));
     let currency = plan.currency().to_string();
@@ -36,12 +50,16 @@ pub(super) fn call(
             let token = &mut [0; 19];
             let pay = encode::pay(plan, k, merchant, (token, expire_ms), Auth::NONE);
             let amount = if op == Op::Conflict { plan.conflicting_amount(k) } else { pay.amount };
-            let body = json!({
-                "amount": amount.minor(), "currency": currency, "time_expire": expire_ms,
-                "method": pay.method.name(), "scene": pay.scene.name(),
-                "payer_token": String::from_utf8_lossy(pay.payer_token),
-            });
-            (Method::PUT, path, Some(body))
+            let body = Payment {
+                amount: amount.minor(),
+                currency: &currency,
+                time_expire: expire_ms,
+                method: pay.method.name(),
+                scene: pay.scene.name(),
+                payer_token: &String::from_utf8_lossy(pay.payer_token),
+                notify,
+            };
+            (Method::PUT, path, serde_json::to_string(&body).ok())
         }
         Op::Query => (Method::GET, path, None),
         Op::Close => (Method::POST, path + "/close", None),
@@ -49,7 +67,11 @@ pub(super) fn call(
         Op::Refund => {
             let amount = plan.refund_amount(n, k).minor();
             let body = json!({ "amount": amount, "currency": currency, "reason": "load" });
-            (Method::PUT, format!("{path}/refunds/{}", plan.out_refund_no(n)), Some(body))
+            (
+                Method::PUT,
+                format!("{path}/refunds/{}", plan.out_refund_no(n)),
+                Some(body.to_string()),
+            )
         }
     };
     let signature = (op == Op::BadSignature).then(|| {
@@ -57,26 +79,39 @@ pub(super) fn call(
         let text = format!("key_id={key_id}, timestamp={now_ms}, nonce={n}, signature={wrong}");
         text.parse().expect("it is printable ASCII")
     });
-    let body = body.as_ref().map(Value::to_string).unwrap_or_default().into();
+    let body = body.unwrap_or_default().into();
     Call { method, path, body, signature }
 }
 
 /// Parses the answer to `op`; `None` if it does not give an outcome.
-pub(super) fn told(op: Op, body: &[u8]) -> Option<(Code, Business)> {
-    #[derive(Deserialize)]
-    struct Answer<'a> {
+pub(super) fn told(op: Op, body: &[u8]) -> Option<Answer> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Body<'a> {
         state: Option<&'a str>,
         code: Option<&'a str>,
+        transaction_id: Option<&'a str>,
+        amount: i64,
+        refunded: i64,
+        replayed: bool,
     }
-    let Answer { state, code } = serde_json::from_slice(body).ok()?;
+    let Body { state, code, transaction_id, amount, refunded, replayed } =
+        serde_json::from_slice(body).ok()?;
     if let Some(code) = code {
-        let known = Code::ALL.iter().find(|known| known.name() == code)?;
-        return Some((*known, Business::Order(OrderState::None)));
+        return Code::ALL.iter().copied().find(|known| known.name() == code).map(Answer::bare);
     }
     let is_named = |known: &Business| Some(known.name()) == state;
     let state = match op {
         Op::Refund => RefundState::ALL.iter().copied().map(Business::Refund).find(is_named),
         _ => OrderState::ALL.iter().copied().map(Business::Order).find(is_named),
     };
-    Some((Code::Ok, state?))
+    let transaction = transaction_id.map_or(Ok(0), str::parse::<u64>).ok()?;
+    Some(Answer {
+        state: state?,
+        transaction,
+        amount,
+        refunded,
+        replayed,
+        ..Answer::bare(Code::Ok)
+    })
 }

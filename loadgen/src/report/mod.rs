@@ -8,10 +8,11 @@
 
 mod health;
 mod page;
+mod plot;
 mod text;
 
 use crate::audit::{Audit, Tally};
-use crate::backlog::{Load, Monitor, Sustained};
+use crate::backlog::{Load, Monitor, Scope, Sustained};
 use crate::drive::{EventCounts, Outcome, Phase};
 use crate::exit::{Exit, Failure};
 use crate::goal::{Figures, Goal, Verdict};
@@ -166,6 +167,9 @@ struct Operation {
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
     version: &'static str,
+    /// Its series in a plot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) label: Option<String>,
     seed: u64,
     run_id: u64,
     closed_loop: bool,
@@ -283,6 +287,7 @@ impl Report {
         let used = |op: &Op| measure.ops[*op as usize].planned.count() > 0;
         Self {
             version: env!("CARGO_PKG_VERSION"),
+            label: None,
             seed: params.seed,
             run_id: params.run_id,
             closed_loop: phase.closed.is_some(),
@@ -366,13 +371,14 @@ impl Report {
     }
 
     /// Adds whether the rate was sustained.
-    pub(crate) fn with_backlogs(self, monitor: Monitor, outcome: &Outcome) -> Self {
+    pub(crate) fn with_backlogs(self, monitor: Monitor, outcome: &Outcome, scope: Scope) -> Self {
         let rounds = monitor.finish(outcome.start + Duration::from_secs_f64(self.duration_s));
         let load = Load {
             duration_s: self.duration_s,
             ok: self.ok,
             failed: self.refused + self.unanswered + self.not_sent,
             is_valid: self.is_valid() && !self.interrupted,
+            scope,
         };
         Self { sustained: Some(Sustained::evaluate(rounds, load)), ..self }
     }

@@ -3,6 +3,7 @@
 //! A page is one file that needs no network: the JSON, uPlot, and the scripts in `page/`, which judge, tell
 //! and draw it in the browser. Tested in a real one.
 
+use super::plot;
 use crate::exit::{self, Failure};
 use aws_lc_rs::digest::{SHA256, digest};
 use clap::Args;
@@ -36,7 +37,8 @@ pub(crate) struct ReportArgs {
     /// them, several drills to sum them up.
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// Where the page goes.
+    /// Where the page goes. A name that ends in .svg gets a plot of p99 against load instead, of
+    /// any number of runs, with a line for each --label.
     #[arg(long, visible_alias = "html")]
     out: PathBuf,
     /// Sum up two drills, too, in place of comparing them.
@@ -61,6 +63,10 @@ pub(crate) fn run(args: &ReportArgs) -> Result<(), Failure> {
     }
     exit::writable(&args.out)?;
     let results = args.files.iter().map(|file| load(file)).collect::<Result<Vec<_>, _>>()?;
+    if args.out.extension().is_some_and(|extension| extension == "svg") {
+        let svg = plot::render(args.files.iter().map(PathBuf::as_path).zip(&results))?;
+        return write(Ok(svg), &args.out);
+    }
     let kinds: Vec<_> = results.iter().map(kind).collect();
     let summary = results.len() > 2 || results.len() == 2 && args.summary;
     if summary && kinds.iter().any(|kind| *kind != Some("drill")) {
@@ -115,7 +121,10 @@ fn load(path: &Path) -> Result<Value, Failure> {
 }
 
 fn save(told: &PageData<'_, impl Serialize>, path: &Path) -> Result<(), Failure> {
-    let page = render(told).map_err(std::io::Error::from);
+    write(render(told).map_err(std::io::Error::from), path)
+}
+
+fn write(page: std::io::Result<String>, path: &Path) -> Result<(), Failure> {
     page.and_then(|page| std::fs::write(path, page)).map_err(|error| {
         Failure::environment(format_args!("cannot write {}: {error}", path.display()))
     })?;

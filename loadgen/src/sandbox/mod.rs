@@ -11,7 +11,7 @@ mod payer;
 mod ready;
 mod setup;
 mod shops;
-mod webhook;
+pub(crate) mod webhook;
 
 use crate::channel::web::Kind;
 use crate::channel::{acquirer, alipay, unionpay, wechatpay};

@@ -39,26 +39,38 @@ pub(super) fn parse_url(text: &str) -> Result<String, &'static str> {
     Ok(text.to_owned())
 }
 
-pub(super) struct Webhook {
-    pub(super) url: String,
-    pub(super) secret: String,
+pub(crate) struct Webhook {
+    pub(crate) url: String,
+    pub(crate) secret: String,
     receiver: Rc<Receiver>,
 }
+
+type Handler = Box<dyn Fn(&[u8])>;
 
 struct Receiver {
     keys: RefCell<Vec<hmac::Key>>,
     taken: Cell<u64>,
+    handler: Handler,
 }
 
 impl Webhook {
     /// Receives at a free port of this machine.
     pub(super) async fn listen() -> Result<Self, Failure> {
+        Self::listen_with(show).await
+    }
+
+    /// Passes the body of each event with a valid signature to `handler`.
+    pub(crate) async fn listen_with(handler: impl Fn(&[u8]) + 'static) -> Result<Self, Failure> {
         let failed = |error| Failure::environment(format_args!("no port for a webhook: {error}"));
         let listener = TcpListener::bind("127.0.0.1:0").await.map_err(failed)?;
         let url = format!("http://{}/payswitch", listener.local_addr().map_err(failed)?);
         let secret = random_hex::<16>().into_bytes();
         let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
-        let receiver = Rc::new(Receiver { keys: RefCell::new(vec![key]), taken: Cell::new(0) });
+        let receiver = Rc::new(Receiver {
+            keys: RefCell::new(vec![key]),
+            taken: Cell::new(0),
+            handler: Box::new(handler),
+        });
         tokio::task::spawn_local(Rc::clone(&receiver).serve(listener));
         Ok(Self { url, secret: format!("whsec_{}", BASE64.encode(&secret)), receiver })
     }
@@ -97,7 +109,10 @@ impl Receiver {
         let body = Limited::new(body, BODY_MAX).collect().await.map(|body| body.to_bytes());
         let mut response = Response::new(Empty::new());
         match body.ok().filter(|body| self.is_signed(&head.headers, body)) {
-            Some(body) => self.take(&serde_json::from_slice(&body).unwrap_or_default()),
+            Some(body) => {
+                self.taken.set(self.taken.get() + 1);
+                (self.handler)(&body);
+            }
             None => *response.status_mut() = StatusCode::UNAUTHORIZED,
         }
         Ok(response)
@@ -113,15 +128,15 @@ impl Receiver {
             },
         )
     }
+}
 
-    /// Shows only the messages about payments that the person has made.
-    fn take(&self, message: &Value) {
-        self.taken.set(self.taken.get() + 1);
-        let text = |at| message.pointer(at).and_then(Value::as_str).unwrap_or_default();
-        let number = text("/data/out_trade_no");
-        if !number.starts_with(shops::SALE) {
-            println!("webhook: {} {} {number}", text("/type"), text("/data/mch_id"));
-        }
+/// Shows only the messages about payments that the person has made.
+fn show(body: &[u8]) {
+    let message: Value = serde_json::from_slice(body).unwrap_or_default();
+    let text = |at| message.pointer(at).and_then(Value::as_str).unwrap_or_default();
+    let number = text("/data/out_trade_no");
+    if !number.starts_with(shops::SALE) {
+        println!("webhook: {} {} {number}", text("/type"), text("/data/mch_id"));
     }
 }
 

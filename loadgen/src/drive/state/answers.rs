@@ -1,7 +1,7 @@
 //! Matches answers to their requests, counts them and writes them to the acknowledgement log.
 
 use super::State;
-use crate::acks::{Ack, flag};
+use crate::acks::flag;
 use crate::drive::answer::{Answer, Arrived, decode};
 use crate::drive::link::Link;
 use crate::drive::slots::{NO_LINK, uncorrelate};
@@ -105,19 +105,6 @@ impl State {
 
     pub(in crate::drive) fn record(&mut self, n: u64, answer: &Answer, now_ns: u64, flags: u8) {
         let Some(acks) = &mut self.acks else { return };
-        let replayed = if answer.replayed { flag::REPLAYED } else { 0 };
-        acks.push(&Ack {
-            n,
-            transaction: answer.transaction,
-            amount: answer.amount,
-            refunded: answer.refunded,
-            at_us: now_ns / 1_000,
-            code: answer.code.wire(),
-            state: match answer.state {
-                Business::Order(state) => state.wire(),
-                Business::Refund(state) => state.wire(),
-            },
-            flags: flags | replayed,
-        });
+        acks.push(&answer.ack(n, now_ns, flags));
     }
 }
