@@ -1,0 +1,3 @@
+module payswitch
+
+go 1.23

@@ -1,0 +1,175 @@
+package payswitch
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"payswitch/internal/call"
+)
+
+// HTTPConfig configures [NewHTTP].
+type HTTPConfig struct {
+	// URLs are HTTP API servers of one cluster, such as "https://pay.example.com". The client
+	// stays with one until it fails.
+	URLs []string
+	// Token is sent with every request that [Options.Keys] does not sign.
+	Token string
+	// Transport optionally sets CAs, a client certificate or a proxy, and is cloned. It is not a
+	// RoundTripper because one that retries would hide unanswered attempts.
+	Transport *http.Transport
+	Options
+}
+
+// NewHTTP returns a client for the HTTP API. It connects at the first call.
+func NewHTTP(config HTTPConfig) (*Client, error) {
+	if len(config.URLs) == 0 {
+		return nil, errors.New("payswitch: URLs is empty")
+	}
+	t := &httpTransport{token: strings.TrimSpace(config.Token)}
+	if strings.ContainsFunc(t.token, func(c rune) bool { return c < ' ' || c > '~' }) {
+		return nil, errors.New("payswitch: Token is not printable ASCII")
+	}
+	for i, base := range config.URLs {
+		u, err := url.Parse(base)
+		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" ||
+			strings.ContainsAny(base, "?#@") {
+			return nil, fmt.Errorf("payswitch: URLs[%d] is not of the form https://host[:port][/path]", i)
+		}
+		t.urls = append(t.urls, strings.TrimRight(base, "/"))
+	}
+	if config.Transport != nil {
+		t.pool = config.Transport.Clone()
+	} else {
+		t.pool = &http.Transport{
+			Proxy:                  http.ProxyFromEnvironment,
+			MaxIdleConnsPerHost:    256,
+			IdleConnTimeout:        30 * time.Second,
+			TLSHandshakeTimeout:    10 * time.Second,
+			MaxResponseHeaderBytes: responseMax,
+		}
+	}
+	return New(t, config.Options), nil
+}
+
+type httpTransport struct {
+	urls    []string
+	token   string
+	pool    *http.Transport
+	current atomic.Int64 // the index in urls at which new calls start
+}
+
+func (t *httpTransport) Close() error {
+	t.pool.CloseIdleConnections()
+	return nil
+}
+
+func (t *httpTransport) Attempt(ctx context.Context, r *call.Request, result any) *call.Failure {
+	server := int(t.current.Load())
+	if r.Server != 0 {
+		server = r.Server % len(t.urls)
+	}
+	r.Server = server + 1
+	status, failure := t.exchange(ctx, t.urls[server], r, result)
+	if failure != nil && ctx.Err() != context.Canceled {
+		if _, rejected := failure.Err.(*RejectedError); !rejected || status >= 500 {
+			t.current.CompareAndSwap(int64(server), int64(r.Server%len(t.urls)))
+		}
+	}
+	return failure
+}
+
+func (t *httpTransport) exchange(ctx context.Context, base string, r *call.Request, result any) (int, *call.Failure) {
+	var connections atomic.Int32
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connections.Add(1) }}
+	request, err := t.newRequest(httptrace.WithClientTrace(ctx, trace), base, r)
+	if err != nil {
+		return 0, &call.Failure{Err: err}
+	}
+	response, err := t.pool.RoundTrip(request)
+	if err != nil {
+		if connections.Load() == 0 {
+			return 0, call.NotSent(err)
+		}
+		return 0, call.Unanswered(err)
+	}
+	defer response.Body.Close()
+	failure := readResponse(response, r, result)
+	if failure != nil && connections.Load() > 1 && !r.Op.IsQuery() {
+		failure.Doubt = true // net/http has resent the request
+	}
+	return response.StatusCode, failure
+}
+
+func (t *httpTransport) newRequest(ctx context.Context, base string, r *call.Request) (*http.Request, error) {
+	var body io.Reader
+	if !r.Op.IsQuery() {
+		content, err := json.Marshal(r)
+		if err != nil {
+			return nil, err
+		}
+		body = bytes.NewReader(content)
+	}
+	method, path := route(r)
+	request, err := http.NewRequestWithContext(ctx, method, base+path, body)
+	if err != nil {
+		return nil, err
+	}
+	request.Header.Set("User-Agent", "payswitch-go")
+	if body != nil {
+		request.Header.Set("Content-Type", "application/json")
+	}
+	if seconds := int(r.Wait.Seconds()); r.Watch == call.WatchOffer {
+		request.Header.Set("Prefer", fmt.Sprintf("wait-for-offer=%d", seconds))
+	} else if r.Wait > 0 {
+		request.Header.Set("Prefer", fmt.Sprintf("wait=%d", seconds))
+	}
+	t.authenticate(request.Header, r.Signatures[0], r.Signatures[1])
+	return request, nil
+}
+
+func (t *httpTransport) authenticate(header http.Header, first, second call.Signature) {
+	if first.KeyID != 0 {
+		header.Set("Payswitch-Signature", fmt.Sprintf("key_id=%d, timestamp=%d, nonce=%d, signature=%x",
+			first.KeyID, first.Timestamp, first.Nonce, first.Bytes))
+	} else if t.token != "" {
+		header.Set("Authorization", "Bearer "+t.token)
+	}
+	if second.KeyID != 0 {
+		header.Set("Payswitch-Signature-2", fmt.Sprintf("key_id=%d, signature=%x", second.KeyID, second.Bytes))
+	}
+}
+
+func route(r *call.Request) (method, path string) {
+	path = "/v1/payments/"
+	if r.Op.IsLink() {
+		path = "/v1/links/"
+	}
+	path += r.MchID + "/" + url.PathEscape(r.OutTradeNo)
+	switch r.Op {
+	case call.Capture, call.Close, call.Reverse:
+		return http.MethodPost, path + "/" + string(r.Op)
+	case call.CloseLink:
+		return http.MethodPost, path + "/close"
+	case call.Refund, call.QueryRefund:
+		path += "/refunds/" + url.PathEscape(r.OutRefundNo)
+	case call.Share, call.QueryShare:
+		path += "/shares/" + url.PathEscape(r.OutShareNo)
+	}
+	if r.Refresh {
+		path += "?refresh=true"
+	}
+	if r.Op.IsQuery() {
+		return http.MethodGet, path
+	}
+	return http.MethodPut, path
+}

@@ -1,0 +1,155 @@
+package payswitch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"payswitch/internal/call"
+)
+
+const (
+	backoffMin   = 10 * time.Millisecond
+	backoffMax   = time.Second
+	pollInterval = time.Second
+	pollWait     = 10 * time.Second
+)
+
+// do runs a call to one of its three results.
+func do[T any](ctx context.Context, c *Client, r *call.Request) (*T, error) {
+	if field := r.InvalidField(); field != "" {
+		return nil, invalid(field)
+	}
+	ctx, cancel := c.withDeadline(ctx)
+	defer cancel()
+	if err := c.sign(r); err != nil {
+		return nil, err
+	}
+	var history history
+	for backoff := backoffMin; c.stopped(ctx) == nil; backoff = min(2*backoff, backoffMax) {
+		result := new(T)
+		failure := c.attempt(ctx, r, result)
+		if failure == nil {
+			return result, nil
+		}
+		history.record(r, failure)
+		if failure.Again == call.SignedAnew && !history.signedAnew && r.Signatures[0].KeyID != 0 {
+			history.signedAnew = true
+			if c.sign(r) != nil {
+				break
+			}
+		} else if failure.Again != call.Same {
+			break
+		}
+		// The jitter also spreads the callers that got the same Retry-After.
+		pause := max(failure.After, backoff/2) + rand.N(backoff/2)
+		if deadline, _ := ctx.Deadline(); pause >= time.Until(deadline) {
+			return nil, history.verdict(r, context.DeadlineExceeded)
+		}
+		c.sleep(ctx, pause)
+	}
+	return nil, history.verdict(r, c.stopped(ctx))
+}
+
+func invalid(field string) error {
+	code := CodeInvalidField
+	if field == "amount" {
+		code = CodeInvalidAmount
+	}
+	return &RejectedError{Problem: Problem{Code: code, Field: field}}
+}
+
+// history is what the failed attempts of a call have shown.
+type history struct {
+	rejection  *Problem
+	cause      error
+	conclusive bool // the last attempt got a rejection that settles a query
+	signedAnew bool
+}
+
+func (h *history) record(r *call.Request, failure *call.Failure) {
+	r.Doubt = r.Doubt || failure.Doubt
+	rejected, ok := failure.Err.(*RejectedError)
+	h.conclusive = ok && !failure.Doubt && !failure.Shed && failure.Again != call.Same
+	if ok {
+		h.rejection = &rejected.Problem
+	} else {
+		h.cause = failure.Err
+	}
+}
+
+// verdict is the only place that decides whether a sent request moved no money.
+func (h *history) verdict(r *call.Request, stop error) error {
+	cause := h.cause
+	if cause == nil {
+		cause = stop
+	} else if stop != nil && !errors.Is(cause, stop) {
+		cause = fmt.Errorf("%w after: %w", stop, cause)
+	}
+	switch {
+	case r.Op.IsQuery() && !h.conclusive, !r.Op.IsQuery() && r.Doubt:
+		return &OutcomeUnknownError{Last: h.rejection, Cause: cause}
+	case h.rejection != nil:
+		return &RejectedError{Problem: *h.rejection}
+	}
+	return &RejectedError{Problem: Problem{Code: CodeNoSite}, Cause: cause}
+}
+
+func (c *Client) attempt(ctx context.Context, r *call.Request, result any) *call.Failure {
+	timeout := c.options.AttemptTimeout
+	if r.Watch != call.NoWatch {
+		r.Wait = pollWait
+		timeout += pollWait
+	} else if !r.Op.IsQuery() {
+		r.Wait = timeout / 2
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	failure := c.transport.Attempt(ctx, r, result)
+	// Libraries return context.Cause, which in an errgroup can be another call's RejectedError.
+	if failure != nil && ctx.Err() != nil && errors.Is(failure.Err, context.Cause(ctx)) {
+		failure.Err = ctx.Err()
+	}
+	return failure
+}
+
+// poll repeats a long poll until its result is done.
+func poll[T any](ctx context.Context, c *Client, query *call.Request, watch call.Watch, done func(*T) bool) (*T, error) {
+	ctx, cancel := c.withDeadline(ctx)
+	defer cancel()
+	query.Watch = watch
+	for {
+		started, request := time.Now(), *query
+		result, err := do[T](ctx, c, &request)
+		if err != nil || done(result) {
+			return result, err
+		}
+		c.sleep(ctx, pollInterval-time.Since(started))
+	}
+}
+
+func (c *Client) withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, c.options.Timeout)
+}
+
+func (c *Client) stopped(ctx context.Context) error {
+	select {
+	case <-c.closed:
+		return ErrClosed
+	default:
+		return ctx.Err()
+	}
+}
+
+func (c *Client) sleep(ctx context.Context, duration time.Duration) {
+	select {
+	case <-time.After(duration):
+	case <-ctx.Done():
+	case <-c.closed:
+	}
+}
