@@ -1,26 +1,32 @@
 #!/usr/bin/env python3
-"""The same durable work done by payswitch and by what one would use in its place.
+"""Compares payswitch with the servers that could store its payments, each at its best.
 
-A payment is two records, the intent and the outcome, each durable before its answer;
-256 bytes each for the peers. N clients, each with one payment at a time. Every server is
-started here, on loopback, in a temporary folder, with fsync on, and ended at the end. A
-peer that is not installed is left out and named, and the exit code is 3.
+A payment is two records of 256 bytes, written one after the other and each flushed to disk
+before it is acknowledged. A client has one payment in flight. Every server is measured with one
+client, at its best concurrency, and with an application that batches many payments into each
+request. The servers run on loopback, and clients connect to the node that leads their data.
 
     cargo build --release
-    benches/peers/peers.py [--clients 1,64] [--seconds 6] [--rounds 3] [--only postgres,etcd-3]
-    benches/peers/peers.py --round-trip-ms 30
+    go build -C benches/peers/client -o ../../../target/peers-client
+    benches/peers/peers.py
+    benches/peers/peers.py --round-trip-ms 30 --load clients=256 --load clients=256,batch=16
 
-Clients always connect directly to the node that leads their data.
+The default loads were the best on two cores. To tune a server for another machine:
 
-Python 3.10 or later and nothing else. For caveats, see docs/internals/benchmarks.md.
+    benches/peers/peers.py --only postgres-2 --load clients=64 --load clients=128,commit_delay=500
+
+PATH must have PostgreSQL's programs, redis-server 7.2, etcd and nats-server 2.15, or later ones.
+A server that is missing or fails is named, and the exit code is 3. Needs Python 3.10.
+For results and caveats, see docs/internals/benchmarks.md.
 """
 
 import abc
 import argparse
+import dataclasses
 import functools
-import glob
 import http.client
 import json
+import math
 import os
 import pathlib
 import shutil
@@ -34,21 +40,42 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
-HERE = pathlib.Path(__file__).resolve().parent
+TARGET = pathlib.Path(__file__).resolve().parents[2] / "target"
 CLOCK = os.sysconf("SC_CLK_TCK")
-PROCESSES = 2  # of the Python client: as many as it can use of two cores
+# Go servers trade memory for less garbage collection.
+GO_SERVER = {"GOGC": "400", **os.environ}
 # The relay's TCP timers fire up to this much late. It is deducted, in favour of the peers.
 TCP_LATENESS_MS = 1.5
 
 Row = dict[str, Any]
 
 
+@dataclasses.dataclass(frozen=True)
+class Load:
+    clients: int
+    batch: int = 1  # Clients that share a request. payswitch has no such request.
+    commit_delay: int = 0  # PostgreSQL's, in microseconds.
+    streams: int = 1  # Of NATS.
+    threads: int = 1  # Of the peers' client.
+
+    @classmethod
+    def parse(cls, text: str) -> "Load":
+        load = cls(**{key: int(value) for key, value in (pair.split("=") for pair in text.split(","))})
+        if min(load.clients, load.batch, load.streams, load.threads) < 1 or load.clients % load.batch:
+            raise argparse.ArgumentTypeError("counts must be positive, and clients a multiple of batch")
+        return load
+
+    def settings(self) -> str:
+        return ", ".join(f"{field.name}={getattr(self, field.name)}" for field in dataclasses.fields(self)[1:]
+                         if getattr(self, field.name) != field.default)
+
+
 class Skip(Exception):
     """This peer cannot be measured here; why."""
 
 
-def find(name: str, folders: Sequence[str] = ()) -> str:
-    path = shutil.which(name) or next((p for f in folders for p in glob.glob(f"{f}/{name}")), None)
+def find(name: str) -> str:
+    path = shutil.which(name)
     if path is None:
         raise Skip(f"{name} is not installed")
     return path
@@ -134,13 +161,13 @@ class Servers:
     def pids(self) -> set[int]:
         return {process.pid for process in self.running if process is not self.relay}
 
-    def end(self) -> None:
+    def end(self, stop: signal.Signals) -> None:
         for process in self.running:
-            if process.poll() is None:
-                process.send_signal(signal.SIGINT)
+            process.send_signal(stop)
+        until = time.monotonic() + 10
         for process in self.running:
             try:
-                process.wait(1)
+                process.wait(max(0, until - time.monotonic()))
             except subprocess.TimeoutExpired:
                 pass
             try:
@@ -168,165 +195,161 @@ def figures(latencies_us: list[int], seconds: float) -> Row:
             "p99": percentile(ordered, 0.99) / 1e3}
 
 
-def python_clients(kind: str, ports: list[int], clients: int, seconds: float, run: int) -> Row:
-    """The load of client.py, in as many processes as there are clients for."""
-    shares = [clients // PROCESSES + (at < clients % PROCESSES) for at in range(PROCESSES)]
-    started = [
-        subprocess.Popen(
-            [sys.executable, str(HERE / "client.py"), kind, ",".join(map(str, ports)), str(share),
-             str(seconds), f"r{run}p{at}"],
-            stdout=subprocess.PIPE, text=True)
-        for at, share in enumerate(shares) if share
-    ]
-    outputs = [process.communicate()[0] for process in started]
-    if any(process.returncode for process in started):
-        raise Skip("a client failed")
-    parsed = [json.loads(output) for output in outputs]
-    return figures([us for one in parsed for us in one["us"]], parsed[0]["seconds"])
-
-
 class Peer(abc.ABC):
     name: str
-    version: str
-    nodes: int
+    version = ""
+    # The data is discarded, so there is no need for a clean shutdown.
+    stop = signal.SIGKILL
+
+    def __init__(self, nodes: int, *best: Load) -> None:
+        self.nodes, self.loads = nodes, [Load(1), *best]
 
     @abc.abstractmethod
     def start(self, servers: Servers) -> None: ...
 
     @abc.abstractmethod
-    def run(self, servers: Servers, clients: int, seconds: float, run: int) -> Row | None:
-        """None if this number of clients does not apply."""
+    def run(self, servers: Servers, load: Load, seconds: float, run: int) -> Row | None:
+        """None if this load does not apply."""
+
+
+class Store(Peer):
+    """A peer that the Go client writes to."""
+
+    kind: str
+
+    @abc.abstractmethod
+    def leaders(self, load: Load) -> list[int]:
+        """The ports that the client connects to."""
+
+    def run(self, servers: Servers, load: Load, seconds: float, run: int) -> Row | None:
+        addresses = ",".join(f"127.0.0.1:{port}" for port in self.leaders(load))
+        done = capture(
+            [find(str(servers.args.client)), "-clients", load.clients, "-batch", load.batch, "-run", run,
+             f"-duration={seconds}s", f"-replicated={self.nodes > 1}", self.kind, addresses],
+            env={"GOMAXPROCS": str(load.threads), "PGOPTIONS": f"-c commit_delay={load.commit_delay}"})
+        if done.returncode:
+            raise Skip(f"the client: {done.stderr.strip()[-300:]}")
+        return dict(json.loads(done.stdout))
 
 
 class Disk(Peer):
     """The floor: two appends of 512 bytes, each with fdatasync, by one process."""
 
-    name, nodes, version = "disk alone: write, fdatasync", 1, ""
+    name = "disk alone: write, fdatasync"
 
     def start(self, servers: Servers) -> None:
-        self.file = os.open(servers.folder / "floor", os.O_CREAT | os.O_WRONLY)
-        os.write(self.file, bytes(32 << 20))
-        os.fsync(self.file)
-        os.lseek(self.file, 0, os.SEEK_SET)
+        (servers.folder / "floor").write_bytes(bytes(32 << 20))
 
-    def run(self, servers: Servers, clients: int, seconds: float, run: int) -> Row | None:
-        if clients > 1:
+    def run(self, servers: Servers, load: Load, seconds: float, run: int) -> Row | None:
+        if load.clients > 1:
             return None
-        latencies, until = [], time.monotonic() + 1
-        while time.monotonic() < until:
-            began = time.monotonic()
-            for _ in range(2):
-                os.write(self.file, b"x" * 512)
-                os.fdatasync(self.file)
-            latencies.append(round((time.monotonic() - began) * 1e6))
-        os.close(self.file)
-        return figures(latencies, 1)
+        with open(servers.folder / "floor", "r+b", buffering=0) as file:
+            os.fsync(file)
+            latencies, until = [], time.monotonic() + seconds
+            while (began := time.monotonic()) < until:
+                for _ in range(2):
+                    file.write(b"x" * 512)
+                    os.fdatasync(file)
+                latencies.append(round((time.monotonic() - began) * 1e6))
+        return figures(latencies, seconds)
 
 
-class Postgres(Peer):
-    """INSERT of the intent, UPDATE with the outcome. A commit waits for the standby's disk, if any."""
+class Postgres(Store):
+    """A row for each record, with a primary key. A commit waits for the standby's disk, if any."""
 
-    def __init__(self, nodes: int) -> None:
-        self.nodes, self.name = nodes, "PostgreSQL" + ", synchronous standby" * (nodes > 1)
+    name, kind = "PostgreSQL", "postgres"
+    # The immediate shutdown also ends the backends and frees the shared memory.
+    stop = signal.SIGQUIT
+
+    def __init__(self, nodes: int, *best: Load) -> None:
+        super().__init__(nodes, *best)
         # It refuses to run as root.
         nobody = {"user": "nobody", "group": "nogroup", "extra_groups": []}
         self.options: dict[str, Any] = {"cwd": "/", **(nobody if os.geteuid() == 0 else {})}
-
-    @staticmethod
-    def tool(name: str) -> str:
-        return find(name, sorted(glob.glob("/usr/lib/postgresql/*/bin"), reverse=True))
 
     def serve(self, servers: Servers, create: list[str], port: int, **more: str) -> None:
         data = servers.folder / f"data-{port}"
         data.mkdir(mode=0o700)
         if "user" in self.options:
             shutil.chown(data, "nobody")
-        made = capture([self.tool(create[0]), *create[1:], "-D", data], **self.options)
+        made = capture([find(create[0]), *create[1:], "-D", data], **self.options)
         if made.returncode:
             raise Skip(f"{create[0]}: {made.stderr.strip()[-200:]}")
         settings = {"port": port, "listen_addresses": "127.0.0.1", "unix_socket_directories": "",
                     "fsync": "on", "synchronous_commit": "on", "full_page_writes": "on",
-                    "shared_buffers": "1GB", "max_wal_size": "8GB", "max_connections": 300, **more}
+                    "shared_buffers": "1GB", "max_wal_size": "8GB", "autovacuum": "off",
+                    "max_connections": 10 + max(load.clients // load.batch for load in self.loads), **more}
         flags = [f"--{key}={value}" for key, value in settings.items()]
-        servers.start([self.tool("postgres"), "-D", data, *flags], **self.options)
+        servers.start([find("postgres"), "-D", data, *flags], **self.options)
 
     def sql(self, statement: str) -> str:
-        command = [self.tool("psql"), "-XAtc", statement, *self.url]
+        command = [find("psql"), "-XAtc", statement, *self.url]
         return capture(command).stdout.strip()
 
     def start(self, servers: Servers) -> None:
         port, standby = servers.ports(2)
+        self.port = port
         self.url = ["-h", "127.0.0.1", "-p", str(port), "-U", "bench", "postgres"]
-        self.serve(servers, ["initdb", "-A", "trust", "-U", "bench"], port,
+        self.serve(servers, ["initdb", "--no-sync", "-A", "trust", "-U", "bench"], port,
                    synchronous_standby_names="standby" if self.nodes > 1 else "")
         servers.wait("PostgreSQL", lambda: self.sql("SELECT 1") == "1")
         if self.nodes > 1:
             (primary,) = servers.distant([port])
-            self.serve(servers, ["pg_basebackup", "-c", "fast", *self.url[:-1], "-R"], standby,
+            self.serve(servers, ["pg_basebackup", "--no-sync", "-c", "fast", *self.url[:-1], "-R"], standby,
                        primary_conninfo=f"host=127.0.0.1 port={primary} user=bench application_name=standby")
             servers.wait("the standby", lambda: self.sql("SELECT sync_state FROM pg_stat_replication") == "sync")
-        self.sql("CREATE TABLE payments (id bigint, client int, amount bigint, status text, intent text, "
-                 "outcome text, PRIMARY KEY (client, id)) WITH (fillfactor = 45)")
+        self.sql("CREATE TABLE records (id bigint PRIMARY KEY, record bytea)")
         self.version = self.sql("SHOW server_version").split()[0]
-        self.script = servers.folder / "payment.sql"
-        # The client chooses the ID, as with the others. A sequence would cost a third round trip.
-        self.script.write_text(
-            "\\set amount random(1, 100000)\n"
-            "\\set n :n + 1\n"
-            "INSERT INTO payments VALUES (:n, :client_id, :amount, 'OPEN', repeat('i', 200), NULL);\n"
-            "UPDATE payments SET status = 'PAID', outcome = repeat('o', 200) "
-            "WHERE client = :client_id AND id = :n;\n")
 
-    def run(self, servers: Servers, clients: int, seconds: float, run: int) -> Row | None:
-        prefix = servers.folder / f"log{run}"
-        command = [self.tool("pgbench"), "-n", "-M", "prepared", "-c", clients, "-j", min(2, clients), "-T",
-                   int(seconds), "-D", f"n={run << 32}", "-f", self.script, "-l", "--log-prefix", prefix, *self.url]
-        done = capture(command)
+    def leaders(self, load: Load) -> list[int]:
+        return [self.port]
+
+    def run(self, servers: Servers, load: Load, seconds: float, run: int) -> Row | None:
+        if load.clients > 1:
+            return super().run(servers, load, seconds, run)
+        # pgbench is a tenth faster than the Go client with one connection, and slower with many.
+        script, log = servers.folder / "payment.sql", servers.folder / f"log{run}"
+        script.write_text(2 * f"\\set id :id + 1\nINSERT INTO records VALUES (:id, '{'r' * 256}');\n")
+        done = capture([find("pgbench"), "-n", "-M", "prepared", "-T", seconds, "-D", f"id={run << 48}",
+                        "-f", script, "-l", "--log-prefix", log, *self.url])
         if done.returncode:
-            raise Skip("pgbench: " + done.stderr.strip()[-200:])
-        rows = [line.split() for path in glob.glob(f"{prefix}*") for line in pathlib.Path(path).read_text().splitlines()]
-        ends = [int(row[4]) + int(row[5]) / 1e6 for row in rows]
-        if not ends:
-            raise Skip("no payment ended")
-        # Connecting counts towards pgbench's duration, so the load may have been shorter.
-        span = max(ends) - min(ends)
-        first = min(ends) + span / 5
-        measured = [int(row[2]) for row, end in zip(rows, ends) if end >= first]
-        return {**figures(measured, max(ends) - first), "payments": len(rows)}
+            raise Skip(f"pgbench: {done.stderr.strip()[-300:]}")
+        lines = next(servers.folder.glob(f"{log.name}.*")).read_text().splitlines()
+        latencies = [int(line.split()[2]) for line in lines[len(lines) // 5 :]]
+        return figures(latencies, sum(latencies) / 1e6)
 
 
-class Redis(Peer):
-    """One server, appendfsync always. redis-benchmark: a payment is two SETs."""
+class Redis(Store):
+    """A key for each payment, with appendfsync always. WAITAOF waits for the replica's disk, if any."""
 
-    name, nodes = "Redis, appendfsync always", 1
+    name, kind = "Redis", "redis"
+
+    @staticmethod
+    def serve(servers: Servers, port: int, *more: object) -> None:
+        data = servers.folder / f"data-{port}"
+        data.mkdir()
+        servers.start([find("redis-server"), "--port", port, "--bind", "127.0.0.1", "--dir", data, "--save", "",
+                       "--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", 0,
+                       "--repl-diskless-sync-delay", 0, *more])
+        servers.wait("Redis", lambda: listens(port))
 
     def start(self, servers: Servers) -> None:
-        server, self.benchmark = find("redis-server"), find("redis-benchmark")
-        (self.port,) = servers.ports(1)
-        servers.start([server, "--port", self.port, "--bind", "127.0.0.1", "--dir", servers.folder,
-                       "--save", "", "--appendonly", "yes", "--appendfsync", "always"])
-        servers.wait("Redis", lambda: listens(self.port))
-        told = capture([server, "--version"]).stdout
-        self.version = told.split("v=")[1].split()[0]
+        self.port, replica = servers.ports(2)
+        self.version = capture([find("redis-server"), "--version"]).stdout.split("v=")[1].split()[0]
+        self.serve(servers, self.port)
+        if self.nodes > 1:
+            self.serve(servers, replica, "--replicaof", "127.0.0.1", *servers.distant([self.port]))
+            cli, probe = [find("redis-cli"), "-p", self.port], "SET probe 1\nWAITAOF 1 1 300\n"
+            servers.wait("the replica", lambda: capture(cli, input=probe).stdout.split() == ["OK", "1", "1"])
 
-    def run(self, servers: Servers, clients: int, seconds: float, run: int) -> Row | None:
-        def sets(count: int) -> list[float]:
-            done = capture(
-                [self.benchmark, "-p", str(self.port), "-t", "set", "-d", "256", "-r", "100000000",
-                 "-c", str(clients), "-n", str(count), "--csv"])
-            return [float(cell.strip('"')) for cell in done.stdout.splitlines()[1].split(",")[1:]]
-
-        warm = sets(max(2_000, 50 * clients))
-        rate, _, _, p50, _, p99, _ = sets(int(warm[0] * seconds))
-        # Two after the other; the sum of two p99 is more than the p99 of the sum.
-        return {"rate": rate / 2, "p50": 2 * p50, "p99": 2 * p99}
+    def leaders(self, load: Load) -> list[int]:
+        return [self.port]
 
 
-class Etcd(Peer):
-    """Put of a new key, on a majority's disks."""
+class Etcd(Store):
+    """A key for each payment, on a majority's disks."""
 
-    def __init__(self, nodes: int) -> None:
-        self.nodes, self.name = nodes, "etcd"
+    name, kind = "etcd", "etcd"
 
     def start(self, servers: Servers) -> None:
         etcd, ports = find("etcd"), servers.ports(2 * self.nodes)
@@ -339,8 +362,7 @@ class Etcd(Peer):
                            "--listen-client-urls", urls[0], "--advertise-client-urls", urls[0],
                            "--listen-peer-urls", urls[1], "--initial-advertise-peer-urls", advertised[at],
                            "--initial-cluster", cluster, "--quota-backend-bytes", 8 << 30,
-                           "--logger", "zap", "--log-level", "error"],
-                          env={**os.environ, "ETCD_UNSUPPORTED_ARCH": ""})
+                           "--max-txn-ops", 4096, "--log-level", "error"], env=GO_SERVER)
         servers.wait("etcd", lambda: all(listens(port) for port in self.ports))
         self.version = capture([etcd, "--version"]).stdout.split()[2]
         servers.wait("etcd's leader", lambda: any(map(self.leads, self.ports)))
@@ -356,18 +378,17 @@ class Etcd(Peer):
         finally:
             connection.close()
 
-    def run(self, servers: Servers, clients: int, seconds: float, run: int) -> Row | None:
-        return python_clients("etcd", list(filter(self.leads, self.ports)), clients, seconds, run)
+    def leaders(self, load: Load) -> list[int]:
+        return list(filter(self.leads, self.ports))
 
 
-class Nats(Peer):
-    """JetStream file streams with sync_interval always, on a majority when replicated."""
+class Nats(Store):
+    """A message for each record. Without sync_interval always, NATS acknowledges before it flushes."""
 
-    def __init__(self, nodes: int, streams: int) -> None:
-        self.nodes, self.streams, self.name = nodes, streams, "NATS JetStream, sync always"
+    name, kind = "NATS JetStream", "nats"
 
     def start(self, servers: Servers) -> None:
-        nats, ports = find("nats-server", ["/usr/sbin"]), servers.ports(2 * self.nodes)
+        nats, ports = find("nats-server"), servers.ports(2 * self.nodes)
         self.version = capture([nats, "--version"]).stdout.split()[-1].lstrip("v")
         self.ports, routes = ports[: self.nodes], ports[self.nodes :]
         advertised = [f"127.0.0.1:{port}" for port in servers.distant(routes)]
@@ -380,18 +401,14 @@ class Nats(Peer):
                 f'server_name: n{at}\nlisten: "127.0.0.1:{client}"\n'
                 f'jetstream {{ store_dir: "{servers.folder}/n{at}", sync_interval: always }}\n'
                 + (cluster if self.nodes > 1 else ""))
-            tried = capture([nats, "-t", "-c", config])
-            if tried.returncode:
-                raise Skip(f"version {self.version} cannot sync before it answers "
-                           "(sync_interval: always, from 2.10 on)")
-            servers.start([nats, "-c", config])
+            servers.start([nats, "-c", config], env=GO_SERVER)
         servers.wait("NATS", lambda: all(listens(port) for port in self.ports))
-        for number in range(self.streams):
+        for number in range(max(load.streams for load in self.loads)):
             servers.wait("the stream", functools.partial(self.create, number))
 
     def create(self, number: int) -> bool:
         config = {"name": f"PAY{number}", "subjects": [f"pay.{number}"], "storage": "file",
-                  "num_replicas": self.nodes, "retention": "limits"}
+                  "num_replicas": self.nodes, "allow_batched" if self.nodes > 1 else "allow_atomic": True}
         return "config" in self.ask(f"CREATE.PAY{number}", json.dumps(config))
 
     def leader(self, number: int) -> int:
@@ -402,7 +419,7 @@ class Nats(Peer):
         return self.ports[int(name[1:])]
 
     def ask(self, subject: str, body: str = "") -> Row:
-        with socket.create_connection(("127.0.0.1", self.ports[0]), timeout=2) as connection:
+        with socket.create_connection(("127.0.0.1", self.ports[0]), timeout=1) as connection:
             connection.sendall('CONNECT {"verbose":false}\r\nSUB _INBOX.a 1\r\n'
                                f"PUB $JS.API.STREAM.{subject} _INBOX.a {len(body)}\r\n{body}\r\n".encode())
             try:
@@ -410,18 +427,17 @@ class Nats(Peer):
             except OSError:
                 return {}
 
-    def run(self, servers: Servers, clients: int, seconds: float, run: int) -> Row | None:
-        return python_clients("nats", list(map(self.leader, range(self.streams))), clients, seconds, run)
+    def leaders(self, load: Load) -> list[int]:
+        return list(map(self.leader, range(load.streams)))
 
 
 class Payswitch(Peer):
     """The switch with its simulated channel in a process of its own, `loadgen run --closed N`."""
 
-    def __init__(self, nodes: int, binaries: pathlib.Path) -> None:
-        self.nodes, self.name, self.binaries = nodes, "payswitch", binaries
+    name = "payswitch"
 
     def start(self, servers: Servers) -> None:
-        switch, self.loadgen = self.binaries / "payswitch", self.binaries / "loadgen"
+        switch, self.loadgen = servers.args.binaries / "payswitch", servers.args.binaries / "loadgen"
         for binary in (switch, self.loadgen):
             if not binary.exists():
                 raise Skip(f"{binary} is not built: cargo build --release")
@@ -452,11 +468,12 @@ class Payswitch(Peer):
                 text = text.replace(f':{port}"', f':{relayed.get((at, port), port)}"')
             config.write_text(text)
 
-    def run(self, servers: Servers, clients: int, seconds: float, run: int) -> Row | None:
+    def run(self, servers: Servers, load: Load, seconds: float, run: int) -> Row | None:
+        if load.batch > 1:
+            return None
         out = servers.folder / f"run-{run}.json"
-        # Few streams keep a batch together; 1 client needs no more than one connection a site.
         done = capture([self.loadgen, "run", "--config", self.folder / "gateway.toml", "--closed",
-                        str(clients), "--duration", str(seconds), "--warmup", str(seconds / 5),
+                        load.clients, "--duration", str(seconds), "--warmup", str(seconds / 5),
                         "--json", out])
         if not out.exists():
             raise Skip("loadgen: " + done.stderr.strip()[-300:])
@@ -469,35 +486,54 @@ class Payswitch(Peer):
         return {"rate": told["achieved_rate"], "p50": p50, "p99": p99}
 
 
-def measure(peer: Peer, clients: list[int], args: argparse.Namespace) -> list[Row]:
-    servers, seconds = Servers(args), args.seconds
-    rows = []
+def tuned_peers() -> dict[str, Peer]:
+    """Each server with its number of nodes, and its best loads without and with batches."""
+    return {
+        "disk": Disk(1),
+        "payswitch-1": Payswitch(1, Load(4096)),
+        "postgres": Postgres(1, Load(64, commit_delay=200, threads=2), Load(8192, batch=2048)),
+        "redis": Redis(1, Load(512), Load(8192, batch=2048)),
+        "etcd-1": Etcd(1, Load(256), Load(4096, batch=512)),
+        "nats-1": Nats(1, Load(64, streams=8), Load(4000, batch=1000, streams=4)),
+        "payswitch-3": Payswitch(3, Load(4096)),
+        "postgres-2": Postgres(2, Load(64, threads=2), Load(8192, batch=2048)),
+        "redis-2": Redis(2, Load(512), Load(4096, batch=1024)),
+        "etcd-3": Etcd(3, Load(512), Load(4096, batch=256)),
+        "nats-3": Nats(3, Load(4096, streams=3), Load(4096, batch=512)),
+    }
+
+
+def measure(peer: Peer, args: argparse.Namespace) -> list[Row]:
+    servers, rows = Servers(args), []
     try:
         peer.start(servers)
-        for run, count in enumerate(clients):
+        for run, load in enumerate(peer.loads):
+            # No run pays for the dirty pages of an earlier one.
+            os.sync()
+            seconds = args.seconds if load.clients > 1 else math.ceil(args.seconds / 3)
             before = cpu_of(servers.pids())
-            told = peer.run(servers, count, seconds, run)
-            if told is None:
+            result = peer.run(servers, load, seconds, run)
+            if result is None:
                 continue
-            if told["p50"] < 2 * (args.round_trip_ms - 2 * TCP_LATENESS_MS):
-                raise Skip(f"p50 is {told['p50']} ms: its writes do not wait for a distant node")
-            used = cpu_of(servers.pids()) - before
+            if not result["rate"]:
+                raise Skip("no payment completed")
+            if result["p50"] < 2 * (args.round_trip_ms - 2 * TCP_LATENESS_MS):
+                raise Skip(f"p50 is {result['p50']} ms: its writes do not wait for a distant node")
             # The load ran for the whole time, warm-up too.
-            told["cpu_us"] = used / told.pop("payments", told["rate"] * seconds) * 1e6
-            rows.append({"peer": peer.name, "version": peer.version, "nodes": peer.nodes,
-                         "clients": count, **told})
-            print(f"# {peer.name} ({peer.nodes}), {count} clients: {told['rate']:.0f} payments/s",
-                  file=sys.stderr)
+            result["cpu_us"] = (cpu_of(servers.pids()) - before) / (result["rate"] * seconds) * 1e6
+            rows.append({"peer": peer.name, "version": peer.version, "nodes": peer.nodes, "load": load, **result})
+            print(f"# {peer.name} ({peer.nodes}): {result['rate']:.0f} payments/s, p99 {result['p99']:.1f} ms, "
+                  f"{load.clients} clients {load.settings()}", file=sys.stderr)
     finally:
-        servers.end()
+        servers.end(peer.stop)
     return rows
 
 
 def medians(measured: list[Row]) -> list[Row]:
-    """One row for each peer and number of clients, in the order in which they first came."""
-    groups: dict[tuple[str, int, int], list[Row]] = {}
+    """One row for each peer and load."""
+    groups: dict[tuple[str, int, Load], list[Row]] = {}
     for row in measured:
-        groups.setdefault((row["peer"], row["nodes"], row["clients"]), []).append(row)
+        groups.setdefault((row["peer"], row["nodes"], row["load"]), []).append(row)
     rows = []
     for group in groups.values():
         middle = {key: statistics.median(row[key] for row in group) for key in ("rate", "p50", "p99", "cpu_us")}
@@ -506,57 +542,82 @@ def medians(measured: list[Row]) -> list[Row]:
     return rows
 
 
-def main() -> int:
+def print_table(title: str, rows: list[Row]) -> None:
+    """Prints each server's best row: single nodes, then replicated ones, the fastest first."""
+    if not rows:
+        return
+    best: dict[tuple[str, bool], Row] = {}
+    for row in sorted(rows, key=lambda row: (row["nodes"] > 1, -row["rate"])):
+        best.setdefault((row["peer"], row["nodes"] > 1), row)
+    print(f"### {title}\n\n| Server | Nodes | Clients | Settings | Payments/s | p50, ms | p99, ms "
+          "| Server CPU per payment, µs | payswitch is |\n" + "|---" * 9 + "|")
+    for (name, replicated), row in best.items():
+        ours = best.get((Payswitch.name, replicated))
+        ratio = f"{ours['rate'] / row['rate']:.2f}x" if ours and name not in (Payswitch.name, Disk.name) else "-"
+        rates = f"{row['rate']:,.0f} ({row['least']:,.0f}-{row['most']:,.0f})"
+        print(f"| {name} {row['version']} | {row['nodes']} | {row['load'].clients} | {row['load'].settings()} "
+              f"| {rates} | {row['p50']:.2f} | {row['p99']:.2f} | {row['cpu_us']:.0f} | {ratio} |")
+    print()
+
+
+def print_tables(rows: list[Row]) -> None:
+    concurrent = [row for row in rows if row["load"].clients > 1]
+    print_table("Best against best, a request for each write", [row for row in concurrent if row["load"].batch == 1])
+    if any(row["load"].batch > 1 for row in rows):
+        print_table("Best against best, the peers' writes batched by the application", concurrent)
+    print_table("One client", [row for row in rows if row["load"].clients == 1])
+
+
+def parse_arguments() -> tuple[argparse.Namespace, dict[str, Peer]]:
+    peers = tuned_peers()
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--clients", default="1,64", help="numbers of clients")
-    parser.add_argument("--seconds", type=float, default=6, help="length of each run, a fifth of it warm-up")
-    parser.add_argument("--rounds", type=int, default=3,
-                        help="every peer so often, in turn; the median is told, with the extremes of the rate")
-    parser.add_argument("--only", default="", help="of disk, payswitch-1, payswitch-3, postgres, postgres-2, redis, "
-                        "etcd-1, etcd-3, nats-1, nats-3; or replicated")
+    parser.add_argument("--load", type=Load.parse, action="append", metavar="KEY=N,...",
+                        help="replaces the default loads; may be repeated. Keys: "
+                        + ", ".join(field.name for field in dataclasses.fields(Load)))
+    parser.add_argument("--seconds", type=float, default=3,
+                        help="length of each run, a fifth of it warm-up; one client runs for a third")
+    parser.add_argument("--rounds", type=int, default=3, help="alternating rounds; the tables show medians")
+    parser.add_argument("--only", default="", help=f"of {', '.join(peers)}; or replicated")
     parser.add_argument("--round-trip-ms", type=int, default=0, help="between the nodes of the replicated servers")
-    parser.add_argument("--nats-streams", type=int, default=12, help="default: as many as payswitch has shards")
     parser.add_argument("--port-base", type=int, default=18_000, help="first of 120 ports")
-    parser.add_argument("--binaries", type=pathlib.Path, default=HERE.parent.parent / "target/release")
+    parser.add_argument("--binaries", type=pathlib.Path, default=TARGET / "release")
+    parser.add_argument("--client", type=pathlib.Path, default=TARGET / "peers-client")
     parser.add_argument("--folder", help="where the temporary folders are made: on the disk to be measured")
     parser.add_argument("--json", type=pathlib.Path, help="write the figures here, too")
     args = parser.parse_args()
-    clients = [int(count) for count in args.clients.split(",")]
-    if not all(1 <= count <= 250 for count in clients) or not 2 <= args.seconds <= 600 or not 1 <= args.rounds <= 99:
-        parser.error("--clients: 1 to 250 each, --seconds: 2 to 600, --rounds: 1 to 99")
-    if args.round_trip_ms and not 5 <= args.round_trip_ms <= 200 or args.nats_streams < 1:
-        parser.error("--round-trip-ms: 0, or 5 to 200, --nats-streams: at least 1")
-    peers = {"disk": Disk(), "payswitch-1": Payswitch(1, args.binaries), "postgres": Postgres(1), "redis": Redis(),
-             "etcd-1": Etcd(1), "nats-1": Nats(1, args.nats_streams), "payswitch-3": Payswitch(3, args.binaries),
-             "postgres-2": Postgres(2), "etcd-3": Etcd(3), "nats-3": Nats(3, args.nats_streams)}
+    if not 1 <= args.seconds <= 600 or not 1 <= args.rounds <= 99:
+        parser.error("--seconds: 1 to 600, --rounds: 1 to 99")
+    if args.round_trip_ms and not (5 <= args.round_trip_ms <= 200 and args.load):
+        parser.error("--round-trip-ms: 5 to 200, and with --load, because the default loads are tuned for loopback")
     if args.round_trip_ms or args.only == "replicated":
         peers = {name: peer for name, peer in peers.items() if peer.nodes > 1}
     wanted = [name for name in args.only.split(",") if name not in ("", "replicated")] or list(peers)
-    unknown = [name for name in wanted if name not in peers]
-    if unknown:
+    if unknown := [name for name in wanted if name not in peers]:
         parser.error(f"--only: no {', '.join(unknown)}")
+    for peer in peers.values():
+        peer.loads = args.load or peer.loads
+    return args, {name: peers[name] for name in wanted}
+
+
+def main() -> int:
+    args, peers = parse_arguments()
+    # The servers have sessions of their own, so only this process can end them.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     measured: list[Row] = []
     skipped: dict[str, str] = {}
     for _ in range(args.rounds):
-        for name in wanted:
+        for name, peer in peers.items():
             if name not in skipped:
                 try:
-                    measured += measure(peers[name], clients, args)
+                    measured += measure(peer, args)
                 except Skip as reason:
                     skipped[name] = f"{name}: skipped: {reason}"
     rows = medians(measured)
-    ours = {(row["nodes"] > 1, row["clients"]): row for row in rows if row["peer"] == "payswitch"}
-    print("| what | nodes | clients | payments/s | p50 ms | p99 ms | server CPU us per payment | payswitch is |")
-    print("|---|---|---|---|---|---|---|---|")
-    for row in rows:
-        own = ours.get((row["nodes"] > 1, row["clients"]))
-        ratio = f"{own['rate'] / row['rate']:.1f}x" if own and own is not row and row["peer"] != Disk.name else "-"
-        rates = f"{row['rate']:,.0f} ({row['least']:,.0f}-{row['most']:,.0f})"
-        print(f"| {row['peer']} {row['version']} | {row['nodes']} | {row['clients']} | {rates} "
-              f"| {row['p50']:.2f} | {row['p99']:.2f} | {row['cpu_us']:.0f} | {ratio} |")
+    print_tables(rows)
     print("\n".join(skipped.values()))
     if args.json:
-        args.json.write_text(json.dumps({"rows": rows, "measured": measured, "skipped": skipped}, indent=2) + "\n")
+        report = {"rows": rows, "measured": measured, "skipped": skipped}
+        args.json.write_text(json.dumps(report, indent=2, default=dataclasses.asdict) + "\n")
     return 3 if skipped else 0
 
 
