@@ -1,0 +1,180 @@
+package io.payswitch;
+
+import com.google.gson.JsonParseException;
+import io.payswitch.internal.Attempt;
+import io.payswitch.internal.Auth;
+import io.payswitch.internal.Op;
+import io.payswitch.internal.Reply;
+import io.payswitch.internal.Reply.Again;
+import io.payswitch.internal.Request;
+import io.payswitch.internal.Snapshot;
+import io.payswitch.internal.Text;
+import java.net.URI;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.time.DateTimeException;
+import java.time.Duration;
+import java.time.Instant;
+import java.time.format.DateTimeFormatter;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.concurrent.TimeUnit;
+
+/** Translates requests to HTTP, and responses from it. */
+final class HttpCodec {
+  private static final Set<String> IN_URL =
+      Set.of("mch_id", "out_trade_no", "out_refund_no", "out_share_no", "refresh");
+  private static final Map<Op, String> ACTIONS =
+      Map.of(
+          Op.CAPTURE,
+          "/capture",
+          Op.CLOSE,
+          "/close",
+          Op.CLOSE_LINK,
+          "/close",
+          Op.REVERSE,
+          "/reverse");
+  private static final Map<String, Again> AGAIN =
+      Map.of("same", Again.SAME, "signed anew", Again.SIGNED_ANEW, "never", Again.NEVER);
+
+  private HttpCodec() {}
+
+  static HttpRequest request(
+      String url, String token, Attempt attempt, HttpRequest.BodyPublisher body) {
+    Op op = attempt.request.op;
+    var out = HttpRequest.newBuilder(URI.create(url + path(attempt.request)));
+    if (!op.isQuery()) {
+      out.method(ACTIONS.containsKey(op) ? "POST" : "PUT", body);
+      out.header("Content-Type", "application/json");
+    }
+    if (attempt.waitMs >= 1000) {
+      out.header("Prefer", "wait=" + attempt.waitMs / 1000);
+    }
+    List<Auth> signatures = attempt.signatures;
+    if (!signatures.isEmpty()) {
+      Auth first = signatures.get(0);
+      out.header(
+          "Payswitch-Signature",
+          header(first, ", timestamp=" + first.timestamp + ", nonce=" + first.nonce));
+    } else if (token != null) {
+      out.header("Authorization", "Bearer " + token);
+    }
+    if (signatures.size() > 1) {
+      out.header("Payswitch-Signature-2", header(signatures.get(1), ""));
+    }
+    return out.timeout(Duration.ofMillis(attempt.timeoutMs)).build();
+  }
+
+  private static String header(Auth auth, String more) {
+    String keyId = Integer.toUnsignedString(auth.keyId);
+    return "key_id=" + keyId + more + ", signature=" + Text.hex(auth.signature);
+  }
+
+  private static String path(Request request) {
+    String path = request.op.isLink() ? "/v1/links/" : "/v1/payments/";
+    path += request.text("mch_id") + "/" + request.text("out_trade_no");
+    if (request.fields.containsKey("out_refund_no")) {
+      path += "/refunds/" + request.text("out_refund_no");
+    } else if (request.fields.containsKey("out_share_no")) {
+      path += "/shares/" + request.text("out_share_no");
+    } else if (request.fields.containsKey("refresh")) {
+      path += "?refresh=true";
+    }
+    return path.replace("|", "%7C") + ACTIONS.getOrDefault(request.op, "");
+  }
+
+  static String body(Request request) {
+    var body = new TreeMap<>(request.fields);
+    body.keySet().removeAll(IN_URL);
+    body.replace("finish", true);
+    body.replace("notify", true);
+    body.computeIfPresent("reason", (name, wire) -> Text.decode((String) wire));
+    body.computeIfPresent("description", (name, wire) -> Text.decode((String) wire));
+    body.computeIfPresent(
+        "client_ip", (name, hex) -> ((String) hex).replaceAll("....(?!$)", "$0:"));
+    if (request.op == Op.AUTHORISE) {
+      body.put("capture", "manual");
+    }
+    if (!request.tags.isEmpty()) {
+      var tags = new TreeMap<String, String>();
+      request.tags.forEach((name, value) -> tags.put(Text.decode(name), Text.decode(value)));
+      body.put("tags", tags);
+    }
+    return Values.JSON.toJson(body);
+  }
+
+  /** A response that is not clearly payswitch's may be a proxy's, and proves nothing. */
+  static Reply reply(Request request, HttpResponse<String> response) {
+    int status = response.statusCode();
+    Reply reply = Reply.unanswered("unrecognised response with status " + status, null);
+    reply.retryAfterMs =
+        response.headers().firstValue("Retry-After").map(HttpCodec::pauseMs).orElse(0L);
+    String type = response.headers().firstValue("Content-Type").orElse("");
+    try {
+      if (status / 100 == 2) {
+        Snapshot value = Values.JSON.fromJson(response.body(), Snapshot.class);
+        reply.value = value != null && answers(request, value) ? value : null;
+      } else if (status >= 400 && type.startsWith("application/problem+json")) {
+        readProblem(Values.JSON.fromJson(response.body(), Problem.class), reply);
+      }
+    } catch (JsonParseException e) {
+      reply.cause = e;
+    }
+    return reply;
+  }
+
+  private static boolean answers(Request request, Snapshot value) {
+    String id = request.text("out_trade_no");
+    if (request.op.isLink()) {
+      return id.equals(value.id) && (request.op == Op.LINK ? value.url : value.state) != null;
+    }
+    return value.state != null
+        && id.equals(value.outTradeNo)
+        && request.text("mch_id").equals(value.mchId)
+        && Objects.equals(request.fields.get("out_refund_no"), value.outRefundNo)
+        && Objects.equals(request.fields.get("out_share_no"), value.outShareNo);
+  }
+
+  private static void readProblem(Problem problem, Reply reply) {
+    if (problem == null || problem.code == null || problem.money == null || problem.again == null) {
+      return;
+    }
+    reply.code = problem.code;
+    reply.detail = problem.detail == null ? problem.title : problem.detail;
+    reply.field = problem.field;
+    reply.payment = problem.payment;
+    reply.existing = problem.existing;
+    reply.inDoubt = !problem.money.equals("no");
+    reply.again = AGAIN.getOrDefault(problem.again, Again.ASK_FIRST);
+    if (problem.retryAfterMs > 0) {
+      reply.retryAfterMs = problem.retryAfterMs;
+    }
+  }
+
+  private static long pauseMs(String retryAfter) {
+    if (retryAfter.matches("[0-9]{1,18}")) {
+      return TimeUnit.SECONDS.toMillis(Long.parseLong(retryAfter));
+    }
+    try {
+      Instant until = DateTimeFormatter.RFC_1123_DATE_TIME.parse(retryAfter, Instant::from);
+      return Math.max(0, Duration.between(Instant.now(), until).toMillis());
+    } catch (DateTimeException | ArithmeticException e) {
+      return 0;
+    }
+  }
+
+  private static final class Problem {
+    String code;
+    String title;
+    String detail;
+    String field;
+    String money;
+    String again;
+    long retryAfterMs;
+    Snapshot payment;
+    Snapshot existing;
+  }
+}

@@ -1,0 +1,49 @@
+package io.payswitch;
+
+import io.payswitch.internal.Snapshot;
+import java.util.Optional;
+import java.util.OptionalLong;
+
+/** A payment at the time of a response. It may be declined or still open: check its state. */
+public final class Payment extends Transaction {
+  Payment(Snapshot data) {
+    super(data);
+  }
+
+  public PaymentState getState() {
+    return Values.constant(data.state, PaymentState.UNKNOWN);
+  }
+
+  /** Returns payswitch's ID, which an order that was closed before its payment arrived lacks. */
+  public Optional<String> getTransactionId() {
+    return Optional.ofNullable(data.transactionId);
+  }
+
+  /** Returns what the payer paid after discounts, if known. */
+  public OptionalLong getPayerAmount() {
+    return Values.amount(data.payerAmount);
+  }
+
+  /** Returns the total of completed refunds. */
+  public long getRefunded() {
+    return Values.amount(data.refunded).orElse(0);
+  }
+
+  /** Returns the total of open refunds. */
+  public long getRefunding() {
+    return data.refunding;
+  }
+
+  public int getChannel() {
+    return data.channel;
+  }
+
+  /** Returns {@code AUTHENTICATE} or {@code DO_NOT_RETRY} after some card declines. */
+  public Optional<String> getRetryAdvice() {
+    return Optional.ofNullable(data.retryAdvice);
+  }
+
+  public Optional<Offer> getOffer() {
+    return Optional.ofNullable(data.offer).map(Offer::new);
+  }
+}

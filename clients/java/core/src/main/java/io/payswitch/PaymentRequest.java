@@ -1,0 +1,96 @@
+package io.payswitch;
+
+import io.payswitch.internal.Op;
+import io.payswitch.internal.Request;
+import io.payswitch.internal.Text;
+import java.net.InetAddress;
+import java.time.Instant;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Objects;
+
+/** A payment to make. Each call takes a copy, so later changes do not affect its retries. */
+public final class PaymentRequest {
+  private final String mchId;
+  private final String outTradeNo;
+  private final long amount;
+  private final String currency;
+  private final Map<String, String> tags = new HashMap<>();
+  private String method;
+  private String scene;
+  private Instant timeExpire;
+  private String payerToken;
+  private String clientIp;
+  private String deviceId;
+  private boolean notify;
+
+  /** The order ID is the idempotency key: store it first. The amount is in minor units. */
+  public PaymentRequest(String mchId, String outTradeNo, long amount, String currency) {
+    this.mchId = mchId;
+    this.outTradeNo = outTradeNo;
+    this.amount = amount;
+    this.currency = currency;
+  }
+
+  /** Selects the product. Required. */
+  public PaymentRequest method(Method method, Scene scene) {
+    this.method = method.name();
+    this.scene = scene.name();
+    return this;
+  }
+
+  /** Sets the expiry. Required: store it with the order, because a repeated call needs the same. */
+  public PaymentRequest timeExpire(Instant timeExpire) {
+    this.timeExpire = timeExpire;
+    return this;
+  }
+
+  /** Sets the barcode, openid or vault token. Never pass a card number. */
+  public PaymentRequest payerToken(String payerToken) {
+    this.payerToken = payerToken;
+    return this;
+  }
+
+  /** Sets the payer's IP address. */
+  public PaymentRequest clientIp(InetAddress address) {
+    String hex = Text.hex(address.getAddress());
+    clientIp = hex.length() == 8 ? "00000000000000000000ffff" + hex : hex;
+    return this;
+  }
+
+  /** Names the terminal or device. */
+  public PaymentRequest deviceId(String deviceId) {
+    this.deviceId = deviceId;
+    return this;
+  }
+
+  /** Requests events for the payment and its refunds. */
+  public PaymentRequest notify(boolean notify) {
+    this.notify = notify;
+    return this;
+  }
+
+  /** Sets the description that the payer sees. */
+  public PaymentRequest subject(String subject) {
+    return tag("subject", subject);
+  }
+
+  /** Sets one of up to 12 tags. */
+  public PaymentRequest tag(String name, String value) {
+    tags.put(Objects.requireNonNull(name), Objects.requireNonNull(value));
+    return this;
+  }
+
+  Request toRequest(Op op) {
+    return new Request(op, mchId, outTradeNo)
+        .money(amount, currency)
+        .put("method", method, method != null)
+        .put("scene", scene, true)
+        .expiry(timeExpire)
+        .signable("payer_token", payerToken, 128)
+        .signable("device_id", deviceId, 64)
+        .put("client_ip", "00000000000000000000000000000000".equals(clientIp) ? "" : clientIp, true)
+        .put("notify", notify ? "yes" : "", true)
+        .tagged(tags);
+  }
+}

@@ -1,0 +1,336 @@
+package io.payswitch;
+
+import io.payswitch.internal.Op;
+import io.payswitch.internal.Request;
+import io.payswitch.internal.Snapshot;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
+import java.util.concurrent.ForkJoinPool;
+import java.util.function.Function;
+
+/**
+ * A thread-safe client for one cluster. Create one and share it.
+ *
+ * <p>A call retries until its timeout, and has one of three results: a value, a {@link
+ * RejectedException} or an {@link OutcomeUnknownException}. The futures of the {@code Async}
+ * methods complete in the same ways. Cancelling one stops its retries and leaves the outcome
+ * unknown.
+ */
+public final class PayswitchClient implements AutoCloseable {
+  private final Dispatcher dispatcher;
+  private final long timeoutMs;
+
+  private PayswitchClient(Dispatcher dispatcher, long timeoutMs) {
+    this.dispatcher = dispatcher;
+    this.timeoutMs = timeoutMs;
+  }
+
+  /** Returns a client of the HTTP API with default settings. */
+  public static PayswitchClient http(List<String> urls, String token) {
+    return builder(new HttpTransport(urls, token)).build();
+  }
+
+  /** Starts to configure a client, which will own the transport. */
+  public static Builder builder(Transport transport) {
+    return new Builder(transport);
+  }
+
+  /** Returns a cheap view of this client with another timeout. Closing either closes both. */
+  public PayswitchClient withTimeout(Duration timeout) {
+    return new PayswitchClient(dispatcher, millis(timeout));
+  }
+
+  /** Makes a payment. The result may be declined or not final yet. */
+  public Payment pay(PaymentRequest request) throws RejectedException, OutcomeUnknownException {
+    return payment(request.toRequest(Op.PAY)).await();
+  }
+
+  /** See {@link #pay}. */
+  public CompletableFuture<Payment> payAsync(PaymentRequest request) {
+    return payment(request.toRequest(Op.PAY)).async();
+  }
+
+  /** Reserves the amount for a capture. Closing the payment releases it. */
+  public Payment authorise(PaymentRequest request)
+      throws RejectedException, OutcomeUnknownException {
+    return payment(request.toRequest(Op.AUTHORISE)).await();
+  }
+
+  /** See {@link #authorise}. */
+  public CompletableFuture<Payment> authoriseAsync(PaymentRequest request) {
+    return payment(request.toRequest(Op.AUTHORISE)).async();
+  }
+
+  /** Captures an authorisation once, in full or in part. */
+  public Payment capture(String mchId, String outTradeNo, long amount, String currency)
+      throws RejectedException, OutcomeUnknownException {
+    return payment(new Request(Op.CAPTURE, mchId, outTradeNo).money(amount, currency)).await();
+  }
+
+  /** See {@link #capture}. */
+  public CompletableFuture<Payment> captureAsync(
+      String mchId, String outTradeNo, long amount, String currency) {
+    return payment(new Request(Op.CAPTURE, mchId, outTradeNo).money(amount, currency)).async();
+  }
+
+  /** Returns a payment's current state. */
+  public Payment query(String mchId, String outTradeNo)
+      throws RejectedException, OutcomeUnknownException {
+    return payment(new Request(Op.QUERY, mchId, outTradeNo)).await();
+  }
+
+  /** See {@link #query}. */
+  public CompletableFuture<Payment> queryAsync(String mchId, String outTradeNo) {
+    return payment(new Request(Op.QUERY, mchId, outTradeNo)).async();
+  }
+
+  /** Like {@link #query}, but also queries the provider if the payment is in doubt. */
+  public Payment refresh(String mchId, String outTradeNo)
+      throws RejectedException, OutcomeUnknownException {
+    return payment(new Request(Op.QUERY, mchId, outTradeNo).put("refresh", 1L, true)).await();
+  }
+
+  /** See {@link #refresh}. */
+  public CompletableFuture<Payment> refreshAsync(String mchId, String outTradeNo) {
+    return payment(new Request(Op.QUERY, mchId, outTradeNo).put("refresh", 1L, true)).async();
+  }
+
+  /** Waits until a payment is final or authorised. At the timeout, the outcome is unknown. */
+  public Payment waitPayment(String mchId, String outTradeNo)
+      throws RejectedException, OutcomeUnknownException {
+    return payment(new Request(Op.QUERY, mchId, outTradeNo)).polling().await();
+  }
+
+  /** See {@link #waitPayment}. */
+  public CompletableFuture<Payment> waitPaymentAsync(String mchId, String outTradeNo) {
+    return payment(new Request(Op.QUERY, mchId, outTradeNo)).polling().async();
+  }
+
+  /** Queries once a second until a payment is {@code WAIT_PAYER}, authorised or final. */
+  public Payment waitForOffer(String mchId, String outTradeNo)
+      throws RejectedException, OutcomeUnknownException {
+    return payment(new Request(Op.QUERY, mchId, outTradeNo)).pollingForOffer().await();
+  }
+
+  /** See {@link #waitForOffer}. */
+  public CompletableFuture<Payment> waitForOfferAsync(String mchId, String outTradeNo) {
+    return payment(new Request(Op.QUERY, mchId, outTradeNo)).pollingForOffer().async();
+  }
+
+  /** Cancels an unpaid payment. Only a final state confirms the result. */
+  public Payment closePayment(String mchId, String outTradeNo)
+      throws RejectedException, OutcomeUnknownException {
+    return payment(new Request(Op.CLOSE, mchId, outTradeNo)).await();
+  }
+
+  /** See {@link #closePayment}. */
+  public CompletableFuture<Payment> closePaymentAsync(String mchId, String outTradeNo) {
+    return payment(new Request(Op.CLOSE, mchId, outTradeNo)).async();
+  }
+
+  /** Cancels a payment, or refunds a recent one in full: check {@link Payment#getRefunded}. */
+  public Payment reverse(String mchId, String outTradeNo)
+      throws RejectedException, OutcomeUnknownException {
+    return payment(new Request(Op.REVERSE, mchId, outTradeNo)).await();
+  }
+
+  /** See {@link #reverse}. */
+  public CompletableFuture<Payment> reverseAsync(String mchId, String outTradeNo) {
+    return payment(new Request(Op.REVERSE, mchId, outTradeNo)).async();
+  }
+
+  /** Refunds a paid payment, in full or in part. */
+  public Refund refund(RefundRequest request) throws RejectedException, OutcomeUnknownException {
+    return call(request.toRequest(), Refund::new).await();
+  }
+
+  /** See {@link #refund}. */
+  public CompletableFuture<Refund> refundAsync(RefundRequest request) {
+    return call(request.toRequest(), Refund::new).async();
+  }
+
+  /** Returns a refund's current state. */
+  public Refund queryRefund(String mchId, String outTradeNo, String outRefundNo)
+      throws RejectedException, OutcomeUnknownException {
+    return refundQuery(mchId, outTradeNo, outRefundNo).await();
+  }
+
+  /** See {@link #queryRefund}. */
+  public CompletableFuture<Refund> queryRefundAsync(
+      String mchId, String outTradeNo, String outRefundNo) {
+    return refundQuery(mchId, outTradeNo, outRefundNo).async();
+  }
+
+  /** Waits until a refund is final. */
+  public Refund waitRefund(String mchId, String outTradeNo, String outRefundNo)
+      throws RejectedException, OutcomeUnknownException {
+    return refundQuery(mchId, outTradeNo, outRefundNo).polling().await();
+  }
+
+  /** See {@link #waitRefund}. */
+  public CompletableFuture<Refund> waitRefundAsync(
+      String mchId, String outTradeNo, String outRefundNo) {
+    return refundQuery(mchId, outTradeNo, outRefundNo).polling().async();
+  }
+
+  /** Shares a frozen payment, or finishes its sharing. */
+  public Share share(ShareRequest request) throws RejectedException, OutcomeUnknownException {
+    return call(request.toRequest(), Share::new).await();
+  }
+
+  /** See {@link #share}. */
+  public CompletableFuture<Share> shareAsync(ShareRequest request) {
+    return call(request.toRequest(), Share::new).async();
+  }
+
+  /** Returns a share's current state. */
+  public Share queryShare(String mchId, String outTradeNo, String outShareNo)
+      throws RejectedException, OutcomeUnknownException {
+    return shareQuery(mchId, outTradeNo, outShareNo).await();
+  }
+
+  /** See {@link #queryShare}. */
+  public CompletableFuture<Share> queryShareAsync(
+      String mchId, String outTradeNo, String outShareNo) {
+    return shareQuery(mchId, outTradeNo, outShareNo).async();
+  }
+
+  /** Waits until a share is final, which can take over a minute. */
+  public Share waitShare(String mchId, String outTradeNo, String outShareNo)
+      throws RejectedException, OutcomeUnknownException {
+    return shareQuery(mchId, outTradeNo, outShareNo).polling().await();
+  }
+
+  /** See {@link #waitShare}. */
+  public CompletableFuture<Share> waitShareAsync(
+      String mchId, String outTradeNo, String outShareNo) {
+    return shareQuery(mchId, outTradeNo, outShareNo).polling().async();
+  }
+
+  /** Creates a payment link. Links need the HTTP transport, and are never signed. */
+  public NewLink createLink(LinkRequest request) throws RejectedException, OutcomeUnknownException {
+    return call(link(request.toRequest()), NewLink::new).await();
+  }
+
+  /** See {@link #createLink}. */
+  public CompletableFuture<NewLink> createLinkAsync(LinkRequest request) {
+    return call(link(request.toRequest()), NewLink::new).async();
+  }
+
+  /** Returns a link's current state. */
+  public Link queryLink(String mchId, String id) throws RejectedException, OutcomeUnknownException {
+    return call(link(new Request(Op.QUERY_LINK, mchId, id)), Link::new).await();
+  }
+
+  /** See {@link #queryLink}. */
+  public CompletableFuture<Link> queryLinkAsync(String mchId, String id) {
+    return call(link(new Request(Op.QUERY_LINK, mchId, id)), Link::new).async();
+  }
+
+  /** Cancels a link. The result is {@code PAID} if the payer was first. */
+  public Link closeLink(String mchId, String id) throws RejectedException, OutcomeUnknownException {
+    return call(link(new Request(Op.CLOSE_LINK, mchId, id)), Link::new).await();
+  }
+
+  /** See {@link #closeLink}. */
+  public CompletableFuture<Link> closeLinkAsync(String mchId, String id) {
+    return call(link(new Request(Op.CLOSE_LINK, mchId, id)), Link::new).async();
+  }
+
+  /** Ends all calls at once. Those with an unanswered attempt have an unknown outcome. */
+  @Override
+  public void close() {
+    dispatcher.close();
+  }
+
+  private <T> Call<T> call(Request request, Function<Snapshot, T> convert) {
+    return new Call<>(dispatcher, request, convert, timeoutMs);
+  }
+
+  private Call<Payment> payment(Request request) {
+    return call(request, Payment::new);
+  }
+
+  private Call<Refund> refundQuery(String mchId, String outTradeNo, String id) {
+    return call(
+        new Request(Op.QUERY_REFUND, mchId, outTradeNo).id("out_refund_no", id), Refund::new);
+  }
+
+  private Call<Share> shareQuery(String mchId, String outTradeNo, String id) {
+    return call(new Request(Op.QUERY_SHARE, mchId, outTradeNo).id("out_share_no", id), Share::new);
+  }
+
+  private Request link(Request request) {
+    if (!(dispatcher.transport instanceof HttpTransport)) {
+      throw new UnsupportedOperationException("payment links need the HTTP transport");
+    }
+    return request;
+  }
+
+  private static long millis(Duration timeout) {
+    if (timeout.toDays() > 365 || timeout.toMillis() < 1) {
+      throw new IllegalArgumentException("a timeout must be between 1 ms and a year");
+    }
+    return timeout.toMillis();
+  }
+
+  /** A client's settings. */
+  public static final class Builder {
+    final Transport transport;
+    Function<String, List<MerchantKey>> keys = mchId -> List.of();
+    Executor executor = ForkJoinPool.commonPool();
+    long timeoutMs = 30_000;
+    long attemptTimeoutMs = 5000;
+    int maxPendingCalls = 16_384;
+
+    private Builder(Transport transport) {
+      this.transport = Objects.requireNonNull(transport);
+    }
+
+    /**
+     * Signs requests. Given a merchant ID, the function returns no key (or null), one key, or two
+     * if payments need a second signature. It runs once per call, on the caller's thread.
+     */
+    public Builder keys(Function<String, List<MerchantKey>> keys) {
+      this.keys = Objects.requireNonNull(keys);
+      return this;
+    }
+
+    /** Limits a call with all its retries. The default is 30 seconds. */
+    public Builder timeout(Duration timeout) {
+      timeoutMs = millis(timeout);
+      return this;
+    }
+
+    /** Limits the wait for one response. The default is 5 seconds; long polls get 10 more. */
+    public Builder attemptTimeout(Duration timeout) {
+      attemptTimeoutMs = millis(timeout);
+      return this;
+    }
+
+    /** Rejects further calls while this many are pending. The default is 16,384. */
+    public Builder maxPendingCalls(int max) {
+      if (max < 1) {
+        throw new IllegalArgumentException("maxPendingCalls must be positive");
+      }
+      maxPendingCalls = max;
+      return this;
+    }
+
+    /**
+     * Sets where futures complete. The default is the common pool; replace it if callbacks block.
+     */
+    public Builder executor(Executor executor) {
+      this.executor = Objects.requireNonNull(executor);
+      return this;
+    }
+
+    /** Creates the client. */
+    public PayswitchClient build() {
+      return new PayswitchClient(new Dispatcher(this), timeoutMs);
+    }
+  }
+}

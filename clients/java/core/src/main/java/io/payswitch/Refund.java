@@ -1,0 +1,33 @@
+package io.payswitch;
+
+import io.payswitch.internal.Snapshot;
+
+/** A refund at the time of a response. */
+public final class Refund extends Transaction {
+  Refund(Snapshot data) {
+    super(data);
+  }
+
+  public RefundState getState() {
+    return Values.constant(data.state, RefundState.UNKNOWN);
+  }
+
+  public String getOutRefundNo() {
+    return data.outRefundNo;
+  }
+
+  /** Returns payswitch's ID of the payment. */
+  public String getTransactionId() {
+    return data.transactionId;
+  }
+
+  /** Returns the total of the payment's completed refunds. */
+  public long getRefunded() {
+    return Values.amount(data.refunded).orElse(0);
+  }
+
+  /** Returns the total of the payment's open refunds. */
+  public long getRefunding() {
+    return data.refunding;
+  }
+}

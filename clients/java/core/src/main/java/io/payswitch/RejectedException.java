@@ -1,0 +1,57 @@
+package io.payswitch;
+
+import io.payswitch.internal.Reply;
+import io.payswitch.internal.Snapshot;
+import java.time.Duration;
+import java.util.Optional;
+
+/**
+ * No attempt of this call moved money. That says nothing about an earlier call with the same ID: it
+ * does not settle an {@link OutcomeUnknownException}.
+ */
+public final class RejectedException extends Exception {
+  private static final long serialVersionUID = 1;
+
+  private final String code;
+  private final String field;
+  private final Duration retryAfter;
+  private final transient Snapshot payment;
+  private final transient Snapshot existing;
+
+  RejectedException(Reply reply) {
+    super(reply.toString(), reply.cause);
+    code = reply.code;
+    field = reply.field;
+    retryAfter = Duration.ofMillis(reply.retryAfterMs);
+    payment = reply.payment;
+    existing = reply.existing;
+  }
+
+  /** Returns an error code such as {@code REFUND_EXCEEDS_PAID}. Later releases may add codes. */
+  public String getCode() {
+    return code;
+  }
+
+  /** Returns the invalid or conflicting field. */
+  public Optional<String> getField() {
+    return Optional.ofNullable(field);
+  }
+
+  /** Returns the pause that the server requested, or zero. */
+  public Duration getRetryAfter() {
+    return retryAfter;
+  }
+
+  /** Returns the payment that the error concerns, as after {@code ORDER_PAID}. */
+  public Optional<Payment> getPayment() {
+    return Optional.ofNullable(payment).map(Payment::new);
+  }
+
+  /**
+   * Returns the payment that has the order ID after {@code IDEMPOTENCY_CONFLICT}. It may be paid.
+   * If it is absent, query it.
+   */
+  public Optional<Payment> getExisting() {
+    return Optional.ofNullable(existing).map(Payment::new);
+  }
+}

@@ -1,0 +1,31 @@
+package io.payswitch.internal;
+
+/** The operations. Their lower-case names are the signed field {@code op}. */
+public enum Op {
+  PAY,
+  AUTHORISE,
+  CAPTURE,
+  QUERY,
+  CLOSE,
+  REVERSE,
+  REFUND,
+  QUERY_REFUND,
+  SHARE,
+  QUERY_SHARE,
+  LINK,
+  QUERY_LINK,
+  CLOSE_LINK;
+
+  public boolean isQuery() {
+    return this == QUERY || this == QUERY_REFUND || this == QUERY_SHARE || this == QUERY_LINK;
+  }
+
+  public boolean isLink() {
+    return this == LINK || this == QUERY_LINK || this == CLOSE_LINK;
+  }
+
+  /** Returns whether the request has a payment's fields. */
+  public boolean createsPayment() {
+    return this == PAY || this == AUTHORISE;
+  }
+}

@@ -1,0 +1,53 @@
+package io.payswitch.internal;
+
+import com.google.gson.annotations.SerializedName;
+import java.util.Map;
+
+/**
+ * A decoded payment, refund, share, link or event, with the HTTP API's names. Absent is null or 0.
+ */
+public final class Snapshot {
+  public String state;
+  public String reason;
+
+  @SerializedName("final")
+  public boolean isFinal;
+
+  public boolean replayed;
+  public String mchId;
+  public String outTradeNo;
+  public String outRefundNo;
+  public String outShareNo;
+  public String transactionId;
+  public long amount;
+  public String currency;
+  public Long payerAmount;
+  public Long refunded;
+  public long refunding;
+  public long finishedAt;
+  public int channel;
+  public String channelRef;
+  public String retryAdvice;
+  public OfferFields offer;
+
+  // Links and events.
+  public String id;
+  public Map<String, String> tags;
+  public String url;
+  public String subject;
+  public long timeExpire;
+  public Snapshot payment;
+  public long sequence;
+  public String refundState;
+  public String linkId;
+  public String codeId;
+  public String origin;
+
+  /** A decoded offer. */
+  public static final class OfferFields {
+    public String kindName;
+    public String data;
+    public long until;
+    public String wallet;
+  }
+}

@@ -1,0 +1,277 @@
+package io.payswitch;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.sun.net.httpserver.Headers;
+import com.sun.net.httpserver.HttpExchange;
+import com.sun.net.httpserver.HttpHandler;
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.net.InetSocketAddress;
+import java.net.Socket;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Optional;
+import java.util.Queue;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.LinkedBlockingQueue;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+@Timeout(30)
+class HttpClientTest {
+  private static final String PAID =
+      "{'state':'PAID','final':true,'mch_id':'m','out_trade_no':'o|1','amount':5,'new':[{}]}";
+  private static final HttpHandler EXPIRED = problem("EXPIRED", "no", "never", "");
+
+  private final Queue<HttpHandler> script = new ConcurrentLinkedQueue<>();
+  private final BlockingQueue<String> requests = new LinkedBlockingQueue<>();
+  private final List<Headers> headers = new CopyOnWriteArrayList<>();
+  private final PaymentRequest order =
+      new PaymentRequest("m", "o|1", 5, "CNY")
+          .method(Method.CARD, Scene.WEB)
+          .timeExpire(Instant.ofEpochSecond(9));
+  private HttpServer server;
+  private String url;
+  private PayswitchClient client;
+
+  static {
+    // An application may set this, and then the JDK resends payments by itself.
+    System.setProperty("jdk.httpclient.enableAllMethodRetry", "true");
+    System.setProperty("sun.net.httpserver.nodelay", "true");
+  }
+
+  @BeforeEach
+  void start() throws IOException {
+    server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+    server.createContext(
+        "/",
+        exchange -> {
+          headers.add(exchange.getRequestHeaders());
+          requests.add(
+              exchange.getRequestURI()
+                  + " "
+                  + new String(exchange.getRequestBody().readAllBytes(), UTF_8));
+          script.remove().handle(exchange);
+        });
+    server.start();
+    url = "http://127.0.0.1:" + server.getAddress().getPort();
+    client = builder().build();
+  }
+
+  @AfterEach
+  void stop() {
+    client.close();
+    server.stop(0);
+  }
+
+  private PayswitchClient.Builder builder() {
+    return PayswitchClient.builder(new HttpTransport(List.of(url + "/a", url + "/b/"), "token\n"))
+        .timeout(Duration.ofHours(1));
+  }
+
+  private void expect(HttpHandler... responses) {
+    script.addAll(List.of(responses));
+  }
+
+  private static HttpHandler respond(int status, String type, String body) {
+    return exchange -> {
+      exchange.getResponseHeaders().add("Content-Type", type);
+      exchange.sendResponseHeaders(status, 0);
+      exchange.getResponseBody().write(body.replace('\'', '"').getBytes(UTF_8));
+      exchange.close();
+    };
+  }
+
+  private static HttpHandler ok(String body) {
+    return respond(200, "application/json", body);
+  }
+
+  private static HttpHandler problem(String code, String money, String again, String more) {
+    return respond(
+        422,
+        "application/problem+json",
+        String.format("{'code':'%s','money':'%s','again':'%s'%s}", code, money, again, more));
+  }
+
+  @Test
+  void rejectionAfterAnyUnansweredAttemptIsUnknown() {
+    for (HttpHandler first :
+        List.<HttpHandler>of(
+            HttpExchange::close,
+            respond(502, "text/html", "<html>Bad Gateway"),
+            respond(403, "text/html", "<html>"),
+            respond(307, "text/html", ""),
+            respond(400, "application/problem+json", "{'title':'from a proxy'}"),
+            ok(""),
+            ok("{}"),
+            ok("<html>"),
+            ok(PAID.substring(0, 30)),
+            ok(PAID.replace("o|1", "other")),
+            ok(PAID + " ".repeat(1 << 20)),
+            problem("NO_LEADER", "possibly", "same", ""),
+            problem("NEW", "new", "same", ""))) {
+      expect(first, problem("OVERLOADED", "no", "same", ""), EXPIRED);
+      var unknown = assertThrows(OutcomeUnknownException.class, () -> client.pay(order));
+      assertEquals(Optional.of("EXPIRED"), unknown.getLastCode());
+    }
+  }
+
+  @Test
+  void silentResendOnReusedConnectionIsUnknown() throws Exception {
+    expect(ok(PAID), HttpExchange::close, EXPIRED);
+    client.pay(order);
+    assertThrows(OutcomeUnknownException.class, () -> client.pay(order));
+  }
+
+  @Test
+  void stalledBodyTimesOut() throws Exception {
+    expect(ok(PAID));
+    client.pay(order);
+    expect(exchange -> exchange.sendResponseHeaders(200, 100));
+    assertThrows(
+        OutcomeUnknownException.class, () -> client.withTimeout(Duration.ofSeconds(1)).pay(order));
+  }
+
+  @Test
+  void cleanRejectionsStayRejections() throws IOException {
+    try (var refusing = new Socket()) {
+      refusing.bind(new InetSocketAddress("127.0.0.1", 0));
+      client =
+          PayswitchClient.http(List.of("http://127.0.0.1:" + refusing.getLocalPort(), url), "t");
+      expect(
+          problem("NEW", "no", "same", ""),
+          problem("IDEMPOTENCY_CONFLICT", "no", "never", ",'field':'amount','existing':" + PAID));
+      var rejection = assertThrows(RejectedException.class, () -> client.pay(order));
+      assertEquals(Optional.of("amount"), rejection.getField());
+      assertEquals(PaymentState.PAID, rejection.getExisting().orElseThrow().getState());
+    }
+  }
+
+  @Test
+  void failsOverWithTheSameContentAndSignature() throws Exception {
+    client = builder().keys(m -> List.of(MerchantKey.hmac(1, "ab".repeat(16)))).build();
+    expect(
+        exchange -> {
+          order.subject("changed");
+          respond(502, "text/html", "").handle(exchange);
+        },
+        ok(PAID));
+    assertEquals(5, client.pay(order).getAmount());
+    assertEquals(requests.take().replace("/a/", "/b/"), requests.take());
+    assertEquals(signedAt(0), signedAt(1));
+    assertNull(headers.get(0).get("Authorization"));
+  }
+
+  private String signedAt(int request) {
+    return headers.get(request).getFirst("Payswitch-Signature").split(", ")[1];
+  }
+
+  @Test
+  void signsAnewOnceButNeverPostdatesPayments() {
+    client = builder().keys(m -> List.of(MerchantKey.hmac(1, "ab".repeat(16)))).build();
+    HttpHandler stale = problem("STALE_TIMESTAMP", "no", "signed anew", "");
+    expect(problem("OVERLOADED", "no", "same", ""), stale, stale);
+    assertThrows(RejectedException.class, () -> client.pay(order));
+    assertEquals(signedAt(0), signedAt(2));
+    expect(problem("OVERLOADED", "no", "same", ""), stale, stale);
+    assertThrows(RejectedException.class, () -> client.reverse("m", "o|1"));
+    assertNotEquals(signedAt(3), signedAt(5));
+  }
+
+  @Test
+  void stopsIfRetryAfterPassesTheDeadline() {
+    expect(problem("DAILY_CAP_EXCEEDED", "no", "same", ",'retry_after_ms':7200000"));
+    assertEquals(
+        Duration.ofHours(2),
+        assertThrows(RejectedException.class, () -> client.pay(order)).getRetryAfter());
+    for (String pause : List.of("7200", "Fri, 1 Jan 2100 00:00:00 GMT")) {
+      expect(
+          exchange -> {
+            exchange.getResponseHeaders().add("Retry-After", pause);
+            respond(503, "text/html", "").handle(exchange);
+          });
+      assertThrows(OutcomeUnknownException.class, () -> client.pay(order));
+    }
+    assertEquals(3, requests.size());
+  }
+
+  @Test
+  void queriesAreRejectedOnlyConclusively() {
+    expect(
+        ok(""),
+        problem("ORDER_NOT_FOUND", "no", "never", ""),
+        problem("INTERNAL", "no", "ask first", ""));
+    assertThrows(RejectedException.class, () -> client.query("m", "o|1"));
+    assertThrows(OutcomeUnknownException.class, () -> client.refresh("m", "o|1"));
+  }
+
+  @Test
+  void waitsThroughUnknownStates() throws Exception {
+    String open = PAID.replace("true", "false");
+    expect(
+        ok(open.replace("PAID", "NEW")),
+        ok(open.replace("PAID", "NEW")),
+        ok(open.replace("PAID", "AUTHORISED")));
+    assertEquals(PaymentState.UNKNOWN, client.query("m", "o|1").getState());
+    assertEquals(PaymentState.AUTHORISED, client.waitPayment("m", "o|1").getState());
+    assertNull(headers.get(0).getFirst("Prefer"));
+    assertEquals("wait=10", headers.get(1).getFirst("Prefer"));
+    expect(ok(open.replace("PAID", "PROCESSING")), ok(open.replace("PAID", "WAIT_PAYER")));
+    assertEquals(PaymentState.WAIT_PAYER, client.waitForOffer("m", "o|1").getState());
+  }
+
+  @Test
+  void limitsPendingCallsAndEndsThemOnClose() throws Exception {
+    client = builder().maxPendingCalls(2).attemptTimeout(Duration.ofHours(1)).build();
+    expect(problem("NO_LEADER", "possibly", "same", ",'retry_after_ms':600000"), exchange -> {});
+    var calls = new ArrayList<CompletableFuture<Payment>>();
+    for (int i = 0; i < 2; i++) {
+      calls.add(client.payAsync(order));
+      requests.take();
+    }
+    assertEquals(
+        "TOO_MANY_IN_FLIGHT",
+        assertThrows(RejectedException.class, () -> client.pay(order)).getCode());
+    client.close();
+    for (var call : calls) {
+      assertInstanceOf(
+          OutcomeUnknownException.class,
+          assertThrows(ExecutionException.class, call::get).getCause());
+    }
+  }
+
+  @Test
+  void interruptionIsUnknown() {
+    Thread caller = Thread.currentThread();
+    expect(exchange -> caller.interrupt());
+    assertThrows(OutcomeUnknownException.class, () -> client.pay(order));
+    assertTrue(Thread.interrupted());
+  }
+
+  @Test
+  void invalidRequestsAreNotSent() {
+    for (String id : Arrays.asList(null, "", "..", "o/close", "o?x", "é", "x".repeat(33))) {
+      assertThrows(RejectedException.class, () -> client.reverse("m", id));
+    }
+    assertThrows(RejectedException.class, () -> client.capture("m", "o", 0, "CNY"));
+    assertThrows(RejectedException.class, () -> client.pay(new PaymentRequest("m", "o", 1, "CNY")));
+    assertThrows(RejectedException.class, () -> client.pay(order.subject("&".repeat(43))));
+    assertTrue(requests.isEmpty());
+  }
+}

@@ -1,0 +1,267 @@
+package io.payswitch.quic;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.google.gson.FieldNamingPolicy;
+import com.google.gson.Gson;
+import com.google.gson.GsonBuilder;
+import io.payswitch.Event;
+import io.payswitch.HttpTransport;
+import io.payswitch.Link;
+import io.payswitch.LinkRequest;
+import io.payswitch.MerchantKey;
+import io.payswitch.Method;
+import io.payswitch.NewLink;
+import io.payswitch.Offer;
+import io.payswitch.OutcomeUnknownException;
+import io.payswitch.Payment;
+import io.payswitch.PaymentRequest;
+import io.payswitch.PayswitchClient;
+import io.payswitch.Refund;
+import io.payswitch.RefundRequest;
+import io.payswitch.RejectedException;
+import io.payswitch.Scene;
+import io.payswitch.ShareRequest;
+import io.payswitch.Transaction;
+import io.payswitch.Transport;
+import io.payswitch.WebhookVerifier;
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.net.InetAddress;
+import java.nio.file.Path;
+import java.security.SignatureException;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+
+/** Runs the shared scenario's commands, which arrive as JSON lines, through the public API. */
+final class Driver {
+  private static final Gson JSON =
+      new GsonBuilder()
+          .setFieldNamingPolicy(FieldNamingPolicy.LOWER_CASE_WITH_UNDERSCORES)
+          .create();
+
+  private final Transport transport;
+  private final PayswitchClient shared;
+
+  private Driver(Settings settings) {
+    if (settings.transport.equals("http")) {
+      transport = new HttpTransport(settings.urls, settings.token);
+    } else {
+      var sites = new HashMap<Integer, String>();
+      settings.sites.forEach(address -> sites.put(sites.size() + 1, address));
+      transport =
+          QuicTransport.connect(
+              sites, Path.of(settings.ca), Path.of(settings.cert), Path.of(settings.key));
+    }
+    var keys = new HashMap<String, List<MerchantKey>>();
+    settings.keys.forEach((merchant, key) -> keys.put(merchant, List.of(key.parse())));
+    shared =
+        PayswitchClient.builder(transport)
+            .keys(keys::get)
+            .attemptTimeout(Duration.ofMillis(settings.attemptTimeoutMs))
+            .build();
+  }
+
+  public static void main(String[] args) throws IOException {
+    var in = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+    var driver = new Driver(JSON.fromJson(in.readLine(), Settings.class));
+    try {
+      for (String line = in.readLine(); line != null; line = in.readLine()) {
+        Command command = JSON.fromJson(line, Command.class);
+        driver.run(command).whenComplete((value, error) -> report(command.id, value, error));
+      }
+    } finally {
+      driver.shared.close();
+    }
+  }
+
+  private CompletableFuture<?> run(Command c) throws IOException {
+    PayswitchClient client = shared.withTimeout(Duration.ofMillis(c.timeoutMs));
+    switch (c.op) {
+      case "pay":
+        return client.payAsync(c.payment());
+      case "authorise":
+        return client.authoriseAsync(c.payment());
+      case "capture":
+        return client.captureAsync(c.mchId, c.outTradeNo, c.amount, c.currency);
+      case "query":
+        return client.queryAsync(c.mchId, c.outTradeNo);
+      case "wait":
+        return client.waitPaymentAsync(c.mchId, c.outTradeNo);
+      case "close":
+        return client.closePaymentAsync(c.mchId, c.outTradeNo);
+      case "reverse":
+        return client.reverseAsync(c.mchId, c.outTradeNo);
+      case "refund":
+        return client.refundAsync(
+            new RefundRequest(c.mchId, c.outTradeNo, c.outRefundNo, c.amount, c.currency)
+                .reason(c.reason));
+      case "query_refund":
+        return client.queryRefundAsync(c.mchId, c.outTradeNo, c.outRefundNo);
+      case "wait_refund":
+        return client.waitRefundAsync(c.mchId, c.outTradeNo, c.outRefundNo);
+      case "share":
+        return client.shareAsync(c.share().description(c.description));
+      case "query_share":
+        return client.queryShareAsync(c.mchId, c.outTradeNo, c.outShareNo);
+      case "wait_share":
+        return client.waitShareAsync(c.mchId, c.outTradeNo, c.outShareNo);
+      case "create_link":
+        return client.createLinkAsync(
+            new LinkRequest(
+                c.mchId,
+                c.outTradeNo,
+                c.amount,
+                c.currency,
+                c.subject,
+                Instant.ofEpochMilli(c.timeExpire)));
+      case "query_link":
+        return client.queryLinkAsync(c.mchId, c.outTradeNo);
+      case "close_link":
+        return client.closeLinkAsync(c.mchId, c.outTradeNo);
+      case "subscribe":
+        return CompletableFuture.completedFuture(
+            ((QuicTransport) transport)
+                .subscribe(event -> print(Map.of("event", describe(event)))));
+      case "verify_webhook":
+        return verify(c);
+      default:
+        throw new IllegalArgumentException(c.op);
+    }
+  }
+
+  private static CompletableFuture<Event> verify(Command c) {
+    try {
+      return CompletableFuture.completedFuture(
+          new WebhookVerifier(c.secret).verify(c.headers::get, c.body.getBytes(UTF_8)));
+    } catch (SignatureException e) {
+      return CompletableFuture.failedFuture(e);
+    }
+  }
+
+  private static void report(long id, Object value, Throwable error) {
+    Map<String, Object> out = describe(value);
+    out.put("id", id);
+    out.put(
+        "result",
+        error == null ? "ok" : error instanceof OutcomeUnknownException ? "unknown" : "rejected");
+    out.put("detail", Objects.toString(error, null));
+    if (error instanceof RejectedException) {
+      var rejection = (RejectedException) error;
+      out.put("code", rejection.getCode());
+      rejection.getExisting().ifPresent(payment -> out.put("existing", payment.getState()));
+    }
+    print(out);
+  }
+
+  private static Map<String, Object> describe(Object value) {
+    var out = new HashMap<String, Object>();
+    if (value instanceof Transaction) {
+      var t = (Transaction) value;
+      out.putAll(
+          Map.of("state", t.getStateName(), "amount", t.getAmount(), "replayed", t.isReplayed()));
+    }
+    if (value instanceof Payment) {
+      var payment = (Payment) value;
+      out.put("refunded", payment.getRefunded());
+      out.put("transaction_id", payment.getTransactionId().orElse(null));
+      out.put("offer", payment.getOffer().map(Offer::getData).orElse(null));
+    } else if (value instanceof Refund) {
+      out.put("refunded", ((Refund) value).getRefunded());
+      out.put("transaction_id", ((Refund) value).getTransactionId());
+    } else if (value instanceof NewLink) {
+      out.put("url", ((NewLink) value).getUrl());
+    } else if (value instanceof Link) {
+      out.putAll(Map.of("state", ((Link) value).getState(), "amount", ((Link) value).getAmount()));
+    } else if (value instanceof Event) {
+      var event = (Event) value;
+      out.put("mch_id", event.getMchId());
+      out.put("out_trade_no", event.getOutTradeNo());
+      out.put("out_refund_no", event.getOutRefundNo().orElse(""));
+      out.putAll(Map.of("state", event.getState(), "amount", event.getAmount()));
+    }
+    return out;
+  }
+
+  private static void print(Object line) {
+    System.out.println(JSON.toJson(line));
+  }
+
+  private static final class Settings {
+    String transport;
+    List<String> urls;
+    String token;
+    List<String> sites;
+    String ca;
+    String cert;
+    String key;
+    long attemptTimeoutMs;
+    Map<String, Key> keys = Map.of();
+  }
+
+  private static final class Key {
+    int id;
+    String algorithm;
+    String secret;
+
+    MerchantKey parse() {
+      return algorithm.equals("hmac")
+          ? MerchantKey.hmac(id, secret)
+          : MerchantKey.ed25519(id, secret);
+    }
+  }
+
+  private static final class Command {
+    long id;
+    String op;
+    long timeoutMs = 30_000;
+    String mchId;
+    String outTradeNo;
+    String outRefundNo;
+    String outShareNo;
+    long amount;
+    String currency;
+    Method method;
+    Scene scene;
+    long timeExpire;
+    String payerToken;
+    String clientIp;
+    String deviceId;
+    String subject;
+    boolean notify;
+    Map<String, String> tags = Map.of();
+    String reason;
+    String receiver;
+    String description;
+    boolean finish;
+    String secret;
+    Map<String, String> headers;
+    String body;
+
+    PaymentRequest payment() throws IOException {
+      var request =
+          new PaymentRequest(mchId, outTradeNo, amount, currency)
+              .method(method, scene)
+              .timeExpire(Instant.ofEpochMilli(timeExpire))
+              .payerToken(payerToken)
+              .deviceId(deviceId)
+              .notify(notify);
+      tags.forEach(request::tag);
+      Optional.ofNullable(subject).ifPresent(request::subject);
+      return clientIp == null ? request : request.clientIp(InetAddress.getByName(clientIp));
+    }
+
+    ShareRequest share() {
+      return finish
+          ? ShareRequest.finish(mchId, outTradeNo, outShareNo)
+          : new ShareRequest(mchId, outTradeNo, outShareNo, amount, currency, receiver);
+    }
+  }
+}

@@ -1,0 +1,324 @@
+package io.payswitch.quic;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import io.netty.buffer.ByteBuf;
+import io.netty.buffer.Unpooled;
+import io.netty.channel.ChannelFuture;
+import io.netty.handler.codec.quic.QuicStreamChannel;
+import io.payswitch.MerchantKey;
+import io.payswitch.Method;
+import io.payswitch.OutcomeUnknownException;
+import io.payswitch.Payment;
+import io.payswitch.PaymentRequest;
+import io.payswitch.PaymentState;
+import io.payswitch.PayswitchClient;
+import io.payswitch.RejectedException;
+import io.payswitch.Scene;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.security.KeyStore;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.Base64;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeUnit;
+import java.util.function.UnaryOperator;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.io.TempDir;
+
+/** The client's timeouts exceed the tests', so no retry here is caused by a timeout. */
+@Timeout(30)
+class QuicTransportTest {
+  private static final String PAID = "pay: paid";
+  private static final int SHARD = 11;
+  private static final String MERCHANT =
+      Stream.iterate(0, i -> i + 1)
+          .map(i -> "m" + i)
+          .filter(m -> Frames.shard(m, 12) == SHARD)
+          .findFirst()
+          .orElseThrow();
+
+  private static Path pem;
+
+  private final Map<Integer, FakeSite> sites = new HashMap<>();
+  private QuicTransport transport;
+  private PayswitchClient client;
+
+  /** One self-signed certificate serves as the CA, the gateway, and sites 1 and 3. */
+  @BeforeAll
+  static void createCertificate(@TempDir Path dir) throws Exception {
+    var command = new ArrayList<>(List.of(System.getProperty("java.home") + "/bin/keytool"));
+    command.addAll(
+        List.of(
+            "-genkeypair -keyalg EC -dname CN=test -keystore store -storepass password"
+                .split(" ")));
+    command.addAll(List.of("-ext", "san=dns:site-1.site.payswitch,dns:site-3.site.payswitch"));
+    assertEquals(0, new ProcessBuilder(command).directory(dir.toFile()).start().waitFor());
+    char[] password = "password".toCharArray();
+    var store = KeyStore.getInstance(dir.resolve("store").toFile(), password);
+    pem =
+        Files.writeString(
+            dir.resolve("all.pem"),
+            armor("CERTIFICATE", store.getCertificate("mykey").getEncoded())
+                + armor("PRIVATE KEY", store.getKey("mykey", password).getEncoded()));
+  }
+
+  private static String armor(String label, byte[] der) {
+    return String.format(
+        "-----BEGIN %s-----%n%s%n-----END %1$s-----%n",
+        label, Base64.getMimeEncoder().encodeToString(der));
+  }
+
+  private FakeSite site(int id, UnaryOperator<ByteBuf> editHello) throws Exception {
+    sites.put(id, new FakeSite(pem, editHello.apply(Vectors.frame("hello").setByte(22, id))));
+    return sites.get(id);
+  }
+
+  private FakeSite site(int id) throws Exception {
+    return site(id, hello -> hello);
+  }
+
+  private void connect(FakeSite... awaited) throws InterruptedException {
+    var addresses = new HashMap<Integer, String>();
+    sites.forEach((id, site) -> addresses.put(id, site.address()));
+    transport = QuicTransport.connect(addresses, pem, pem, pem);
+    var keys = List.of(MerchantKey.hmac(1, "ab".repeat(16)));
+    client =
+        PayswitchClient.builder(transport)
+            .keys(merchant -> keys)
+            .timeout(Duration.ofHours(1))
+            .attemptTimeout(Duration.ofHours(1))
+            .build();
+    for (FakeSite site : awaited) {
+      site.pings.acquire();
+    }
+  }
+
+  @AfterEach
+  void close() {
+    client.close();
+    sites.values().forEach(FakeSite::close);
+  }
+
+  private CompletableFuture<Payment> pay() {
+    return pay(client);
+  }
+
+  private static CompletableFuture<Payment> pay(PayswitchClient client) {
+    return client.payAsync(
+        new PaymentRequest(MERCHANT, "o", 1999, "CNY")
+            .method(Method.CARD, Scene.WEB)
+            .timeExpire(Instant.now()));
+  }
+
+  /** Sends a control frame ahead of a response, so that the client has seen it afterwards. */
+  private void announce(FakeSite site, ByteBuf frame) throws Exception {
+    final var call = pay();
+    var request = site.received.take();
+    site.announce(frame);
+    request.respond(PAID);
+    call.get();
+  }
+
+  private void assertPaidAt(FakeSite site, CompletableFuture<Payment> call) throws Exception {
+    site.received.take().respond(PAID);
+    assertEquals(PaymentState.PAID, call.get().getState());
+  }
+
+  private static RejectedException rejection(CompletableFuture<?> call) {
+    return assertInstanceOf(
+        RejectedException.class, assertThrows(ExecutionException.class, call::get).getCause());
+  }
+
+  private static void assertUnknown(CompletableFuture<?> call) {
+    assertInstanceOf(
+        OutcomeUnknownException.class,
+        assertThrows(ExecutionException.class, call::get).getCause());
+  }
+
+  private static ByteBuf leader(int site, long term) {
+    return Frames.header(Unpooled.buffer(), Frames.LEADER, 0, 13)
+        .writeShortLE(1)
+        .writeShortLE(SHARD)
+        .writeByte(site)
+        .writeLongLE(term);
+  }
+
+  @Test
+  void newLeaderGetsTheSameBytesAndItsRejectionSettlesNothing() throws Exception {
+    FakeSite one = site(1, hello -> hello.writeBytes(leader(1, 1)));
+    FakeSite three = site(3);
+    connect(one, three);
+    final var call = pay();
+    var first = one.received.take();
+    three.announce(Vectors.frame("leaders"));
+    var second = three.received.take();
+    assertEquals(first.body, second.body);
+    second.respond("pay refused: EXPIRED");
+    assertUnknown(call);
+
+    announce(
+        three,
+        leader(1, 2)
+            .writeBytes(Vectors.frame("leaders: none"))
+            .writeBytes(Vectors.frame("leaders: one"))
+            .writeBytes(leader(1, 3))
+            .writeBytes(Frames.simple(0x7e, 0, 1)));
+    assertPaidAt(three, pay());
+  }
+
+  @Test
+  void followsHintsAndLeavesSilentSites() throws Exception {
+    FakeSite one = site(1);
+    FakeSite three = site(3);
+    connect(one, three);
+    var call = pay();
+    one.received.take().respond(Vectors.frame(PAID).setByte(Frames.HEADER + 55, 3));
+    call.get();
+    call = pay();
+    three.received.take();
+    three.silent = true;
+    assertPaidAt(one, call);
+  }
+
+  @Test
+  void goawayCollectsResponsesAndReconnects() throws Exception {
+    FakeSite one = site(1);
+    connect();
+    final var before = pay();
+    var old = one.received.take();
+    announce(one, Vectors.frame("goaway: DRAINING").setIntLE(20, 60_000));
+    pay();
+    assertNotEquals(old.stream.parent(), one.received.take().stream.parent());
+    old.respond("pay refused: EXPIRED");
+    assertEquals("EXPIRED", rejection(before).getCode());
+  }
+
+  @Test
+  void throttleRejectsNewRequestsButNotRetries() throws Exception {
+    FakeSite one = site(1);
+    connect(one, site(3));
+    final var call = pay();
+    var request = one.received.take();
+    announce(one, Vectors.frame("throttle").setIntLE(16, 0).setIntLE(20, 60_000));
+    assertEquals("OVERLOADED", rejection(pay()).getCode());
+    request.respond(Vectors.frame("pay refused: OVERLOADED").setIntLE(20, 1));
+    request = one.received.take();
+    one.announce(Vectors.frame("throttle"));
+    request.respond(PAID);
+    call.get();
+    assertPaidAt(one, pay());
+  }
+
+  @Test
+  void timedOutRequestsStillCountAsInFlight() throws Exception {
+    FakeSite one = site(1, hello -> hello.setIntLE(16, 1));
+    connect();
+    assertPaidAt(one, pay());
+    assertUnknown(pay(client.withTimeout(Duration.ofSeconds(2))));
+    assertEquals("TOO_MANY_IN_FLIGHT", rejection(pay()).getCode());
+  }
+
+  @Test
+  void brokenStreamsAndClosingLeaveTheOutcomeUnknown() throws Exception {
+    FakeSite one = site(1);
+    connect();
+    final var call = pay();
+    one.received.take().respond(Frames.simple(0x90, 0, 300));
+    one.received.take().respond(Frames.simple(0x90, 0).setIntLE(0, Frames.BODY_MAX + 1));
+    ((QuicStreamChannel) one.received.take().stream).shutdownOutput(7);
+    one.received.take().stream.close();
+    one.received.take();
+    client.close();
+    assertUnknown(call);
+    assertEquals("NO_SITE", rejection(pay()).getCode());
+  }
+
+  @Test
+  void certificateMustNameTheSite() throws Exception {
+    site(2);
+    connect();
+    assertEquals("NO_SITE", rejection(pay(client.withTimeout(Duration.ofMillis(100)))).getCode());
+  }
+
+  @Test
+  void neverFailsOverToAnotherCluster() throws Exception {
+    FakeSite one = site(1);
+    FakeSite three = site(3, hello -> hello.setLongLE(32, 5));
+    connect();
+    pay();
+    var used = new ArrayList<FakeSite>();
+    while (used.size() < 8) {
+      for (FakeSite site : List.of(one, three)) {
+        var request = site.received.poll(10, TimeUnit.MILLISECONDS);
+        if (request != null) {
+          used.add(site);
+          request.respond(Vectors.frame("pay refused: DRAINING").setIntLE(20, 0));
+        }
+      }
+    }
+    assertEquals(1, new HashSet<>(used).size());
+  }
+
+  @Test
+  void resubscribesAndAcknowledgesOnlyHandledEvents() throws Exception {
+    FakeSite one = site(1);
+    connect();
+    final var subscription = transport.subscribe(event -> event.getOutRefundNo().orElseThrow());
+    one.received.take().respond("error frame: OVERLOADED");
+    var feed = one.received.take();
+    feed.respond("subscribed");
+    feed.respond("event: paid");
+    feed.respond("event: refunded");
+    var ack = one.received.take();
+    assertEquals(Frames.ACK, ack.kind);
+    assertEquals(78, ack.body.readLongLE());
+    subscription.close();
+    feed.stream.closeFuture().sync();
+  }
+
+  @Test
+  void blockedHandlerPausesEventsButNotPayments() throws Exception {
+    final FakeSite one = site(1);
+    connect();
+    var gate = new CountDownLatch(1);
+    var handled = new CountDownLatch(8000);
+    transport.subscribe(
+        event -> {
+          gate.await();
+          handled.countDown();
+        });
+    ByteBuf event = Vectors.frame("event: paid");
+    ByteBuf events = Unpooled.buffer();
+    for (int i = 0; i < handled.getCount(); i++) {
+      events.writeBytes(event.duplicate());
+    }
+    ChannelFuture written = one.received.take().respond(events);
+    try {
+      // A PING shows that the client has stopped receiving.
+      one.pings.drainPermits();
+      one.pings.acquire(2);
+      assertFalse(written.isDone());
+      assertPaidAt(one, pay());
+    } finally {
+      gate.countDown();
+    }
+    handled.await();
+  }
+}
