@@ -111,7 +111,10 @@ func connect(s settings) *driver {
 	for i, address := range s.Sites {
 		config.Sites[i+1] = address
 	}
-	client := must(quic.Dial(context.Background(), config))
+	client, err := quic.Dial(context.Background(), config)
+	if err != nil { // handshakes can time out on a busy machine
+		client = must(quic.Dial(context.Background(), config))
+	}
 	return &driver{Client: client.Client, quic: client}
 }
 

@@ -1,0 +1,227 @@
+package payswitch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+)
+
+const paidBody = `{"state":"PAID","final":true,"mch_id":"m","out_trade_no":"o","added":[1]}`
+
+var (
+	background = context.Background()
+	purchase   = PaymentRequest{
+		MchID: "m", OutTradeNo: "o", Amount: 1, Currency: "CNY", Method: MethodCard, Scene: SceneWeb,
+		TimeExpire: time.UnixMilli(1), Tags: map[string]string{"a": "1", "b": "2"},
+	}
+
+	paid    = respond(200, "application/json", paidBody)
+	expired = problem("EXPIRED", "no", "never")
+	busy    = problem("OVERLOADED", "no", "same")
+	stale   = problem("STALE_TIMESTAMP", "no", "signed anew")
+	html502 = respond(502, "text/html", "<html>")
+)
+
+type script []http.HandlerFunc
+
+func respond(status int, mediaType, body string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", mediaType)
+		w.WriteHeader(status)
+		io.WriteString(w, body)
+	}
+}
+
+func problem(code, money, again string) http.HandlerFunc {
+	return respond(400, "application/problem+json", fmt.Sprintf(`{"code":%q,"money":%q,"again":%q}`, code, money, again))
+}
+
+func withHeader(name, value string, next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set(name, value)
+		next(w, r)
+	}
+}
+
+func reset(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
+
+func hang(_ http.ResponseWriter, r *http.Request) {
+	io.Copy(io.Discard, r.Body)
+	<-r.Context().Done()
+}
+
+// serve starts a server that demands exactly one request for each step.
+func serve(t *testing.T, steps ...http.HandlerFunc) string {
+	queue := make(chan http.HandlerFunc, len(steps))
+	for _, step := range steps {
+		queue <- step
+	}
+	close(queue)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		step, ok := <-queue
+		if !ok {
+			t.Error("one request too many")
+			step = expired
+		}
+		step(w, r)
+	}))
+	t.Cleanup(func() {
+		server.Close()
+		if len(queue) > 0 {
+			t.Errorf("%d requests are missing", len(queue))
+		}
+	})
+	return server.URL
+}
+
+// unreachable returns a URL whose TLS handshake fails.
+func unreachable(t *testing.T) string { return strings.Replace(serve(t), "http", "https", 1) }
+
+func connect(t *testing.T, urls ...string) *Client {
+	key, _ := HMACKey(1, make([]byte, 32))
+	client, err := NewHTTP(HTTPConfig{URLs: urls, Options: Options{Keys: func(string) []Key { return []Key{key} }}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { client.Close() })
+	return client
+}
+
+func outcome(p *Payment, err error) string {
+	if rejected := new(RejectedError); errors.As(err, &rejected) {
+		return strings.TrimSpace(string(rejected.Code) + " " + rejected.Field)
+	}
+	if errors.As(err, new(*OutcomeUnknownError)) {
+		return "unknown"
+	}
+	return string(p.State)
+}
+
+func expect(t *testing.T, got, want string) {
+	t.Helper()
+	if got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestThreeResults(t *testing.T) {
+	ok := func(old, changed string) http.HandlerFunc {
+		return respond(200, "application/json", strings.Replace(paidBody, old, changed, 1))
+	}
+	tomorrow := time.Now().Add(24 * time.Hour).UTC().Format(http.TimeFormat)
+	for name, c := range map[string]struct {
+		steps      script
+		pay, query string
+	}{
+		"recovers":          {script{reset, html502, busy, paid}, "PAID", "PAID"},
+		"only rejections":   {script{busy, expired}, "EXPIRED", "EXPIRED"},
+		"reset":             {script{reset, busy, expired}, "unknown", "EXPIRED"},
+		"reset after reuse": {script{busy, reset, expired}, "unknown", "EXPIRED"},
+		"HTML 502":          {script{html502, expired}, "unknown", "EXPIRED"},
+		"HTML 200":          {script{respond(200, "text/html", "<html>"), expired}, "unknown", "EXPIRED"},
+		"redirect":          {script{withHeader("Location", "/", respond(307, "", "")), expired}, "unknown", "EXPIRED"},
+		"foreign problem":   {script{problem("DENIED", "", ""), expired}, "unknown", "EXPIRED"},
+		"another order":     {script{ok(`"o"`, `"p"`), expired}, "unknown", "EXPIRED"},
+		"huge body":         {script{ok("1", strings.Repeat(" ", responseMax)), expired}, "unknown", "EXPIRED"},
+		"no leader":         {script{problem("NO_LEADER", "possibly", "same"), expired}, "unknown", "EXPIRED"},
+		"new state":         {script{ok("PAID", "NEW")}, "NEW", "NEW"},
+		"new code":          {script{problem("NEW", "no", "new")}, "NEW", "NEW"},
+		"new money":         {script{problem("NEW", "new", "never")}, "unknown", "unknown"},
+		"signs anew once":   {script{stale, stale}, "STALE_TIMESTAMP", "STALE_TIMESTAMP"},
+		"long Retry-After":  {script{withHeader("Retry-After", "3600", busy)}, "OVERLOADED", "unknown"},
+		"Retry-After date":  {script{withHeader("Retry-After", tomorrow, html502)}, "unknown", "unknown"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			expect(t, outcome(connect(t, serve(t, c.steps...)).Pay(background, purchase)), c.pay)
+			expect(t, outcome(connect(t, serve(t, c.steps...)).Query(background, "m", "o")), c.query)
+		})
+	}
+}
+
+func TestRetriesKeepTheContentAndTimestamp(t *testing.T) {
+	sent := make(chan string, 3)
+	record := func(next http.HandlerFunc) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			sent <- r.URL.Path + string(body) + strings.Fields(r.Header.Get("Payswitch-Signature"))[1]
+			next(w, r)
+		}
+	}
+	connect(t, serve(t, record(reset), record(stale), record(paid))).Pay(background, purchase)
+	first := <-sent
+	expect(t, <-sent, first)
+	expect(t, <-sent, first)
+}
+
+func TestFailover(t *testing.T) {
+	expect(t, outcome(connect(t, unreachable(t), serve(t, expired)).Pay(background, purchase)), "EXPIRED")
+	client := connect(t, serve(t, html502), serve(t, paid, paid))
+	for range 2 {
+		expect(t, outcome(client.Pay(background, purchase)), "PAID")
+	}
+}
+
+func TestNothingSent(t *testing.T) {
+	client := connect(t, unreachable(t))
+	client.options.Timeout = 50 * time.Millisecond
+	expect(t, outcome(client.Pay(background, purchase)), "NO_SITE")
+	client.Close()
+	if _, err := client.Pay(background, purchase); !errors.Is(err, ErrClosed) {
+		t.Error(err)
+	}
+}
+
+// An errgroup cancels its calls with the first one's error as the cause.
+func TestCancellationByAnotherCallsRejection(t *testing.T) {
+	ctx, cancel := context.WithCancelCause(background)
+	client := connect(t, serve(t, func(w http.ResponseWriter, r *http.Request) {
+		cancel(fmt.Errorf("another order: %w", invalid("amount")))
+		hang(w, r)
+	}))
+	payment, err := client.Pay(ctx, purchase)
+	expect(t, outcome(payment, err), "unknown")
+	if !errors.Is(err, context.Canceled) {
+		t.Error(err)
+	}
+}
+
+func TestWait(t *testing.T) {
+	open := respond(202, "application/json", `{"state":"WAIT_PAYER","mch_id":"m","out_trade_no":"o"}`)
+	prefers := func(want string) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			expect(t, r.Header.Get("Prefer"), want)
+			open(w, r)
+		}
+	}
+	ctx, cancel := context.WithCancel(background)
+	cancels := func(w http.ResponseWriter, r *http.Request) { cancel(); open(w, r) }
+	client := connect(t, serve(t, prefers("wait-for-offer=10"), prefers("wait=10"), paid, cancels))
+	expect(t, outcome(client.WaitForOffer(ctx, "m", "o")), "WAIT_PAYER")
+	expect(t, outcome(client.Wait(ctx, "m", "o")), "PAID")
+	expect(t, outcome(client.Wait(ctx, "m", "o")), "unknown")
+}
+
+func TestInvalidRequestsAreNotSent(t *testing.T) {
+	client := connect(t, serve(t))
+	for field, spoil := range map[string]func(*PaymentRequest){
+		"mch_id":       func(r *PaymentRequest) { r.MchID = ".." },
+		"out_trade_no": func(r *PaymentRequest) { r.OutTradeNo = "o/refunds/r" },
+		"currency":     func(r *PaymentRequest) { r.Currency = "YUAN" },
+		"method":       func(r *PaymentRequest) { r.Method = "" },
+		"time_expire":  func(r *PaymentRequest) { r.TimeExpire = time.Time{} },
+		"payer_token":  func(r *PaymentRequest) { r.PayerToken = strings.Repeat("x", 256) },
+		"device_id":    func(r *PaymentRequest) { r.DeviceID = "a&b" },
+		"subject":      func(r *PaymentRequest) { r.Subject = "\xff" },
+		"tags":         func(r *PaymentRequest) { r.Tags = map[string]string{"a": strings.Repeat("%", 43)} },
+	} {
+		r := purchase
+		spoil(&r)
+		expect(t, outcome(client.Pay(background, r)), "INVALID_FIELD "+field)
+	}
+}
