@@ -65,7 +65,7 @@ class Driver:
     async def call(self, op: str, **fields: object) -> Json:
         """The reply, with its request under `request`."""
         request: Json = {"id": next(self.ids), "op": op, "timeout_ms": PATIENCE_S * 1000, **fields}
-        future = self.pending[request["id"]] = asyncio.get_running_loop().create_future()
+        future = self.pending[request["id"]] = asyncio.Future[Json]()
         self.requests.put_nowait(request)
         try:
             return await asyncio.wait_for(future, PATIENCE_S + 15) | {"request": request}
