@@ -245,7 +245,10 @@ impl Context<'_> {
     /// it for long.
     fn hold_ms(&self, parts: Parts<'_>) -> Option<u32> {
         let poll = LongPoll::of(parts).filter(|_| kind::is_query(self.waiter.kind))?;
-        let may_hold = self.front.load.may_hold(self.connection.of_gateway.get());
+        // A connection that is full of long polls would carry no payment until they end.
+        let limit = self.front.config.gateway.in_flight_max;
+        let has_room = self.connection.in_flight.get() < limit - limit.div_ceil(8);
+        let may_hold = has_room && self.front.load.may_hold(self.connection.of_gateway.get());
         Some(if may_hold { poll.hold_ms.max(1) } else { 1 })
     }
 

@@ -357,6 +357,28 @@ fn long_polls_leave_half_of_the_room_and_do_not_delay_a_stop() {
 }
 
 #[test]
+fn long_polls_leave_room_on_their_connection() {
+    with_room(16, 1, async |site| {
+        let connections = site.registered(&[1]).await;
+        let stream = connections[0].streams.open().unwrap();
+        let mut poll = query(1);
+        LongPoll { hold_ms: 9, known_state: 2 }.encode(&mut poll);
+        frame::end(&mut poll, 0);
+        // By default, all that an HTTP server sends on one connection are held.
+        connections[0].in_flight.set(crate::config::http::REQUESTS_PER_CLIENT as u32 - 1);
+        assert!((0..2).all(|_| !site.take(&connections[0], &stream, &poll)));
+        let mut waits = Vec::new();
+        eventually_async("the batch is handed over", || {
+            let items = site.handed_in();
+            waits.extend(items.iter().filter_map(Item::origin).map(|it| it.wait_us / 1000));
+            waits.len() == 2
+        })
+        .await;
+        assert_eq!(waits, [9, 1]);
+    });
+}
+
+#[test]
 fn a_gateway_that_is_alone_has_all_of_the_room() {
     with_gateways(1, async |site| {
         let connection = site.registered(&[1]).await.remove(0);
