@@ -17,7 +17,7 @@ const SETTINGS: [(&str, &str); 13] = [
     // Small segments save a gigabyte of disk.
     ("[log]", "[log]\nsegment_mib = 8\nexpect_backups = false"),
     // A site that waits for a core is neither dead nor overloaded.
-    ("[replication]", "[replication]\nelection_ms = 1000"),
+    ("[replication]", "[replication]\nelection_ms = 500"),
     ("[worker]", "[worker]\nqueue_delay_max_ms = 10000"),
     // The bank's payment in doubt waits for operators after seconds, and not after hours.
     (
