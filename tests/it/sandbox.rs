@@ -89,7 +89,7 @@ impl Payer {
 }
 
 /// Scans a link or code with the sandbox's phone, and pays as the page and the sheet would.
-pub fn pay_in_wechat(greeting: &str, url: &str) {
+fn pay_in_wechat(greeting: &str, url: &str) {
     let (app, mut payer) = (labelled(greeting, "wechat"), Payer::default());
     let page = payer.scan(app, url);
     let page = payer.send(&page, "");
@@ -125,7 +125,8 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
     std::fs::write(&keyboard, "").unwrap();
     std::fs::create_dir(&temporary).unwrap();
     let mut command = Command::new("sh");
-    command.args(["-c", r#"exec "$0" sandbox --port-base 0 < "$1""#]).env("TMPDIR", &temporary);
+    let start = r#"exec "$0" sandbox --port-base "${PAYSWITCH_TEST_PORTS:-0}" < "$1""#;
+    command.args(["-c", start]).env("TMPDIR", &temporary);
     command.arg(tests::binaries().join("loadgen")).arg(&keyboard);
     let process = Process::start("sandbox", command, &dir.path().join("out"));
     let mut it = Sandbox { process, keyboard };

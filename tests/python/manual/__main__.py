@@ -7,8 +7,9 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from pathlib import Path
+from unittest import TestCase
 
-from . import values
+from . import ready, values
 from .examples import Examples
 from .pages import PAGES, Block, blocks
 from .sandbox import Sandbox
@@ -33,17 +34,35 @@ def run_blocks(examples: Examples, todo: list[Block]) -> None:
             examples.run(block)
 
 
+def reject_wrong_examples(examples: Examples) -> None:
+    """Tests this test."""
+    for language, text in [
+        ("", "payswitch admin status"),
+        ("python", "print(1)"),
+        ("json", '{"state":"FAILED", ...}'),
+        ("json", '{"state":"PAID"}'),
+        ("console", "$ echo one\ntwo"),
+    ]:
+        examples.output = '{"state":"PAID","amount":1}'
+        with TestCase().assertRaises(AssertionError, msg=text):
+            examples.run(Block(PAGES, 0, language, text))
+
+
 def run_all(sandbox: Sandbox) -> None:
     examples = Examples(sandbox)
+    reject_wrong_examples(examples)
     start, *todo, stop = blocks(FIRST[0])
     for page in FIRST[1:] + sorted(set(PAGES.rglob("*.md")) - set(FIRST)):
         todo += blocks(page)
     examples.run(start)
-    cases = list(values.cases())
+    cases = sorted(values.cases(), key=lambda case: case.expected != ["FAILED"])  # The slowest go first.
     # The examples run meanwhile, so a test value that disturbs other payments fails them.
     with ThreadPoolExecutor(len(cases)) as pool:
         payments = [pool.submit(values.pay, sandbox, case) for case in cases]
         run_blocks(examples, todo)
+        for check in (ready.pay_over_quic, ready.open_an_alipay_order):
+            with checking(check.__name__):
+                check(sandbox)
     for case, payment in zip(cases, payments, strict=True):
         with checking(f"{case.name}: {case.body}"):
             payment.result()

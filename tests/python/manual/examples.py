@@ -169,6 +169,7 @@ class Examples:
         page = self.shop + send("POST", f"{self.shop}/orders").location.removesuffix("/pay")
         self.pay_link(send("GET", f"{page}/pay").location)
         wait_until("the shop's payment", lambda: "payment.paid" in send("GET", page).body)
+        assert send("POST", f"{self.shop}/webhook", '{"type": "refund.success"}').status == 401, "unsigned event"
         # A second click must be a retry: another refund would exceed the payment.
         assert [send("POST", f"{page}/refund").status for _ in range(2)] == [303, 303]
         wait_until("the shop's refund", lambda: "refund.success" in send("GET", page).body)

@@ -25,7 +25,7 @@ def wait_until(what: str, probe: Callable[[], T | None]) -> T:
     deadline = time.monotonic() + WAIT_MAX_SECONDS
     while not (result := probe()):
         assert time.monotonic() < deadline, f"timed out: {what}"
-        time.sleep(0.2)
+        time.sleep(0.1)
     return result
 
 
@@ -117,16 +117,20 @@ class Sandbox:
     def ready(self) -> Any:
         return json.loads((self.folder / "sandbox.json").read_text())
 
+    @property
+    def bearer(self) -> dict[str, str]:
+        return {"Authorization": f"Bearer {self.ready['http']['token']}"}
+
     def call(self, method: str, path: str, body: object = None, headers: dict[str, str] | None = None) -> Any:
-        http = self.ready["http"]
-        headers = headers or {"Authorization": f"Bearer {http['token']}"}
-        return json.loads(send(method, f"{http['url']}/v1/{path}", json.dumps(body) if body else "", headers).body)
+        url = f"{self.ready['http']['url']}/v1/{path}"
+        return json.loads(send(method, url, json.dumps(body) if body else "", headers or self.bearer).body)
 
     def outcome(self, path: str, pending: tuple[str, ...] = ("PROCESSING", "WAIT_PAYER")) -> Any:
         """Queries a payment, refund or share until its state is not pending."""
+        headers = self.bearer | ({"Prefer": "wait=5"} if "WAIT_PAYER" in pending else {})
 
         def query() -> Any:
-            response = self.call("GET", path)
+            response = self.call("GET", path, None, headers)
             is_pending = response.get("state") in pending or response.get("again") == "same"
             return None if is_pending else response
 

@@ -1,8 +1,10 @@
 """Pays every product of testing.md with an ordinary amount and with each test value."""
 
 import re
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass
+from threading import Semaphore
 from typing import Any
 
 from .pages import PAGES, table
@@ -10,6 +12,8 @@ from .sandbox import Sandbox, order
 
 PAGE = PAGES / "testing.md"
 ORDINARY = ["1250", "Ordinary", "`PAID`", "`PAID`", "`PAID`"]
+# A busy machine sheds a larger burst of new payments.
+SENDING = Semaphore(6)
 
 
 @dataclass(frozen=True)
@@ -40,13 +44,19 @@ def cases() -> Iterator[Case]:
 
 
 def pay(sandbox: Sandbox, case: Case) -> None:
-    first = sandbox.call("PUT", case.path, case.body)
+    with SENDING:
+        sent_ms = time.time() * 1000
+        first = sandbox.call("PUT", case.path, case.body)
     assert "state" in first, first
     if "lost" not in case.name and first["state"] != "PROCESSING":
         assert ("offer" in first) == case.has_offer, first
     if case.expected == ["WAIT_PAYER"]:
         return
-    state = sandbox.outcome(case.path)["state"]
+    payment = sandbox.outcome(case.path)
+    state = payment["state"]
+    if case.name == "Paid late":
+        # A lower bound, which a slow machine cannot break.
+        assert payment["finished_at"] > sent_ms + 4_000, payment
     sandbox.receiver.event(sandbox.ready["webhook_secret"], f"payment.{state.lower()}", case.order_id)
     if state == "PAID":
         sandbox.call("PUT", f"{case.path}/refunds/r", {"amount": 100, "currency": "CNY"})
@@ -58,6 +68,3 @@ def check(sandbox: Sandbox, case: Case) -> None:
     """Runs after the late payers have paid, so that an open offer has really been left unpaid."""
     payment = sandbox.outcome(case.path, ("PROCESSING",))
     assert [payment["state"], payment["reason"]][: len(case.expected)] == case.expected, payment
-    if case.name == "Paid late":
-        # A lower bound, which a slow machine cannot break.
-        assert payment["finished_at"] >= case.body["time_expire"] - 1_800_000 + 4_900, payment
