@@ -71,7 +71,7 @@ public final class Main {
       print("conflict", problem.getStatus(), problem.getCode(), existing.getState());
     }
     try {
-      api.close(MERCHANT, order, null, null, null);
+      api.close(MERCHANT, order, null, null);
     } catch (payments.ApiException error) {
       print("close", Problem.fromJson(error.getResponseBody()).getCode());
     }

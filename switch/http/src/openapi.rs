@@ -11,7 +11,7 @@ use super::message::Message;
 use super::problem::{Kind, Problem};
 use super::reply::{Payment, Refund};
 use super::routes::share::{self, SHARE};
-use super::routes::{CAPTURE, CLOSE, Nothing, PAYMENT, PayRequest, REFUND, REVERSE, RefundRequest};
+use super::routes::{CAPTURE, CLOSE, PAYMENT, PayRequest, REFUND, REVERSE, RefundRequest};
 use super::{books, shops, signature};
 use protocol::id::ShortText;
 use serde_json::{Map, Value, json};
@@ -38,7 +38,7 @@ struct Operation {
     method: &'static str,
     id: &'static str,
     about: &'static str,
-    /// Schema of the request's body.
+    /// Schema of the request's body. It is never optional: generated Go would send `null`.
     body: Option<&'static str>,
     /// Schema of the answer.
     answer: &'static str,
@@ -49,15 +49,15 @@ const OPERATIONS: &[Operation] = &[
     Operation { path: PAYMENT, method: "put", id: "pay", about: "Pay. Sent again, it tells what became of the payment.", body: Some("PayRequest"), answer: "Payment" },
     Operation { path: PAYMENT, method: "get", id: "query", about: "The payment as it stands. With `Prefer: wait`, once it is final.", body: None, answer: "Payment" },
     Operation { path: CAPTURE, method: "post", id: "capture", about: "Take all or part of an authorised amount, once. A retry reports the outcome.", body: Some("CaptureRequest"), answer: "Payment" },
-    Operation { path: CLOSE, method: "post", id: "close", about: "Cancel a payment that is not paid.", body: Some("Nothing"), answer: "Payment" },
-    Operation { path: REVERSE, method: "post", id: "reverse", about: "Cancel a payment, or give all of it back when it was just paid.", body: Some("Nothing"), answer: "Payment" },
+    Operation { path: CLOSE, method: "post", id: "close", about: "Cancel a payment that is not paid.", body: None, answer: "Payment" },
+    Operation { path: REVERSE, method: "post", id: "reverse", about: "Cancel a payment, or give all of it back when it was just paid.", body: None, answer: "Payment" },
     Operation { path: REFUND, method: "put", id: "refund", about: "Give money back. Sent again, it tells what became of the refund.", body: Some("RefundRequest"), answer: "Refund" },
     Operation { path: REFUND, method: "get", id: "queryRefund", about: "The refund as it stands. With `Prefer: wait`, once it is final.", body: None, answer: "Refund" },
     Operation { path: SHARE, method: "put", id: "share", about: "Pay a part of a frozen payment to a receiver, or unfreeze the rest. A retry reports the outcome.", body: Some("ShareRequest"), answer: "Share" },
     Operation { path: SHARE, method: "get", id: "queryShare", about: "The state of a share. With `Prefer: wait`, once it is final.", body: None, answer: "Share" },
     Operation { path: LINK, method: "put", id: "putLink", about: "Create a payment link. A retry returns the same link.", body: Some("PutLinkRequest"), answer: "NewLink" },
     Operation { path: LINK, method: "get", id: "getLink", about: "The link's terms, whether it is paid, and by which payment.", body: None, answer: "PaymentLink" },
-    Operation { path: LINK_CLOSE, method: "post", id: "cancelLink", about: "Cancel a link for good, unless it is paid. Money that arrives later is refunded.", body: Some("Nothing"), answer: "PaymentLink" },
+    Operation { path: LINK_CLOSE, method: "post", id: "cancelLink", about: "Cancel a link for good, unless it is paid. Money that arrives later is refunded.", body: None, answer: "PaymentLink" },
     Operation { path: CHECKOUT, method: "put", id: "createLink", about: "Create a payment link without recording it. Use /v1/links instead.", body: Some("LinkRequest"), answer: "NewLink" },
     Operation { path: CHECKOUT, method: "get", id: "queryLink", about: "Whether the link is paid, and by which payment.", body: None, answer: "LinkStatus" },
     Operation { path: CHECKOUT_CLOSE, method: "post", id: "closeLink", about: "Cancel a link unless it is paid. Money that arrives later is refunded.", body: Some("CloseLinkRequest"), answer: "LinkStatus" },
@@ -225,7 +225,7 @@ impl Operation {
         });
         if let Some(body) = self.body {
             described["requestBody"] = content("application/json", body);
-            described["requestBody"]["required"] = (body != "Nothing").into();
+            described["requestBody"]["required"] = true.into();
         }
         if self.path.starts_with(CHECKOUT) {
             described["deprecated"] = true.into();
@@ -298,7 +298,6 @@ fn schemas() -> Value {
         "PayRequest": request(PayRequest::schema()),
         "CaptureRequest": request(CaptureRequest::schema()),
         "RefundRequest": request(RefundRequest::schema()),
-        "Nothing": request(Nothing::schema()),
         "Payment": Payment::schema(),
         "Refund": Refund::schema(),
         "ShareRequest": request(share_request),
