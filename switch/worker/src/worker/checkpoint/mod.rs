@@ -34,11 +34,11 @@ const PAYMENTS_PER_SLICE: u64 = 256;
 /// the last slice, or new payments would fill memory faster than settled ones leave it.
 const CATCH_UP: u64 = 3;
 const PAYMENTS_PER_SLICE_MAX: u64 = 4096;
-/// Time between two slices, microseconds: a tenth of the worker's time, and some 50 MB/s of disk
-/// bandwidth. At full speed a checkpoint would take both from live payments. There is no pause when
-/// a checkpoint is urgent: another site waits for it, or the log has grown by more than the
+/// Time between two slices, microseconds: the writer thread then needs about a fifth of a core, and
+/// 17 MB/s of disk bandwidth. At full speed it would take both from live payments. There is no pause
+/// when a checkpoint is urgent: another site waits for it, or the log has grown by more than the
 /// checkpoint interval since it began.
-const SLICE_EVERY_US: u64 = 1_000;
+const SLICE_EVERY_US: u64 = 3_000;
 /// Chunks (of at most 256 KiB) on their way to the writing thread.
 const ORDERS_MAX: usize = 16;
 /// Delay before the next checkpoint after one that failed or left its shard crowded, microseconds.

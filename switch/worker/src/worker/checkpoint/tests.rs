@@ -102,11 +102,11 @@ fn slices_leave_the_payments_their_time() {
         scene.checkpointer.run(&mut scene.shards, (appended, Space::Ok), now);
         (scene.metrics.checkpoint_slice.count(), scene.checkpointer.due_us())
     };
-    assert_eq!(run(5_000, 0), (1, Some(6_000)));
-    assert_eq!(run(5_999, 0), (1, Some(6_000)), "asked for, and too early");
-    assert_eq!(run(6_300, 1 << 20), (2, Some(7_300)));
-    assert_eq!(run(7_300, (1 << 20) + 1), (3, Some(7_300)), "the log waits for it");
-    assert_eq!(run(7_300, (1 << 20) + 1), (4, Some(7_300)));
+    assert_eq!(run(5_000, 0), (1, Some(8_000)));
+    assert_eq!(run(7_999, 0), (1, Some(8_000)), "asked for, and too early");
+    assert_eq!(run(8_300, 1 << 20), (2, Some(11_300)));
+    assert_eq!(run(11_300, (1 << 20) + 1), (3, Some(11_300)), "the log waits for it");
+    assert_eq!(run(11_300, (1 << 20) + 1), (4, Some(11_300)));
 }
 
 #[test]
