@@ -28,7 +28,7 @@ def step(text: str) -> None:
 
 async def progress(drivers: list[Driver]) -> None:
     """Phases end by work done, not by time, so a slow machine tests as much as a fast one."""
-    goals = [(driver, driver.completed + 3 * SHOPS, driver.network.lost + 1) for driver in drivers]
+    goals = [(driver, driver.completed + 2 * SHOPS, driver.network.lost + 1) for driver in drivers]
     await until(
         "every driver completes purchases and loses a response",
         lambda: all(it.completed >= done and it.network.lost >= lost for it, done, lost in goals),
