@@ -27,30 +27,40 @@ fn a_short_run_reads_every_backlog_and_is_not_called_sustained() {
 
 #[test]
 fn every_http_payment_is_audited_and_has_its_webhook() {
-    for sites in [1, 3] {
-        let unused = Deployment::init(1);
-        let [json, svg] = ["run.json", "p99.svg"].map(|it| unused.file(it).display().to_string());
-        let load = format!(
-            "sustain --sites={sites} --http --webhooks --latency=300ms --goal=p99.9=299ms \
-             --rate=20 --duration=2 --warmup=0 --full-audit --port-base={} --json",
-            unused.port_base()
-        );
-        let output = unused.loadgen(&load.split(' ').chain([json.as_str()]).collect::<Vec<_>>());
-        let text = tests::text(&output);
-        assert!(text.contains("MISSED p99.9=299ms"), "{text}");
-        let result = result(&unused);
-        let code = if result["generator"]["valid"] == true { 1 } else { 5 };
-        assert_eq!(output.status.code(), Some(code), "{text}");
-        let (events, paid) = (&result["events"], result["by_state"]["PAID"].as_u64());
-        assert!(paid > Some(0) && events["received"].as_u64() >= paid, "{text}");
-        assert!(events["missing"] == 0 && events["malformed"] == 0, "{text}");
-        assert!(paid < Some(40) || result["tally"]["payments"] == 40, "{text}");
-        assert_eq!(result["audit"]["violation_count"], 0, "{text}");
-        let seconds = result["seconds"].as_array().unwrap();
-        assert_eq!(seconds.iter().filter_map(|it| it["sent"].as_u64()).sum::<u64>(), 40);
-        assert!(unused.loadgen(&["report", &json, "--out", &svg]).status.success());
-        assert!(std::fs::read_to_string(svg).unwrap().contains("HTTP, webhooks, provider 300ms"));
+    pay_with_webhooks(1);
+}
+
+mod long {
+    #[test]
+    #[ignore = "slow: starts three sites and an HTTP API server"]
+    fn three_sites_deliver_a_webhook_for_every_payment() {
+        super::pay_with_webhooks(3);
     }
+}
+
+fn pay_with_webhooks(sites: u8) {
+    let unused = Deployment::init(1);
+    let [json, svg] = ["run.json", "p99.svg"].map(|it| unused.file(it).display().to_string());
+    let load = format!(
+        "sustain --sites={sites} --http --webhooks --latency=300ms --goal=p99.9=299ms \
+         --rate=20 --duration=2 --warmup=0 --full-audit --port-base={} --json",
+        unused.port_base()
+    );
+    let output = unused.loadgen(&load.split(' ').chain([json.as_str()]).collect::<Vec<_>>());
+    let text = tests::text(&output);
+    assert!(text.contains("MISSED p99.9=299ms"), "{text}");
+    let result = result(&unused);
+    let code = if result["generator"]["valid"] == true { 1 } else { 5 };
+    assert_eq!(output.status.code(), Some(code), "{text}");
+    let (events, paid) = (&result["events"], result["by_state"]["PAID"].as_u64());
+    assert!(paid > Some(0) && events["received"].as_u64() >= paid, "{text}");
+    assert!(events["missing"] == 0 && events["malformed"] == 0, "{text}");
+    assert!(paid < Some(40) || result["tally"]["payments"] == 40, "{text}");
+    assert_eq!(result["audit"]["violation_count"], 0, "{text}");
+    let seconds = result["seconds"].as_array().unwrap();
+    assert_eq!(seconds.iter().filter_map(|it| it["sent"].as_u64()).sum::<u64>(), 40);
+    assert!(unused.loadgen(&["report", &json, "--out", &svg]).status.success());
+    assert!(std::fs::read_to_string(svg).unwrap().contains("HTTP, webhooks, provider 300ms"));
 }
 
 #[test]
