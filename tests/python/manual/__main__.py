@@ -2,7 +2,6 @@
 
 import sys
 import tempfile
-import traceback
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -16,16 +15,15 @@ from .sandbox import Sandbox
 
 # Later pages continue the examples of these.
 FIRST = [PAGES / f"{name}.md" for name in ("testing", "payments", "refunds")]
-failures: list[str] = []
 
 
 @contextmanager
 def checking(what: str) -> Iterator[None]:
     try:
         yield
-    except Exception:  # noqa: BLE001 - one run reports every wrong example
-        failures.append(what)
-        print(f"{what}: {traceback.format_exc(limit=-1)}", flush=True)
+    except Exception as error:
+        error.add_note(f"while checking {what}")
+        raise
 
 
 def run_blocks(examples: Examples, todo: list[Block]) -> None:
@@ -60,9 +58,8 @@ def run_all(sandbox: Sandbox) -> None:
     with ThreadPoolExecutor(len(cases)) as pool:
         payments = [pool.submit(values.pay, sandbox, case) for case in cases]
         run_blocks(examples, todo)
-        for check in (ready.pay_over_quic, ready.open_an_alipay_order):
-            with checking(check.__name__):
-                check(sandbox)
+        ready.pay_over_quic(sandbox)
+        ready.open_an_alipay_order(sandbox)
     for case, payment in zip(cases, payments, strict=True):
         with checking(f"{case.name}: {case.body}"):
             payment.result()
@@ -72,14 +69,12 @@ def run_all(sandbox: Sandbox) -> None:
 
 
 def main() -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        with (
-            closing(Sandbox(Path(folder), Path(sys.argv[1]).resolve(), int(sys.argv[2]))) as sandbox,
-            checking("sandbox"),
-        ):
+    programs, port_base = Path(sys.argv[1]).resolve(), int(sys.argv[2])
+    with tempfile.TemporaryDirectory() as folder, closing(Sandbox(Path(folder), programs, port_base)) as sandbox:
+        try:
             run_all(sandbox)
-        if failures:
-            sys.exit(f"{Path(folder, 'sandbox.log').read_text()}\n{len(failures)} failures")
+        finally:
+            print(*(log.read_text() for log in Path(folder).glob("*.log")))
 
 
 main()

@@ -4,13 +4,18 @@ import json
 import shlex
 import sys
 
+from payswitch_client import shard
+
 from .pages import ROOT
 from .sandbox import Sandbox, order, send
 
 
 def pay_over_quic(sandbox: Sandbox) -> None:
-    quic, merchant, site = sandbox.ready["quic"], sandbox.ready["merchant"], sandbox.ready["sites"][-1]
-    assert send("GET", f"{site['admin_url']}/ready").status == 200
+    quic, merchant, sites = (sandbox.ready[name] for name in ("quic", "merchant", "sites"))
+    # This client does not follow leaders.
+    shards = json.loads(send("GET", f"{sites[0]['admin_url']}/status").body)["shards"]
+    leader = shards[shard(merchant["id"], quic["shards"])]["leader"]  # type: ignore[no-untyped-call]
+    site = next(site for site in sites if site["id"] == leader)
     host, port = site["address"].split(":")
     options = {name: quic[name] for name in ("ca", "cert", "key")}
     options |= {"host": host, "port": port, "server-name": site["server_name"]}

@@ -13,7 +13,7 @@ from .sandbox import Sandbox, order
 PAGE = PAGES / "testing.md"
 ORDINARY = ["1250", "Ordinary", "`PAID`", "`PAID`", "`PAID`"]
 # A busy machine sheds a larger burst of new payments.
-SENDING = Semaphore(6)
+SENDING = Semaphore(4)
 
 
 @dataclass(frozen=True)
@@ -47,6 +47,8 @@ def pay(sandbox: Sandbox, case: Case) -> None:
     with SENDING:
         sent_ms = time.time() * 1000
         first = sandbox.call("PUT", case.path, case.body)
+        if case.has_offer and first.get("state") == "PROCESSING":
+            sandbox.outcome(case.path, ("PROCESSING",))
     assert "state" in first, first
     if "lost" not in case.name and first["state"] != "PROCESSING":
         assert ("offer" in first) == case.has_offer, first
