@@ -298,27 +298,41 @@ class QuicTransportTest {
     final FakeSite one = site(1);
     connect();
     var gate = new CountDownLatch(1);
-    var handled = new CountDownLatch(8000);
+    var handled = new CountDownLatch(2000);
     transport.subscribe(
         event -> {
           gate.await();
           handled.countDown();
         });
-    ByteBuf event = Vectors.frame("event: paid");
-    ByteBuf events = Unpooled.buffer();
-    for (int i = 0; i < handled.getCount(); i++) {
-      events.writeBytes(event.duplicate());
-    }
-    ChannelFuture written = one.received.take().respond(events);
+    ChannelFuture blocked = one.received.take().respond(largeEvents(2000));
     try {
-      // A PING shows that the client has stopped receiving.
-      one.pings.drainPermits();
-      one.pings.acquire(2);
-      assertFalse(written.isDone());
-      assertPaidAt(one, pay());
+      // Without the pause, the earlier and shorter stream would finish first.
+      transport.subscribe(event -> {});
+      var flowing = one.received.take();
+      for (int round = 0; round < 20; round++) {
+        flowing.respond(largeEvents(250)).sync();
+      }
+      assertFalse(blocked.isDone());
+      final var call = pay();
+      var request = one.received.take();
+      while (request.kind == Frames.ACK) {
+        request = one.received.take();
+      }
+      request.respond(PAID);
+      call.get();
     } finally {
       gate.countDown();
     }
     handled.await();
+  }
+
+  private static ByteBuf largeEvents(int count) throws Exception {
+    ByteBuf event = Vectors.frame("event: paid").writeByte(200).writeShortLE(900).writeZero(900);
+    event.setIntLE(0, event.readableBytes() - Frames.HEADER);
+    ByteBuf events = Unpooled.buffer();
+    for (int i = 0; i < count; i++) {
+      events.writeBytes(event.duplicate());
+    }
+    return events;
   }
 }
