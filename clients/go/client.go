@@ -7,7 +7,7 @@
 //   - A [*RejectedError]: the call moved no money.
 //   - An [*OutcomeUnknownError]: it may have. Repeat the call unchanged.
 //
-// A call retries and fails over until its context ends.
+// A call retries and fails over until its context ends, and a payment for at most five minutes.
 package payswitch
 
 import (
@@ -101,7 +101,8 @@ func (c *Client) Refresh(ctx context.Context, mchID, outTradeNo string) (*Paymen
 	return do[Payment](ctx, c, request)
 }
 
-// Wait returns a payment once it is final or authorised. At the deadline, the outcome is unknown.
+// Wait returns a payment once it is final or authorised. At the deadline, or if the server rejects
+// the query, the outcome is unknown.
 func (c *Client) Wait(ctx context.Context, mchID, outTradeNo string) (*Payment, error) {
 	return poll(ctx, c, order(call.Query, mchID, outTradeNo), call.WatchOutcome, isSettled)
 }
@@ -115,7 +116,7 @@ func (c *Client) WaitForOffer(ctx context.Context, mchID, outTradeNo string) (*P
 func isSettled(p *Payment) bool { return p.Final || p.State == StateAuthorised }
 
 // ClosePayment cancels an unpaid payment or an authorisation. Do not repeat its [Client.Pay]
-// afterwards: if the first call never arrived, a newly signed one is charged.
+// afterwards: if the first call never arrived, the new one can be charged.
 func (c *Client) ClosePayment(ctx context.Context, mchID, outTradeNo string) (*Payment, error) {
 	return do[Payment](ctx, c, order(call.Close, mchID, outTradeNo))
 }

@@ -133,6 +133,7 @@ func TestThreeResults(t *testing.T) {
 		"new state":         {script{ok("PAID", "NEW")}, "NEW", "NEW"},
 		"new code":          {script{problem("NEW", "no", "new")}, "NEW", "NEW"},
 		"new money":         {script{problem("NEW", "new", "never")}, "unknown", "unknown"},
+		"internal error":    {script{problem("INTERNAL", "no", "ask first")}, "INTERNAL", "unknown"},
 		"signs anew once":   {script{stale, stale}, "STALE_TIMESTAMP", "STALE_TIMESTAMP"},
 		"long Retry-After":  {script{withHeader("Retry-After", "3600", busy)}, "OVERLOADED", "unknown"},
 		"Retry-After date":  {script{withHeader("Retry-After", tomorrow, html502)}, "unknown", "unknown"},
@@ -157,6 +158,36 @@ func TestRetriesKeepTheContentAndTimestamp(t *testing.T) {
 	first := <-sent
 	expect(t, <-sent, first)
 	expect(t, <-sent, first)
+}
+
+// A close that is signed during a slow key lookup must still cover the payment.
+func TestTimestampPrecedesTheKeyLookup(t *testing.T) {
+	header := make(chan string, 1)
+	client := connect(t, serve(t, func(w http.ResponseWriter, r *http.Request) {
+		header <- r.Header.Get("Payswitch-Signature")
+		paid(w, r)
+	}))
+	var closedAt, signedAt int64
+	keys := client.options.Keys
+	client.options.Keys = func(mchID string) []Key {
+		closedAt = time.Now().UnixMilli()
+		time.Sleep(2 * time.Millisecond)
+		return keys(mchID)
+	}
+	client.Pay(background, purchase)
+	if _, err := fmt.Sscanf(<-header, "key_id=1, timestamp=%d", &signedAt); err != nil || signedAt > closedAt {
+		t.Errorf("signed at %d, closed at %d: %v", signedAt, closedAt, err)
+	}
+}
+
+func TestPaymentRetriesDoNotOutliveAClose(t *testing.T) {
+	ctx, cancel := context.WithTimeout(background, time.Hour)
+	defer cancel()
+	defer time.AfterFunc(20*time.Second, cancel).Stop() // ends a call that waits to retry
+	_, err := connect(t, serve(t, withHeader("Retry-After", "601", html502))).Pay(ctx, purchase)
+	if !errors.Is(err, context.DeadlineExceeded) {
+		t.Error(err)
+	}
 }
 
 func TestFailover(t *testing.T) {
@@ -205,6 +236,15 @@ func TestWait(t *testing.T) {
 	expect(t, outcome(client.WaitForOffer(ctx, "m", "o")), "WAIT_PAYER")
 	expect(t, outcome(client.Wait(ctx, "m", "o")), "PAID")
 	expect(t, outcome(client.Wait(ctx, "m", "o")), "unknown")
+}
+
+func TestRejectedWaitIsUnknown(t *testing.T) {
+	for _, code := range []string{"UNAUTHORISED", "ORDER_NOT_FOUND"} {
+		rejects := problem(code, "no", "never")
+		client := connect(t, serve(t, rejects, rejects))
+		expect(t, outcome(client.Wait(background, "m", "o")), "unknown")
+		expect(t, outcome(client.WaitForOffer(background, "m", "o")), "unknown")
+	}
 }
 
 func TestInvalidRequestsAreNotSent(t *testing.T) {

@@ -15,6 +15,8 @@ const (
 	backoffMax   = time.Second
 	pollInterval = time.Second
 	pollWait     = 10 * time.Second
+	// A close blocks an unused order ID for ten minutes. A later retry would be charged.
+	paymentTimeoutMax = 5 * time.Minute
 )
 
 // do runs a call to one of its three results.
@@ -24,6 +26,10 @@ func do[T any](ctx context.Context, c *Client, r *call.Request) (*T, error) {
 	}
 	ctx, cancel := c.withDeadline(ctx)
 	defer cancel()
+	if deadline, _ := ctx.Deadline(); r.Op.IsPayment() && time.Until(deadline) > paymentTimeoutMax {
+		ctx, cancel = context.WithTimeout(ctx, paymentTimeoutMax)
+		defer cancel()
+	}
 	if err := c.sign(r); err != nil {
 		return nil, err
 	}
@@ -72,7 +78,8 @@ type history struct {
 func (h *history) record(r *call.Request, failure *call.Failure) {
 	r.Doubt = r.Doubt || failure.Doubt
 	rejected, ok := failure.Err.(*RejectedError)
-	h.conclusive = ok && !failure.Doubt && !failure.Shed && failure.Again != call.Same
+	h.conclusive = ok && !failure.Doubt && !failure.Shed && failure.Again != call.Same &&
+		rejected.Code != CodeInternal
 	if ok {
 		h.rejection = &rejected.Problem
 	} else {
@@ -89,7 +96,8 @@ func (h *history) verdict(r *call.Request, stop error) error {
 		cause = fmt.Errorf("%w after: %w", stop, cause)
 	}
 	switch {
-	case r.Op.IsQuery() && !h.conclusive, !r.Op.IsQuery() && r.Doubt:
+	// Callers handle a payment and its wait together, and would read a rejected wait as "not paid".
+	case r.Watch != call.NoWatch, r.Op.IsQuery() && !h.conclusive, !r.Op.IsQuery() && r.Doubt:
 		return &OutcomeUnknownError{Last: h.rejection, Cause: cause}
 	case h.rejection != nil:
 		return &RejectedError{Problem: *h.rejection}

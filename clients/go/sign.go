@@ -46,15 +46,15 @@ func (c *Client) sign(r *call.Request) error {
 	if c.options.Keys == nil || r.Op.IsLink() {
 		return nil
 	}
-	keys := c.options.Keys(r.MchID)
-	if len(keys) == 0 {
-		return nil
-	}
 	// A payment keeps its first timestamp. With a later one, a retry would count as a new payment
 	// and be charged, even after a concurrent ClosePayment has returned StateClosed.
 	timestamp := r.Signatures[0].Timestamp
 	if timestamp == 0 || !r.Op.IsPayment() {
 		timestamp = uint64(time.Now().UnixMilli())
+	}
+	keys := c.options.Keys(r.MchID) // may be slow, so it follows the timestamp
+	if len(keys) == 0 {
+		return nil
 	}
 	return signWith(r, keys, timestamp, rand.Uint64())
 }

@@ -30,6 +30,9 @@ final class Call<T> {
   /** A retry with less time would probably just turn a rejection into an unknown outcome. */
   private static final long ATTEMPT_MIN_MS = 100;
 
+  /** A close blocks an unused order ID for ten minutes. A later retry would be charged. */
+  private static final long PAYMENT_TIMEOUT_MAX_MS = 300_000;
+
   private final Dispatcher dispatcher;
   private final Request request;
   private final Function<Snapshot, T> convert;
@@ -38,6 +41,7 @@ final class Call<T> {
   private final CompletableFuture<T> result = new CompletableFuture<>();
 
   private Executor completer = Runnable::run;
+  private boolean isWait;
   private boolean longPoll;
   private Predicate<Snapshot> awaited = value -> true;
   private List<MerchantKey> keys;
@@ -47,6 +51,7 @@ final class Call<T> {
   private long backoffMs = BACKOFF_MIN_MS;
   private long attemptStartMs;
   private int avoidServer;
+  private int failovers;
 
   /** The latest reply to an attempt that was sent, or else the latest local failure. */
   private Reply last;
@@ -58,11 +63,13 @@ final class Call<T> {
     this.dispatcher = dispatcher;
     this.request = request;
     this.convert = convert;
-    this.timeoutMs = timeoutMs;
+    this.timeoutMs =
+        request.op.createsPayment() ? Math.min(timeoutMs, PAYMENT_TIMEOUT_MAX_MS) : timeoutMs;
   }
 
   /** Repeats this query until its result is final or authorised. */
   Call<T> polling() {
+    isWait = true;
     longPoll = true;
     awaited = value -> value.isFinal || value.state.equals("AUTHORISED");
     return this;
@@ -70,6 +77,7 @@ final class Call<T> {
 
   /** Also ends when the payer must act. A long poll would be held beyond that. */
   Call<T> pollingForOffer() {
+    isWait = true;
     awaited = value -> value.isFinal || value.state.matches("AUTHORISED|WAIT_PAYER");
     return this;
   }
@@ -108,8 +116,9 @@ final class Call<T> {
       result.completeExceptionally(new RejectedException(last));
       return;
     }
-    keys = request.op.isLink() ? List.of() : dispatcher.keysOf(request.text("mch_id"));
+    // The lookup may be slow, and a close that is signed meanwhile must cover this payment.
     signedAt = System.currentTimeMillis();
+    keys = request.op.isLink() ? List.of() : dispatcher.keysOf(request.text("mch_id"));
     if (dispatcher.slots.tryAcquire()) {
       attempt();
     } else {
@@ -136,6 +145,7 @@ final class Call<T> {
     attempt.request = request;
     attempt.retry = last != null && last.sent;
     attempt.avoidServer = avoidServer;
+    attempt.failovers = failovers;
     attempt.longPoll = longPoll;
     attempt.timeoutMs =
         Math.min(
@@ -167,6 +177,7 @@ final class Call<T> {
 
   private void onReply(Reply reply) {
     avoidServer = reply.failedServer;
+    failovers = avoidServer == 0 ? 0 : failovers + 1;
     if (reply.value != null) {
       onValue(reply);
       return;
@@ -225,7 +236,8 @@ final class Call<T> {
         last.sent
             && !last.inDoubt
             && (last.again == Again.NEVER || last.again == Again.SIGNED_ANEW);
-    boolean rejected = request.op.isQuery() ? conclusive : !inDoubt;
+    // Callers handle a payment and its wait together, and would read a rejected wait as "not paid".
+    boolean rejected = request.op.isQuery() ? conclusive && !isWait : !inDoubt;
     return rejected ? new RejectedException(last) : new OutcomeUnknownException(last);
   }
 

@@ -98,7 +98,7 @@ public final class PayswitchClient implements AutoCloseable {
     return payment(new Request(Op.QUERY, mchId, outTradeNo).put("refresh", 1L, true)).async();
   }
 
-  /** Waits until a payment is final or authorised. At the timeout, the outcome is unknown. */
+  /** Waits until a payment is final or authorised. If that fails, the outcome is unknown. */
   public Payment waitPayment(String mchId, String outTradeNo)
       throws RejectedException, OutcomeUnknownException {
     return payment(new Request(Op.QUERY, mchId, outTradeNo)).polling().await();
@@ -120,7 +120,10 @@ public final class PayswitchClient implements AutoCloseable {
     return payment(new Request(Op.QUERY, mchId, outTradeNo)).pollingForOffer().async();
   }
 
-  /** Cancels an unpaid payment. Only a final state confirms the result. */
+  /**
+   * Cancels an unpaid payment. Only a final state confirms the result. Do not repeat its {@link
+   * #pay} afterwards: if the first call never arrived, the new one can be charged.
+   */
   public Payment closePayment(String mchId, String outTradeNo)
       throws RejectedException, OutcomeUnknownException {
     return payment(new Request(Op.CLOSE, mchId, outTradeNo)).await();
@@ -299,7 +302,7 @@ public final class PayswitchClient implements AutoCloseable {
       return this;
     }
 
-    /** Limits a call with all its retries. The default is 30 seconds. */
+    /** Limits a call with its retries: 30 seconds by default, five minutes at most for payments. */
     public Builder timeout(Duration timeout) {
       timeoutMs = millis(timeout);
       return this;

@@ -28,6 +28,8 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Function;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -195,6 +197,38 @@ class HttpClientTest {
   }
 
   @Test
+  void timestampPrecedesTheKeyLookup() throws Exception {
+    var closedAt = new AtomicLong();
+    Function<String, List<MerchantKey>> slowLookup =
+        merchant -> {
+          closedAt.set(System.currentTimeMillis());
+          while (System.currentTimeMillis() == closedAt.get()) {
+            Thread.onSpinWait();
+          }
+          return List.of(MerchantKey.hmac(1, "ab".repeat(16)));
+        };
+    client = builder().keys(slowLookup).build();
+    expect(ok(PAID));
+    client.pay(order);
+    assertTrue(Long.parseLong(signedAt(0).split("=")[1]) <= closedAt.get());
+  }
+
+  @Test
+  void paymentRetriesDoNotOutliveClosedOrders() {
+    expect(problem("DAILY_CAP_EXCEEDED", "no", "same", ",'retry_after_ms':601000"));
+    assertThrows(RejectedException.class, () -> client.pay(order));
+  }
+
+  @Test
+  void rejectedWaitIsUnknown() {
+    for (String code : List.of("UNAUTHORISED", "ORDER_NOT_FOUND")) {
+      expect(problem(code, "no", "never", ""), problem(code, "no", "never", ""));
+      assertThrows(OutcomeUnknownException.class, () -> client.waitPayment("m", "o|1"));
+      assertThrows(OutcomeUnknownException.class, () -> client.waitForOffer("m", "o|1"));
+    }
+  }
+
+  @Test
   void stopsIfRetryAfterPassesTheDeadline() {
     expect(problem("DAILY_CAP_EXCEEDED", "no", "same", ",'retry_after_ms':7200000"));
     assertEquals(
@@ -239,7 +273,7 @@ class HttpClientTest {
   @Test
   void limitsPendingCallsAndEndsThemOnClose() throws Exception {
     client = builder().maxPendingCalls(2).attemptTimeout(Duration.ofHours(1)).build();
-    expect(problem("NO_LEADER", "possibly", "same", ",'retry_after_ms':600000"), exchange -> {});
+    expect(problem("NO_LEADER", "possibly", "same", ",'retry_after_ms':240000"), exchange -> {});
     var calls = new ArrayList<CompletableFuture<Payment>>();
     for (int i = 0; i < 2; i++) {
       calls.add(client.payAsync(order));

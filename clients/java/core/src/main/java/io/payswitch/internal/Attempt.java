@@ -20,4 +20,7 @@ public final class Attempt {
 
   /** The previous reply's {@link Reply#failedServer}. */
   public int avoidServer;
+
+  /** How many replies in a row have named a server to avoid. */
+  public int failovers;
 }

@@ -1,6 +1,7 @@
 package io.payswitch.quic;
 
 import io.netty.channel.EventLoop;
+import io.payswitch.internal.Attempt;
 import io.payswitch.internal.Reply;
 import io.payswitch.internal.Reply.Again;
 import java.io.IOException;
@@ -144,7 +145,7 @@ final class Cluster {
     Connection connection = null;
     if (leaders.length > 0 && nowMs() < exchange.deadlineMs) {
       exchange.shard = Frames.shard(exchange.attempt.request.text("mch_id"), leaders.length);
-      connection = route(leaders[exchange.shard], exchange.attempt.avoidServer);
+      connection = route(leaders[exchange.shard], exchange.attempt);
     }
     if (connection != null) {
       connection.send(exchange);
@@ -158,8 +159,10 @@ final class Cluster {
   }
 
   /** Prefers the leader, then the next healthy site, which forwards, then any open connection. */
-  private Connection route(int leader, int avoid) {
-    Connection choice = leader == avoid ? null : healthy(leader);
+  private Connection route(int leader, Attempt attempt) {
+    int avoid = attempt.avoidServer;
+    // Returning to the leader after every failure would alternate between two faulty sites.
+    Connection choice = leader == avoid || attempt.failovers > 1 ? null : healthy(leader);
     int id = avoid == 0 ? leader : avoid;
     for (int i = 0; choice == null && i < sites.size(); i++) {
       id = Objects.requireNonNullElse(sites.higherKey(id), sites.firstKey());

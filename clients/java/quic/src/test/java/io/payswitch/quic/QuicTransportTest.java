@@ -60,7 +60,7 @@ class QuicTransportTest {
   private QuicTransport transport;
   private PayswitchClient client;
 
-  /** One self-signed certificate serves as the CA, the gateway, and sites 1 and 3. */
+  /** One self-signed certificate serves as the CA, the gateway, and sites 1, 3 and 4. */
   @BeforeAll
   static void createCertificate(@TempDir Path dir) throws Exception {
     var command = new ArrayList<>(List.of(System.getProperty("java.home") + "/bin/keytool"));
@@ -68,7 +68,8 @@ class QuicTransportTest {
         List.of(
             "-genkeypair -keyalg EC -dname CN=test -keystore store -storepass password"
                 .split(" ")));
-    command.addAll(List.of("-ext", "san=dns:site-1.site.payswitch,dns:site-3.site.payswitch"));
+    String names = "dns:site-1.site.payswitch,dns:site-3.site.payswitch,dns:site-4.site.payswitch";
+    command.addAll(List.of("-ext", "san=" + names));
     assertEquals(0, new ProcessBuilder(command).directory(dir.toFile()).start().waitFor());
     char[] password = "password".toCharArray();
     var store = KeyStore.getInstance(dir.resolve("store").toFile(), password);
@@ -195,6 +196,19 @@ class QuicTransportTest {
     three.received.take();
     three.silent = true;
     assertPaidAt(one, call);
+  }
+
+  @Test
+  void twoFaultySitesDoNotHideTheThird() throws Exception {
+    FakeSite one = site(1, hello -> hello.writeBytes(leader(1, 1)));
+    FakeSite three = site(3);
+    FakeSite four = site(4);
+    connect(one, three, four);
+    final var call = pay();
+    for (FakeSite faulty : List.of(one, three)) {
+      faulty.received.take().respond(Vectors.frame("pay refused: DRAINING").setIntLE(20, 0));
+    }
+    assertPaidAt(four, call);
   }
 
   @Test
