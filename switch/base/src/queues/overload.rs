@@ -141,8 +141,9 @@ impl Load {
             && self.outstanding.get() < self.settings.outstanding_max / 2
     }
 
+    /// At most a second: clients obey it, and a tolerant queue must not use up their deadlines.
     pub fn retry_after_ms(&self) -> u32 {
-        (self.settings.queue_delay_max_ms as u32).max(1)
+        self.settings.queue_delay_max_ms.clamp(1, 1_000) as u32
     }
 
     pub fn publish(&self, metrics: &Metrics) {

@@ -106,7 +106,7 @@ impl<D: Disk> Worker<D> {
     }
 
     fn retry_after_ms(&self) -> u32 {
-        (self.settings.queue_delay_max_us / 1000).max(1) as u32
+        (self.settings.queue_delay_max_us / 1000).clamp(1, 1_000) as u32
     }
 }
 
