@@ -46,7 +46,21 @@ func (c *cluster) Attempt(ctx context.Context, r *call.Request, result any) *cal
 		}
 		response = <-pending.response
 	}
-	return decodeResponse(response, r, result)
+	if failure = decodeResponse(response, r, result); failure != nil {
+		planRetry(r, failure, to.conn.site)
+	}
+	return failure
+}
+
+func planRetry(r *call.Request, failure *call.Failure, site int) {
+	rejected, ok := failure.Err.(*payswitch.RejectedError)
+	switch {
+	case failure.Again == call.SignedAnew:
+		// A follower would respond with NOT_LEADER, which hides a wrong key as an unknown outcome.
+		r.Tried, r.Hint = nil, site
+	case ok && rejected.Code == payswitch.CodeNotLeader && r.Hint != 0:
+		failure.After = 0 // the pause concerns this site, not the leader
+	}
 }
 
 // shed rejects a new call at once, because queueing it would hide the overload from its caller.

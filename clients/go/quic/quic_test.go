@@ -74,6 +74,26 @@ func TestHintsAreFollowedWithoutCycling(t *testing.T) {
 	}
 }
 
+func TestHintOverridesRetryAfter(t *testing.T) {
+	w := start(t, 1, 1)
+	w.lead(1, 1)
+	outcome, notLeader := w.pay(t.Context()), hinting(600, 0, 2)
+	le.PutUint32(notLeader[4:], 7_200_000)
+	w.requestAt(1).respond(notLeader)
+	w.requestAt(2).respond(paid)
+	expect(t, next(w, outcome), "PAID")
+}
+
+func TestNewSignatureGoesToTheSameSite(t *testing.T) {
+	w := start(t, 1, 1)
+	w.lead(1, 1)
+	outcome := w.pay(t.Context())
+	for range 2 {
+		w.requestAt(1).respond(reply(202, 0))
+	}
+	expect(t, next(w, outcome), "BAD_SIGNATURE")
+}
+
 func TestSilentSiteIsLeft(t *testing.T) {
 	w := start(t, 1, 1)
 	w.lead(1, 1)

@@ -85,6 +85,8 @@ func start(t *testing.T, clusters ...uint64) *world {
 	config := Config{Sites: map[int]string{}, TLS: &tls.Config{RootCAs: x509.NewCertPool()}}
 	// No test may pass merely because an attempt has timed out.
 	config.Timeout, config.AttemptTimeout, config.Logger = time.Hour, time.Hour, slog.New(slog.DiscardHandler)
+	keys := []payswitch.Key{must(payswitch.HMACKey(1, make([]byte, 32)))}
+	config.Keys = func(string) []payswitch.Key { return keys }
 	for i, cluster := range clusters {
 		config.Sites[i+1] = w.listen(i+1, cluster, config.TLS.RootCAs)
 	}

@@ -191,6 +191,10 @@ final class Connection {
     Reply reply = decoder.response(kind, exchange.attempt.request);
     pending.remove(id);
     cluster.onHint(exchange.shard, decoder.leaderHint);
+    if ("NOT_LEADER".equals(reply.code) && decoder.leaderHint != 0) {
+      // The pause concerns this site, not the leader.
+      reply.retryAfterMs = 0;
+    }
     if (reply.value == null && (reply.code == null || TRY_ELSEWHERE.contains(reply.code))) {
       reply.failedServer = site;
     }

@@ -212,6 +212,17 @@ class QuicTransportTest {
   }
 
   @Test
+  void hintOverridesRetryAfter() throws Exception {
+    FakeSite one = site(1);
+    FakeSite three = site(3);
+    connect(one, three);
+    final var call = pay();
+    ByteBuf notLeader = Vectors.frame("pay refused: DRAINING").setShortLE(Frames.HEADER, 600);
+    one.received.take().respond(notLeader.setIntLE(20, 7_200_000).setByte(Frames.HEADER + 55, 3));
+    assertPaidAt(three, call);
+  }
+
+  @Test
   void goawayCollectsResponsesAndReconnects() throws Exception {
     FakeSite one = site(1);
     connect();
