@@ -11,3 +11,8 @@ sed -i 's|](\.\./\.\./|](../project/|g' "$to"/*/*.md
 sed -i 's|](\.\./|](project/|g' "$to"/*.md
 install -Dm644 -t "$to/project" ../{README,README.zh-CN,CONTRIBUTING,CHANGELOG}.md ../LICENSE
 sed -i 's|](docs/|](../|g' "$to"/project/*.md
+# The clients' guides, and the examples that the manual links.
+cd ..
+find clients/*/README.md clients/go/{,quic/}examples clients/java/example/{pom.xml,src} tests/generated \
+  -type f -exec install -Dm644 {} "$to/project/{}" \;
+sed -i 's|](\.\./\.\./docs/|](../../../|g' "$to"/project/clients/*/README.md
