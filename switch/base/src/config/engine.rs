@@ -14,6 +14,8 @@ pub const HOLD_US: u64 = 500_000;
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
 const HOUR: u64 = 3_600_000_000;
+/// Clients rely on this to bound their retries: an unsigned payment has no timestamp to expire.
+const BLOCKED_MIN_US: u64 = 600 * SECOND;
 /// A client that asks for an old payment often asks again soon.
 const RECALLED_STAYS_US: u64 = 10 * SECOND;
 /// Events of a backlog that all shards together offer at a time.
@@ -38,7 +40,8 @@ impl Config {
             reverse_window_us: engine.reverse_window_h * HOUR,
             // A cancel's timestamp may be one window early and a pay's one window late. An accepted
             // pay may also wait for its leader for as long as its gateway may wait.
-            shut_us: 2 * self.gateway.timestamp_window_s * SECOND + engine.sync_wait_ms * MS,
+            shut_us: (2 * self.gateway.timestamp_window_s * SECOND).max(BLOCKED_MIN_US)
+                + engine.sync_wait_ms * MS,
             expire_max_us: engine.expire_max_h * HOUR,
             outbox_max: engine.outbox_max_per_shard as usize,
             event_retry_us: engine.event_retry_ms.unwrap_or(0) * MS,

@@ -99,6 +99,15 @@ fn the_distance_between_sites_is_no_queue() {
 }
 
 #[test]
+fn an_early_close_blocks_its_order_for_ten_minutes_with_any_timestamp_window() {
+    let mut config = parse(&good()).unwrap();
+    for (window_s, blocked_s) in [(10, 602), (900, 1_802)] {
+        config.gateway.timestamp_window_s = window_s;
+        assert_eq!(config.engine(0).shut_us, blocked_s * 1_000_000);
+    }
+}
+
+#[test]
 fn the_lease_that_is_configured_lengthens_the_life_of_a_message() {
     let text = good().replacen("[replication]", "[replication]\nelection_ms = 2000", 1);
     let text =
