@@ -212,7 +212,7 @@ func TestNothingSent(t *testing.T) {
 func TestCancellationByAnotherCallsRejection(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(background)
 	client := connect(t, serve(t, func(w http.ResponseWriter, r *http.Request) {
-		cancel(fmt.Errorf("another order: %w", invalid("amount")))
+		cancel(fmt.Errorf("another order: %w", invalid("amount", "")))
 		hang(w, r)
 	}))
 	payment, err := client.Pay(ctx, purchase)
@@ -236,6 +236,29 @@ func TestWait(t *testing.T) {
 	expect(t, outcome(client.WaitForOffer(ctx, "m", "o")), "WAIT_PAYER")
 	expect(t, outcome(client.Wait(ctx, "m", "o")), "PAID")
 	expect(t, outcome(client.Wait(ctx, "m", "o")), "unknown")
+}
+
+func TestFailedWaitNamesTheLastState(t *testing.T) {
+	ctx, cancel := context.WithTimeout(background, pollWait)
+	defer cancel()
+	open := func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Prefer") == "wait=10" {
+			t.Error("the response would miss the deadline")
+		}
+		io.WriteString(w, `{"state":"WAIT_PAYER","mch_id":"m","out_trade_no":"o"}`)
+	}
+	cancels := func(w http.ResponseWriter, r *http.Request) { cancel(); hang(w, r) }
+	_, err := connect(t, serve(t, open, cancels)).Wait(ctx, "m", "o")
+	expect(t, fmt.Sprint(err), "payswitch: outcome unknown, last state WAIT_PAYER: context canceled")
+}
+
+func TestRejectionsNameTheFieldOnceAndTheRule(t *testing.T) {
+	body := `{"code":"INVALID_FIELD","money":"no","field":"scene","detail":"scene: unknown"}`
+	client := connect(t, serve(t, respond(400, "application/problem+json", body)))
+	_, err := client.Query(background, "m", strings.Repeat("x", 36))
+	expect(t, fmt.Sprint(err), "payswitch: rejected: INVALID_FIELD (out_trade_no): must be 1 to 32 letters, digits or _-|*")
+	_, err = client.Pay(background, purchase)
+	expect(t, fmt.Sprint(err), "payswitch: rejected: INVALID_FIELD (scene): unknown")
 }
 
 func TestRejectedWaitIsUnknown(t *testing.T) {

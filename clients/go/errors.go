@@ -2,6 +2,7 @@ package payswitch
 
 import (
 	"errors"
+	"strings"
 	"time"
 )
 
@@ -27,7 +28,7 @@ func (p *Problem) describe() string {
 		text += " (" + p.Field + ")"
 	}
 	if p.Detail != "" {
-		text += ": " + p.Detail
+		text += ": " + strings.TrimPrefix(p.Detail, p.Field+": ")
 	}
 	return text
 }
@@ -52,10 +53,15 @@ func (e *RejectedError) Unwrap() error { return e.Cause }
 type OutcomeUnknownError struct {
 	Last  *Problem // the last rejection, if any; it does not settle the other attempts
 	Cause error    // a network or context error, if any
+	// LastState is the last state that a wait saw, if any. It may have changed since.
+	LastState string
 }
 
 func (e *OutcomeUnknownError) Error() string {
 	text := "payswitch: outcome unknown"
+	if e.LastState != "" {
+		text += ", last state " + e.LastState
+	}
 	if e.Last != nil {
 		text += ", last response " + e.Last.describe()
 	}

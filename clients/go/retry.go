@@ -21,8 +21,8 @@ const (
 
 // do runs a call to one of its three results.
 func do[T any](ctx context.Context, c *Client, r *call.Request) (*T, error) {
-	if field := r.InvalidField(); field != "" {
-		return nil, invalid(field)
+	if field, rule := r.InvalidField(); field != "" {
+		return nil, invalid(field, rule)
 	}
 	ctx, cancel := c.withDeadline(ctx)
 	defer cancel()
@@ -59,12 +59,12 @@ func do[T any](ctx context.Context, c *Client, r *call.Request) (*T, error) {
 	return nil, history.verdict(r, c.stopped(ctx))
 }
 
-func invalid(field string) error {
+func invalid(field, rule string) error {
 	code := CodeInvalidField
 	if field == "amount" {
 		code = CodeInvalidAmount
 	}
-	return &RejectedError{Problem: Problem{Code: code, Field: field}}
+	return &RejectedError{Problem: Problem{Code: code, Field: field, Detail: rule}}
 }
 
 // history is what the failed attempts of a call have shown.
@@ -108,7 +108,9 @@ func (h *history) verdict(r *call.Request, stop error) error {
 func (c *Client) attempt(ctx context.Context, r *call.Request, result any) *call.Failure {
 	timeout := c.options.AttemptTimeout
 	if r.Watch != call.NoWatch {
-		r.Wait = pollWait
+		// A response before the deadline lets a short wait report the state too.
+		deadline, _ := ctx.Deadline()
+		r.Wait = min(pollWait, max(time.Until(deadline)/4*3, 0))
 		timeout += pollWait
 	} else if !r.Op.IsQuery() {
 		r.Wait = timeout / 2
@@ -123,17 +125,28 @@ func (c *Client) attempt(ctx context.Context, r *call.Request, result any) *call
 	return failure
 }
 
+type stateful interface{ state() string }
+
+func (p Payment) state() string { return string(p.State) }
+func (r Refund) state() string  { return string(r.State) }
+func (s Share) state() string   { return string(s.State) }
+
 // poll repeats a long poll until its result is done.
-func poll[T any](ctx context.Context, c *Client, query *call.Request, watch call.Watch, done func(*T) bool) (*T, error) {
+func poll[T stateful](ctx context.Context, c *Client, query *call.Request, watch call.Watch, done func(*T) bool) (*T, error) {
 	ctx, cancel := c.withDeadline(ctx)
 	defer cancel()
 	query.Watch = watch
+	var state string
 	for {
 		started, request := time.Now(), *query
 		result, err := do[T](ctx, c, &request)
+		if unknown, ok := err.(*OutcomeUnknownError); ok {
+			unknown.LastState = state
+		}
 		if err != nil || done(result) {
 			return result, err
 		}
+		state = (*result).state()
 		c.sleep(ctx, pollInterval-time.Since(started))
 	}
 }

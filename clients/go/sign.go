@@ -61,7 +61,7 @@ func (c *Client) sign(r *call.Request) error {
 
 func signWith(r *call.Request, keys []Key, timestamp, nonce uint64) error {
 	if len(keys) > 2 || keys[0].id == 0 || keys[len(keys)-1].id == 0 {
-		return invalid("key_id")
+		return invalid("key_id", "Keys must return at most two keys, and no zero Key")
 	}
 	if !r.Op.IsPayment() {
 		keys = keys[:1]

@@ -6,48 +6,54 @@ import (
 	"unicode/utf8"
 )
 
+const (
+	idRule       = "must be 1 to 32 letters, digits or _-|*"
+	signableRule = " printable ASCII characters, without & and ="
+	freeRule     = " bytes of UTF-8, where %, & and = count as three"
+)
+
 // InvalidField names the first field that a path, frame or signature cannot carry, if any.
-func (r *Request) InvalidField() string {
+func (r *Request) InvalidField() (field, rule string) {
 	expires := r.Op.IsPayment() || r.Op == CreateLink
 	money := expires || r.Op == Capture || r.Op == Refund || r.Op == Share && !r.Finish
 	_, subjectTag := r.Tags["subject"]
 	switch {
 	case !isID(r.MchID, "_-"):
-		return "mch_id"
+		return "mch_id", "must be 1 to 32 letters, digits or _-"
 	case !isID(r.OutTradeNo, "_-|*"):
-		return "out_trade_no"
+		return "out_trade_no", idRule
 	case r.Op.IsRefund() && !isID(r.OutRefundNo, "_-|*"):
-		return "out_refund_no"
+		return "out_refund_no", idRule
 	case r.Op.IsShare() && !isID(r.OutShareNo, "_-|*"):
-		return "out_share_no"
+		return "out_share_no", idRule
 	case money && (r.Amount < 1 || r.Amount > 1e15):
-		return "amount"
+		return "amount", "must be 1 to 10^15 minor units"
 	case money && (len(r.Currency) != 3 || !isID(r.Currency, "")):
-		return "currency"
+		return "currency", "must be a three-letter code"
 	case expires && r.TimeExpire <= 0:
-		return "time_expire"
+		return "time_expire", "must be a time after 1970"
 	case r.Op.IsPayment() && slices.Index(Methods, r.Method) < 1:
-		return "method"
+		return "method", "must be one of " + strings.Join(Methods[1:], ", ")
 	case r.Op.IsPayment() && slices.Index(Scenes, r.Scene) < 1:
-		return "scene"
+		return "scene", "must be one of " + strings.Join(Scenes[1:], ", ")
 	case !isSignable(r.PayerToken, 128):
-		return "payer_token"
+		return "payer_token", "must be at most 128" + signableRule
 	case !isSignable(r.DeviceID, 64):
-		return "device_id"
+		return "device_id", "must be at most 64" + signableRule
 	case !isSignable(r.Receiver, 84):
-		return "receiver"
+		return "receiver", "must be at most 84" + signableRule
 	case !isFree(r.Reason, ReasonMax):
-		return "reason"
+		return "reason", "must be at most 80" + freeRule
 	case !isFree(r.Description, ReasonMax):
-		return "description"
+		return "description", "must be at most 80" + freeRule
 	case !isFree(r.Subject, tagValueMax) || r.Subject != "" && subjectTag:
-		return "subject"
+		return "subject", "must not also be a tag, and be at most 128" + freeRule
 	case !r.hasValidTags():
-		return "tags"
+		return "tags", "must be at most 12 with the subject, with names of 1 to 32 and values of at most 128" + freeRule
 	case r.Finish && (r.Amount != 0 || r.Currency != "" || r.Receiver != ""):
-		return "finish"
+		return "finish", "excludes amount, currency and receiver"
 	}
-	return ""
+	return "", ""
 }
 
 func (r *Request) hasValidTags() bool {
