@@ -111,7 +111,7 @@ final class Call<T> {
     String invalid = request.invalidField();
     if (invalid != null) {
       String code = invalid.equals("amount") ? "INVALID_AMOUNT" : "INVALID_FIELD";
-      last = Reply.unsent(code, Again.NEVER, "missing or invalid", null);
+      last = Reply.unsent(code, Again.NEVER, request.brokenRule(), null);
       last.field = invalid;
       result.completeExceptionally(new RejectedException(last));
       return;

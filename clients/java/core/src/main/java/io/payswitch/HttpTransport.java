@@ -6,7 +6,6 @@ import io.payswitch.internal.Reply.Again;
 import java.net.ConnectException;
 import java.net.URI;
 import java.net.http.HttpClient;
-import java.net.http.HttpConnectTimeoutException;
 import java.net.http.HttpRequest;
 import java.nio.ByteBuffer;
 import java.time.Duration;
@@ -19,7 +18,6 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Flow;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
-import javax.net.ssl.SSLHandshakeException;
 
 /** Reaches the HTTP API. It stays with one server until that fails. */
 public final class HttpTransport implements Transport {
@@ -85,19 +83,18 @@ public final class HttpTransport implements Transport {
     var upload = new CountedBody(HttpCodec.body(attempt.request));
     var download = new BoundedBody();
     var exchange = http.sendAsync(HttpCodec.request(url, token, attempt, upload), info -> download);
+    // The request's own timeout ends when the headers arrive.
+    var limited = exchange.copy().orTimeout(attempt.timeoutMs, TimeUnit.MILLISECONDS);
     CompletableFuture<Reply> result =
-        exchange.handle(
+        limited.handle(
             (response, error) -> {
               if (error != null) {
-                return failure(url, error, upload.transmissions.get());
+                return failure(url, error, attempt, upload);
               }
               Reply reply = HttpCodec.reply(attempt.request, response);
               reply.inDoubt |= upload.transmissions.get() > 1;
               return reply;
             });
-    // The request's own timeout ends when the headers arrive.
-    result.completeOnTimeout(
-        Reply.unanswered(url + " timed out", null), attempt.timeoutMs, TimeUnit.MILLISECONDS);
     result.thenRun(
         () -> {
           if (!exchange.isDone()) {
@@ -108,13 +105,13 @@ public final class HttpTransport implements Transport {
     return result;
   }
 
-  private static Reply failure(String url, Throwable error, int transmissions) {
+  private static Reply failure(String url, Throwable error, Attempt attempt, CountedBody upload) {
     Throwable cause = error instanceof CompletionException ? error.getCause() : error;
-    boolean unconnected =
-        cause instanceof ConnectException
-            || cause instanceof HttpConnectTimeoutException
-            || cause instanceof SSLHandshakeException;
-    return unconnected && transmissions == 0
+    // An exception's type does not say how far a request got. But all except queries have a body,
+    // without which the server executes nothing.
+    boolean unsent =
+        attempt.request.op.isQuery() ? cause instanceof ConnectException : upload.withhold();
+    return unsent
         ? Reply.unsent("NO_SITE", Again.SAME, "cannot connect to " + url, cause)
         : Reply.unanswered("no response from " + url, cause);
   }
@@ -133,6 +130,11 @@ public final class HttpTransport implements Transport {
       body = HttpRequest.BodyPublishers.ofString(json);
     }
 
+    /** Returns true if the JDK has not read the body. Then it never will. */
+    boolean withhold() {
+      return transmissions.compareAndSet(0, Integer.MIN_VALUE);
+    }
+
     @Override
     public long contentLength() {
       return body.contentLength();
@@ -140,8 +142,8 @@ public final class HttpTransport implements Transport {
 
     @Override
     public void subscribe(Flow.Subscriber<? super ByteBuffer> subscriber) {
-      transmissions.incrementAndGet();
-      body.subscribe(subscriber);
+      boolean withheld = transmissions.incrementAndGet() < 0;
+      (withheld ? HttpRequest.BodyPublishers.noBody() : body).subscribe(subscriber);
     }
   }
 }

@@ -3,6 +3,7 @@ package io.payswitch;
 import io.payswitch.internal.Op;
 import io.payswitch.internal.Request;
 import io.payswitch.internal.Snapshot;
+import java.net.InetAddress;
 import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
@@ -22,10 +23,12 @@ import java.util.function.Function;
 public final class PayswitchClient implements AutoCloseable {
   private final Dispatcher dispatcher;
   private final long timeoutMs;
+  private final InetAddress caller;
 
-  private PayswitchClient(Dispatcher dispatcher, long timeoutMs) {
+  private PayswitchClient(Dispatcher dispatcher, long timeoutMs, InetAddress caller) {
     this.dispatcher = dispatcher;
     this.timeoutMs = timeoutMs;
+    this.caller = caller;
   }
 
   /** Returns a client of the HTTP API with default settings. */
@@ -40,7 +43,18 @@ public final class PayswitchClient implements AutoCloseable {
 
   /** Returns a cheap view of this client with another timeout. Closing either closes both. */
   public PayswitchClient withTimeout(Duration timeout) {
-    return new PayswitchClient(dispatcher, millis(timeout));
+    return new PayswitchClient(dispatcher, millis(timeout), caller);
+  }
+
+  /**
+   * Returns a cheap view whose calls carry the address of the gateway's own caller. Sites check it
+   * against the merchant's allowlist if the gateway has {@code trust_caller_address}. Needs QUIC.
+   */
+  public PayswitchClient withCaller(InetAddress address) {
+    if (dispatcher.transport instanceof HttpTransport) {
+      throw new UnsupportedOperationException("a caller's address needs the QUIC transport");
+    }
+    return new PayswitchClient(dispatcher, timeoutMs, Objects.requireNonNull(address));
   }
 
   /** Makes a payment. The result may be declined or not final yet. */
@@ -250,6 +264,7 @@ public final class PayswitchClient implements AutoCloseable {
   }
 
   private <T> Call<T> call(Request request, Function<Snapshot, T> convert) {
+    request.caller = caller;
     return new Call<>(dispatcher, request, convert, timeoutMs);
   }
 
@@ -333,7 +348,7 @@ public final class PayswitchClient implements AutoCloseable {
 
     /** Creates the client. */
     public PayswitchClient build() {
-      return new PayswitchClient(new Dispatcher(this), timeoutMs);
+      return new PayswitchClient(new Dispatcher(this), timeoutMs, null);
     }
   }
 }

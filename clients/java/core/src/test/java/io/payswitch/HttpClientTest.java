@@ -14,6 +14,7 @@ import com.sun.net.httpserver.HttpHandler;
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
 import java.net.InetSocketAddress;
+import java.net.ServerSocket;
 import java.net.Socket;
 import java.time.Duration;
 import java.time.Instant;
@@ -163,6 +164,48 @@ class HttpClientTest {
       assertEquals(Optional.of("amount"), rejection.getField());
       assertEquals(PaymentState.PAID, rejection.getExisting().orElseThrow().getState());
     }
+  }
+
+  @Test
+  void failedHandshakeLeavesNoDoubt() throws IOException {
+    try (var plain = new ServerSocket(0, 1, server.getAddress().getAddress())) {
+      client = PayswitchClient.http(List.of("https://127.0.0.1:" + plain.getLocalPort(), url), "t");
+      expect(EXPIRED);
+      var call = client.payAsync(order);
+      try (Socket socket = plain.accept()) {
+        socket.getOutputStream().write("HTTP/1.1 400 Bad Request\r\n\r\n".getBytes(UTF_8));
+        assertInstanceOf(
+            RejectedException.class, assertThrows(ExecutionException.class, call::get).getCause());
+      }
+    }
+  }
+
+  @Test
+  void stalledHandshakeLeavesNoDoubt() throws IOException {
+    try (var silent = new ServerSocket(0, 1, server.getAddress().getAddress())) {
+      client = PayswitchClient.http(List.of("https://127.0.0.1:" + silent.getLocalPort()), "t");
+      assertThrows(
+          RejectedException.class, () -> client.withTimeout(Duration.ofMillis(200)).pay(order));
+    }
+  }
+
+  @Test
+  void unansweredRequestWithoutFieldsIsUnknown() {
+    expect(HttpExchange::close, HttpExchange::close, EXPIRED);
+    assertThrows(OutcomeUnknownException.class, () -> client.reverse("m", "o"));
+    assertEquals("/a/v1/payments/m/o/reverse {}", requests.peek());
+  }
+
+  @Test
+  void rejectionsNameTheFieldOnceAndTheRule() {
+    assertEquals(
+        "INVALID_FIELD: out_trade_no: must be 1 to 32 letters, digits or _-|*",
+        assertThrows(RejectedException.class, () -> client.query("m", "x".repeat(36)))
+            .getMessage());
+    expect(problem("INVALID_FIELD", "no", "never", ",'field':'scene','detail':'scene: unknown'"));
+    assertEquals(
+        "INVALID_FIELD: scene: unknown",
+        assertThrows(RejectedException.class, () -> client.pay(order)).getMessage());
   }
 
   @Test

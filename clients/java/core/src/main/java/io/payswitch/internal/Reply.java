@@ -31,7 +31,7 @@ public final class Reply {
   /** False only with proof that this attempt had no effect. */
   public boolean inDoubt = true;
 
-  /** False only with proof that nothing left this process. */
+  /** False only with proof that no complete request left this process. */
   public boolean sent = true;
 
   /** The server, counted from 1, that a retry should avoid; 0 for none. */
@@ -62,7 +62,8 @@ public final class Reply {
 
   @Override
   public String toString() {
-    return Stream.of(code, field, detail)
+    boolean repeated = detail != null && detail.startsWith(field + ": ");
+    return Stream.of(code, repeated ? null : field, detail)
         .filter(Objects::nonNull)
         .collect(Collectors.joining(": "));
   }

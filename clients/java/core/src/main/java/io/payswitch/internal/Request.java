@@ -2,6 +2,7 @@ package io.payswitch.internal;
 
 import static java.nio.charset.StandardCharsets.ISO_8859_1;
 
+import java.net.InetAddress;
 import java.time.Instant;
 import java.util.Locale;
 import java.util.Map;
@@ -16,6 +17,7 @@ import java.util.function.IntPredicate;
 public final class Request {
   private static final long AMOUNT_MAX = 1_000_000_000_000_000L;
   private static final int TAGS_MAX = 12;
+  private static final String FREE_RULE = " bytes of UTF-8, where %%, & and = count as three";
 
   public final Op op;
 
@@ -25,12 +27,17 @@ public final class Request {
   /** Names and values as encoded by {@link Text}. */
   public final SortedMap<String, String> tags = new TreeMap<>();
 
+  /** The address of the gateway's own caller, or null. It is not signed. */
+  public InetAddress caller;
+
   private String invalidField;
+  private String brokenRule;
 
   /** Starts a request about a payment or link. */
   public Request(Op op, String mchId, String outTradeNo) {
     this.op = op;
-    put("mch_id", mchId, matches(mchId, 1, 32, Request::isIdChar));
+    boolean valid = matches(mchId, 1, 32, Request::isIdChar);
+    check("mch_id", mchId, valid, "must be 1 to %s letters, digits or _-", 32);
     id("out_trade_no", outTradeNo);
   }
 
@@ -39,10 +46,21 @@ public final class Request {
     return invalidField;
   }
 
-  /** Sets a field, or records it as invalid. */
-  public Request put(String name, Object value, boolean valid) {
+  /** Returns what {@link #invalidField} must be. */
+  public String brokenRule() {
+    return brokenRule;
+  }
+
+  /** Sets a field, or records it as missing. */
+  public Request put(String name, Object value, boolean present) {
+    return check(name, value, present, "is required", 0);
+  }
+
+  /** The rule is a format for the limit, so that valid requests build no message. */
+  private Request check(String name, Object value, boolean valid, String rule, long limit) {
     if (!valid && invalidField == null) {
       invalidField = name;
+      brokenRule = String.format(rule, limit);
     } else if (valid && value != null && !value.equals("")) {
       fields.put(name, value);
     }
@@ -51,34 +69,37 @@ public final class Request {
 
   /** Sets an order, refund or share ID. */
   public Request id(String name, String id) {
-    return put(name, id, matches(id, 1, 32, c -> isIdChar(c) || c == '|' || c == '*'));
+    boolean valid = matches(id, 1, 32, c -> isIdChar(c) || c == '|' || c == '*');
+    return check(name, id, valid, "must be 1 to %s letters, digits or _-|*", 32);
   }
 
   /** Sets the amount and currency. */
   public Request money(long amount, String currency) {
-    put("amount", amount, amount > 0 && amount <= AMOUNT_MAX);
-    return put("currency", currency, matches(currency, 3, 3, c -> c >= 'A' && c <= 'Z'));
+    check("amount", amount, amount > 0 && amount <= AMOUNT_MAX, "must be 1 to %s", AMOUNT_MAX);
+    boolean valid = matches(currency, 3, 3, c -> c >= 'A' && c <= 'Z');
+    return check("currency", currency, valid, "must be %s capital letters", 3);
   }
 
   /** Sets {@code time_expire}. */
   public Request expiry(Instant time) {
     boolean valid =
         time != null && time.getEpochSecond() > 0 && time.getEpochSecond() < Long.MAX_VALUE / 1000;
-    return put("time_expire", valid ? time.toEpochMilli() : 0, valid);
+    return check(
+        "time_expire", valid ? time.toEpochMilli() : 0, valid, "must be a time after %s", 1970);
   }
 
   /** Sets optional signable text. */
   public Request signable(String name, String text, int max) {
-    return put(
-        name,
-        text,
-        text == null || matches(text, 0, max, c -> c >= ' ' && c <= '~' && c != '&' && c != '='));
+    boolean valid =
+        text == null || matches(text, 0, max, c -> c >= ' ' && c <= '~' && c != '&' && c != '=');
+    return check(
+        name, text, valid, "must be at most %s printable ASCII characters, without & and =", max);
   }
 
   /** Sets optional free text. */
   public Request freeText(String name, String text, int max) {
     String wire = text == null ? "" : Text.encode(text, max);
-    return put(name, wire, wire.length() <= max);
+    return check(name, wire, wire.length() <= max, "must be at most %s" + FREE_RULE, max);
   }
 
   /** Sets the tags. */
@@ -88,7 +109,10 @@ public final class Request {
     for (var tag : tags.entrySet()) {
       valid &= tag.getKey().length() <= 32 && tag.getValue().length() <= 128;
     }
-    return put("tags", null, valid);
+    String rule =
+        "must be at most %s with the subject, with names of 1 to 32 and values of at most 128"
+            + FREE_RULE;
+    return check("tags", null, valid, rule, TAGS_MAX);
   }
 
   /** Returns a text field, which is empty if absent. */

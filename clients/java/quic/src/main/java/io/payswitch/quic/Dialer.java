@@ -103,6 +103,16 @@ final class Dialer {
     connection.onSuccess(quic, () -> connection.onHandshake(quic.getNow()));
   }
 
+  /** Explains an alert of RFC 8446. Another CA with the same name causes DECRYPT_ERROR. */
+  static String alert(int number) {
+    String name = Names.TLS_ALERTS.of(number);
+    return "TLS alert "
+        + name
+        + (name.matches(".*CERTIFICATE.*|UNKNOWN_CA|DECRYPT_ERROR")
+            ? " (the gateway needs a valid certificate from this cluster's CA)"
+            : "");
+  }
+
   private static final class Failures extends ChannelInboundHandlerAdapter {
     private final Connection connection;
 
@@ -119,7 +129,7 @@ final class Dialer {
                 ? Names.CLOSE_CODES.of(close.error())
                 : "QUIC error " + close.error();
         if (close.isTlsError()) {
-          why = "TLS alert " + QuicConnectionCloseEvent.extractTlsError(close.error());
+          why = alert(QuicConnectionCloseEvent.extractTlsError(close.error()));
         }
         connection.close(new IOException("the site closed the connection: " + why));
       }

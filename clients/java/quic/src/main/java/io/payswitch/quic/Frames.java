@@ -29,6 +29,7 @@ final class Frames {
   static final int REPLY = 0x80;
   static final int ERROR = 0xff;
 
+  private static final int PART_CALLER = 4;
   private static final int PART_WATCH = 7;
   private static final int FIRST_REQUEST = 0x10;
   private static final List<Op> REQUESTS =
@@ -80,6 +81,14 @@ final class Frames {
     signature(out, attempt.signatures, 0);
     if (op.createsPayment()) {
       signature(out, attempt.signatures, 1);
+    }
+    if (attempt.request.caller != null) {
+      byte[] address = attempt.request.caller.getAddress();
+      out.writeByte(PART_CALLER).writeShortLE(16);
+      if (address.length == 4) {
+        out.writeZero(10).writeShort(0xffff);
+      }
+      out.writeBytes(address);
     }
     if (attempt.longPoll) {
       out.writeByte(PART_WATCH).writeShortLE(0);

@@ -51,7 +51,7 @@ public final class QuicTransport implements Transport {
    * @param ca the cluster's CA, in PEM
    * @param certificate the gateway's certificate, in PEM
    * @param key its private key, in PEM (PKCS #8)
-   * @throws IllegalArgumentException if an address or file is invalid
+   * @throws IllegalArgumentException if an address or file is invalid, or the key does not match
    */
   public static QuicTransport connect(
       Map<Integer, String> sites, Path ca, Path certificate, Path key) {

@@ -4,9 +4,12 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.netty.buffer.ByteBuf;
+import io.netty.buffer.ByteBufUtil;
 import io.netty.buffer.Unpooled;
 import io.netty.channel.ChannelFuture;
 import io.netty.handler.codec.quic.QuicStreamChannel;
@@ -19,8 +22,10 @@ import io.payswitch.PaymentState;
 import io.payswitch.PayswitchClient;
 import io.payswitch.RejectedException;
 import io.payswitch.Scene;
+import java.net.InetAddress;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.security.KeyPairGenerator;
 import java.security.KeyStore;
 import java.time.Duration;
 import java.time.Instant;
@@ -113,7 +118,9 @@ class QuicTransportTest {
 
   @AfterEach
   void close() {
-    client.close();
+    if (client != null) {
+      client.close();
+    }
     sites.values().forEach(FakeSite::close);
   }
 
@@ -280,6 +287,44 @@ class QuicTransportTest {
     site(2);
     connect();
     assertEquals("NO_SITE", rejection(pay(client.withTimeout(Duration.ofMillis(100)))).getCode());
+  }
+
+  @Test
+  void keyMustMatchTheCertificate(@TempDir Path dir) throws Exception {
+    Path key = Files.copy(pem, dir.resolve("key"));
+    assertTrue(key.toFile().setLastModified(1000));
+    var credentials = new Credentials(pem, pem, key);
+    final var before = credentials.current();
+    var other = KeyPairGenerator.getInstance("EC").generateKeyPair().getPrivate();
+    Files.writeString(key, armor("PRIVATE KEY", other.getEncoded()));
+    var addresses = Map.of(1, site(1).address());
+    assertThrows(
+        IllegalArgumentException.class, () -> QuicTransport.connect(addresses, pem, pem, key));
+    assertSame(before, credentials.current());
+  }
+
+  @Test
+  void alertsNameTheirCause() {
+    assertEquals(
+        "TLS alert DECRYPT_ERROR (the gateway needs a valid certificate from this cluster's CA)",
+        Dialer.alert(51));
+    assertEquals("TLS alert NO_APPLICATION_PROTOCOL", Dialer.alert(120));
+  }
+
+  @Test
+  void onlyTheViewSendsItsCaller() throws Exception {
+    FakeSite one = site(1);
+    connect();
+    var encodings =
+        Map.of("10.1.2.3", "0".repeat(20) + "ffff0a010203", "fd00::1", "fd" + "0".repeat(29) + "1");
+    for (var address : encodings.entrySet()) {
+      var view = client.withCaller(InetAddress.getByName(address.getKey()));
+      pay(view.withTimeout(Duration.ofHours(1)));
+      ByteBuf body = one.received.take().body;
+      pay();
+      body.skipBytes(one.received.take().body.readableBytes());
+      assertEquals("041000" + address.getValue(), ByteBufUtil.hexDump(body));
+    }
   }
 
   @Test
