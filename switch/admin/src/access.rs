@@ -40,7 +40,7 @@ pub(super) enum Access {
     Local,
     /// As [`Self::Read`], and the other sites: a site's part of a list.
     Lists,
-    /// Viewers, support and operators.
+    /// Viewers, support, finance and operators.
     Read,
     /// Sites only: the data of backups.
     Sites,
@@ -54,6 +54,8 @@ pub(super) enum Access {
     Merchants,
     /// Operators and onboarding: it creates a merchant.
     Onboard,
+    /// Operators and finance: it changes the result of a reconciliation.
+    Reconcile,
     /// Operators and support: it resends events.
     Resend,
     /// Operators and support, with a certificate or a young session.
@@ -97,7 +99,8 @@ impl Access {
 
     /// Other changes, such as a drain, must also work during an outage.
     fn needs_current_list(self) -> bool {
-        matches!(self, Self::Merchants | Self::Onboard) || self.needs_young_session()
+        matches!(self, Self::Merchants | Self::Onboard | Self::Reconcile)
+            || self.needs_young_session()
     }
 
     pub(super) fn needs_young_session(self) -> bool {
@@ -106,14 +109,15 @@ impl Access {
 
     /// The people that it admits.
     pub(super) fn staff(self) -> &'static [StaffRole] {
-        use StaffRole::{Onboarding, Operator, Support, Viewer};
+        use StaffRole::{Finance, Onboarding, Operator, Support, Viewer};
         match self {
             Self::Public | Self::Login | Self::Local | Self::Lists | Self::Read => {
-                &[Operator, Support, Viewer]
+                &[Operator, Support, Finance, Viewer]
             }
             Self::Sites | Self::Gateways => &[],
             Self::Change | Self::Decide | Self::Merchants => &[Operator],
             Self::Onboard => &[Operator, Onboarding],
+            Self::Reconcile => &[Operator, Finance],
             Self::Resend | Self::Refund => &[Operator, Support],
         }
     }

@@ -89,7 +89,7 @@ pub(super) fn routes(table: Table) -> Table {
         .get("/v1/bills", Access::Read, list)
         .get("/v1/bills/part", Access::Lists, part)
         .get("/v1/bills/report", Access::Lists, report)
-        .post("/v1/bills/accept", Access::Change, accept)
+        .post("/v1/bills/accept", Access::Reconcile, accept)
 }
 
 /// Keeps the disk off the server's only thread.

@@ -15,6 +15,8 @@ pub enum StaffRole {
     Viewer,
     /// Reads, resends events, and refunds up to a limit.
     Support,
+    /// Reads, reconciles, exports, and accepts a day's differences.
+    Finance,
     /// Only creates merchants.
     Onboarding,
     /// Does everything.
@@ -23,13 +25,15 @@ pub enum StaffRole {
 
 impl StaffRole {
     /// All roles.
-    pub const ALL: [Self; 4] = [Self::Viewer, Self::Support, Self::Onboarding, Self::Operator];
+    pub const ALL: [Self; 5] =
+        [Self::Viewer, Self::Support, Self::Finance, Self::Onboarding, Self::Operator];
 
     /// Its name in JSON and on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
             Self::Support => "support",
+            Self::Finance => "finance",
             Self::Onboarding => "onboarding",
             Self::Operator => "operator",
         }

@@ -7,7 +7,7 @@ import { announce_login, announce_logout, join_tabs, last_logout } from "./tabs.
 
 /** @import { Parameters } from "./address.js" */
 /**
- * @typedef {{ name: string, role: "operator" | "support" | "viewer", cluster: string, begins_ms: number, ends_ms: number, decides_until_ms?: number,
+ * @typedef {{ name: string, role: "operator" | "support" | "finance" | "viewer", cluster: string, begins_ms: number, ends_ms: number, decides_until_ms?: number,
  *   now_ms: number, refund_limits?: Record<string, number>, passkey?: boolean }} Session
  * @typedef {{ token: string, session: Session, ahead_ms: number, last_logout?: string }} Login `ahead_ms`: how far the site's clock is ahead.
  */
@@ -57,6 +57,8 @@ export const session = () => login?.session;
 export const may_change = () => session()?.role === "operator";
 /** Whether this person may refund, and retry events. */
 export const may_support = () => may_change() || session()?.role === "support";
+/** Whether the user may reconcile and accept a day. */
+export const may_reconcile = () => may_change() || session()?.role === "finance";
 /** The time by the site's clock, which judges sessions and proposals. */
 export const site_now = () => Date.now() + (login?.ahead_ms ?? 0);
 

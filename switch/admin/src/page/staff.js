@@ -19,6 +19,7 @@ import { ROLES, word } from "./words.js";
 const RIGHTS = {
   viewer: t("Reads everything, and changes nothing."),
   support: t("Reads, retries events, and refunds up to a limit for each payment."),
+  finance: t("Reads, reconciles, accepts differences, and exports."),
   onboarding: t("Only creates merchants. For programs."),
   operator: t("Does everything, and approves other operators' changes."),
 };

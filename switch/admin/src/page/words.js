@@ -87,7 +87,7 @@ export const RATES = {
 export const AMOUNTS = { daily_cap: t("Sum per day"), single_max: t("Largest payment"), second_signature_from: t("Second signature from") };
 
 /** @type {Record<string, string>} */
-export const ROLES = { viewer: t("Viewer"), support: t("Support"), onboarding: t("Onboarding"), operator: t("Operator") };
+export const ROLES = { viewer: t("Viewer"), support: t("Support"), finance: t("Finance"), onboarding: t("Onboarding"), operator: t("Operator") };
 
 /** @param {string} code @param {Record<string, string>} table */
 export const word = (code, table = {}) =>

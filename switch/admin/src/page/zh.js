@@ -923,6 +923,8 @@ export const TEXTS = {
   "Second signature from": "双重签名起始金额",
   "Viewer": "只读",
   "Support": "客服",
+  "Finance": "财务",
+  "Reads, reconciles, accepts differences, and exports.": "可查看、对账、确认差异和导出。",
   "Onboarding": "商户进件",
   "Operator": "管理员",
 };

@@ -110,7 +110,8 @@ impl Person {
     pub(super) fn exceeds(&self, earlier: &Self) -> bool {
         let mut limits = self.refund_limits.iter();
         let raises = match (earlier.highest_role(), self.highest_role()) {
-            (StaffRole::Operator, _) | (StaffRole::Support, StaffRole::Viewer) => false,
+            (StaffRole::Operator, _)
+            | (StaffRole::Support | StaffRole::Finance, StaffRole::Viewer) => false,
             (before, after) if before != after => true,
             _ => limits.any(|(code, limit)| Some(limit) > earlier.refund_limits.get(code)),
         };

@@ -117,6 +117,9 @@ impl Engine {
         if edit.changes.iter().any(|it| it.is_h5() || super::codes::needs_level_9(it)) {
             self.level.require(9)?;
         }
+        if edit.changes.iter().any(Change::grants_finance) {
+            self.level.require(9)?;
+        }
         edit.check_sizes()?;
         for (kind, account) in edit.accounts.iter().cloned() {
             self.judge_account(&AccountPut { operator, mch_id: None, kind, account })?;

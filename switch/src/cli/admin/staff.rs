@@ -27,7 +27,7 @@ pub(super) enum StaffCommand {
 pub(super) struct SetArgs {
     /// A certificate and a passkey of one name are one person.
     name: String,
-    /// viewer, support, onboarding or operator. Replaces the refund limits too.
+    /// viewer, support, finance, onboarding or operator. Replaces the refund limits too.
     #[arg(long, value_parser = role, required_unless_present_any = ["remove_key", "enable"])]
     role: Option<StaffRole>,
     /// For support: the most that may be refunded of one payment, in minor units. Repeat it for

@@ -68,6 +68,7 @@ fn one_operator_can_only_take_rights_away() {
     for (role, limits, status) in [
         ("operator", json!({}), 202),
         ("onboarding", json!({}), 202),
+        ("finance", json!({}), 202),
         ("support", json!({ "CNY": 51 }), 202),
         ("support", json!({ "USD": 1 }), 202),
         ("support", json!({ "CNY": 49 }), 200),
@@ -93,6 +94,7 @@ fn a_rejection_names_the_roles_that_would_pass() {
 fn each_role_passes_exactly_its_routes() {
     for (name, role, reads, changes) in [
         ("admin-2", "support", 200, &["/v1/events/resend", "/v1/refund"][..]),
+        ("admin-2", "finance", 200, &["/v1/bills/accept"][..]),
         ("admin-2", "onboarding", 403, &["/v1/merchant/create"][..]),
         ("admin-2", "viewer", 200, &[][..]),
         // The list never raises a certificate's role.
