@@ -164,7 +164,7 @@ impl AckLog {
         let mut json = vec![0; len as usize];
         file.read_exact(&mut json).map_err(|error| failed(&error))?;
         if crc32c::crc32c(&json).to_le_bytes() != head[12..] {
-            return Err(failed(&"the head is damaged"));
+            return Err(failed(&"the file header is corrupt"));
         }
         let params = serde_json::from_slice(&json).map_err(|error| failed(&error))?;
         let start = head.len() as u64 + u64::from(len);

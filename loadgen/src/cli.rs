@@ -37,11 +37,12 @@ struct Cli {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Three sites, simulated providers, a few shops and the console on this machine, until Ctrl-C.
+    /// Run three sites, simulated providers, a few shops and the console on this machine, until
+    /// Ctrl-C.
     Sandbox(Box<SandboxArgs>),
-    /// Drive load at a rate and measure latency from the planned time.
+    /// Send load at a fixed rate, and measure latency from each request's planned send time.
     Run(Box<RunArgs>),
-    /// Find the highest rate that keeps the goals.
+    /// Find the highest rate that meets the goals.
     Search(Box<SearchArgs>),
     /// Test whether a new deployment holds a rate for ten minutes, with nothing falling behind.
     Sustain(Box<SustainArgs>),
@@ -49,21 +50,21 @@ enum Command {
     Channel(Box<ChannelArgs>),
     /// Simulate a payer's phone, to pay links and codes at simulated wallets in your browser.
     Phone(PhoneArgs),
-    /// Compare acknowledgements, channel ledger, log and books with the rules of money.
+    /// Check that acknowledgements, the provider's ledger, the log and the books agree.
     Audit(Box<AuditArgs>),
-    /// The whole story in one command: load, a killed switch, the audit.
+    /// Start a deployment, kill a site under load, and audit the result.
     Demo(Box<DemoArgs>),
     /// Kill the switch again and again under load, and audit every time.
     Soak(Box<SoakArgs>),
-    /// Break a cluster under load, heal it and audit it.
+    /// Inject faults into a cluster under load, let it recover, and audit it.
     Drill(Box<DrillArgs>),
     /// Test a provider of kind "http", and report which guarantees it violates.
     Examine(Box<ExamineArgs>),
     /// Make an offline HTML report from results: one, two compared, or many drills. Or plot runs.
     Report(ReportArgs),
-    /// Relay between sites: delay, loss, thin links, partitions.
+    /// Relay traffic between sites with delay, packet loss, bandwidth limits or partitions.
     Wan(Box<WanArgs>),
-    /// Respond to everything at once in place of a site: the generator's ceiling.
+    /// Act as a site that responds immediately, to measure the generator's own limit.
     Null {
         /// The site's configuration, site-1.toml.
         #[arg(long)]

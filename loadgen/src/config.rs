@@ -152,7 +152,10 @@ impl GatewayFile {
             return Err(Failure::usage(format_args!("{}: no [[sites]]", path.display())));
         }
         if !(1..=900).contains(&file.shards) {
-            return Err(Failure::usage(format_args!("{}: shards: 1 to 900", path.display())));
+            return Err(Failure::usage(format_args!(
+                "{}: shards must be 1 to 900",
+                path.display()
+            )));
         }
         Ok(file)
     }
@@ -162,7 +165,9 @@ impl GatewayFile {
         let file: MerchantsFile = read(&self.merchants)?;
         if !(1..=MERCHANTS_MAX).contains(&file.merchants.len()) {
             let path = self.merchants.display();
-            return Err(Failure::usage(format_args!("{path}: 1 to {MERCHANTS_MAX} merchants")));
+            return Err(Failure::usage(format_args!(
+                "{path}: expected 1 to {MERCHANTS_MAX} merchants"
+            )));
         }
         let parse = |entry: &MerchantEntry| {
             parse_merchant(entry).map_err(|reason| {
@@ -196,13 +201,13 @@ impl SiteFile {
 }
 
 fn parse_merchant(entry: &MerchantEntry) -> Result<Merchant, &'static str> {
-    let id = MchId::parse(entry.id.as_bytes()).map_err(|_| "the id is not allowed")?;
+    let id = MchId::parse(entry.id.as_bytes()).map_err(|_| "invalid merchant ID")?;
     let key = entry.keys.first().ok_or("no key")?;
     let secret = hex(&key.secret).ok_or("the secret is not hex")?;
     let signing = match key.kind.as_str() {
         "hmac-sha256" => Key::hmac(&secret),
         "ed25519" => Key::ed25519(&secret).ok_or("the seed is not 32 bytes")?,
-        _ => return Err("kind: hmac-sha256 or ed25519"),
+        _ => return Err("kind must be hmac-sha256 or ed25519"),
     };
     Ok(Merchant { id, key_id: key.key_id, key: signing })
 }

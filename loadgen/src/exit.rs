@@ -32,7 +32,7 @@ pub(crate) fn writable(path: &Path) -> Result<(), Failure> {
     if dir.is_dir() && !path.is_dir() {
         return Ok(());
     }
-    let reason = if path.is_dir() { "it is a folder" } else { "its folder is not there" };
+    let reason = if path.is_dir() { "it is a folder" } else { "its folder does not exist" };
     Err(Failure::environment(format_args!("cannot write {}: {reason}", path.display())))
 }
 

@@ -63,7 +63,7 @@ pub(crate) struct Verdict {
 impl Goal {
     /// Reads a goal.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let usage = || format!("{text:?}: write p99=10ms, p50@pay=2ms, errors=0.1% or rate=99%");
+        let usage = || format!("{text:?}: expected p99=10ms, p50@pay=2ms, errors=0.1% or rate=99%");
         let (name, bound) = text
             .split_once("<=")
             .or_else(|| text.split_once(">="))

@@ -76,7 +76,7 @@ fn write_to(
     let mut serializer = V2DeflateSerializer::new();
     let mut log = IntervalLogWriterBuilder::new()
         .add_comment("[Histogram log format version 1.3]")
-        .add_comment("[Latency in ns; refused, never answered, never sent: 200 s]")
+        .add_comment("[Latency in ns; rejected, unanswered or not sent: 200 s]")
         .with_start_time(started)
         .with_base_time(started)
         .with_max_value_divisor(1e6)

@@ -80,7 +80,8 @@ impl HttpArgs {
         };
         let token = std::fs::read_to_string(&path).map_err(|error| unusable(&error))?;
         let authorization = format!("Bearer {}", token.trim()).parse();
-        let authorization = authorization.map_err(|_| unusable(&"it is no text"))?;
+        let authorization =
+            authorization.map_err(|_| unusable(&"it contains invalid characters"))?;
         Ok(Some(Front { address, authorization, notify: self.notify }))
     }
 }
@@ -185,8 +186,9 @@ pub(crate) async fn drive(
         measure: RefCell::new(measure),
     });
     (0..phase.closed.unwrap_or(0)).for_each(|_| load.dispatch(load.next_number(), 0, 0));
-    let cannot_pace =
-        |error: std::io::Error| Failure::environment(format_args!("cannot pace: {error}"));
+    let cannot_pace = |error: std::io::Error| {
+        Failure::environment(format_args!("cannot start the send timer: {error}"))
+    };
     let seed = load.plan.params().seed;
     let schedule = Schedule::new(phase.arrival.clone(), phase.rate, phase.duration, seed);
     let pacer =

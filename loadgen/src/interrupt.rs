@@ -123,7 +123,7 @@ fn ignores_hangups() -> bool {
 /// sign of a closed terminal.
 pub(crate) fn listen(hangups: bool) -> Result<Stop, Failure> {
     let failed = |error: std::io::Error| {
-        Failure::environment(format_args!("cannot listen to signals: {error}"))
+        Failure::environment(format_args!("cannot install signal handlers: {error}"))
     };
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
@@ -146,7 +146,7 @@ pub(crate) fn listen(hangups: bool) -> Result<Stop, Failure> {
                 }
             }
             if SIGNALS.come() >= LAST {
-                crate::exit::tell("told to stop three times: ended in the middle");
+                crate::exit::tell("interrupted three times: exiting immediately");
                 std::process::exit(Exit::Invalid as i32);
             }
         }
@@ -211,7 +211,7 @@ impl Watch {
 
 /// The failure for a stop during `what`.
 pub(crate) fn stopped(what: impl Display) -> Failure {
-    Failure::new(Exit::Invalid, format_args!("stopped during {what}: nothing can be said"))
+    Failure::new(Exit::Invalid, format_args!("stopped during {what}: no result"))
 }
 
 /// Discards all pending signals, because the caller is already reacting to them.

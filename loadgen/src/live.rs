@@ -145,8 +145,8 @@ fn ms(us: Option<u64>, second: &Second) -> String {
 fn line(frame: &Frame) -> String {
     let second = &frame.second;
     format!(
-        "{:>4} s  sent {:>7}/s  ok {:>7}/s  refused {:>6}/s  p50 {:>7} ms  p99 {:>7} ms  \
-         in flight {:>6}  waiting {:>6}  late p99 {:>5} us{}",
+        "{:>4} s  sent {:>7}/s  ok {:>7}/s  rejected {:>6}/s  p50 {:>7} ms  p99 {:>7} ms  in \
+         flight {:>6}  waiting {:>6}  late p99 {:>5} us{}",
         second.at_s,
         second.sent,
         second.ok,

@@ -25,7 +25,7 @@ pub(crate) async fn serve(site: &SiteFile, window: u32) -> Result<(), Failure> {
     let credentials = Credentials::load(&gateway.cert, &gateway.key, &gateway.ca)?;
     let config = credentials.server(ALPN_GATEWAY, tls::transport(64, 0, IDLE, None))?;
     let endpoint = socket::endpoint(gateway.listen, Some(config))?;
-    println!("ready: answering everything on {}", gateway.listen);
+    println!("ready: responding to all requests on {}", gateway.listen);
     let shards = site.shards;
     while let Some(incoming) = endpoint.accept().await {
         tokio::task::spawn_local(async move {

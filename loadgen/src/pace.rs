@@ -26,12 +26,11 @@ use tokio::io::unix::AsyncFd;
 /// How the pacer waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Pace {
-    /// Once a tick at most, all that is due at once: a few percent of a core.
+    /// Send all due requests once per tick. Uses a few percent of a core.
     Tick,
-    /// For every planned moment: a whole core at high rates.
+    /// Sleep until each planned send time. Uses a whole core at high rates.
     Sleep,
-    /// For every planned moment, spinning for the last 50 us: exact, and always a
-    /// whole core at high rates.
+    /// Like sleep, but spin for the last 50 us. Exact, and uses a whole core at high rates.
     Spin,
 }
 

@@ -188,20 +188,20 @@ impl Mix {
                 "wallet" => &mut mix.wallet,
                 other => {
                     return Err(format!(
-                        "{other:?}: pay, card, wallet, qr, code, alipay_code, unionpay_code, \
-                         query, refund, close or reverse"
+                        "{other:?}: expected pay, card, wallet, qr, code, alipay_code, \
+                         unionpay_code, query, refund, close or reverse"
                     ));
                 }
             };
             let weight = weight.trim().parse::<u32>().ok().filter(|weight| *weight <= 1_000_000);
-            *slot = weight.ok_or_else(|| format!("{part:?}: a weight up to 1000000"))?;
+            *slot = weight.ok_or_else(|| format!("{part:?}: expected a weight up to 1000000"))?;
         }
         // Everything else needs payments to refer to.
         if mix.pays() == 0 {
-            return Err("pay, card, qr or one of the codes needs a weight".to_owned());
+            return Err("pay, card, qr or a barcode operation needs a weight".to_owned());
         }
         if mix.others() / mix.pays() > 1_000 {
-            return Err("at most 1000 other requests per pay".to_owned());
+            return Err("the mix allows at most 1000 other requests per payment".to_owned());
         }
         Ok(mix)
     }

@@ -38,35 +38,35 @@ pub(crate) struct LoadArgs {
     /// Pay barcode payment), alipay_code, unionpay_code, wallet, query, refund, close, reverse.
     #[arg(long, default_value = "pay=100", value_parser = Mix::parse, value_name = "OP=W,...")]
     pub(crate) mix: Mix,
-    /// Use only the first so many merchants of the file.
+    /// Use only this many merchants, from the start of the file.
     #[arg(long)]
     pub(crate) merchants: Option<usize>,
     /// Skew of the merchants' shares: 0 is even, 0.99 is like web traffic.
     #[arg(long, default_value_t = 0.5)]
     pub(crate) zipf: f64,
-    /// Share of pays that retry an earlier one, in percent.
+    /// Share of payments that retry an earlier one, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) duplicates: f64,
-    /// Share of pays that reuse an order ID with another amount, in percent.
+    /// Share of payments that reuse an order ID with another amount, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) conflicts: f64,
-    /// Share of pays that carry a signature that does not fit, in percent.
+    /// Share of payments with an invalid signature, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) bad_signatures: f64,
-    /// How many requests back retries, queries and refunds reach.
+    /// How far back retries, queries and refunds pick their payment, in requests.
     #[arg(long, default_value_t = REACH, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) reach: u64,
-    /// Go on behind so many requests of an earlier run of today, which sent only pays and had the
-    /// same --run-id, --seed and --duplicates. With --reach this run asks about its payments.
+    /// Continue after this many requests of an earlier run today, which sent only payments and had
+    /// the same --run-id, --seed and --duplicates. With --reach, this run also queries its
+    /// payments.
     #[arg(long, default_value_t = 0, requires = "run_id", conflicts_with_all = ["acks", "expire"],
         value_parser = clap::value_parser!(u64).range(..=2_000_000_000))]
     pub(crate) known: u64,
-    /// Share of payments that are one merchant's, in percent, before --zipf
-    /// spreads the rest.
+    /// Share of payments that go to a single merchant, in percent, before --zipf spreads the rest.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) hot: f64,
-    /// Seconds after which a payment expires, counted from when it was first sent: payers who
-    /// must act have so long. Default: days.
+    /// Seconds until a payment expires, from when it was first sent. Payers must confirm within
+    /// this time. Default: days.
     #[arg(long, value_parser = parse_expire)]
     pub(crate) expire: Option<f64>,
     /// Connections, spread over the sites. Default: as many as the requests in flight need.
@@ -82,17 +82,17 @@ pub(crate) struct LoadArgs {
     /// Default: the time.
     #[arg(long)]
     pub(crate) run_id: Option<u64>,
-    /// Most requests in flight or waiting; more are shed and counted.
+    /// Maximum requests in flight or waiting; more are dropped and counted.
     #[arg(long, default_value_t = 100_000)]
     pub(crate) in_flight: usize,
-    /// Play a gateway that ignores an overloaded site's THROTTLE, as --closed does. Without it,
+    /// Simulate a gateway that ignores an overloaded site's THROTTLE, as --closed does. Without it,
     /// requests beyond the throttle count as not sent.
     #[arg(long)]
     pub(crate) ignore_throttle: bool,
     /// Seconds after which a request without a response counts as unknown.
     #[arg(long, default_value_t = 10.0)]
     pub(crate) deadline: f64,
-    /// How the sender waits for what is due.
+    /// How the sender waits for the next planned send time.
     #[arg(long, value_enum, default_value_t = Pace::Tick)]
     pub(crate) pace: Pace,
     /// Microseconds between batches of requests. The wait counts as latency.
@@ -101,9 +101,8 @@ pub(crate) struct LoadArgs {
     /// Write every acknowledgement to a log in this directory, for the audit.
     #[arg(long)]
     pub(crate) acks: Option<PathBuf>,
-    /// Ask for the event of every outcome, subscribe to them at every site and write
-    /// those that come beside the acknowledgements; the end waits for them, up to 15 s.
-    /// With one worker only, and for one generator of a gateway at a time.
+    /// Subscribe to outcome events at every site, and log them with the acknowledgements. The run
+    /// waits up to 15 s for the last ones. Needs a single worker, and one generator per gateway.
     #[arg(long, requires = "acks")]
     pub(crate) events: bool,
 }
@@ -118,16 +117,16 @@ pub(crate) struct RunArgs {
     /// Requests per second.
     #[arg(long, required_unless_present = "closed")]
     pub(crate) rate: Option<f64>,
-    /// Seconds.
+    /// Duration in seconds.
     #[arg(long, default_value_t = 10.0)]
     pub(crate) duration: f64,
     /// constant, poisson, step:SECOND=FACTOR,.., ramp:SECOND=FACTOR,..,
-    /// spike:SECOND+LENGTH=FACTOR,.. or daily:SECONDS (a day in so long, its
-    /// busiest hour at the rate); poisson+ before a shape draws the gaps.
+    /// spike:SECOND+LENGTH=FACTOR,.. or daily:SECONDS (a day compressed into SECONDS, peaking at
+    /// --rate). Prefix a shape with poisson+ for random intervals.
     #[arg(long, default_value = "constant", value_parser = Arrival::parse)]
     pub(crate) arrival: Arrival,
-    /// Closed loop: so many always in flight, instead of a rate. Its latency
-    /// is not corrected for waiting.
+    /// Closed loop: keep this many requests in flight instead of sending at a rate. Latency is not
+    /// corrected for coordinated omission.
     #[arg(long, conflicts_with_all = ["rate", "arrival"])]
     pub(crate) closed: Option<usize>,
     /// Seconds at the start that are not measured.
@@ -136,17 +135,16 @@ pub(crate) struct RunArgs {
     /// A goal, such as p99=10ms, p50@pay=2ms, errors=0.1%, rate=99%.
     #[arg(long = "goal", value_parser = Goal::parse)]
     pub(crate) goals: Vec<Goal>,
-    /// Threads that share the plan, the connections and the requests in flight, each
-    /// with its own part; the plan stays the same for any number.
+    /// Threads that share the load. The same requests are sent with any number of threads.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=64))]
     pub(crate) workers: u8,
-    /// Write the result here.
+    /// Write the result to this JSON file.
     #[arg(long)]
     pub(crate) json: Option<PathBuf>,
     /// Write a report here: one HTML file that needs no network.
     #[arg(long)]
     pub(crate) report: Option<PathBuf>,
-    /// Write the latency histograms here, as other HDR tools read them.
+    /// Write the latency histograms here, in HdrHistogram log format.
     #[arg(long)]
     pub(crate) hlog: Option<PathBuf>,
     /// The result's series in a plot of `loadgen report`. Default: the sites and the protocol.
@@ -169,7 +167,9 @@ impl LoadArgs {
         if let Some(wanted) = self.merchants {
             if !(1..=merchants.len()).contains(&wanted) {
                 let there = merchants.len();
-                return Err(Failure::usage(format_args!("--merchants {wanted}: 1 to {there}")));
+                return Err(Failure::usage(format_args!(
+                    "--merchants {wanted}: expected 1 to {there}"
+                )));
             }
             merchants.truncate(wanted);
         }
@@ -197,8 +197,8 @@ impl LoadArgs {
         };
         let plan = Plan::new(params).ok_or_else(|| {
             Failure::usage(format_args!(
-                "--run-id below {RUN_ID_MAX}, --zipf 0 to 10, --duplicates, --conflicts and \
-                 --bad-signatures together at most 100%"
+                "--run-id must be below {RUN_ID_MAX} and --zipf 0 to 10; --duplicates, \
+                 --conflicts and --bad-signatures must total at most 100%"
             ))
         })?;
         Ok((Rc::new(plan), Encoder::new(merchants)))
@@ -207,11 +207,15 @@ impl LoadArgs {
     /// How to drive.
     pub(crate) fn options(&self) -> Result<Options, Failure> {
         if !(1..=IN_FLIGHT_LIMIT).contains(&self.in_flight) {
-            return Err(Failure::usage(format_args!("--in-flight: 1 to {IN_FLIGHT_LIMIT}")));
+            return Err(Failure::usage(format_args!(
+                "--in-flight: expected 1 to {IN_FLIGHT_LIMIT}"
+            )));
         }
         let connections = self.connections.unwrap_or(CONNECTIONS);
         if !(1..=256).contains(&connections) || !(1..=64).contains(&self.streams) {
-            return Err(Failure::usage("--connections: 1 to 256, --streams: 1 to 64"));
+            return Err(Failure::usage(
+                "--connections: expected 1 to 256, --streams: expected 1 to 64",
+            ));
         }
         Ok(Options {
             connections,
@@ -251,20 +255,22 @@ impl RunArgs {
     pub(crate) fn phase(&self) -> Result<Phase, Failure> {
         let rate = self.rate.unwrap_or(1.0);
         if !(0.01..=10_000_000.0).contains(&rate) {
-            return Err(Failure::usage(format_args!("--rate {rate}: 0.01 to 10000000")));
+            return Err(Failure::usage(format_args!("--rate {rate}: expected 0.01 to 10000000")));
         }
         if self.closed.is_some_and(|closed| !(1..=self.load.in_flight).contains(&closed)) {
-            return Err(Failure::usage("--closed: 1 to --in-flight"));
+            return Err(Failure::usage("--closed: expected 1 to --in-flight"));
         }
         let of_rate = self.goals.iter().find(|goal| matches!(goal, Goal::Rate { .. }));
         if let Some(goal) = of_rate.filter(|_| self.closed.is_some()) {
-            let text = format_args!("--goal {goal}: a closed loop offers what is answered");
+            let text = format_args!("--goal {goal}: a closed loop has no target rate");
             return Err(Failure::usage(text));
         }
         let duration = seconds("duration", self.duration)?;
         let warmup = Duration::try_from_secs_f64(self.warmup).unwrap_or(duration);
         if warmup >= duration {
-            return Err(Failure::usage("--warmup: 0 or more seconds, less than --duration"));
+            return Err(Failure::usage(
+                "--warmup: expected 0 or more seconds, less than --duration",
+            ));
         }
         let arrival = self.arrival.clone();
         Ok(Phase {
@@ -281,14 +287,16 @@ impl RunArgs {
 
 fn parse_expire(text: &str) -> Result<f64, String> {
     let seconds = text.parse::<f64>().ok().filter(|seconds| (0.1..=86_400.0).contains(seconds));
-    seconds.ok_or_else(|| "0.1 to 86400 seconds".to_owned())
+    seconds.ok_or_else(|| "expected 0.1 to 86400 seconds".to_owned())
 }
 
 fn seconds(option: &str, value: f64) -> Result<Duration, Failure> {
     Duration::try_from_secs_f64(value)
         .ok()
         .filter(|duration| !duration.is_zero() && *duration <= DURATION_MAX)
-        .ok_or_else(|| Failure::usage(format_args!("--{option} {value}: seconds above 0")))
+        .ok_or_else(|| {
+            Failure::usage(format_args!("--{option} {value}: expected more than 0 seconds"))
+        })
 }
 
 /// The default name of a run's series.
@@ -306,11 +314,13 @@ pub(crate) async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> 
     let (phase, options) = (args.phase()?, args.load.options()?);
     if options.events && args.workers > 1 {
         // A gateway's subscriptions share its events, so a worker could get another's.
-        return Err(Failure::usage("--events: with one worker only"));
+        return Err(Failure::usage("--events needs a single worker"));
     }
     let front = args.http.front(&args.load.config)?;
     if front.is_some() && (options.events || args.workers > 1) {
-        return Err(Failure::usage("--http: without --events and with one worker only"));
+        return Err(Failure::usage(
+            "--http needs a single worker, and cannot be combined with --events",
+        ));
     }
     let (plan, encoder) = args.load.plan(&gateway, args.lag())?;
     let acks = args.load.ack_writer(plan.params())?;
@@ -405,7 +415,7 @@ mod tests {
     fn a_closed_loop_has_no_rate_to_be_asked_for() {
         let refused = |more: &[&str]| args(more).phase().err().map(|failure| failure.message);
         let told = refused(&["--closed", "8", "--goal", "p99=1s", "--goal", "rate=99%"]);
-        assert_eq!(told.as_deref(), Some("--goal rate=99%: a closed loop offers what is answered"));
+        assert_eq!(told.as_deref(), Some("--goal rate=99%: a closed loop has no target rate"));
         assert_eq!(refused(&["--closed", "8", "--goal", "p99=1s"]), None);
         assert_eq!(refused(&["--rate", "8", "--goal", "rate=99%"]), None);
     }

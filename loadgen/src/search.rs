@@ -30,7 +30,7 @@ const RATE_SHARE_MIN: f64 = 0.99;
 pub(crate) struct SearchArgs {
     #[command(flatten)]
     load: LoadArgs,
-    /// A goal every step must keep, such as p99=10ms.
+    /// A goal every step must meet, such as p99=10ms.
     #[arg(long = "goal", value_parser = Goal::parse, required = true)]
     goals: Vec<Goal>,
     /// First rate, requests per second.
@@ -39,10 +39,10 @@ pub(crate) struct SearchArgs {
     /// Highest rate that is tried.
     #[arg(long, default_value_t = 2_000_000.0)]
     max: f64,
-    /// Seconds of one step.
+    /// Duration of each step, in seconds.
     #[arg(long, default_value_t = 5.0)]
     step_seconds: f64,
-    /// Write the result here.
+    /// Write the result to this JSON file.
     #[arg(long)]
     json: Option<PathBuf>,
     /// Write a report here: the curve of latency over load.
@@ -67,6 +67,8 @@ struct Step {
     rate: f64,
     kept: bool,
     confirmation: bool,
+    /// The generator or full sites limited the run, so it does not judge its rate.
+    inconclusive: bool,
     reason: String,
     report: Report,
 }
@@ -138,7 +140,8 @@ impl Findings {
         let mut steps: Vec<&Step> = self.steps.iter().collect();
         steps.sort_by(|a, b| a.rate.total_cmp(&b.rate));
         println!(
-            "\nlatency over load, from the planned time; a bar's ten signs are a decade of p99"
+            "\nlatency by load, from the planned send time; ten characters of a bar are a factor \
+             of 10 in p99"
         );
         println!("{:>10}  {:>9}  {:>9}  {:>9}", "offered/s", "p50 ms", "p99 ms", "max ms");
         for step in steps {
@@ -173,11 +176,11 @@ pub(crate) async fn run(args: &SearchArgs, stop: &Stop) -> Result<(), Failure> {
     let duration = Duration::try_from_secs_f64(args.step_seconds)
         .ok()
         .filter(|step| (1.0..=600.0).contains(&step.as_secs_f64()))
-        .ok_or_else(|| Failure::usage("--step-seconds: 1 to 600"))?;
+        .ok_or_else(|| Failure::usage("--step-seconds: expected 1 to 600"))?;
     if !(RATE_MIN..=10_000_000.0).contains(&args.max)
         || !(RATE_MIN..=args.max).contains(&args.start)
     {
-        return Err(Failure::usage("--start: 1 to --max, --max: up to 10000000"));
+        return Err(Failure::usage("--start must be 1 to --max, and --max at most 10000000"));
     }
     for path in [&args.json, &args.report].into_iter().flatten() {
         exit::writable(path)?;
@@ -191,7 +194,7 @@ pub(crate) async fn run(args: &SearchArgs, stop: &Stop) -> Result<(), Failure> {
     let (origin, mut ended) = (Origin::now(), Ok(()));
     println!(
         "{:>10}  {:>10}  {:>9}  {:>9}  {:>8}  {:>8}  verdict",
-        "offered/s", "ok/s", "p50 ms", "p99 ms", "refused", "unsent"
+        "offered/s", "ok/s", "p50 ms", "p99 ms", "rejected", "unsent"
     );
     while let Want::Try(rate) = search.want() {
         let phase = Phase {
@@ -223,7 +226,8 @@ pub(crate) async fn run(args: &SearchArgs, stop: &Stop) -> Result<(), Failure> {
         let (verdict, reason) = judge(&report);
         let (kept, confirmation) = (verdict == Verdict::Kept, search.confirming());
         print_step(&report, verdict, confirmation, &reason);
-        steps.push(Step { rate, kept, confirmation, reason, report });
+        let inconclusive = matches!(verdict, Verdict::Generator | Verdict::Full);
+        steps.push(Step { rate, kept, confirmation, inconclusive, reason, report });
         search.tell(verdict);
     }
     session.close().await;
@@ -248,8 +252,8 @@ pub(crate) async fn run(args: &SearchArgs, stop: &Stop) -> Result<(), Failure> {
     let goals = result.goals.join(", ");
     if let Some((rate, achieved)) = rate.zip(result.achieved_rate) {
         println!(
-            "\n{achieved:.0} requests/s keep {goals}: the least of {CONFIRMATIONS} confirmations at \
-             {rate:.0}/s"
+            "\n{achieved:.0} requests/s meet {goals}: the lowest of {CONFIRMATIONS} \
+             confirmations at {rate:.0}/s"
         );
         result.print_limit(rate);
     }
@@ -267,12 +271,12 @@ fn conclusion(found: Want, goals: &str) -> Result<(), Failure> {
     match found {
         Want::Found(_) => Ok(()),
         Want::NotFound | Want::Try(_) => {
-            Err(Failure::new(Exit::Missed, format_args!("no rate keeps {goals}")))
+            Err(Failure::new(Exit::Missed, format_args!("no rate meets {goals}")))
         }
         Want::Spent { good } => {
             let text = format_args!(
-                "no rate was confirmed: {TRIES_MAX} runs are used up and contradict each other; \
-                 {}. Search on a quiet machine, or with longer steps (--step-seconds)",
+                "no rate was confirmed: {TRIES_MAX} runs gave inconsistent results; {}. Search \
+                 on a quiet machine, or with longer steps (--step-seconds)",
                 known(good, goals)
             );
             Err(Failure::new(Exit::Missed, text))
@@ -291,8 +295,8 @@ fn conclusion(found: Want, goals: &str) -> Result<(), Failure> {
         }
         Want::Full { good } => {
             let text = format_args!(
-                "the sites are full: they hold as many payments as they may, or as their disks can; \
-                 {}. Search on fresh sites, from nearer with --start",
+                "the sites are full: they reached their payment limit or ran out of disk space; \
+                 {}. Use fresh sites, and a --start closer to the expected rate",
                 known(good, goals)
             );
             Err(Failure::new(Exit::Invalid, text))
@@ -303,8 +307,8 @@ fn conclusion(found: Want, goals: &str) -> Result<(), Failure> {
 /// The partial result of an unfinished search.
 fn known(good: Option<f64>, goals: &str) -> String {
     good.map_or_else(
-        || "no rate was seen to keep the goals".to_owned(),
-        |good| format!("{good:.0}/s kept {goals}, unconfirmed"),
+        || "no tested rate met the goals".to_owned(),
+        |good| format!("{good:.0}/s met {goals}, unconfirmed"),
     )
 }
 
@@ -314,7 +318,7 @@ fn judge(report: &Report) -> (Verdict, String) {
     if report.is_full() {
         (Verdict::Full, "the sites are full".to_owned())
     } else if ok == 0 {
-        (Verdict::Missed, "nothing answered as asked".to_owned())
+        (Verdict::Missed, "no request succeeded".to_owned())
     } else if !report.is_valid() {
         (Verdict::Generator, GENERATOR.to_owned())
     } else if report.rate_share() < RATE_SHARE_MIN {
@@ -340,10 +344,10 @@ fn print_step(report: &Report, verdict: Verdict, confirmation: bool, reason: &st
         ms(p50),
         ms(p99),
         match verdict {
-            Verdict::Kept => "kept",
+            Verdict::Kept => "met",
             Verdict::Missed => "missed: ",
-            Verdict::Generator => "says nothing, the bottleneck was the ",
-            Verdict::Full => "says nothing: ",
+            Verdict::Generator => "inconclusive, the bottleneck was the ",
+            Verdict::Full => "inconclusive: ",
         },
         if verdict == Verdict::Kept && confirmation { " (confirmation)" } else { reason },
     );
@@ -495,14 +499,14 @@ mod tests {
         assert_eq!(tries, TRIES_MAX);
         let told = conclusion(end, "p99=10ms").unwrap_err();
         assert_eq!(told.exit, Exit::Missed);
-        for part in ["no rate was confirmed", "60 runs", &format!("{good:.0}/s kept p99=10ms")] {
+        for part in ["no rate was confirmed", "60 runs", &format!("{good:.0}/s met p99=10ms")] {
             assert!(told.message.contains(part), "{part}: {}", told.message);
         }
         let mut search = Search::new(5_000.0, 1e6);
         search.tell(Verdict::Kept);
         search.stop();
         let told = conclusion(search.want(), "p99=10ms").unwrap_err();
-        let text = "stopped before the end: 5000/s kept p99=10ms, unconfirmed";
+        let text = "stopped before the end: 5000/s met p99=10ms, unconfirmed";
         assert_eq!((told.exit, told.message.as_str()), (Exit::Invalid, text));
         let named = |want| serde_json::to_value(Ended::of(want)).unwrap();
         assert_eq!(named(search.want()), "stopped");
@@ -515,6 +519,7 @@ mod tests {
             rate,
             kept,
             confirmation,
+            inconclusive: false,
             reason: String::new(),
             report: report_of(0, &[], &vec![Code::Ok; ok]),
         };

@@ -63,7 +63,7 @@ impl Shape {
             return Err("the first point must be at second 0".to_owned());
         }
         if points.iter().all(|point| point.1 == 0.0) {
-            return Err("a ramp of zeros plans nothing".to_owned());
+            return Err("a ramp needs a factor above 0".to_owned());
         }
         let piece = |(at, &(from_s, factor)): (usize, &(f64, f64))| {
             let slope =
@@ -85,7 +85,7 @@ impl Shape {
             let at = number(at, 0.0, 1e9).ok_or_else(bad)?;
             let length = number(length, 0.001, 1e9).ok_or_else(bad)?;
             if at < free_s {
-                return Err(format!("{spike:?}: spikes must follow each other"));
+                return Err(format!("{spike:?}: spikes must be in order and not overlap"));
             }
             if at == pieces.last().map_or(0.0, |last| last.from_s) {
                 pieces.pop();
@@ -103,7 +103,7 @@ impl Shape {
     /// A day in so many seconds, again and again.
     fn daily(numbers: &str) -> Result<Self, String> {
         let period_s = number(numbers, 1.0, 604_800.0)
-            .ok_or_else(|| format!("{numbers:?}: a day lasts 1 to 604800 seconds"))?;
+            .ok_or_else(|| format!("{numbers:?}: a day must last 1 to 604800 seconds"))?;
         let hour_s = period_s / 24.0;
         let hours = (0..=24).map(|hour| (f64::from(hour) * hour_s, DAY[hour as usize % 24]));
         let mut shape = Self::ramps(&hours.collect::<Vec<_>>())?;
@@ -196,7 +196,7 @@ impl Walk {
 }
 
 fn usage() -> String {
-    "constant, poisson, step:SECOND=FACTOR,.., ramp:SECOND=FACTOR,.., \
+    "expected constant, poisson, step:SECOND=FACTOR,.., ramp:SECOND=FACTOR,.., \
      spike:SECOND+LENGTH=FACTOR,.. or daily:SECONDS"
         .to_owned()
 }
@@ -215,7 +215,7 @@ fn points(text: &str, factor_min: f64) -> Result<Vec<(f64, f64)>, String> {
         let bad = || format!("{point:?} is not SECOND=FACTOR ({factor_min} to {FACTOR_MAX})");
         let read = read.ok_or_else(bad)?;
         if points.last().is_some_and(|last| last.0 >= read.0) {
-            return Err(format!("{point:?}: seconds must rise"));
+            return Err(format!("{point:?}: seconds must increase"));
         }
         points.push(read);
         if points.len() > POINTS_MAX {

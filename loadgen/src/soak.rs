@@ -24,7 +24,7 @@ const VICTIM: u8 = 1;
 /// Load of one round of the soak.
 const ROUND: Duration = Duration::from_secs(4);
 /// The message for a scenario that ends early.
-const BROKE_OFF: &str = "it broke off: what was done until then is audited";
+const BROKE_OFF: &str = "aborted: auditing the work done so far";
 
 /// Arguments of `loadgen demo`.
 #[derive(Args, Clone, Debug)]
@@ -34,16 +34,16 @@ pub(crate) struct DemoArgs {
     /// Requests per second.
     #[arg(long, default_value_t = 4_000.0)]
     rate: f64,
-    /// Sites.
+    /// Number of sites.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=i64::from(SITES_MAX)))]
     sites: u8,
     /// Seconds of load, 4 to 30.
     #[arg(long, default_value_t = 12)]
     seconds: u64,
-    /// Where the page goes that shows it all. Default: a file beside temporary ones.
+    /// Write the HTML report here. Default: a file in the temporary folder.
     #[arg(long)]
     report: Option<PathBuf>,
-    /// Write the result here.
+    /// Write the result to this JSON file.
     #[arg(long)]
     json: Option<PathBuf>,
 }
@@ -56,10 +56,10 @@ pub(crate) struct SoakArgs {
     /// Requests per second.
     #[arg(long, default_value_t = 4_000.0)]
     rate: f64,
-    /// Sites.
+    /// Number of sites.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=i64::from(SITES_MAX)))]
     sites: u8,
-    /// How often a switch is killed.
+    /// How many times to kill a site.
     #[arg(long, default_value_t = 5)]
     kills: u32,
 }
@@ -74,7 +74,7 @@ struct Kill {
 /// Runs the demo.
 pub(crate) async fn demo(args: &DemoArgs, stop: &Stop) -> Result<(), Failure> {
     if !(4..=30).contains(&args.seconds) {
-        return Err(Failure::usage("--seconds: 4 to 30"));
+        return Err(Failure::usage("--seconds: expected 4 to 30"));
     }
     for path in [&args.json, &args.report].into_iter().flatten() {
         exit::writable(path)?;
@@ -96,15 +96,15 @@ pub(crate) async fn demo(args: &DemoArgs, stop: &Stop) -> Result<(), Failure> {
         1 => "One site".to_owned(),
         sites => format!("{sites} sites, each leading its share of the merchants"),
     };
-    println!("1. {sites}, one payment channel in its own process, {MERCHANTS} merchants.");
-    println!("   The channel misbehaves: {}.", faults.join(" ").replace("--", ""));
+    println!("1. {sites}, one simulated provider in its own process, {MERCHANTS} merchants.");
+    println!("   Injected provider faults: {}.", faults.join(" ").replace("--", ""));
     let stage = Stage::build(&args.story, &cast).await?;
     println!(
-        "2. {} requests/s for {} s, of them 2 % repeated and 1 % forged repeats; \
-         kill -9 of {} in the middle.",
+        "2. {} requests/s for {} s, with 2 % retries and 1 % conflicting retries; kill -9 of {} \
+         in the middle.",
         args.rate,
         args.seconds,
-        if args.sites == 1 { "the switch" } else { "a site, and its return" },
+        if args.sites == 1 { "the switch" } else { "one site (then restarted)" },
     );
     let origin = Origin::now().of_switch(stage.version());
     let told = match args.sites {
@@ -127,11 +127,14 @@ async fn summed_up(
 ) -> Result<(), Failure> {
     let ScenarioResult { outcome, phase, events, unsettled: left, mut broke } = told;
     if broke.is_none() {
-        println!("3. Drain: every payment without a final answer was asked for until it had one.");
+        println!("3. Drain: queried every open payment until it was final.");
         if left > 0 {
-            println!("   {left} payments still have no final answer");
+            println!("   {left} payments are still not final");
         }
-        println!("4. Audit: gateway's acknowledgements, channel's ledger and every log compared.");
+        println!(
+            "4. Audit: compared the gateway's acknowledgements, the provider's ledger and every \
+             log."
+        );
         broke = stage.ask_again(stop).await.and_then(Again::check).err();
     }
     let report = Report::new(stage.plan.params(), &phase, &outcome, &[]);
@@ -219,7 +222,7 @@ async fn killed_and_restarted(
 /// Runs the soak.
 pub(crate) async fn soak(args: &SoakArgs, stop: &Stop) -> Result<(), Failure> {
     if !(1..=10_000).contains(&args.kills) {
-        return Err(Failure::usage("--kills: 1 to 10000"));
+        return Err(Failure::usage("--kills: expected 1 to 10000"));
     }
     let faults = ["--drop-reply=1%", "--late=1%:300", "--duplicate=0.5%"];
     let cast = Cast {
@@ -245,7 +248,7 @@ pub(crate) async fn soak(args: &SoakArgs, stop: &Stop) -> Result<(), Failure> {
         slowest = slowest.max(kill.back);
         let audit = stage.audit()?;
         println!(
-            "kill {number:>4}/{}  at {:>5} ms  back after {:>4} ms  ok {:>6}  refused {:>4}  \
+            "kill {number:>4}/{}  at {:>5} ms  back after {:>4} ms  ok {:>6}  rejected {:>4}  \
              unanswered {:>4}  payments {:>8}  violations {}",
             args.kills,
             kill.at.as_millis(),
@@ -293,10 +296,10 @@ fn verdict(outcome: &Outcome, left: usize, audit: &Audit) -> Result<(), Failure>
         return Err(Failure::new(Exit::Invalid, "stopped before the end"));
     }
     if outcome.measure.ok == 0 {
-        return Err(Failure::new(Exit::Invalid, "no data: nothing was answered as asked"));
+        return Err(Failure::new(Exit::Invalid, "no data: no request succeeded"));
     }
     if left > 0 {
-        let text = format_args!("{left} payments have no final answer");
+        let text = format_args!("{left} payments are not final");
         return Err(Failure::new(Exit::Missed, text));
     }
     Ok(())

@@ -84,7 +84,10 @@ pub(crate) fn check(dir: Option<&Path>, bytes: f64) -> Result<(), Failure> {
     let whole = std::path::absolute(&dir).unwrap_or_else(|_| dir.clone());
     let there = whole.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
     let facts = rustix::fs::statvfs(there).map_err(|error| {
-        Failure::environment(format_args!("cannot look at {}: {error}", there.display()))
+        Failure::environment(format_args!(
+            "cannot check the free space in {}: {error}",
+            there.display()
+        ))
     })?;
     fits(&dir, bytes, facts.f_bavail as f64 * facts.f_frsize as f64)
 }
@@ -95,8 +98,8 @@ fn fits(dir: &Path, needed: f64, free: f64) -> Result<(), Failure> {
     }
     let (dir, [needed, free]) = (dir.display(), [needed, free].map(|bytes| bytes / MIB));
     Err(Failure::environment(format_args!(
-        "no room in {dir}: about {needed:.0} MiB will be written and {free:.0} MiB are free; choose \
-         another --dir, less load or less time"
+        "not enough space in {dir}: about {needed:.0} MiB will be written and {free:.0} MiB are \
+         free; choose another --dir, less load or less time"
     )))
 }
 
@@ -129,7 +132,8 @@ mod tests {
         assert_eq!(refused.exit, Exit::Environment);
         let text = &refused.message;
         assert!(
-            text.starts_with("no room in /small: about ") && text.contains("5120 MiB are free")
+            text.starts_with("not enough space in /small: about ")
+                && text.contains("5120 MiB are free")
         );
         assert!(!text.contains('\n'));
         assert_eq!(fits(dir, half_an_hour(30.0).bytes(), 20.0 * GIB), Ok(()));

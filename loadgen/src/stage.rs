@@ -8,6 +8,7 @@ use crate::acks::AckWriter;
 use crate::audit::{self, Audit, EventsDue, Evidence, Moment, Source};
 use crate::authority::Authority;
 use crate::channel::web::Kind;
+use crate::channel::{PLAN_LOADED, PLAN_REJECTED};
 use crate::cluster::{Deployment, Process, Provider, Relay, Served, Setup, Stats, values};
 use crate::drive::{Known, Options, Part, Phase, Session};
 use crate::encode::Encoder;
@@ -45,10 +46,10 @@ const SETTLE_MAX: Duration = Duration::from_secs(20);
 /// The arguments that drills, the demo and the soak share.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct StoryArgs {
-    /// The binary `payswitch`. Default: beside this one.
+    /// Path to the `payswitch` binary. Default: next to `loadgen`.
     #[arg(long)]
     pub(crate) payswitch: Option<PathBuf>,
-    /// Where the deployment lives, and stays. Default: a temporary folder.
+    /// Create the deployment in this folder, and keep it. Default: a temporary folder.
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
     /// Seed for all random choices.
@@ -73,7 +74,7 @@ impl Cast<'_> {
     pub(crate) fn check(&self) -> Result<(), Failure> {
         match (1.0..=1_000_000.0).contains(&self.rate) {
             true => Ok(()),
-            false => Err(Failure::usage("--rate: 1 to 1000000")),
+            false => Err(Failure::usage("--rate: expected 1 to 1000000")),
         }
     }
 }
@@ -209,7 +210,7 @@ impl Stage {
         let params = params(args.seed, now.as_millis() as u64, cast, ids);
         let acks = deployment.file("acks");
         let writer = AckWriter::create(&acks, &params)?;
-        let plan = Plan::new(params).ok_or_else(|| Failure::usage("impossible parameters"))?;
+        let plan = Plan::new(params).ok_or_else(|| Failure::usage("invalid load parameters"))?;
         let plan = Rc::new(plan);
         let options = Options {
             connections: 2,
@@ -336,23 +337,25 @@ impl Stage {
         std::fs::read_to_string(output).unwrap_or_default()
     }
 
-    /// Sends SIGHUP to a site, which must then log `says`.
-    pub(crate) async fn reload(&self, site: u8, says: &str) -> Result<(), Failure> {
+    /// Sends SIGHUP to a site, and waits until `check` sees the effect.
+    pub(crate) async fn reload(
+        &self,
+        site: u8,
+        check: impl AsyncFn() -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         let before = self.printed(site).len();
         self.switches.running(site, Process::hang_up)?;
         let started = Instant::now();
-        loop {
-            let printed = self.printed(site);
-            let new = printed.get(before..).unwrap_or_default();
-            if new.contains(says) {
-                return Ok(());
-            }
-            if new.contains("reload refused") || started.elapsed() > TOLD_IN {
-                let text = format_args!("site {site} does not reload: {}", new.trim());
-                return Err(Failure::new(Exit::Missed, text));
+        while let Err(failure) = check().await {
+            if started.elapsed() > TOLD_IN {
+                let printed = self.printed(site);
+                let logged = printed.get(before..).unwrap_or_default().trim();
+                let text = format!("{}; after SIGHUP it logged: {logged}", failure.message);
+                return Err(Failure::new(failure.exit, text));
             }
             tokio::time::sleep(TOLD_POLL).await;
         }
+        Ok(())
     }
 
     /// Gives the channel these faults; `None`: its usual ones.
@@ -364,7 +367,7 @@ impl Stage {
     pub(crate) async fn spoil_service(&self, kind: &Kind, more: &[String]) -> Result<(), Failure> {
         let found = self.services.iter().find(|(served, _)| served.kind == kind);
         let (served, process) =
-            found.ok_or_else(|| Failure::usage("this story has no such service"))?;
+            found.ok_or_else(|| Failure::usage("this deployment has no such provider"))?;
         self.replan((kind.name, process), &[&served.faults, more].concat()).await
     }
 
@@ -375,19 +378,22 @@ impl Stage {
         faults: &[String],
     ) -> Result<(), Failure> {
         self.deployment.write_plan(name, faults)?;
-        let taken = |printed: &str| printed.matches("plan ").count();
-        let before = taken(&channel.printed());
+        let before = channel.printed().len();
         channel.hang_up()?;
         let started = Instant::now();
-        while taken(&channel.printed()) == before {
+        loop {
+            let printed = channel.printed();
+            let new = printed.get(before..).unwrap_or_default();
+            if new.contains(PLAN_LOADED) {
+                return Ok(());
+            }
+            if let Some(line) = new.lines().find(|line| line.starts_with(PLAN_REJECTED)) {
+                return Err(Failure::usage(line));
+            }
             if started.elapsed() > TOLD_IN {
-                return Err(channel.failure("does not take its plan over"));
+                return Err(channel.failure("did not reload its fault plan"));
             }
             tokio::time::sleep(TOLD_POLL).await;
-        }
-        match channel.printed().lines().rev().find(|line| line.starts_with("plan ")) {
-            Some(line) if line.contains("refused") => Err(Failure::usage(line)),
-            _ => Ok(()),
         }
     }
 
@@ -417,7 +423,7 @@ impl Stage {
     /// empty disk.
     pub(crate) async fn replace(&self, lost: u8) -> Result<u8, Failure> {
         let spare = self.deployment.spare();
-        let spare = spare.ok_or_else(|| Failure::usage("this story has no spare site"))?;
+        let spare = spare.ok_or_else(|| Failure::usage("this deployment has no spare site"))?;
         let other = self.deployment.sites().find(|site| *site != lost).unwrap_or(1);
         self.switches.claim(spare)?;
         let mut process = self.deployment.start(spare)?;
@@ -462,7 +468,7 @@ impl Stage {
     }
 
     pub(crate) fn site_relay(&self) -> Result<&Relay, Failure> {
-        self.relay.as_ref().ok_or_else(|| Failure::usage("this story has no relay"))
+        self.relay.as_ref().ok_or_else(|| Failure::usage("this deployment has no relay"))
     }
 
     pub(crate) fn provider_relay(&self) -> Result<&Relay, Failure> {
@@ -572,7 +578,7 @@ impl Stage {
     pub(crate) async fn ask_again(&self, stop: &Stop) -> Result<Again, Failure> {
         let all = self.session.payments(|known| known != Known::Nothing);
         let answers = self.session.query(&all, stop).await?;
-        println!("   {} payments asked for once more, {} answered.", all.len(), answers.answered);
+        println!("   {} payments queried again, {} responses.", all.len(), answers.answered);
         Ok(Again { asked: all.len() as u64, answered: answers.answered })
     }
 
@@ -639,7 +645,7 @@ pub(crate) async fn all_stopped(processes: Vec<Process>) -> Result<(), Failure> 
     }
     let mut all = Ok(());
     for stopped in stopping {
-        let lost = |_| Failure::environment("a site's end was not seen");
+        let lost = |_| Failure::environment("a site's exit was not observed");
         all = all.and(stopped.await.map_err(lost).flatten());
     }
     all
@@ -660,9 +666,8 @@ impl Again {
         match asked.saturating_sub(answered) {
             0 => Ok(()),
             missing => {
-                let text = format_args!(
-                    "no data: of {asked} payments that were asked for once more {missing} were not answered"
-                );
+                let text =
+                    format_args!("no data: {missing} of {asked} payment queries got no response");
                 Err(Failure::new(Exit::Invalid, text))
             }
         }
@@ -701,7 +706,7 @@ mod tests {
         assert_eq!(Again { asked: 7, answered: 7 }.check(), Ok(()));
         let failure = Again { asked: 7, answered: 5 }.check().err().unwrap();
         assert_eq!(failure.exit, Exit::Invalid);
-        assert!(failure.message.contains("of 7 payments that were asked for once more 2"));
+        assert!(failure.message.contains("2 of 7 payment queries"));
     }
 
     #[tokio::test]

@@ -30,10 +30,10 @@ pub(crate) struct SustainArgs {
     /// Payments per second.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: u32,
-    /// Sites.
+    /// Number of sites.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=i64::from(SITES_MAX)))]
     sites: u8,
-    /// Seconds. A rate counts as sustained only after 60 or more.
+    /// Duration in seconds. A rate counts as sustained only after 60 or more.
     #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u32).range(2..=86_400))]
     duration: u32,
     /// Seconds at the start that are not measured.
@@ -123,7 +123,7 @@ pub(crate) async fn run(args: &SustainArgs, stop: &Stop) -> Result<(), Failure> 
         exit::writable(path)?;
     }
     if args.warmup >= args.duration {
-        return Err(Failure::usage("--warmup: less than --duration"));
+        return Err(Failure::usage("--warmup: must be less than --duration"));
     }
     let payments = f64::from(args.rate) * f64::from(args.duration);
     space::check(args.story.dir.as_deref(), space::of_payments(payments, args.sites))?;

@@ -38,7 +38,7 @@ impl Credentials {
             .map_err(|error| unusable("the private key", key, &error))?;
         let mut roots = RootCertStore::empty();
         for authority in certificates(ca)? {
-            roots.add(authority).map_err(|error| unusable("the authority", ca, &error))?;
+            roots.add(authority).map_err(|error| unusable("the CA certificate", ca, &error))?;
         }
         Ok(Self { chain: certificates(cert)?, key: private, roots: Arc::new(roots) })
     }
@@ -106,7 +106,7 @@ pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
         .and_then(Iterator::collect)
         .map_err(|error| unusable("a certificate", path, &error))?;
     if chain.is_empty() {
-        return Err(Failure::usage(format_args!("{} holds no certificate", path.display())));
+        return Err(Failure::usage(format_args!("{} contains no certificate", path.display())));
     }
     Ok(chain)
 }

@@ -27,11 +27,11 @@ pub(crate) struct UnderArgs {
 /// Execs the program; returns only on failure.
 pub(crate) fn run(args: &UnderArgs) -> Failure {
     if let Err(error) = set_parent_process_death_signal(Some(Signal::KILL)) {
-        return Failure::environment(format_args!("cannot follow the parent's end: {error}"));
+        return Failure::environment(format_args!("cannot watch the parent process: {error}"));
     }
     // The parent may have exited before the signal was set.
     if getppid().map(Pid::as_raw_pid) != Some(args.parent) {
-        return Failure::environment("the parent has ended");
+        return Failure::environment("the parent process has exited");
     }
     let Some((program, rest)) = args.command.split_first() else {
         return Failure::usage("no program");
@@ -50,8 +50,9 @@ pub(crate) fn wrapped(command: &Command) -> Result<Command, Failure> {
 
 /// As [`wrapped`], with `nice` added to its nice value.
 pub(crate) fn niced(command: &Command, nice: u8) -> Result<Command, Failure> {
-    let here = std::env::current_exe()
-        .map_err(|error| Failure::environment(format_args!("where am I? {error}")))?;
+    let here = std::env::current_exe().map_err(|error| {
+        Failure::environment(format_args!("cannot find the path of loadgen: {error}"))
+    })?;
     let mut wrapped = Command::new(here);
     wrapped.arg("under").args((nice > 0).then(|| format!("--nice={nice}")));
     wrapped.arg(std::process::id().to_string()).arg("--");

@@ -17,8 +17,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Barrier;
 
-const OTHER_FAILED: &str = "another worker could not connect";
-
 /// A worker's outcome, and the failure that ended it.
 type Driven = (Outcome, Result<(), Failure>);
 
@@ -38,7 +36,8 @@ struct Worker {
 }
 
 impl Worker {
-    async fn drive(self) -> Result<Driven, Failure> {
+    /// `None` if another worker could not connect.
+    async fn drive(self) -> Result<Option<Driven>, Failure> {
         let Self { args, phase, options, acks, start, stop } = self;
         let connected = connect(&args, options, acks).await;
         if connected.is_err() {
@@ -49,11 +48,11 @@ impl Worker {
         let session = connected?;
         if start.failed.load(Ordering::Relaxed) {
             session.close().await;
-            return Err(Failure::environment(OTHER_FAILED));
+            return Ok(None);
         }
         let driven = session.drive(&phase, &stop).await;
         session.close().await;
-        driven
+        driven.map(Some)
     }
 }
 
@@ -78,9 +77,9 @@ pub(crate) async fn drive(
 ) -> Result<Driven, Failure> {
     let count = usize::from(args.workers);
     if args.closed.is_some_and(|closed| closed < count) || options.in_flight_max < count {
-        return Err(Failure::usage("--workers: at most --closed and --in-flight"));
+        return Err(Failure::usage("--workers: must not exceed --closed or --in-flight"));
     }
-    println!("{count} workers: no lines until they end");
+    println!("{count} workers: no progress is shown until they finish");
     let start = Arc::new(Start { connected: Barrier::new(count), failed: AtomicBool::new(false) });
     let mut args = args.clone();
     args.load.run_id = Some(params.run_id);
@@ -118,7 +117,7 @@ pub(crate) async fn drive(
         tokio::select! {
             worker = ended.join_next() => match worker {
                 Some(worker) => driven.push(worker.unwrap_or_else(|error| {
-                    Err(Failure::environment(format_args!("a worker ended: {error}")))
+                    Err(Failure::environment(format_args!("a worker failed: {error}")))
                 })),
                 None => break,
             },
@@ -134,30 +133,13 @@ fn share(all: usize, index: usize, count: usize) -> usize {
 }
 
 /// One result out of all, or the failure that explains the others.
-fn merged(driven: Vec<Result<Driven, Failure>>) -> Result<Driven, Failure> {
-    let mut all: Option<Driven> = None;
-    let mut failure: Option<Failure> = None;
-    for worker in driven {
-        match (worker, &mut all) {
-            (Ok(one), None) => all = Some(one),
-            (Ok((outcome, ended)), Some(all)) => {
-                all.0.add(outcome);
-                if all.1.is_ok() {
-                    all.1 = ended;
-                }
-            }
-            (Err(error), _) => {
-                if failure.as_ref().is_none_or(|known| known.message == OTHER_FAILED) {
-                    failure = Some(error);
-                }
-            }
-        }
-    }
-    match (failure, all) {
-        (Some(failure), _) => Err(failure),
-        (None, Some(all)) => Ok(all),
-        (None, None) => Err(Failure::environment("no worker")),
-    }
+fn merged(driven: Vec<Result<Option<Driven>, Failure>>) -> Result<Driven, Failure> {
+    let driven = driven.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let all = driven.into_iter().flatten().reduce(|(mut all, first), (outcome, ended)| {
+        all.add(outcome);
+        (all, first.and(ended))
+    });
+    all.ok_or_else(|| Failure::environment("no worker ran"))
 }
 
 #[cfg(test)]
@@ -174,7 +156,7 @@ mod tests {
     #[test]
     fn the_failure_that_explains_the_others_is_told() {
         let failed = |message: &str| Err(Failure::environment(message));
-        let told = merged(vec![failed(OTHER_FAILED), failed("refused"), failed(OTHER_FAILED)]);
+        let told = merged(vec![Ok(None), failed("refused"), Ok(None)]);
         assert_eq!(told.err().unwrap().message, "refused");
     }
 }

@@ -95,7 +95,7 @@ test_sandbox() {
   sed -i -E 's/127.0.0.1:[0-9]+:/127.0.0.1::/' sandbox.yaml
   docker compose up -d
   eventually prints "Type a command" docker compose logs
-  prints "sales of yesterday" docker compose logs >/dev/null || fail "the sandbox has no C compiler"
+  prints "Creating sample sales" docker compose logs >/dev/null || fail "the sandbox has no C compiler"
   local name token
   name=$(container sandbox)
   token=$(podman exec "$name" cat /tmp/sandbox/http.token)

@@ -175,7 +175,7 @@ fn faults_of_a_plan_wait_for_their_place_and_leave_each_other_alone() {
             marks.iter().filter(|mark| mark["text"].as_str().unwrap().starts_with(begins));
         found.next().unwrap_or_else(|| panic!("{begins}: {printed}"))
     };
-    let (kill, pause) = (of("kill -9 of site 1"), of("site 1 stands still"));
+    let (kill, pause) = (of("kill -9 of site 1"), of("site 1 is paused"));
     let (isolate, one_way) = (of("cut 2-*"), of("cut "));
     assert!(number(pause, "at_ms") > number(kill, "until_ms"), "{printed}");
     assert_eq!(isolate, one_way, "the first cut is the first one: {printed}");
@@ -192,7 +192,7 @@ fn a_load_too_thin_for_its_targets_proves_nothing() {
         told(&["kill-site", "--rate", "100", NATIVE_ONLY, "--duration", "3"]);
     let [p50, ..] = &targets(&result, "unavailable")[..] else { panic!("{printed}") };
     let measured = p50["measured"].as_str().unwrap_or_default();
-    assert!(measured.starts_with("no data: a request every"), "{printed}");
+    assert!(measured.starts_with("no data: only one request every"), "{printed}");
     assert_eq!(p50["met"], false, "{printed}");
     assert!(matches!(code, Some(1 | 5)), "{printed}");
     let spacing = &result["repetitions"][0]["unavailability_ms"][0]["spacing_ms"];
@@ -207,13 +207,13 @@ fn mistakes_are_told_before_anything_starts() {
     let output = drill(&["--plan", plan.to_str().unwrap()]);
     let printed = tests::text(&output);
     assert_eq!(output.status.code(), Some(2), "{printed}");
-    for line in ["bad.toml: rate: a number", "bad.toml: colour: no such key"] {
+    for line in ["bad.toml: rate: expected a number", "bad.toml: colour: unknown key"] {
         assert!(printed.contains(line), "{printed}");
     }
     for (args, about) in [
-        (&["kill-site", "--history", "5"][..], "--history: kill-site has none"),
-        (&["kill-site", "--minutes", "5"], "--minutes: kill-site has its own time"),
-        (&["steady", "--minutes", "0"], "--minutes: 0.05 to"),
+        (&["kill-site", "--history", "5"][..], "--history does not apply to kill-site"),
+        (&["kill-site", "--minutes", "5"], "--minutes does not apply to kill-site"),
+        (&["steady", "--minutes", "0"], "--minutes: expected 0.05 to"),
     ] {
         let output = drill(args);
         assert_eq!(output.status.code(), Some(2), "{args:?}");

@@ -45,9 +45,9 @@ fn the_example_keeps_every_promise_that_can_be_seen() {
         [(&[][..], 11), (&ORDERS, 13), (&ORDERS[..2], 10), (&["--irreversible"], 9)]
     {
         let (code, told) = examine(&example, options);
-        let counts = (promises(&told, "kept").len(), promises(&told, "not seen").len());
+        let counts = (promises(&told, "passed").len(), promises(&told, "untested").len());
         assert_eq!((code, counts), (0, (kept, 18 - kept)), "{told}");
-        assert!(told.contains("test charges holds money"), "{told}");
+        assert!(told.contains("test charges needs a refund"), "{told}");
     }
 }
 
@@ -78,7 +78,7 @@ fn a_charge_after_its_reversal_is_named() {
         "entry = load(no) or {\"status\": \"REVERSED\"}",
         "if not (entry := load(no)): return {\"status\": \"REVERSED\"}",
     );
-    let told = breaks(forgets, &[], &["a reversed number is never charged"]);
+    let told = breaks(forgets, &[], &["a reversed ID is never charged"]);
     assert!(told.contains("charged after its reversal, is SUCCESS"), "{told}");
 }
 
@@ -97,8 +97,8 @@ fn a_repeat_with_another_reference_is_named() {
         "overtaken.\n        return known",
         "\n        return save(no, known | {\"channel_ref\": secrets.token_hex(8)})",
     );
-    let told = breaks(again, &[], &["a charge number moves money once"]);
-    assert!(told.contains("have another channel_ref"), "{told}");
+    let told = breaks(again, &[], &["a charge ID moves money once"]);
+    assert!(told.contains("have a different channel_ref"), "{told}");
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn each_promise_about_captures_is_kept_and_can_be_found_broken() {
         ),
         (
             ("held.get(\"status\") == \"AUTHORISED\"", "\"amount\" in held"),
-            &[late, "a final answer stays"],
+            &[late, "a final status never changes"],
         ),
         (("(\"PENDING\", \"AUTHORISED\")", "(\"PENDING\",)"), &[late]),
         (
@@ -125,8 +125,8 @@ fn each_promise_about_captures_is_kept_and_can_be_found_broken() {
             scope.spawn(move || breaks(change, &["--authorise", "--patience", "5"], broken));
         }
         let (code, told) = examine(&Example::start(&[]), &["--authorise"]);
-        assert_eq!((code, promises(&told, "kept").len()), (0, 14), "{told}");
-        assert!(told.contains("test charges holds money"), "{told}");
+        assert_eq!((code, promises(&told, "passed").len()), (0, 14), "{told}");
+        assert!(told.contains("test charges needs a refund"), "{told}");
     });
 }
 
@@ -140,16 +140,16 @@ fn each_other_promise_can_be_found_broken() {
     let reversed = "entry\n    return save(no, entry | {\"status\": \"REVERSED\"})";
     let of_orders = [&ORDERS[..], &["--patience", "5"]].concat();
     let variants: [((&str, &str), &[&str], &str); 10] = [
-        ((tokens, "shown.startswith(known)"), &[], "only the token opens an account"),
+        ((tokens, "shown.startswith(known)"), &[], "requests need a valid token"),
         (
             ("load(f\"{no}/{last}\" if last else no)", "load(f\"{no}/{last}\") or load(no)"),
             &["--irreversible"],
-            "a query finds a charge, and only a charge",
+            "a query finds exactly the charges that exist",
         ),
         (
             (reversed, "entry\n    return entry | {\"status\": \"REVERSED\"}"),
             &[],
-            "a reversal's answer is final",
+            "a reversal's response is final",
         ),
         (
             ("entry[\"product\"] == \"order\" or ", ""),
@@ -160,12 +160,12 @@ fn each_other_promise_can_be_found_broken() {
         (
             ("time.time() * 1000 >= entry[\"time_expire\"]", "False"),
             &of_orders,
-            "what is unpaid at time_expire ends",
+            "an unpaid charge ends at time_expire",
         ),
-        ((refund_known, "if known := None:"), &[], "a refund number moves money once"),
+        ((refund_known, "if known := None:"), &[], "a refund ID moves money once"),
         ((" - paid[\"refunded\"]", ""), &[], "refunds never exceed their charge"),
-        ((declined, "{\"status\": \"DECLINED\"}"), &[], "a final answer stays"),
-        (("{\"refund_no\": last}", "{}"), &[], "answers are as the OpenAPI file says"),
+        ((declined, "{\"status\": \"DECLINED\"}"), &[], "a final status never changes"),
+        (("{\"refund_no\": last}", "{}"), &[], "responses match the OpenAPI file"),
     ];
     std::thread::scope(|scope| {
         for (change, options, promise) in variants {
@@ -185,7 +185,7 @@ fn a_service_that_takes_no_charge_does_not_pass() {
     assert!(code == 5 && told.contains("is DECLINED; check --payer-token"), "{told}");
     std::fs::write(example.token_file(), "another").unwrap();
     let (code, told) = examine(&example, &[]);
-    assert!(code == 2 && told.contains("the service refuses the token"), "{told}");
+    assert!(code == 2 && told.contains("the provider rejected the token"), "{told}");
     example.kill();
     let (code, told) = examine(&example, &[]);
     assert!(code == 3 && told.contains("cannot examine 127.0.0.1"), "{told}");
@@ -222,7 +222,7 @@ fn a_service_behind_tls_is_examined_if_its_authority_is_trusted() {
     let (url, token) = (example.url().replace("http", "https"), example.token_file());
     let args = [&url, "--token", token.to_str().unwrap(), "--ca", &file("certs/ca.pem")];
     let (code, told) = loadgen_examine(&args);
-    assert_eq!((code, promises(&told, "kept").len()), (0, 11), "{told}");
+    assert_eq!((code, promises(&told, "passed").len()), (0, 11), "{told}");
     let (code, told) = loadgen_examine(&args[..3]);
     assert!(code == 3 && told.contains("UnknownIssuer"), "{told}");
 }

@@ -307,7 +307,7 @@ fn the_generator_says_that_it_was_the_bottleneck() {
     assert_eq!(run.wait(WITHIN).code(), Some(INVALID), "{}", run.printed());
     let told = told(&run);
     assert!(told.contains("the generator was the bottleneck"), "{told}");
-    for evidence in ["after they were due", "own p99 is", "CPU seconds", "stalls"] {
+    for evidence in ["late without backpressure", "own p99 is", "CPU seconds", "stalls"] {
         assert!(told.contains(evidence), "{evidence}: {told}");
     }
     let result = result(&deployment);
@@ -435,7 +435,7 @@ fn a_soak_whose_switch_does_not_come_back_audits_what_was_done() {
     assert_eq!(soak.wait(WITHIN).code(), Some(ENVIRONMENT), "{}", soak.printed());
     assert!(told(&soak).contains("is not ready"), "{}", told(&soak));
     let printed = soak.printed();
-    assert!(printed.contains("it broke off: what was done until then is audited"), "{printed}");
+    assert!(printed.contains("aborted: auditing the work done so far"), "{printed}");
     let audit = printed.lines().rfind(|line| line.starts_with("audit "));
     assert!(audit.is_some_and(|line| line.ends_with(": clean")), "{printed}");
 }
@@ -456,7 +456,7 @@ fn a_story_that_no_disk_has_room_for_is_refused_in_a_line() {
         let output = deployment.loadgen(&args);
         let printed = tests::text(&output);
         assert_eq!(output.status.code(), Some(ENVIRONMENT), "{printed}");
-        assert!(printed.starts_with("loadgen: no room in "), "{printed}");
+        assert!(printed.starts_with("loadgen: not enough space in "), "{printed}");
         assert_eq!((printed.trim().lines().count(), dir.exists()), (1, false), "{printed}");
     }
 }
@@ -491,7 +491,7 @@ fn what_cannot_be_written_is_told_with_the_figures_of_the_run() {
         let output = deployment.loadgen(&[&short[..], &[option, place]].concat());
         assert_eq!(output.status.code(), Some(ENVIRONMENT), "{option}");
         let text = tests::text(&output);
-        assert!(text.contains("answered as asked") && text.contains("No space left"), "{text}");
+        assert!(text.contains("/s succeeded") && text.contains("No space left"), "{text}");
     }
     let output = deployment.loadgen(&[&short[..], &["--json", "/nowhere/run.json"]].concat());
     assert_eq!(output.status.code(), Some(ENVIRONMENT));

@@ -76,6 +76,6 @@ fn a_site_passes_on_what_it_hears_of_payments_that_others_lead() {
     });
     assert!(service.stop().success());
     let told = std::fs::read_to_string(cluster.deployment.file("wechatpay.out")).unwrap();
-    let notices = told.lines().find(|line| line.starts_with("notices: ")).unwrap();
-    assert!(notices.ends_with("BELIEVED 0") && !notices.contains("forged 0"), "{notices}");
+    let notices = told.lines().find(|line| line.starts_with("callbacks: ")).unwrap();
+    assert!(notices.ends_with("ACCEPTED 0") && !notices.contains("forged 0"), "{notices}");
 }

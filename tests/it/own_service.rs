@@ -360,7 +360,7 @@ fn the_manuals_commands_pay_and_examine() {
     let mut bash = Command::new("timeout");
     let told = done(&bash.args(["120", "bash", "-c", &script]).current_dir(root).output().unwrap());
     assert!(told.contains(r#""state":"PAID""#), "{told}");
-    let (_, shown) = blocks().find(|(_, text)| text.starts_with("All numbers")).unwrap();
+    let (_, shown) = blocks().find(|(_, text)| text.starts_with("All IDs")).unwrap();
     assert!(told.contains(shown.split_once('\n').unwrap().1), "{told}");
 }
 

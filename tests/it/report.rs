@@ -63,7 +63,7 @@ fn timeline() -> Value {
 
 fn drill() -> Value {
     json!({
-        "drill": "kill-site", "about": "kill -9 of a site, and its return", "version": "0.1.0",
+        "drill": "kill-site", "about": "a site is killed and restarted", "version": "0.1.0",
         "command": format!("loadgen drill {HOSTILE}"), "sites": 3, "load_rate": 1_000.0, "passed": true,
         "machine": {"cpu": HOSTILE, "cores": 2, "kernel": "6.1.0", "system": "Linux"},
         "unavailability": {"p50": 91.0, "p99": 120.0, "max": 120.0, "count": 4},
@@ -99,7 +99,7 @@ fn a_page_is_whole_in_a_browser_silent_and_asks_for_nothing() {
     assert_eq!(console, Vec::<String>::new(), "a page has nothing to say to the console");
     assert!(document.contains("<h1>Drill: kill-site</h1>"), "{document}");
     assert_eq!(document.matches("<canvas").count(), 9, "{document}");
-    for part in ["Throughput", "Who answered", "The takeover, close up", "site 3", "all 1 met"] {
+    for part in ["Throughput", "Responses by site", "Failover in detail", "site 3", "all 1 met"] {
         assert!(document.contains(part), "{part}");
     }
     assert!(!document.contains("<img"), "a text of the result became an element");
@@ -233,52 +233,50 @@ fn pages_tell_how_good_results_are() {
         ),
         (
             one(with(run(), json!({"by_state": {"PAID": 950, "FAILED": 50}}))),
-            &["|all answered|", "; 50 answered with a decline|", "|FAILED|50|5 %|"],
+            &["|none failed|", "; 50 declined|", "|FAILED|50|5 %|"],
         ),
-        (one(drill()), &["; 7 answered with a decline|", "|FAILED|7|"]),
+        (one(drill()), &["; 7 declined|", "|FAILED|7|"]),
         (one(json!({"offered_rate": 10.0})), &["|not audited|", "|none set|", "|no data|"]),
         (
             one(with(run(), refusing.clone())),
-            &["|Latency p99|never|7.7 ms of what was admitted|", "|all, admitted|", "|500 failed|"],
+            &[
+                "|Latency p99|never|7.7 ms for admitted requests|",
+                "|all, admitted|",
+                "|500 failed|",
+            ],
         ),
-        (one(broken), &["|broke off|site 2 has not caught up|", "|all 1 met|", "|not complete|"]),
+        (one(broken), &["|aborted|site 2 has not caught up|", "|all 1 met|", "|not complete|"]),
         (of_two_drills, &["|Drills passed|1 of 2|", "|Audits clean|1 of 2|", "|Over time|"]),
         // Requests that were left out are no part of the rate that was found.
         (
             one(found(2e4)),
             &["|18,000 requests/s|2 more runs at 20,000/s confirmed it|", "missed: goal"],
         ),
-        (
-            one(search(None, "stopped")),
-            &["|not known|the search was stopped; 4 runs, 5,000/s kept"],
-        ),
+        (one(search(None, "stopped")), &["|not known|the search was stopped; 4 runs, 5,000/s met"]),
         (one(search(None, "not_found")), &["|none found|"]),
         (
             run_with(refusing),
             &[
-                "|failed share|0 %|50 %|✗| from none|",
+                "|failed share|0 %|50 %|✗| up from zero|",
                 "|latency from the planned time, p99|4 ms|never|✗| never|",
-                "|of what was admitted, p99|4 ms|7.7 ms|✗| × 1.93|",
+                "|admitted requests, p99|4 ms|7.7 ms|✗| × 1.93|",
             ],
         ),
-        (run_with(p50(450)), &["planned time, p50|900 µs|450 µs|✓| × 0.50|", "|as they are|"]),
+        (run_with(p50(450)), &["planned time, p50|900 µs|450 µs|✓| × 0.50|", "|Comparable|yes|"]),
         (run_with(p50(930)), &["planned time, p50|900 µs|930 µs|–| × 1.03|"]),
         // Values that cannot be compared get no tick.
         (
             run_with(with(p50(450), json!({"interrupted": true}))),
-            &["planned time, p50|900 µs|450 µs|–| × 0.50|", "|B was stopped before its end|"],
+            &["planned time, p50|900 µs|450 µs|–| × 0.50|", "|B was interrupted|"],
         ),
         (run_with(json!({"closed_loop": true})), &["|with care|only B is a closed loop"]),
-        (run_with(violated), &["|violations|0|3|✗| from none|"]),
+        (run_with(violated), &["|violations|0|3|✗| up from zero|"]),
         (
             two(drill(), with(drill(), other)),
             &["|they are different drills|", "|unavailable, p50|91 ms|91 ms|–| × 1.00|"],
         ),
-        (two(found(2e4), found(1e4)), &["|answered at the highest rate|18,000|9,000|✗| × 0.50|"]),
-        (
-            two(found(2e4), search(None, "stopped")),
-            &["|of B no rate is known: the search was stopped|"],
-        ),
+        (two(found(2e4), found(1e4)), &["throughput at the highest rate|18,000|9,000|✗| × 0.50|"]),
+        (two(found(2e4), search(None, "stopped")), &["|B found no rate: the search was stopped|"]),
     ];
     let told: Vec<&Value> = cases.iter().map(|(told, _)| told).collect();
     let pages = pages(browser, &told);
@@ -298,13 +296,16 @@ fn a_page_needs_results_that_it_can_read() {
     let dir = tempfile::tempdir().unwrap();
     let (json, out) = (dir.path().join("x.json"), dir.path().join("x.html"));
     let (json, out) = (json.to_str().unwrap(), out.to_str().unwrap());
-    for (text, told) in [("{", "cannot read"), ("{\"steps\": []}", "neither a run nor a drill")] {
+    for (text, told) in [("{", "cannot read"), ("{\"steps\": []}", "not the JSON result")] {
         std::fs::write(json, text).unwrap();
         let made = report(&[json, "--out", out]);
         assert_eq!(made.status.code(), Some(2), "{}", tests::text(&made));
         assert!(tests::text(&made).contains(told), "{}", tests::text(&made));
     }
     std::fs::write(json, drill().to_string()).unwrap();
+    let made = report(&[json, "--out", &format!("{out}.png")]);
+    assert_eq!(made.status.code(), Some(2), "{}", tests::text(&made));
+    assert!(tests::text(&made).contains(".html for a report or .svg"), "{}", tests::text(&made));
     let made = report(&[json, "--out", "/nowhere/x.html"]);
     assert_eq!(made.status.code(), Some(3), "{}", tests::text(&made));
 }

@@ -130,7 +130,7 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
     command.arg(tests::binaries().join("loadgen")).arg(&keyboard);
     let process = Process::start("sandbox", command, &dir.path().join("out"));
     let mut it = Sandbox { process, keyboard };
-    for step in ["Playing some sales", "quit"] {
+    for step in ["Creating sample sales", "quit"] {
         wait_until(step, || it.process.printed().contains(step) || !it.process.runs());
     }
     let greeting = it.process.printed();
@@ -186,13 +186,13 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
         shell(&pay.replace("order-1", &format!("order-{order}")))["offer"]["wallet"] == "alipay"
     });
     wait_until("the doubt", || payswitch(&["admin", "in-doubt"]).contains("MANUAL"));
-    assert!(it.types("status", "more ").contains("site 3    does not run"));
+    assert!(it.types("status", "more ").contains("site 3    is down"));
 
     it.process.signal("INT");
     let (ended, printed) = (it.process.wait(Duration::from_secs(180)), it.process.printed());
     assert!(ended.success() && printed.contains("\nclean: "), "{printed}");
     assert!(printed.contains("Both operators decided doubt-"), "{printed}");
-    assert_eq!(printed.matches(" lines checked").count(), 3, "{printed}");
+    assert_eq!(printed.matches(" records checked").count(), 3, "{printed}");
     assert!(printed.contains(" purchases sent, "), "{printed}");
     assert!(!folder.exists());
 }

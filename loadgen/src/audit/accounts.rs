@@ -40,7 +40,9 @@ impl Books {
         }
         // The log also names the merchant's own application.
         if !named.split('/').take(2).eq(account.split('/')) {
-            let detail = format!("attempt {attempt}: {account} was asked, the log names {named:?}");
+            let detail = format!(
+                "attempt {attempt} was sent to account {account}, but the log has {named:?}"
+            );
             self.about(WRONG_ACCOUNT, at, detail);
         }
     }

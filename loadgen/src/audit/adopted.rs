@@ -27,7 +27,11 @@ impl Restored {
 impl Books {
     pub(super) fn adopt(&mut self, at: u32, attempt: u8) {
         if self.restored.since_ms.is_none() {
-            self.about(2, at, "the payment was adopted without a restore".to_owned());
+            self.about(
+                2,
+                at,
+                "the payment was imported from a provider, but there was no restore".to_owned(),
+            );
         }
         self.restored.adopted.insert(at, attempt);
         (1..attempt).for_each(|earlier| self.table.set_attempt(at, earlier, Attempt::Declined));
@@ -45,7 +49,13 @@ impl Books {
         if entry.at_ms > self.table.get(at).begun_ms + CLOCK_SLACK_MS {
             let is_first = self.table.charge(at, attempt) == Charge::None;
             if attempt <= adopted && entry.operation == kind::CHARGE && is_first {
-                self.about(1, at, format!("attempt {attempt} was sent after the adoption"));
+                self.about(
+                    1,
+                    at,
+                    format!(
+                        "attempt {attempt} was sent after the payment was imported from a provider"
+                    ),
+                );
             }
             return false;
         }

@@ -34,7 +34,7 @@ pub(super) fn ahead<T: Send>(
         });
         receiver.iter().for_each(|batch| consume(&batch));
         let ended = producer.join();
-        ended.unwrap_or_else(|_| Err(Failure::environment("a reading thread has ended")))
+        ended.unwrap_or_else(|_| Err(Failure::environment("a reader thread exited unexpectedly")))
     })
 }
 

@@ -28,13 +28,14 @@ impl Books {
                 return;
             }
             let detail =
-                format!("the channel has {} and the log has no such payment", named(entry));
+                format!("the provider recorded {}, but the log has no such payment", named(entry));
             return self.violation(2, Some(digest), detail);
         };
         let ordinal = entry.charge.ordinal;
         let is_lost = self.precedes_adoption(at, entry);
         if self.table.attempt(at, ordinal) == Attempt::None {
-            let detail = format!("the channel has {} and the log no such attempt", named(entry));
+            let detail =
+                format!("the provider recorded {}, but the log has no such attempt", named(entry));
             return self.about(2, at, detail);
         }
         let payment = self.table.get(at);
@@ -43,7 +44,8 @@ impl Books {
         // Closing an order whose offer never reached a payer is not a cancel.
         let is_cancel = entry.operation == kind::REVERSE && !self.is_unseen(at, ordinal);
         if is_cancel && !is_lost && payment.cancel == Cancel::None {
-            let detail = format!("the channel has {} and the log no cancel", named(entry));
+            let detail =
+                format!("the provider recorded {}, but the log has no cancellation", named(entry));
             self.about(2, at, detail);
         }
         if !is_lost {
@@ -63,7 +65,8 @@ impl Books {
     fn judge_time(&mut self, at: u32, entry: &Entry, begun_ms: u64) {
         if entry.at_ms + CLOCK_SLACK_MS < begun_ms {
             let early_ms = begun_ms - entry.at_ms;
-            let detail = format!("{} came {early_ms} ms before its record", named(entry));
+            let detail =
+                format!("{} reached the provider {early_ms} ms before it was logged", named(entry));
             self.about(2, at, detail);
         }
     }
@@ -76,11 +79,14 @@ impl Books {
         // Operators have not yet decided this attempt's amount.
         let undecided = self.table.attempt(at, number) == Attempt::Manual;
         if charged && !undecided && (entry.amount != amount || entry.currency != currency) {
-            let detail = format!("charged {} and the payment is {amount}", entry.amount);
+            let detail = format!(
+                "the provider charged {}, but the payment's amount is {amount}",
+                entry.amount
+            );
             self.about(3, at, detail);
         }
         if charged && was == Charge::Stands {
-            self.about(1, at, format!("attempt {number} was charged twice under one number"));
+            self.about(1, at, format!("attempt {number} was charged twice under the same ID"));
         }
         if charged && !self.is_unseen(at, number) {
             self.charged(at, entry.at_ms);
@@ -100,7 +106,8 @@ impl Books {
         let known = self.refund_ordinal(at, &refund);
         let found = known.and_then(|it| Some((it, self.refunds.get_mut(&(at, it))?)));
         let Some((ordinal, line)) = found else {
-            let detail = format!("the channel has {} and the log no such refund", named(entry));
+            let detail =
+                format!("the provider recorded {}, but the log has no such refund", named(entry));
             return self.about(9, at, detail);
         };
         let before = line.channel.replace(entry.status);
@@ -110,7 +117,7 @@ impl Books {
             self.about(9, at, format!("refund {ordinal} moved money twice"));
         }
         if attempt != entry.charge.ordinal || refund.digest != entry.charge.digest {
-            let detail = format!("refund {ordinal} of another charge than its own");
+            let detail = format!("refund {ordinal} was applied to the wrong charge");
             self.about(9, at, detail);
         }
         if entry.status != ChannelStatus::Success {
@@ -120,7 +127,7 @@ impl Books {
         if entry.amount != amount || entry.currency != currency {
             let told = String::from_utf8_lossy(&entry.currency);
             let detail =
-                format!("the channel refunded {} {told} instead of {amount}", entry.amount);
+                format!("the provider refunded {} {told} instead of {amount}", entry.amount);
             self.about(9, at, detail);
         }
         if ordinal > ORPHAN_ORDINAL {
@@ -133,7 +140,7 @@ impl Books {
             let stands = self.table.charge(at, attempt) == Charge::Stands;
             let paid = if stands { self.counted(at) } else { 0 };
             if back > paid {
-                self.about(8, at, format!("the channel gave back {back} of {paid}"));
+                self.about(8, at, format!("the provider refunded {back} of {paid} paid"));
             }
         }
     }
@@ -145,7 +152,7 @@ impl Books {
             _ => 0,
         };
         if amount > charged {
-            let detail = format!("the channel gave back {amount} of {charged} charged");
+            let detail = format!("the provider returned {amount} of {charged} charged");
             self.about(8, at, detail);
         }
         if amount >= charged && charged > 0 {

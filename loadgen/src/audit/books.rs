@@ -273,7 +273,8 @@ impl Books {
             if line.term > last.term {
                 let (shard, index) = (line.shard, line.index);
                 let detail = format!(
-                    "shard {shard} block {index} was replaced, and without frames nobody knows by what"
+                    "shard {shard} block {index} was replaced; pass --frames to audit its \
+                     replacement"
                 );
                 self.about_log(SITES_DIFFER, detail);
             }
@@ -286,11 +287,14 @@ impl Books {
         let (shard, index) = (line.shard, line.index);
         if line.term < before {
             let term = line.term;
-            let detail = format!("shard {shard} block {index}: term {term} behind term {before}");
+            let detail = format!(
+                "shard {shard} block {index}: term {term} follows the higher term {before}"
+            );
             self.violation(12, None, detail);
         }
         if line.card {
-            let detail = format!("shard {shard} block {index}: a text like a card's number");
+            let detail =
+                format!("shard {shard} block {index}: contains what looks like a card number");
             self.violation(SITES_DIFFER, None, detail);
         }
         match line.fact {
@@ -306,7 +310,7 @@ impl Books {
         }
         let Some(at) = self.table.by_sequence(line.shard, line.sequence) else {
             let detail = format!(
-                "shard {} block {}: a record about payment {} which never began",
+                "shard {} block {}: a record refers to payment {}, which was never created",
                 line.shard, line.index, line.sequence
             );
             return self.violation(2, None, detail);
@@ -424,7 +428,7 @@ impl Books {
         };
         let digest = order_digest(&mch_id, &out_trade_no);
         if self.table.find(&digest).is_some() {
-            let detail = format!("{mch_id} {out_trade_no} began twice: one number, two payments");
+            let detail = format!("{mch_id} {out_trade_no}: two payments have the same order ID");
             self.violation(1, Some(digest), detail);
         }
         let (first, is_new) = (adopted.unwrap_or(1), adopted.is_none());
@@ -439,8 +443,10 @@ impl Books {
         if charge_number(&self.provider_digest(digest, !line.account.is_empty()), first).as_str()
             != charge_no
         {
-            let detail =
-                format!("{mch_id} {out_trade_no}: charge number {charge_no} is not its own");
+            let detail = format!(
+                "{mch_id} {out_trade_no}: charge ID {charge_no} does not belong to this \
+                     payment"
+            );
             self.violation(2, Some(digest), detail);
         }
         let Line { shard, sequence, at_us, .. } = *line;
@@ -500,7 +506,7 @@ impl Books {
         }
         let state = self.table.get(at).state;
         if state.is_final() {
-            self.about(11, at, format!("attempt {attempt} began, the payment was {state:?}"));
+            self.about(11, at, format!("attempt {attempt} began while the payment was {state:?}"));
         }
         self.table.set_attempt(at, attempt, Attempt::Open);
         self.later.insert((at, attempt), at_ms);
@@ -524,7 +530,7 @@ impl Books {
             // The same evidence twice changes nothing.
             _ if was == now => return,
             Attempt::None => {
-                return self.about(2, at, format!("attempt {attempt} ended and never began"));
+                return self.about(2, at, format!("attempt {attempt} ended but never began"));
             }
             _ => {
                 let detail = format!("attempt {attempt} was {was:?} and became {now:?}");
@@ -555,7 +561,7 @@ impl Books {
     /// Checks that the state that a record names matches the state that the rules derive.
     fn judge_said(&mut self, at: u32, said: State, state: State) {
         if said != State::None && said != state {
-            self.about(3, at, format!("the log says {said:?} where the rules make it {state:?}"));
+            self.about(3, at, format!("the logged state is {said:?}, but it should be {state:?}"));
         }
     }
 
@@ -563,7 +569,7 @@ impl Books {
         let declined = self.table.attempt(at, self.table.newest(at)) == Attempt::Declined;
         let payment = self.table.get_mut(at);
         if !std::mem::take(&mut payment.goes_on) {
-            return self.about(7, at, "the route ended while an attempt was open".to_owned());
+            return self.about(7, at, "routing ended while an attempt was still open".to_owned());
         }
         let closed = payment.cancelled() || payment.expired(at_us) && !declined;
         let state = if closed { State::Closed } else { State::Failed };
@@ -620,16 +626,17 @@ impl Books {
         if !number.is_empty() {
             let key = refund_key(&self.table.get(at).digest, number.as_bytes());
             if self.refund_requests.insert(key, (at, ordinal)).is_some() {
-                self.about(9, at, format!("refund number {number} began twice"));
+                self.about(9, at, format!("refund ID {number} was used twice"));
             }
         }
         let of = self.table.attempt(at, attempt);
         if amount <= 0 {
-            self.about(8, at, format!("refund {ordinal} gives back {amount}"));
+            self.about(8, at, format!("refund {ordinal} has the invalid amount {amount}"));
         }
         if ordinal > ORPHAN_ORDINAL {
             if !of.clear() {
-                let detail = format!("attempt {attempt} is {of:?} and its charge no orphan");
+                let detail =
+                    format!("attempt {attempt} was refunded as abandoned, but it is {of:?}");
                 self.about(8, at, detail);
             }
             return;
@@ -637,8 +644,11 @@ impl Books {
         let payment = self.table.get(at);
         let undoes = ordinal == REVERSAL_ORDINAL && payment.cancelled();
         if (payment.state != State::Paid && !undoes) || of != Attempt::Succeeded {
-            let detail =
-                format!("refund {ordinal} of attempt {attempt} ({of:?}) while {:?}", payment.state);
+            let detail = format!(
+                "refund {ordinal} of attempt {attempt} ({of:?}) began while the payment was \
+                     {:?}",
+                payment.state
+            );
             self.about(8, at, detail);
         }
         let payment = self.table.get(at);
@@ -659,13 +669,17 @@ impl Books {
         let taken = totals.reserved + totals.refunded;
         let paid = self.counted(at);
         if taken > paid {
-            self.about(8, at, format!("refunded and reserved {taken} of {paid} paid"));
+            self.about(
+                8,
+                at,
+                format!("completed and pending refunds total {taken}, but only {paid} was paid"),
+            );
         }
     }
 
     pub(super) fn refund_end(&mut self, at: u32, ordinal: u8, ending: Ending) {
         let Some(line) = self.refunds.get_mut(&(at, ordinal)) else {
-            return self.about(9, at, format!("refund {ordinal} ended and never began"));
+            return self.about(9, at, format!("refund {ordinal} ended but never began"));
         };
         let state = match ending {
             Ending::Succeeded => RefundState::Success,

@@ -37,7 +37,11 @@ impl Books {
                 return true;
             }
             (Fact::Cancel(_) | Fact::End { .. }, Capture::Open(_)) => {
-                self.about(CAPTURE_OR_VOID, at, "it was ended during its capture".to_owned());
+                self.about(
+                    CAPTURE_OR_VOID,
+                    at,
+                    "the payment was cancelled or ended while its capture was pending".to_owned(),
+                );
             }
             (Fact::End { ending: Ending::Succeeded, .. } | Fact::Attempt(_), _) => {
                 self.about(ONE_CAPTURE, at, "an authorisation was treated as a charge".to_owned());
@@ -51,8 +55,10 @@ impl Books {
         let payment = *self.table.get(at);
         let reserved = if self.was_awaited(at) { payment.amount } else { 0 };
         if earlier != Capture::None || !(1..=reserved).contains(&amount) {
-            let detail =
-                format!("a capture of {amount} from {reserved}; the one before: {earlier:?}");
+            let detail = format!(
+                "invalid capture of {amount} from {reserved} authorised; previous capture: \
+                     {earlier:?}"
+            );
             self.about(ONE_CAPTURE, at, detail);
         } else if payment.cancel != Cancel::None || self.table.attempt(at, 1) != Attempt::Open {
             self.about(CAPTURE_OR_VOID, at, "a capture began after the void".to_owned());
@@ -88,7 +94,7 @@ impl Books {
                 self.about(
                     ONE_CAPTURE,
                     at,
-                    "a charge and an authorisation were confused".to_owned(),
+                    "a charge was treated as an authorisation, or the reverse".to_owned(),
                 );
             }
             (kind::REVERSE, Some(Capture::Open(_) | Capture::Succeeded(_))) => {
@@ -124,7 +130,11 @@ impl Books {
             let (attempt, charge) = (self.table.attempt(at, 1), self.table.charge(at, 1));
             self.checked.voids += u64::from(charge == Charge::Fenced);
             if attempt.clear() && charge == Charge::Waits {
-                self.about(20, at, format!("it is {attempt:?}, and its amount stays reserved"));
+                self.about(
+                    20,
+                    at,
+                    format!("the attempt is {attempt:?}, but its authorisation was not released"),
+                );
             }
         }
     }

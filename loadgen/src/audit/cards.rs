@@ -99,13 +99,19 @@ impl Books {
         let (at_ms, did, terms) = match entry {
             Entry::Booking { at_ms, did, terms } => (*at_ms, *did, terms),
             Entry::Breach { sender, breach, .. } => {
-                return self.about_log(CARDS, format!("{sender} sent {breach}"));
+                return self.about_log(
+                    CARDS,
+                    format!("{sender} violated the acquirer's protocol: {breach}"),
+                );
             }
         };
         match self.traced(terms, at_ms) {
             Some(traced) => self.host_booking(traced, at_ms, did, terms),
             None if self.may_be_lost(terms, at_ms) => self.cards.note_lost(at_ms, did, terms),
-            None => self.about_log(2, format!("the log has nothing for the host's {entry:?}")),
+            None => self.about_log(
+                2,
+                format!("the acquirer recorded {entry:?}, but the log has no such record"),
+            ),
         }
     }
 
@@ -213,13 +219,13 @@ impl Books {
             counts.reversed += u64::from(purchase.has_reversal);
             let needs_reversal = ended == Attempt::Reversed || is_sent && !purchase.is_declined;
             let why = match ended {
-                Attempt::Succeeded if purchase.is_partial => "only a part was approved",
+                Attempt::Succeeded if purchase.is_partial => "only part of the amount was approved",
                 _ if ended.clear() && needs_reversal && !purchase.has_reversal => {
-                    "the host got no reversal"
+                    "the acquirer received no reversal"
                 }
                 _ => continue,
             };
-            self.about(CARDS, at, format!("attempt {attempt} is {ended:?}, and {why}"));
+            self.about(CARDS, at, format!("attempt {attempt} is {ended:?}, but {why}"));
         }
     }
 

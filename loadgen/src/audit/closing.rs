@@ -27,7 +27,7 @@ impl Books {
             if ended && moved != (line.state == RefundState::Success) {
                 let channel = line.channel;
                 let detail = format!(
-                    "refund {ordinal} is {:?} in the log and {channel:?} at the channel",
+                    "refund {ordinal} is {:?} in the log but {channel:?} at the provider",
                     line.state
                 );
                 open.push((9, *at, detail));
@@ -76,13 +76,16 @@ impl Books {
                 (standing, charged) = (standing + 1, charged + self.due_of(at, number));
             }
             if orphan {
-                let detail = format!("attempt {number} is {attempt:?} and its charge stands");
+                let detail =
+                    format!("attempt {number} is {attempt:?}, but the payer is still charged");
                 broken.push((19, detail));
             }
             let open = matches!(attempt, Attempt::Open | Attempt::Manual);
             if settled && open && payment.state.is_final() {
-                let detail =
-                    format!("attempt {number} is {attempt:?} and the payment {:?}", payment.state);
+                let detail = format!(
+                    "attempt {number} is {attempt:?}, but the payment is {:?}",
+                    payment.state
+                );
                 broken.push((18, detail));
             }
         }
@@ -95,7 +98,11 @@ impl Books {
             self.about(9, at, detail);
         }
         if standing > 1 {
-            self.about(1, at, format!("{standing} charges stand at the channel"));
+            self.about(
+                1,
+                at,
+                format!("the provider has {standing} active charges for this payment"),
+            );
         }
         let paid = if won { self.counted(at) } else { 0 };
         let acked = if payment.acked == payment.state { State::None } else { payment.acked };
@@ -107,7 +114,11 @@ impl Books {
             };
             if wrong {
                 let word = if state == payment.acked { "acknowledged" } else { "logged" };
-                self.about(3, at, format!("{state:?} was {word} and {standing} charges stand"));
+                self.about(
+                    3,
+                    at,
+                    format!("{state:?} was {word}, but the provider has {standing} active charges"),
+                );
             }
         }
         sums.log_paid += paid;
@@ -118,7 +129,11 @@ impl Books {
         let open = !payment.state.is_final() || totals.reserved != 0;
         let (log, channel) = (paid - totals.refunded, charged - totals.channel_refunded);
         if !open && log != channel {
-            self.about(20, at, format!("{log} stands in the log and {channel} at the channel"));
+            self.about(
+                20,
+                at,
+                format!("the net amount is {log} in the log but {channel} at the provider"),
+            );
         }
     }
 }

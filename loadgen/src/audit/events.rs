@@ -53,7 +53,7 @@ impl Books {
         self.events.push(Noticed { id, at, sequence, about });
         if ack.flags & flag::ODD != 0 {
             let detail =
-                format!("event {id:x}: merchant, currency or refund are not the payment's");
+                format!("event {id:x}: merchant, currency or refund does not match the payment");
             self.about(EVENTS, at, detail);
         }
         let transaction = self.transaction(at);
@@ -87,11 +87,15 @@ impl Books {
         let (amount, state) = (self.counted(at), payment.state);
         let said = final_state(ack);
         if said != state {
-            let detail = format!("an event says {said:?} and the log {state:?}");
+            let detail = format!("an event reports {said:?}, but the log has {state:?}");
             self.about(EVENTS, at, detail);
         }
         if ack.amount != amount {
-            self.about(EVENTS, at, format!("an event says {}, the log {amount}", ack.amount));
+            self.about(
+                EVENTS,
+                at,
+                format!("an event reports the amount {}, but the log has {amount}", ack.amount),
+            );
         }
     }
 
@@ -103,13 +107,14 @@ impl Books {
             return self.about(EVENTS, at, detail);
         };
         if about == REVERSAL_ORDINAL && self.table.get(at).cancelled() {
-            let detail = "an event is about the refund that undoes a cancelled payment".to_owned();
+            let detail =
+                "an event was sent for the internal refund of a cancelled payment".to_owned();
             self.about(EVENTS, at, detail);
         }
         let said = RefundState::from_wire(ack.state);
         if said != Some(state) || ack.amount != amount {
             let detail = format!(
-                "an event says {said:?} {} of a refund and the log {state:?} {amount}",
+                "a refund event reports {said:?} {}, but the log has {state:?} {amount}",
                 ack.amount
             );
             self.about(EVENTS, at, detail);
@@ -124,7 +129,7 @@ impl Books {
         events.dedup();
         for pair in events.windows(2) {
             if pair[0].id == pair[1].id {
-                let detail = format!("event id {:x} stands for two outcomes", pair[1].id);
+                let detail = format!("event ID {:x} was used for two outcomes", pair[1].id);
                 self.about(EVENTS, pair[1].at, detail);
             }
         }
@@ -139,7 +144,8 @@ impl Books {
             } else if due != EventsDue::None {
                 let missing = |number: &u16| !self.given_up.contains(&(event.at, *number));
                 if let Some(number) = (before + 1..event.sequence).find(missing) {
-                    let detail = format!("event {} came, and {number} did not", event.sequence);
+                    let detail =
+                        format!("event {} arrived, but event {number} did not", event.sequence);
                     self.about(EVENTS, event.at, detail);
                 }
             }
@@ -149,7 +155,7 @@ impl Books {
             let outcome = |event: &Noticed| (event.at, event.about);
             if outcome(&pair[0]) == outcome(&pair[1]) && pair[0].sequence != pair[1].sequence {
                 let (first, second) = (pair[0].sequence, pair[1].sequence);
-                let detail = format!("events {first} and {second} tell of the same outcome");
+                let detail = format!("events {first} and {second} report the same outcome");
                 self.about(EVENTS, pair[1].at, detail);
             }
         }
@@ -177,7 +183,7 @@ impl Books {
             let excused = told || self.given_up.contains(&(at, 1));
             if payment.event_wanted && payment.state.is_final() && in_time && !excused {
                 let state = payment.state;
-                self.about(EVENTS, at, format!("no event told that the payment is {state:?}"));
+                self.about(EVENTS, at, format!("no event reported that the payment is {state:?}"));
             }
         }
     }
@@ -215,7 +221,7 @@ impl Books {
                 excused.remove(found);
                 continue;
             }
-            self.about(EVENTS, at, format!("no event told what became of refund {ordinal}"));
+            self.about(EVENTS, at, format!("no event reported the outcome of refund {ordinal}"));
         }
     }
 }

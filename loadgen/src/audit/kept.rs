@@ -33,7 +33,9 @@ impl Kept {
     pub(super) fn check(logs: &[Source], books: &mut Books, watch: Watch) -> Result<Self, Failure> {
         let site = |log: &Source| match log {
             Source::Dump { payswitch, data } => read(payswitch, data, books, watch),
-            Source::File { records, .. } => Ok(unchecked(records, "a dump has no books")),
+            Source::File { records, .. } => {
+                Ok(unchecked(records, "a log dump does not include the books"))
+            }
         };
         let sites = logs.iter().map(site).collect::<Result<_, _>>()?;
         Ok(Self { sums: books.totals_due(), sites })
@@ -42,7 +44,7 @@ impl Kept {
     pub(super) fn print(&self) {
         for (currency, Total { lines, paid, refunded, net }) in &self.sums {
             println!(
-                "finished  {currency}: {lines} lines, paid {paid} refunded {refunded} net {net}"
+                "finished  {currency}: {lines} records, paid {paid} refunded {refunded} net {net}"
             );
         }
         for Found { site, lines, tags_unknown, unwritten, not_checked } in &self.sites {
@@ -50,13 +52,15 @@ impl Kept {
                 println!("booked    {site}: NOT CHECKED: {reason}");
                 continue;
             }
-            let mut text = format!("{lines} lines checked");
+            let mut text = format!("{lines} records checked");
             if *tags_unknown > 0 {
                 text += &format!(", {tags_unknown} of them without tags");
             }
             if *unwritten > 0 {
-                text +=
-                    &format!("; {unwritten} NOT CHECKED: it runs, or ended before it wrote them");
+                text += &format!(
+                    "; {unwritten} NOT CHECKED: the site is still running, or stopped before \
+                         writing them"
+                );
             }
             println!("booked    {site}: {text}");
         }

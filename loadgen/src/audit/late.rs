@@ -125,7 +125,8 @@ impl Books {
                 Cancel::None => payment.state == State::Closed,
             };
             if taken_away && !late.confirmed.contains(at) && payment.state != State::Paid {
-                let detail = format!("paid in time, and the payment is {:?}", payment.state);
+                let detail =
+                    format!("the payer paid in time, but the payment is {:?}", payment.state);
                 broken.push((21, *at, detail));
             }
         }
@@ -135,7 +136,8 @@ impl Books {
             // A refused reversal was reported later. An open one is checked as an open refund.
             let undone = reversal.is_some_and(|state| state != RefundState::Success);
             if standing > 0 && !undone && self.table.get(*at).state.is_final() {
-                let detail = format!("a cancel was confirmed and {standing} of the payment stand");
+                let detail =
+                    format!("a cancellation was confirmed, but {standing} is still charged");
                 broken.push((22, *at, detail));
             }
         }
@@ -144,7 +146,9 @@ impl Books {
             let orphan = (*at, ORPHAN_ORDINAL.saturating_add(*attempt));
             let ended = self.table.attempt(*at, *attempt);
             if ended.clear() && (is_payable || self.refunds.contains_key(&orphan)) {
-                let detail = format!("attempt {attempt} became {ended:?} while its offer lived");
+                let detail = format!(
+                    "attempt {attempt} became {ended:?} while its offer could still be paid"
+                );
                 broken.push((24, *at, detail));
             }
         }

@@ -243,22 +243,33 @@ impl Merchants {
         }
         let most = match merchant.status {
             _ if merchant.suspended => {
-                return Some(format!("accepted from {mch_id}, which is suspended"));
+                return Some(format!("payment accepted from {mch_id}, which is suspended"));
             }
-            Status::Shut => return Some(format!("accepted from {mch_id}, which may not pay")),
+            Status::Shut => {
+                return Some(format!(
+                    "payment accepted from {mch_id}, which is not allowed to take payments"
+                ));
+            }
             Status::Active => single_max,
             Status::Limited if single_max > 0 => (single_max / 2).max(1),
             Status::Limited => 0,
         };
         if most > 0 && amount > most {
-            return Some(format!("{amount} accepted from {mch_id}, which may pay {most} at once"));
+            return Some(format!(
+                "{amount} accepted from {mch_id}, whose limit per payment is {most}"
+            ));
         }
         if daily_cap > 0 && sum > daily_cap {
-            return Some(format!("{sum} accepted from {mch_id} in a day, at most {daily_cap}"));
+            return Some(format!(
+                "{sum} accepted from {mch_id} in a day, above its daily cap of {daily_cap}"
+            ));
         }
         let Limits { pay_per_minute, burst, .. } = merchant.limits;
         rate.then(|| {
-            format!("{mch_id} came above {pay_per_minute} payments a minute and {burst} at once")
+            format!(
+                "{mch_id} exceeded its rate limit of {pay_per_minute} payments a minute (burst \
+                 {burst})"
+            )
         })
     }
 

@@ -59,7 +59,7 @@ impl fmt::Display for Outcome<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, state, amount, moved, net, .. } = self;
         let currency = String::from_utf8_lossy(self.currency);
-        write!(out, "{kind} {state} over {amount} {currency}, moved {moved}, net {net}")
+        write!(out, "{kind} {state} for {amount} {currency}, moved {moved}, net {net}")
     }
 }
 
@@ -172,13 +172,17 @@ impl Books {
             .zip(OutTradeNo::parse(line.out_trade_no.as_bytes()).ok());
         let digest = ids.map(|(mch_id, out_trade_no)| order_digest(&mch_id, &out_trade_no));
         let fault = match digest.and_then(|digest| self.table.find(&digest)) {
-            None => Some("is of a payment that the log does not have".to_owned()),
-            Some(at) if !reading.note(at, line.ordinal) => Some("stands there twice".to_owned()),
+            None => Some("refers to a payment that the log does not have".to_owned()),
+            Some(at) if !reading.note(at, line.ordinal) => Some("appears twice".to_owned()),
             Some(at) => self.fault(at, line),
         };
         if let Some(fault) = fault {
             let (site, id, ordinal) = (&reading.found.site, line.transaction_id, line.ordinal);
-            self.violation(BOOKED, digest, format!("books of {site}: line {id}/{ordinal} {fault}"));
+            self.violation(
+                BOOKED,
+                digest,
+                format!("books of {site}: record {id}/{ordinal} {fault}"),
+            );
         }
     }
 
@@ -192,19 +196,19 @@ impl Books {
     fn fault(&mut self, at: u32, line: &Line<'_>) -> Option<String> {
         let transaction = self.transaction(at);
         if line.transaction_id.parse() != Ok(transaction) {
-            return Some(format!("is of the payment {transaction}"));
+            return Some(format!("belongs to payment {transaction}"));
         }
         let Line { kind, state, amount, moved, net, .. } = *line;
         let said = Outcome { kind, state, currency: line.currency.as_bytes(), amount, moved, net };
         match self.outcome(at, line.ordinal) {
-            None => return Some(format!("says {said}, and the log has no such outcome")),
-            Some(due) if due != said => return Some(format!("says {said}, and the log {due}")),
+            None => return Some(format!("says {said}, but the log has no such outcome")),
+            Some(due) if due != said => return Some(format!("says {said}, but the log has {due}")),
             Some(_) => {}
         }
         if (1..REVERSAL_ORDINAL).contains(&line.ordinal) {
             let key = refund_key(&self.table.get(at).digest, line.out_refund_no.as_bytes());
             if self.refund_requests.get(&key) != Some(&(at, line.ordinal)) {
-                return Some(format!("is not of the refund {:?}", line.out_refund_no));
+                return Some(format!("does not match refund {:?}", line.out_refund_no));
             }
         }
         if line.receiver != self.share(at, line.ordinal).map_or("", |share| share.receiver.as_str())
@@ -213,7 +217,8 @@ impl Books {
         }
         let tags = line.tags.as_ref()?;
         let pairs = tags.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        (!self.due.agrees(at, pairs)).then(|| format!("has {tags:?}, and its payment other tags"))
+        (!self.due.agrees(at, pairs))
+            .then(|| format!("has the tags {tags:?}, which differ from its payment's"))
     }
 
     /// Ends a site's books: whatever is finished must have been there.
@@ -231,7 +236,7 @@ impl Books {
         lost.sort_unstable();
         for (at, ordinal) in lost {
             let (site, id) = (&reading.found.site, self.transaction(at));
-            self.about(BOOKED, at, format!("books of {site}: line {id}/{ordinal} is missing"));
+            self.about(BOOKED, at, format!("books of {site}: record {id}/{ordinal} is missing"));
         }
         Found { unwritten, ..reading.found }
     }

@@ -53,7 +53,7 @@ impl Books {
             self.violation(
                 TERMS_HOLD,
                 Some(used),
-                format!("marker {mch_id} {id} follows a payment"),
+                format!("link marker {mch_id} {id} has the order ID of an earlier payment"),
             );
         }
         self.check_unmarked(digest);
@@ -92,11 +92,13 @@ impl Books {
                 let at = previous.and_then(|id| self.table.find(&order_digest(mch_id, &id)));
                 match at.map(|at| self.table.get(at).state) {
                     Some(State::Failed | State::Closed) => return,
-                    Some(state) => format!("began while the previous try was {state:?}"),
-                    None => "skipped a try, which can still begin".to_owned(),
+                    Some(state) => {
+                        format!("a link's try began while the previous try was {state:?}")
+                    }
+                    None => "a link skipped a try that can still begin".to_owned(),
                 }
             }
-            _ => "is not numbered as a try".to_owned(),
+            _ => "the order ID is not valid for a link's try".to_owned(),
         };
         self.violation(INVARIANT, Some(order_digest(mch_id, id)), format!("{mch_id} {id} {fault}"));
     }

@@ -351,7 +351,7 @@ struct Raw<'a> {
 /// Reads one line.
 pub(crate) fn parse(line: &str) -> Result<Line<'_>, String> {
     let raw: Raw<'_> = serde_json::from_str(line).map_err(|error| error.to_string())?;
-    let ending = || raw.ending.ok_or_else(|| "no ending".to_owned());
+    let ending = || raw.ending.ok_or_else(|| "the record has no outcome".to_owned());
     let fact = match raw.kind {
         "begin" => Fact::Begin {
             mch_id: raw.mch_id,
@@ -431,19 +431,19 @@ pub(crate) fn parse(line: &str) -> Result<Line<'_>, String> {
                 "Suspended" | "Dormant" => Status::Shut,
                 other => return Err(format!("unknown status {other:?}")),
             },
-            limits: raw.limits.ok_or("no limits")?,
+            limits: raw.limits.ok_or("the record has no limits")?,
         },
         "suspended" | "resumed" => {
             Fact::Suspended { mch_id: raw.mch_id, is: raw.kind == "suspended" }
         }
         "limits" => Fact::Limits {
             mch_id: raw.mch_id,
-            limits: raw.limits.ok_or("no limits")?,
+            limits: raw.limits.ok_or("the record has no limits")?,
             until_ms: raw.until_ms,
         },
         "limits_change" => Fact::LimitsChange {
             mch_id: raw.mch_id,
-            change: raw.change.ok_or("no change")?,
+            change: raw.change.ok_or("the record has no change")?,
             until_ms: raw.until_ms,
         },
         "level" if raw.namespace.is_empty() => Fact::Level(raw.level),
@@ -571,7 +571,9 @@ impl Source {
             Self::File { records, frames } => {
                 let path = if of_frames { frames.as_ref() } else { Some(records) };
                 let path = path.ok_or_else(|| {
-                    Failure::usage("several --dump need as many --frames, in the same order")
+                    Failure::usage(
+                        "with several --dump files, pass one --frames for each, in the same order",
+                    )
                 })?;
                 let file = File::open(path).map_err(|error| unreadable(path, &error))?;
                 lines(path, BufReader::with_capacity(1 << 20, file), take)
@@ -625,8 +627,8 @@ fn check_whole(data: &Path) -> Result<(), Failure> {
         }
         if let Some((missing, _)) = (1..).zip(&segments).find(|(nth, found)| nth != *found) {
             return Err(Failure::usage(format_args!(
-                "segment {missing} of the log in {} was given up (log.keep_mib, log.archive_mib): \
-                 nothing can be proven by the rest; audit deployments that keep all of their log",
+                "segment {missing} of the log in {} was deleted (log.keep_mib, log.archive_mib); \
+                 the audit needs the complete log",
                 data.display()
             )));
         }

@@ -84,7 +84,7 @@ impl SiteLog {
         let view = self.shards.entry(frame.shard).or_default();
         match frame.kind {
             "block" => {
-                let chain = chain(frame.chain).ok_or("no chain value")?;
+                let chain = chain(frame.chain).ok_or("the block has no chain checksum")?;
                 let (index, last) = (frame.index, view.last());
                 if index == 0 || !view.push(index, Block { term: frame.term, chain }) {
                     let shard = frame.shard;
@@ -195,15 +195,16 @@ fn judge(sites: &[SiteLog], shard: u16, choice: Choice, at_rest: bool, books: &m
         if at_rest && view.commit > choice.committed {
             let (commit, committed) = (view.commit, choice.committed);
             let detail = format!(
-                "shard {shard}: site {number} knows block {commit} as committed, most sites hold \
-                 {committed}"
+                "shard {shard}: site {number} reports block {commit} as committed, but a \
+                 majority has only {committed}"
             );
             books.about_log(LOST, detail);
         }
         let falls = view.blocks.windows(2).position(|pair| pair[1].term < pair[0].term);
         if let Some(fall) = falls {
             let index = view.base + fall as u64 + 2;
-            let detail = format!("shard {shard}: the term falls at block {index} of site {number}");
+            let detail =
+                format!("shard {shard}: the term decreases at block {index} of site {number}");
             books.about_log(SITES_DIFFER, detail);
         }
         if let Some(index) = differs(&sites[choice.site], view, shard, choice.committed) {

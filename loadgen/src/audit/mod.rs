@@ -82,14 +82,14 @@ pub(crate) struct AuditArgs {
     /// Output of `payswitch log dump`, one per site.
     #[arg(long)]
     pub(crate) dump: Vec<PathBuf>,
-    /// Output of `payswitch log dump --frames`, one per --dump: when there are several, and
-    /// for one site of several.
+    /// Output of `payswitch log dump --frames`, one per --dump. Required if the cluster has several
+    /// sites.
     #[arg(long, requires = "dump")]
     pub(crate) frames: Vec<PathBuf>,
     /// A site's data directory, dumped here with --payswitch; one per site.
     #[arg(long, conflicts_with = "dump")]
     pub(crate) data: Vec<PathBuf>,
-    /// The binary `payswitch`. Default: beside this one.
+    /// Path to the `payswitch` binary. Default: next to `loadgen`.
     #[arg(long)]
     pub(crate) payswitch: Option<PathBuf>,
     /// The gateway's configuration, for --requery.
@@ -98,13 +98,13 @@ pub(crate) struct AuditArgs {
     /// First query every payment at the running switch, and include the responses.
     #[arg(long, requires = "config")]
     pub(crate) requery: bool,
-    /// Payments may be unfinished: the switch was stopped in the middle.
+    /// Allow unfinished payments, for a switch that was stopped under load.
     #[arg(long)]
     pub(crate) unsettled: bool,
     /// The `cell` of the sites' configuration.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=55))]
     pub(crate) cell: u8,
-    /// Write the result here.
+    /// Write the result to this JSON file.
     #[arg(long)]
     pub(crate) json: Option<PathBuf>,
 }
@@ -141,13 +141,13 @@ impl Audit {
     /// Nothing found, and there was something to look at.
     pub(crate) fn verdict(&self) -> Result<(), Failure> {
         if self.violation_count > 0 {
-            let text = format_args!("{} violations of the rules of money", self.violation_count);
+            let text = format_args!("the audit found {} violations", self.violation_count);
             return Err(Failure::new(Exit::Audit, text));
         }
         if self.checked.payments == 0 || self.checked.acks == 0 {
             return Err(Failure::new(
                 Exit::Invalid,
-                "no data: without payments and acknowledgements an audit says nothing",
+                "no data: there are no payments or acknowledgements to audit",
             ));
         }
         Ok(())
@@ -157,7 +157,7 @@ impl Audit {
     pub(crate) fn print(&self) {
         let checked = &self.checked;
         println!(
-            "audit     {} payments, {} refunds, {} log records, {} channel bookings, {} \
+            "audit     {} payments, {} refunds, {} log records, {} provider records, {} \
              acknowledgements ({} unknown), {} events: {}",
             checked.payments,
             checked.refunds,
@@ -173,20 +173,17 @@ impl Audit {
         );
         if checked.events_given_up > 0 {
             println!(
-                "events    {} were given up: no gateway took them over in time",
+                "events    {} expired before a gateway acknowledged them",
                 checked.events_given_up
             );
         }
         if checked.sites > 1 {
-            println!(
-                "logs      {} sites, {} blocks at most of them",
-                checked.sites, checked.blocks
-            );
+            println!("logs      {} sites, {} blocks on a majority", checked.sites, checked.blocks);
         }
         if checked.waited + checked.cancels > 0 {
             println!(
-                "late      {} payments waited for their payer, {} had something to undo when \
-                 their cancel was confirmed",
+                "late      {} payments waited for their payer, {} still needed a reversal when \
+                 their cancellation was confirmed",
                 checked.waited, checked.cancels
             );
         }
@@ -197,7 +194,7 @@ impl Audit {
         }
         let sums = &self.sums;
         println!(
-            "books     log: paid {} refunded {}; channel: charged {} refunded {} (minor units)",
+            "books     log: paid {} refunded {}; provider: charged {} refunded {} (minor units)",
             sums.log_paid, sums.log_refunded, sums.channel_charged, sums.channel_refunded
         );
         self.books.print();
@@ -260,14 +257,15 @@ fn sites_of(data: &Path) -> Result<Vec<PathBuf>, Failure> {
 
 /// The binary `payswitch` in the directory of this one.
 pub(crate) fn payswitch_beside() -> Result<PathBuf, Failure> {
-    let here = std::env::current_exe()
-        .map_err(|error| Failure::environment(format_args!("where am I? {error}")))?;
+    let here = std::env::current_exe().map_err(|error| {
+        Failure::environment(format_args!("cannot find the path of loadgen: {error}"))
+    })?;
     let path = here.with_file_name("payswitch");
     if path.exists() {
         return Ok(path);
     }
     Err(Failure::usage(format_args!(
-        "{} is not there: build it, or give --payswitch",
+        "{} does not exist: build it, or pass --payswitch",
         path.display()
     )))
 }
@@ -392,7 +390,7 @@ fn read_several(
     let sites = std::thread::scope(|scope| {
         let readers: Vec<_> =
             sources.iter().map(|source| scope.spawn(|| read_frames(source, watch))).collect();
-        let gone = |_| Err(Failure::environment("a thread that read a log has ended"));
+        let gone = |_| Err(Failure::environment("a log reader thread exited unexpectedly"));
         let read = readers.into_iter().map(|reader| reader.join().unwrap_or_else(gone));
         read.collect::<Result<Vec<SiteLog>, Failure>>()
     })?;
@@ -421,11 +419,11 @@ fn unreadable(number: u64, reason: &str) -> Failure {
 fn open_run(path: &Path) -> Result<(Run, AckLog), Failure> {
     let log = AckLog::open(path)?;
     if log.torn > 0 {
-        println!("{}: {} bytes of a torn record left out", path.display(), log.torn);
+        println!("{}: ignored {} bytes of an incomplete record", path.display(), log.torn);
     }
     let run = Plan::new(log.params.clone()).and_then(Run::new);
     let run = run.ok_or_else(|| {
-        Failure::environment(format_args!("{}: impossible parameters", path.display()))
+        Failure::environment(format_args!("{}: invalid load parameters", path.display()))
     })?;
     Ok((run, log))
 }
@@ -451,7 +449,9 @@ async fn requery(config: &Path, dir: &Path, stop: &Stop) -> Result<(), Failure> 
             .map(String::as_str));
         if !same {
             let path = path.display();
-            return Err(Failure::usage(format_args!("{path}: other merchants than --config's")));
+            return Err(Failure::usage(format_args!(
+                "{path}: its merchants differ from those in --config"
+            )));
         }
         let mut payments: Vec<u64> = Vec::new();
         log.each(|ack| {
@@ -487,7 +487,7 @@ async fn requery(config: &Path, dir: &Path, stop: &Stop) -> Result<(), Failure> 
         watch.check("the wait for open payments")?;
         session.close().await;
         println!(
-            "requery   {} payments asked, {} answered, {left} without a final answer",
+            "requery   {} payments queried, {} responses, {left} not final",
             payments.len(),
             measure.answered
         );

@@ -10,7 +10,10 @@ impl Books {
     /// A shard's first level record has this namespace.
     pub(super) fn names_namespace(&mut self, shard: u16, namespace: u128) {
         if *self.numbers.namespace.get_or_insert(namespace) != namespace {
-            self.about_log(2, format!("shard {shard} has another namespace than the others"));
+            self.about_log(
+                2,
+                format!("shard {shard} has a different ID namespace from the other shards"),
+            );
         }
     }
 

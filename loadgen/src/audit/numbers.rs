@@ -52,11 +52,19 @@ impl Books {
         let number = Number::parse_text(refund_no.as_bytes());
         let Some(Number { hash, .. }) = number.filter(|it| it.digest == digest && it.hash != 0)
         else {
-            self.about(9, at, format!("refund {ordinal}: {refund_no} is no number of its payment"));
+            self.about(
+                9,
+                at,
+                format!("refund {ordinal}: refund ID {refund_no} does not belong to its payment"),
+            );
             return 0;
         };
         if let Some(other) = self.numbers.ordinals.insert((at, hash), ordinal) {
-            self.about(9, at, format!("refunds {other} and {ordinal} are both {refund_no}"));
+            self.about(
+                9,
+                at,
+                format!("refunds {other} and {ordinal} have the same ID {refund_no}"),
+            );
         }
         hash
     }

@@ -61,7 +61,11 @@ impl Books {
             Fact::RefundEnd { ordinal, ending } => self.end_share(at, ordinal, ending),
             Fact::Refund { ordinal: REVERSAL_ORDINAL, .. } => {
                 if self.shares.get(&at).is_some_and(|all| !all.iter().all(Share::is_finish)) {
-                    self.about(WITHIN_PAYMENT, at, "it was reversed after a share".to_owned());
+                    self.about(
+                        WITHIN_PAYMENT,
+                        at,
+                        "the payment was reversed after profit sharing".to_owned(),
+                    );
                 }
                 false
             }
@@ -84,7 +88,9 @@ impl Books {
     }
 
     fn obstacle(&self, at: u32, new: &Share) -> Option<&'static str> {
-        let Some(all) = self.shares.get(&at) else { return Some("the payment is not frozen") };
+        let Some(all) = self.shares.get(&at) else {
+            return Some("the payment's funds are not frozen for sharing");
+        };
         let live = || all.iter().filter(|it| it.succeeded != Some(false));
         let refunds = self.totals.get(&at).map_or(0, |totals| totals.reserved + totals.refunded);
         let taken = live().map(|it| it.amount).sum::<i64>() + refunds + new.amount;
@@ -125,7 +131,7 @@ impl Books {
         match logged {
             Some(share) => share.payouts += u32::from(booked.end.1 == entry::State::Success),
             None => {
-                let detail = format!("the log has no record before the provider's {booked:?}");
+                let detail = format!("the provider recorded {booked:?} before it was logged");
                 self.violation(PAID_ONCE, Some(charge.digest), detail);
             }
         }
@@ -146,7 +152,11 @@ impl Books {
                     (Some(true), 0) if share.is_finish() && is_empty => continue,
                     _ => PAID_ONCE,
                 };
-                broken.push((rule, *at, format!("it ends as {share:?}")));
+                broken.push((
+                    rule,
+                    *at,
+                    format!("a share is open, or its payouts contradict the log: {share:?}"),
+                ));
             }
         }
         broken.into_iter().for_each(|(rule, at, detail)| self.about(rule, at, detail));

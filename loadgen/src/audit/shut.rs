@@ -23,7 +23,9 @@ impl Books {
         let (Ok(mch_id), Ok(out_trade_no)) = ids else { return };
         let digest = order_digest(&mch_id, &out_trade_no);
         if self.table.find(&digest).is_some() {
-            let detail = format!("{mch_id} {out_trade_no} was shut, and its payment had begun");
+            let detail = format!(
+                "{mch_id} {out_trade_no} was closed as unused, but its payment already existed"
+            );
             self.violation(3, Some(digest), detail);
         }
         let shut = self.shut.entry(digest).or_insert((signed_ms, until_ms));
@@ -36,7 +38,7 @@ impl Books {
     pub(super) fn judge_shut(&mut self, digest: &[u8; 16], at_ms: u64, behind_cancel: bool) {
         let Some((signed_ms, until_ms)) = self.shut.get(digest).copied() else { return };
         if at_ms < until_ms && (signed_ms == 0 || !behind_cancel) {
-            let detail = "a pay was taken behind the cancel that had overtaken it".to_owned();
+            let detail = "a payment was accepted after its order ID was cancelled".to_owned();
             self.violation(3, Some(*digest), detail);
         }
     }

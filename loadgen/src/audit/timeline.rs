@@ -117,7 +117,7 @@ fn started_us(path: &Path, log: &AckLog, run_id: u64) -> Result<u64, Failure> {
     log.each(|ack| last_us = ack.at_us.max(last_us))?;
     let written = std::fs::metadata(path).and_then(|facts| facts.modified());
     let written = written.map_err(|error| {
-        Failure::environment(format_args!("cannot look at {}: {error}", path.display()))
+        Failure::environment(format_args!("cannot read {}: {error}", path.display()))
     })?;
     let written_us = written.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
     Ok(written_us.saturating_sub(last_us))

@@ -94,15 +94,19 @@ impl Books {
         }
         if op == Op::BadSignature {
             if found.is_some() || ack.is_ok() {
-                let detail = format!("request {}: a bad signature left a payment", ack.n);
+                let detail =
+                    format!("request {} created a payment despite its invalid signature", ack.n);
                 self.violation(13, Some(digest), detail);
             }
             return;
         }
         if op == Op::Conflict {
             if ack.is_ok() {
-                let detail =
-                    format!("request {}: a used number with another amount was accepted", ack.n);
+                let detail = format!(
+                    "request {} was accepted although it reused an order ID with a different \
+                         amount",
+                    ack.n
+                );
                 self.violation(5, Some(digest), detail);
             }
             return;
@@ -123,13 +127,14 @@ impl Books {
         }
         let Some(at) = found else {
             let detail =
-                format!("request {} was acknowledged and the log has no such payment", ack.n);
+                format!("request {} was acknowledged, but the log has no such payment", ack.n);
             return self.violation(6, Some(digest), detail);
         };
         let transaction = self.transaction(at);
         if ack.transaction != transaction && !self.is_lost_transaction(at, ack.transaction) {
             let told = ack.transaction;
-            let detail = format!("transaction {told} was told, the log has {transaction}");
+            let detail =
+                format!("the response had transaction ID {told}, but the log has {transaction}");
             self.about(4, at, detail);
         }
         self.confirm(at, op, ack, outcome);
@@ -145,7 +150,7 @@ impl Books {
         let (logged, planned) = (payment.amount, run.plan.amount(k).minor());
         if logged != planned || payment.currency != run.plan.currency().bytes() {
             let currency = String::from_utf8_lossy(&payment.currency).into_owned();
-            let detail = format!("asked {planned}, logged {logged} {currency}");
+            let detail = format!("requested {planned}, logged {logged} {currency}");
             self.about(3, at, detail);
         }
         self.due.agrees(at, run.plan.tag(k));
@@ -164,12 +169,13 @@ impl Books {
             self.about(4, at, format!("{before:?} was acknowledged, later {told:?}"));
         }
         if told != state {
-            let detail = format!("{told:?} was acknowledged and the log says {state:?}");
+            let detail = format!("{told:?} was acknowledged, but the log says {state:?}");
             self.about(6, at, detail);
         }
         let counted = if logged == planned { self.counted(at) } else { planned };
         if ack.amount != counted {
-            let detail = format!("{counted} counts, acknowledged {}", ack.amount);
+            let detail =
+                format!("the amount should be {counted}, but {} was acknowledged", ack.amount);
             self.about(3, at, detail);
         }
         self.judge_refunded(at, ack);
@@ -185,7 +191,10 @@ impl Books {
         }
         let logged = self.totals.get(&at).map_or(0, |totals| totals.refunded);
         if ack.refunded > logged {
-            let detail = format!("{} given back were acknowledged, {logged} logged", ack.refunded);
+            let detail = format!(
+                "a refunded total of {} was acknowledged, but the log has {logged}",
+                ack.refunded
+            );
             self.about(6, at, detail);
         }
     }
@@ -196,7 +205,7 @@ impl Books {
         let line = self.refund_requests.get(&key).and_then(|place| self.refunds.get(place));
         let told = RefundState::from_wire(ack.state);
         let Some(line) = line else {
-            let detail = format!("refund {number} was acknowledged and is not in the log");
+            let detail = format!("refund {number} was acknowledged but is not in the log");
             return self.about(6, at, detail);
         };
         let (state, amount) = (line.state, line.amount);

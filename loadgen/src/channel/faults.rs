@@ -28,7 +28,7 @@ pub(crate) enum Distribution {
 impl Distribution {
     /// Reads `none`, `2ms`, `uniform:1ms..5ms` or `exp:3ms`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let usage = || format!("{text:?}: write none, 2ms, uniform:1ms..5ms or exp:3ms");
+        let usage = || format!("{text:?}: expected none, 2ms, uniform:1ms..5ms or exp:3ms");
         let duration = |text: &str| parse_duration_ns(text).ok_or_else(usage);
         if text == "none" {
             return Ok(Self::None);
@@ -65,7 +65,7 @@ pub(crate) struct Late {
 impl Late {
     /// Reads `1%:500` (milliseconds).
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let usage = || format!("{text:?}: write PERCENT:MILLISECONDS, such as 1%:500");
+        let usage = || format!("{text:?}: expected PERCENT:MILLISECONDS, such as 1%:500");
         let (share, ms) = text.split_once(':').ok_or_else(usage)?;
         let ms: u64 = ms.trim().trim_end_matches("ms").parse().map_err(|_| usage())?;
         if ms > 3_600_000 {
@@ -85,7 +85,7 @@ pub(crate) struct Outage {
 impl Outage {
     /// Reads `5:8`: from second 5 to second 8 after the start.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let usage = || format!("{text:?}: write FROM:UNTIL in seconds, such as 5:8");
+        let usage = || format!("{text:?}: expected FROM:UNTIL in seconds, such as 5:8");
         let (from, until) = text.split_once(':').ok_or_else(usage)?;
         let second = |text: &str| {
             let value: f64 = text.trim().parse().ok()?;

@@ -48,6 +48,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::Notify;
 
+/// A simulator prints one of these after SIGHUP. Drills and scripts wait for them.
+pub(crate) const PLAN_LOADED: &str = "plan taken over";
+pub(crate) const PLAN_REJECTED: &str = "plan refused";
 /// Idle timeout of a connection from a switch.
 const IDLE: Duration = Duration::from_secs(3);
 /// Streams of one connection.
@@ -69,15 +72,14 @@ pub(crate) struct ChannelArgs {
     pub(crate) config: PathBuf,
     #[command(flatten)]
     pub(crate) faults: FaultArgs,
-    /// A file with faults, written as these arguments, one per line: they count in place
-    /// of the command line's. It is read again at SIGHUP; seconds of outages and the like
-    /// count from then.
+    /// A file of fault options, one per line, that replace those on the command line. SIGHUP
+    /// reloads it and restarts the clock for timed faults such as --outage.
     #[arg(long)]
     pub(crate) plan: Option<PathBuf>,
-    /// Chooses which operations are hit.
+    /// Seed that selects the operations that get faults.
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
-    /// Write the configuration with new keys for everybody who takes part, and end.
+    /// Write the configuration, with new keys for the provider and its merchants, and exit.
     #[arg(long, value_name = "KIND", value_parser = services::names())]
     pub(crate) init: Option<String>,
     /// Where the provider of --init will listen.
@@ -115,7 +117,9 @@ pub(crate) async fn run(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> 
     let Some(name) = channel_kind(&args.config)? else { return run_native(args, stop).await };
     let kind = services::named(&name).ok_or_else(|| {
         let (path, known) = (args.config.display(), services::names().join(", "));
-        Failure::usage(format_args!("{path}: unknown kind {name:?}; there are native, {known}"))
+        Failure::usage(format_args!(
+            "{path}: unknown kind {name:?}; expected one of native, {known}"
+        ))
     })?;
     (kind.serve)(args, stop).await
 }
@@ -135,7 +139,7 @@ async fn run_native(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> {
         replanned.state.borrow_mut().replan(plan.faults(seed));
     });
     println!(
-        "ready: channel {} on {}, {charges} charges and {refunds} refunds in its book",
+        "ready: channel {} on {}, {charges} charges and {refunds} refunds in its ledger",
         file.name, file.listen
     );
     let served = tokio::select! {
@@ -161,9 +165,9 @@ fn at_hangup(args: &ChannelArgs, replan: impl Fn(&FaultArgs, u64) + 'static) {
             match args.planned() {
                 Ok(plan) => {
                     replan(&plan, args.seed);
-                    println!("plan taken over");
+                    println!("{PLAN_LOADED}");
                 }
-                Err(failure) => println!("plan refused: {}", failure.message),
+                Err(failure) => println!("{PLAN_REJECTED}: {}", failure.message),
             }
         }
     });
@@ -563,10 +567,11 @@ impl State {
             counters.requests;
         let (charges, refunds) = self.book.len();
         println!(
-            "requests: charge {charge}, query {query}, reverse {reverse}, refund {refund}, \
-             query refund {query_refund}; malformed {}\n\
-             faults: requests lost {}, replies lost {}, late {}, twice {}, wrong amount {}, \
-             unavailable {}\nbook: {charges} charges, {refunds} refunds",
+            "requests: charge {charge}, query {query}, reverse {reverse}, refund {refund}, query \
+             refund {query_refund}; malformed {}\n\
+             faults: requests lost {}, responses lost {}, late {}, duplicated {}, wrong amount \
+             {}, unavailable {}\n\
+             book: {charges} charges, {refunds} refunds",
             counters.malformed,
             counters.requests_lost,
             counters.replies_lost,
@@ -577,7 +582,7 @@ impl State {
         );
         if authorise > 0 {
             println!(
-                "authorisations: {authorise}, captures {capture}, their queries {query_capture}"
+                "authorisations: {authorise}, captures {capture}, capture queries {query_capture}"
             );
         }
     }

@@ -19,30 +19,30 @@ pub(crate) struct FaultArgs {
     /// How long a response takes: none, 2ms, uniform:1ms..5ms, exp:3ms (to about 1 ms).
     #[arg(long, default_value = "none", value_parser = Distribution::parse)]
     pub(crate) latency: Distribution,
-    /// Charges declined for good, in percent.
+    /// Charges that are declined, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) decline: f64,
-    /// Requests lost before anything happens, in percent.
+    /// Requests lost before they are processed, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) drop_request: f64,
-    /// Replies lost after it happened, in percent.
+    /// Responses lost after the request was processed, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) drop_reply: f64,
-    /// Replies that come late: PERCENT:MILLISECONDS.
+    /// Delayed responses: PERCENT:MILLISECONDS.
     #[arg(long, value_parser = Late::parse)]
     pub(crate) late: Option<Late>,
-    /// Replies that each take their own time and overtake each other: PERCENT:TIME, with TIME as
-    /// for --latency. They say what was true when their request came.
+    /// Responses that are delayed and arrive out of order: PERCENT:TIME, with TIME as for
+    /// --latency. They report the state at the time of the request.
     #[arg(long, value_parser = Slow::parse)]
     pub(crate) stragglers: Option<Slow>,
-    /// Replies sent twice, in percent.
+    /// Responses sent twice, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) duplicate: f64,
-    /// Replies to charges that name another amount, in percent.
+    /// Charge responses with a wrong amount, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) wrong_amount: f64,
-    /// The native channel carries out a charge over this amount, in minor units, and never reports
-    /// it. Only operators can end such a payment.
+    /// The native channel executes charges of exactly this amount, in minor units, but never
+    /// reports them. Only operators can resolve such a payment.
     #[arg(long, value_name = "AMOUNT")]
     pub(crate) mute_amount: Option<i64>,
     /// No response at all from second FROM to UNTIL: FROM:UNTIL.
@@ -71,11 +71,11 @@ pub(crate) struct FaultArgs {
     /// Refunds that are pending at first, and for how long: PERCENT:TIME.
     #[arg(long, value_parser = Slow::parse)]
     pub(crate) slow_refunds: Option<Slow>,
-    /// Charges of which every refund is paid out, in percent: also of a reversed or unknown one, or
-    /// beyond its amount. WeChat Pay still needs the order to exist.
+    /// Charges whose refunds are paid without validation, in percent: even if the charge is
+    /// reversed, unknown or too small. WeChat Pay still needs the order to exist.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) unchecked_refunds: f64,
-    /// Most operations per second; more are rejected as unavailable.
+    /// Maximum operations per second; more are rejected as unavailable.
     #[arg(long)]
     pub(crate) rate_limit: Option<u64>,
     /// For the sandbox: some amounts select a payment's outcome at wallets and the acquirer.

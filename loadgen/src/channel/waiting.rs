@@ -42,7 +42,7 @@ impl Slow {
         let share = |(share, time)| Some((parse_percent(share).ok()?, time));
         let (share, time) = text.split_once(':').and_then(share).unwrap_or((1.0, text));
         let time = Distribution::parse(time).map_err(|_| {
-            format!("{text:?}: write PERCENT:TIME, such as 30%:uniform:1s..5s, or a time")
+            format!("{text:?}: expected PERCENT:TIME, such as 30%:uniform:1s..5s, or a time")
         })?;
         Ok(Self { share, time })
     }

@@ -56,7 +56,7 @@ impl Deployment {
         command.arg("--follow");
         let mut process = self.beside("payswitch backup --follow", command, "follow.out")?;
         let ships = async |process: &Process| process.printed().contains("following");
-        until(&mut process, "ships nothing", ships).await?;
+        until(&mut process, "did not ship a first backup", ships).await?;
         Ok(process)
     }
 

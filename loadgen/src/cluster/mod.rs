@@ -258,7 +258,8 @@ impl Deployment {
     }
 
     fn shim(&self) -> Result<&Shim, Failure> {
-        let without = || Failure::usage("this deployment runs without the fault library");
+        let without =
+            || Failure::usage("the fault injection library is not loaded in this deployment");
         self.shim.get().ok_or_else(without)
     }
 
@@ -380,7 +381,7 @@ impl Deployment {
                 !status.channels.is_empty() && status.channels.iter().all(|channel| channel.up)
             })
         };
-        until(process, "does not reach its channel", linked).await
+        until(process, "cannot reach its providers", linked).await
     }
 
     pub(crate) async fn status(&self, site: u8) -> Option<Status> {
@@ -493,7 +494,8 @@ impl Deployment {
             }
             tokio::time::sleep(STATUS_AGE / 4).await;
         }
-        let text = format_args!("the books of site {site} do not catch up: they are {state}");
+        let text =
+            format_args!("the books of site {site} did not catch up; their state is {state}");
         Err(Failure::new(Exit::Missed, text))
     }
 
@@ -613,8 +615,9 @@ fn loopback(port: u16) -> SocketAddr {
 }
 
 fn here() -> Result<PathBuf, Failure> {
-    std::env::current_exe()
-        .map_err(|error| Failure::environment(format_args!("where am I? {error}")))
+    std::env::current_exe().map_err(|error| {
+        Failure::environment(format_args!("cannot find the path of loadgen: {error}"))
+    })
 }
 
 /// Whether the hundred ports from `base` on are free now, as far as a deployment uses them.

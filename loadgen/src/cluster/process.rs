@@ -58,7 +58,7 @@ impl Process {
         let started = Instant::now();
         while !self.ended() {
             if started.elapsed() > bound {
-                return Err(self.failure("goes on"));
+                return Err(self.failure("did not exit in time"));
             }
             tokio::time::sleep(POLL).await;
         }
@@ -93,7 +93,9 @@ impl Process {
             Some(pid) => kill_process(pid, signal).map_err(Error::from),
             None => Err(Error::from(ErrorKind::NotFound)),
         };
-        told.map_err(|error| self.failure(format_args!("cannot be told {signal:?}: {error}")))
+        told.map_err(|error| {
+            self.failure(format_args!("could not be sent the signal {signal:?}: {error}"))
+        })
     }
 
     /// The exit status; `None` while it runs.
@@ -117,8 +119,8 @@ impl Process {
         }
         match self.status() {
             Some(status) if status.success() => Ok(()),
-            Some(status) => Err(self.failure(format_args!("ended with {status}"))),
-            None => Err(self.failure("does not end")),
+            Some(status) => Err(self.failure(format_args!("exited with {status}"))),
+            None => Err(self.failure("did not stop in time")),
         }
     }
 

@@ -65,7 +65,9 @@ impl Shim {
     pub(super) fn compile(dir: &Path) -> Result<Self, Failure> {
         possible()?;
         let failed = |what: &dyn std::fmt::Display| {
-            Failure::environment(format_args!("the fault library does not compile: {what}"))
+            Failure::environment(format_args!(
+                "the fault injection library does not compile: {what}"
+            ))
         };
         // The library compares whole paths.
         let dir = std::fs::canonicalize(dir).map_err(|error| failed(&error))?;
@@ -114,13 +116,15 @@ impl Shim {
         let faults = self.plan(site)?;
         match faults.get(LOADED)? {
             1 => Ok(faults),
-            _ => Err(Failure::environment("the fault library was not loaded into the site")),
+            _ => Err(Failure::environment(
+                "the fault injection library was not loaded into the site",
+            )),
         }
     }
 }
 
 fn failed(path: &Path, error: &std::io::Error) -> Failure {
-    Failure::environment(format_args!("the plan of faults {}: {error}", path.display()))
+    Failure::environment(format_args!("fault plan {}: {error}", path.display()))
 }
 
 /// The plan of one site's faults. All calls fail only when the plan cannot be read or written.

@@ -216,7 +216,7 @@ impl Needs {
             drop(SlowDisk::prepare(&std::env::temp_dir())?);
         }
         if self.earlier.as_ref().is_some_and(|path| path.as_os_str().is_empty()) {
-            let text = "--from: the `payswitch` of an earlier version is needed";
+            let text = "--from is required: the path to an earlier `payswitch` binary";
             return Err(Failure::usage(text));
         }
         if self.shim { shim::possible() } else { Ok(()) }

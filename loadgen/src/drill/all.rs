@@ -37,7 +37,7 @@ struct Summary {
 pub(super) async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
     args.check()?;
     if args.hlog.is_some() {
-        return Err(Failure::usage("--hlog is of one drill, not of all"));
+        return Err(Failure::usage("--hlog needs a single drill, not `all`"));
     }
     if args.story.dir.is_some() {
         // With `--dir` all files are kept. Otherwise space is checked before each drill.
@@ -237,7 +237,7 @@ pub(super) mod tests {
         play(&all, stop, &mut summary, &mut verdicts).await;
         assert_eq!((summary.skipped.len(), summary.drills.len()), (asked(&all).len(), 0));
         let kill = summary.skipped.iter().find(|skipped| skipped.drill == "kill-site").unwrap();
-        assert!(kill.reason.starts_with("no room in "), "{}", kill.reason);
+        assert!(kill.reason.starts_with("not enough space in "), "{}", kill.reason);
         // With `--dir`, space is checked once for all drills, not for each.
         let case = named("kill-site", asked(&all)).unwrap();
         let kept = args(&["all", "--dir", "/nowhere"]);

@@ -113,8 +113,8 @@ pub(super) struct History {
 /// Makes at least `payments` payments in a closed loop, as fast as the sites accept them.
 async fn history(stage: &Stage, payments: u64, stop: &Stop) -> Result<History, Failure> {
     println!(
-        "history     {payments} payments, {HISTORY_IN_FLIGHT} requests always in flight: as fast as \
-         the sites take them"
+        "history     creating {payments} payments at full speed, with {HISTORY_IN_FLIGHT} \
+         requests in flight"
     );
     let (started, mut sent, mut there) = (Instant::now(), 0, paid(stage));
     while there < payments {
@@ -122,7 +122,8 @@ async fn history(stage: &Stage, payments: u64, stop: &Stop) -> Result<History, F
         sent += requests_in_a_loop(stage, requests, started, stop).await?;
         let now = paid(stage);
         if now <= there {
-            let text = format_args!("no history: of {sent} requests nothing more was paid");
+            let text =
+                format_args!("cannot create the history: {sent} requests produced no new payment");
             return Err(Failure::new(Exit::Invalid, text));
         }
         there = now;
@@ -176,7 +177,8 @@ async fn requests_in_a_loop(
             if started.elapsed() > HISTORY_MAX {
                 halt.notify_one();
                 let bound = HISTORY_MAX.as_secs();
-                let text = format_args!("no history within {bound} s: ask for less (--history)");
+                let text =
+                    format_args!("cannot create the history within {bound} s: lower --history");
                 return Err(Failure::new(Exit::Invalid, text));
             }
             if told.elapsed() > TOLD_EVERY {

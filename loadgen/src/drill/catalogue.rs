@@ -235,8 +235,9 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
     let waiting = rate * CHARGING * OVERLOAD_LATENCY_MS as f64 / 1e3;
     let each = (waiting / f64::from(sites.max(1))).ceil().max(1.0) as u64;
     let mut overload = case(
-        ["overload", "three times what the sites take, which is found before",
-         "goodput, held against that maximum; latency of what is admitted; that every refusal says so"],
+        ["overload", "three times the cluster's maximum load, which is measured first",
+         "successful requests compared with that maximum; latency of admitted requests; whether \
+          every rejection has a retry delay"],
         One(Action::Load(OVERLOAD)),
         Targets {
             // A share of the measured maximum, which is also the load before the fault.
@@ -250,48 +251,50 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
     let setting = format!("[worker]\noutstanding_max = {each}");
     overload.needs.settings.push(("[worker]".to_owned(), setting));
     let mut all = vec![
-        case(["kill-site", "kill -9 of a site, and its return",
- "takeover and return"],
+        case(["kill-site", "a site is killed (kill -9) and restarted",
+ "failover and recovery"],
  One(Action::Kill), crash(100.0, 250.0)),
         // The restarts keep the machine busy.
-        case(["kill-in-recovery", "kill -9 of a site, and three times again while it starts",
- "takeover; whether it has caught up in the end"],
+        case(["kill-in-recovery", "a site is killed (kill -9), then three more times while it starts",
+ "failover; whether the site catches up"],
  One(Action::KillInRecovery), crash(150.0, 300.0)),
-        case(["pause-site", "a site's process stands still (SIGSTOP) and goes on",
- "takeover and return"],
+        case(["pause-site", "a site's process is paused (SIGSTOP) and resumed",
+ "failover and recovery"],
  One(Action::Pause), crash(150.0, 300.0)),
-        case(["drain-site", "an operator drains a site and takes it back",
+        case(["drain-site", "an operator drains a site and returns it to service",
  "the leadership transfer"],
  One(Action::Drain), Targets { max_ms: Some(20.0), ..handover() }),
         case(["rolling-restart", "every site is stopped (SIGTERM) and started, one by one",
  "the leadership transfers"],
  Each(Action::Restart), handover()),
-        case(["upgrade", "every site runs an earlier version (--from) and gets the new one, one by one; one goes back and comes again; then the format level is raised, and a site is restarted",
- "the leadership transfers; the moment in which the level rises"],
+        case(["upgrade", "rolling upgrade from an earlier version (--from); one site is rolled \
+         back and upgraded again; then the format level is raised, and a site is restarted",
+ "the leadership transfers; the effect of raising the format level"],
  Upgrade, Targets { losses: Some(LossGoal::Upgrade), ..no_failure() }),
-        case(["double-failure", "a site is killed, has caught up, and the next is killed",
- "both takeovers; the time until it has caught up"],
+        case(["double-failure", "a site is killed and catches up, then the next is killed",
+ "both failovers; catch-up time"],
  Twice(Action::Kill), level(crash(100.0, 250.0))),
-        Case { before: Before::History(HISTORY), ..case(["second-kill", "with a long history (--history): a site is killed, and another at the moment in which it has caught up",
- "each takeover by itself; the time from the start until it has caught up"],
+        Case { before: Before::History(HISTORY), ..case(["second-kill", "with a long history \
+         (--history): a site is killed, and another as soon as the first has caught up",
+ "each failover; catch-up time after the restart"],
  Second, Targets { each_fault: true, ..level(takeover(100.0, 250.0)) }) },
         Case { before: Before::History(HISTORY), ..case(["history-transfer", "with a long history (--history): a site is killed, loses its history, and copies it from the others",
- "takeover; the time from the start until its history is whole, which is at most 300 s"],
+ "failover; time to copy the history (at most 300 s)"],
  One(Action::LostHistory), takeover(100.0, 250.0)) },
-        Case { mix: STEADY_MIX, ..case(["steady", "nothing is broken, for --minutes (30; in `all` 1)",
- "leader changes, by the sites' metrics and by the clients' notices; latency; memory and files"],
+        Case { mix: STEADY_MIX, ..case(["steady", "steady load without faults, for --minutes (default 30; 1 in `all`)",
+ "leader changes seen by sites and by clients; latency; memory and disk usage"],
  Steady(STEADY), Targets { leader_changes: Some(0.0), ..no_failure() }) },
-        case(["transfer-storm", "an operator hands shards around, ten a second",
+        case(["transfer-storm", "an operator transfers shard leadership ten times a second",
  "leadership transfers under load"],
  One(Action::Transfers), handover()),
-        case(["partition-site", "a site reaches no other and none reaches it; gateways do",
- "takeover and return"],
+        case(["partition-site", "a site is cut off from the other sites, but gateways still reach it",
+ "failover and recovery"],
  One(Action::Isolate), crash(150.0, 300.0)),
-        case(["partition-oneway", "a site hears the others or is heard by them, not both",
- "takeover and return"],
+        case(["partition-oneway", "a site's links to the other sites work in one direction only",
+ "failover and recovery"],
  One(Action::OneWay), crash(150.0, 300.0)),
         Case { before: Before::Distance(wan.clone()), ..case(["wan-delay", "5 ms each way between all sites",
- "the maximum with and without, found before; latency at half load"],
+ "maximum throughput with and without the delay; latency at half load"],
  One(Action::Wan(wan.clone())), Targets {
                     throughput: Some(0.8),
                     far_maximum: Some(0.8),
@@ -299,95 +302,120 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
                     added_p50_ms: Some(4.0 * WAN_DELAY_MS as f64 + 10.0),
                     ..no_failure()
                 }) },
-        case(["slow-disk", "a site's disk takes 20 writes a second (root, block controller)",
- "takeover and return"],
+        case(["slow-disk", "a site's disk is limited to 20 writes a second (needs root and a \
+         cgroup I/O controller)",
+ "failover and recovery"],
  One(Action::SlowDisk), Targets { max_ms: Some(2_000.0), losses: Some(LossGoal::Degraded), ..none() }),
         // The fault library slows every write.
-        case(["fsync-error", "a write of a site's log fails with EIO: it must end at once, and returns (C compiler)",
- "that it says so and ends; takeover and return"],
+        case(["fsync-error", "a log write fails with EIO; the site must exit at once, and is \
+         restarted (needs a C compiler)",
+ "that the site logs the error and exits; failover and recovery"],
  One(Action::SyncError), crash(250.0, 500.0)),
-        case(["full-disk", "the disk under a site's log is full for a while (C compiler)",
- "what is refused meanwhile; that service returns by itself"],
+        case(["full-disk", "the disk under a site's log is full for a while (needs a C compiler)",
+ "which requests are rejected; that service resumes automatically"],
  One(Action::FullDisk), Targets { losses: Some(LossGoal::Degraded), no_failure_elsewhere: true, recovered, ..only(&["STORAGE_FULL"]) }),
-        case(["torn-tail", "kill -9 of a site whose last write is torn; it is cut at the start, and said",
- "takeover and return"],
+        case(["torn-tail", "a site is killed with an incomplete last write; on restart it must \
+         truncate and report it",
+ "failover and recovery"],
  One(Action::TornTail), crash(100.0, 250.0)),
-        case(["damaged-middle", "kill -9 of a site and a flipped bit in the middle of its log: the start is refused with the place, and another site takes over from it under a fresh number",
- "that it is refused; takeover; the time until the new site has caught up"],
+        case(["damaged-middle", "a site is killed and a bit in its log is flipped; it must fail \
+         to start and report the offset, and a site with a new ID replaces it",
+ "that the corrupt log is rejected; failover; the new site's catch-up time"],
  One(Action::DamagedMiddle), crash(100.0, 250.0)),
-        case(["clock-step", "a site's wall clock jumps ahead by four minutes, and back (C compiler)",
- "that nobody notices"],
+        case(["clock-step", "a site's wall clock jumps ahead by four minutes, and back (needs a C compiler)",
+ "that clients are unaffected"],
  One(Action::ClockStep(240)), added(20.0)),
-        case(["certificate-rotation", "every site gets a new certificate of another authority and SIGHUP, one by one",
- "that new connections get it and standing ones live on"],
+        case(["certificate-rotation", "every site reloads (SIGHUP) a certificate from a new CA, one by one",
+ "that new connections use it and existing ones stay open"],
  One(Action::Rotate), no_failure()),
-        case(["certificate-expiry", "a site's certificate runs out, and is renewed with SIGHUP",
- "that new connections are refused until then and standing ones live on"],
+        case(["certificate-expiry", "a site's certificate expires, and is renewed with SIGHUP",
+ "that new connections fail until the renewal and existing ones stay open"],
  One(Action::Expire), no_failure()),
-        case(["channel-outage", "the channel answers nothing",
- "requests in doubt; the return"],
+        case(["channel-outage", "the provider stops responding",
+ "requests with an unknown outcome; recovery"],
  channel(&["--outage=0:3600"]), Targets { recovered, ..only(&["CHANNEL_UNAVAILABLE"]) }),
-        case(["channel-slow", "the channel takes 200 to 800 ms",
+        case(["channel-slow", "the provider responds after 200 to 800 ms",
  "added latency"],
  channel(&["--latency=uniform:200ms..800ms"]), added(1_000.0)),
-        case(["channel-flapping", "the channel answers nothing for a quarter of a second, answers for one, and so on",
- "requests in doubt; the return"],
+        case(["channel-flapping", "the provider is repeatedly down for 0.25 s and up for 1 s",
+ "requests with an unknown outcome; recovery"],
  One(Action::Flap), Targets { recovered, ..only(&["CHANNEL_UNAVAILABLE"]) }),
-        case(["channel-duplicates", "half of the channel's replies come twice",
+        case(["channel-duplicates", "half of the provider's responses arrive twice",
  "that nothing is counted twice"],
  channel(&["--duplicate=50%"]), added(20.0)),
-        case(["channel-late", "a fifth of the channel's replies comes after 1.5 s, when it was asked again",
- "requests in doubt"],
+        case(["channel-late", "20% of the provider's responses take 1.5 s, and arrive after the \
+         switch has asked again",
+ "requests with an unknown outcome"],
  channel(&["--late=20%:1500"]), added(20.0)),
-        Case { mix: CLOSING_MIX, channel: words(&STRAGGLERS[1..]), ..case(["channel-stragglers", "four of the channel's replies in ten take 1 to 8 s and overtake each other, while gateways close payments; it pays out every refund",
- "that no old reply makes money go back twice"],
+        Case { mix: CLOSING_MIX, channel: words(&STRAGGLERS[1..]), ..case(["channel-stragglers", "\
+         40% of the provider's responses take 1 to 8 s and arrive out of order, while gateways \
+         close payments; the provider pays every refund unchecked",
+ "that no stale response causes a double refund"],
  planned(&[(2, STRAGGLERS_FOR, Action::Channel(words(&STRAGGLERS)))], 18), Targets { recovered, ..no_failure() }) },
-        case(["channel-lost", "a fifth of the channel's replies and a twentieth of the requests is lost",
- "requests in doubt"],
+        case(["channel-lost", "20% of the provider's responses and 5% of the requests are lost",
+ "requests with an unknown outcome"],
  channel(&["--drop-reply=20%", "--drop-request=5%"]), added(20.0)),
-        case(["channel-wrong-amount", "one in 200 of the channel's replies to charges names another amount; two operators decide those",
- "that none is believed"],
+        case(["channel-wrong-amount", "one in 200 charge responses has a wrong amount; two operators resolve those payments",
+ "that no wrong amount is accepted"],
  One(Action::WrongAmount("0.5%".to_owned())), added(20.0)),
-        with_late_payers(case(["channel-away", "the channel is away for three hours, in thousandths of the time, and a site is killed meanwhile",
- "that what was under way ends without an operator"],
+        with_late_payers(case(["channel-away", "the provider is down for three hours (simulated \
+         at 1000x speed), and a site is killed meanwhile",
+ "that open payments become final without an operator"],
  planned(&[(3, AWAY_FOR, Action::Channel(words(&AWAY))), kill(7)], 18), only(&["CHANNEL_UNAVAILABLE"])), &[HOURS]),
-        with_late_payers(case(["late-payers", "four payers in ten must act: most within seconds, some just before the payment expires, some never; two sites are killed meanwhile",
- "that who paid in time has paid, and that a cancel that was confirmed is carried out"],
+        with_late_payers(case(["late-payers", "40% of payers must confirm: most within seconds, \
+         some just before the payment expires, some never; two sites are killed meanwhile",
+ "that payments confirmed in time succeed, and that acknowledged cancellations take effect"],
  planned(&[kill(4), kill(10)], 15), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..none() }), &[]),
         Case { share: 0.025, mix: SCANNED_MIX, expire: Some(PAYERS_TIME), needs: faulty(&wechatpay::KIND),
-            ..case(["wechatpay", "three requests in ten are orders at WeChat Pay, whose payers scan a code early, late or never, and one is a code payment; some merchants are a partner's; the service has all its faults, its first address dies, and five times a site is killed that leads payments in every state",
- "that every order ends, and that who paid has paid or gets his money back; where the service closes the refund of an order that nobody was shown, operators repay it in the console"],
+            ..case(["wechatpay", "30% of requests are WeChat Pay QR orders, paid early, late or \
+             never, and 10% are barcode payments; some merchants are sub-merchants; all provider \
+             faults are on, its first address fails, and five leaders are killed with payments \
+             in every state",
+ "that every order becomes final, and every charge ends as a payment or is refunded; if the \
+  provider closes an automatic refund, operators repay it in the console"],
  planned(&kills_in_every_state, 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
         Case { share: 0.02, mix: Mix { code: 0, alipay_code: 10, ..SCANNED_MIX }, expire: Some(PAYERS_TIME), needs: faulty(&alipay::KIND),
-            ..case(["alipay", "three requests in ten are orders at Alipay, whose payers scan a code early, late or never, and one is a code payment; some merchants use certificates; the service has all its faults, its first address dies, and five times a site is killed that leads payments in every state",
- "that every order ends, but not while its code can be paid, and that who paid has paid or gets the money back"],
+            ..case(["alipay", "30% of requests are Alipay QR orders, paid early, late or never, \
+             and 10% are barcode payments; some merchants use certificates; all provider faults \
+             are on, its first address fails, and five leaders are killed with payments in every \
+             state",
+ "that every order becomes final, but not while it can be paid, and every charge ends as a \
+  payment or is refunded"],
  planned(&kills_in_every_state, 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
         Case { share: 0.01, mix: Mix { code: 0, unionpay_code: 10, ..SCANNED_MIX }, expire: Some(PAYERS_TIME), needs: faulty(&unionpay::KIND),
-            ..case(["unionpay", "three requests in ten are orders at UnionPay, whose payers pay early, late, at the second try or never, and one is a code payment; the service has all its faults, its first address dies, and five times a site is killed that leads payments in every state",
- "that every order ends, but not while it can be paid, and that no number moves money under two times"],
+            ..case(["unionpay", "30% of requests are UnionPay QR orders, paid early, late, at the \
+             second try or never, and 10% are barcode payments; all provider faults are on, its \
+             first address fails, and five leaders are killed with payments in every state",
+ "that every order becomes final, but not while it can be paid, and no ID moves money under two \
+  transaction times"],
  planned(&kills_in_every_state, 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
         Case { share: 0.01, mix: WALLETS_MIX,
             needs: Needs {
                 services: [&wechatpay::KIND, &alipay::KIND].map(|kind| Served { kind, faults: words(&WALLET) }).to_vec(),
                 ..Needs::default()
             },
-            ..case(["wallet-down", "QR orders and the codes of WeChat Pay and Alipay; WeChat Pay hangs, answers 502 and refuses connections, for 30 s each",
+            ..case(["wallet-down", "QR orders and barcode payments at WeChat Pay and Alipay; \
+             WeChat Pay hangs, returns 502 and refuses connections, for 30 s each",
  "how soon new orders go to Alipay alone, and how soon they return"],
  planned(&wallet_down, 155), Targets { wallets: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
         Case { share: 0.025, mix: cards::CANCELLING_MIX, needs: cards::host(&cards::FAULTS),
-            ..case(["cards", "purchases and refunds at an acquirer's host, in three dialects; its answers are lost, late, cut and partial, the vault fails, and five times a site is killed that leads payments in every state",
- "that no purchase is sent twice, and that each one in doubt is reversed"],
+            ..case(["cards", "card purchases and refunds at an acquirer, in three dialects; \
+             responses are lost, late, truncated or partial approvals, the vault fails, and five \
+             leaders are killed with payments in every state",
+ "that no purchase is sent twice, and that each one with an unknown outcome is reversed"],
  planned(&kills_in_every_state, 29), Targets { cards: Some(CardGoal::EveryDoubt), ..only(&["CHANNEL_UNAVAILABLE", "ORDER_CANCELLING"]) }) },
         Case { share: 0.025, mix: cards::CALM_MIX, needs: cards::host(&cards::SLOW),
             ..case(["cards-restart", "every site is stopped (SIGTERM) and started, one by one, while purchases wait for an acquirer's host",
  "that purchases in flight survive each handover"],
  Each(Action::Restart), Targets { cards: Some(CardGoal::NoReversal), ..no_failure() }) },
-        Case { share: 0.1, ..case(["risk", "the pattern of each risk rule among 1,000 ordinary merchants, first observed and then frozen; the leader is killed between finding and freeze",
- "who is found, and who is frozen"],
+        Case { share: 0.1, ..case(["risk", "merchants trigger each risk rule among 1,000 ordinary \
+         ones, first in observe mode and then in freeze mode; the leader is killed between \
+         detection and freeze",
+ "which merchants are flagged, and which are frozen"],
  Course::Risk, Targets { freezes: true, ..none() }) },
         // Both ends of every handshake use this machine's CPU.
-        case(["reconnect-storm", "gateways connect and go, as fast as sixteen at a time can",
- "what the others' requests feel of it"],
+        case(["reconnect-storm", "sixteen gateways connect and disconnect as fast as they can",
+ "the effect on other gateways' requests"],
  One(Action::Reconnect), added(50.0)),
         Case {
             share: 1.0,
@@ -450,7 +478,7 @@ fn adapted(mut case: Case, args: &DrillArgs) -> Case {
 /// The drill of this name.
 pub(super) fn named(name: &str, mut drills: Vec<Case>) -> Result<Case, Failure> {
     let at = drills.iter().position(|case| case.name == name).ok_or_else(|| {
-        Failure::usage(format_args!("no drill {name:?}: `loadgen drill list` names them"))
+        Failure::usage(format_args!("unknown drill {name:?}: see `loadgen drill list`"))
     })?;
     Ok(drills.swap_remove(at))
 }
@@ -458,10 +486,11 @@ pub(super) fn named(name: &str, mut drills: Vec<Case>) -> Result<Case, Failure> 
 /// Prints a description of every drill.
 pub(super) fn list() {
     println!(
-        "Every drill measures, from the clients' view: the unavailability of each shard that is \
-         hit, failed\nrequests by code, latency before, during and after. It passes with a clean \
-         audit and what is named; a site\nthat led something and is back must lead again within {} \
-         s (slow-disk apart).\n",
+        "Every drill measures what clients see: downtime of each affected shard, failed requests \
+         by code,\n\
+         and latency before, during and after the fault. It passes if the audit is clean and its \
+         targets are met.\n\
+         A former leader must lead again within {} s of its recovery (except in slow-disk).\n",
         HOME_MAX.as_secs()
     );
     for case in all(0.0, 3) {

@@ -66,7 +66,7 @@ impl Links {
         [
             ("link paid twice", self.paid_twice),
             ("second charge after a change of wallet", self.paid_twice_after_a_change),
-            ("loss of a try paid while abandoned", self.lost_while_abandoned),
+            ("lost payment on an abandoned try", self.lost_while_abandoned),
             ("link whose state or webhook is wrong", self.misreported),
             ("closed link that opens again", self.reopened),
         ]
@@ -76,9 +76,9 @@ impl Links {
 pub(super) fn case() -> Case {
     let about = [
         "checkout",
-        "tabs at two HTTP servers race for payment links, change wallets and pay late; the leader \
-         is killed",
-        "how often each link was paid, by the wallets, the API and the webhooks",
+        "browser tabs at two HTTP servers race for payment links, change wallets and pay late; \
+         the leader is killed",
+        "how often each link was paid, according to the wallets, the API and the webhooks",
     ];
     let targets = Targets { links: true, ..Targets::default() };
     Case { share: 0.02, ..catalogue::case(about, Course::Checkout, targets) }
@@ -147,7 +147,7 @@ impl Scene {
             let link = format!("{merchant}/{}", random_hex::<8>());
             let ended = tokio::time::timeout(LINK_MAX, self.replace_and_pay(&link)).await;
             ended.map_err(|_| {
-                Failure::new(Exit::Missed, format_args!("link {link} did not end"))
+                Failure::new(Exit::Missed, format_args!("link {link} did not reach a final state"))
             })??;
         }
         Ok(())

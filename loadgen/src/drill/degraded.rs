@@ -20,7 +20,7 @@ pub(super) fn all() -> [Case; 6] {
 
 fn drill(name: &'static str, about: &'static str, course: Course, cannot_pay_ms: f64) -> Case {
     let targets = Targets { cannot_pay_ms: Some(cannot_pay_ms), ..Targets::default() };
-    let case = case([name, about, "how long merchants could not pay"], course, targets);
+    let case = case([name, about, "how long merchants could not take payments"], course, targets);
     // The provider has no faults of its own, so every unpaid payment is due to the drill's.
     Case { channel: Vec::new(), share: 0.1, ..case }
 }

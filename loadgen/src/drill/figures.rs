@@ -66,12 +66,9 @@ struct Verdict {
     target: String,
     met: bool,
     measured: String,
-}
-
-impl Verdict {
-    fn has_data(&self) -> bool {
-        !self.measured.starts_with(NO_DATA)
-    }
+    /// Without data, the drill is invalid rather than failed.
+    #[serde(skip)]
+    has_data: bool,
 }
 
 #[derive(Serialize)]
@@ -323,7 +320,7 @@ impl Report {
             println!("reversed    {count} approvals");
         }
         println!(
-            "failed      {:?}, of shards led elsewhere {}",
+            "failed      {:?}, on unaffected shards {}",
             self.errors_by_code, self.errors_elsewhere
         );
         if let Some(Latencies { before, during, after }) = &self.latency_us {
@@ -340,7 +337,7 @@ impl Report {
             audit.print();
         }
         if let Some(ended) = &self.ended {
-            println!("broke off   {}", ended.lines().next().unwrap_or_default());
+            println!("aborted     {}", ended.lines().next().unwrap_or_default());
         }
     }
 
@@ -350,13 +347,13 @@ impl Report {
         self.audit.as_ref().ok_or_else(no_data)?.verdict()?;
         let missed: Vec<&Verdict> = self.targets.iter().filter(|target| !target.met).collect();
         // A measured miss is reported in preference to missing data.
-        let first = missed.iter().find(|target| target.has_data()).or(missed.first());
+        let first = missed.iter().find(|target| target.has_data).or(missed.first());
         match first {
             None if self.passed => Ok(()),
             None => Err(no_data()),
             Some(first) => {
                 let (target, measured, count) = (&first.target, &first.measured, missed.len());
-                let exit = if first.has_data() { Exit::Missed } else { Exit::Invalid };
+                let exit = if first.has_data { Exit::Missed } else { Exit::Invalid };
                 let text = format_args!("{count} targets missed: {target}, measured {measured}");
                 Err(Failure::new(exit, text))
             }

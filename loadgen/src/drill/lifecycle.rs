@@ -96,7 +96,7 @@ impl Script<'_> {
         while !unmet.is_empty() && faults.len() < KILLS_MAX {
             let (fault, met) = self.kill_during_sales(self.victim(victim).await?).await?;
             (unmet, victim) = (&unmet - &met, fault.site);
-            println!("   site {victim} was killed; states left: {}", unmet.len());
+            println!("   site {victim} was killed; states still to test: {}", unmet.len());
             faults.push(fault);
         }
         match unmet.first() {

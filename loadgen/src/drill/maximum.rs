@@ -91,7 +91,9 @@ impl Maximum {
         let maximum = Self::of(steps);
         match maximum.answered > 0.0 {
             true => Ok(maximum),
-            false => Err(Failure::new(Exit::Invalid, "no maximum: nothing was answered")),
+            false => {
+                Err(Failure::new(Exit::Invalid, "cannot measure the maximum: no request succeeded"))
+            }
         }
     }
 
@@ -149,8 +151,8 @@ impl fmt::Display for Distance {
         write!(
             f,
             "{:.0}/s without and {:.0}/s with {}: {:.1} %; p50 at the lowest rate {} and {} ms; \
-             sites measured a round trip of {} ms; the relay used {:.2} and {:.2} of a core at most and dropped {} and {} packets, {} \
-             datagrams found no room anywhere",
+             sites measured a round trip of {} ms; the relay used {:.2} and {:.2} of a core at \
+             most and dropped {} and {} packets, {} datagrams overflowed UDP buffers",
             self.near.answered,
             self.far.answered,
             self.line,
@@ -167,11 +169,9 @@ impl fmt::Display for Distance {
         match (self.is_of_the_sites(), self.is_felt()) {
             (true, true) => Ok(()),
             (true, false) => {
-                f.write_str(": nobody felt a distance, so that it says nothing of the sites")
+                f.write_str(": inconclusive, because the sites did not observe the delay")
             }
-            (false, _) => {
-                f.write_str(": that may be the relay's limit, and says nothing of the sites")
-            }
+            (false, _) => f.write_str(": inconclusive, because the relay may be the bottleneck"),
         }
     }
 }
@@ -241,7 +241,7 @@ pub(super) async fn distance(
         relay_dropped: stage.relay_stats().await?.dropped.saturating_sub(dropped),
         udp_buffer_errors: udp_buffer_errors().saturating_sub(errors),
     };
-    println!("distance    {distance}");
+    println!("WAN delay   {distance}");
     Ok(distance)
 }
 
@@ -258,12 +258,14 @@ async fn run(stage: &Stage, offered: f64, length: Duration, stop: &Stop) -> Resu
     if !step.generator_late {
         return Ok(step);
     }
-    println!("maximum     the generator was the bottleneck at {offered:.0}/s: once more");
+    println!("maximum     the generator was the bottleneck at {offered:.0}/s: retrying");
     let step = run_once(stage, offered, length, stop).await?;
     match step.generator_late {
         true => Err(Failure::new(
             Exit::Invalid,
-            format_args!("no maximum: the generator was the bottleneck at {offered:.0}/s"),
+            format_args!(
+                "cannot measure the maximum: the generator was the bottleneck at {offered:.0}/s"
+            ),
         )),
         false => Ok(step),
     }
@@ -305,7 +307,7 @@ async fn run_once(
     step.generator_late = !step.is_kept() && was_bottleneck(measure);
     let text = |ms: Option<f64>| ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.1}"));
     println!(
-        "maximum     offered {offered:>8.0}/s  answered {answered:>8.0}/s  p50 {} p99 {} ms",
+        "maximum     offered {offered:>8.0}/s  succeeded {answered:>8.0}/s  p50 {} p99 {} ms",
         text(step.p50_ms),
         text(step.p99_ms)
     );
@@ -369,7 +371,7 @@ mod tests {
             let [near, far] = [near_cores, far_cores].map(|cores| Maximum::of(vec![busy(cores)]));
             let distance = of(near, far);
             assert_eq!(distance.share().is_some(), says, "{distance}");
-            assert_eq!(distance.to_string().contains("says nothing"), !says, "{distance}");
+            assert_eq!(distance.to_string().contains("inconclusive"), !says, "{distance}");
         }
         let lossless = of(near.clone(), near);
         assert_eq!(Distance { relay_dropped: 3, ..lossless.clone() }.share(), Some(1.0));
@@ -393,7 +395,11 @@ mod tests {
         ] {
             let distance = far_by(near, far);
             assert_eq!(distance.share().is_some(), says, "{distance}");
-            assert_eq!(distance.to_string().contains("nobody felt"), !says, "{distance}");
+            assert_eq!(
+                distance.to_string().contains("did not observe the delay"),
+                !says,
+                "{distance}"
+            );
         }
         // The sites' measurement suffices when client latency does not show the delay.
         for (ms, says) in [(9.0, true), (8.9, false)] {

@@ -70,7 +70,7 @@ const MINUTES_MAX: f64 = 1_440.0;
 /// Arguments of `loadgen drill`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct DrillArgs {
-    /// Which drill; `list` explains them, `all` plays them one after the other.
+    /// The drill to run. `list` describes the drills, and `all` runs each in turn.
     #[arg(required_unless_present = "plan", conflicts_with = "plan")]
     name: Option<String>,
     /// A custom drill: a file with phases, faults and goals.
@@ -78,10 +78,11 @@ pub(crate) struct DrillArgs {
     plan: Option<PathBuf>,
     #[command(flatten)]
     story: StoryArgs,
-    /// Sites.
+    /// Number of sites.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=i64::from(SITES_MAX)))]
     sites: u8,
-    /// Full load, requests per second: drills drive half of it, `overload` what it finds.
+    /// Full load, in requests per second. Drills send half of it; `overload` measures the maximum
+    /// itself.
     #[arg(long, default_value_t = 20_000.0)]
     rate: f64,
     /// Minimum seconds of load in each repetition. The load continues until the cluster recovers.
@@ -90,14 +91,14 @@ pub(crate) struct DrillArgs {
     /// Number of repetitions. In `all`, a drill that can run only once runs once.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     repeat: u32,
-    /// Payments that are there before (second-kill, history-transfer). Default: 1000000, few with
-    /// --quick.
+    /// Payments to create before the drill (second-kill, history-transfer). Default: 1000000, few
+    /// with --quick.
     #[arg(long, value_name = "PAYMENTS", conflicts_with = "plan", value_parser = clap::value_parser!(u64).range(1..=20_000_000))]
     history: Option<u64>,
-    /// Minutes without a fault (steady). Default: 30, a tenth of one with --quick.
+    /// Minutes without a fault (steady). Default: 30, or 0.1 with --quick.
     #[arg(long, conflicts_with = "plan")]
     minutes: Option<f64>,
-    /// Shares of the operations. Default: pay=80,query=15,refund=5; of steady
+    /// Weights of the operations. Default: pay=80,query=15,refund=5; for steady
     /// pay=10,query=88,refund=2. With this option, site drills use only the native channel and do
     /// not count lost payments.
     #[arg(long, conflicts_with = "plan", value_parser = Mix::parse, value_name = "OP=W,...")]
@@ -115,16 +116,16 @@ pub(crate) struct DrillArgs {
     /// on, and the last.
     #[arg(long)]
     audit_each: bool,
-    /// Little load, for a first look and for busy machines.
+    /// Use a light load, for a first look or a busy machine.
     #[arg(long, conflicts_with = "rate")]
     quick: bool,
-    /// Write the result here.
+    /// Write the result to this JSON file.
     #[arg(long)]
     json: Option<PathBuf>,
     /// Write a report here: one HTML file that needs no network.
     #[arg(long)]
     report: Option<PathBuf>,
-    /// Write the latency histograms here, as other HDR tools read them.
+    /// Write the latency histograms here, in HdrHistogram log format.
     #[arg(long)]
     hlog: Option<PathBuf>,
 }
@@ -132,13 +133,13 @@ pub(crate) struct DrillArgs {
 impl DrillArgs {
     fn check(&self) -> Result<(), Failure> {
         if !(3.0..=120.0).contains(&self.duration) {
-            return Err(Failure::usage("--duration: 3 to 120 seconds"));
+            return Err(Failure::usage("--duration: expected 3 to 120 seconds"));
         }
         if !(100.0..=400_000.0).contains(&self.rate) {
-            return Err(Failure::usage("--rate: 100 to 400000"));
+            return Err(Failure::usage("--rate: expected 100 to 400000"));
         }
         if self.minutes.is_some_and(|minutes| !(0.05..=MINUTES_MAX).contains(&minutes)) {
-            return Err(Failure::usage(format_args!("--minutes: 0.05 to {MINUTES_MAX}")));
+            return Err(Failure::usage(format_args!("--minutes: expected 0.05 to {MINUTES_MAX}")));
         }
         Ok(())
     }
@@ -183,13 +184,13 @@ pub(crate) async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
             args.check()?;
             let rate = args.full_rate();
             if args.minutes.is_some() && !matches!(case.course, Course::Steady(_)) {
-                return Err(Failure::usage(format_args!("--minutes: {name} has its own time")));
+                return Err(Failure::usage(format_args!("--minutes does not apply to {name}")));
             }
             if args.history.is_some() && !matches!(case.before, Before::History(_)) {
-                return Err(Failure::usage(format_args!("--history: {name} has none")));
+                return Err(Failure::usage(format_args!("--history does not apply to {name}")));
             }
             if args.from.is_some() && case.needs.earlier.is_none() {
-                return Err(Failure::usage(format_args!("--from: {name} upgrades nothing")));
+                return Err(Failure::usage(format_args!("--from does not apply to {name}")));
             }
             single(&Setting { case: &case, sites: args.sites, rate, args }, stop).await
         }
@@ -224,7 +225,7 @@ async fn drill(setting: &Setting<'_>, stop: &Stop) -> (Report, Result<(), Failur
     let Setting { case, sites, rate, args } = *setting;
     let load_rate = rate * case.share;
     println!(
-        "{}: {}\n{sites} sites, {load_rate:.0} requests/s, {} times, seed {}",
+        "{}: {}\n{sites} sites, {load_rate:.0} requests/s, repetitions {}, seed {}",
         case.name, case.about, args.repeat, args.story.seed
     );
     let mut report = Report::new(case, args, sites, rate);
@@ -241,8 +242,9 @@ async fn told(setting: &Setting<'_>, report: &mut Report, stop: &Stop) -> Result
     let Setting { case, sites, rate, args } = *setting;
     case.needs.check()?;
     if args.repeat > 1 && case.course.is_for_good() {
-        let text = "--repeat: what this drill does to a cluster is for good (a site replaced by the \
-                    only spare, a format level raised, a freeze): it can be played only once";
+        let text = "--repeat: this drill can run only once, because it changes the cluster \
+             permanently (it uses the spare site, raises the format level or freezes a \
+             merchant)";
         return Err(Failure::usage(text));
     }
     let faults: Vec<&str> = case.channel.iter().map(String::as_str).collect();
@@ -296,7 +298,7 @@ async fn told(setting: &Setting<'_>, report: &mut Report, stop: &Stop) -> Result
             ended.and(again.check())
         }
         Err(failure) => {
-            println!("it broke off: what was done until then is audited");
+            println!("aborted: auditing the work done so far");
             report.last(stage.broken_off(stop).await);
             Err(failure)
         }

@@ -32,7 +32,7 @@ pub(crate) struct Said {
 pub(crate) async fn doubts(deployment: &Deployment, site: u8) -> Result<Vec<Doubt>, Failure> {
     let answer = deployment.ask(site, &["in-doubt", "--limit", "5000", "--json"]).await?;
     serde_json::from_str(&answer).map_err(|error| {
-        Failure::environment(format_args!("site {site}'s list of doubts: {error}"))
+        Failure::environment(format_args!("cannot read the in-doubt list of site {site}: {error}"))
     })
 }
 

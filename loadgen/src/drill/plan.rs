@@ -72,7 +72,7 @@ impl PlanFile {
         let mut mistakes = Vec::new();
         let mut file = Reader { place: String::new(), table, mistakes: &mut mistakes };
         let name = file.text("name").unwrap_or_else(|| "plan".to_owned());
-        let about = file.text("about").unwrap_or_else(|| "a plan of one's own".to_owned());
+        let about = file.text("about").unwrap_or_else(|| "a custom plan".to_owned());
         let sites = file.number("sites", 3.0, f64::from(SITES_MAX)).unwrap_or(3.0) as u8;
         let rate = file.number("rate", 50.0, 200_000.0).unwrap_or(2_000.0);
         let expire = file.number("expire", 1.0, 86_400.0).map(Duration::from_secs_f64);
@@ -90,7 +90,9 @@ impl PlanFile {
         let length = Duration::from_secs_f64(length);
         let course = Course::Planned { faults, length, shape };
         if course.left_out() > 1 {
-            return Err(vec!["damaged-middle: at most once, there is one spare site".to_owned()]);
+            return Err(vec![
+                "damaged-middle: allowed at most once, because there is one spare site".to_owned(),
+            ]);
         }
         let needs = course.needs();
         let case = Case {
@@ -130,7 +132,7 @@ impl Reader<'_> {
             _ => f64::NAN,
         };
         if !(low..=high).contains(&value) {
-            self.mistake(format_args!("{key}: a number from {low} to {high}"));
+            self.mistake(format_args!("{key}: expected a number from {low} to {high}"));
             return None;
         }
         Some(value)
@@ -140,7 +142,7 @@ impl Reader<'_> {
         match self.table.remove(key)? {
             Value::String(text) if !text.is_empty() && text.len() <= 200 => Some(text),
             _ => {
-                self.mistake(format_args!("{key}: a text of 1 to 200 bytes"));
+                self.mistake(format_args!("{key}: expected a string of 1 to 200 bytes"));
                 None
             }
         }
@@ -149,7 +151,7 @@ impl Reader<'_> {
     fn flag(&mut self, key: &str) -> Option<bool> {
         let value = self.table.remove(key)?.as_bool();
         if value.is_none() {
-            self.mistake(format_args!("{key}: true or false"));
+            self.mistake(format_args!("{key}: expected true or false"));
         }
         value
     }
@@ -161,7 +163,7 @@ impl Reader<'_> {
         match words.flatten() {
             Some(words) if words.len() <= ENTRIES_MAX => Some(words),
             _ => {
-                self.mistake(format_args!("{key}: a list of texts"));
+                self.mistake(format_args!("{key}: expected a list of strings"));
                 None
             }
         }
@@ -180,7 +182,9 @@ impl Reader<'_> {
         match entries {
             Some(entries) if entries.len() <= ENTRIES_MAX => entries,
             _ => {
-                self.mistake(format_args!("{key}: at most {ENTRIES_MAX} entries, [[{key}]] each"));
+                self.mistake(format_args!(
+                    "{key}: expected at most {ENTRIES_MAX} [[{key}]] entries"
+                ));
                 Vec::new()
             }
         }
@@ -191,7 +195,7 @@ impl Reader<'_> {
             Some(Value::Table(table)) => table,
             None => Table::new(),
             Some(_) => {
-                self.mistake(format_args!("{key}: a table, [{key}]"));
+                self.mistake(format_args!("{key}: expected a table, [{key}]"));
                 Table::new()
             }
         }
@@ -205,7 +209,7 @@ impl Reader<'_> {
 
     fn end(mut self) {
         for key in std::mem::take(&mut self.table).keys() {
-            self.mistake(format_args!("{key}: no such key here"));
+            self.mistake(format_args!("{key}: unknown key"));
         }
     }
 }
@@ -213,7 +217,8 @@ impl Reader<'_> {
 /// The load's shape and length in seconds.
 fn phases_of(phases: Vec<Table>, mistakes: &mut Vec<String>) -> (String, f64) {
     if phases.is_empty() {
-        mistakes.push("no [[phases]]: how long is the load, and how much?".to_owned());
+        mistakes
+            .push("no [[phases]]: add at least one, to set the load and its duration".to_owned());
     }
     let (mut steps, mut at) = (Vec::new(), 0.0);
     for (number, table) in phases.into_iter().enumerate() {
@@ -221,7 +226,7 @@ fn phases_of(phases: Vec<Table>, mistakes: &mut Vec<String>) -> (String, f64) {
         let mut phase = Reader { place, table, mistakes };
         let load = phase.number("load", 0.001, 100.0).unwrap_or(1.0);
         if !phase.table.contains_key("seconds") {
-            phase.mistake("seconds: how long?");
+            phase.mistake("seconds: the phase's duration is required");
         }
         let seconds = phase.number("seconds", 0.1, LENGTH_MAX_S).unwrap_or(0.0);
         phase.end();
@@ -229,7 +234,7 @@ fn phases_of(phases: Vec<Table>, mistakes: &mut Vec<String>) -> (String, f64) {
         at += seconds;
     }
     if at > LENGTH_MAX_S {
-        mistakes.push(format!("phases: {at} s in all, at most {LENGTH_MAX_S}"));
+        mistakes.push(format!("phases: {at} s in total, but the limit is {LENGTH_MAX_S}"));
     }
     (format!("poisson+step:{}", steps.join(",")), at)
 }
@@ -246,7 +251,7 @@ fn faults_of(
         let mut fault = Reader { place, table, mistakes };
         let lead = LEAD.as_secs_f64();
         if !fault.table.contains_key("at") {
-            fault.mistake("at: when, in seconds?");
+            fault.mistake("at: the start time in seconds is required");
         }
         let at = fault.number("at", lead, LENGTH_MAX_S).unwrap_or(lead);
         let asked = fault.number("hold", 0.1, LENGTH_MAX_S);
@@ -254,11 +259,13 @@ fn faults_of(
         let least = action.as_ref().map_or(0.0, |action| action.least_hold().as_secs_f64());
         let hold = asked.unwrap_or(HOLD_S.max(least));
         if hold < least {
-            fault.mistake(format_args!("hold: this fault lasts {least} s at least"));
+            fault.mistake(format_args!("hold: must be at least {least} s for this fault"));
         }
         if length_s > 0.0 && at + hold > length_s {
             let end = at + hold;
-            fault.mistake(format_args!("it ends at second {end}, the phases at {length_s}"));
+            fault.mistake(format_args!(
+                "it ends at second {end}, after the last phase ends at {length_s}"
+            ));
         }
         let target = target_of(&mut fault, action.as_ref(), sites);
         fault.end();
@@ -278,12 +285,12 @@ fn target_of(fault: &mut Reader<'_>, action: Option<&Action>, sites: u8) -> Targ
     let given = fault.table.contains_key("site");
     let site = fault.number("site", 1.0, f64::from(sites));
     if given && action.is_some_and(|action| !action.hits_a_site()) {
-        fault.mistake("site: this fault hits no site in particular");
+        fault.mistake("site: does not apply to this fault");
     }
     match site {
         Some(site) if site.fract() == 0.0 => Target::Site(site as u8),
         Some(_) => {
-            fault.mistake(format_args!("site: a whole number from 1 to {sites}"));
+            fault.mistake(format_args!("site: expected a whole number from 1 to {sites}"));
             Target::Drawn
         }
         None => Target::Drawn,
@@ -292,7 +299,7 @@ fn target_of(fault: &mut Reader<'_>, action: Option<&Action>, sites: u8) -> Targ
 
 fn action_of(fault: &mut Reader<'_>) -> Option<Action> {
     let Some(what) = fault.text("what") else {
-        fault.mistake(format_args!("what: one of {NAMES}"));
+        fault.mistake(format_args!("what: expected one of {NAMES}"));
         return None;
     };
     let action = match what.as_str() {
@@ -322,7 +329,7 @@ fn action_of(fault: &mut Reader<'_>) -> Option<Action> {
         "channel" => {
             let words = fault.words("faults").unwrap_or_default();
             if words.is_empty() {
-                fault.mistake("faults: what does the channel do? As arguments of loadgen channel");
+                fault.mistake("faults: expected a list of `loadgen channel` options");
             }
             fault.check_faults(&words);
             Action::Channel(words)
@@ -335,7 +342,7 @@ fn action_of(fault: &mut Reader<'_>) -> Option<Action> {
         "reconnects" => Action::Reconnect,
         "transfers" => Action::Transfers,
         other => {
-            fault.mistake(format_args!("what: {other:?} is none of {NAMES}"));
+            fault.mistake(format_args!("what: {other:?} is not one of {NAMES}"));
             return None;
         }
     };
@@ -354,7 +361,7 @@ fn line_of(fault: &mut Reader<'_>, what: &str) -> Option<String> {
     ];
     let line: Vec<String> = parts.into_iter().flatten().collect();
     if line.is_empty() {
-        fault.mistake(format_args!("{what}: delay_ms, jitter_ms or loss_percent"));
+        fault.mistake(format_args!("{what}: set delay_ms, jitter_ms or loss_percent"));
         return None;
     }
     Some(line.join(" "))
@@ -367,7 +374,7 @@ fn overlaps(planned: &[Planned], mistakes: &mut Vec<String>) {
             let apart = one.at + one.hold <= other.at || other.at + other.hold <= one.at;
             if !apart && meet(one, other) {
                 let (one, other) = (at + 1, behind + 1);
-                mistakes.push(format!("faults {one} and {other}: the same place at the same time"));
+                mistakes.push(format!("faults {one} and {other} overlap on the same target"));
             }
         }
     }
@@ -481,17 +488,17 @@ mod tests {
         "#;
         let found = mistakes(text);
         let wanted = [
-            "colour: no such key here",
-            "sites: a number from 3",
-            "rate: a number from 50",
-            "phase 1: load: a number",
-            "phase 1: seconds: how long?",
-            "fault 1: it ends at second 13, the phases at 5",
-            "fault 1: what: \"sabotage\" is none of kill",
+            "colour: unknown key",
+            "sites: expected a number from 3",
+            "rate: expected a number from 50",
+            "phase 1: load: expected a number",
+            "phase 1: seconds: the phase's duration is required",
+            "fault 1: it ends at second 13, after the last phase ends at 5",
+            "fault 1: what: \"sabotage\" is not one of kill",
             "fault 2: channel: ",
-            "fault 2: site: this fault hits no site",
-            "goals: unavailable_p50: no such key here",
-            "goals: no_failure: true or false",
+            "fault 2: site: does not apply to this fault",
+            "goals: unavailable_p50: unknown key",
+            "goals: no_failure: expected true or false",
         ];
         for line in wanted {
             let matching = found.iter().filter(|mistake| mistake.starts_with(line)).count();
@@ -516,7 +523,7 @@ mod tests {
             )
         };
         let same = "what = \"pause\"\nsite = 1";
-        assert_eq!(mistakes(&plan(same, 4.0)), ["faults 1 and 2: the same place at the same time"]);
+        assert_eq!(mistakes(&plan(same, 4.0)), ["faults 1 and 2 overlap on the same target"]);
         assert!(mistakes(&plan(same, 5.0)).is_empty());
         assert!(mistakes(&plan("what = \"pause\"\nsite = 2", 4.0)).is_empty());
         assert!(mistakes(&plan("what = \"transfers\"", 4.0)).is_empty());
@@ -535,7 +542,7 @@ mod tests {
                  at = {at}\nhold = 3\nwhat = {second}\n"
             ))
         };
-        let same = ["faults 1 and 2: the same place at the same time"];
+        let same = ["faults 1 and 2 overlap on the same target"];
         let (kill, isolate) = ("\"kill\"\nsite = 1", "\"isolate\"\nsite = 1");
         let (other, wan) = ("\"one-way\"\nsite = 2", "\"wan\"\ndelay_ms = 5");
         for [first, second] in [[kill, isolate], [isolate, kill], [isolate, other], [wan, isolate]]
@@ -547,11 +554,11 @@ mod tests {
         assert_eq!(two("\"rotate-certificates\"", "hold = 2", kill, 4.0), same);
         // A duration below the fault's minimum is rejected, so it cannot run into the next fault.
         let (flap, outage) = ("\"channel-flap\"", "\"channel\"\nfaults = [\"--outage=0:9\"]");
-        let short = "fault 1: hold: this fault lasts 2.5 s at least";
+        let short = "fault 1: hold: must be at least 2.5 s for this fault";
         assert_eq!(two(flap, "hold = 1", outage, 4.0), [short]);
         assert_eq!(
             two(wan, "hold = 1", other, 4.0),
-            ["fault 1: hold: this fault lasts 2 s at least"]
+            ["fault 1: hold: must be at least 2 s for this fault"]
         );
         assert_eq!(two(flap, "", outage, 5.0), same);
         assert!(two(flap, "", outage, 5.5).is_empty());

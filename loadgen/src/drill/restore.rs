@@ -136,7 +136,7 @@ impl Script<'_> {
         sleep(TAILS).await;
         follower.kill().await;
         let cut_ms = now_ms();
-        self.over(&mut fault, "shipping is cut");
+        self.over(&mut fault, "backup shipping is interrupted");
         sleep(CUT).await;
         deployment.sites().try_for_each(|site| self.stage.freeze(site, true))?;
         let disaster = Some(Disaster { cut_ms, killed_ms: now_ms() });
@@ -204,7 +204,7 @@ async fn recover(
     let (new, end_ms) = stage.deployment.wipe_and_restore()?;
     let (lag_s, lost_s) = (seconds(end_ms, cut_ms), seconds(end_ms, killed_ms));
     (restored.lag_s, restored.lost_s) = (Some(lag_s), Some(lost_s));
-    println!("   {lost_s:.1} s are lost, of which {lag_s:.1} s came before shipping was cut");
+    println!("   {lost_s:.1} s of data lost, including {lag_s:.1} s of backup lag");
     let _sites = new.start_restored().await?;
     let _server = stage.deployment.front().await?;
     // Every shop retries during the hold.

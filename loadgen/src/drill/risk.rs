@@ -86,13 +86,13 @@ impl Script<'_> {
         self.found(&[victim], &planted, "alarmed").await?;
         self.found(&others, freezing, "pending").await?;
 
-        let what = format!("kill -9 of site {victim}, between finding and freeze");
+        let what = format!("kill -9 of site {victim}, between detection and freeze");
         let mut fault = self.begin(victim, what).await;
         stage.kill(victim).await?;
         self.found(&others, freezing, "frozen").await?;
         self.found(&others, device, "alarmed").await?;
-        self.status_says(others[0], "a risk rule has frozen a merchant").await?;
-        self.status_says(others[0], "the risk rule device has found a merchant").await?;
+        self.alarm_is_raised(others[0], "MerchantFrozen", None).await?;
+        self.alarm_is_raised(others[0], "RiskFound", Some("device")).await?;
         for (shop, _) in freezing {
             shops.is_refused(*shop).await?;
         }
@@ -113,16 +113,30 @@ impl Script<'_> {
         let (deployment, before) = (&self.stage.deployment, SystemTime::now());
         let modes = others.iter().map(|site| (*site, "freeze")).chain([(victim, "alarm")]);
         for (site, mode) in modes {
+            let old = self.admin_status(site).await?;
             self.write_rules(site, "observe", mode)?;
-            self.stage.reload(site, "the risk rules are now").await?;
+            let has_changed = async || {
+                if self.admin_status(site).await?["risk"]["digest"] == old["risk"]["digest"] {
+                    let text = format!("site {site} still has its old risk rules");
+                    return Err(Failure::new(Exit::Missed, text));
+                }
+                Ok(())
+            };
+            self.stage.reload(site, has_changed).await?;
         }
-        self.status_says(others[0], &format!("site {victim} has other rules")).await?;
+        let differs = async || {
+            let status = self.admin_status(others[0]).await?;
+            let sites = status["risk"]["differs_at"].as_array();
+            Ok(sites.is_some_and(|sites| sites.contains(&Value::from(victim))))
+        };
+        until(&format!("the different risk rules of site {victim} are not reported"), differs)
+            .await?;
         let is_saved = |shard| {
             let state = deployment.data(victim).join(format!("books/state/s{shard:03}"));
             state.metadata().and_then(|it| it.modified()).is_ok_and(|at| at > before)
         };
         let all = async || Ok((0..deployment.gateway.shards).all(is_saved));
-        until(&format!("site {victim} does not save what it has observed"), all).await
+        until(&format!("site {victim} did not save its risk state"), all).await
     }
 
     fn write_rules(&self, site: u8, from: &str, to: &str) -> Result<(), Failure> {
@@ -162,9 +176,26 @@ impl Script<'_> {
         Ok(())
     }
 
-    async fn status_says(&self, site: u8, words: &str) -> Result<(), Failure> {
-        let says = async || Ok(self.stage.deployment.ask(site, &["status"]).await?.contains(words));
-        until(&format!("the status of site {site} does not say {words:?}"), says).await
+    async fn admin_status(&self, site: u8) -> Result<Value, Failure> {
+        parse(&self.stage.deployment.ask(site, &["--json", "status"]).await?)
+    }
+
+    /// Waits for an alarm. With `rule`, the alarm must mention that rule's configuration key.
+    async fn alarm_is_raised(
+        &self,
+        site: u8,
+        name: &str,
+        rule: Option<&str>,
+    ) -> Result<(), Failure> {
+        let is_wanted = |alarm: &Value| {
+            let text = alarm["text"].as_str().unwrap_or_default();
+            alarm["name"] == name && rule.is_none_or(|rule| text.contains(rule))
+        };
+        let is_raised = async || {
+            let status = self.admin_status(site).await?;
+            Ok(status["alarms"].as_array().is_some_and(|all| all.iter().any(is_wanted)))
+        };
+        until(&format!("site {site} did not raise the alarm {name}"), is_raised).await
     }
 }
 
@@ -225,8 +256,9 @@ async fn until(or: &str, holds: impl AsyncFn() -> Result<bool, Failure>) -> Resu
 }
 
 fn parse(text: &str) -> Result<Value, Failure> {
-    serde_json::from_str(text)
-        .map_err(|error| Failure::environment(format_args!("payswitch prints no JSON: {error}")))
+    serde_json::from_str(text).map_err(|error| {
+        Failure::environment(format_args!("payswitch printed invalid JSON: {error}"))
+    })
 }
 
 /// The first word of a field.

@@ -366,7 +366,7 @@ impl<'a> Script<'a> {
             before = leaders;
             tokio::time::sleep(STATUS_AGE).await;
         }
-        Err(Failure::new(Exit::Missed, format_args!("shards do not find leaders: {before:?}")))
+        Err(Failure::new(Exit::Missed, format_args!("some shards have no leader: {before:?}")))
     }
 
     /// Starts a fault's record with the current leaders. The caller has waited for stable ones.

@@ -71,7 +71,8 @@ impl Script<'_> {
         match self.unmet.borrow().first() {
             None => Ok(()),
             Some(state) => {
-                let text = format_args!("no leader was killed while something was {state}");
+                let text =
+                    format_args!("no leader was killed while a payment or refund was {state}");
                 Err(Failure::new(Exit::Invalid, text))
             }
         }
@@ -107,7 +108,7 @@ async fn repay_closed_refunds(stage: &Stage) -> Result<(), Failure> {
             && deployment.repay(stage.services[place].0.kind, refund).await?
         {
             doubt.decide(deployment, 1, &["--refund", refund, "--moved"]).await?;
-            println!("   operators repaid refund {refund}, which the service has closed");
+            println!("   operators repaid refund {refund}, which the provider has closed");
         }
     }
     Ok(())

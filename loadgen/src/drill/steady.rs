@@ -76,8 +76,8 @@ impl fmt::Display for Changes {
         let Self { campaigns, elections, transfers, terms, noticed } = self;
         write!(
             f,
-            "{campaigns} campaigns, {elections} elections, {transfers} leadership transfers, terms +{terms}, \
-             {noticed} notices of new leaders"
+            "{campaigns} campaigns, {elections} elections, {transfers} leadership transfers, \
+             terms +{terms}, {noticed} leader changes seen by clients"
         )
     }
 }
@@ -96,7 +96,7 @@ impl fmt::Display for Sizes {
 impl Script<'_> {
     /// Lets the load run for `length` and counts leader changes.
     pub(super) async fn watched(&self, length: Duration) -> Result<(Fault, Changes), Failure> {
-        let mut stretch = self.begin(0, "nothing is broken").await;
+        let mut stretch = self.begin(0, "steady load without faults").await;
         let baseline = Baseline::take(self.stage).await?;
         let (started, mut told) = (Instant::now(), 0_u32);
         loop {
@@ -105,7 +105,7 @@ impl Script<'_> {
             told += 1;
             let changes = baseline.changes(self.stage).await?;
             if next == length {
-                self.over(&mut stretch, "nothing was broken");
+                self.over(&mut stretch, "no fault was injected");
                 return Ok((stretch, changes));
             }
             let minutes = length.as_secs_f64() / 60.0;
@@ -128,7 +128,7 @@ impl Baseline {
     pub(super) async fn changes(&self, stage: &Stage) -> Result<Changes, Failure> {
         let now = Self::take(stage).await?;
         let changes = Changes::between(self.counters, now.counters).ok_or_else(|| {
-            Failure::new(Exit::Missed, "a site counts anew: it was started again")
+            Failure::new(Exit::Missed, "a site restarted: its counters were reset")
         })?;
         Ok(Changes { noticed: now.noticed.saturating_sub(self.noticed), ..changes })
     }
@@ -139,7 +139,7 @@ async fn counters(stage: &Stage) -> Result<[u64; 4], Failure> {
     let mut sums = [0; 4];
     for site in stage.deployment.sites() {
         let page = stage.deployment.metrics(site).await.ok_or_else(|| {
-            Failure::new(Exit::Missed, format_args!("site {site} does not tell its metrics"))
+            Failure::new(Exit::Missed, format_args!("cannot read the metrics of site {site}"))
         })?;
         for (sum, name) in sums.iter_mut().zip(COUNTERS) {
             *sum += total(&page, name).ok_or_else(|| {

@@ -62,7 +62,7 @@ pub(super) struct Targets {
 impl fmt::Display for Targets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut parts = Vec::new();
-        let each = if self.each_fault { ", each fault by itself" } else { "" };
+        let each = if self.each_fault { " for each fault" } else { "" };
         for (name, bound) in [("p50", self.p50_ms), ("p99", self.p99_ms), ("max", self.max_ms)] {
             parts.extend(bound.map(|ms| format!("unavailable {name} <= {ms} ms{each}")));
         }
@@ -70,37 +70,41 @@ impl fmt::Display for Targets {
         parts.extend(self.elections.map(|most| format!("at most {most} elections")));
         let changes = |most: f64| format!("at most {most} leader changes");
         parts.extend(self.leader_changes.map(changes));
-        let waited = |share: f64| format!("{:.0} % of the payers must act", share * 100.0);
+        let waited = |share: f64| format!("{:.0} % of the payers must confirm", share * 100.0);
         parts.extend(self.waited.map(waited));
         parts.extend(self.no_failure.then(|| "no failed request".to_owned()));
-        let elsewhere = "no failed request of shards led elsewhere";
+        let elsewhere = "no failures on unaffected shards";
         parts.extend(self.no_failure_elsewhere.then(|| elsewhere.to_owned()));
         parts.extend(self.only.as_ref().map(|codes| format!("only {}", codes.join(" or "))));
         parts.extend(self.throughput.map(|share| format!("throughput >= {:.0} %", share * 100.0)));
-        let far = |share: f64| format!("maximum >= {:.0} % of that without", share * 100.0);
+        let far = |share: f64| {
+            format!("maximum throughput >= {:.0} % of that without the delay", share * 100.0)
+        };
         parts.extend(self.far_maximum.map(far));
-        parts.extend(self.hinted.then(|| "every refusal says when to try again".to_owned()));
+        parts.extend(self.hinted.then(|| "every rejection has a retry delay".to_owned()));
         let again = |share: f64| format!("throughput >= {:.0} % at the end", share * 100.0);
         parts.extend(self.recovered.map(again));
         parts.extend(self.added_p50_ms.map(|ms| format!("at most {ms} ms added to p50")));
-        parts.extend(self.admitted_p99.map(|times| format!("p99 of admitted <= {times}x")));
+        parts.extend(
+            self.admitted_p99.map(|times| format!("p99 increase of admitted requests <= {times}x")),
+        );
         parts.extend(self.level_ms.map(|ms| format!("caught up in {ms} ms")));
         parts.extend(self.wallets.then(|| format!(
-"no QR order fails, orders move and return within {MOVED_IN_MS} ms, an alarm stands, \
-                 the other wallet's codes are paid, no code changes its wallet")));
+"no QR order fails, orders are rerouted and return within {MOVED_IN_MS} ms, an alarm is raised, \
+ the other wallet's barcodes are paid, no barcode goes to the wrong wallet")));
         parts.extend(self.losses.and_then(LossGoal::forbidden).map(|what| format!("no {what}")));
         parts
             .extend(self.losses.map(|goal| format!("at least {} in flight", goal.in_flight_min())));
         parts.extend(self.cards.map(|goal| goal.text().to_owned()));
-        let freezes = "each pattern is frozen once (device: an alarm), nobody else is found, and \
-                       nobody is frozen while observed or after a release";
+        let freezes = "each risky merchant is frozen once (the device rule only raises an \
+             alarm), no other is flagged, and none is frozen in observe mode or after a release";
         parts.extend(self.freezes.then(|| freezes.to_owned()));
-        let restores = "at most 5 s are lost, wallets resume before any import, every outcome \
-                        agrees with the provider, no retry moves money twice";
+        let restores = "at most 5 s of data are lost, wallets resume before any import, \
+             every outcome agrees with the provider, no retry moves money twice";
         parts.extend(self.restores.then(|| restores.to_owned()));
         let links = "no link is paid twice, a try paid while it is abandoned stays PAID";
         parts.extend(self.links.then(|| links.to_owned()));
-        parts.push("every payment ended".to_owned());
+        parts.push("every payment is final".to_owned());
         f.write_str(&parts.join(", "))
     }
 }

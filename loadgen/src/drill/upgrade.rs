@@ -39,9 +39,9 @@ impl Script<'_> {
     async fn raise_level(&self) -> Result<Fault, Failure> {
         self.steady().await?;
         let before = self.stage.deployment.levels().await;
-        let mut fault = self.begin(0, "the format level rises").await;
+        let mut fault = self.begin(0, "raising the format level").await;
         self.stage.raise_level().await?;
-        self.over(&mut fault, "the format level has risen");
+        self.over(&mut fault, "the format level was raised");
         // The other sites follow their leaders.
         self.steady().await?;
         let after = self.stage.deployment.levels().await;

@@ -42,7 +42,7 @@ impl fmt::Display for Wallets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let told = |ms: Option<u64>| ms.map_or_else(|| "?".to_owned(), |ms| ms.to_string());
         let (left, returned) = (told(self.left_ms), told(self.returned_ms));
-        write!(f, "orders left after {left} ms and returned after {returned} ms")
+        write!(f, "orders were rerouted after {left} ms and returned after {returned} ms")
     }
 }
 
@@ -62,7 +62,7 @@ impl Script<'_> {
         self.stage.spoil_service(down, &[]).await?;
         self.over(&mut fault, "the wallet works again");
         if !alarmed {
-            let text = format_args!("no site raises {ALARM} in {hold:?} of {}", fault.what);
+            let text = format_args!("no site raised {ALARM} within {hold:?} of {}", fault.what);
             return Err(Failure::new(Exit::Missed, text));
         }
         Ok(fault)
@@ -82,7 +82,7 @@ impl Script<'_> {
 fn failing(stage: &Stage) -> Result<&'static Kind, Failure> {
     match stage.services.as_slice() {
         [(down, _), _] => Ok(down.kind),
-        _ => Err(Failure::usage("this story has not two wallets")),
+        _ => Err(Failure::usage("this drill needs two wallets")),
     }
 }
 

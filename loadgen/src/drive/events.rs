@@ -55,8 +55,8 @@ impl std::fmt::Display for EventCounts {
         let Self { received, others, malformed, missing } = self;
         write!(
             f,
-            "{received} received, {missing} told outcomes without one, {others} of other runs, \
-             {malformed} malformed"
+            "{received} received, {missing} missing, {others} from other runs, {malformed} \
+             malformed"
         )
     }
 }

@@ -55,9 +55,29 @@ pub(super) struct Link {
     /// Streams.
     pub(super) streams: Vec<Outgoing>,
     quic: RefCell<Option<quinn::Connection>>,
-    error: RefCell<Option<String>>,
+    error: RefCell<Option<LinkError>>,
     /// Set when the link is closed permanently: it does not reconnect.
     ended: Cell<bool>,
+}
+
+/// Why a link is down.
+#[derive(Clone, Debug)]
+pub(super) struct LinkError {
+    pub(super) text: String,
+    /// The TLS handshake failed, or the certificate is not a site's.
+    pub(super) is_tls: bool,
+}
+
+impl LinkError {
+    fn new(text: String, cause: Option<&quinn::ConnectionError>) -> Self {
+        let code = match cause {
+            Some(quinn::ConnectionError::TransportError(error)) => u64::from(error.code),
+            Some(quinn::ConnectionError::ConnectionClosed(close)) => u64::from(close.error_code),
+            _ => 0,
+        };
+        // QUIC reserves these codes for TLS alerts.
+        Self { text, is_tls: (0x100..0x200).contains(&code) }
+    }
 }
 
 impl Link {
@@ -103,7 +123,7 @@ impl Link {
     }
 
     /// Why the last attempt to connect failed.
-    pub(super) fn last_error(&self) -> Option<String> {
+    pub(super) fn last_error(&self) -> Option<LinkError> {
         self.error.borrow().clone()
     }
 
@@ -161,18 +181,19 @@ impl Link {
         &self,
         endpoint: &quinn::Endpoint,
         client: &quinn::ClientConfig,
-    ) -> Result<quinn::Connection, String> {
+    ) -> Result<quinn::Connection, LinkError> {
         let connecting = endpoint
             .connect_with(client.clone(), self.address, &self.server_name)
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| LinkError::new(error.to_string(), None))?;
         let quic = tokio::time::timeout(HANDSHAKE_MAX, connecting)
             .await
-            .map_err(|_| format!("no answer from {}", self.address))?
-            .map_err(|error| format!("{}: {error}", self.address))?;
+            .map_err(|_| LinkError::new(format!("no response from {}", self.address), None))?
+            .map_err(|error| LinkError::new(format!("{}: {error}", self.address), Some(&error)))?;
         if tls::peer_has_role(&quic, "site") {
             Ok(quic)
         } else {
-            Err(format!("the certificate of {} is not a site's", self.address))
+            let text = format!("the certificate of {} is not a site's", self.address);
+            Err(LinkError { text, is_tls: true })
         }
     }
 
@@ -183,7 +204,8 @@ impl Link {
                 control
             }
             Err(error) => {
-                *self.error.borrow_mut() = Some(format!("{}: {error}", self.address));
+                let text = format!("{}: {error}", self.address);
+                *self.error.borrow_mut() = Some(LinkError::new(text, quic.close_reason().as_ref()));
                 quic.close(0_u32.into(), b"no hello");
                 return;
             }
@@ -209,7 +231,8 @@ impl Link {
             quic.close(0_u32.into(), b"gone");
         }
         let reason = quic.closed().await;
-        *self.error.borrow_mut() = Some(format!("{}: {reason}", self.address));
+        let text = format!("{}: {reason}", self.address);
+        *self.error.borrow_mut() = Some(LinkError::new(text, Some(&reason)));
         self.up.set(false);
         *self.quic.borrow_mut() = None;
         for (at, outgoing) in self.streams.iter().enumerate() {

@@ -217,10 +217,10 @@ impl Session {
                 return Ok(());
             }
             if started.elapsed() > CONNECT_MAX {
-                let reason = error.unwrap_or_else(|| "no answer".to_owned());
-                let hint = hint(&reason);
+                let hint = hint(error.as_ref().is_some_and(|error| error.is_tls));
+                let reason = error.map_or_else(|| "no response".to_owned(), |error| error.text);
                 return Err(Failure::environment(format_args!(
-                    "cannot connect to most sites within {} s: {reason}; {hint}",
+                    "cannot connect to a majority of sites within {} s: {reason}; {hint}",
                     CONNECT_MAX.as_secs()
                 )));
             }
@@ -354,7 +354,7 @@ impl Session {
     pub(crate) async fn query(&self, payments: &[u64], stop: &Stop) -> Result<Measure, Failure> {
         let watch = Watch::new();
         let (measure, told) = self.queried(payments, stop).await?;
-        let what = "the questions for payments";
+        let what = "the payment queries";
         if told { Err(interrupt::stopped(what)) } else { watch.check(what).map(|()| measure) }
     }
 
@@ -419,12 +419,12 @@ async fn due(pacer: Option<&Pacer>) {
 }
 
 fn cannot_pace(error: std::io::Error) -> Failure {
-    Failure::environment(format_args!("cannot pace: {error}"))
+    Failure::environment(format_args!("cannot start the send timer: {error}"))
 }
 
 /// Advice for the user when no site accepts a connection.
-fn hint(reason: &str) -> &'static str {
-    match reason.contains("certificate") || reason.contains("handshake failed") {
+fn hint(is_tls: bool) -> &'static str {
+    match is_tls {
         true => "do cert, key and ca of the gateway's configuration belong to this cluster?",
         false => "is `payswitch serve` running?",
     }

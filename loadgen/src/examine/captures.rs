@@ -40,7 +40,10 @@ async fn repeated_captures(exam: &Rc<Exam>) -> Found {
     are_one(exam, &capture.path, &answers, 1)?;
     let charge = exam.query(&path).await?;
     demand((charge.status, charge.amount) == (Status::Success, Some(1)), || {
-        format!("after a capture of 1, {path} is {charge} over {}", charge.amount.unwrap_or(0))
+        format!(
+            "after a capture of 1, {path} is {charge} with amount {}",
+            charge.amount.unwrap_or(0)
+        )
     })
 }
 

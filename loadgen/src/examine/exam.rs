@@ -140,7 +140,7 @@ impl Exam {
     pub(super) async fn once(&self, call: &Call) -> Found<Answer> {
         let said = |what: &dyn std::fmt::Display| format!("{} {}: {what}", call.method, call.path);
         let heard = timeout(self.args.patience(), self.target.exchange(call)).await;
-        let heard = heard.map_err(|_| Finding::Stuck(said(&"no answer")))?;
+        let heard = heard.map_err(|_| Finding::Stuck(said(&"no response")))?;
         let (status, body) = heard.map_err(|error| Finding::Stuck(said(&error)))?;
         let http = || said(&format_args!("HTTP status {status}"));
         match status {
@@ -217,7 +217,7 @@ impl Exam {
     pub(super) async fn pay(&self, offered: &Answer) -> Found {
         let payer = self.args.payer.as_ref().ok_or(Finding::Unseen("it needs --payer"))?;
         let Some(offer) = &offered.offer else {
-            return Err(Finding::Malformed("the answer to an order has no offer".into()));
+            return Err(Finding::Malformed("the response to an order has no offer".into()));
         };
         let mut command = Command::new("sh");
         command.args(["-c", payer, "payer", &offer.data]).stdout(Stdio::null());

@@ -24,7 +24,7 @@ use trials::{FORM, HIDDEN, TRIALS};
 /// The service, and the test charges that it gets.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ExamineArgs {
-    /// The provider, as `access` of its channel names it.
+    /// The provider's URL, as in its channel's `access`.
     #[arg(value_parser = Address::parse)]
     url: Address,
     /// The file with the account's token.
@@ -45,7 +45,7 @@ pub(crate) struct ExamineArgs {
     /// A shell command that pays an order. It gets the offer's data as "$1".
     #[arg(long, value_name = "COMMAND")]
     payer: Option<String>,
-    /// A payer that the provider accepts many times.
+    /// A payer token that the provider accepts repeatedly.
     #[arg(long, value_name = "TEXT")]
     payer_token: Option<String>,
     /// The amount of each charge, in minor units.
@@ -98,7 +98,8 @@ pub(crate) async fn run(args: &ExamineArgs, stop: &Stop) -> Result<(), Failure> 
     let token = token(&args.token)?;
     let target = Target::new(args.url.clone(), args.ca.as_deref())?;
     let mut run = [0; 10];
-    aws_lc_rs::rand::fill(&mut run).map_err(|_| Failure::environment("no random numbers"))?;
+    aws_lc_rs::rand::fill(&mut run)
+        .map_err(|_| Failure::environment("cannot generate random numbers"))?;
     let exam = Rc::new(Exam::new(args.clone(), target, token, HEXUPPER.encode(&run)));
     let interrupted = || Failure::new(Exit::Invalid, "the examination was interrupted");
     let verdict = tokio::select! {
@@ -118,7 +119,7 @@ fn token(path: &Path) -> Result<String, Failure> {
     let text = std::fs::read_to_string(path).map_err(|error| unusable(&error))?;
     let token = text.trim();
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(unusable(&"it is not one word of ASCII"));
+        return Err(unusable(&"expected ASCII without spaces"));
     }
     Ok(token.to_owned())
 }
@@ -156,15 +157,15 @@ async fn is_ready(exam: &Exam) -> Result<Found, Failure> {
             return Err(Failure::environment(format_args!("cannot examine {service}: {why}")));
         }
         Err(Finding::Refused(401 | 403, why)) => {
-            return Err(Failure::usage(format_args!("the service refuses the token: {why}")));
+            return Err(Failure::usage(format_args!("the provider rejected the token: {why}")));
         }
         Err(finding) => return Ok(Err(finding)),
     }
-    println!("All numbers of this examination begin with {}.", exam.run);
+    println!("All IDs in this examination begin with {}.", exam.run);
     match trials::start(exam, &exam.charge(&exam.new_charge())).await {
         Err(Finding::Stuck(why) | Finding::Refused(_, why)) => Err(Failure::new(
             Exit::Invalid,
-            format_args!("{why}; check --payer-token, --amount, --method and the service's clock"),
+            format_args!("{why}; check --payer-token, --amount, --method and the provider's clock"),
         )),
         started => Ok(started.map(drop)),
     }
@@ -178,12 +179,15 @@ async fn give_back(exam: &Exam) {
         let ended = if answers { exam.give_back(charge).await } else { Ok(false) };
         answers &= !matches!(ended, Err(Finding::Stuck(_)));
         if !matches!(ended, Ok(true)) {
-            println!("May still hold money: {charge}");
+            println!("May still need a refund: {charge}");
             open += 1;
         }
     }
     if open == 0 && !charges.is_empty() {
-        println!("By the service's answers, none of {} test charges holds money.", charges.len());
+        println!(
+            "According to the provider, none of the {} test charges needs a refund.",
+            charges.len()
+        );
     }
 }
 
@@ -197,8 +201,8 @@ struct Tally {
 impl Tally {
     fn note(&mut self, promise: &str, found: Found) {
         match found {
-            Ok(()) => println!("kept      {promise}"),
-            Err(Finding::Unseen(why)) => println!("not seen  {promise}: {why}"),
+            Ok(()) => println!("passed    {promise}"),
+            Err(Finding::Unseen(why)) => println!("untested  {promise}: {why}"),
             Err(Finding::Stuck(why)) => {
                 self.stuck += 1;
                 println!("STUCK     {promise}: {why}");
@@ -215,11 +219,11 @@ impl Tally {
             (0, 0) => Ok(()),
             (0, stuck) => Err(Failure::new(
                 Exit::Invalid,
-                format_args!("{stuck} of the trials did not come to an end"),
+                format_args!("{stuck} of the checks did not finish"),
             )),
             (broken, _) => Err(Failure::new(
                 Exit::Missed,
-                format_args!("the service breaks {broken} of its promises"),
+                format_args!("the provider violates {broken} of the required guarantees"),
             )),
         }
     }

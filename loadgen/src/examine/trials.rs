@@ -16,36 +16,36 @@ pub(super) const COPIES: usize = 4;
 const SKEW_MS: u64 = 15_000;
 /// How long the order lives that is left to expire, milliseconds.
 pub(super) const SHORT_LIFE_MS: u64 = 3_000;
-const IRREVERSIBLE: Finding = Finding::Unseen("the service cannot reverse");
+const IRREVERSIBLE: Finding = Finding::Unseen("the provider does not support reversals");
 
 pub(super) type Trial = for<'a> fn(&'a Rc<Exam>) -> Pin<Box<dyn Future<Output = Found> + 'a>>;
 
 /// What every answer promises.
-pub(super) const FORM: &str = "answers are as the OpenAPI file says";
+pub(super) const FORM: &str = "responses match the OpenAPI file";
 
 /// The promises that a trial can test. The last trial queries the numbers of all others.
 pub(super) const TRIALS: [(&str, Trial); 12] = [
-    ("only the token opens an account", |exam| Box::pin(strangers(exam))),
-    ("a query finds a charge, and only a charge", |exam| Box::pin(queries(exam))),
-    ("a charge number moves money once", |exam| Box::pin(repeated_charges(exam))),
-    ("a reversed number is never charged", |exam| Box::pin(overtaken_charges(exam))),
-    ("a reversal's answer is final", |exam| Box::pin(reversals(exam))),
+    ("requests need a valid token", |exam| Box::pin(strangers(exam))),
+    ("a query finds exactly the charges that exist", |exam| Box::pin(queries(exam))),
+    ("a charge ID moves money once", |exam| Box::pin(repeated_charges(exam))),
+    ("a reversed ID is never charged", |exam| Box::pin(overtaken_charges(exam))),
+    ("a reversal's response is final", |exam| Box::pin(reversals(exam))),
     ("a reversal leaves a paid order paid", |exam| Box::pin(late_close(exam))),
     ("no charge starts later than a minute after sent_at", |exam| Box::pin(stale_charge(exam))),
     ("no charge starts after time_expire", |exam| Box::pin(expired_charge(exam))),
-    ("what is unpaid at time_expire ends", |exam| Box::pin(expiring_order(exam))),
-    ("a refund number moves money once", |exam| Box::pin(repeated_refunds(exam))),
+    ("an unpaid charge ends at time_expire", |exam| Box::pin(expiring_order(exam))),
+    ("a refund ID moves money once", |exam| Box::pin(repeated_refunds(exam))),
     ("refunds never exceed their charge", |exam| Box::pin(excessive_refunds(exam))),
-    ("a final answer stays", |exam| Box::pin(final_answers(exam))),
+    ("a final status never changes", |exam| Box::pin(final_answers(exam))),
 ];
 
 /// The promises that no request can test, and why.
 pub(super) const HIDDEN: [(&str, &str); 5] = [
-    ("money moves as the answers say", "compare the service's books"),
-    ("answers hold after a crash of the service", "kill it under load"),
+    ("money moves as the responses report", "reconcile with the provider's records"),
+    ("reported outcomes survive a provider crash", "kill it under load"),
     ("a query finds a charge from the moment it starts", "record it before money moves"),
-    ("an order is paid only through its offer", "only the service knows its other ways"),
-    ("a notice is sent only for what is paid", "the test charges ask for no notice"),
+    ("an order is paid only through its offer", "other ways to pay cannot be tested from outside"),
+    ("a callback is sent only for a paid charge", "the test charges request no callback"),
 ];
 
 pub(super) fn demand(holds: bool, otherwise: impl FnOnce() -> String) -> Found {
@@ -100,15 +100,15 @@ pub(super) async fn starts_nothing(exam: &Exam, call: &Call, which: &str) -> Fou
 /// Demands that all answers about a number describe one operation over `amount`.
 pub(super) fn are_one(exam: &Exam, path: &str, answers: &[Answer], amount: u64) -> Found {
     for answer in answers {
-        demand(answer.is_live(), || format!("{path} had started, and a repeat is {answer}"))?;
+        demand(answer.is_live(), || format!("{path} had started, but a retry is {answer}"))?;
         let fits =
             answer.amount == Some(amount) && answer.currency.as_ref() == Some(&exam.args.currency);
         demand(fits || answer.status == Status::Pending, || {
-            format!("{path} is SUCCESS over other money than its first request named")
+            format!("{path} is SUCCESS with a different amount or currency from its first request")
         })?;
     }
     let named: BTreeSet<_> = answers.iter().flat_map(|answer| &answer.channel_ref).collect();
-    demand(named.len() < 2, || format!("repeats of {path} have another channel_ref: {named:?}"))
+    demand(named.len() < 2, || format!("retries of {path} have a different channel_ref: {named:?}"))
 }
 
 async fn strangers(exam: &Exam) -> Found {
@@ -123,12 +123,14 @@ async fn strangers(exam: &Exam) -> Found {
         for call in &calls {
             let heard = exam.attempt(&Call { token: token.clone(), ..call.clone() }).await?;
             demand(heard.is_none(), || {
-                format!("{} {} is answered without the right token", call.method, call.path)
+                format!("{} {} is accepted without the right token", call.method, call.path)
             })?;
         }
     }
     let answer = exam.query(&path).await?;
-    demand(answer.status == Status::NotFound, || format!("a stranger has made {path} {answer}"))
+    demand(answer.status == Status::NotFound, || {
+        format!("a request without the right token made {path} {answer}")
+    })
 }
 
 async fn queries(exam: &Exam) -> Found {
@@ -173,7 +175,7 @@ async fn repeated_charges(exam: &Rc<Exam>) -> Found {
 /// Without the service's own number, two operations look like one.
 fn is_named(answers: &[Answer]) -> Found {
     let named = answers.iter().filter(|answer| answer.channel_ref.is_some()).count();
-    if named < 2 { Err(Finding::Unseen("the answers have no channel_ref")) } else { Ok(()) }
+    if named < 2 { Err(Finding::Unseen("the responses have no channel_ref")) } else { Ok(()) }
 }
 
 async fn overtaken_charges(exam: &Rc<Exam>) -> Found {
@@ -189,7 +191,8 @@ async fn overtaken_charges(exam: &Rc<Exam>) -> Found {
         let path = exam.new_charge();
         let raced = exam.together(vec![exam.charge(&path), exam.reversal(&path)]).await?;
         if raced.iter().any(|answer| answer.status == Status::Reversed) {
-            starts_nothing(exam, &exam.charge(&path), "charged beside its reversal").await?;
+            starts_nothing(exam, &exam.charge(&path), "charged concurrently with its reversal")
+                .await?;
         }
     }
     Ok(())
@@ -251,7 +254,8 @@ async fn expiring_order(exam: &Exam) -> Found {
     let path = exam.new_charge();
     let charge = exam.charge_with(&path, &[("time_expire", now_ms() + SHORT_LIFE_MS)]);
     let started = exam.attempt(&charge).await?.filter(|answer| answer.status == Status::Pending);
-    let started = started.ok_or(Finding::Unseen("the service takes no order that lives 3 s"))?;
+    let started =
+        started.ok_or(Finding::Unseen("the provider rejects orders that expire in 3 s"))?;
     tokio::time::sleep(Duration::from_millis(SHORT_LIFE_MS)).await;
     let ended = exam.query_past(&path, Status::Pending).await?;
     demand(ended.is_dead(), || format!("{path} has expired unpaid, and is {ended}"))?;
@@ -279,7 +283,7 @@ async fn repeated_refunds(exam: &Rc<Exam>) -> Found {
     exam.send(&rest).await?;
     let answer = exam.query_past(&rest.path, Status::Pending).await?;
     demand(answer.is_live(), || {
-        format!("after repeats of {path}, a refund of the rest is {answer}")
+        format!("after retries of {path}, a refund of the rest is {answer}")
     })
 }
 
@@ -293,7 +297,7 @@ async fn excessive_refunds(exam: &Rc<Exam>) -> Found {
         let answer = exam.query_past(&refund.path, Status::Pending).await?;
         done += usize::from(answer.status == Status::Success);
     }
-    demand(done < 2, || format!("{charge} was given back {done} times"))
+    demand(done < 2, || format!("{charge} was refunded {done} times"))
 }
 
 async fn final_answers(exam: &Exam) -> Found {

@@ -45,7 +45,10 @@ impl Wallet {
         let file: WalletFile = read(path)?;
         let kind = services::named(&file.kind).filter(|kind| kind.is_wallet());
         let kind = kind.ok_or_else(|| {
-            Failure::usage(format_args!("{} is not a wallet's file", path.display()))
+            Failure::usage(format_args!(
+                "{} is not the configuration of a simulated wallet",
+                path.display()
+            ))
         })?;
         if file.listen.port() == 0 {
             return Err(Failure::usage(format_args!("{}: listen needs a port", path.display())));

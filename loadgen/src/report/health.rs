@@ -43,16 +43,16 @@ pub(super) fn health(measure: &Measure, raw: &Latency, outcome: &Outcome) -> Hea
     let late = measure.own_lateness.quantile(0.99).unwrap_or(0);
     let raw = raw.quantile(0.99).unwrap_or(u64::MAX);
     let reason = if measure.ok == 0 {
-        Some("no data: nothing was answered as asked".to_owned())
+        Some("no data: no request succeeded".to_owned())
     } else if outweighs(late, raw) {
         let ms = |ns: u64| match ns {
             u64::MAX => "never answered".to_owned(),
             ns => format!("{:.1} ms", ns as f64 / 1e6),
         };
         Some(format!(
-            "the generator was the bottleneck: 1 % of its requests left at least {} after they were \
-             due although nothing held them back, and the switch's own p99 is {}; it used {:.1} CPU \
-             seconds; host: {}",
+            "the generator was the bottleneck: 1 % of its requests were sent at least {} late \
+             without backpressure, and the switch's own p99 is {}; it used {:.1} CPU seconds; \
+             host: {}",
             ms(late),
             ms(raw),
             outcome.cpu_s,
@@ -66,7 +66,8 @@ pub(super) fn health(measure: &Measure, raw: &Latency, outcome: &Outcome) -> Hea
         .then(|| {
             let percent = late.saturating_mul(100) / raw.max(1);
             format!(
-                "kept up, but its lateness is {percent} % of the raw p99: read the tail with care"
+                "kept up, but its send delay is {percent} % of the raw p99, so tail latency may \
+                 be overstated"
             )
         });
     Health { valid: reason.is_none(), reason, note, own_lateness_us }

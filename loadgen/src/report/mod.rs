@@ -417,7 +417,10 @@ impl Report {
     /// The exit status. A run is invalid if it was stopped or the generator was the bottleneck.
     pub(crate) fn verdict(&self) -> Result<(), Failure> {
         if self.interrupted {
-            let text = format_args!("stopped after {:.1} s: the goals stay open", self.duration_s);
+            let text = format_args!(
+                "stopped after {:.1} s: the goals were not evaluated",
+                self.duration_s
+            );
             return Err(Failure::new(Exit::Invalid, text));
         }
         if let Some(reason) = &self.generator.reason {
@@ -600,8 +603,8 @@ pub(crate) mod tests {
             "planned, all",
             "planned, admitted",
             "raw, admitted",
-            "lateness of sends",
-            "until refused",
+            "send delay",
+            "time to rejection",
             "planned, pay",
             "  admitted",
             "planned, query",

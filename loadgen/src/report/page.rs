@@ -33,15 +33,15 @@ const SCRIPT: &str = concat!(
 /// Arguments of `loadgen report`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ReportArgs {
-    /// JSON of `run`, `demo`, `search` or `drill`: one for its page, two of a kind to compare
-    /// them, several drills to sum them up.
+    /// JSON results of `run`, `demo`, `search` or `drill`. Pass one to show it, two of the same
+    /// kind to compare them, or several drills for a summary.
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// Where the page goes. A name that ends in .svg gets a plot of p99 against load instead, of
-    /// any number of runs, with a line for each --label.
+    /// The output file: .html for a report, or .svg for a plot of p99 against load. A plot takes
+    /// any number of runs, and has a line for each --label.
     #[arg(long, visible_alias = "html")]
     out: PathBuf,
-    /// Sum up two drills, too, in place of comparing them.
+    /// Summarise two drills instead of comparing them.
     #[arg(long)]
     summary: bool,
 }
@@ -61,6 +61,7 @@ pub(crate) fn run(args: &ReportArgs) -> Result<(), Failure> {
     if args.files.len() > FILES_MAX {
         return Err(Failure::usage(format_args!("at most {FILES_MAX} files")));
     }
+    check_format(&args.out)?;
     exit::writable(&args.out)?;
     let results = args.files.iter().map(|file| load(file)).collect::<Result<Vec<_>, _>>()?;
     if args.out.extension().is_some_and(|extension| extension == "svg") {
@@ -70,7 +71,8 @@ pub(crate) fn run(args: &ReportArgs) -> Result<(), Failure> {
     let kinds: Vec<_> = results.iter().map(kind).collect();
     let summary = results.len() > 2 || results.len() == 2 && args.summary;
     if summary && kinds.iter().any(|kind| *kind != Some("drill")) {
-        let text = "only drills can be summed up; give one or two runs or searches";
+        let text = "an HTML report takes one or two runs or searches, or any number of drills; \
+             --summary is for drills only; to plot more runs, use --out FILE.svg";
         return Err(Failure::usage(text));
     }
     if kinds.iter().any(|kind| *kind != kinds[0]) {
@@ -80,6 +82,19 @@ pub(crate) fn run(args: &ReportArgs) -> Result<(), Failure> {
     let name = |file: &PathBuf| file.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let files = (results.len() == 2 && !summary).then(|| args.files.iter().map(name).collect());
     save(&PageData { results: &results, files, summary }, &args.out)
+}
+
+/// Rejects a name that promises an image format. Any other name but `.svg` gets HTML.
+fn check_format(out: &Path) -> Result<(), Failure> {
+    let extension = out.extension().unwrap_or_default();
+    let unsupported = ["png", "jpg", "jpeg", "gif", "webp", "pdf"];
+    if unsupported.iter().any(|name| extension.eq_ignore_ascii_case(name)) {
+        return Err(Failure::usage(format_args!(
+            "--out {}: unsupported format; use .html for a report or .svg for a plot",
+            out.display()
+        )));
+    }
+    Ok(())
 }
 
 /// Writes the page of a result that was just made, and tells where.
@@ -116,7 +131,7 @@ fn load(path: &Path) -> Result<Value, Failure> {
     let result = serde_json::from_slice(&text).map_err(|error| failed(&error))?;
     match kind(&result) {
         Some(_) => Ok(result),
-        None => Err(failed(&"this is the JSON of neither a run nor a drill nor a search")),
+        None => Err(failed(&"not the JSON result of a run, drill or search")),
     }
 }
 

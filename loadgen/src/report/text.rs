@@ -7,21 +7,21 @@ impl Report {
     /// Prints the summary.
     pub(crate) fn print(&self) {
         let label = match (self.interrupted, self.closed_loop) {
-            (true, _) => " (stopped before its end)",
+            (true, _) => " (interrupted)",
             (_, true) => " (closed loop: uncorrected)",
             _ => "",
         };
         if self.warmup_s > 0.0 {
-            println!("\nThe first {:.1} s are warm-up and in no figure.", self.warmup_s);
+            println!("\nThe first {:.1} s are warm-up and are not measured.", self.warmup_s);
         }
         println!(
-            "\n{:.0} requests/s offered, {:.0}/s answered as asked over {:.1} s{label}",
+            "\n{:.0} requests/s offered, {:.0}/s succeeded over {:.1} s{label}",
             self.offered_rate,
             self.achieved_rate,
             self.duration_s - self.warmup_s,
         );
         println!(
-            "sent {}, ok {}, refused {}, unanswered {}, not sent {}, left out {}, sent again {}",
+            "sent {}, ok {}, rejected {}, unanswered {}, not sent {}, skipped {}, retried {}",
             self.sent,
             self.ok,
             self.refused,
@@ -34,14 +34,14 @@ impl Report {
             println!("{} were not sent because an overloaded site said THROTTLE", self.throttled);
         }
         self.print_latencies();
-        println!("answers   {}", joined(&self.by_code));
+        println!("responses {}", joined(&self.by_code));
         println!("states    {}", joined(&self.by_state));
         let late = |us: Option<u64>| us.unwrap_or(0);
         println!(
             "generator {:.2} CPU s, {:.2} us per request, paced by {}, late p50 {} p99 {} max {} us: {}",
             self.cpu_s,
             self.cpu_us_per_request,
-            self.pace.as_deref().unwrap_or("the answers"),
+            self.pace.as_deref().unwrap_or("the responses"),
             late(self.generator.own_lateness_us.p50),
             late(self.generator.own_lateness_us.p99),
             late(self.generator.own_lateness_us.max),
@@ -73,10 +73,10 @@ impl Report {
             print_row(&name, latency);
         }
         println!(
-            "Planned latency counts from when a request should have left: it holds the waiting that \
-             a stall causes\nbehind it, and is infinite for what was refused, never answered or never \
-             sent. Admitted leaves out what was\nrefused or never sent. Raw latency counts from the \
-             real send: it leaves that out as well, and hides the waiting.\n"
+            "Planned: measured from the planned send time, so it includes queueing behind a \
+             stall.\n  Rejected, unanswered and unsent requests count as infinitely slow.\n\
+             Admitted: excludes rejected and unsent requests.\n\
+             Raw: measured from the actual send time, so it hides that queueing.\n"
         );
     }
 }
@@ -89,9 +89,9 @@ impl Report {
             rows.push(("planned, admitted".to_owned(), &self.latency_admitted_us));
         }
         rows.push(("raw, admitted".to_owned(), &self.latency_raw_us));
-        rows.push(("lateness of sends".to_owned(), &self.lateness_us));
+        rows.push(("send delay".to_owned(), &self.lateness_us));
         if self.refused > 0 {
-            rows.push(("until refused".to_owned(), &self.refusal_latency_us));
+            rows.push(("time to rejection".to_owned(), &self.refusal_latency_us));
         }
         if self.operations.len() > 1 {
             for (name, operation) in &self.operations {

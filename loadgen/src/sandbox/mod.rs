@@ -67,10 +67,10 @@ const BALANCE: Duration = Duration::from_secs(30);
 pub(crate) struct SandboxArgs {
     #[command(flatten)]
     story: StoryArgs,
-    /// The first of its hundred ports; 0: any free ones. Default: 7400 if those are free.
+    /// The first of the 100 ports to use, or 0 for any free range. Default: 7400 if those are free.
     #[arg(long)]
     port_base: Option<u16>,
-    /// Start sooner, and without sales of yesterday.
+    /// Start faster by not creating sample sales for yesterday.
     #[arg(long)]
     no_yesterday: bool,
     /// Deliver the webhook events of merchant M000005 to your application, for example at
@@ -109,7 +109,7 @@ pub(crate) async fn run(args: &SandboxArgs, stop: &Stop) -> Result<(), Failure> 
 
 impl Sandbox {
     async fn start(args: &SandboxArgs) -> Result<Self, Failure> {
-        println!("Starting three sites, an HTTP front, and simulated wallets and cards ...");
+        println!("Starting three sites, an HTTP API server, and simulated wallets and cards ...");
         let has_yesterday = !args.no_yesterday && can_turn_back_the_clock();
         let served = |(kind, _)| Served { kind, faults: WALLET.map(str::to_owned).into() };
         let host = Served { kind: &acquirer::KIND, faults: HOST.map(str::to_owned).into() };
@@ -152,7 +152,7 @@ impl Sandbox {
         let shops = Rc::new(Shops::new(deployment, args.story.seed)?);
         let mut front = deployment.front().await?;
         if has_yesterday {
-            println!("Playing some sales of yesterday, with the clock turned back ...");
+            println!("Creating sample sales for yesterday ...");
             // A site on the true clock would book them today.
             deployment.faults(1)?;
             shops.sell_yesterday().await;
@@ -175,7 +175,7 @@ impl Sandbox {
     }
 
     async fn greet(&self, webhook_url: Option<&str>) {
-        println!("\nThe sandbox runs. Four shops are selling, and no real money moves.\n");
+        println!("\nThe sandbox is running. Four shops are selling, and no real money moves.\n");
         if let Err(failure) = self.login().await {
             println!("{}", failure.message);
         }
@@ -225,7 +225,7 @@ impl Sandbox {
                 }
             }
             drop(ready_file);
-            println!("\nEnding: open payments may finish, and then everything is audited ...");
+            println!("\nStopping: waiting for open payments, then auditing ...");
             gateway_stop.notify_one();
             shops_stop.notify_one();
             self.heal().await
@@ -284,7 +284,7 @@ async fn check_channels(deployment: &Deployment) -> Result<(), Failure> {
 fn can_turn_back_the_clock() -> bool {
     let possible = shim::possible();
     if let Err(failure) = &possible {
-        println!("There are no sales of yesterday: turning the clock back {}", failure.message);
+        println!("No sample sales for yesterday: turning the clock back {}", failure.message);
     }
     possible.is_ok()
 }
@@ -294,7 +294,7 @@ fn port_base(asked: Option<u16>) -> Result<Option<u16>, Failure> {
         0 => Ok(None),
         base if cluster::are_free(base, SITES) => Ok(Some(base)),
         base if asked.is_none() => {
-            println!("Ports from {base} on are in use, so it takes others.");
+            println!("Ports from {base} on are in use; using other ports.");
             Ok(None)
         }
         base => Err(Failure::environment(format_args!(

@@ -13,14 +13,14 @@ pub(super) const HELP: &str = "  \
   login               new links to the console
   link                a new payment link, and the phone that pays it
   pay URL             pay a payment link without a browser
-  status              what runs, and what the shops were told
+  status              the state of the sites, and the shops' sales
   bill                what the last payers see in their wallets
   doubt               leave a payment for two operators to decide
   kill 2              kill -9 of a site; `start 2` brings it back
   away wechat         a wallet fails, also alipay or unionpay; `back wechat` restores it
-  reconcile [wrong]   reconcile the wallets' bills; wrong: with planted faults
+  reconcile [wrong]   reconcile the wallets' bills; wrong: with injected faults
   help                this list
-  quit                or Ctrl-C: audit everything, and end";
+  quit                or Ctrl-C: audit everything, and exit";
 /// The faults of a bill that is asked to be wrong.
 const WRONG: &str = "--bill-fault=missing,amount,extra";
 
@@ -72,7 +72,7 @@ impl<'a> Order<'a> {
             ["reconcile", "wrong"] => Self::Reconcile { is_wrong: true },
             ["help" | "?"] => Self::Help,
             ["quit" | "exit"] => Self::Quit,
-            _ => return Err("That is no command. `help` lists them."),
+            _ => return Err("Unknown command. Type `help` for a list."),
         })
     }
 }
@@ -99,16 +99,18 @@ impl Sandbox {
             Order::Pay(url) => payer::pay_link(&self.stage.deployment, url).await?,
             Order::Status => self.status().await,
             Order::Kill(site) => self.kill(site).await?,
-            Order::Start(site) if self.stage.runs(site).is_ok() => println!("Site {site} runs."),
+            Order::Start(site) if self.stage.runs(site).is_ok() => {
+                println!("Site {site} is already running.");
+            }
             Order::Start(site) => {
                 self.bring_back(site).await?;
-                println!("Site {site} is started, and catches up.");
+                println!("Site {site} has started and is catching up.");
             }
             Order::Away(at) => {
                 let (kind, name) = WALLETS[at];
                 self.replan(kind, Some("--down=all:refuse")).await?;
                 let other = if at == 0 { " QR orders go to Alipay." } else { "" };
-                println!("{name} refuses all connections, so its payers' codes fail.{other}");
+                println!("{name} refuses all connections, so its barcode payments fail.{other}");
             }
             Order::Back(at) => {
                 self.replan(WALLETS[at].0, None).await?;
@@ -128,7 +130,9 @@ impl Sandbox {
     }
 
     fn a_site(&self) -> Result<u8, Failure> {
-        self.running().next().ok_or_else(|| Failure::usage("No site runs. `start 1` starts one."))
+        self.running()
+            .next()
+            .ok_or_else(|| Failure::usage("No site is running. `start 1` starts one."))
     }
 
     pub(super) async fn login(&self) -> Result<(), Failure> {
@@ -151,7 +155,7 @@ impl Sandbox {
             let led = leaders.iter().filter(|leader| **leader == site).count();
             match self.stage.runs(site) {
                 Ok(()) => println!("site {site}    leads {led} of {} shards", leaders.len()),
-                Err(_) => println!("site {site}    does not run"),
+                Err(_) => println!("site {site}    is down"),
             }
         }
         self.print_sales();
@@ -171,12 +175,12 @@ impl Sandbox {
 
     async fn kill(&self, site: u8) -> Result<(), Failure> {
         if self.stage.runs(site).is_err() {
-            return Err(Failure::usage(format_args!("Site {site} does not run.")));
+            return Err(Failure::usage(format_args!("Site {site} is not running.")));
         }
         let had_console = self.a_site() == Ok(site);
         self.stage.kill(site).await?;
         let effect = match self.running().count() {
-            2.. => "The other two take its shards over",
+            2.. => "Its shards fail over to the other two",
             _ => "Payments need two sites, so they fail now",
         };
         println!("Site {site} is killed. {effect}. `start {site}` brings it back.");
@@ -196,11 +200,12 @@ impl Sandbox {
 
     async fn doubt(&self) -> Result<(), Failure> {
         let number = self.shops.pay_into_doubt().await;
-        let number = number.ok_or_else(|| Failure::usage("The sites take no payment now."))?;
+        let number =
+            number.ok_or_else(|| Failure::usage("The sites cannot accept payments now."))?;
         println!(
-            "A bank has charged {} CNY for {FIRST} {number}, and will never say so.\n\
-             In a few seconds it waits in the console, under \"To decide\". Both operators must \
-             say that the money moved.",
+            "A bank has charged {} CNY for {FIRST} {number}, but will never confirm it.\n\
+             In a few seconds the payment appears in the console, under \"To decide\". Both \
+             operators must confirm that the money moved.",
             yuan(IN_DOUBT)
         );
         Ok(())

@@ -41,11 +41,11 @@ impl Switches {
     ) -> Result<T, Failure> {
         self.with(site, |place| match place {
             Place::Runs(process) => match process.ended() {
-                true => Err(process.failure("ended by itself: the fault could not be done")),
+                true => Err(process.failure("exited before the fault could be injected")),
                 false => run(process),
             },
             Place::Empty | Place::Busy => {
-                let text = format_args!("site {site} does not run: the fault could not be done");
+                let text = format_args!("cannot inject the fault: site {site} is not running");
                 Err(Failure::new(Exit::Invalid, text))
             }
         })
@@ -63,7 +63,7 @@ impl Switches {
             Place::Runs(process) => Ok(process),
             other => {
                 *place = other;
-                let text = format_args!("site {site} does not run: there is no end to wait for");
+                let text = format_args!("cannot wait for site {site} to exit: it is not running");
                 Err(Failure::new(Exit::Invalid, text))
             }
         })
@@ -84,7 +84,7 @@ impl Switches {
                 Ok(())
             }
             Place::Busy | Place::Runs(_) => {
-                let text = format_args!("site {site} runs already: it cannot be started twice");
+                let text = format_args!("cannot start site {site}: it is already running");
                 Err(Failure::new(Exit::Invalid, text))
             }
         })
@@ -127,7 +127,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let switches = Switches::new(vec![sleeper(&dir, "60")], 1);
         assert_eq!(switches.running(1, |_| Ok(7)), Ok(7));
-        let absent = (Exit::Invalid, "site 2 does not run: the fault could not be done".to_owned());
+        let absent = (Exit::Invalid, "cannot inject the fault: site 2 is not running".to_owned());
         assert_eq!(told(switches.running(2, |_| Ok(()))), absent);
         assert_eq!(told(switches.take(2)), absent);
         assert_eq!(told(switches.take(3)).0, Exit::Usage);
@@ -139,7 +139,7 @@ mod tests {
         drop(process);
         switches.leave(1).unwrap();
         switches.claim(1).unwrap();
-        assert_eq!(told(switches.claim(1)).1, "site 1 runs already: it cannot be started twice");
+        assert_eq!(told(switches.claim(1)).1, "cannot start site 1: it is already running");
         switches.put(1, sleeper(&dir, "60")).unwrap();
         assert_eq!(switches.take_all().len(), 1);
     }
@@ -153,7 +153,7 @@ mod tests {
         }
         let (exit, message) = told(switches.take(1));
         assert_eq!(exit, Exit::Environment);
-        assert!(message.contains("ended by itself") && message.contains("no number"), "{message}");
+        assert!(message.contains("exited before") && message.contains("no number"), "{message}");
         assert!(switches.take_ended(1).is_ok());
     }
 }

@@ -77,11 +77,11 @@ pub(crate) struct WanArgs {
     /// come back. May be given several times.
     #[arg(long = "link", required = true, value_parser = Link::parse, value_name = "FROM>TO=LISTEN=TARGET")]
     links: Vec<Link>,
-    /// Where control lines are taken, on loopback: `set 1>2 delay=5ms jitter=1ms
-    /// loss=1% rate=10mbit`, `cut 1>2`, `cut 3-*`, `heal`, `stats`.
+    /// The loopback address for control commands: `set 1>2 delay=5ms jitter=1ms loss=1%
+    /// rate=10mbit`, `cut 1>2`, `cut 3-*`, `heal`, `stats`.
     #[arg(long)]
     control: SocketAddr,
-    /// Chooses which packets are lost.
+    /// Seed that selects the packets to drop.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
@@ -152,7 +152,7 @@ impl Relay {
 /// Runs the relay until it is stopped.
 pub(crate) async fn run(args: &WanArgs, stop: &Stop) -> Result<(), Failure> {
     if !args.control.ip().is_loopback() {
-        return Err(Failure::usage("--control: an address on loopback"));
+        return Err(Failure::usage("--control: expected a loopback address"));
     }
     let relay = Relay::new(args.seed, &args.links)?;
     let listener = TcpListener::bind(args.control).await.map_err(|error| {

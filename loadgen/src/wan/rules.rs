@@ -138,7 +138,7 @@ impl Paths {
             ("set", Some(selector), false) => {
                 self.change(selector, |rule| settings.iter().try_for_each(|text| rule.set(text)))
             }
-            _ => Err("set PAIR KEY=VALUE.., cut PAIR, heal [PAIR] or stats".to_owned()),
+            _ => Err("expected set PAIR KEY=VALUE.., cut PAIR, heal [PAIR] or stats".to_owned()),
         }
     }
 
@@ -168,7 +168,8 @@ impl Paths {
 impl Rule {
     /// Applies one `key=value` setting.
     fn set(&mut self, text: &str) -> Result<(), String> {
-        let usage = || format!("{text:?}: delay=5ms jitter=1ms loss=1% rate=10mbit cut=on|off");
+        let usage =
+            || format!("{text:?}: expected delay=5ms jitter=1ms loss=1% rate=10mbit cut=on|off");
         let (key, value) = text.split_once('=').ok_or_else(usage)?;
         let duration =
             || parse_duration_ns(value).filter(|ns| *ns <= DELAY_MAX_NS).ok_or_else(usage);
@@ -194,7 +195,7 @@ impl Selector {
 
     /// Reads `1>2`, `1-2` (both ways), `*` for any site.
     fn parse(text: &str) -> Result<Self, String> {
-        let usage = || format!("{text:?}: FROM>TO, or A-B for both ways; * is any site");
+        let usage = || format!("{text:?}: expected FROM>TO, or A-B for both ways; * is any site");
         let (from, to) = text.split_once(['>', '-']).ok_or_else(usage)?;
         let site = |text: &str| match text {
             "*" => Ok(None),

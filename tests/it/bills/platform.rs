@@ -208,7 +208,7 @@ fn offers_with_a_token_survive_a_restart(world: &mut World) {
 fn the_log_agrees_with_alipays_ledger(world: &World) {
     std::fs::create_dir(world.path("acks")).unwrap();
     let audit = text(&world.deployment.loadgen(&["audit", &world.path("")]));
-    let sums = "log: paid 7001 refunded 250; channel: charged 7001 refunded 250";
+    let sums = "log: paid 7001 refunded 250; provider: charged 7001 refunded 250";
     assert!(audit.contains(": clean\n") && audit.contains(sums), "{audit}");
 }
 

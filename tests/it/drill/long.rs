@@ -79,7 +79,7 @@ fn measured(args: &[&str]) -> (String, Value) {
             continue;
         }
         // Everything was measured, and the relay was busy.
-        let busy = code == Some(5) && printed.contains("says nothing of the sites");
+        let busy = code == Some(5) && printed.contains("inconclusive, because");
         return clean(args, (if busy { Some(1) } else { code }, printed, result));
     }
     panic!("the machine was busy ten times");
@@ -95,7 +95,11 @@ fn an_overload_is_one_of_the_maximum_that_was_found_before() {
     let hints = &result["repetitions"][0]["hints"];
     assert!(hints[0].as_u64().unwrap() > 100, "it was none: {printed}");
     assert_eq!(hints[1], 0, "every refusal says when to try again: {printed}");
-    for begins in ["throughput of the maximum >= 90 %", "p99 of admitted", "refusals without"] {
+    for begins in [
+        "share of maximum throughput >= 90 %",
+        "p99 increase of admitted requests",
+        "rejections without",
+    ] {
         assert_eq!(targets(&result, begins).len(), 1, "{begins}: {printed}");
     }
     assert_eq!(targets(&result, "only OVERLOADED or RATE_LIMITED")[0]["met"], true, "{printed}");
@@ -113,7 +117,11 @@ fn the_maximum_is_found_without_and_with_distance() {
     assert!(p50("far").is_none_or(|ms| ms > 10.0), "{printed}");
     assert!(distance["relay_dropped"].is_u64() && distance["udp_buffer_errors"].is_u64());
     assert!(distance["far"]["steps"][0]["relay_cores"].is_f64(), "{printed}");
-    assert_eq!(targets(&result, "maximum with the distance >= 80 %").len(), 1, "{printed}");
+    assert_eq!(
+        targets(&result, "share of maximum throughput with WAN delay >= 80 %").len(),
+        1,
+        "{printed}"
+    );
 }
 
 #[test]
@@ -121,7 +129,7 @@ fn the_maximum_is_found_without_and_with_distance() {
 fn every_purchase_in_doubt_is_reversed_and_no_site_keeps_card_data() {
     let kinds = ["wal", "zst unpacked", "history", "parquet unpacked", "dump", "export"];
     let (printed, result) = cards::searched("cards", "4000", &kinds);
-    for goal in ["partial approvals", "overtaken", "reversed by another", "without final answer"] {
+    for goal in ["partial approvals", "overtaken", "reversed by another", "payments not final"] {
         assert_eq!(targets(&result, goal)[0]["met"], true, "{printed}");
     }
 }
@@ -130,7 +138,7 @@ fn every_purchase_in_doubt_is_reversed_and_no_site_keeps_card_data() {
 /// machine from causing elections.
 fn loses_nothing_unexpected(name: &str) -> (String, Value) {
     let (printed, result) = played(&[name, "--quick", "--round-trip=40"]);
-    for goal in ["payments lost", "payments in flight", "without final answer"] {
+    for goal in ["payments lost", "payments in flight", "payments not final"] {
         assert_eq!(targets(&result, goal)[0]["met"], true, "{printed}");
     }
     (printed, result)
@@ -166,7 +174,11 @@ fn a_rolling_restart_reverses_no_purchase() {
 #[ignore = "a long drill: .ci/run long"]
 fn each_risk_pattern_is_frozen_once_although_its_leader_dies() {
     let (printed, result) = played(&["risk", "--quick"]);
-    for begins in ["patterns not frozen once", "freezes of others", "stray findings"] {
+    for begins in [
+        "risky merchants not frozen exactly once",
+        "other merchants frozen",
+        "unexpected risk findings",
+    ] {
         assert_eq!(targets(&result, begins)[0]["met"], true, "{begins}: {printed}");
     }
 }
@@ -179,7 +191,7 @@ fn payments_resume_during_the_fault(name: &str) -> (String, Value) {
     let [from, until] = ["at_ms", "until_ms"].map(|key| repetition["marks"][0][key].as_f64());
     let share = repetition["cannot_pay"]["ms"].as_f64().unwrap() / (until.unwrap() - from.unwrap());
     assert!(share < 0.75, "{printed}");
-    assert_eq!(targets(&result, "without final answer")[0]["met"], true, "{printed}");
+    assert_eq!(targets(&result, "payments not final")[0]["met"], true, "{printed}");
     (printed, result)
 }
 

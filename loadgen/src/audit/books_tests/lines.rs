@@ -77,7 +77,7 @@ fn a_lost_or_doubled_line_is_a_violation() {
         let lost = history.wrong(&[lines[1 - at].clone()]);
         assert!(lost.ends_with(&format!("/{at} is missing")), "{lost}");
         let doubled = history.wrong(&[&lines[..], std::slice::from_ref(line)].concat());
-        assert!(doubled.ends_with(&format!("/{at} stands there twice")), "{doubled}");
+        assert!(doubled.ends_with(&format!("/{at} appears twice")), "{doubled}");
     }
 }
 
@@ -98,7 +98,7 @@ fn a_changed_line_is_a_violation() {
     }
     let mut changed = lines.clone();
     changed[1]["out_refund_no"] = "another".into();
-    assert!(history.wrong(&changed).contains("is not of the refund"));
+    assert!(history.wrong(&changed).contains("does not match refund"));
     for (name, value) in [("out_trade_no", json!("made-up")), ("ordinal", json!(2))] {
         let mut more = lines[1].clone();
         more[name] = value;
@@ -142,5 +142,5 @@ fn tags_that_no_gateway_told_must_agree_between_sites() {
     line["tags"] = json!({"店": "a", "b": "c"});
     assert_eq!(history.read(std::slice::from_ref(&line), Some(&STOPPED)).1.len(), 0);
     line["tags"] = json!({"店": "c", "b": "a"});
-    assert!(history.wrong(&[line]).ends_with("other tags"));
+    assert!(history.wrong(&[line]).ends_with("differ from its payment's"));
 }

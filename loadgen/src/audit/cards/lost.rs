@@ -41,7 +41,10 @@ impl Books {
             };
             match traced {
                 Some(traced) => self.host_booking(traced, at_ms, did, &terms),
-                None => self.about_log(2, format!("the log has not adopted the host's {terms:?}")),
+                None => self.about_log(
+                    2,
+                    format!("the acquirer's {terms:?} was not imported into the log"),
+                ),
             }
         }
     }

@@ -71,10 +71,11 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
         set.client(&format!("site-{site}")).map_err(failed)?.write(&set, &cert, &key)?;
     }
     Ok(format!(
-        "written: {0} and its keys; channels/ beside it is the switch's part\n\
+        "written: {0} and its keys; the files for payswitch are in channels/ next to it\n\
          start:   loadgen channel --config {0}\n\
          account: MERCHANT0000001/TERM0001/5411\n\
-         add this to the file of site 1:\n{1}",
+         add this to the file of site 1:\n\
+         {1}",
         config.display(),
         drilled::entries(1, 2, [listen, vault]).trim_end()
     ))

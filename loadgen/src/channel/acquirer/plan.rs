@@ -23,22 +23,22 @@ pub(super) mod stream {
 
 /// The faults to inject into host and vault only.
 #[derive(Args, Clone, Debug, PartialEq)]
-#[command(next_help_heading = "Of the acquirer's host and the vault only")]
+#[command(next_help_heading = "Acquirer and vault only")]
 pub(crate) struct CardFaults {
     /// Purchases of which half the amount is approved (code 10), in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(super) host_partial: f64,
-    /// Purchases that reach the book late, so that their reversal can overtake them:
+    /// Purchases that are processed late, so that their reversal can arrive first:
     /// PERCENT:MILLISECONDS.
     #[arg(long, value_parser = Late::parse)]
     pub(super) host_held: Option<Late>,
     /// Responses cut off by a disconnect, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(super) host_cut: f64,
-    /// Responses whose frame is whole and cannot be decoded, in percent.
+    /// Responses that are complete but cannot be decoded, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(super) host_garbled: f64,
-    /// Refunds that are declined with 46, and whose repeats get 94, in percent.
+    /// Refunds that are declined with 46, and whose retries get 94, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(super) host_refund_declined: f64,
     /// Responses with blanks in the numeric field 15 (not in BCD), in percent.
@@ -47,7 +47,7 @@ pub(crate) struct CardFaults {
     /// Approved purchases that the host then reverses with its own 0422, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(super) host_reverses: f64,
-    /// The code for every repeat of a reversal or void that is done, such as 12.
+    /// The response code for retries of a completed reversal or void, such as 12.
     #[arg(long, value_name = "CODE", value_parser = parse_host_code)]
     pub(super) host_repeat_code: Option<&'static str>,
     /// Reversals that find nothing get 00 instead of 25.
@@ -56,7 +56,8 @@ pub(crate) struct CardFaults {
     /// Tokens that the vault does not know, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(super) vault_unknown: f64,
-    /// Responses of the vault that are errors or malformed, and still hold the card, in percent.
+    /// Responses of the vault that are errors or malformed, but still contain card data, in
+    /// percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(super) vault_error: f64,
     /// Responses of the vault that come late: PERCENT:MILLISECONDS.

@@ -69,7 +69,7 @@ pub(super) fn serve<'a>(args: &'a ChannelArgs, stop: &'a Stop) -> Serving<'a> {
             () = stop.notified() => {}
         }
         let Host { book, breaches, .. } = &*server.host.borrow();
-        println!("book: {} purchases and refunds; breaches of the protocol {breaches}", book.len());
+        println!("book: {} purchases and refunds; protocol violations {breaches}", book.len());
         server.failure.take().map_or(Ok(()), Err)
     })
 }
@@ -78,7 +78,7 @@ impl Server {
     fn new(file: &HostFile, args: &ChannelArgs) -> Result<Self, Failure> {
         let is_local = file.listen.ip().is_loopback() && file.vault.ip().is_loopback();
         if file.tls.is_none() && !is_local {
-            return Err(Failure::usage("without tls it listens on loopback only"));
+            return Err(Failure::usage("tls is required unless the address is loopback"));
         }
         let tls = file.tls.as_ref().map(|files| acceptor(files, &args.config)).transpose()?;
         let dir = beside(&args.config, &file.ledger_dir);

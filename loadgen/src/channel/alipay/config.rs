@@ -120,7 +120,9 @@ impl ServiceFile {
     /// Reads all keys. `config` is the file's own path.
     pub(super) fn keys(&self, config: &Path) -> Result<Keys, Failure> {
         if self.platform.is_empty() || self.accounts.is_empty() {
-            return Err(Failure::usage("at least one of [[platform]] and one of [[accounts]]"));
+            return Err(Failure::usage(
+                "at least one [[platform]] and one [[accounts]] entry are required",
+            ));
         }
         let root = beside(config, &self.root);
         let roots = std::fs::read_to_string(&root).ok().and_then(|pem| serial::of_roots(&pem));
@@ -165,7 +167,7 @@ impl AccountEntry {
                 let (root_cert_sn, expires_ms) = (roots.to_owned(), certificate.expires_ms);
                 (certificate.verifier, Some(Certified { app_cert_sn, root_cert_sn, expires_ms }))
             }
-            _ => return Err(Failure::usage("[[accounts]]: either a public_key or a certificate")),
+            _ => return Err(Failure::usage("[[accounts]]: set either public_key or certificate")),
         };
         let (app_id, qr_product) = (self.app_id.clone(), self.qr_product_code);
         Ok(Account { app_id, verifier, certified, qr_product })

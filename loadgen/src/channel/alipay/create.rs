@@ -37,9 +37,9 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
     }
     write_certificates(&set, &certified)?;
     Ok(format!(
-        "written: {0} and its keys; channels/alipay.toml beside it is the switch's part\n\
+        "written: {0} and its keys; channels/alipay.toml next to it is for payswitch\n\
          start:   loadgen channel --config {0}\n\
-         address: https://{listen}, authority {CA}\n\
+         address: https://{listen}, CA {CA}\n\
          account: {plain} (public-key mode), or {certified} (certificate mode)",
         config.display()
     ))

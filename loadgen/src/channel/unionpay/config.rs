@@ -69,7 +69,9 @@ impl ServiceFile {
     /// Reads all keys. `config` is the file's own path.
     pub(super) fn keys(&self, config: &Path) -> Result<Keys, Failure> {
         if self.platform.is_empty() || self.accounts.is_empty() {
-            return Err(Failure::usage("at least one of [[platform]] and one of [[accounts]]"));
+            return Err(Failure::usage(
+                "at least one [[platform]] and one [[accounts]] entry are required",
+            ));
         }
         Ok(Keys {
             platform: self.platform.iter().map(|it| it.load(config)).collect::<Result<_, _>>()?,

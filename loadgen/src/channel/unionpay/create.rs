@@ -32,9 +32,9 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
         set.write(&name, &pem)?;
     }
     Ok(format!(
-        "written: {0} and its keys; channels/unionpay.toml beside it is the switch's part\n\
+        "written: {0} and its keys; channels/unionpay.toml next to it is for payswitch\n\
          start:   loadgen channel --config {0}\n\
-         address: https://{listen}, authority {CA}\n\
+         address: https://{listen}, CA {CA}\n\
          account: {first}, or {second}",
         config.display()
     ))

@@ -28,11 +28,11 @@ pub(crate) struct BillFaults {
     /// Serve a bill before it is due, in its current state: today's, and yesterday's before 10:00.
     #[arg(long)]
     bill_early: bool,
-    /// Bills stamp every record so many seconds later, or earlier: near midnight it changes its
-    /// day.
+    /// Shift the time of every bill record by this many seconds. Near midnight, this moves it to
+    /// another day.
     #[arg(long, value_name = "SECONDS", default_value_t = 0, allow_negative_numbers = true)]
     bill_skew: i32,
-    /// Plant these faults in every bill, each in another record, and print where.
+    /// Inject these faults into every bill, each into a different record, and print where.
     #[arg(long, value_name = "KIND", value_delimiter = ',')]
     bill_fault: Vec<Fault>,
 }
@@ -159,7 +159,7 @@ impl<T: Terms> Frame<T> {
             match number {
                 Some(number) => println!("planted {account} {day} {fault} {number}"),
                 None => {
-                    println!("not planted {account} {day} {fault}: the bill has no line for it")
+                    println!("not planted {account} {day} {fault}: the bill has no suitable record")
                 }
             }
         }

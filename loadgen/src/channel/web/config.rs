@@ -62,15 +62,15 @@ pub(crate) fn load<F: DeserializeOwned>(path: &Path) -> Result<(Head, F), Failur
     optional.into_iter().flatten().for_each(|target| *target = beside(path, target));
     head.ledger_dir = beside(path, &head.ledger_dir);
     if head.cert.is_some() != head.key.is_some() {
-        return Err(Failure::usage("cert and key belong together"));
+        return Err(Failure::usage("cert and key must be set together"));
     }
     if head.cert.is_none() && !head.addresses().all(|address| address.ip().is_loopback()) {
-        return Err(Failure::usage("without cert and key it listens on loopback only"));
+        return Err(Failure::usage("cert and key are required unless the address is loopback"));
     }
     Ok((head, own))
 }
 
 /// A file does not hold what it should. No message reveals key material.
 pub(crate) fn unusable(wanted: &str, path: &Path) -> Failure {
-    Failure::usage(format_args!("{} does not hold {wanted}", path.display()))
+    Failure::usage(format_args!("{} does not contain {wanted}", path.display()))
 }

@@ -30,7 +30,7 @@ impl Down {
     /// Reads `1:refuse`, `all:hang` or `2:502:5:8`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let usage =
-            || format!("{text:?}: write ADDRESS:WAY, such as 1:refuse, all:hang or 1:502:5:8");
+            || format!("{text:?}: expected ADDRESS:WAY, such as 1:refuse, all:hang or 1:502:5:8");
         let mut parts = text.splitn(3, ':');
         let address = match parts.next().unwrap_or_default() {
             "all" => None,

@@ -295,9 +295,9 @@ impl<T: Terms> Frame<T> {
         let it = &self.counters;
         let (orders, refunds) = self.book.len();
         println!(
-            "requests: {}; refused {}, of these not signed as they must be {}\n\
-             faults: lost {}, badly signed answers {}; reversed within 15 s {}\n\
-             notices: taken {}, not taken {}; forged {}, of these BELIEVED {}\n\
+            "requests: {}; rejected {}, of these badly signed {}\n\
+             faults: lost {}, badly signed responses {}; reversed within 15 s {}\n\
+             callbacks: accepted {}, not accepted {}; forged {}, of these ACCEPTED {}\n\
              book: {orders} orders, {refunds} refunds",
             it.requests,
             it.refused,
@@ -313,7 +313,7 @@ impl<T: Terms> Frame<T> {
         if it.notices > 0 {
             let ms = |share| self.taking.quantile(share).unwrap_or(0) as f64 / 1e6;
             let [p50, p99, max] = [0.5, 0.99, 1.0].map(ms);
-            println!("taking a notice: p50 {p50:.1} ms, p99 {p99:.1} ms, longest {max:.1} ms");
+            println!("callback latency: p50 {p50:.1} ms, p99 {p99:.1} ms, longest {max:.1} ms");
         }
     }
 }

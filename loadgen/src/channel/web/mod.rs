@@ -92,7 +92,7 @@ pub(crate) fn serve<'a, S: Service>(args: &'a ChannelArgs, stop: &'a Stop) -> Se
             ports.iter().map(|(address, _)| format!("{scheme}://{address}")).collect();
         let (name, urls) = (head.name, urls.join(" and "));
         println!(
-            "ready: channel {name} on {urls}, {orders} orders and {refunds} refunds in its book"
+            "ready: channel {name} on {urls}, {orders} orders and {refunds} refunds in its ledger"
         );
         let served = tokio::select! {
             served = server.serve(ports) => served,

@@ -38,7 +38,7 @@ pub(crate) struct WebFaults {
     /// `listen` and `also_listen`, or is `all`. WAY is refuse, hang or 502. May be repeated.
     #[arg(long, value_parser = Down::parse)]
     pub(crate) down: Vec<Down>,
-    /// Leave the tries of payment links to `loadgen phone`: they get no simulated payer.
+    /// Do not simulate payers for payment links, so that you can pay them with `loadgen phone`.
     #[arg(long)]
     pub(crate) manual_payers: bool,
     /// Payments and refunds that are executed but return SYSTEM_ERROR or BANK_ERROR, in percent.
@@ -84,7 +84,7 @@ pub(crate) struct WebFaults {
     /// PERCENT:TIME.
     #[arg(long, value_parser = Slow::parse)]
     pub(crate) refund_unfunded: Option<Slow>,
-    /// Orders of which a forged callback says at once that they are paid, in percent.
+    /// Orders that immediately get a forged callback reporting them as paid, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) notice_forged: f64,
     /// Callbacks that do not arrive, in percent of all attempts.
@@ -93,12 +93,12 @@ pub(crate) struct WebFaults {
     /// Callbacks that come late: PERCENT:MILLISECONDS.
     #[arg(long, value_parser = Late::parse)]
     pub(crate) notice_late: Option<Late>,
-    /// The provider's own waits are so many times shorter: between retries of a callback (15 s and
+    /// Divide the provider's waiting times by this factor: between retries of a callback (15 s and
     /// more), and between partial refunds of an order (1 min).
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) time_lapse: u32,
-    /// Which of the configuration's platform certificates signs. Merchants can fetch those up to
-    /// it. A higher one in the plan and SIGHUP: the key is replaced while the provider runs.
+    /// Which configured platform certificate signs. Merchants can download it and earlier ones. To
+    /// rotate the key while running, raise this in --plan and send SIGHUP.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) platform_certificate: u32,
     /// From this second on the next platform certificate signs.

@@ -48,5 +48,5 @@ pub(crate) async fn ask(service: SocketAddr, ca: &Path) -> Result<Vec<Spent>, Fa
     let (post, url) = (Post::new(Vec::new(), Some(ca))?, format!("https://{service}{PATH}"));
     let answer = post.ask((Method::GET, &url), Headers::new(), "").await;
     let list = answer.and_then(|(_, body)| serde_json::from_slice(&body).ok());
-    list.ok_or_else(|| Failure::environment("it does not answer"))
+    list.ok_or_else(|| Failure::environment("no response"))
 }

@@ -105,7 +105,9 @@ impl ServiceFile {
         let accounts: Vec<_> =
             self.accounts.iter().map(|it| it.load(path).map(Rc::new)).collect::<Result<_, _>>()?;
         if platform.is_empty() || accounts.is_empty() {
-            return Err(Failure::usage("at least one of [[platform]] and one of [[accounts]]"));
+            return Err(Failure::usage(
+                "at least one [[platform]] and one [[accounts]] entry are required",
+            ));
         }
         Ok(Keys { platform, accounts })
     }
@@ -127,7 +129,8 @@ impl PlatformEntry {
                 Ok(PlatformKey { serial: shown.serial.clone(), signer, certificate: Some(shown) })
             }
             _ => {
-                let text = "[[platform]]: either a certificate, or an id that begins PUB_KEY_ID_";
+                let text =
+                    "[[platform]]: set either a certificate, or an id that starts with PUB_KEY_ID_";
                 Err(Failure::usage(text))
             }
         }

@@ -38,9 +38,9 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
     set.write("wechatpay/public.key", &public.serialize_pem())?;
     set.write("channels/wx_pub.pem", &public.public_key_pem())?;
     Ok(format!(
-        "written: {0} and its keys; channels/wechat.toml beside it is the switch's part\n\
+        "written: {0} and its keys; channels/wechat.toml next to it is for payswitch\n\
          start:   loadgen channel --config {0}\n\
-         address: https://{listen}, authority channels/wechat-ca.pem\n\
+         address: https://{listen}, CA channels/wechat-ca.pem\n\
          account: {merchant}, or {partner}/{sub} (partner and merchant)",
         config.display()
     ))

@@ -12,14 +12,14 @@ pub(super) const BY_CERTIFICATE: u64 = 62;
 
 /// The faults to inject into WeChat Pay only.
 #[derive(Args, Clone, Debug, PartialEq)]
-#[command(next_help_heading = "Of kind wechatpay only")]
+#[command(next_help_heading = "WeChat Pay only")]
 pub(crate) struct WechatFaults {
     /// Orders that cannot be refunded yet (ORDER_NOT_READY), and for how long after they were paid:
     /// PERCENT:TIME.
     #[arg(long, value_parser = Slow::parse)]
     pub(super) refund_not_ready: Option<Slow>,
-    /// Callbacks that a certificate signs although the merchant holds the public key, in percent.
-    /// So it is while a merchant changes to the public key.
+    /// Callbacks signed with a certificate although the merchant uses the public key, in percent.
+    /// This happens while a merchant migrates to the public key.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(super) notice_by_certificate: f64,
     /// A merchant whose certificate is revoked; at Alipay, a seller's token, or an application

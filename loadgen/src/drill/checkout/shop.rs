@@ -38,7 +38,10 @@ impl Shops {
         let merchants: Vec<_> =
             all.iter().take(SHOPS as usize).map(|it| it.id).filter(is_led).collect();
         if merchants.is_empty() {
-            return Err(Failure::new(Exit::Invalid, format_args!("site {site} leads no shop")));
+            return Err(Failure::new(
+                Exit::Invalid,
+                format_args!("site {site} leads no test merchant's shard"),
+            ));
         }
         let (address, listener) = listen(([127, 0, 0, 1], 0).into()).await?;
         let (url, events) = (format!("http://{address}/"), Events::default());

@@ -241,7 +241,7 @@ impl fmt::Display for Repetition {
         }
         let level: Vec<u64> = self.level_ms.iter().flatten().copied().collect();
         if !level.is_empty() {
-            write!(f, ", caught up {level:?} ms after their return")?;
+            write!(f, ", caught up {level:?} ms after recovery")?;
         }
         if hit {
             let spread = Spread::of(self.unavailability_ms.iter().map(|shard| shard.ms));
@@ -254,7 +254,7 @@ impl fmt::Display for Repetition {
             write!(f, "; lost {}", losses.total().lost)?;
         }
         if let Some(calm) = self.calm_gap_ms {
-            write!(f, "; calm {calm:.1} ms")?;
+            write!(f, "; baseline gap {calm:.1} ms")?;
         }
         if let Some(changes) = &self.found.changes {
             write!(f, "; {changes}")?;
@@ -267,7 +267,7 @@ impl fmt::Display for Repetition {
         }
         write!(
             f,
-            "; failed {}, elsewhere {}; sent again {}",
+            "; failed {} ({} on unaffected shards); retried {}",
             self.failed(),
             self.failed_elsewhere,
             self.resent,

@@ -267,12 +267,12 @@ fn a_shard_that_is_asked_for_too_seldom_proves_nothing() {
     assert!((99.0..106.0).contains(&one.unavailability_ms[0].spacing_ms.unwrap()));
     let seldom = report("kill-site", vec![one], 0);
     assert_eq!((exit(&seldom), seldom.passed), (Some(Exit::Invalid), false));
-    let unseen: Vec<_> = seldom.targets.iter().filter(|target| !target.has_data()).collect();
+    let unseen: Vec<_> = seldom.targets.iter().filter(|target| !target.has_data).collect();
     // Twice in 250 ms is enough for that target.
     assert_eq!(unseen.len(), 1, "{unseen:?}");
     assert_eq!(unseen[0].target, "unavailable p50 <= 100 ms");
     let reason = &unseen[0].measured;
-    assert!(reason.starts_with("no data: a request every 10"), "{reason}");
+    assert!(reason.starts_with("no data: only one request every 10"), "{reason}");
     assert!(seldom.verdict().err().unwrap().message.contains(reason.as_str()));
     // The shard got no requests while its site was down.
     let mut never = trace(0);
@@ -281,17 +281,17 @@ fn a_shard_that_is_asked_for_too_seldom_proves_nothing() {
     assert_eq!(exit(&never), Some(Exit::Invalid));
     assert_eq!(never.repetitions[0].unavailability_ms[0].ms, None);
     let reasons = |report: &Report| {
-        let unseen = report.targets.iter().filter(|target| !target.has_data());
+        let unseen = report.targets.iter().filter(|target| !target.has_data);
         unseen.map(|target| target.measured.clone()).collect::<Vec<_>>()
     };
-    assert_eq!(reasons(&never), ["no data: nobody asked for a shard"; 2]);
+    assert_eq!(reasons(&never), ["no data: a shard received no requests"; 2]);
     // An unknown gap does not count as the worst.
     assert!(never.repetitions[0].worst_ms().abs() < 1e-9);
     let mut silent = trace(0);
     let of_shard = silent.iter_mut().filter(|done| done.shard == 0);
     of_shard.for_each(|done| done.end = End::Unanswered);
     let silent = report("kill-site", vec![repetition(silent, 0)], 0);
-    assert_eq!(reasons(&silent), ["no data: a shard was never answered"; 2]);
+    assert_eq!(reasons(&silent), ["no data: a shard never responded"; 2]);
     assert!(silent.repetitions[0].worst_ms().is_infinite());
 }
 
@@ -321,7 +321,7 @@ fn throughput_and_added_latency_are_compared_with_before() {
     report.judge();
     let missed: Vec<_> = report.targets.iter().filter(|target| !target.met).collect();
     assert_eq!(missed.len(), 1, "{missed:?}");
-    assert!(missed[0].target.starts_with("added to p50"));
+    assert!(missed[0].target.starts_with("p50 latency increase"));
 }
 
 fn maximum(answered: f64) -> Maximum {
@@ -360,7 +360,7 @@ fn what_was_missed_counts_more_than_what_was_not_measured() {
     let report = report("wan-delay", vec![repetition(slow, 0)], 0);
     let told = report.verdict().err().unwrap();
     assert_eq!(told.exit, Exit::Missed);
-    assert!(told.message.starts_with("2 targets missed: added to p50"), "{}", told.message);
+    assert!(told.message.starts_with("2 targets missed: p50 latency increase"), "{}", told.message);
 }
 
 #[test]
@@ -398,7 +398,7 @@ fn an_overload_is_held_against_the_maximum_and_without_refusals_there_was_none()
     let less = overload([5, 0], 1_200.0);
     let missed: Vec<_> = less.targets.iter().filter(|target| !target.met).collect();
     assert_eq!(missed.len(), 1, "{missed:?}");
-    assert_eq!(missed[0].target, "throughput of the maximum >= 90 %");
+    assert_eq!(missed[0].target, "share of maximum throughput >= 90 %");
     assert!((less.load_rate() - 1_200.0).abs() < 1e-9);
 }
 

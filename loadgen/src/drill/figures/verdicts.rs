@@ -14,6 +14,7 @@ fn at_most(what: &str, unit: &str, bound: Option<f64>, value: Option<f64>) -> Op
     bound.map(|bound| Verdict {
         target: format!("{what} <= {bound}{unit}"),
         met: value.is_some_and(|value| value <= bound),
+        has_data: value.is_some(),
         measured: value.map_or_else(|| NO_DATA.to_owned(), |v| format!("{v:.1}{unit}")),
     })
 }
@@ -34,7 +35,7 @@ impl Report {
                 let gaps = bound.and_then(|bound| self.seen(fault, bound));
                 let what = format!("{of}unavailable {name}");
                 let mut verdict = at_most(&what, " ms", bound, gaps.as_ref().map(rank));
-                if let Some(verdict) = verdict.as_mut().filter(|verdict| !verdict.has_data()) {
+                if let Some(verdict) = verdict.as_mut().filter(|verdict| !verdict.has_data) {
                     verdict.measured = self.unseen(fault);
                 }
                 verdicts.extend(verdict);
@@ -58,42 +59,42 @@ impl Report {
         let failed = any.then(|| self.errors_by_code.values().sum::<u64>() as f64);
         at_most("failed requests", "", none(wanted.no_failure), failed);
         let elsewhere = any.then_some(self.errors_elsewhere as f64);
-        at_most("failed elsewhere", "", none(wanted.no_failure_elsewhere), elsewhere);
+        at_most("failures on unaffected shards", "", none(wanted.no_failure_elsewhere), elsewhere);
         let hints = self.repetitions.iter().map(|one| one.hints);
         let hints = hints.reduce(|all, one| [all[0] + one[0], all[1] + one[1]]);
         // Without a refusal there was no overload.
         let hints = hints.filter(|hints| hints.iter().sum::<u64>() > 0);
         let silent = hints.map(|[_, silent]| silent as f64);
-        at_most("refusals without retry_after_ms", "", none(wanted.hinted), silent);
+        at_most("rejections without retry_after_ms", "", none(wanted.hinted), silent);
         let changes =
             self.repetitions.iter().map(|one| one.found.changes.map(|all| all.worst() as f64));
         let worst = Spread::of(changes).map(|all| all.max);
         at_most("leader changes", "", wanted.leader_changes, worst);
         let freezes = self.repetitions.first().and_then(|one| one.found.freezes);
         for (what, count) in [
-            ("patterns not frozen once", freezes.map(|it| it.not_once)),
-            ("freezes of others", freezes.map(|it| it.of_others)),
-            ("stray findings", freezes.map(|it| it.stray_findings)),
+            ("risky merchants not frozen exactly once", freezes.map(|it| it.not_once)),
+            ("other merchants frozen", freezes.map(|it| it.of_others)),
+            ("unexpected risk findings", freezes.map(|it| it.stray_findings)),
         ] {
             at_most(what, "", none(wanted.freezes), count.map(|count| count as f64));
         }
         let p50 = |latency: &Latency| latency.quantile(0.5).map(|ns| ns as f64 / 1e6);
         let added = p50(during).zip(p50(before)).map(|(during, before)| during - before);
-        at_most("added to p50", " ms", wanted.added_p50_ms, added);
+        at_most("p50 latency increase", " ms", wanted.added_p50_ms, added);
         let levels = self.repetitions.iter().flat_map(|one| &one.level_ms);
         let slowest = Spread::of(levels.map(|ms| ms.map(|ms| ms as f64))).map(|all| all.max);
-        at_most("level again", " ms", wanted.level_ms, slowest);
+        at_most("catch-up time", " ms", wanted.level_ms, slowest);
         let away = self.repetitions.iter().filter_map(|one| one.not_home).max();
         let away = away.map(|away| away as f64);
-        at_most("sites that lead nothing again", "", away.map(|_| 0.0), away);
+        at_most("sites that did not regain leadership", "", away.map(|_| 0.0), away);
         let unsettled = self.repetitions.iter().map(|one| one.unsettled as f64);
-        at_most("without final answer", "", Some(0.0), unsettled.reduce(f64::max));
+        at_most("payments not final", "", Some(0.0), unsettled.reduce(f64::max));
         let times = self.repetitions.iter().map(|one| {
             let [before, during] = one.admitted_p99_ms;
             before.zip(during).map(|(before, during)| during / before)
         });
         let worst = Spread::of(times).map(|all| all.max);
-        at_most("p99 of admitted", "x", wanted.admitted_p99, worst);
+        at_most("p99 increase of admitted requests", "x", wanted.admitted_p99, worst);
         let share = |of: fn(&Repetition) -> f64| {
             let shares = self.repetitions.iter().map(|one| of(one) / one.answered_before);
             shares.reduce(f64::min).filter(|share| share.is_finite())
@@ -103,19 +104,25 @@ impl Report {
             answered.reduce(f64::min).map(|answered| answered / maximum.answered)
         });
         let distance = self.prepared.distance.as_ref();
-        let far = wanted
-            .far_maximum
-            .map(|bound| ("maximum with the distance", bound, distance.and_then(Distance::share)));
+        let far = wanted.far_maximum.map(|bound| {
+            (
+                "share of maximum throughput with WAN delay",
+                bound,
+                distance.and_then(Distance::share),
+            )
+        });
         let during = wanted.throughput.map(|bound| match of_maximum {
-            Some(share) => ("throughput of the maximum", bound, share),
+            Some(share) => ("share of maximum throughput", bound, share),
             None => ("throughput", bound, share(|one| one.answered_during)),
         });
-        let end =
-            wanted.recovered.map(|bound| ("at the end", bound, share(|one| one.answered_at_end)));
+        let end = wanted
+            .recovered
+            .map(|bound| ("throughput at the end", bound, share(|one| one.answered_at_end)));
         verdicts.extend(during.into_iter().chain(far).chain(end).map(|(what, bound, share)| {
             Verdict {
                 target: format!("{what} >= {:.0} %", bound * 100.0),
                 met: share.is_some_and(|share| share >= bound),
+                has_data: share.is_some(),
                 measured: share
                     .map_or_else(|| NO_DATA.to_owned(), |share| format!("{:.1} %", share * 100.0)),
             }
@@ -146,6 +153,7 @@ impl Report {
         verdicts.push(Verdict {
             target: format!("payments in flight >= {}", goal.in_flight_min()),
             met,
+            has_data: met,
             measured: if met { fewest.to_string() } else { format!("{NO_DATA}: only {fewest}") },
         });
         verdicts
@@ -158,6 +166,7 @@ impl Report {
             Verdict {
                 target: format!("no {what}"),
                 met: count.of > 0 && count.failed == 0,
+                has_data: count.of > 0,
                 measured: match count.of {
                     0 => NO_DATA.to_owned(),
                     of => format!("{} of {of}", count.failed),
@@ -170,10 +179,11 @@ impl Report {
     fn restores(&self) -> impl Iterator<Item = Verdict> {
         let restored = self.repetitions.first().and_then(|one| one.found.restored);
         let restored = restored.unwrap_or_default();
-        let lag = at_most("lost until the cut", " s", Some(restore::LAG_MAX_S), restored.lag_s);
+        let lag = at_most("backup lag", " s", Some(restore::LAG_MAX_S), restored.lag_s);
         let resumed = Verdict {
             target: "wallets resume before any import".to_owned(),
             met: restored.resumed_s.is_some(),
+            has_data: true,
             measured: restored
                 .resumed_s
                 .map_or("never".to_owned(), |it| format!("after {it:.1} s")),
@@ -181,6 +191,7 @@ impl Report {
         let checks = restored.checks().map(|(what, check)| Verdict {
             target: format!("no {what}"),
             met: check.of > 0 && check.failed == 0,
+            has_data: check.of > 0,
             measured: match check.of {
                 0 => NO_DATA.to_owned(),
                 of => format!("{} of {of}", check.failed),
@@ -196,11 +207,11 @@ impl Report {
             at_most(what, unit, Some(bound as f64), Spread::of(all).map(|all| all.max))
         };
         let goals = [
-            goal("QR orders without an offer", "", 0, |it| it.orders_failed),
-            goal("orders leave the wallet", " ms", MOVED_IN_MS, |it| it.left_ms),
-            goal("orders return to it", " ms", MOVED_IN_MS, |it| it.returned_ms),
-            goal("unpaid codes of the other", "", 0, |it| it.codes_failed),
-            goal("codes at the wrong wallet", "", 0, |it| it.codes_astray),
+            goal("QR orders without a QR code", "", 0, |it| it.orders_failed),
+            goal("time to route around the failed wallet", " ms", MOVED_IN_MS, |it| it.left_ms),
+            goal("time to route back to it", " ms", MOVED_IN_MS, |it| it.returned_ms),
+            goal("unpaid barcodes at the healthy wallet", "", 0, |it| it.codes_failed),
+            goal("barcodes sent to the wrong wallet", "", 0, |it| it.codes_astray),
         ];
         goals.into_iter().flatten()
     }
@@ -211,6 +222,7 @@ impl Report {
         let seen = |(what, count): (&str, u64)| Verdict {
             target: format!("{what} >= 1"),
             met: count > 0,
+            has_data: count > 0,
             measured: if count > 0 { count.to_string() } else { NO_DATA.to_owned() },
         };
         let bound = (goal == CardGoal::NoReversal).then_some(0.0);
@@ -225,8 +237,9 @@ impl Report {
         let share = checked.waited as f64 / checked.payments.max(1) as f64;
         let (met, measured) = (share >= least, format!("{:.1} %", share * 100.0));
         Verdict {
-            target: format!("payers who must act >= {:.0} %", least * 100.0),
+            target: format!("payers who must confirm >= {:.0} %", least * 100.0),
             met,
+            has_data: met,
             measured: if met { measured } else { format!("{NO_DATA}: {measured}") },
         }
     }
@@ -250,13 +263,13 @@ impl Report {
             return NO_DATA.to_owned();
         }
         if all().any(|shard| shard.spacing_ms.is_none()) {
-            return format!("{NO_DATA}: nobody asked for a shard");
+            return format!("{NO_DATA}: a shard received no requests");
         }
         if all().any(|shard| shard.ms.is_none()) {
-            return format!("{NO_DATA}: a shard was never answered");
+            return format!("{NO_DATA}: a shard never responded");
         }
         let seldom = all().filter_map(|shard| shard.spacing_ms).fold(0.0, f64::max);
-        format!("{NO_DATA}: a request every {seldom:.1} ms")
+        format!("{NO_DATA}: only one request every {seldom:.1} ms")
     }
 
     /// Whether requests failed with these codes only.
@@ -271,6 +284,7 @@ impl Report {
         Verdict {
             target: format!("only {}", codes.join(" or ")),
             met: others.is_empty(),
+            has_data: true,
             measured: if others.is_empty() { "nothing else".to_owned() } else { others.join(", ") },
         }
     }

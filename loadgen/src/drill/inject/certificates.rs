@@ -18,8 +18,6 @@ const LIFE: Duration = Duration::from_secs(2);
 const RUN_OUT: Duration = Duration::from_millis(3_500);
 /// A connection that is not made in this time is refused.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// The switch logs this when it has loaded new certificates.
-const RELOADED: &str = "reload: new connections use";
 
 impl Script<'_> {
     pub(super) async fn rotate(&self, hold: Duration) -> Result<Vec<Fault>, Failure> {
@@ -28,7 +26,6 @@ impl Script<'_> {
             let _turn = self.turns.take_site(site).await;
             let mut fault = self.begin(site, format!("new certificate of site {site}")).await;
             self.renew(site, YEAR).await?;
-            self.shows_new(site).await?;
             tokio::time::sleep(hold / 4).await;
             self.recover(&mut fault).await?;
             faults.push(fault);
@@ -37,29 +34,27 @@ impl Script<'_> {
     }
 
     pub(super) async fn expire(&self, site: u8, hold: Duration) -> Result<Fault, Failure> {
-        let mut fault = self.begin(site, format!("certificate of site {site} runs out")).await;
+        let mut fault = self.begin(site, format!("certificate of site {site} expires")).await;
         self.renew(site, LIFE).await?;
-        self.shows_new(site).await?;
         tokio::time::sleep(RUN_OUT).await;
         if self.shown(site).await.is_ok() {
-            let text = format_args!("site {site} is believed with a certificate that has run out");
+            let text = format_args!("the expired certificate of site {site} was accepted");
             return Err(Failure::new(Exit::Missed, text));
         }
         tokio::time::sleep(hold / 2).await;
         self.renew(site, YEAR).await?;
-        self.shows_new(site).await?;
         self.recover(&mut fault).await?;
         Ok(fault)
     }
 
     async fn renew(&self, site: u8, life: Duration) -> Result<(), Failure> {
-        let without = || Failure::usage("this story has no authority");
+        let without = || Failure::usage("this deployment has no CA");
         let authority = self.stage.authority.as_ref().ok_or_else(without)?;
         let (file, name) = (format!("site-{site}"), format!("site-{site}.site.payswitch"));
         let life = (-3_600, life.as_secs() as i64);
         let wanted = Wanted { life, ..Wanted::good(&name) };
         authority.issue(&self.stage.deployment.file("certs"), &file, &wanted)?;
-        self.stage.reload(site, RELOADED).await
+        self.stage.reload(site, async || self.shows_new(site).await).await
     }
 
     /// The certificate that a site presents to a new connection, if it verifies.
@@ -78,7 +73,7 @@ impl Script<'_> {
         })?;
         let reason = match self.shown(site).await {
             Ok(shown) if shown == wanted => return Ok(()),
-            Ok(_) => "it shows another one".to_owned(),
+            Ok(_) => "it presents a different certificate".to_owned(),
             Err(reason) => reason,
         };
         let text = format_args!("site {site} does not use its new certificate: {reason}");
@@ -114,6 +109,6 @@ pub(super) fn hello(
     };
     Ok(async {
         let connected = tokio::time::timeout(CONNECT_MAX, connect).await;
-        connected.unwrap_or_else(|_| Err("no answer".to_owned()))
+        connected.unwrap_or_else(|_| Err("no response".to_owned()))
     })
 }

@@ -22,12 +22,12 @@ impl Script<'_> {
         self.stage.spoil(Some(faults)).await?;
         tokio::time::sleep(hold).await;
         self.stage.spoil(None).await?;
-        self.over(&mut fault, "the channel is sound again");
+        self.over(&mut fault, "the provider has recovered");
         Ok(fault)
     }
 
     pub(super) async fn flap(&self, hold: Duration) -> Result<Fault, Failure> {
-        let mut fault = self.begin(0, "the channel flaps").await;
+        let mut fault = self.begin(0, "the provider flaps").await;
         let until = Instant::now() + hold;
         let (outage, [silent, sound]) = ([OUTAGE.to_owned()], FLAP);
         while Instant::now() + silent < until {
@@ -37,7 +37,7 @@ impl Script<'_> {
             let rest = until.saturating_duration_since(Instant::now());
             tokio::time::sleep(sound.min(rest)).await;
         }
-        self.over(&mut fault, "the channel is sound again");
+        self.over(&mut fault, "the provider has recovered");
         Ok(fault)
     }
 
@@ -61,13 +61,19 @@ impl Script<'_> {
                 last = Instant::now();
             }
             if started.elapsed() > DECIDED_IN {
-                return Err(Failure::new(Exit::Missed, "operators do not come to an end"));
+                return Err(Failure::new(
+                    Exit::Missed,
+                    "operators could not resolve all payments in time",
+                ));
             }
             tokio::time::sleep(POLL).await;
         }
         fault.what = format!("{}; two operators decided {decided} payments", fault.what);
         match decided {
-            0 => Err(Failure::new(Exit::Invalid, "no wrong amount came to an operator")),
+            0 => Err(Failure::new(
+                Exit::Invalid,
+                "no payment with a wrong amount was escalated to operators",
+            )),
             _ => Ok(fault),
         }
     }

@@ -29,10 +29,10 @@ pub(super) fn of_cut(way: Way, [before, cut, held]: &[Stats; 3]) -> Result<(), F
     let [before, cut, held] = [before, cut, held].map(|stats| stats.of(way));
     let lost = held.lost.saturating_sub(before.lost);
     let reason = match (before.passed, lost, held.passed.saturating_sub(cut.passed)) {
-        (0, ..) => "nothing had passed there before".to_owned(),
-        (_, 0, _) => "no packet was lost there".to_owned(),
+        (0, ..) => "the link had no traffic before".to_owned(),
+        (_, 0, _) => "no packet was dropped".to_owned(),
         (_, _, 0) => return Ok(()),
-        (_, _, passed) => format!("{passed} packets passed all the same"),
+        (_, _, passed) => format!("{passed} packets still got through"),
     };
     Err(none(format_args!("cut {way} had no effect: {reason}")))
 }
@@ -55,8 +55,8 @@ pub(super) fn of_distance(
     let share = share.and_then(|share| parse_percent(share).ok()).unwrap_or(0.0);
     if passed == 0 {
         return match share > 0.0 && lost > 0 {
-            true => Ok(Some("round trips not looked at: every packet was lost")),
-            false => without("nothing passed between the sites".to_owned()),
+            true => Ok(Some("round trips not checked: every packet was lost")),
+            false => without("there was no traffic between the sites".to_owned()),
         };
     }
     if lost == 0 && passed as f64 * share >= LOST_LEAST {
@@ -64,15 +64,15 @@ pub(super) fn of_distance(
     }
     let Some(wanted_ms) = round_trip_ms(line) else { return Ok(None) };
     if wanted_ms > 2.0 * LINK_MAX_MS {
-        return Ok(Some("round trips not looked at: no link stays up over such a delay"));
+        return Ok(Some("round trips not checked: no link stays up with such a delay"));
     }
     if wanted_ms > hold.as_secs_f64() * 1e3 / 2.0 {
-        return Ok(Some("round trips not looked at: one takes more than half of the time"));
+        return Ok(Some("round trips not checked: one takes over half of the fault's duration"));
     }
     match middle_ms(round_trips) {
         Some(ms) if is_measured(ms, wanted_ms) => Ok(None),
         Some(ms) => without(format!("sites measured a round trip of {ms:.1} ms")),
-        None => without("no site told a round trip".to_owned()),
+        None => without("no site reported a round-trip time".to_owned()),
     }
 }
 
@@ -160,9 +160,9 @@ mod tests {
         let looks = |before, held| told(of_cut(Way::From(1), &[before, stats(7, 0), held]));
         assert_eq!(looks(stats(5, 0), stats(7, 3)), None);
         for (before, held, reason) in [
-            (stats(0, 0), stats(7, 3), "nothing had passed there before"),
-            (stats(5, 0), stats(7, 0), "no packet was lost there"),
-            (stats(5, 0), stats(8, 3), "1 packets passed all the same"),
+            (stats(0, 0), stats(7, 3), "the link had no traffic before"),
+            (stats(5, 0), stats(7, 0), "no packet was dropped"),
+            (stats(5, 0), stats(8, 3), "1 packets still got through"),
         ] {
             let told = looks(before, held);
             assert_eq!(told, Some(format!("no data: cut 1>* had no effect: {reason}")));
@@ -178,14 +178,14 @@ mod tests {
         };
         assert_eq!(of("delay=5ms", 0, &[0.0098, 0.0102, 0.0, 0.0004]), None);
         assert!(of("delay=5ms", 0, &[0.0098, 0.0004, 0.0005]).unwrap().contains("of 0.5 ms"));
-        assert!(of("delay=5ms", 0, &[0.0]).unwrap().contains("no site told"));
+        assert!(of("delay=5ms", 0, &[0.0]).unwrap().contains("no site reported"));
         assert_eq!(of("loss=1%", 40, &[]), None);
         assert!(of("loss=1%", 0, &[]).unwrap().contains("of 5000 packets none was lost"));
         assert_eq!(of("loss=0.1%", 0, &[]), None, "that may be chance");
         let still = [Packets { passed: 5, lost: 0 }; 2];
         let still = |line| told(of_distance(line, HOLD, still, Vec::new()));
-        assert!(still("jitter=1ms").unwrap().contains("nothing passed"));
-        assert!(still("loss=100%").unwrap().contains("nothing passed"), "nor was lost");
+        assert!(still("jitter=1ms").unwrap().contains("no traffic between"));
+        assert!(still("loss=100%").unwrap().contains("no traffic between"), "nor was lost");
     }
 
     #[test]
@@ -199,7 +199,7 @@ mod tests {
             ("loss=100%", HOLD, 0, 3, "every packet was lost"),
             ("delay=5ms loss=100%", HOLD, 0, 3, "every packet was lost"),
             ("delay=251ms", HOLD, 40, 0, "no link stays up"),
-            ("delay=101ms", Duration::from_millis(400), 40, 0, "half of the time"),
+            ("delay=101ms", Duration::from_millis(400), 40, 0, "half of the fault"),
         ] {
             let told = of(line, hold, passed, lost).ok().unwrap().unwrap();
             assert!(told.contains(why), "{line}: {told}");

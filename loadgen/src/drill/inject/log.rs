@@ -18,6 +18,8 @@ const PIECE: u64 = 1 << 20;
 const TORN: &[u8] = b"PSBT half a header";
 /// The switch logs this when it truncates a torn tail.
 const CUT: &str = "a torn tail of ";
+/// The switch logs one of these, by version, when it starts with an incomplete history.
+const INCOMPLETE: [&str; 2] = ["lacks settled", "lacks final"];
 /// The switch's exit code when it refuses its log.
 const REFUSED: Option<i32> = Some(2);
 
@@ -30,7 +32,8 @@ impl Script<'_> {
         let before = self.stage.printed(site).len();
         self.stage.start(site).await?;
         if !self.stage.printed(site).get(before..).unwrap_or_default().contains(CUT) {
-            let text = format_args!("site {site} does not say that it cut a torn tail");
+            let text =
+                format_args!("site {site} did not log that it truncated an incomplete write");
             return Err(Failure::new(Exit::Missed, text));
         }
         self.recover(&mut fault).await?;
@@ -51,10 +54,11 @@ impl Script<'_> {
         let (code, printed) = self.stage.end_of(site).await?;
         let said = printed.get(before..).unwrap_or_default();
         if code != REFUSED || !said.contains(".wal offset ") {
-            let text = format_args!("site {site} does not refuse its damaged log: {code:?}");
+            let text =
+                format_args!("site {site} did not reject its corrupt log: exit code {code:?}");
             return Err(Failure::new(Exit::Missed, text));
         }
-        self.stage.session.note(format!("site {site} refuses its log"));
+        self.stage.session.note(format!("site {site} rejects its corrupt log"));
         tokio::time::sleep(hold).await;
         fault.healed = Instant::now();
         let spare = self.stage.replace(site).await?;
@@ -85,7 +89,9 @@ impl Script<'_> {
             }
             tokio::time::sleep(POLL).await;
         }
-        if !self.stage.printed(site).get(before..).unwrap_or_default().contains("lacks settled") {
+        let printed = self.stage.printed(site);
+        let logged = printed.get(before..).unwrap_or_default();
+        if !INCOMPLETE.iter().any(|text| logged.contains(text)) {
             let text = format_args!("site {site} had no history to lose: raise --history");
             return Err(Failure::new(Exit::Invalid, text));
         }

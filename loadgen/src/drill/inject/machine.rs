@@ -46,7 +46,7 @@ impl Script<'_> {
     async fn writes(&self, site: u8) -> Result<Writes, Failure> {
         let page = self.stage.deployment.metrics(site).await;
         let writes = page.as_deref().and_then(Writes::read);
-        let text = format_args!("site {site} does not tell how long its writes take");
+        let text = format_args!("site {site} does not report its write latency");
         writes.ok_or_else(|| evidence::none(text))
     }
 
@@ -59,12 +59,14 @@ impl Script<'_> {
         faults.fail_writes(EIO, done)?;
         let (code, printed) = self.stage.end_of(site).await?;
         if code != ENDS_WITH || !printed.contains(SAYS) {
-            let text = format_args!("site {site} ended with {code:?} and does not say why");
+            let text = format_args!(
+                "site {site} did not report the log failure as expected: exit code {code:?}"
+            );
             return Err(Failure::new(Exit::Missed, text));
         }
         tokio::time::sleep(hold).await;
         if faults.struck()? == 0 {
-            return Err(Failure::new(Exit::Invalid, "no write was made to fail"));
+            return Err(Failure::new(Exit::Invalid, "no write error was injected"));
         }
         faults.mend_writes()?;
         self.stage.start(site).await?;
@@ -84,7 +86,7 @@ impl Script<'_> {
         };
         while !full().await {
             if fault.at.elapsed() > NOTICED_IN {
-                let text = format_args!("site {site} does not say that its disk is full");
+                let text = format_args!("site {site} did not report that its disk is full");
                 return Err(Failure::new(Exit::Missed, text));
             }
             tokio::time::sleep(POLL).await;
@@ -95,7 +97,7 @@ impl Script<'_> {
         let mended = Instant::now();
         while full().await {
             if mended.elapsed() > NOTICED_IN {
-                let text = format_args!("site {site} does not see that there is space again");
+                let text = format_args!("site {site} did not detect the freed disk space");
                 return Err(Failure::new(Exit::Missed, text));
             }
             tokio::time::sleep(POLL).await;
@@ -127,7 +129,7 @@ impl Script<'_> {
 /// The disk space that a log occupies.
 fn used_bytes(log: &Path) -> Result<u64, Failure> {
     let failed = |error: std::io::Error| {
-        Failure::environment(format_args!("cannot look at {}: {error}", log.display()))
+        Failure::environment(format_args!("cannot read {}: {error}", log.display()))
     };
     let mut used = 0;
     for entry in std::fs::read_dir(log).map_err(failed)? {

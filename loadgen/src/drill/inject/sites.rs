@@ -58,7 +58,7 @@ impl Script<'_> {
     }
 
     pub(super) async fn pause(&self, site: u8, hold: Duration) -> Result<Fault, Failure> {
-        let mut fault = self.begin(site, format!("site {site} stands still")).await;
+        let mut fault = self.begin(site, format!("site {site} is paused")).await;
         self.stage.freeze(site, true)?;
         tokio::time::sleep(hold).await;
         self.stage.freeze(site, false)?;
@@ -116,7 +116,7 @@ impl Script<'_> {
             println!("{}: {left_out}", fault.what);
             fault.what = format!("{}; {left_out}", fault.what);
         }
-        self.over(&mut fault, "the sites are near again");
+        self.over(&mut fault, "the network is back to normal");
         Ok(fault)
     }
 }

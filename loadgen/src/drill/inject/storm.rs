@@ -23,7 +23,7 @@ impl Script<'_> {
         let stop = Arc::new(AtomicBool::new(false));
         let told = Arc::clone(&stop);
         let file = self.stage.deployment.file("gateway.toml");
-        let mut fault = self.begin(0, "gateways connect and go").await;
+        let mut fault = self.begin(0, "gateways connect and disconnect").await;
         let storm = std::thread::Builder::new()
             .name("reconnect-storm".to_owned())
             .spawn(move || storm(&GatewayFile::load(&file)?, &told))
@@ -35,19 +35,23 @@ impl Script<'_> {
         while !storm.is_finished() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        let ended = storm.join().map_err(|_| Failure::environment("the storm's thread died"))?;
+        let ended =
+            storm.join().map_err(|_| Failure::environment("the reconnect thread panicked"))?;
         let (made, refused) = ended?;
         fault.what = format!("{made} connections made, {refused} refused");
-        self.over(&mut fault, "no more connections");
+        self.over(&mut fault, "reconnects stop");
         match made {
-            0 => Err(Failure::new(Exit::Invalid, "no connection was made in the storm")),
+            0 => Err(Failure::new(
+                Exit::Invalid,
+                "no connection succeeded during the reconnect storm",
+            )),
             _ => Ok(fault),
         }
     }
 
     pub(super) async fn transfers(&self, hold: Duration) -> Result<Fault, Failure> {
         let (deployment, session) = (&self.stage.deployment, &self.stage.session);
-        let mut fault = self.begin(0, "shards are handed around").await;
+        let mut fault = self.begin(0, "leadership transfers start").await;
         let noticed = session.leader_changes();
         let (until, mut done, mut refused) = (Instant::now() + hold, 0_u32, 0_u32);
         let sites = u64::from(deployment.sites().count() as u8);
@@ -69,12 +73,13 @@ impl Script<'_> {
         }
         let noticed = session.leader_changes().saturating_sub(noticed);
         fault.what = format!(
-            "{done} shards handed around, {refused} refused, {noticed} new leaders noticed"
+            "{done} leadership transfers, {refused} rejected, {noticed} leader changes seen by \
+             clients"
         );
-        self.over(&mut fault, "every shard goes home");
+        self.over(&mut fault, "shards return to their preferred leaders");
         match (done, noticed) {
-            (0, _) => Err(evidence::none("no shard was handed over in the storm")),
-            (_, 0) => Err(evidence::none("no gateway heard of another leader in the storm")),
+            (0, _) => Err(evidence::none("no leadership transfer succeeded")),
+            (_, 0) => Err(evidence::none("no gateway saw a leader change")),
             _ => Ok(fault),
         }
     }
@@ -83,7 +88,7 @@ impl Script<'_> {
     pub(super) async fn load(&self, times: f64, hold: Duration) -> Result<Fault, Failure> {
         let mut fault = self.begin(0, format!("{times} times the load")).await;
         tokio::time::sleep(hold).await;
-        self.over(&mut fault, "the load is as before");
+        self.over(&mut fault, "the load is back to normal");
         Ok(fault)
     }
 }

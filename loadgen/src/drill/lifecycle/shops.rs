@@ -84,7 +84,10 @@ impl Shops {
 fn demand(holds: bool, path: &str, response: &Value) -> Done {
     match holds {
         true => Ok(()),
-        false => Err(Failure::new(Exit::Audit, format_args!("{path} must not get {response}"))),
+        false => Err(Failure::new(
+            Exit::Audit,
+            format_args!("{path} got the unexpected response {response}"),
+        )),
     }
 }
 
@@ -223,7 +226,7 @@ impl Api {
                 return Ok(now);
             }
             if started.elapsed() > PATIENCE {
-                return Err(Failure::new(Exit::Missed, format_args!("{path} stays {now}")));
+                return Err(Failure::new(Exit::Missed, format_args!("{path} is stuck at {now}")));
             }
             sleep(PAUSE).await;
         }

@@ -55,14 +55,14 @@ impl Restored {
         [
             ("acknowledged payment lost or changed", self.payments_kept),
             ("acknowledged refund lost", self.refunds_kept),
-            ("lost payment denied", self.lost_found),
+            ("lost payment reported as unpaid", self.lost_found),
             ("money moved during the hold", self.held),
             ("final state that contradicts the provider", self.states_true),
             ("refund that contradicts the provider", self.refunds_true),
             ("paid order refunded or reversed", self.charges_kept),
-            ("lost wallet charge unlisted", self.charges_listed),
-            ("lost wallet refund unlisted", self.refunds_listed),
-            ("intact payment listed", self.others_unlisted),
+            ("lost wallet charge missed by reconciliation", self.charges_listed),
+            ("lost wallet refund missed by reconciliation", self.refunds_listed),
+            ("intact payment flagged by reconciliation", self.others_unlisted),
             ("retried payment charged twice", self.charged_once),
             ("retried refund paid twice", self.refunded_once),
         ]
@@ -233,7 +233,7 @@ mod tests {
         for (sale, amounts, failure) in [
             (&Sale { paid_ms: Some(9), ..paid.clone() }, &[1_000][..], "acknowledged payment"),
             (&Sale { is_new: true, ..paid.clone() }, &[1_000], "money moved during the hold"),
-            (&denied, &[1_000], "lost payment denied"),
+            (&denied, &[1_000], "lost payment reported as unpaid"),
             (&closed, &[1_000], "final state that contradicts"),
             (&paid, &[1_000, -1_000], "final state that contradicts"),
             (&paid, &[1_000, -1_000], "paid order refunded"),

@@ -82,8 +82,9 @@ impl<'a> Shops<'a> {
         let mut planted = Vec::new();
         for pattern in [Pattern::Night, Pattern::Takings, Pattern::Addresses, Pattern::Device] {
             let shop = self.unused.borrow_mut().pop();
-            let shop =
-                shop.ok_or_else(|| Failure::new(Exit::Invalid, "the site leads too few shops"))?;
+            let shop = shop.ok_or_else(|| {
+                Failure::new(Exit::Invalid, "the site leads too few test merchants")
+            })?;
             self.plant(pattern, shop, short).await?;
             planted.push((shop, pattern));
         }
@@ -154,7 +155,7 @@ impl<'a> Shops<'a> {
             };
             tokio::time::sleep(PAUSE).await;
         }
-        let text = format_args!("a payment of {} has the wrong answer: {last}", pay.mch_id);
+        let text = format_args!("a payment of {} got an unexpected response: {last}", pay.mch_id);
         Err(Failure::new(Exit::Missed, text))
     }
 
@@ -189,7 +190,7 @@ pub(in crate::drill) async fn avoid_midnight() {
 async fn avoid_end_of(period_s: u64, needed_s: u64) {
     let left_s = period_s - now_s() % period_s;
     if left_s < needed_s {
-        println!("   waiting {left_s} s: the rules count by windows and days, and one is ending");
+        println!("   waiting {left_s} s for the risk rules' next time window");
         tokio::time::sleep(Duration::from_secs(left_s + 1)).await;
     }
 }

@@ -24,8 +24,8 @@ function judged(a, b, better) {
   const grade = (less) => (!better ? "open" : less === (better === "less") ? "good" : "bad");
   if (a === b && (a <= 0 || a === Infinity)) return ["open", "–"];
   if (b === Infinity) return [grade(false), "never"];
-  if (a === Infinity) return [grade(true), "no longer never"];
-  if (a <= 0) return [grade(false), "from none"];
+  if (a === Infinity) return [grade(true), "now finite"];
+  if (a <= 0) return [grade(false), "up from zero"];
   return [Math.abs(b / a - 1) <= NOISE ? "open" : grade(b < a), `× ${(b / a).toFixed(2)}`];
 }
 
@@ -78,7 +78,7 @@ function compareRuns(a, b, names) {
   const [closed, timelines, { fact, audits }] = [a.closed_loop || b.closed_loop, [timelineOf(a), timelineOf(b)],
     comparison(a, b, true)];
   const asked = (run) => String((run.goals ?? []).map((one) => one.goal));
-  const against = [a, b].flatMap((run, at) => [run.interrupted && `${"AB"[at]} was stopped before its end`,
+  const against = [a, b].flatMap((run, at) => [run.interrupted && `${"AB"[at]} was interrupted`,
     !run.generator?.valid && (run.generator?.reason ? `${"AB"[at]} is invalid`
       : `it is not known whether the generator of ${"AB"[at]} kept up`)]);
   const over = (title, caption, text, of, log) => {
@@ -94,7 +94,7 @@ function compareRuns(a, b, names) {
         (run) => !run.generator?.valid),
       fact("load", (run) => (run.closed_loop ? "closed loop, uncorrected" : "open loop"),
         (run) => run === b && closed && !a.closed_loop),
-      fact("end", (run) => (run.interrupted ? "stopped before its end" : "as planned"),
+      fact("end", (run) => (run.interrupted ? "interrupted" : "as planned"),
         (run) => Boolean(run.interrupted)),
       ...(a.sustained && b.sustained ? [fact("rate", (run) => sustainedBadges(run).map(inWords).join(),
         (run) => run.sustained.verdict !== true)] : []),
@@ -104,33 +104,33 @@ function compareRuns(a, b, names) {
       ...audits((run) => auditBadge(run.audit))],
     figures: ({ row, latencies }) => [
       row("offered per second", (run) => run.offered_rate, count, null),
-      row("answered per second", (run) => run.achieved_rate, count, "more"),
+      row("succeeded per second", (run) => run.achieved_rate, count, "more"),
       row("failed share", failedShare, percent, "less"),
       ...latencies(closed ? "latency (closed loop: uncorrected)" : "latency from the planned time",
         (run) => run.latency_us),
-      ...(admitted(a) || admitted(b) ? latencies("of what was admitted", (run) => admitted(run) ?? run.latency_us)
+      ...(admitted(a) || admitted(b) ? latencies("admitted requests", (run) => admitted(run) ?? run.latency_us)
         : []),
       ...latencies("raw latency", (run) => run.latency_raw_us),
       row("generator CPU per request", (run) => run.cpu_us_per_request, time, null),
       ...Object.keys({ ...a.by_code, ...b.by_code }).sort().map((code) =>
-        row(`answers ${code}`, (run) => run.by_code?.[code], count, null))],
+        row(`responses ${code}`, (run) => run.by_code?.[code], count, null))],
     more: [["Over time", ...(timelines.every(Boolean) ? [
-      over("Throughput", "Answered as asked per second.", compact,
+      over("Throughput", "Successful requests per second.", compact,
         (line) => line.ok.map((value) => value / line.interval_ms * 1e3), false),
-      over("p50 from the planned time", "Half of each interval's requests were answered within this.", time,
+      over("p50 from the planned time", "Half of each interval's requests completed within this time.", time,
         (line) => line.p50_us, true),
-      over("p99 from the planned time", "All but a hundredth of each interval's requests were answered within this.",
+      over("p99 from the planned time", "99 % of each interval's requests completed within this time.",
         time,
         (line) => line.p99_us, true)] : [])],
     ["Latency", distribution([[names[0], "c1", a.distribution?.planned], [names[1], "c5", b.distribution?.planned]],
-      closed ? "A closed loop's is not corrected for waiting." : "From the planned time.")]],
+      closed ? "Closed-loop latency is not corrected for waiting." : "From the planned time.")]],
   };
 }
 
 /** @param {Json} a @param {Json} b @param {string[]} names @returns {Compared} */
 function compareDrills(a, b, names) {
   const { fact, audits } = comparison(a, b, true);
-  const against = [a, b].map((drill, at) => drill.ended != null && `${"AB"[at]} broke off before its end`);
+  const against = [a, b].map((drill, at) => drill.ended != null && `${"AB"[at]} was aborted`);
   return {
     against: [...against, a.drill !== b.drill && "they are different drills"].filter((reason) =>
       typeof reason === "string"),
@@ -146,8 +146,8 @@ function compareDrills(a, b, names) {
         ...PAYMENT_TYPES.map(([type, name]) => row(`${name} lost`, (drill) => drill.losses[type]?.lost, count, "less")),
         row("reversed approvals", (drill) => drill.reversed_approvals, count, "less")] : []),
       row("failed requests", (drill) => sum(drill.errors_by_code), count, "less"),
-      row("of shards led elsewhere", (drill) => drill.errors_elsewhere ?? 0, count, "less"),
-      row("without final answer", (drill) => sum((drill.repetitions ?? []).map((one) => one.unsettled)), count, "less"),
+      row("failures on unaffected shards", (drill) => drill.errors_elsewhere ?? 0, count, "less"),
+      row("payments not final", (drill) => sum((drill.repetitions ?? []).map((one) => one.unsettled)), count, "less"),
       ...(a.latency_us && b.latency_us
         ? ["before", "during", "after"].flatMap((phase) => latencies(phase, (drill) => drill.latency_us[phase])) : [])],
     more: [["Latency", distribution([[names[0], "c1", a.distribution?.during],
@@ -160,7 +160,7 @@ function compareDrills(a, b, names) {
 function compareSearches(a, b, names) {
   const [{ fact }, asked] = [comparison(a, b, true), (search) => search.goals.join(", ")];
   const against = [a, b].map((search, at) =>
-    unanswered(search) && `of ${"AB"[at]} no rate is known: ${unanswered(search)}`);
+    unanswered(search) && `${"AB"[at]} found no rate: ${unanswered(search)}`);
   return {
     against: [...against, asked(a) !== asked(b) && "their goals differ"].filter((reason) => typeof reason === "string"),
     // One without an answer is no worse than one with.
@@ -169,7 +169,8 @@ function compareSearches(a, b, names) {
         (search) => search.rate == null && !unanswered(search))],
     figures: ({ row, latencies }) => [
       // No rate at all is worse than any.
-      row("answered at the highest rate", (search) => found(search) ?? (unanswered(search) ? null : 0), count, "more"),
+      row("throughput at the highest rate", (search) => found(search) ?? (unanswered(search) ? null : 0), count,
+        "more"),
       ...(slowest(a) && slowest(b) ? latencies("slowest confirmation", slowest) : []),
       row("runs", (search) => search.steps.length, count, null)],
     more: [["Latency over load", ...(a.steps.length + b.steps.length ? ["p50", "p99"].map((key) =>
@@ -185,18 +186,18 @@ function comparePage([a, b], files) {
   return {
     title: "payswitch: two results compared",
     subtitle: `A: ${files[0]}, B: ${files[1]}. Ratios are B over A.`,
-    badges: [{ grade: against.length ? "bad" : "good", subject: "To be compared",
-      verdict: against.length ? "with care" : "as they are",
+    badges: [{ grade: against.length ? "bad" : "good", subject: "Comparable",
+      verdict: against.length ? "with care" : "yes",
       detail: against.join("; ") }],
     tiles: [],
     chapters: [
-      ["What they are", table("", ["", "A", "B", "B against A"], facts)],
-      ["Figures", table("Ratios within 5 % are not judged: results on the same machine differ by as much. Never: a " +
-        "percentile that requests decide which were refused, never answered or never sent.", ["", "A", "B", "B over A"],
+      ["Overview", table("", ["", "A", "B", "B against A"], facts)],
+      ["Figures", table("Differences within 5 % count as measurement noise. Never: the " +
+        "percentile falls on requests that were rejected, unanswered or not sent.", ["", "A", "B", "B over A"],
       figures(comparison(a, b, !against.length)))],
       ...more,
       ["Machines and commands",
-        table("", ["", "A", "B"], [["file", ...files], row("made", (of) => of.started_unix && date(of.started_unix)),
+        table("", ["", "A", "B"], [["file", ...files], row("started", (of) => of.started_unix && date(of.started_unix)),
           row("processor", (of) => of.machine?.cpu), row("cores", (of) => of.machine?.cores),
           row("kernel", (of) => of.machine?.kernel),
           row("loadgen", (of) => of.version), row("seed", (of) => of.seed), row("command", (of) => of.command)])]],

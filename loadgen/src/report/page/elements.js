@@ -98,6 +98,6 @@ const codes = (caption, of, head = "code") =>
     [name, number(count(value)), number(percent(value / sum(of)))])) : null);
 /** @param {Json[][]} rows names and their percentiles */
 const percentiles = (rows) =>
-  table("A request that was refused, never answered or never sent counts as infinitely slow (never).",
+  table("A request that was rejected, unanswered or not sent counts as infinitely slow (never).",
     ["", ...PERCENTILES.map(([name]) => name), "requests"], rows.map(([name, of]) =>
       [name, ...PERCENTILES.map(([, key]) => number(time(percentile(of, key)))), number(count(of?.count))]));

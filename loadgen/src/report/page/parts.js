@@ -25,7 +25,7 @@ function auditBadge(audit) {
   if (!audit) return { grade: "open", subject, verdict: "not audited", detail: "not part of this run" };
   const [found, payments] = [audit.violation_count, audit.checked?.payments];
   const verdict = found ? `${count(found)} violation${found > 1 ? "s" : ""}` : payments ? "clean" : "no data";
-  return { grade: verdict === "clean" ? "good" : "bad", subject, verdict,
+  return { grade: !found && payments ? "good" : "bad", subject, verdict,
     detail: `${count(payments)} payments checked` };
 }
 
@@ -35,14 +35,14 @@ function auditChapter(audit) {
     .filter(([, value]) => typeof value === "number").map(([name, value]) =>
       [name.replaceAll("_", " "), number(count(value))])) : null);
   return ["Audit", ...(audit ? [
-    h("p", "Everything that the gateways were told, the payment channel's own ledger and the log of every site, held " +
-      "against the rules of money."),
-    audit.violations?.length ? table(`Violations: ${audit.violation_count} in all.`,
+    h("p", "The audit checks that the responses to gateways, the provider's ledger and every site's log " +
+      "agree, and that no money was lost or moved twice."),
+    audit.violations?.length ? table(`Violations: ${audit.violation_count} in total.`,
       ["rule", "what is wrong", "payment"],
       audit.violations.slice(0,
         VIOLATIONS_MAX).map((one) => [graded("bad", `rule ${one.invariant}`), one.detail, one.payment])) : null,
-    figures("Looked at", "count", audit.checked),
-    figures("Money on both sides, minor units", "amount", audit.sums)] : [])];
+    figures("Checked", "count", audit.checked),
+    figures("Totals in the log and at the provider, in minor units", "amount", audit.sums)] : [])];
 }
 
 /**
@@ -55,13 +55,13 @@ function auditChapter(audit) {
  */
 function failuresBadge(failed, any, detail, states) {
   return { grade: any && !failed ? "good" : "open", subject: "Requests",
-    verdict: !any ? "no data" : failed ? `${count(failed)} failed` : "all answered",
-    detail: sum(states) ? `${detail}; ${count(states.FAILED)} answered with a decline` : detail };
+    verdict: !any ? "no data" : failed ? `${count(failed)} failed` : "none failed",
+    detail: sum(states) ? `${detail}; ${count(states.FAILED)} declined` : detail };
 }
 
 /** What the answers said of the money. @param {Json} states */
-const outcomes = (states) => codes("Answers by the state that they told. FAILED is a decline: the switch answered as " +
-  "asked, and no money moved.", states, "state");
+const outcomes = (states) => codes("Responses by payment state. FAILED is a decline: the request was " +
+  "processed, and no money moved.", states, "state");
 
 /**
  * Machine, versions, what the host took away, and the command.
@@ -75,7 +75,7 @@ function originOf(of, host) {
   const rows = [["Processor", cpu], ["Cores", cores], ["Memory", memory && `${(memory / 1024).toFixed(1)} GiB`],
     ["Kernel", kernel],
     ["System", system], ["payswitch", of.payswitch], ["loadgen", of.version], ["Seed", String(of.seed ?? 0)],
-    ["Taken by the host (steal)",
+    ["CPU steal",
       host && (steal == null ? "not known" : `${steal.toFixed(1)} % of ${cpus} processors' time`)],
     ["Stalls of the pacing thread", host && (stalls ? `${stalls.over_1ms} over 1 ms, ${stalls.over_5ms} over 5 ms, ` +
       `${stalls.over_10ms} over 10 ms, worst ${time(stalls.worst_us)}` : "not known")],
@@ -99,8 +99,8 @@ function distribution(all, about) {
   const never = curves.flatMap(([, , points]) => points.filter(([, us]) => us == null).slice(0, 1));
   return figure({
     title: "Latency distribution",
-    caption: "The share of requests on the lower axis was answered within the time on the left. The axis is " +
-      `stretched towards the slowest requests: each nine takes as much room as all before it. ${about}`,
+    caption: "Latency by percentile. The horizontal axis is " +
+      `logarithmic, to show the slowest requests. ${about}`,
     x,
     lines: curves.map(([label, name, , dash], at) => ({ label, colour: name, dash, values: values[at] })),
     text: time,
@@ -108,7 +108,7 @@ function distribution(all, about) {
     places: [0, 0.5, 0.9, 0.99, 0.999, 0.9999, 0.99999, 0.999999, 0.9999999].map(place),
     log: true,
     spans: never.map(([share]) =>
-      ({ from: place(share), text: "from here on: never answered as asked", colour: "bad" })),
+      ({ from: place(share), text: "from here on: failed requests", colour: "bad" })),
   });
 }
 
@@ -162,40 +162,40 @@ function story(line, { warmup_s: warmup, marks = [], windows = [], leaders_befor
   const latencies = [["slowest", "max"], ["p99", "p99"], ["p90", "p90"], ["p50", "p50"]];
   return {
     overTime: [
-      marks.length ? table("", ["from", "until", "what was done"],
+      marks.length ? table("", ["from", "until", "event"],
         marks.map((mark) => [number(millis(mark.at_ms)), number(millis(mark.until_ms)), mark.text])) : null,
       over("Throughput", `Requests per second in intervals of ${millis(line.interval_ms)}: planned by the generator, ` +
-        "and answered as asked at the moment of the answer. A dip followed by a peak is waiting that was caught up; " +
-        "a gap that stays open is lost work.", compact,
-      [{ label: "answered as asked", colour: "c1", values: line.ok.map(rate), fill: "29" },
+        "and succeeded, by time of response. A dip followed by a peak is a backlog that was cleared; " +
+        "a dip without one is lost work.", compact,
+      [{ label: "succeeded", colour: "c1", values: line.ok.map(rate), fill: "29" },
         { label: "planned", colour: "line", values: line.planned.map(rate), dash: [5, 4], width: 1 },
         ...(lost ? [{ label: "failed, by planned time", colour: "bad",
           values: x.map((_, at) => rate(across(line.failed, at))) }] : [])]),
       over("Latency from the planned time",
-        "Each interval's requests by the moment at which they should have left, so that waiting " +
-        `caused by a stall is counted for every request behind it.${lost ? ` ${count(lost)} requests were refused, ` +
-        "never answered or never sent: where they decide a percentile, its line has a gap." : ""}`, time,
+        "Requests are grouped by planned send time, so the delay " +
+        `caused by a stall is counted for every request behind it.${lost ? ` ${count(lost)} requests were rejected, ` +
+        "unanswered or not sent: where a percentile falls on them, its line has a gap." : ""}`, time,
         latencies.map(([label, key]) => ({ label, colour: `p${key.replace("p", "")}`, values: line[`${key}_us`] })),
         true),
     ],
     sites: [
       Object.keys(line.by_site ?? {}).length > 1
-        ? over("Who answered", "Share of the answers by the site that gave them. When a site " +
-        "dies its share falls to nothing and the others take it over; it grows back when its shards return.", percent,
+        ? over("Responses by site", "Each site's share of the responses. When a site " +
+        "fails, the others take over its share until its shards return.", percent,
         stacked(line.by_site, 0, (value, at) => value / (across(line.by_site, at) || 1), "site ")) : null,
       ...unavailability(windows, leaders, marks[0], x.length * seconds, spans, shades),
     ],
     failures: lost ? over("Failures by code",
-      "Requests that were refused, never answered or never sent, by the moment at which they " +
+      "Requests that were rejected, unanswered or not sent, by the time for which they " +
       "were planned.", compact, stacked(line.failed, 4, rate))
-      : h("p", "No request was refused or went without an answer."),
+      : h("p", "No request was rejected or unanswered."),
     generator: h("div.pair",
-      over("In flight", "Most requests without an answer yet, and those that waited for room.", compact,
+      over("In flight", "Peak number of requests awaiting a response, and waiting to be sent.", compact,
         [{ label: "in flight", colour: "c1", values: line.in_flight },
           { label: "waiting to be sent", colour: "c5", values: line.waiting }]),
-      over("Lateness of the generator",
-        "How long after its planned time a request could be sent at all: the generator's own fault, " +
-        "not the switch's.", time, [{ label: "latest", colour: "pmax", values: line.late_max_us },
+      over("Send delay of the generator",
+        "How long after its planned time a request was ready to send. The generator causes this delay, " +
+        "not the switch.", time, [{ label: "longest", colour: "pmax", values: line.late_max_us },
           { label: "p99", colour: "p99", values: line.late_p99_us }], true)),
   };
 }
@@ -227,13 +227,13 @@ function unavailability(windows, leaders, first, end, spans, shades) {
     (most(its.map((one) => one.until_ms)) ?? Infinity) + 100].map((ms) => Math.max(ms, 0) / 1e3);
   return [
     shards.length ? chart("Unavailability by shard",
-      "Each bar is a window in which a shard answered nothing although it was asked, " +
-      "with its length; shards with their leader before the fault. Windows as short as those of the calm before, and " +
+      "Each bar is a period in which a shard had requests but did not respond. " +
+      "Labels show the leader before the fault. Pauses no longer than those before the fault, and " +
       `shards without a longer one, are left out.${shards.length > ROWS_MAX
         ? ` ${shards.length - ROWS_MAX} shards more are not shown.` : ""}${shades}`,
       0, end) : null,
-    until - from < end / 2 ? chart("The takeover, close up",
-      "The same windows around the first fault: from the first request " +
-      "that had to wait to the first answer of the new leader.", from, until) : null,
+    until - from < end / 2 ? chart("Failover in detail",
+      "The same outages around the first fault: from the first request " +
+      "that had to wait to the first response from the new leader.", from, until) : null,
   ];
 }

@@ -29,7 +29,7 @@ const failedShare = (run) => {
 function generatorBadge({ generator: { valid, reason, own_lateness_us: late } = /** @type {Json} */ ({}) }) {
   return { grade: valid ? "good" : "bad", subject: "Generator",
     verdict: reason ? "run is invalid" : valid ? "kept up" : "not known",
-    detail: reason ?? (valid ? `lateness p99 ${time(late?.p99)}` : "") };
+    detail: reason ?? (valid ? `send delay p99 ${time(late?.p99)}` : "") };
 }
 
 /** Absent from the results of drills and of earlier versions. @param {Json} run @returns {Badge[]} */
@@ -70,38 +70,39 @@ function runPage(run) {
   return {
     title: "payswitch under load",
     subtitle: [`${run.closed_loop ? "Closed loop, uncorrected" : `${count(run.offered_rate)} requests/s offered`} ` +
-      `for ${compact(run.duration_s ?? 0)} s`, sites && `answered by ${plural(sites, "site")}`,
+      `for ${compact(run.duration_s ?? 0)} s`, sites && `served by ${plural(sites, "site")}`,
     run.warmup_s && `the first ${compact(run.warmup_s)} s not measured`,
-    run.interrupted && "stopped before its end"].filter(Boolean).join(", "),
+    run.interrupted && "interrupted"].filter(Boolean).join(", "),
     badges: [generatorBadge(run), ...sustainedBadges(run), goalsBadge("Goals", run.goals), audit,
       failuresBadge(failedOf(run), share != null,
-      `${count(run.refused)} refused, ${count(run.unanswered)} unanswered, ${count(run.not_sent)} not sent`, run.by_state)],
-    tiles: [["Answered as asked", `${compact(run.achieved_rate ?? 0)}/s`, `${count(run.ok)} in all`],
+      `${count(run.refused)} rejected, ${count(run.unanswered)} unanswered, ${count(run.not_sent)} not sent`,
+      run.by_state)],
+    tiles: [["Succeeded", `${compact(run.achieved_rate ?? 0)}/s`, `${count(run.ok)} in total`],
       ...[["Latency p50", "p50"], ["Latency p99", "p99"],
         ["Slowest", "max"]].map(([name, key]) => [name, time(percentile(run.latency_us, key)),
-        some ? `${time(percentile(some, key))} of what was admitted` : "from the planned time"]),
-      ["Failed", share == null ? "–" : percent(share), "refused, unanswered, not sent"],
-      ...(longest == null ? [] : [["Longest window", millis(longest), "a shard without an answer"]])],
+        some ? `${time(percentile(some, key))} for admitted requests` : "from the planned time"]),
+      ["Failed", share == null ? "–" : percent(share), "rejected, unanswered, not sent"],
+      ...(longest == null ? [] : [["Longest outage", millis(longest), "of any shard"]])],
     chapters: [
       ["Over time", ...told?.overTime ?? []],
       ["Sites and shards", ...told?.sites ?? []],
       ["Failures and declines", told?.failures, outcomes(run.by_state),
-        codes("Answers by code, the measured span.", run.by_code),
-        codes("Answers that only said where to ask instead; the same request went out again " +
-          `(${count(run.resent)} times in all).`, run.retried_by_code)],
+        codes("Responses by code, during the measured period.", run.by_code),
+        codes("Redirects, after which the request was retried " +
+          `(${count(run.resent)} times in total).`, run.retried_by_code)],
       ["Latency", distribution([["from the planned time", "c1", run.distribution?.planned],
         ["from the planned time, admitted", "c3", some && run.distribution?.admitted],
-        ["raw: from the real send", "c2", run.distribution?.raw, [5, 4]]],
-      some ? "What was refused or never sent counts from the planned time, and in neither of the other two; the " +
-        "distance between those is waiting that a measurement from the real send would hide."
-        : "The distance between the two lines is waiting that a measurement from the real send would hide."),
+        ["raw: from the actual send time", "c2", run.distribution?.raw, [5, 4]]],
+      some ? "Rejected and unsent requests count only in the first line. The " +
+        "gap between the other two is queueing time, which raw latency hides."
+        : "The gap between the two lines is queueing time, which raw latency hides."),
       percentiles([...rows("all", run), ...operations.flatMap(([name, of]) => rows(name, of))]),
-      operations.length > 1 ? table("What was asked for. A conflict is answered as asked when it is refused.",
-        ["operation", "sent", "answered as asked"],
+      operations.length > 1 ? table("Requests by operation. A deliberate conflict succeeds if it is rejected.",
+        ["operation", "sent", "succeeded"],
         operations.map(([name, of]) => [name, number(count(of.sent)), number(count(of.ok))])) : null],
       backlogChapter(run),
       ["The generator", told?.generator, h("p", `The generator used ${(run.cpu_s ?? 0).toFixed(2)} CPU seconds, ` +
-        `${(run.cpu_us_per_request ?? 0).toFixed(2)} µs for each request. Its own lateness: p50 ${time(late?.p50)}, ` +
+        `${(run.cpu_us_per_request ?? 0).toFixed(2)} µs for each request. Its send delay: p50 ${time(late?.p50)}, ` +
         `p99 ${time(late?.p99)}, at most ${time(late?.max)}.`)],
       ["Goals", goals("goal", run.goals)], auditChapter(run.audit), originOf(run, run.host ?? {})],
     origin: run,
@@ -147,7 +148,7 @@ function verdictBadge(drill) {
   const missed = drill.targets?.find((target) => !target.met);
   const [verdict, detail] = hasPassed(drill) ? ["passed", ""]
     : drill.audit?.violation_count ? ["failed", "the audit found violations"]
-      : drill.ended != null ? ["broke off", drill.ended.split("\n")[0]]
+      : drill.ended != null ? ["aborted", drill.ended.split("\n")[0]]
         : missed ? ["missed", `${missed.target}, measured ${missed.measured}`]
           : ["failed", "no data: nothing was audited"];
   return { grade: hasPassed(drill) ? "good" : "bad", subject: "Drill", verdict, detail };
@@ -182,38 +183,38 @@ function drillPage(drill) {
   const { p50, p99, max, count: hit } = gaps(drill);
   const states = statesOf(repetitions);
   const phases = [["before the fault", "before", "c1"], ["during it", "during", "c5"],
-    ["after its repair", "after", "c3"]];
+    ["after recovery", "after", "c3"]];
   return {
     title: `Drill: ${drill.drill}`,
-    subtitle: `${about ? about[0].toUpperCase() + about.slice(1) : "Something was broken"}; ` +
+    subtitle: `${about ? about[0].toUpperCase() + about.slice(1) : "A fault was injected"}; ` +
       `${repetitions.length === 1 ? "once" : `${repetitions.length} times`}, ` +
       `under ${count(drill.load_rate)} requests/s to ${count(drill.sites)} sites.`,
     badges: [verdictBadge(drill), goalsBadge("Targets", drill.targets), drillAudit(drill),
       { grade: late == null ? "open" : late <= LATE_MS ? "good" : "bad", subject: "Generator",
         verdict: late == null ? "no data" : late <= LATE_MS ? "kept up" : "was late",
-        detail: late == null ? "" : `lateness p99 ${millis(late)}` },
+        detail: late == null ? "" : `send delay p99 ${millis(late)}` },
       failuresBadge(sum(drill.errors_by_code), repetitions.length,
-        `${count(drill.errors_elsewhere)} of shards led elsewhere`, states)],
+        `${count(drill.errors_elsewhere)} on unaffected shards`, states)],
     tiles: [
-      ...(hit ? [["Unavailable p50", millis(p50), `of ${hit} shards hit`],
-        ["Unavailable p99", millis(p99), "of the same"],
-        ["Unavailable at most", millis(max), "of the same"]] : []),
+      ...(hit ? [["Unavailable p50", millis(p50), `of ${hit} affected shards`],
+        ["Unavailable p99", millis(p99), "of the same shards"],
+        ["Unavailable at most", millis(max), "of the same shards"]] : []),
       ...(drill.losses ? [
         ["Payments lost", lossTotal(drill, "lost"), `with ${lossTotal(drill, "in_flight")} in flight`],
         ["Reversed approvals", count(drill.reversed_approvals), "charged, then returned"]] : []),
       ...(latency ? [["p99 during the fault", time(percentile(latency.during, "p99")),
         `before: ${time(percentile(latency.before, "p99"))}`]] : []),
-      ...(level == null ? [] : [["Site caught up", millis(level), "after it was healed, at most"]])],
+      ...(level == null ? [] : [["Site caught up", millis(level), "longest time after the fault ended"]])],
     chapters: [
-      ["Broken off before its end", ended == null ? null : h("pre", h("code", ended))],
+      ["Why the drill was aborted", ended == null ? null : h("pre", h("code", ended))],
       ["Payments lost", drill.losses ? lossesTable(drill.losses) : null],
       ["Over time", told && repetitions.length > 1
         ? h("p", `Repetition ${repetitions.indexOf(shown) + 1} of ${repetitions.length}, the one ` +
-        "with the longest window.") : null, ...told?.overTime ?? []],
-      ["The takeover", ...told?.sites ?? [], told && !shown.windows?.length
-        ? h("p", "No shard went without an answer for longer than in the calm before the fault.") : null],
+        "with the longest outage.") : null, ...told?.overTime ?? []],
+      ["Failover", ...told?.sites ?? [], told && !shown.windows?.length
+        ? h("p", "No shard paused for longer than it did before the fault.") : null],
       ["Failures and declines", told?.failures, outcomes(states),
-        codes("Failed requests of all repetitions, by what they ended with.", drill.errors_by_code)],
+        codes("Failed requests of all repetitions, by error code.", drill.errors_by_code)],
       ["Latency", distribution(phases.map(([label, key, name]) => [label, name, drill.distribution?.[key]]),
         "From the planned time, over all " +
         "repetitions."), latency ? percentiles(phases.map(([label, key]) => [label, latency[key]])) : null],
@@ -229,8 +230,8 @@ function drillPage(drill) {
 function repetitionsTable(all) {
   const more = all.length - REPETITIONS_MAX;
   return table(more > 0 ? `${more} more are not listed.` : "",
-    ["no.", "site", "unavailable p50", "at most", "caught up", "lost", "failed", "elsewhere", "unsettled",
-      "sent again"],
+    ["no.", "site", "unavailable p50", "at most", "caught up", "lost", "failed", "on unaffected shards", "not final",
+      "retried"],
     all.slice(0, REPETITIONS_MAX).map((one, at) => [number(String(at + 1)), (one.victims ?? []).join(", "),
       ...[rank((one.unavailability_ms ?? []).map(({ ms }) => ms), 0.5), worst(one),
         most(one.level_ms ?? [])].map((ms) => number(millis(ms))),
@@ -252,12 +253,12 @@ function summaryPage(drills) {
   };
   return {
     title: "payswitch drills",
-    subtitle: "Real clusters under load, broken on purpose, healed and audited.",
+    subtitle: "Real clusters under load, with injected faults, audited after recovery.",
     badges: [of("Drills passed", drills.filter(hasPassed).length),
       of("Audits clean", drills.filter((drill) => drillAudit(drill).grade === "good").length)],
     tiles: [],
-    chapters: [["All drills", table("Unavailable: longest stretch without an answer of a shard that the fault hit.",
-      ["drill", "verdict", "audit", "unavailable p50", "at most", "lost", "failed", "times"], drills.map(row))],
+    chapters: [["All drills", table("Unavailable: the longest time that an affected shard did not respond.",
+      ["drill", "verdict", "audit", "unavailable p50", "at most", "lost", "failed", "repetitions"], drills.map(row))],
     ...drills.map((drill) => {
       const { subtitle, badges: all, tiles: figures, chapters } = drillPage(drill);
       return /** @type {Chapter} */ ([drill.drill, h("p", subtitle), badges(all), tiles(figures),
@@ -289,10 +290,10 @@ function unanswered({ rate, ended, generator_limited: limited, sites_full: full 
   // Other versions do not say how it ended.
   return rate != null ? undefined : {
     generator_limited: "the generator was the bottleneck twice, not the switch",
-    sites_full: "the sites had no room left for payments",
+    sites_full: "the sites ran out of space for payments",
     stopped: "the search was stopped",
     failed: "the search failed before its end",
-    tries_spent: "no rate was confirmed before the runs were used up",
+    tries_spent: "no rate was confirmed within the allowed number of runs",
   }[ended ?? (limited ? "generator_limited" : full ? "sites_full" : "")];
 }
 
@@ -306,7 +307,7 @@ function searchBadge(search) {
   if (!reason) return { grade: "bad", subject, verdict: "none found", detail: `${steps.length} rates tried` };
   const kept = most(steps.map((step) => (step.kept ? step.rate : null)));
   return { grade: "bad", subject, verdict: "not known", detail: `${reason}; ${plural(steps.length, "run")}, ${
-    kept == null ? "none kept the goals" : `${count(kept)}/s kept the goals, unconfirmed`}` };
+    kept == null ? "none met the goals" : `${count(kept)}/s met the goals, unconfirmed`}` };
 }
 
 /**
@@ -324,8 +325,8 @@ function overLoad(title, lines) {
     steps.filter((step) => !step.kept));
   return figure({
     title,
-    caption: "Each place is one run at its offered rate; latency counts from the planned time. A percentile that " +
-      "failed requests decide leaves a gap. Runs that missed a goal stand at an upright line.",
+    caption: "Each point is one run at its offered rate; latency counts from the planned time. A percentile that " +
+      "falls on failed requests leaves a gap. Vertical lines mark runs that missed a goal.",
     x,
     lines: lines.map(([label, name], at) => ({ label, colour: name, values: values[at] })),
     text: time,
@@ -338,27 +339,28 @@ function overLoad(title, lines) {
 /** @param {Json} search @returns {Page} */
 function searchPage(search) {
   const [rate, of] = [found(search), slowest(search)];
-  const row = ({ rate: offered, report, reason, kept, confirmation }) => {
-    const silent = ["generator", "the sites are full"].includes(reason);
+  const row = ({ rate: offered, report, reason, kept, confirmation, inconclusive }) => {
+    // Results of 0.3.0 and earlier have only the reason.
+    const silent = inconclusive ?? ["generator", "the sites are full"].includes(reason);
     return [number(count(offered)), number(count(report.achieved_rate)),
       ...["p50", "p99", "max"].map((key) => number(time(percentile(report.latency_us, key)))),
       number(count(report.not_sent)),
       number(time(report.generator?.own_lateness_us?.p99)),
-      kept ? graded("good", confirmation ? "kept, a confirmation" : "kept")
-        : graded(silent ? "open" : "bad", `${silent ? "says nothing" : "missed"}: ${reason}`)];
+      kept ? graded("good", confirmation ? "met (confirmation)" : "met")
+        : graded(silent ? "open" : "bad", `${silent ? "inconclusive" : "missed"}: ${reason}`)];
   };
   return {
     title: "Search",
-    subtitle: `The highest rate that keeps ${search.goals.join(", ")}`,
+    subtitle: `The highest rate that meets ${search.goals.join(", ")}`,
     badges: [searchBadge(search)],
-    tiles: rate == null ? [] : [["Highest rate", `${compact(rate)}/s`, "answered in the least of its confirmations"],
+    tiles: rate == null ? [] : [["Highest rate", `${compact(rate)}/s`, "lowest of its confirmation runs"],
       ...[["Latency p50", "p50"], ["Latency p99", "p99"], ["Slowest", "max"]].map(([name, key]) =>
         [name, time(percentile(of, key)), "of its slowest confirmation"])],
     chapters: [
       ["Latency over load", search.steps.length ? overLoad("Latency over load",
         [["p50", "c1", search, "p50"], ["p99", "c2", search, "p99"], ["p99.9", "c3", search, "p999"]]) : null],
-      ["Rates in the order tried", table("The last column but one is the generator's own lateness.",
-        ["offered/s", "answered/s", "p50", "p99", "slowest", "not sent", "late p99", "goals"], search.steps.map(row))],
+      ["Rates in the order tried", table("Late p99 is the generator's own send delay.",
+        ["offered/s", "succeeded/s", "p50", "p99", "slowest", "not sent", "late p99", "goals"], search.steps.map(row))],
       originOf(search)],
     origin: search,
   };
