@@ -91,6 +91,7 @@ def merchants(api: Api) -> None:
     api.post("/v1/merchant/events", NEW | {"external_refunds": True})
     api.post("/v1/merchant/h5", NEW | {"wallet": "alipay", "enabled": False})
     api.post("/v1/merchant/name", NEW | {"name": "Tea"})
+    api.post("/v1/merchants/names", {"ids": [NEW["mch"], "nobody"]})
     api.post("/v1/limit", NEW | {"daily_cap": 5, "currency": "CNY", "for_ms": 60_000})
     token = api.post("/v1/merchant/token/create", NEW | {"label": "till"})
     api.post("/v1/merchant/token/revoke", NEW | {"id": token["token_id"]})
@@ -142,7 +143,8 @@ def payments(api: Api) -> None:
         api.post(f"/v1/{path}", payment | {"success": True, "note": "T-2"}, status=409)
     for path in ("story", "explain", "answers", "books/refunds", "books/receipt"):
         api.get(f"/v1/{path}", payment)
-    api.get("/v1/lookup", {"q": number})
+    hits = api.get("/v1/lookup", {"q": number})["hits"]
+    api.post("/v1/payments/refunded", {"ids": [hit["transaction_id"] for hit in hits]})
     api.get("/v1/lookup/part", {"number": number})
     api.post("/v1/route", SHOP | {"amount": 1, "currency": "CNY", "method": "QR_CODE", "scene": "WEB"})
     api.post("/v1/events/resend", NEW)

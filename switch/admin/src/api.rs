@@ -1,6 +1,7 @@
 //! Bodies of the admin API, shared by server and command line.
 
 mod alipay;
+mod batch;
 mod bills;
 mod codes;
 mod drain;
@@ -27,6 +28,7 @@ mod story;
 mod webhooks;
 
 pub use alipay::*;
+pub use batch::*;
 pub use bills::*;
 pub use codes::*;
 pub use drain::*;

@@ -19,7 +19,7 @@ use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Owner, Settings};
 use crate::metrics::Metrics;
 use bytes::Bytes;
-use protocol::id::{MchId, OutTradeNo, ShortText};
+use protocol::id::{MchId, OutTradeNo, ShortText, TransactionId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +42,8 @@ pub enum Work {
 pub struct MerchantSearch {
     /// Part of the id, the name or an own account, in any case; may be empty.
     pub text: String,
+    /// The text must match in full.
+    pub exact: bool,
     /// Only those with this status.
     pub status: Option<StatusSpec>,
     /// Only those whose id follows this one.
@@ -122,6 +124,12 @@ pub trait Control: Send + Sync + 'static {
 
     /// A page of merchants, as this site knows them.
     fn merchants(&self, search: MerchantSearch) -> Answer<MerchantPage>;
+
+    /// The names of those merchants that this site knows; empty if one has none.
+    fn merchant_names(&self, ids: Vec<MchId>) -> Answer<Vec<(MchId, String)>>;
+
+    /// The refunded amounts of those payments that this site knows.
+    fn refunded(&self, ids: Vec<TransactionId>) -> Answer<Vec<(TransactionId, i64)>>;
 
     /// Executes a command through the log. The answer describes the effect and comes when the
     /// command's record is durable.

@@ -70,12 +70,22 @@ pub(super) async fn list(State(site): Site, query: Query) -> Routed {
     let limit = query.limit().ok().filter(|limit| *limit <= MERCHANTS_MAX);
     let limit =
         limit.ok_or_else(|| Refusal::bad_request(format!("limit: 1 to {MERCHANTS_MAX}")))?;
-    let pasted = given("q")?.unwrap_or_default();
-    // A text in which no word is left is sought as it is, and finds nobody.
-    let text = words(&pasted).map_or_else(|_| pasted.trim().to_owned(), |words| words.concat());
+    let text = given("q")?.unwrap_or_default().trim().to_owned();
+    let exact = query.flag("exact")?.unwrap_or(false);
     let after = given("after")?.as_deref().map(mch_id).transpose()?;
-    let search = MerchantSearch { text, status, after, limit };
-    Ok(json(&wait(site.control.merchants(search)).await?))
+    let search = MerchantSearch { text, exact, status, after, limit };
+    let page = wait(site.control.merchants(search.clone())).await?;
+    let Some(text) = pasted_id(&search.text).filter(|_| page.total == 0 && !exact) else {
+        return Ok(json(&page));
+    };
+    Ok(json(&wait(site.control.merchants(MerchantSearch { text, ..search })).await?))
+}
+
+/// The ID or account in a text such as `商户号：1900 0001`. The digit in `7号店` is neither.
+fn pasted_id(text: &str) -> Option<String> {
+    let id = words(text).ok()?.concat();
+    let has_chinese = text.contains(|it| ('\u{4e00}'..='\u{9fff}').contains(&it));
+    (id != text && (id.len() > 4 || !has_chinese || text.contains([':', '：']))).then_some(id)
 }
 
 pub(super) async fn put(

@@ -13,7 +13,7 @@ use crate::init::{InitOptions, init};
 use crate::metrics::Metrics;
 use crate::secret::Kek;
 use crate::tls::{AdminTls, Credentials};
-use protocol::id::{MchId, OutTradeNo, ShortText};
+use protocol::id::{MchId, OutTradeNo, ShortText, TransactionId};
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -172,6 +172,14 @@ impl Control for MadeUp {
 
     fn merchants(&self, _: MerchantSearch) -> Answer<MerchantPage> {
         now(Ok(MerchantPage::default()))
+    }
+
+    fn merchant_names(&self, _: Vec<MchId>) -> Answer<Vec<(MchId, String)>> {
+        now(Ok(Vec::new()))
+    }
+
+    fn refunded(&self, _: Vec<TransactionId>) -> Answer<Vec<(TransactionId, i64)>> {
+        now(Ok(Vec::new()))
     }
 
     fn find(&self, _: super::Sought, _: Option<BTreeSet<u16>>, _: usize) -> Answer<Vec<Hit>> {

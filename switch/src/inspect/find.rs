@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use protocol::channel::{is_part_of_card_ref, order_digest};
 use protocol::code::OrderState;
-use protocol::id::ShortText;
+use protocol::id::{ShortText, TransactionId};
 
 use super::engines::Engines;
 use crate::admin::Sought;
@@ -106,6 +106,29 @@ async fn by_id(
     let Some(id) = sought.transaction_id().filter(|id| shards.contains(&id.shard())) else {
         return Ok(None);
     };
+    view(engines, id).await
+}
+
+/// The refunded amounts of those payments that this site knows.
+///
+/// # Errors
+/// The history cannot be read.
+pub async fn refunded(
+    engines: Engines,
+    ids: Vec<TransactionId>,
+) -> Result<Vec<(TransactionId, i64)>, ControlError> {
+    let mut amounts = Vec::with_capacity(ids.len());
+    for id in ids {
+        if id.shard() < engines.shards
+            && let Some(view) = view(&engines, id).await?
+        {
+            amounts.push((id, view.refunded));
+        }
+    }
+    Ok(amounts)
+}
+
+async fn view(engines: &Engines, id: TransactionId) -> Result<Option<OrderView>, ControlError> {
     let sequence = engines.look(id.shard(), move |engine| engine.sequence_by_id(id)).await?;
     let Some(sequence) = sequence else { return Ok(None) };
     let look = move |engine: &Engine| engine.view(sequence);

@@ -1,5 +1,6 @@
 //! Searches the merchants, and shows one with its accounts and today's use.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::id::MchId;
@@ -46,14 +47,62 @@ pub async fn page(engines: Engines, search: MerchantSearch) -> Result<MerchantPa
 }
 
 fn found(engine: &Engine, first: usize, search: &MerchantSearch) -> Vec<MchId> {
-    let part = search.text.as_bytes();
+    let part: String = folded(&search.text).collect();
     let has_status =
         |merchant: &Merchant| search.status.is_none_or(|it| it == merchant.status_now().into());
-    let has_part = |text: &str| {
-        part.is_empty()
-            || text.as_bytes().windows(part.len()).any(|it| it.eq_ignore_ascii_case(part))
+    let has_part = |text: &str| match search.exact {
+        true => folded(text).eq(part.chars()),
+        false => contains(text, &part),
     };
     engine.merchant_ids(first..first + PER_LOOK, has_status, has_part)
+}
+
+/// Ignores case, and the full-width forms that Chinese input methods type.
+fn folded(text: &str) -> impl Iterator<Item = char> {
+    text.chars().map(|character| match character {
+        '\u{ff01}'..='\u{ff5e}' => {
+            char::from((u32::from(character) - 0xfee0) as u8).to_ascii_lowercase()
+        }
+        '\u{3000}' => ' ',
+        // Chinese has no case, and the table lookup would dominate the scan.
+        '\u{4e00}'..='\u{9fff}' => character,
+        _ => character.to_lowercase().next().unwrap_or(character),
+    })
+}
+
+/// `part` is already folded.
+fn contains(text: &str, part: &str) -> bool {
+    if text.is_ascii() {
+        let is_part = |window: &[u8]| window.eq_ignore_ascii_case(part.as_bytes());
+        return part.is_empty() || text.as_bytes().windows(part.len()).any(is_part);
+    }
+    text.char_indices().any(|(at, _)| {
+        let mut rest = folded(&text[at..]);
+        part.chars().all(|wanted| rest.next() == Some(wanted))
+    })
+}
+
+/// The names of those merchants that exist; empty if one has none.
+///
+/// # Errors
+/// The site stops.
+pub async fn names(
+    engines: Engines,
+    ids: Vec<MchId>,
+) -> Result<Vec<(MchId, String)>, ControlError> {
+    let mut by_shard = BTreeMap::<u16, Vec<MchId>>::new();
+    for id in ids {
+        by_shard.entry(id.shard(engines.shards)).or_default().push(id);
+    }
+    let mut names = Vec::new();
+    for (shard, ids) in by_shard {
+        let look = move |engine: &Engine| -> Vec<_> {
+            let known = ids.iter().filter_map(|id| engine.merchant(id));
+            known.map(|it| (it.mch_id, it.name().unwrap_or_default().to_owned())).collect()
+        };
+        names.extend(engines.look(shard, look).await?);
+    }
+    Ok(names)
 }
 
 /// Keeps the ids of the page, in any order. Returns its last one if more follow.
@@ -97,8 +146,13 @@ mod tests {
     #[test]
     fn pages_hold_every_id_once_in_the_order_of_its_text() {
         let all = ["b", "a10", "B", "a2", "a", "c"].map(|id| MchId::parse(id.as_bytes()).unwrap());
-        let mut search =
-            MerchantSearch { text: String::new(), status: None, after: None, limit: 2 };
+        let mut search = MerchantSearch {
+            text: String::new(),
+            exact: false,
+            status: None,
+            after: None,
+            limit: 2,
+        };
         let mut pages = Vec::new();
         loop {
             let mut ids = all.to_vec();

@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use protocol::id::{MchId, OutTradeNo, ShortText};
+use protocol::id::{MchId, OutTradeNo, ShortText, TransactionId};
 use tokio::sync::{mpsc, oneshot};
 
 use super::backup::RowReader;
@@ -544,6 +544,10 @@ impl Control for NodeControl {
         later(crate::inspect::kek::usage(self.engines(), self.keys.split()))
     }
 
+    fn merchant_names(&self, ids: Vec<MchId>) -> Answer<Vec<(MchId, String)>> {
+        later(merchants::names(self.engines(), ids))
+    }
+
     fn merchants(&self, search: MerchantSearch) -> Answer<MerchantPage> {
         later(merchants::page(self.engines(), search))
     }
@@ -698,6 +702,10 @@ impl Control for NodeControl {
             let found = engines.look(shard, move |engine| engine.webhook_state(&mch_id)).await?;
             found.ok_or(ControlError::NotFound)
         })
+    }
+
+    fn refunded(&self, ids: Vec<TransactionId>) -> Answer<Vec<(TransactionId, i64)>> {
+        later(find::refunded(self.engines(), ids))
     }
 
     fn find(&self, sought: Sought, only: Option<BTreeSet<u16>>, limit: usize) -> Answer<Vec<Hit>> {

@@ -17,8 +17,16 @@ use std::sync::Arc;
 use SessionRole::{Operator, Viewer};
 
 /// The `POST`s that change nothing. A new one belongs here only if a viewer may send it.
-const HARMLESS_POSTS: [&str; 6] =
-    ["/v1/session/link", LOGINS[0], LOGINS[1], LOGINS[2], "/v1/route", "/v1/books/tallies"];
+const HARMLESS_POSTS: [&str; 8] = [
+    "/v1/session/link",
+    LOGINS[0],
+    LOGINS[1],
+    LOGINS[2],
+    "/v1/route",
+    "/v1/books/tallies",
+    "/v1/merchants/names",
+    "/v1/payments/refunded",
+];
 const LOGINS: [&str; 3] = ["/v1/session", "/v1/session/challenge", "/v1/session/passkey"];
 
 #[derive(Clone, Copy, Debug)]

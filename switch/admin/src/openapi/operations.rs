@@ -64,8 +64,9 @@ fn merchants() -> Vec<Operation> {
     vec![
         get::<MerchantInUse>("/v1/merchant", "Get a merchant").query("mch"),
         get::<MerchantPage>("/v1/merchants", "List merchants")
-            .query("q? status? after?")
+            .query("q? exact:boolean? status? after?")
             .query(LIMIT),
+        post::<NamesRequest, MerchantNames>("/v1/merchants/names", "Get merchants' names"),
         post::<CreateRequest, MerchantCreated>("/v1/merchant/create", "Onboard a merchant"),
         post::<MerchantSpec, Done>("/v1/merchant", "Create or replace an entry").query(put),
         post::<MerchantsRequest, Vec<EntryAnswer>>("/v1/merchants", "Create or replace entries")
@@ -113,6 +114,7 @@ fn payments() -> Vec<Operation> {
         get::<Vec<Hit>>("/v1/lookup/part", "Find payments at this site")
             .query("number mch?")
             .query(PART),
+        post::<RefundedRequest, RefundedAmounts>("/v1/payments/refunded", "Get refunded amounts"),
         get::<Explain>("/v1/story", "Get a payment's timeline").query(PAYMENT),
         get::<Explain>("/v1/explain", "Get a payment's timeline at its leader").query(PAYMENT),
         get::<Vec<ServiceAnswer>>("/v1/answers", "List recent provider responses").query(PAYMENT),

@@ -6,6 +6,7 @@ import { Failure, get, watch } from "./api.js";
 import { clock, day_of, day_text, offset_on, parse_amount } from "./format.js";
 import { t } from "./language.js";
 import { channels } from "./live.js";
+import { merchant_field } from "./names.js";
 import { field, notice, select, tabs } from "./parts.js";
 import { redraw } from "./redraw.js";
 import { KINDS, METHODS, STATES } from "./words.js";
@@ -18,6 +19,8 @@ export const OPEN = ["open", "PROCESSING", "WAIT_PAYER", "MANUAL"];
 const RARE = ["kind", "method", "currency", "moved_min", "moved_max", "amount_min", "amount_max", "account", "utc_offset"];
 /** Read once: fields that moved would lose what was typed. */
 const IS_NARROW = matchMedia("(max-width: 600px)").matches;
+/** How far a remembered time may be off. */
+const ABOUT_MS = 1_800_000;
 const PAGE_LINES = 50;
 /** A list stops searching after so many answers, until somebody asks for more. */
 const ANSWERS_MAX = 10;
@@ -27,7 +30,8 @@ const LATE_MS = 60_000;
 const days_ago = (/** @type {number} */ days) => day_of(Date.now(), days);
 
 /** The first and last day of a view: seven days, unless its address says otherwise. @param {Query} query */
-export function span({ from, to, state }) {
+export function span({ from, to, state, time }) {
+  if (time) return { from: from || to || days_ago(0), to: to || from || days_ago(0) };
   if (OPEN.includes(state)) return { from, to };
   const last = to || days_ago(0), end = new Date(`${last}T12:00`).getTime();
   return { from: from || (Number.isNaN(end) ? last : day_of(end, 6)), to: last };
@@ -36,6 +40,7 @@ export function span({ from, to, state }) {
 /** @param {Query} query */
 export function span_text(query) {
   const { from, to } = span(query);
+  if (query.time) return t("within 30 minutes of {time} on {day}", { time: query.time, day: day_text(to) });
   if (!from || !to) return from ? t("from {first}", { first: day_text(from) }) : to ? t("until {last}", { last: day_text(to) }) : t("of any day");
   return from === to ? t("on {day}", { day: day_text(from) }) : t("from {first} to {last}", { first: day_text(from), last: day_text(to) });
 }
@@ -46,6 +51,15 @@ export const as_of_text = as_of => (as_of ? t(", as of {time}", { time: clock(as
 /** The offset from UTC by which a view's days begin. @param {Query} query */
 export const offset_of = query => query.utc_offset || offset_on(span(query).to || days_ago(0));
 
+/** The hour around a view's time. The site applies the time zone. @param {Query} query */
+function around(query) {
+  const { from, to } = span(query), at_ms = Date.parse(`${to}T${query.time.normalize("NFKC").padStart(5, "0")}Z`);
+  if (from !== to) throw new Failure("input", t("To search by time, choose a single day"));
+  if (Number.isNaN(at_ms)) throw new Failure("input", t("Enter a valid day, and a time like 14:30"));
+  const local = (/** @type {number} */ ms) => new Date(ms).toISOString().slice(0, 16);
+  return { from: local(at_ms - ABOUT_MS), to: local(at_ms + ABOUT_MS + 60_000) };
+}
+
 /** The books' parameters for a view's address. @param {Query} query @returns {Parameters} */
 export function parameters(query) {
   const { mch, kind, state, channel, account, method, tag, tag_value } = query;
@@ -53,8 +67,11 @@ export function parameters(query) {
   if (!tag !== !tag_value) throw new Failure("input", t("To filter by a tag, give both its name and its value"));
   const [amount_min, amount_max, moved_min, moved_max] = [query.amount_min, query.amount_max, query.moved_min, query.moved_max]
     .map(text => text && parse_amount(text, currency));
+  // Without a currency, an amount has two decimals.
+  const amount = query.amount && parse_amount(query.amount, currency || "CNY"), exact = query.amount ? { amount_min: amount, amount_max: amount } : {};
   const tagged = tag ? { [`tag.${tag}`]: tag_value } : {};
-  return { ...span(query), utc_offset: offset_of(query), mch, kind, state, channel, account, method, currency, amount_min, amount_max, moved_min, moved_max, ...tagged };
+  return { ...(query.time ? around(query) : span(query)), utc_offset: offset_of(query), mch, kind, state, channel, account, method, currency,
+    amount_min, amount_max, moved_min, moved_max, ...exact, ...tagged };
 }
 
 /** A name for a file of a view. @param {string} what @param {Query} query */
@@ -99,7 +116,8 @@ export function filters(page, query) {
   };
   const chosen = (/** @type {Event} */ { target }) => target instanceof HTMLSelectElement && target.form?.requestSubmit();
   const common = html`${field(t("From"), "from", { value: shown.from, type: "date" })}${field(t("To"), "to", { value: shown.to, type: "date" })}
-    ${text(t("Merchant"), "mch", t("Any"))}
+    ${merchant_field(query.mch)}
+    ${page === "payments" ? html`${text(t("Order amount"), "amount", "25.80")}${text(t("At about"), "time", "14:30")}` : nothing}
     ${page === "payments" ? select(t("State"), "state", [["", t("Any finished")], ...states, ["open", t("Not finished")]], query.state) : nothing}
     ${any(t("Channel"), "channel", channels().map(({ number, name }) => [`${number}`, name]))}
     ${text(t("Tag"), "tag", t("such as store"))}${text(t("Tag's value"), "tag_value")}`;
@@ -127,8 +145,9 @@ export const gaps = ({ as_of, tags_missing }, asked_ms) => html`
  * A list of the books, newest first. An answer may be short or empty: only one without `next` ends the list.
  * @template T
  * @param {AbortSignal} signal @param {"lines" | "changes"} what @param {() => Parameters} asked
+ * @param {(rows: T[]) => Promise<T[]>} complete Adds what the books do not have.
  */
-export function paged(signal, what, asked) {
+export function paged(signal, what, asked, complete = async rows => rows) {
   /** @type {{ rows: T[], next?: string, as_of?: number, tags_missing?: boolean, searched_back_to?: number }} */
   let list = { rows: [] };
   let is_busy = false;
@@ -139,7 +158,7 @@ export function paged(signal, what, asked) {
       const wanted = list.rows.length + PAGE_LINES;
       for (let answers = 0; answers < ANSWERS_MAX; answers++) {
         const page = await get(`/v1/books/${what}`, { ...asked(), limit: wanted - list.rows.length, after: list.next }, signal);
-        const [rows, tags_missing] = [[...list.rows, ...page[what]], list.tags_missing || page.tags_missing];
+        const [rows, tags_missing] = [[...list.rows, ...await complete(page[what])], list.tags_missing || page.tags_missing];
         list = { rows, next: page.next, as_of: list.as_of ?? page.as_of, tags_missing, searched_back_to: page.searched_back_to };
         if (!list.next || rows.length >= wanted) break;
       }

@@ -6,6 +6,7 @@ import { Failure, get, post, site_now, watch } from "./api.js";
 import { ask } from "./dialog.js";
 import { count, minute, money, parse_amount } from "./format.js";
 import { t } from "./language.js";
+import { merchant_label } from "./names.js";
 import { Download, aside, badge, card, change_button, field, heading, items, loaded, print_button, select, succeeded, written } from "./parts.js";
 
 /** @import { Page, Query, Visit } from "./address.js" */
@@ -40,7 +41,7 @@ const parse_tags = text => Object.fromEntries(text.split(/[,，]/).map(pair => {
 
 /** @param {string} mch @param {() => void} after */
 const create = (mch, after) => ask({
-  title: t("New collection code for {mch}", { mch }),
+  title: t("New collection code for {mch}", { mch: merchant_label(mch) }),
   body: form,
   action: t("Create"),
   run: async ({ store, kind, amount, tags }) =>

@@ -24,6 +24,8 @@ const COUNTED = {
 
 export const ZONE = DATE.resolvedOptions().timeZone;
 
+/** @param {string} code */
+export const is_currency = code => DECIMALS.has(code);
 /** @param {number | bigint} value */
 export const number = value => GROUPED.format(value);
 /** @param {number | bigint} how_many @param {keyof typeof COUNTED} noun */

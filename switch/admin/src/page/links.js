@@ -6,6 +6,7 @@ import { post } from "./api.js";
 import { ask } from "./dialog.js";
 import { count, minute, money, parse_amount } from "./format.js";
 import { t } from "./language.js";
+import { merchant_label } from "./names.js";
 import { card, change_button, copyable, facts, field, select } from "./parts.js";
 
 /** @typedef {{ id: string, url: string, svg: string, expires_ms: number }} Link */
@@ -25,7 +26,7 @@ const details = ({ id, url, svg, expires_ms }, amount) => html`<img class="link-
 
 /** @param {string} mch */
 const create = mch => ask({
-  title: t("New payment link for {mch}", { mch }),
+  title: t("New payment link for {mch}", { mch: merchant_label(mch) }),
   body: form,
   action: t("Create"),
   run: async ({ amount: typed, subject, store, hours }) => {

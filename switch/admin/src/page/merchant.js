@@ -9,6 +9,7 @@ import { ask } from "./dialog.js";
 import { count, minute, moment, money, number, parse_amount, percent, sentence, ungrouped } from "./format.js";
 import { by_code, rich, t } from "./language.js";
 import { links_card } from "./links.js";
+import { merchant_label, remember } from "./names.js";
 import { aside, card, change_button, empty, facts, field, heading, loaded, meter, notice, select, state, succeeded, table, translated, written } from "./parts.js";
 import { external_events_card } from "./returned.js";
 import { WATCHER, risk_card } from "./risk.js";
@@ -59,7 +60,7 @@ function change_limit(merchant, limit, after) {
   const label = limit.key in RATES ? t("New value") : limit.currency ? t("New value in {currency}; 0 for no limit", { currency: limit.currency })
     : t("New value in minor units, such as fen or cents; 0 for no limit");
   ask({
-    title: t("Change a limit of {id}", { id: merchant.id }),
+    title: t("Change a limit of {id}", { id: merchant_label(merchant.id) }),
     body: () => html`<p>${rich("{limit}: now {value}.", { limit: limit_name(limit), value: html`<b>${now}</b>` })}</p>
       ${field(label, "value", { required: true, mode: "decimal" })}
       ${select(t("For how long"), "span", [...DURATIONS, ["0", t("Until somebody changes it")]], "3600000")}`,
@@ -81,7 +82,7 @@ function change_limit(merchant, limit, after) {
 /** @param {Merchant} merchant @param {boolean} suspended @param {() => void} after */
 function suspend({ id }, suspended, after) {
   ask({
-    title: suspended ? t("Suspend merchant {id}?", { id }) : t("Resume merchant {id}?", { id }),
+    title: suspended ? t("Suspend merchant {id}?", { id: merchant_label(id) }) : t("Resume merchant {id}?", { id: merchant_label(id) }),
     body: () => html`<p>${suspended ? t("Its new payments are rejected until somebody resumes it. Open payments finish, and it can still refund.") : t("It can take new payments again at once.")}</p>
       ${field(suspended ? t("Why, such as a ticket's number") : t("Why (optional)"), "note", { required: suspended, max: NOTE_MAX })}`,
     action: suspended ? t("Suspend {id}", { id }) : t("Resume {id}", { id }),
@@ -178,11 +179,15 @@ function cards(mch, signal, after) {
 /** @param {Visit} visit @returns {Page} */
 export function open({ query: { mch = "" }, signal }) {
   /** @type {Watched<Merchant>} */
-  const watched = watch(signal, () => get("/v1/merchant", { mch }, signal), () => 3000);
+  const watched = watch(signal, async () => {
+    const merchant = await get("/v1/merchant", { mch }, signal);
+    remember(merchant);
+    return merchant;
+  }, () => 3000);
   /** Started once the merchant is known to exist. @type {ReturnType<typeof cards> | undefined} */
   let shown;
   const missing = () => html`${heading(t("Merchant"))}<div class="card">${empty(t("There is no merchant {mch}", { mch }),
     html`<a href=${address("merchants")}>${t("Look in the list of merchants.")}</a>`)}</div>`;
   const view = () => (watched.failure?.code === "not_found" ? missing() : loaded(watched, merchant => (shown ??= cards(mch, signal, watched.reload))(merchant)));
-  return { title: t("Merchant {mch}", { mch }), view };
+  return { get title() { return t("Merchant {mch}", { mch: watched.value?.name ?? mch }); }, view };
 }

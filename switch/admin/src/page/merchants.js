@@ -6,8 +6,9 @@ import { address, go, submitted } from "./address.js";
 import { get, may_change, watch } from "./api.js";
 import { count, minute, money, number } from "./format.js";
 import { t } from "./language.js";
+import { remember } from "./names.js";
 import { create_merchant } from "./onboarding.js";
-import { aside, empty, field, heading, loaded, merchant_link, select, state, table, written } from "./parts.js";
+import { aside, empty, field, heading, loaded, merchant_link, select, state, table } from "./parts.js";
 import { SERVICES, STATES, word } from "./words.js";
 
 /** @import { Page, Query, Visit } from "./address.js" */
@@ -22,7 +23,7 @@ const used_today = ({ today }) => (today.some(({ used }) => used)
 
 /** @param {Merchant[]} merchants */
 const merchant_table = merchants => table([
-  { name: t("Merchant"), cell: ({ id, name }) => html`${merchant_link(id)}${aside(name && written(name))}` },
+  { name: t("Merchant"), cell: ({ id }) => merchant_link(id) },
   { name: t("Status"), cell: ({ status }) => state(status) },
   { name: t("Accounts at"), cell: ({ accounts }) => accounts.map(({ service }) => word(service, SERVICES)).join(", ") || "–", kind: "more" },
   { name: t("Payments per minute"), cell: ({ limits, later }) => html`${number(limits.pay_per_minute)}${aside(later && t("limits changed until {time}", { time: minute(later[0].from_ms) }))}`, kind: "n more" },
@@ -33,7 +34,11 @@ const merchant_table = merchants => table([
 export function open({ query, signal }) {
   const { part, status, after } = query;
   /** @type {Watched<{ merchants: Merchant[], total: number, next?: string }>} */
-  const list = watch(signal, () => get("/v1/merchants", { q: part, status, after, limit: PAGE_LINES }, signal), () => 10_000);
+  const list = watch(signal, async () => {
+    const page = await get("/v1/merchants", { q: part, status, after, limit: PAGE_LINES }, signal);
+    page.merchants.forEach(remember);
+    return page;
+  }, () => 10_000);
   /** @type {[string, string][]} */
   const statuses = ["active", "limited", "suspended", "dormant"].map(code => [code, STATES[code][0]]);
   const none = () => (part || status || after ? empty(t("No merchant matches"), html`<a href=${address("merchants")}>${t("Show all")}</a>`)

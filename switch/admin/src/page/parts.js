@@ -5,8 +5,9 @@ import { address } from "./address.js";
 import { Failure, may_change } from "./api.js";
 import { ended, moment, sentence } from "./format.js";
 import { by_code, t } from "./language.js";
+import { merchant_name } from "./names.js";
 import { redraw } from "./redraw.js";
-import { STATES, is_sharing, word } from "./words.js";
+import { record_state } from "./words.js";
 
 /** @import { Watched } from "./api.js" */
 /** @import { Tone } from "./words.js" */
@@ -26,14 +27,14 @@ const ADVICE = {
 /** @param {unknown} text @param {Tone} tone */
 export const badge = (text, tone) => html`<span class="badge ${tone}">${text}</span>`;
 /** A state as word and colour. @param {string} code */
-export const state = code => badge(...(STATES[code] ?? [word(code), "soft"]));
-/** The state of a record. Its success says "Refunded" only if it is a refund. @param {{ kind: string, state: string }} record */
-export const state_of = record =>
-  (record.state === "SUCCESS" && (is_sharing(record.kind) || record.kind === "CAPTURE") ? badge(t("Succeeded"), "good") : state(record.state));
+export const state = code => state_of({ state: code });
+/** @param {Parameters<typeof record_state>[0]} record */
+export const state_of = record => badge(...record_state(record));
 /** @param {number} at_ms @param {(at_ms: number) => string} text */
 export const time = (at_ms, text = moment) => html`<time datetime=${new Date(at_ms).toISOString()}>${text(at_ms)}</time>`;
 /** @param {string} id */
-export const merchant_link = id => html`<a href=${address("merchant", { mch: id })}>${id}</a>`;
+export const merchant_link = id =>
+  html`<a href=${address("merchant", { mch: id })}>${merchant_name(id) ? html`${written(merchant_name(id))} <small>${id}</small>` : id}</a>`;
 /** What somebody wrote. It cannot turn the direction of the text around it. @param {string} text */
 export const written = text => html`<bdi>${text}</bdi>`;
 /** A second line in small print. @param {unknown} text */

@@ -2,12 +2,15 @@
 
 import { html, nothing } from "./lit-html.js";
 import { address, go, payment_address } from "./address.js";
-import { file, site_now } from "./api.js";
+import { site_now } from "./api.js";
 import { OPEN, as_of_text, file_name, filters, gaps, offset_of, paged, parameters, require_applied, span_text } from "./books.js";
+import { payments_file } from "./export.js";
 import { count, decimal, moment } from "./format.js";
 import { t } from "./language.js";
 import { channel_name } from "./live.js";
-import { Download, aside, empty, heading, loaded, merchant_link, state_of, table, time, written } from "./parts.js";
+import { merchant_label } from "./names.js";
+import { Download, aside, empty, heading, loaded, merchant_link, table, time, written } from "./parts.js";
+import { listed_state, with_refunds } from "./refunded.js";
 import { KINDS, METHODS, ORIGINS, REASONS, is_sharing, word } from "./words.js";
 
 /** @import { Page, Visit } from "./address.js" */
@@ -15,7 +18,8 @@ import { KINDS, METHODS, ORIGINS, REASONS, is_sharing, word } from "./words.js";
 /**
  * @typedef {{ kind: string, at?: number, created_at: number, mch_id: string, out_trade_no: string, out_refund_no?: string, origin?: string,
  *   state: string, reason: string, method: string, currency: string, amount: number, moved: number, channel?: number,
- *   tags: Record<string, string> | null }} Line
+ *   transaction_id: string, net: number, refunded?: number, account?: string, charge_no?: string, refund_no?: string, channel_ref?: string,
+ *   capture_ref?: string, receiver?: string, refund_reason?: string, tags: Record<string, string> | null }} Line
  */
 
 /** The tags that a line has room for. */
@@ -39,42 +43,41 @@ function tags({ tags }) {
 /** @param {Line} line */
 const order = line => html`<a class="number" href=${payment_address(line)}>${line.out_trade_no}</a>
   ${aside(line.kind === "payment" ? "" : `${line.origin ? word(line.origin, ORIGINS) : word(line.kind, KINDS)} ${line.out_refund_no ?? ""}`)}
-  <small class="aside less">${line.mch_id}, ${time(line.at ?? line.created_at)}</small>`;
+  <small class="aside less">${written(merchant_label(line.mch_id))}, ${time(line.at ?? line.created_at)}</small>`;
 
-/** @param {boolean} is_open @returns {Column<Line>[]} */
-const columns = is_open => [
+/** @param {string} time_heading @returns {Column<Line>[]} */
+export const columns = time_heading => [
   { name: t("Amount"), cell: amount, kind: "n" },
-  { name: t("State"), cell: line => html`${state_of(line)}<small class="aside more">${word(line.reason, REASONS)}</small>`, kind: "whole" },
+  { name: t("State"), cell: line => html`${listed_state(line)}<small class="aside more">${word(line.reason, REASONS)}</small>`, kind: "whole" },
   { name: t("Order ID"), cell: order },
   { name: t("Merchant"), cell: line => merchant_link(line.mch_id), kind: "more" },
   { name: t("Method"), cell: line => word(line.method, METHODS), kind: "more whole" },
   { name: t("Channel"), cell: line => (line.channel ? channel_name(line.channel) : "–"), kind: "more whole" },
   { name: t("Tags"), cell: tags, kind: "more" },
-  { name: is_open ? t("Accepted") : t("Finished"), cell: line => time(line.at ?? line.created_at), kind: "n more" },
+  { name: time_heading, cell: line => time(line.at ?? line.created_at), kind: "n more" },
 ];
 
 /** @param {Visit} visit @returns {Page} */
 export function open({ query, signal }) {
   const asked_ms = site_now(), is_open = OPEN.includes(query.state), download = new Download();
   /** @type {ReturnType<typeof paged<Line>>} */
-  const { watched, more } = paged(signal, "lines", () => parameters(query));
+  const { watched, more } = paged(signal, "lines", () => parameters(query), with_refunds);
   const csv = async () => {
     require_applied();
-    return file("/v1/books/export", { ...parameters(query), format: "csv", excel: true });
+    return payments_file(query);
   };
   const none = (/** @type {number | undefined} */ back_to) => (back_to
     ? empty(t("Nothing matches back to {time}", { time: moment(back_to) }), t("The search has not reached the first day yet. Go on with “Show older”."))
     : empty(is_open ? t("No open payment {span} matches", { span: span_text(query) }) : t("No finished payment {span} matches", { span: span_text(query) }),
       t("Choose other days, or clear the filters. The search field finds a payment by any of its IDs, however old.")));
   const view = () => html`${heading(t("Payments"), html`<button @click=${() => go(location.hash)}>${t("Refresh")}</button>
-      <a class="button" href=${address("totals", { ...query, state: "" })}>${t("Totals")}</a>
+      <a class="button" href=${address("totals", { ...query, state: "", amount: "", time: "" })}>${t("Totals")}</a>
       ${download.button(t("Save as CSV"), file_name("payments", query), csv)}`)}
     ${filters("payments", query)}${download.notice()}
     ${loaded(watched, list => html`${gaps(list, asked_ms)}<section class="card" aria-label=${t("Payments")}>
-      ${list.rows.length ? table(columns(is_open), list.rows) : none(list.next ? list.searched_back_to : undefined)}
+      ${list.rows.length ? table(columns(is_open ? t("Accepted") : t("Finished")), list.rows) : none(list.next ? list.searched_back_to : undefined)}
       <div class="foot"><small>${t("{records} {span} (UTC{offset}){as_of}.", {
         records: list.next ? t("The newest {records}", { records: count(list.rows.length, "record") }) : count(list.rows.length, "record"),
-        span: span_text(query), offset: offset_of(query), as_of: as_of_text(list.as_of) })}
-        ${t("The CSV file has amounts in minor units, such as fen.")}</small>${more()}</div></section>`)}`;
+        span: span_text(query), offset: offset_of(query), as_of: as_of_text(list.as_of) })}</small>${more()}</div></section>`)}`;
   return { title: t("Payments"), view };
 }

@@ -6,15 +6,12 @@ import { file, get, watch } from "./api.js";
 import { money, timestamp } from "./format.js";
 import { t } from "./language.js";
 import { channel_name } from "./live.js";
-import { Download, facts, heading, loaded, print_button, state, written } from "./parts.js";
+import { Download, badge, facts, heading, loaded, print_button, state_of, written } from "./parts.js";
 import { KINDS, METHODS, ORIGINS, word } from "./words.js";
 
 /** @import { Page, Visit } from "./address.js" */
 /** @import { Line } from "./payments.js" */
-/**
- * @typedef {Line & { at: number, transaction_id: string, account?: string, channel_ref?: string, refund_reason?: string,
- *   refunded?: number, as_of?: number }} Receipt
- */
+/** @typedef {Line & { at: number, as_of?: number }} Receipt */
 
 /** @param {string} jws @returns {Receipt} */
 function payload(jws) {
@@ -26,7 +23,7 @@ function payload(jws) {
 function sheet(receipt, name) {
   const { kind, currency, amount, moved, refunded, as_of, tags } = receipt;
   return html`<article class="card sheet"><h2>${t("{kind} receipt", { kind: word(kind, KINDS) })}</h2>
-    <p class="figure">${money(moved, currency)}</p><p>${state(receipt.state)}</p>
+    <p class="figure">${money(moved, currency)}</p><p>${receipt.state === "PAID" && refunded === undefined ? badge(t("Paid"), "soft") : state_of(receipt)}</p>
     ${facts([
       [t("Merchant"), name ? html`${written(name)} (${receipt.mch_id})` : receipt.mch_id],
       [t("Subject"), tags?.subject && written(tags.subject)],

@@ -7,6 +7,7 @@ import { ask } from "./dialog.js";
 import { clock, duration, number, parse_amount, percent, sentence, money } from "./format.js";
 import { t } from "./language.js";
 import { channel_name } from "./live.js";
+import { merchant_field, merchant_label } from "./names.js";
 import { aside, badge, card, field, heading, loaded, meter, notice, select, silent_sites, succeeded, table } from "./parts.js";
 import { METHODS, SCENES, word } from "./words.js";
 
@@ -52,7 +53,7 @@ function matches({ index, methods, scenes, currencies, merchants, amount_min, am
     currencies.join(t(" or ")),
     amount_min && t("from {amount}", { amount: amount(amount_min) }),
     amount_max && t("up to {amount}", { amount: amount(amount_max) }),
-    merchants.length && t("merchant {ids}", { ids: merchants.slice(0, NAMED_MAX).join(", ") }) + (rest > 0 ? ` ${t("and {rest} more", { rest: number(rest) })}` : ""),
+    merchants.length && t("merchant {ids}", { ids: merchants.slice(0, NAMED_MAX).map(merchant_label).join(", ") }) + (rest > 0 ? ` ${t("and {rest} more", { rest: number(rest) })}` : ""),
   ];
   return parts.filter(Boolean).join(" · ") || (index == null ? t("All other payments") : t("All payments"));
 }
@@ -135,7 +136,7 @@ function way({ rule, channels, refused, field }) {
 /** @param {Query} query */
 const question = query => html`<p class="soft">${t("No payment is made, and the merchant's limits are not looked at.")}</p>
   <form class="filters" @submit=${submitted(values => go(address("routes", values)))}><div class="fields">
-    ${field(t("Merchant"), "mch", { value: query.mch, required: true })}
+    ${merchant_field(query.mch, { required: true })}
     ${select(t("Method"), "method", Object.entries(METHODS), query.method)}${select(t("Where"), "scene", Object.entries(SCENES), query.scene)}
     ${field(t("Amount"), "amount", { value: query.amount ?? "10", required: true, mode: "decimal" })}
     ${field(t("Currency"), "currency", { value: query.currency ?? "CNY", required: true })}

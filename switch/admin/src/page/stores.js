@@ -6,6 +6,7 @@ import { get, post, watch } from "./api.js";
 import { ask } from "./dialog.js";
 import { minute } from "./format.js";
 import { t } from "./language.js";
+import { merchant_label } from "./names.js";
 import { Download, aside, card, change_button, copyable, field, items, loaded, notice, succeeded, written } from "./parts.js";
 
 /** @import { Watched } from "./api.js" */
@@ -21,7 +22,7 @@ const issued = ({ name, url, svg }) => ["good", t("The shopkeeper scans this cod
 
 /** @param {string} mch @param {() => void} after */
 const create = (mch, after) => ask({
-  title: t("New store for {mch}", { mch }),
+  title: t("New store for {mch}", { mch: merchant_label(mch) }),
   body: () => html`<p>${t("Use exactly the store name of its collection codes.")}</p>${field(t("Store"), "name", { required: true, max: 64 })}`,
   action: t("Create"),
   run: async ({ name }) => issued(await post("/v1/merchant/store/create", { mch, name })),

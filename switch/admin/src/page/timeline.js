@@ -47,8 +47,8 @@ export function timeline(story) {
     ...answers.map(({ at_ms, channel, text }) => ({ at_ms, text: html`${t("{channel} responded:", { channel })}${aside(written(text))}` })),
   ];
   // Records keep the log's order, whatever the leaders' clocks said.
-  const ordered = answers.length ? entries.toSorted((a, b) => a.at_ms - b.at_ms) : entries;
+  if (answers.length) entries.sort((a, b) => a.at_ms - b.at_ms);
   const gap = beginning_gone ? t("The log no longer has the first records.") : excerpt && t("Some records may be missing.");
   return html`${gap ? html`<p class="soft">${gap} ${t("State and amounts are complete.")}</p>` : nothing}
-    <ol class="line">${ordered.map(({ at_ms, text }) => html`<li>${time(at_ms)}<div>${text}</div></li>`)}</ol>`;
+    <ol class="line">${entries.map(({ at_ms, text }) => html`<li>${time(at_ms)}<div>${text}</div></li>`)}</ol>`;
 }

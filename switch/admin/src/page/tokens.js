@@ -5,6 +5,7 @@ import { get, post, watch } from "./api.js";
 import { ask } from "./dialog.js";
 import { moment } from "./format.js";
 import { t } from "./language.js";
+import { merchant_label } from "./names.js";
 import { aside, card, change_button, copyable, facts, field, items, loaded, notice, succeeded, written } from "./parts.js";
 
 /** @import { Watched } from "./api.js" */
@@ -18,7 +19,7 @@ export const secrets = ({ token, webhook_secret }) => (token || webhook_secret ?
 
 /** @param {string} mch @param {() => void} after */
 const create = (mch, after) => ask({
-  title: t("New API token for {mch}", { mch }),
+  title: t("New API token for {mch}", { mch: merchant_label(mch) }),
   body: () => field(t("What it is for (optional)"), "label", { max: 64 }),
   action: t("Create"),
   run: async ({ label }) => ["good", t("The token works at once."), secrets(await post("/v1/merchant/token/create", { mch, label }))],

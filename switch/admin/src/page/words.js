@@ -72,6 +72,16 @@ export const ORIGINS = { PROVIDER: t("External refund"), CHARGEBACK: t("Chargeba
 
 /** @param {string} kind A key of `FOLLOW_UPS`, or of `KINDS`. */
 export const is_sharing = kind => ["SHARE", "FINISH"].includes(kind.toUpperCase());
+/**
+ * A payment stays PAID after a refund, and SUCCESS means "Refunded" only for a refund.
+ * @param {{ kind?: string, state: string, moved?: number, refunded?: number }} record @returns {[string, Tone]}
+ */
+export function record_state({ kind = "", state, moved = 0, refunded }) {
+  if (state === "PAID" && refunded) return refunded < moved ? [t("Partly refunded"), "wait"] : [t("Fully refunded"), "soft"];
+  if (state === "SUCCESS" && (is_sharing(kind) || kind === "CAPTURE")) return [t("Succeeded"), "good"];
+  return STATES[state] ?? [word(state), "soft"];
+}
+
 /** The name of a follow-up's ID. @param {string} kind */
 export const follow_up_id = (kind = "") => (is_sharing(kind) ? t("Share ID") : kind === "CAPTURE" ? t("Capture ID") : t("Refund ID"));
 

@@ -1,0 +1,34 @@
+//! Merchants' names, for lists and files that have only their IDs.
+
+use super::api::{MerchantNames, NamesRequest};
+use super::request::{Json, Refusal, Routed, json, mch_id, wait};
+use super::routes::{Context, Site};
+use axum::extract::State;
+use protocol::id::MchId;
+use std::collections::BTreeMap;
+
+/// Bounds how long a payment waits behind one lookup.
+const BATCH_MAX: usize = 1000;
+
+/// The names of any number of merchants. Those without a name are omitted.
+pub(super) async fn of(
+    site: &Context,
+    ids: Vec<MchId>,
+) -> Result<BTreeMap<MchId, String>, Refusal> {
+    let mut names = BTreeMap::new();
+    for batch in ids.chunks(BATCH_MAX) {
+        let found = wait(site.control.merchant_names(batch.to_vec())).await?;
+        names.extend(found.into_iter().filter(|(_, name)| !name.is_empty()));
+    }
+    Ok(names)
+}
+
+pub(super) async fn list(State(site): Site, Json(request): Json<NamesRequest>) -> Routed {
+    if request.ids.len() > BATCH_MAX {
+        return Err(Refusal::bad_request(format!("ids: at most {BATCH_MAX}")));
+    }
+    let ids = request.ids.iter().map(|id| mch_id(id)).collect::<Result<Vec<_>, _>>()?;
+    let found = wait(site.control.merchant_names(ids)).await?;
+    let names = found.into_iter().map(|(id, name)| (id.to_string(), name)).collect();
+    Ok(json(&MerchantNames { names }))
+}

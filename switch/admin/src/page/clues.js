@@ -1,0 +1,48 @@
+// Reads what a payer remembers, such as "25.80 at about 14:30" or "昨天下午2点半 25.8元 朝阳咖啡".
+
+import { day_of, is_currency } from "./format.js";
+
+/** @typedef {{ amount: string, currency: string, time: string, day: string, merchant: string }} Clues Missing ones are empty. */
+
+const DATE = /(?<![\w-])(?:(\d{4})[-/.年](\d\d?)[-/.月]|(\d\d?)月)(\d\d?)(?![\w-])[日号]?/;
+const TIME = /(凌晨|早上|上午|中午|下午|晚上)?\s*(?<![\w.:])(\d\d?)(?::(\d\d)(?::\d\d)?|点(?:(半)|(\d\d?)(?![\d.元块])分?)?|(?=\s*[ap]m\b))(?:\s*([ap])m\b)?/i;
+const NUMBER = String.raw`(?<![\w.-])(\d{1,9}(?:,\d{3})*(?:\.\d{1,4})?)(?![\w.-])`;
+/** From the surest to the least sure, because a merchant's name may have digits too. */
+const AMOUNTS = [`¥\\s*${NUMBER}元?`, `${NUMBER}\\s*(?:元|块钱?|yuan)`, `(?=[\\d,]+\\.)${NUMBER}`, `${NUMBER}(?!\\p{L})`].map(it => new RegExp(it, "u"));
+const FILLER = /^(?:\s|[,~?。]|(?:at|about|around|on|paid)\b|大约|大概|左右|前后|付了|的)+|(?:\s|[,~?。]|\b(?:at|about|around|on|paid)|大约|大概|左右|前后|付了|的)+$/gi;
+
+const two = (/** @type {string | number} */ value) => `${value}`.padStart(2, "0");
+
+/** @param {string[]} match Of `TIME`. */
+function time_of([, period, hour, minute, half, chinese_minute, meridiem]) {
+  if (!hour) return "";
+  const is_pm = /^(p|下午|晚上)$/i.test(meridiem ?? period) || (period === "中午" && +hour < 3), is_am = /^(a|凌晨)$/i.test(meridiem ?? period);
+  return `${two(is_pm ? +hour % 12 + 12 : is_am ? +hour % 12 : hour)}:${two(minute ?? chinese_minute ?? (half ? 30 : 0))}`;
+}
+
+/** A day without a year is the latest such day. @param {string[]} match Of `DATE`. @param {string} today */
+function date_of([, year, month, month_alone, day], today) {
+  if (!day) return "";
+  const rest = `${two(month ?? month_alone)}-${two(day)}`;
+  return `${year ?? +today.slice(0, 4) - Number(rest > today.slice(5))}-${rest}`;
+}
+
+/** Nothing, if the text may be an ID. @param {string} typed @returns {Clues | undefined} */
+export function read_clues(typed, now_ms = Date.now()) {
+  let text = typed.normalize("NFKC").replace(/(?<=\d)。(?=\d)/, ".");
+  const take = (/** @type {RegExp | undefined} */ pattern) => {
+    const match = pattern?.exec(text);
+    if (pattern) text = text.replace(pattern, " ");
+    return match ?? [];
+  };
+  const today = day_of(now_ms), days_ago = [/\btoday\b|今天/i, /\byesterday\b|昨天/i, /前天/].findIndex(it => take(it).length);
+  const named_day = days_ago < 0 ? date_of(take(DATE), today) : day_of(now_ms, days_ago), time = time_of(take(TIME));
+  const code = text.match(/(?<=\d\s*)[A-Z]{3}(?![\w-])|(?<![\w-])[A-Z]{3}(?=\s+\d)/g)?.find(is_currency) ?? "";
+  text = text.replace(code, " ");
+  const form = AMOUNTS.findIndex(it => it.test(text)), [, amount = ""] = take(AMOUNTS[form]);
+  const currency = code || (amount && form < 2 ? "CNY" : "");
+  if (!time && !(amount && (currency || named_day || amount.includes(".")))) return undefined;
+  // Allow for a payer who rounds up.
+  const is_ahead = Date.parse(`${today}T${time}`) > now_ms + 1_800_000;
+  return { amount, currency, time, day: named_day || (time && day_of(now_ms, Number(is_ahead))), merchant: text.replace(FILLER, "") };
+}
