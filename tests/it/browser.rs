@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 /// The longest wait for a page: the machine may be busy with other tests.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// The dialog if one is open, else the page.
-const IN_FRONT: &str = "(document.querySelector('dialog[open]') ?? document)";
+/// The topmost dialog if one is open, else the page.
+const IN_FRONT: &str = "([...document.querySelectorAll('dialog[open]')].at(-1) ?? document)";
 
 /// One of a browser's tabs.
 #[derive(Clone)]

@@ -1,6 +1,7 @@
 //! Who may use which route. A route enters the server only through the [`Table`], which demands
 //! its [`Access`]. One guard then judges every request, at every port.
 
+mod recent;
 mod redact;
 #[cfg(test)]
 mod tests;
@@ -9,7 +10,7 @@ use super::api::StaffRole;
 use super::relay;
 use super::request::{Refusal, Routed};
 use super::routes::Context;
-use super::session::{DECIDES_MS, Invalid, Session, now_ms};
+use super::session::{Invalid, Session, now_ms};
 use super::staff::{self, Person, Rights, STALE_AFTER};
 use crate::engine::settings::Settings;
 use crate::http::server::Peer;
@@ -48,7 +49,7 @@ pub(super) enum Access {
     Gateways,
     /// Operators: it changes something.
     Change,
-    /// Operators with a certificate or a young session: it decides about money.
+    /// Operators: it decides about money.
     Decide,
     /// Operators: it changes a merchant.
     Merchants,
@@ -58,7 +59,7 @@ pub(super) enum Access {
     Reconcile,
     /// Operators and support: it resends events.
     Resend,
-    /// Operators and support, with a certificate or a young session.
+    /// Operators and support: it refunds a payment.
     Refund,
 }
 
@@ -93,18 +94,15 @@ pub(super) struct Table {
 }
 
 impl Access {
+    /// A new variant counts as a change until it is listed here.
     fn changes(self) -> bool {
-        matches!(self, Self::Change | Self::Resend) || self.needs_current_list()
+        use Access::{Gateways, Lists, Local, Login, Public, Read, Sites};
+        !matches!(self, Public | Login | Local | Lists | Read | Sites | Gateways)
     }
 
     /// Other changes, such as a drain, must also work during an outage.
     fn needs_current_list(self) -> bool {
-        matches!(self, Self::Merchants | Self::Onboard | Self::Reconcile)
-            || self.needs_young_session()
-    }
-
-    pub(super) fn needs_young_session(self) -> bool {
-        matches!(self, Self::Decide | Self::Refund)
+        self.changes() && !matches!(self, Self::Change | Self::Resend)
     }
 
     /// The people that it admits.
@@ -221,7 +219,12 @@ async fn guard(
     let age_max = if access.needs_current_list() { STALE_AFTER } else { Duration::MAX };
     let settings = staff::settings(&site, age_max).await?;
     let caller = caller(&site, listener, &request, &settings)?;
-    admit(access, &caller, now_ms())?;
+    admit(access, &caller)?;
+    if let Some(session) = &caller.session
+        && access.needs_recent_login(request.uri().path())
+    {
+        recent::require(session, now_ms())?;
+    }
     if access.changes() {
         request.extensions_mut().insert(operator(&caller)?);
     }
@@ -314,7 +317,7 @@ fn bearer(request: &Request) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
-fn admit(access: Access, caller: &Caller, now_ms: u64) -> Result<(), Refusal> {
+fn admit(access: Access, caller: &Caller) -> Result<(), Refusal> {
     let Identity { role, name } = &caller.identity;
     if !access.admits(caller) {
         let what = if caller.session.is_some() { "session" } else { "certificate" };
@@ -325,15 +328,6 @@ fn admit(access: Access, caller: &Caller, now_ms: u64) -> Result<(), Refusal> {
         return Err(wrong_role(format!(
             "the {what} of {name} has the role {has}, but this needs {needed}"
         )));
-    }
-    let is_old = |session: &Session| session.decides_until_ms().is_none_or(|end| end <= now_ms);
-    if access.needs_young_session() && caller.session.as_ref().is_some_and(is_old) {
-        let message = format!(
-            "this needs a session younger than {} minutes: log in again with your passkey, or with \
-             a link from `payswitch admin console`",
-            DECIDES_MS / 60_000
-        );
-        return Err(Refusal::new(StatusCode::FORBIDDEN, "session_too_old", message));
     }
     Ok(())
 }

@@ -87,7 +87,7 @@ impl Operation {
             "operationId": id,
             "tags": [self.tag],
             "summary": self.summary,
-            "description": admitted(access),
+            "description": admitted(access, &self.path),
             "parameters": parameters,
             "responses": {
                 "200": { "description": "Success.", "content": content },
@@ -134,13 +134,13 @@ fn parameter(text: &str) -> Value {
     json!({ "name": name, "in": "query", "required": required, "schema": { "type": kind } })
 }
 
-fn admitted(access: Access) -> String {
+fn admitted(access: Access, path: &str) -> String {
     let staff = access.staff().iter().map(|role| role.name());
     let roles = Vec::from_iter(staff.chain(access.machine().map(|role| role.label()))).join(", ");
     match access {
         Access::Login => "Needs no session.".to_owned(),
         Access::Local => "Any certificate or session; neither at `admin.listen`.".to_owned(),
-        _ if access.needs_young_session() => {
+        _ if access.needs_recent_login(path) => {
             format!("Roles: {roles}. A session must be younger than 30 minutes.")
         }
         _ => format!("Roles: {roles}."),

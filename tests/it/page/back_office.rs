@@ -20,6 +20,12 @@ const LOSE_A_RESPONSE: &str = "(real => { window.fetch = async (path, options) =
     window.fetch = real;
     throw new TypeError('Failed to fetch');
 } })(fetch)";
+/// The next refund gets the response to a login that is no longer recent.
+const REJECT_AN_OLD_LOGIN: &str = "(real => { window.fetch = async (path, options) => {
+    if (path != '/v1/refund') return real(path, options);
+    window.fetch = real;
+    return Response.json({ error: { code: 'session_too_old' } }, { status: 403 });
+} })(fetch)";
 
 #[test]
 #[ignore = "needs Chromium: .ci/run tests"]
@@ -134,12 +140,15 @@ fn two_operators_record_an_external_refund(desk: &mut Desk, operators: &[Tab; 2]
 
 fn an_old_login_is_renewed_and_shared_by_tabs(desk: &mut Desk, clerk: &Tab) {
     desk.page.turn_to(clerk);
-    desk.page.value("(now => { Date.now = () => now() + 31 * 60_000; })(Date.now)");
+    desk.page.value(REJECT_AN_OLD_LOGIN);
     desk.page.click("Refund");
-    desk.page.shows("dialog", "last 30 minutes");
+    desk.page.fill("amount", "7");
+    desk.page.click("Review");
+    desk.page.click("Confirm the refund");
+    desk.page.shows("dialog + dialog", "last 30 minutes");
     desk.page.click("Log in with a passkey");
-    desk.page.until("!document.querySelector('dialog')");
-    desk.page.click("Refund");
+    desk.page.shows("dialog", "You are logged in again.");
+    desk.page.shows("dialog .told", "7.00 CNY");
     desk.page.shows("dialog", "Earlier refunds 103.00 CNY");
 
     let url = desk.page.value("location.href");

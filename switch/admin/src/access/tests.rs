@@ -1,5 +1,6 @@
 //! The guard as callers meet it, over the whole table of routes.
 
+mod recent;
 mod staff;
 
 use super::Access;
@@ -306,7 +307,7 @@ fn a_foreign_host_or_origin_is_refused() {
 }
 
 #[test]
-fn an_old_session_changes_things_but_decides_nothing() {
+fn an_old_session_drains_but_decides_nothing() {
     let site = site();
     let aged = |minutes: u64| {
         let token = token(&site, "admin", Operator, now_ms() - minutes * 60_000);

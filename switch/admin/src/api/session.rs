@@ -36,7 +36,7 @@ pub struct SessionView {
     pub begins_ms: u64,
     /// Its end.
     pub ends_ms: u64,
-    /// Until when it may decide about money; absent for a viewer.
+    /// Until when it counts as a recent login, which most changes require; absent for a viewer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decides_until_ms: Option<u64>,
     /// The site's time, by which those moments come.

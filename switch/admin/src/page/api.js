@@ -81,12 +81,19 @@ export function log_out_everywhere() {
 
 /** Takes another tab's session, unless this tab works as somebody else. @param {Login} next */
 function offered(next) {
-  const own = session(), { name, role, begins_ms, ends_ms } = next.session;
+  const own = session(), { begins_ms, ends_ms } = next.session;
   if (ends_ms <= Date.now() + next.ahead_ms) return;
   if (!own) return keep(next, "");
-  if (own.name !== name || own.role !== role || own.begins_ms >= begins_ms) return;
-  // A renewal must not reset what somebody has typed here.
+  if (is_same_person(next) && own.begins_ms < begins_ms) renew(next);
+}
+
+/** @param {Login} next */
+const is_same_person = ({ session: { name, role } }) => name === session()?.name && role === session()?.role;
+
+/** Replaces the session without opening the view again, which would reset what was typed. @param {Login} next */
+function renew(next) {
   sessionStorage.setItem(KEPT, JSON.stringify(login = next));
+  dispatchEvent(new Event("sessionrenewed"));
   redraw();
 }
 
@@ -100,7 +107,8 @@ export async function log_in_at(path, body) {
   /** @type {{ token: string, session: Session }} */
   const { token, session } = await json(await request(path, { body, token: "" }));
   const next = { token, session, ahead_ms: session.now_ms - Date.now(), last_logout: last_logout() };
-  keep(next, "");
+  if (is_same_person(next)) renew(next);
+  else keep(next, "");
   announce_login(next);
 }
 

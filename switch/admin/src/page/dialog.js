@@ -3,9 +3,9 @@
 
 import { html, nothing, render } from "./lit-html.js";
 import { values_of } from "./address.js";
-import { Failure, session, site_now } from "./api.js";
+import { Failure } from "./api.js";
 import { t } from "./language.js";
-import { login_problem, login_steps } from "./login.js";
+import { forget_problem, login_problem, login_steps } from "./login.js";
 import { explained, notice, succeeded } from "./parts.js";
 
 /** @import { Query } from "./address.js" */
@@ -18,7 +18,6 @@ import { explained, notice, succeeded } from "./parts.js";
  * @property {(values: Query) => Promise<unknown>} [preview] What will happen. It is shown before the change can be made.
  * @property {string} action The text of the button that makes the change.
  * @property {boolean} [is_grave] The change stops something.
- * @property {boolean} [needs_fresh_login] The site demands a login of the last 30 minutes.
  * @property {(values: Query) => Promise<Outcome>} run Makes the change, and tells what happened.
  * @property {() => void} [after] Called after each try.
  */
@@ -31,17 +30,25 @@ function new_dialog(title) {
   return document.body.appendChild(dialog);
 }
 
-/** Asks for the login before anything is typed. The page then loads again. */
+/**
+ * Asks for a new login above the dialog of a change, which keeps its input.
+ * @returns {Promise<boolean>} Whether the same person has logged in again.
+ */
 function renew_login() {
-  const title = t("This needs a login of the last 30 minutes"), dialog = new_dialog(title);
+  const title = t("Log in again to continue"), dialog = new_dialog(title);
   const closed = new AbortController(), { signal } = closed;
-  const draw = () => render(html`<h2>${title}</h2>${login_problem ? notice("bad", login_problem) : nothing}${login_steps()}
+  const draw = () => render(html`<h2>${title}</h2><p>${t("This change requires a login within the last 30 minutes. Your input is kept.")}</p>
+    ${login_problem ? notice("bad", login_problem) : nothing}${login_steps()}
     <div class="actions"><button @click=${() => dialog.close()}>${t("Cancel")}</button></div>`, dialog);
-  dialog.addEventListener("close", () => closed.abort());
-  addEventListener("sessionchange", () => dialog.close(), { signal });
+  addEventListener("sessionrenewed", () => dialog.close("renewed"), { signal });
   addEventListener("redraw", draw, { signal });
   draw();
   dialog.showModal();
+  return new Promise(resolve => dialog.addEventListener("close", () => {
+    closed.abort();
+    forget_problem();
+    resolve(dialog.returnValue === "renewed");
+  }));
 }
 
 /** The outcome of a request that may need a second operator. @param {{ done: string, pending: boolean }} response @returns {Outcome} */
@@ -49,20 +56,19 @@ export const approval = ({ done, pending }) =>
   (pending ? ["info", t("Nothing has changed yet. A second operator must confirm the same change.")] : succeeded(done));
 
 /** @param {Question} question */
-export function ask({ title, body, preview, action, is_grave, needs_fresh_login, run, after }) {
-  if (needs_fresh_login && site_now() > (session()?.decides_until_ms ?? 0)) return renew_login();
+export function ask({ title, body, preview, action, is_grave, run, after }) {
   const dialog = new_dialog(title);
   /** @type {Query} */
   let values = {};
   /** @type {Outcome | undefined} */
   let outcome;
-  let outlook = /** @type {unknown} */ (""), problem = /** @type {unknown} */ (""), is_busy = false;
+  let outlook = /** @type {unknown} */ (""), problem = /** @type {unknown} */ (""), is_busy = false, is_renewed = false;
   const is_ready = () => !preview || outlook !== "";
 
   async function step() {
     if (is_busy) return;
     const is_change = is_ready(), asked = values;
-    [is_busy, problem] = [true, ""];
+    [is_busy, is_renewed, problem] = [true, false, ""];
     draw();
     try {
       if (is_change) outcome = await run(asked);
@@ -73,8 +79,10 @@ export function ask({ title, body, preview, action, is_grave, needs_fresh_login,
       }
     } catch (error) {
       const failure = Failure.of(error);
-      const doubt = is_change && failure.is_unsure ? t("The change may have been made: close this and look before you try again.") : "";
-      [outlook, problem] = ["", html`<span>${explained(failure)} ${doubt}</span>`];
+      // The change is not resent by itself: the login may come hours later, from another tab.
+      is_renewed = failure.code === "session_too_old" && dialog.open && await renew_login();
+      const doubt = is_change && failure.is_unsure ? t("The change may have been made. Close this dialog and check before you retry.") : "";
+      if (!is_renewed) [outlook, problem] = ["", html`<span>${explained(failure)} ${doubt}</span>`];
     }
     is_busy = false;
     if (is_change) after?.();
@@ -98,6 +106,7 @@ export function ask({ title, body, preview, action, is_grave, needs_fresh_login,
   const told = (/** @type {Tone} */ tone, /** @type {unknown} */ text) => html`<div class="told" tabindex="-1">${notice(tone, text)}</div>`;
   const form = () => html`<form @input=${edited} @submit=${submit}>${body?.(values)}
     ${outlook ? told("info", html`<span><b>${t("What will happen")}</b><br>${outlook}</span>`) : nothing}
+    ${is_renewed ? told("wait", t("You are logged in again. Nothing has changed yet: submit the form again.")) : nothing}
     ${problem ? told("bad", problem) : nothing}
     <div class="actions"><button type="button" ?disabled=${is_busy && is_ready()} @click=${() => dialog.close()}>${t("Cancel")}</button>
       <button class=${is_grave && is_ready() ? "grave" : "main"} aria-busy=${is_busy} @click=${single}>${is_busy ? t("Wait…") : is_ready() ? action : t("Review")}</button></div></form>`;

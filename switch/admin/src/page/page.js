@@ -73,6 +73,8 @@ async function arrive() {
     // The code leaves the address and the history before it is used.
     history.replaceState(null, "", last_address);
     await enter(code);
+    // A renewed login returns to the dialog that asked for it.
+    if (document.querySelector("dialog[open]")) return;
   } else if (location.hash !== last_address) forget_problem();
   last_address = location.hash || "#/";
   const now = current(), is_other = now.name !== name;
@@ -147,12 +149,12 @@ function close_dialogs() {
 
 addEventListener("keydown", shortcut);
 addEventListener("hashchange", () => {
-  close_dialogs();
+  if (!location.hash.startsWith("#login=")) close_dialogs();
   arrive();
 });
 addEventListener("sessionchange", () => {
-  // A dialog may show a secret.
-  if (!session()) close_dialogs();
+  // A dialog may show a secret, or a change that the previous person prepared.
+  close_dialogs();
   arrive();
 });
 await arrive();

@@ -300,10 +300,12 @@ export const TEXTS = {
   "Two operators look each of these up at the provider. It is decided when both choose the same.": "每笔交易需两位管理员分别向支付机构核实，结论一致后生效。",
 
   // dialog.js
-  "This needs a login of the last 30 minutes": "此操作要求 30 分钟内登录过，请重新登录",
+  "Log in again to continue": "请重新登录以继续",
+  "This change requires a login within the last 30 minutes. Your input is kept.": "此操作要求 30 分钟内登录过。已填写的内容会保留。",
+  "You are logged in again. Nothing has changed yet: submit the form again.": "已重新登录。操作尚未执行，请再次提交。",
   "Cancel": "取消",
   "Nothing has changed yet. A second operator must confirm the same change.": "已提交，尚未生效。需另一位管理员复核并提交相同的变更。",
-  "The change may have been made: close this and look before you try again.": "操作可能已经生效。请先关闭窗口核实，再决定是否重试。",
+  "The change may have been made. Close this dialog and check before you retry.": "操作可能已经生效。请先关闭窗口核实，再决定是否重试。",
   "What will happen": "请确认",
   "Wait…": "请稍候…",
   "Review": "下一步",

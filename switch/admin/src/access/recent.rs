@@ -1,0 +1,39 @@
+//! Which routes need a recent login. Every change does, unless it is listed here, so that an
+//! unattended browser can neither move money nor create a credential that does.
+
+use super::Access;
+use crate::request::Refusal;
+use crate::session::{DECIDES_MS, Session};
+use axum::http::StatusCode;
+
+/// Changes that neither move nor redirect money, and grant no access.
+const ANY_AGE: &[&str] = &[
+    // On-call work during an outage.
+    "/v1/ask",
+    "/v1/channel/drain",
+    "/v1/drain",
+    "/v1/transfer",
+    // Events go only to the webhook that the merchant already has.
+    "/v1/events/resend",
+    // Revoking access must never wait.
+    "/v1/merchant/token/revoke",
+    "/v1/staff/disable",
+];
+
+impl Access {
+    pub(crate) fn needs_recent_login(self, path: &str) -> bool {
+        self.changes() && !ANY_AGE.contains(&path)
+    }
+}
+
+pub(super) fn require(session: &Session, now_ms: u64) -> Result<(), Refusal> {
+    if session.decides_until_ms().is_some_and(|end| now_ms < end) {
+        return Ok(());
+    }
+    let message = format!(
+        "this requires a login within the last {} minutes: log in again with your passkey, or with \
+         a link from `payswitch admin console`",
+        DECIDES_MS / 60_000
+    );
+    Err(Refusal::new(StatusCode::FORBIDDEN, "session_too_old", message))
+}
