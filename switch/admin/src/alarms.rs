@@ -8,6 +8,7 @@ use crate::metrics::alarms::Alarm;
 use crate::metrics::reach::LinkFault;
 use crate::metrics::{Metrics, Reading, backups};
 use protocol::code::Code;
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Instant;
 use switch_base::risk::Rule;
@@ -39,6 +40,17 @@ pub(super) struct Raised {
     pub(super) sentence: String,
     /// Text that may change while the alarm is raised: a reason or a count.
     pub(super) detail: String,
+    /// The values in the sentence.
+    pub(super) labels: BTreeMap<String, String>,
+}
+
+impl Raised {
+    pub(super) fn new(alarm: Alarm, labels: &[(&str, &dyn Display)], detail: String) -> Self {
+        let sentence = alarm.say(labels);
+        let used = labels.iter().filter(|(name, _)| alarm.labels().any(|it| it == *name));
+        let labels = used.map(|(name, value)| ((*name).to_owned(), value.to_string())).collect();
+        Self { alarm, sentence, detail, labels }
+    }
 }
 
 /// Ends the alarms about payments that operators have since decided. Their counters would keep
@@ -69,7 +81,7 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
     let mut all = Vec::new();
     let site = status.site;
     let mut raise = |alarm: Alarm, labels: &[(&str, &dyn Display)], detail: &dyn Display| {
-        all.push(Raised { alarm, sentence: alarm.say(labels), detail: detail.to_string() });
+        all.push(Raised::new(alarm, labels, detail.to_string()));
     };
     let leaderless = status.shards.iter().filter(|shard| shard.leader == 0);
     let leaderless: Vec<_> = leaderless.map(|shard| shard.shard.to_string()).collect();
@@ -245,10 +257,10 @@ fn links(status: &Status) -> Vec<Raised> {
             None => continue,
         };
         let cause = fault.map_or("", LinkFault::text);
-        let sentence =
-            alarm.say(&[("site", &status.site), ("peer", &other.site), ("cause", &cause)]);
+        let labels: [(&str, &dyn Display); 3] =
+            [("site", &status.site), ("peer", &other.site), ("cause", &cause)];
         let detail = link.and_then(|link| link.via).map(|via| format!("site {via} relays"));
-        all.push(Raised { alarm, sentence, detail: detail.unwrap_or_default() });
+        all.push(Raised::new(alarm, &labels, detail.unwrap_or_default()));
     }
     all
 }
@@ -262,7 +274,7 @@ fn risks(metrics: &Metrics, past: &Past<'_>) -> Vec<Raised> {
             1 => last,
             _ => format!("{last}; and {} more", count - 1),
         };
-        all.push(Raised { alarm, sentence: alarm.say(&[("rule", &rule)]), detail });
+        all.push(Raised::new(alarm, &[("rule", &rule)], detail));
     };
     raise(Alarm::MerchantFrozen, "", risk.frozen_last.value(), risk.frozen.value());
     for rule in Rule::ALL {
@@ -382,7 +394,7 @@ mod tests {
         let (metrics, mut decided) = (Metrics::sized(1, 1, []), Decided::default());
         let mut stays = |new_cases, others: &[Alarm]| {
             metrics.alarm(AlarmKind::Integrity).add(new_cases);
-            let raise = |alarm| Raised { alarm, sentence: String::new(), detail: String::new() };
+            let raise = |alarm| Raised::new(alarm, &[], String::new());
             let mut all =
                 Vec::from_iter(others.iter().copied().chain([Alarm::Integrity]).map(raise));
             decided.clear(&mut all, &metrics.read());

@@ -54,6 +54,8 @@ struct Seen {
 struct Event {
     at_ms: u64,
     text: String,
+    /// The other site that the text names; `null`: the event is about the reporting site.
+    peer: Option<u16>,
 }
 
 /// The change in the counters between two readings.
@@ -124,8 +126,8 @@ impl Live {
         let mut known = std::mem::take(&mut seen.raised);
         // In the table's order, the most urgent first.
         let mut alarms = BTreeMap::new();
-        for Raised { alarm, sentence, detail } in raised {
-            let key = (alarm, sentence);
+        for raised in raised {
+            let (alarm, key) = (raised.alarm, (raised.alarm, raised.sentence.clone()));
             let (since_ms, was_said) = known.remove(&key).unwrap_or_else(|| (now_ms(), false));
             let row = alarm.row();
             let fires = was_said || now_ms() >= since_ms + u64::from(row.for_s) * 1_000;
@@ -134,10 +136,10 @@ impl Live {
             }
             seen.raised.insert(key.clone(), (since_ms, fires));
             if fires || alarm.is_shown_at_once() {
-                alarms.insert(key, (since_ms, detail));
+                alarms.insert(key, raised.since(since_ms));
             }
         }
-        status.alarms = Some(alarms.into_iter().map(RaisedAlarm::from).collect());
+        status.alarms = Some(alarms.into_values().collect());
         seen.compare(&status, now.reloads);
         status
     }
@@ -207,10 +209,19 @@ impl Seen {
     }
 
     fn note(&mut self, at_ms: u64, text: String) {
+        self.push(Event { at_ms, text, peer: None });
+    }
+
+    /// The console of version 0.3 recognises these events by their first word.
+    fn note_peer(&mut self, at_ms: u64, peer: u16, text: &str) {
+        self.push(Event { at_ms, text: format!("site {peer} {text}"), peer: Some(peer) });
+    }
+
+    fn push(&mut self, event: Event) {
         if self.events.len() == EVENTS_MAX {
             self.events.pop_front();
         }
-        self.events.push_back(Event { at_ms, text });
+        self.events.push_back(event);
     }
 
     /// Records events for changes at this site, and for sites that went away or came back. Other
@@ -228,12 +239,15 @@ impl Seen {
         self.leaders = leaders;
         let drained = status.drained.contains(&site);
         if drained != std::mem::replace(&mut self.drained, drained) {
-            let text =
-                if drained { "drained: gives up its shards" } else { "may lead shards again" };
+            let text = if drained {
+                "is drained and hands over its shards"
+            } else {
+                "may lead shards again"
+            };
             self.note(now_ms, text.to_owned());
         }
         if reloads != std::mem::replace(&mut self.reloads, reloads) {
-            self.note(now_ms, "certificates and keys read again".to_owned());
+            self.note(now_ms, "reloaded its certificates and keys".to_owned());
         }
         let away = status.sites.iter().filter(|other| other.state == SiteState::Away);
         // Skip sites not seen since this one started: they may never have run.
@@ -241,24 +255,28 @@ impl Seen {
         let away: Vec<_> = away.map(|other| other.site).collect();
         let before = std::mem::replace(&mut self.away, away.clone());
         for other in away.iter().filter(|other| !before.contains(other)) {
-            self.note(now_ms, format!("site {other} went away"));
+            self.note_peer(now_ms, *other, "became unreachable");
         }
         for other in before.iter().filter(|other| !away.contains(other)) {
-            self.note(now_ms, format!("site {other} is back"));
+            self.note_peer(now_ms, *other, "is reachable again");
         }
     }
 }
 
-impl From<((Alarm, String), (u64, String))> for RaisedAlarm {
-    fn from(((alarm, sentence), (since_ms, detail)): ((Alarm, String), (u64, String))) -> Self {
+impl Raised {
+    /// Sites of version 0.3 redact the text by cutting it at the first colon.
+    pub(super) fn since(self, since_ms: u64) -> RaisedAlarm {
+        let Self { alarm, sentence, detail, labels } = self;
         let row = alarm.row();
         let colon = if detail.is_empty() { "" } else { ": " };
-        Self {
+        RaisedAlarm {
             name: row.name.to_owned(),
             severity: row.severity.name().to_owned(),
             text: format!("{sentence}{colon}{detail}"),
             since_ms,
             command: row.command.to_owned(),
+            labels: Some(labels),
+            detail,
         }
     }
 }

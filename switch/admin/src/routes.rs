@@ -168,6 +168,7 @@ async fn alarms(State(site): Site) -> Response {
                 text: format!("the alarms of site {} are unknown ({why})", other.site),
                 since_ms: clock::now().wall_us / 1000,
                 command: format!("payswitch admin status, at site {}", other.site),
+                ..RaisedAlarm::default()
             }],
         };
         for alarm in theirs {

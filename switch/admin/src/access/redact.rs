@@ -1,18 +1,21 @@
 //! Removes whatever may name a merchant from a site's figures. Gateways may belong to merchants,
-//! who must learn nothing about each other.
+//! who must learn nothing about each other, and anybody may be behind a proxy.
 
 use crate::api::{RaisedAlarm, Status};
 use crate::metrics::alarms::Alarm;
 use crate::request::{Refusal, Routed};
+use crate::tls::Audience;
 use axum::body::to_bytes;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_LENGTH;
 use axum::response::Response;
 use serde_json::{Value, from_str, from_value, json, to_string, to_value};
+use std::collections::BTreeMap;
+use std::fmt::Display;
 
-const HIDDEN: &str = "only staff see the reason";
+const HIDDEN: &str = "the reason is visible only to authenticated staff";
 /// The labels of alarms that never name a merchant.
-const PUBLIC_LABELS: [&str; 6] = ["site}", "peer}", "shard}", "channel}", "cause}", "rule}"];
+const PUBLIC_LABELS: [&str; 6] = ["site", "peer", "shard", "channel", "cause", "rule"];
 
 /// Redacts the response of an [`Access::Local`](super::Access::Local) route. An unknown route is
 /// rejected, so that a new one leaks nothing.
@@ -22,17 +25,18 @@ pub(super) async fn response(path: &str, response: Response) -> Routed {
     }
     let (mut head, body) = response.into_parts();
     let body = to_bytes(body, usize::MAX).await.ok();
-    let body = body.and_then(|body| redact(path, str::from_utf8(&body).ok()?));
+    let body =
+        body.and_then(|body| redact(path, head.status.is_success(), str::from_utf8(&body).ok()?));
     let denied = || Refusal::new(StatusCode::FORBIDDEN, "wrong_role", "only staff may read this");
     head.headers.remove(CONTENT_LENGTH);
     Ok(Response::from_parts(head, body.ok_or_else(denied)?.into()))
 }
 
-fn redact(path: &str, body: &str) -> Option<String> {
+fn redact(path: &str, is_success: bool, body: &str) -> Option<String> {
     match path {
-        "/ready" if body.starts_with("not") => Some(format!("not ready: {HIDDEN}\n")),
+        "/ready" if !is_success => Some(format!("not ready: {HIDDEN}\n")),
         "/ready" | "/v1/receipt-keys" => Some(body.to_owned()),
-        "/metrics" => Some(body.split_inclusive('\n').filter(|it| is_public_metric(it)).collect()),
+        "/metrics" => Some(metrics(body)),
         "/status" => to_string(&status(from_str(body).ok()?)).ok(),
         "/alarms" => to_string(&alarms(from_str(body).ok()?)).ok(),
         "/v1/sample" => to_string(&sample(from_str(body).ok()?)?).ok(),
@@ -41,8 +45,15 @@ fn redact(path: &str, body: &str) -> Option<String> {
     }
 }
 
-fn is_public_metric(line: &str) -> bool {
-    !line.contains("webhook=\"") && !line.contains("shown_to=\"channel ")
+/// How the label `shown_to` begins for a channel's certificates, which may name an account.
+fn channel_audience() -> String {
+    Audience::Channel(String::new()).to_string()
+}
+
+fn metrics(page: &str) -> String {
+    let channel = format!("shown_to=\"{}", channel_audience());
+    let is_public = |line: &&str| !line.contains("webhook=\"") && !line.contains(&channel);
+    page.split_inclusive('\n').filter(is_public).collect()
 }
 
 fn live(mut live: Value) -> Option<Value> {
@@ -69,37 +80,53 @@ fn status(mut status: Status) -> Status {
     status.alarms = status.alarms.map(alarms);
     // It would confirm a guessed token.
     status.tokens_digest = None;
-    status.certificates.retain(|it| !it.shown_to.starts_with("channel "));
+    status.certificates.retain(|it| !it.shown_to.starts_with(&channel_audience()));
     status
 }
 
 fn alarms(all: Vec<RaisedAlarm>) -> Vec<RaisedAlarm> {
-    let redact = |alarm: RaisedAlarm| RaisedAlarm {
-        text: sentence(&alarm).unwrap_or_else(|| alarm.name.clone()),
-        ..alarm
-    };
-    all.into_iter().map(redact).collect()
+    all.into_iter().map(alarm).collect()
 }
 
-/// An alarm's sentence, without the detail that follows a colon.
-fn sentence(alarm: &RaisedAlarm) -> Option<String> {
-    let template = Alarm::ALL.iter().find(|it| it.row().name == alarm.name)?.row().sentence;
-    let is_public = |rest: &str| PUBLIC_LABELS.iter().any(|label| rest.starts_with(label));
-    template.split('{').skip(1).all(is_public).then_some(())?;
-    alarm.text.split(": ").next().map(str::to_owned)
+/// Rebuilds an alarm from the table and its public labels, so that none of its free text remains.
+/// Where that is impossible, as for a site of another version, the text is the alarm's name.
+fn alarm(RaisedAlarm { name, severity, since_ms, labels, .. }: RaisedAlarm) -> RaisedAlarm {
+    let mut labels = labels.unwrap_or_default();
+    labels.retain(|label, _| PUBLIC_LABELS.contains(&label.as_str()));
+    let known = Alarm::ALL.iter().copied().find(|it| it.row().name == name);
+    let text = known.and_then(|it| sentence(it, &labels)).unwrap_or_else(|| name.clone());
+    let command = known.map_or("", |it| it.row().command).to_owned();
+    RaisedAlarm {
+        name,
+        severity,
+        text,
+        since_ms,
+        command,
+        labels: Some(labels),
+        detail: String::new(),
+    }
+}
+
+fn sentence(alarm: Alarm, labels: &BTreeMap<String, String>) -> Option<String> {
+    let values = alarm.labels().map(|name| Some((name, labels.get(name)? as &dyn Display)));
+    Some(alarm.say(&values.collect::<Option<Vec<_>>>()?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::alarms::Raised;
     use crate::api::{CertificateStatus, LimitedMerchant};
 
     #[test]
     fn no_text_of_this_site_or_another_names_a_merchant() {
-        let alarms = Alarm::ALL.iter().map(|alarm| RaisedAlarm {
-            name: alarm.row().name.to_owned(),
-            text: alarm.say(&[("webhook", &"M77"), ("shown_to", &"M77"), ("peer", &2)]) + ": M77",
-            ..RaisedAlarm::default()
+        let labels: [(&str, &dyn Display); 3] =
+            [("webhook", &"M77"), ("shown_to", &"M77"), ("peer", &2)];
+        let alarms = Alarm::ALL.iter().flat_map(|alarm| {
+            let current = Raised::new(*alarm, &labels, "M77".to_owned()).since(0);
+            let reworded =
+                RaisedAlarm { text: "M77".into(), command: "M77".into(), ..current.clone() };
+            [current, RaisedAlarm { labels: None, ..reworded.clone() }, reworded]
         });
         let (shown_to, file) = ("channel wallet".to_owned(), "M77.pem".to_owned());
         let status = Status {
@@ -111,9 +138,11 @@ mod tests {
         };
         let sample = json!({ "status": status, "events": [{ "text": "suspended M77" }] });
         let live = json!({ "own": sample, "others": [{ "why": "down" }, { "sample": sample }] });
-        let shown = redact("/v1/live", &live.to_string()).unwrap();
-        assert!(!shown.contains("M77") && shown.contains("site 2 is away"), "{shown}");
-        assert_eq!(redact("/metrics", "up 1\nstalled{webhook=\"M77\"} 1\n").unwrap(), "up 1\n");
-        assert_eq!(redact("/v1/new", "M77"), None);
+        let shown = redact("/v1/live", true, &live.to_string()).unwrap();
+        assert!(!shown.contains("M77") && shown.contains(&Alarm::SiteAway.say(&labels)), "{shown}");
+        let metrics = "up 1\nstalled{webhook=\"M77\"} 1\nend{shown_to=\"channel M77\"} 1\n";
+        assert_eq!(redact("/metrics", true, metrics).unwrap(), "up 1\n");
+        assert!(!redact("/ready", false, "M77").unwrap().contains("M77"));
+        assert_eq!(redact("/v1/new", true, "M77"), None);
     }
 }

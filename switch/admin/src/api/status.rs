@@ -125,6 +125,12 @@ pub struct RaisedAlarm {
     pub since_ms: u64,
     /// The command to run first.
     pub command: String,
+    /// The values in the text by name, such as `site` or `channel`. Absent before version 0.4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub labels: Option<std::collections::BTreeMap<String, String>>,
+    /// The end of the text, which may change while the alarm is active: a reason or a count.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub detail: String,
 }
 
 /// A site.

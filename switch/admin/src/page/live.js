@@ -6,7 +6,8 @@ import { redraw } from "./redraw.js";
 
 /**
  * @typedef {{ at_s: number, seconds: number, answers: number, refusals: number, times: number[] }} Step
- * @typedef {{ name: string, severity: "page" | "ticket", text: string, since_ms: number, command: string }} Alarm
+ * @typedef {{ name: string, severity: "page" | "ticket", text: string, since_ms: number, command: string,
+ *   labels?: Record<string, string>, detail?: string }} Alarm
  * @typedef {{ site: number, state: string, away_since_ms?: number, leads: number }} SiteState
  * @typedef {{ to: number, up: boolean, via?: number, cause?: string, text: string }} Link
  * @typedef {{ site: number, links: Link[], unreachable_channels: string[], gateways: number, gateways_missing: boolean }} Reach
@@ -18,7 +19,7 @@ import { redraw } from "./redraw.js";
  *   drained: number[], shards: Shard[], channels: Channel[], certificates: Certificate[], alarms: Alarm[], connections: number,
  *   reach?: Reach[], log: { disk_free_bytes: number, fsync_us_p99: number | null } }} Status
  * @typedef {{ channel: string, recent: [number, number], hour_before: [number, number] }} Approvals
- * @typedef {{ at_ms: number, text: string }} Event
+ * @typedef {{ at_ms: number, text: string, peer?: number | null }} Event
  * @typedef {{ listen: string, status: Status, steps: Step[], most_refused: string | null, approvals: Approvals[],
  *   events: Event[] }} Sample
  * @typedef {{ site: number, machine: string, sample?: Sample, why?: string }} Other
@@ -162,9 +163,15 @@ export function series(sites) {
 /** A site that this one reaches is not down, whatever `site` reports. @param {Alarm} alarm @param {number} site */
 function seen_from_here(alarm, site) {
   if (alarm.name !== "SiteAway") return alarm;
-  const peer = answer?.own.status.sites.find(({ site }) => alarm.text.startsWith(`site ${site} `));
-  return peer && peer.state !== "away" ? { ...alarm, name: "LinkDown", text: `site ${site} does not reach site ${peer.site}`, command: "payswitch admin status" } : alarm;
+  // Version 0.3 sends no labels. The only number in its text is the peer.
+  const peer = alarm.labels?.peer ?? /\d+/.exec(alarm.text)?.[0] ?? "";
+  if (!answer?.own.status.sites.some(it => `${it.site}` === peer && it.state !== "away")) return alarm;
+  const text = `site ${site} cannot reach site ${peer}`, command = "journalctl -u payswitch -e -g 'peer site'";
+  return { ...alarm, name: "LinkDown", text, command, labels: { site: `${site}`, peer } };
 }
+
+/** Equal for alarms that differ only in their site. Those of version 0.3 have no labels. @param {Alarm} alarm */
+const problem_of = ({ name, text, labels, detail }) => JSON.stringify(labels ? [name, { ...labels, site: "" }, detail] : [name, text]);
 
 /** Alarms of all sites, the most urgent first. `also`: sites that have the same trouble. */
 export function alarms() {
@@ -174,10 +181,10 @@ export function alarms() {
     // What a site said before it went away may have ended since.
     if (!is_fresh(site)) continue;
     for (const alarm of status.alarms.map(alarm => seen_from_here(alarm, site))) {
-      const trouble = alarm.text.replace(`site ${site}`, "site");
+      const trouble = problem_of(alarm);
       const known = all.get(trouble);
       if (!known) all.set(trouble, { ...alarm, also: [] });
-      else if (trouble !== alarm.text) known.also.push(site);
+      else if (known.labels?.site !== alarm.labels?.site) known.also.push(site);
     }
   }
   return [...all.values()].sort((a, b) => a.severity.localeCompare(b.severity));
@@ -185,9 +192,9 @@ export function alarms() {
 
 /** The last 20 events of all sites, the newest first. */
 export function events() {
-  const all = [...samples].flatMap(([site, { events }]) => events.map(({ at_ms, text }) => {
-    // Every site tells of one that went: once is enough.
-    const of_another = text.startsWith("site ");
+  const all = [...samples].flatMap(([site, { events }]) => events.map(({ at_ms, text, peer }) => {
+    // All sites report an unreachable peer in the same words. Version 0.3 sends no `peer`.
+    const of_another = peer === undefined ? text.startsWith("site ") : peer !== null;
     return { at_ms, text: of_another ? text : `site ${site} ${text}` };
   }));
   all.sort((a, b) => b.at_ms - a.at_ms);

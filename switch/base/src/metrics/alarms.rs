@@ -327,6 +327,11 @@ impl Alarm {
         };
         labels.iter().fold(self.row().sentence.to_owned(), fill)
     }
+
+    /// The names of the labels in its sentence.
+    pub fn labels(self) -> impl Iterator<Item = &'static str> {
+        self.row().sentence.split(['{', '}']).skip(1).step_by(2)
+    }
 }
 
 impl From<AlarmKind> for Alarm {
