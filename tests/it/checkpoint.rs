@@ -258,7 +258,7 @@ fn a_compressed_log_is_read_like_any_other() {
     assert!(verified.contains("archived segments ") && !verified.contains("gone"), "{verified}");
     let _switch = deployment.serve();
     let first = explain(&deployment, &no(0));
-    assert!(first.contains("begin") && !first.contains("no longer reaches back"), "{first}");
+    assert!(first.contains("begin") && !first.contains("older records were deleted"), "{first}");
 }
 
 #[test]
@@ -283,8 +283,8 @@ fn a_released_log_restarts_and_says_that_its_beginning_is_gone() {
     let first = explain(&deployment, &no(0));
     let last = explain(&deployment, &no(*answers.keys().last().unwrap()));
     assert!(first.contains("SUCCESS") || first.contains("PAID"), "{first}");
-    assert!(first.contains("no longer reaches back"), "{first}");
-    assert!(!last.contains("no longer reaches back"), "{last}");
+    assert!(first.contains("older records were deleted"), "{first}");
+    assert!(!last.contains("older records were deleted"), "{last}");
     switch.kill();
 
     // Without its checkpoints, the state before the start of such a log is lost.

@@ -121,12 +121,12 @@ fn every_site_finds_a_payment_by_each_of_its_numbers() {
         OrderState::Paid
     );
     let both = cluster.admin(2, &["explain", "order-1"]);
-    assert!(both.starts_with("2 payments have the number order-1."), "{both}");
+    assert!(both.starts_with("2 payments match the ID order-1."), "{both}");
     assert!(both.contains("\nM000001 ") && both.contains("\nM000002 "), "{both}");
     let one = cluster.admin(2, &["explain", "M000001", "order-1"]);
-    assert!(one.lines().nth(1).unwrap().starts_with("PAID "), "{one}");
+    assert!(one.lines().nth(1).unwrap().starts_with("PAID: "), "{one}");
     assert!(
-        one.contains("\nThe payer paid 12.50 CNY through ") && one.contains("2.50 CNY went back.")
+        one.contains("\nThe payer paid 12.50 CNY through ") && one.contains("Refunded 2.50 CNY.")
     );
     assert!(cluster.admin(2, &["explain", "M000001", "back-1"]).contains("refund or share ID"));
     missed(deployment, 2, &["--json", "explain", "M000001", "back-1"]);
@@ -143,15 +143,18 @@ fn every_site_finds_a_payment_by_each_of_its_numbers() {
     ];
     for words in pasted {
         let told = cluster.admin(3, &[&["explain"], words].concat());
-        assert!(told.contains(&format!("M000001 order-1 (transaction {id}")), "{words:?}: {told}");
+        assert!(
+            told.contains(&format!("M000001, order order-1 (transaction {id}")),
+            "{words:?}: {told}"
+        );
     }
-    assert!(cluster.admin(3, &["explain", "M000007"]).starts_with("M000007 is a merchant's id."));
+    assert!(cluster.admin(3, &["explain", "M000007"]).starts_with("M000007 is a merchant ID."));
     assert!(missed(deployment, 3, &["explain", "4.2E+27"]).contains("spreadsheet"));
     wait_until_booked(deployment, 1);
     for site in [1, 3] {
         let said = missed(deployment, site, &["explain", "4200001234"]);
         assert!(
-            said.contains("No payment or refund") && said.contains("the books from 20"),
+            said.contains("Found no payment or refund") && said.contains("the books from 20"),
             "{said}"
         );
     }
@@ -218,7 +221,7 @@ fn a_payment_is_found_and_told_when_it_has_left_memory_and_the_log_is_gone() {
     wait_until_booked(&deployment, 1);
     is_found_by_each(&deployment, 1, &numbers);
     let told = done(&deployment.admin(&["explain", "back-1"]));
-    for part in ["no longer reaches back", "tag store: 7", "attempt 1: ", "refund back-1: "] {
+    for part in ["older records were deleted", "tag store: 7", "attempt 1: ", "refund back-1: "] {
         assert!(told.contains(part), "{part}: {told}");
     }
     assert!(switch.stop().success());
@@ -284,9 +287,13 @@ fn a_story_tells_what_became_of_each_event() {
         crate::front::until("it is delivered", || events()[1]["delivery"] == "delivered").await;
     });
     let told = done(&deployment.admin(&["explain", "order-1"]));
-    assert!(told.contains("The event about the payment is not delivered yet."), "{told}");
+    assert!(told.contains("The payment notification has not been delivered yet."), "{told}");
     // Among the events, and in the time line.
-    assert_eq!(told.matches("The event about refund back-1 was delivered.").count(), 2, "{told}");
+    assert_eq!(
+        told.matches("The notification of refund back-1 was delivered.").count(),
+        2,
+        "{told}"
+    );
     let records = done(&deployment.admin(&["explain", "--records", "order-1"]));
     assert!(records.contains(r#""taken":true"#), "{records}");
 }

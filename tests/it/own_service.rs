@@ -194,7 +194,7 @@ impl World {
         self.reaches("shipped", "AUTHORISED");
         assert_eq!(self.at_service("shipped")["status"], "AUTHORISED");
         let explained = text(&self.deployment.admin(&["explain", "shipped"]));
-        assert!(explained.contains("waits for its capture"), "{explained}");
+        assert!(explained.contains("awaiting capture"), "{explained}");
         assert_eq!(capture("shipped", 1_251)["code"], "INVALID_AMOUNT");
         capture("shipped", 1_000);
         assert_eq!(self.reaches("shipped", "PAID")["amount"], 1_000);

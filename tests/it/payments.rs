@@ -105,6 +105,9 @@ fn a_number_that_was_cancelled_before_its_pay_came_is_explained() {
     assert_eq!((closed.state, closed.transaction_id), (OrderState::Closed, None));
     let explain = |no| deployment.admin(&["explain", m.id.as_str(), no]);
     let told = done(&explain("early"));
-    assert!(told.contains("cancelled before its pay came") && told.contains("shut"), "{told}");
+    assert!(
+        told.contains("cancelled before its payment request") && told.contains("shut"),
+        "{told}"
+    );
     assert!(!explain("never").status.success());
 }

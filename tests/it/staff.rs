@@ -43,7 +43,7 @@ fn two_clerks_refund_once_and_a_disabled_one_is_rejected_at_every_site() {
         assert!(!second.status.success() && text(&second).contains("--seen-refunded"));
         let story =
             done(&admin(&cluster, ("admin", 1), &format!("--json explain {} o", merchant.id)));
-        assert!(story.contains("admin-2 asked for refund first"), "{story}");
+        assert!(story.contains("admin-2 requested refund first"), "{story}");
         assert!(!story.contains("refund second"), "{story}");
     }
 

@@ -159,9 +159,9 @@ fn is_the_only_one(hit: &Hit, sought: &Sought) -> bool {
 
 fn searched_in_engines(sought: &Sought) -> String {
     let indexes = [
-        sought.order().map(|_| "the merchant's order numbers"),
-        sought.transaction_id().map(|_| "our transaction ids"),
-        sought.digest().map(|_| "our numbers at payment services"),
+        sought.order().map(|_| "the merchant's order IDs"),
+        sought.transaction_id().map(|_| "payswitch transaction IDs"),
+        sought.digest().map(|_| "IDs sent to providers"),
     ];
     let of_any_age = indexes.into_iter().flatten().map(|it| format!("{it} of any age, and "));
     format!("Searched {}the open and newest payments.", of_any_age.collect::<String>())
@@ -175,19 +175,20 @@ fn note_books(lookup: &mut Lookup, booked: &Result<Booked, String>, now_ms: u64)
             lookup.complete = false;
             lookup.searched += &format!(
                 " The books were not searched: {why}. Without them an older payment is found only \
-                 by merchant and order number, by our transaction id, or by our number at the \
-                 payment service."
+                 by merchant and order ID, payswitch transaction ID, or the ID sent to the \
+                 provider."
             );
             return;
         }
     };
     lookup.searched += &match booked.days {
         Some((first, last)) => format!(" Searched the books from {first} to {last} (UTC)."),
-        None => " The books hold no day yet.".to_owned(),
+        None => " The books are still empty.".to_owned(),
     };
     if booked.is_cut {
         lookup.complete = false;
-        lookup.searched += " Older lines were left out: `payswitch books list --number` has all.";
+        lookup.searched +=
+            " Older matches were omitted: `payswitch books list --number` lists all.";
     }
     if booked.as_of.is_none_or(|as_of| now_ms.saturating_sub(as_of) > LAG_MAX_MS) {
         lookup.complete = false;
@@ -272,13 +273,13 @@ fn understood(lookup: &Lookup) -> String {
         [] => None,
         [hit] => Some(format!("{number} is {}.", hit.what())),
         _ if lookup.more => Some(format!(
-            "More than {HITS_MAX} payments{of} have the number {number}; these are the newest."
+            "More than {HITS_MAX} payments{of} match the ID {number}; these are the newest."
         )),
-        hits => Some(format!("{} payments{of} have the number {number}.", hits.len())),
+        hits => Some(format!("{} payments{of} match the ID {number}.", hits.len())),
     };
     match (&lookup.merchant, payments) {
-        (Some(_), Some(payments)) => format!("{payments} It is also a merchant's id."),
-        (Some(_), None) => format!("{number} is a merchant's id."),
+        (Some(_), Some(payments)) => format!("{payments} It is also a merchant ID."),
+        (Some(_), None) => format!("{number} is a merchant ID."),
         (None, Some(payments)) => payments,
         (None, None) => nothing(lookup),
     }
@@ -287,16 +288,16 @@ fn understood(lookup: &Lookup) -> String {
 /// The leader's word on a merchant's order holds without the books.
 fn nothing(Lookup { number, mch_id, complete, silent, .. }: &Lookup) -> String {
     match (mch_id, *complete) {
-        (None, true) => format!("No payment or refund that was searched has the number {number}."),
+        (None, true) => format!("Found no payment or refund with the ID {number}."),
         (Some(mch_id), true) => format!(
-            "Merchant {mch_id} has no order {number}, and no payment or refund that was searched \
-             has that number."
+            "Merchant {mch_id} has no order {number}, and the search found no other payment or \
+             refund with that ID."
         ),
         (Some(mch_id), false) if silent.is_empty() => format!(
-            "Merchant {mch_id} has no order {number}. The search for other kinds of numbers is \
+            "Merchant {mch_id} has no order {number}. The search for other kinds of ID is \
              incomplete."
         ),
-        (_, false) => format!("The search for the number {number} is incomplete."),
+        (_, false) => format!("The search for the ID {number} is incomplete."),
     }
 }
 
@@ -315,7 +316,7 @@ mod tests {
         };
         let cases = [
             (Ok(whole()), true, "the books from 1970-01-01 to 1970-01-03 (UTC)."),
-            (Ok(Booked { is_cut: true, ..whole() }), false, "Older lines were left out"),
+            (Ok(Booked { is_cut: true, ..whole() }), false, "Older matches were omitted"),
             (Ok(Booked { as_of: Some(1), ..whole() }), false, "have not caught up"),
             (Ok(Booked { as_of: None, ..whole() }), false, "have not caught up"),
             (Err("a file is damaged".to_owned()), false, "not searched: a file is damaged."),

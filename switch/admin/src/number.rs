@@ -50,17 +50,17 @@ impl Sought {
 /// Why the text cannot hold a number, for people.
 pub(super) fn words(pasted: &str) -> Result<Vec<String>, String> {
     if pasted.len() > PASTED_MAX {
-        return Err(format!("the text is longer than {PASTED_MAX} bytes: paste one number"));
+        return Err(format!("the text is longer than {PASTED_MAX} bytes: paste one ID"));
     }
     let text: String = pasted.chars().map(narrow).collect();
     let words = text.split(|it: char| !it.is_ascii_graphic()).map(|word| word.trim_matches(AROUND));
     let words: Vec<_> = words.filter(|word| !word.is_empty()).map(str::to_owned).collect();
     match words.iter().find(|word| is_rounded(word)) {
         Some(word) => Err(format!(
-            "{word} is a number that a spreadsheet has rounded: take it from the bill itself, or \
+            "{word} is an ID that a spreadsheet has rounded: copy it from the bill itself, or \
              import that column as text"
         )),
-        None if words.is_empty() => Err("the text holds no number".to_owned()),
+        None if words.is_empty() => Err("the text contains no ID".to_owned()),
         None => Ok(words),
     }
 }
@@ -131,8 +131,8 @@ mod tests {
     #[test]
     fn a_text_that_holds_no_number_is_refused_with_the_cause() {
         let cases = [
-            ("", "no number"),
-            ("`` 单号", "no number"),
+            ("", "no ID"),
+            ("`` 单号", "no ID"),
             ("4.2E+27", "spreadsheet has rounded"),
             ("4,20000279e+27", "spreadsheet has rounded"),
             (&"1 ".repeat(200), "longer than 256 bytes"),

@@ -59,8 +59,8 @@ async fn story(State(site): Site, query: Query) -> Routed {
             if refusal.status == StatusCode::NOT_FOUND =>
         {
             let message = format!(
-                "this site does not know the payment, and cannot ask the leader ({why}): ask again \
-                 while most sites run"
+                "cannot tell whether the payment exists: the leader is unreachable ({why}); \
+                 retry when a majority of the sites is up"
             );
             Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "no_leader", message))
         }

@@ -162,6 +162,10 @@ pub struct AttemptView {
     pub account: Arc<str>,
     /// Number at the channel.
     pub charge_no: ChannelNo,
+    /// Its trace number, at a card channel.
+    pub trace: Option<u32>,
+    /// When it began, Unix milliseconds.
+    pub began_ms: u64,
     /// State.
     pub state: AttemptState,
     /// Why.
@@ -206,6 +210,8 @@ pub struct RefundView {
     pub receiver: Option<Arc<str>>,
     /// Number at the channel.
     pub refund_no: ChannelNo,
+    /// Its trace number, at a card channel.
+    pub trace: Option<u32>,
     /// State.
     pub state: RefundState,
     /// Why.
@@ -495,6 +501,7 @@ impl Engine {
             reason_text: refund.reason_text.clone(),
             receiver: refund.receiver.clone(),
             refund_no: self.orders.refund_number(refund),
+            trace: refund.trace,
             state: refund.state,
             reason: refund.reason,
             class: refund.class,
@@ -513,6 +520,8 @@ impl Engine {
             channel: attempt.channel,
             account: Arc::clone(self.accounts.text(attempt.account)),
             charge_no: self.orders.charge_number(sequence, attempt.ordinal),
+            trace: self.orders.purchase(sequence, attempt.ordinal).map(|it| it.trace),
+            began_ms: attempt.began_ms,
             state: attempt.state,
             reason: attempt.reason,
             class: attempt.class,

@@ -1,10 +1,10 @@
 //! Lists the payments and refunds that are in doubt or wait for an operator, with the reasons.
 
 use protocol::code::{Reason, RefundState};
-use protocol::id::ShortText;
+use protocol::id::{ChannelNo, ShortText};
 
-use super::sentences::Teller;
-use crate::admin::api::{InDoubt, Said};
+use super::sentences::{Teller, why_adoption_is_manual};
+use crate::admin::api::{CardIds, InDoubt, Said};
 use crate::clock;
 use crate::engine::order::{AttemptState, Class, PayFlags};
 use crate::engine::{AttemptView, DoubtView, Engine, Progress, RefundView};
@@ -67,15 +67,21 @@ fn put_in_words(item: &mut InDoubt, teller: &Teller, ordinal: u8) {
         None => ("charge", attempt.charge_no, attempt.channel_ref, teller.attempt(attempt)),
     };
     let channel = teller.channel(attempt.ordinal);
-    let mut look_up = format!("At {channel}, look up the {what} {number}");
-    if number != attempt.charge_no {
-        look_up += &format!(" of the charge {}", attempt.charge_no);
-    }
+    let id = |number: ChannelNo, trace: Option<u32>, at_ms: u64| match trace {
+        Some(trace) => format!("with {}", CardIds::new(trace, at_ms)),
+        None => number.to_string(),
+    };
+    let charge = id(attempt.charge_no, attempt.trace, attempt.began_ms);
+    let own = refund.map(|it| id(it.refund_no, it.trace, it.created_at_ms));
+    let mut look_up = match own.filter(|own| *own != charge) {
+        Some(own) => format!("At {channel}, look up the {what} {own} of the charge {charge}"),
+        None => format!("At {channel}, look up the {what} {charge}"),
+    };
     if !attempt.account.is_empty() {
         look_up += &format!(" in the account {}", attempt.account);
     }
     if !theirs.is_empty() {
-        look_up += &format!(". Its own number there is {theirs}");
+        look_up += &format!(". The provider's reference is {theirs}");
     }
     item.number = number.to_string();
     item.account = attempt.account.to_string();
@@ -86,24 +92,30 @@ fn put_in_words(item: &mut InDoubt, teller: &Teller, ordinal: u8) {
 }
 
 fn why_charge(attempt: &AttemptView, doubt: &DoubtView) -> String {
+    let standing = (attempt.state, attempt.class, attempt.reason);
+    if let Some(why) = why_adoption_is_manual(&doubt.order, standing) {
+        return format!("the payment was lost in a restore, and {why}");
+    }
     match attempt.state {
         AttemptState::Awaiting if doubt.order.flags.has(PayFlags::AUTHORISE) => {
             format!("the authorisation's state is not confirmed{}", asked(doubt))
         }
         AttemptState::Awaiting if doubt.is_cancelled => {
-            "cancelled, but the payer can still pay; that money would go back".into()
+            "cancelled, but the payer can still pay; that would be refunded".into()
         }
-        AttemptState::Awaiting => "the payer has to act".into(),
+        AttemptState::Awaiting => "waiting for the payer".into(),
         AttemptState::Reversing => format!("the reversal is not confirmed{}", asked(doubt)),
         AttemptState::Manual => match (attempt.class, attempt.reason) {
             (Class::Integrity, _) => {
-                "the channel named another amount, currency or number than it was asked for".into()
+                "the provider reported a different amount, currency or ID than requested".into()
             }
-            (Class::BudgetSpent, _) | (_, Reason::BudgetSpent) => "no answer in time".into(),
-            (Class::Declined, _) => "the channel does not give the money back".into(),
-            _ => "only operators can tell what became of the money".into(),
+            (Class::BudgetSpent, _) | (_, Reason::BudgetSpent) => {
+                "the provider did not confirm the result in time".into()
+            }
+            (Class::Declined, _) => "the provider declined the reversal".into(),
+            _ => "the result must be checked manually with the provider".into(),
         },
-        _ => format!("no answer yet{}", asked(doubt)),
+        _ => format!("no result yet{}", asked(doubt)),
     }
 }
 
@@ -112,26 +124,30 @@ fn why_refund(refund: &RefundView, doubt: &DoubtView) -> String {
         return match (doubt.progress, refund.class) {
             (Progress::Stuck(advice), _) => advice.into(),
             (Progress::TurnedAway, _) => {
-                "the service turned it away for now; it is repeated".into()
+                "the provider rejected it temporarily; payswitch is retrying".into()
             }
-            (Progress::Accepted, _) | (_, Class::Pending) => "the channel works on it".into(),
-            _ => format!("no answer yet{}", asked(doubt)),
+            (Progress::Accepted, _) | (_, Class::Pending) => "the provider is processing it".into(),
+            _ => format!("no result yet{}", asked(doubt)),
         };
     }
     match (refund.class, refund.reason) {
         (Class::Integrity, _) if !refund.kind.is_refund() => {
-            "the provider reported another amount or currency".into()
+            "the provider reported a different amount or currency".into()
         }
         (Class::Integrity, _) | (_, Reason::Integrity) => {
-            "the channel gave back another amount or currency than it was asked for".into()
+            "the provider refunded a different amount or currency than requested".into()
         }
-        (Class::Declined, _) => "the channel declined it".into(),
-        _ => "no answer in time".into(),
+        (Class::Declined, _) => "the provider declined it".into(),
+        _ => "the provider did not confirm the result in time".into(),
     }
 }
 
 fn asked(doubt: &DoubtView) -> &'static str {
-    if doubt.channel_is_up { "; the channel is being asked" } else { "; the channel is down" }
+    if doubt.channel_is_up {
+        "; payswitch is checking with the provider"
+    } else {
+        "; the channel is down"
+    }
 }
 
 /// The latest statement about a charge, by the channel or by operators.

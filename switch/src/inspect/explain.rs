@@ -29,7 +29,7 @@ const WHOLE_MAX: usize = 16;
 const AROUND_MS: (u64, u64) = (1_000, 10_000);
 
 /// What the log says of a number that was cancelled before its pay came.
-const SHUT: &str = "The merchant cancelled the number before its pay came.";
+const SHUT: &str = "The merchant cancelled the order before its payment request arrived.";
 
 /// The story and the records of a merchant's number, as this site has them.
 ///

@@ -24,7 +24,7 @@ type Standing<State> = (State, Class, Reason);
 fn external(origin: RefundOrigin, amount: &str, channel: &str) -> String {
     match origin {
         RefundOrigin::Chargeback => format!("a chargeback of {amount} at {channel}"),
-        RefundOrigin::Lost => format!("a refund of {amount} that a restore had lost"),
+        RefundOrigin::Lost => format!("a refund of {amount} that was lost in a restore"),
         _ => format!("a refund of {amount} made at {channel}, outside payswitch"),
     }
 }
@@ -47,7 +47,7 @@ impl Teller {
     /// The name of an attempt's channel.
     pub fn channel(&self, attempt: u8) -> &str {
         let name = self.channels.get(usize::from(attempt).wrapping_sub(1));
-        name.map_or("the payment service", String::as_str)
+        name.map_or("the provider", String::as_str)
     }
 
     /// Whether the payment began by only reserving its amount.
@@ -83,16 +83,16 @@ impl Teller {
             capture.filter(|it| it.state != RefundState::Success).map(|it| self.refund(it)),
         );
         if order.refunded > 0 {
-            said.push(format!("{} went back.", self.money(order.refunded)));
+            said.push(format!("Refunded {}.", self.money(order.refunded)));
         }
         if order.reserved > 0 {
-            said.push(format!("{} has yet to go back.", self.money(order.reserved)));
+            said.push(format!("Refunds of {} are pending.", self.money(order.reserved)));
         }
         let orphans = order.refunds.iter().filter(|refund| refund.kind == FollowUpKind::Orphan);
         said.extend(orphans.clone().map(|orphan| self.refund(orphan)));
         let is_unpaid = matches!(order.state, OrderState::Failed | OrderState::Closed);
         if is_unpaid && orphans.clone().all(|orphan| orphan.state == RefundState::Success) {
-            said.push("Nothing stands charged.".to_owned());
+            said.push("No charge remains.".to_owned());
         }
         said.join(" ")
     }
@@ -109,7 +109,8 @@ impl Teller {
             {
                 format!(
                     "The payment of {asked} failed: it was sent to {}, and reversed because no full \
-                     approval was recorded in time. The payer may see it on their card for a while.",
+                     approval was recorded in time. The payer may see it on their card for a \
+                     while.",
                     self.channel(it.ordinal)
                 )
             }
@@ -120,10 +121,14 @@ impl Teller {
                 format!("The payment of {asked} is closed{}.", why(order.reason))
             }
             _ if self.is_authorised() => {
-                format!("The payment of {asked} is authorised, and waits for its capture.")
+                format!("The payment of {asked} is authorised and awaiting capture.")
             }
-            (OrderState::WaitPayer, _) => format!("The payment of {asked} waits for the payer."),
-            (OrderState::Manual, _) => format!("The payment of {asked} waits for operators. {how}"),
+            (OrderState::WaitPayer, _) => {
+                format!("The payment of {asked} is waiting for the payer.")
+            }
+            (OrderState::Manual, _) => {
+                format!("The payment of {asked} needs a manual decision. {how}")
+            }
             _ => format!("The payment of {asked} is not final yet. {how}"),
         }
     }
@@ -138,10 +143,10 @@ impl Teller {
         if self.is_authorisation() {
             said += &format!(", of {} authorised", self.money(self.order.amount));
         } else if moved != self.order.amount {
-            said += &format!(", although {} was asked for", self.money(self.order.amount));
+            said += &format!(", although {} was requested", self.money(self.order.amount));
         }
         said + match self.order.reason {
-            Reason::Operator => ". Operators decided so.",
+            Reason::Operator => ". Operators confirmed this manually.",
             Reason::CancelRefused => ". It was cancelled too late, and could not be reversed.",
             _ => ".",
         }
@@ -158,6 +163,9 @@ impl Teller {
         use AttemptState as S;
         let channel = self.channel(attempt);
         let amount = self.money(if named > 0 { named } else { self.order.amount });
+        if let Some(why) = why_adoption_is_manual(&self.order, standing) {
+            return format!("The charge at {channel} was lost in a restore, and {why}.");
+        }
         match standing {
             (S::Succeeded, _, Reason::Operator) => {
                 format!("Operators decided that {channel} charged {amount}.")
@@ -165,18 +173,20 @@ impl Teller {
             (S::Void, Class::Declined, Reason::Operator) => {
                 format!("Operators decided that {channel} charged nothing.")
             }
-            (S::Awaiting, ..) if self.is_authorisation() => format!("{channel} reserved {amount}."),
+            (S::Awaiting, ..) if self.is_authorisation() => {
+                format!("{channel} authorised {amount}.")
+            }
             (S::Reversing, ..) if self.is_authorisation() => {
-                format!("payswitch voids the authorisation at {channel}.")
+                format!("payswitch is voiding the authorisation at {channel}.")
             }
             (S::Void, Class::Reversed, _) if self.is_authorisation() => {
                 format!("{channel} released the authorisation.")
             }
             (S::Manual, Class::Integrity, _) if self.is_authorisation() => format!(
-                "{channel} reports that it took money, but no successful capture is on record."
+                "{channel} reports a charge, but payswitch has recorded no successful capture."
             ),
-            (S::Started, ..) => format!("{channel} has not answered yet."),
-            (S::Awaiting, ..) => format!("{channel} waits for the payer."),
+            (S::Started, ..) => format!("{channel} has not responded yet."),
+            (S::Awaiting, ..) => format!("{channel} is waiting for the payer."),
             (S::Succeeded, ..) => format!("{channel} charged {amount}."),
             (S::Declined, _, reason) | (S::Void, Class::Declined, reason) => {
                 format!("{channel} declined{}.", why_declined(reason))
@@ -185,27 +195,32 @@ impl Teller {
                 format!("Nothing was sent to {channel}{}.", why_not_sent(reason))
             }
             (S::Void, Class::NotFound, _) => {
-                format!("{channel} does not know the charge, which can no longer arrive there.")
+                format!("{channel} has no record of the charge, and the request has expired.")
             }
             (S::Void, ..) => format!("The charge was closed or reversed at {channel}."),
             (S::Unknown, ..) => {
-                format!("{channel} has not said whether it charged; payswitch keeps querying.")
+                format!("{channel} has not confirmed the result; payswitch keeps querying.")
             }
-            (S::Reversing, ..) => format!("payswitch closes or reverses the charge at {channel}."),
+            (S::Reversing, ..) => {
+                format!("payswitch is closing or reversing the charge at {channel}.")
+            }
             (S::Manual, Class::Integrity, _) => self.mismatch(channel, named),
-            (S::Manual, Class::Declined, _) => format!("{channel} refuses to reverse the charge."),
-            (S::Manual, Class::Success, _) => format!("{channel} says that it charged {amount}."),
-            (S::Manual, ..) => format!("{channel} gave no definite answer in time."),
+            (S::Manual, Class::Declined, _) => format!("{channel} declined to reverse the charge."),
+            (S::Manual, Class::Success, _) => {
+                format!("{channel} reports that it charged {amount}.")
+            }
+            (S::Manual, ..) => format!("{channel} did not confirm the result in time."),
         }
     }
 
     /// The log does not keep the currency that the service named, so the amount has none.
     fn mismatch(&self, channel: &str, named: i64) -> String {
-        let said =
-            format!("{channel} named another amount, currency or number than it was asked for");
+        let said = format!("{channel} reported a different amount, currency or ID than requested");
         match named {
             0 => said + ".",
-            named => format!("{said}; its amount is {}.", self.order.currency.decimal(named)),
+            named => {
+                format!("{said}; the reported amount is {}.", self.order.currency.decimal(named))
+            }
         }
     }
 
@@ -229,25 +244,32 @@ impl Teller {
                 "The share of {amount} for {}",
                 refund.receiver.as_deref().unwrap_or_default()
             ),
-            FollowUpKind::Finish => "The end of sharing".to_owned(),
+            FollowUpKind::Finish => "The request to finish profit sharing".to_owned(),
         };
         match standing {
-            (S::Success, _, Reason::Operator) => format!("{it} succeeded: operators decided so."),
-            (S::Failed, _, Reason::Operator) => format!("{it} failed: operators decided so."),
+            (S::Success, _, Reason::Operator) => {
+                format!("{it} was marked successful by operators.")
+            }
+            (S::Failed, _, Reason::Operator) => format!("{it} was marked failed by operators."),
             (S::Success, ..) => format!("{it} succeeded at {channel}."),
             (S::Failed, _, reason) => {
                 format!("{it} failed at {channel}{}.", why_refund_failed(reason))
             }
             (S::Manual, Class::Integrity, _) | (S::Manual, _, Reason::Integrity) => {
-                format!("{it} waits for operators: {channel} named another amount or currency.")
+                format!(
+                    "{it} needs a manual decision: {channel} reported a different amount or \
+                     currency."
+                )
             }
             (S::Manual, Class::Declined, _) => {
-                format!("{it} waits for operators: {channel} declined it.")
+                format!("{it} needs a manual decision: {channel} declined it.")
             }
             (S::Manual, ..) => {
-                format!("{it} waits for operators: {channel} gave no definite answer in time.")
+                format!(
+                    "{it} needs a manual decision: {channel} did not confirm the result in time."
+                )
             }
-            (S::Processing | S::None, ..) => format!("{it} is under way at {channel}."),
+            (S::Processing | S::None, ..) => format!("{it} is in progress at {channel}."),
         }
     }
 
@@ -255,12 +277,12 @@ impl Teller {
     pub fn record(&self, record: &Record<'_>, event: impl Fn(u64) -> String) -> String {
         match record {
             Record::Begin(it) if it.flags.has(crate::engine::order::PayFlags::ADOPTED) => format!(
-                "The payment of {} was lost in a restore, and adopted from {}.",
+                "The payment of {} was lost in a restore, and recreated from the records of {}.",
                 self.money(it.amount.minor()),
                 self.channel(it.ordinal)
             ),
             Record::Begin(it) => format!(
-                "The payment of {} was accepted for {}.",
+                "The payment of {} was created and routed to {}.",
                 self.money(it.amount.minor()),
                 self.channel(1)
             ),
@@ -278,16 +300,18 @@ impl Teller {
             }
             Record::Doubt { attempt, .. } => {
                 format!(
-                    "{} gave no definite answer; the charge is in doubt.",
+                    "The result at {} is unknown, so the charge is in doubt.",
                     self.channel(*attempt)
                 )
             }
             Record::Delivered { event_id, taken: true } => {
                 format!("{} was delivered.", event(*event_id))
             }
-            Record::Delivered { event_id, .. } => format!("{} was given up.", event(*event_id)),
+            Record::Delivered { event_id, .. } => {
+                format!("{} could not be delivered.", event(*event_id))
+            }
             Record::SentAgain { event_id, .. } => {
-                format!("{} was sent again by an operator.", event(*event_id))
+                format!("{} was resent by an operator.", event(*event_id))
             }
             Record::Decision(it) => self.decision(it),
             // No other record is about a payment.
@@ -299,7 +323,9 @@ impl Teller {
         let said = match it.class {
             Class::Noted => {
                 let channel = self.channel(it.attempt);
-                return format!("{channel} contradicted its final word. Nothing changed.");
+                return format!(
+                    "{channel} contradicted its earlier final result. The payment is unchanged."
+                );
             }
             Class::RouteEnded => "No other channel was tried.".to_owned(),
             class => self.charge(it.attempt, (it.attempt_state, class, it.reason), it.amount),
@@ -308,7 +334,7 @@ impl Teller {
             OrderState::Paid => said + " The payment is paid.",
             OrderState::Failed => said + " The payment failed.",
             OrderState::Closed => said + " The payment is closed.",
-            OrderState::Manual => said + " The payment waits for operators.",
+            OrderState::Manual => said + " The payment needs a manual decision.",
             _ => said,
         }
     }
@@ -322,9 +348,12 @@ impl Teller {
         };
         match it.reversing {
             true if self.is_authorisation() => {
-                format!("{cause} {} is asked to void it.", self.channel(it.attempt))
+                format!("{cause} Requesting a void from {}.", self.channel(it.attempt))
             }
-            true => format!("{cause} {} is asked to undo the charge.", self.channel(it.attempt)),
+            true => format!(
+                "{cause} Asking {} to close or reverse the charge.",
+                self.channel(it.attempt)
+            ),
             false => cause.to_owned(),
         }
     }
@@ -339,22 +368,22 @@ impl Teller {
                     None => format!("The provider reported {what}."),
                 }
             }
-            FollowUpKind::Capture => format!("The merchant asked to capture {amount}."),
+            FollowUpKind::Capture => format!("The merchant requested a capture of {amount}."),
             FollowUpKind::Merchant => {
                 let who = it.by.map_or("The merchant", |by| by.operator);
-                format!("{who} asked for refund {} of {amount}.", it.out_refund_no)
+                format!("{who} requested refund {} of {amount}.", it.out_refund_no)
             }
-            FollowUpKind::Reversal => format!("The charge is undone by a refund of {amount}."),
+            FollowUpKind::Reversal => format!("Reversing the charge with a refund of {amount}."),
             FollowUpKind::Orphan => format!(
-                "{channel} charged {amount} after its attempt had ended. payswitch gives that back."
+                "{channel} charged {amount} after the attempt had ended. payswitch is refunding it."
             ),
             FollowUpKind::Share => {
                 format!(
-                    "The merchant asked for share {} of {amount} for {}.",
+                    "The merchant requested share {} of {amount} for {}.",
                     it.out_refund_no, it.receiver
                 )
             }
-            FollowUpKind::Finish => "The merchant asked to end sharing.".to_owned(),
+            FollowUpKind::Finish => "The merchant asked to finish profit sharing.".to_owned(),
         }
     }
 
@@ -367,11 +396,11 @@ impl Teller {
         let follow_up = self.order.refunds.iter().find(|known| known.ordinal == it.ordinal);
         let noun = follow_up.map_or("refund", |known| known.kind.word());
         let what = match (it.refund, it.success) {
-            (true, true) => format!("the {noun} went through"),
-            (true, false) => format!("the {noun} did not go through"),
+            (true, true) => format!("the {noun} succeeded"),
+            (true, false) => format!("the {noun} failed"),
             (false, false) => "nothing was charged".to_owned(),
             _ if it.money.is_some_and(|money| money.give_back) => {
-                format!("{moved} was charged and goes back")
+                format!("{moved} was charged and must be refunded")
             }
             _ => format!("{moved} was charged"),
         };
@@ -379,23 +408,37 @@ impl Teller {
     }
 }
 
+/// Why operators must decide a charge that was adopted after a restore. Its reason may be
+/// `BUDGET_SPENT` although no request has timed out.
+pub(super) fn why_adoption_is_manual(
+    order: &OrderView,
+    (state, class, reason): Standing<AttemptState>,
+) -> Option<&'static str> {
+    match (class, reason) {
+        _ if state != AttemptState::Manual || !order.flags.has(PayFlags::ADOPTED) => None,
+        (Class::Silent, Reason::Integrity) => Some("the order was charged more than once"),
+        (Class::Silent | Class::BudgetSpent, _) => Some("no query can confirm its result"),
+        _ => None,
+    }
+}
+
 /// Why a payment ended unpaid, as the end of a sentence.
 fn why(reason: Reason) -> &'static str {
     match reason {
-        Reason::ChannelDeclined => ": the payment service declined it",
-        Reason::NotSent => ": it reached no payment service, or was undone there",
+        Reason::ChannelDeclined => ": the provider declined it",
+        Reason::NotSent => ": it never reached a provider, or was reversed there",
         Reason::Cancelled => ": the merchant cancelled it",
         Reason::Expired => ": it expired",
-        Reason::Operator => ": operators decided so",
+        Reason::Operator => ": operators decided it manually",
         reason => why_declined(reason),
     }
 }
 
 fn why_declined(reason: Reason) -> &'static str {
     match reason {
-        Reason::InsufficientFunds => ": the payer's funds do not suffice",
-        Reason::ChannelRisk => ": the service's risk rules forbid it",
-        Reason::PayerInvalid => ": the service does not accept the payer's code or token",
+        Reason::InsufficientFunds => ": the payer has insufficient funds",
+        Reason::ChannelRisk => ": the provider's risk controls blocked it",
+        Reason::PayerInvalid => ": the provider rejected the payer's barcode or token",
         _ => "",
     }
 }
@@ -410,8 +453,8 @@ fn why_not_sent(reason: Reason) -> &'static str {
 
 fn why_refund_failed(reason: Reason) -> &'static str {
     match reason {
-        Reason::InsufficientFunds => ": the balance there does not suffice",
-        Reason::ChannelRisk => ": its risk rules forbid it",
+        Reason::InsufficientFunds => ": the merchant's balance is insufficient",
+        Reason::ChannelRisk => ": the provider's risk controls blocked it",
         Reason::NotSent => ": the request never arrived",
         _ => "",
     }

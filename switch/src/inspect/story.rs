@@ -4,7 +4,7 @@ use protocol::id::OutRefundNo;
 
 use super::doubt;
 use super::sentences::Teller;
-use crate::admin::api::{Delivery, InDoubt, Story, StoryAttempt, StoryEvent, StoryRefund};
+use crate::admin::api::{CardIds, Delivery, InDoubt, Story, StoryAttempt, StoryEvent, StoryRefund};
 use crate::engine::record::Record;
 use crate::engine::{AttemptView, Engine, EventView, OrderView, RefundView};
 
@@ -39,7 +39,7 @@ impl Payment {
     pub fn sentence(&self, record: &Record<'_>) -> String {
         self.teller.record(record, |id| {
             let event = self.events.iter().find(|event| event.logged_id == id);
-            event.map_or("An event".to_owned(), |event| about(self.refund_of(event)))
+            event.map_or("A notification".to_owned(), |event| about(self.refund_of(event)))
         })
     }
 
@@ -74,6 +74,7 @@ impl Payment {
             state: attempt.state.name().into(),
             reason: attempt.reason.name().into(),
             charge_no: attempt.charge_no.to_string(),
+            card: attempt.trace.map(|trace| CardIds::new(trace, attempt.began_ms)),
             channel_ref: attempt.channel_ref.to_string(),
             moved: self.teller.moved(attempt),
             sentence: self.teller.attempt(attempt),
@@ -94,6 +95,7 @@ impl Payment {
             } else {
                 refund.refund_no.to_string()
             },
+            card: refund.trace.map(|trace| CardIds::new(trace, refund.created_at_ms)),
             origin: refund.kind.origin().map(|origin| origin.name().into()),
             channel_ref: refund.channel_ref.to_string(),
             refund_reason: refund.reason_text.as_deref().map(str::to_owned),
@@ -107,13 +109,15 @@ impl Payment {
     fn event(&self, event: &EventView, taken: Option<bool>) -> StoryEvent {
         let (delivery, became) = match (event.held, taken) {
             (Some(held), _) if held.is_given_up => {
-                (Delivery::GivenUp, "was given up, and can be sent again")
+                (Delivery::GivenUp, "could not be delivered; an operator can resend it")
             }
-            (Some(_), _) => (Delivery::Waiting, "is not delivered yet"),
+            (Some(_), _) => (Delivery::Waiting, "has not been delivered yet"),
             (None, Some(true)) => (Delivery::Delivered, "was delivered"),
-            (None, Some(false)) => (Delivery::Dropped, "was given up, and is no longer kept"),
+            (None, Some(false)) => {
+                (Delivery::Dropped, "could not be delivered, and can no longer be resent")
+            }
             (None, None) => {
-                (Delivery::Unknown, "no longer waits; no record here says how it ended")
+                (Delivery::Unknown, "is no longer queued; this site has no record of its delivery")
             }
         };
         let refund = self.refund_of(event);
@@ -147,7 +151,7 @@ impl Payment {
 
 fn about(refund: Option<OutRefundNo>) -> String {
     match refund {
-        Some(number) => format!("The event about refund {number}"),
-        None => "The event about the payment".to_owned(),
+        Some(number) => format!("The notification of refund {number}"),
+        None => "The payment notification".to_owned(),
     }
 }

@@ -300,6 +300,9 @@ fn retries_at_unionpay_wait_for_the_import_and_move_no_money() {
         world.admin(&format!("restore finish {channel}"));
     }
     assert_eq!(requests(&world), ["MANUAL", "MANUAL", "SUCCESS"]);
+    for shown in [world.admin("in-doubt"), world.admin("explain M000001 code")] {
+        assert!(shown.contains("no query can confirm") && !shown.contains("in time"), "{shown}");
+    }
     assert_eq!([UNIONPAY, WECHAT].map(|it| world.moved(it)), [[3_000, 300], [1_000, 0]]);
     for second in ["", "--cert certs/admin-2.pem --key certs/admin-2.key"] {
         world.admin(&format!("decide M000001 code --moved --note billed {second}"));

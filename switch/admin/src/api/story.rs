@@ -58,12 +58,46 @@ pub struct StoryAttempt {
     pub reason: String,
     /// Our number at the channel.
     pub charge_no: String,
+    /// What identifies it at a card acquirer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub card: Option<CardIds>,
     /// The channel's own number; may be empty.
     pub channel_ref: String,
     /// What it charged, minor units.
     pub moved: i64,
     /// State and reason in a sentence.
     pub sentence: String,
+}
+
+/// The ISO 8583 values by which an acquirer finds a transaction.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct CardIds {
+    /// Trace number (field 11).
+    pub stan: String,
+    /// Retrieval reference number (field 37). It is sent only if the card profile uses `{rrn}`.
+    pub rrn: String,
+    /// `MMDDhhmmss` in UTC (field 7).
+    pub transmission_time: String,
+}
+
+impl CardIds {
+    /// The values of the transaction that began at `unix_ms`.
+    pub fn new(trace: u32, unix_ms: u64) -> Self {
+        let stamp = crate::channel::iso8583::Stamp { trace, unix_ms };
+        Self {
+            stan: format!("{trace:06}"),
+            rrn: stamp.rrn(),
+            transmission_time: stamp.transmitted(),
+        }
+    }
+}
+
+impl std::fmt::Display for CardIds {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { stan, rrn, transmission_time } = self;
+        write!(f, "STAN {stan}, RRN {rrn}, transmission time {transmission_time} (MMDDhhmmss, UTC)")
+    }
 }
 
 /// Money that goes back to the payer.
@@ -89,6 +123,9 @@ pub struct StoryRefund {
     pub channel_name: String,
     /// Our number at the channel.
     pub refund_no: String,
+    /// What identifies it at a card acquirer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub card: Option<CardIds>,
     /// The channel's own number; may be empty.
     pub channel_ref: String,
     /// The merchant's reason, as it was written.

@@ -39,7 +39,7 @@ pub use framing::{FRAME_MAX, Frame};
 pub use mistakes::Mistake;
 pub use network::Function;
 pub use profile::Profile;
-pub use request::{Acquirer, Call, Unwritable, Wire};
+pub use request::{Acquirer, Call, Stamp, Unwritable, Wire};
 pub use types::Incoming;
 
 use super::{Contract, Product};

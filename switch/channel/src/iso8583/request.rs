@@ -68,9 +68,11 @@ pub struct Call<'a> {
 
 /// The trace number and the time that name a transaction.
 #[derive(Clone, Copy)]
-pub(super) struct Stamp {
-    pub(super) trace: u32,
-    pub(super) unix_ms: u64,
+pub struct Stamp {
+    /// Field 11.
+    pub trace: u32,
+    /// When the transaction began.
+    pub unix_ms: u64,
 }
 
 /// Why a message cannot be written.
@@ -366,13 +368,13 @@ impl<'a> Call<'a> {
 
 impl Stamp {
     /// Field 37.
-    pub(super) fn rrn(self) -> String {
+    pub fn rrn(self) -> String {
         let at = self.at(0);
         format!("{}{:03}{:02}{:06}", at.year() % 10, at.ordinal(), at.hour(), self.trace)
     }
 
     /// Field 7.
-    fn transmitted(self) -> String {
+    pub fn transmitted(self) -> String {
         self.date(0) + &self.time(0)
     }
 

@@ -14,10 +14,10 @@ pub(super) fn run<W: Write>(
     limit: usize,
 ) -> Result<(), Failure> {
     let ClusterList { items, more, silent } = lists::fetch(client, ("in-doubt", ""), limit)?;
-    let unseen = |it| lists::remark(it, "what was proposed about its payments is not shown");
+    let unseen = |it| lists::remark(it, "its pending decisions are not shown");
     let mut remarks: Vec<_> = silent.iter().map(unseen).collect();
     if more {
-        remarks.push(format!("there are more: these are the oldest {limit} (--limit)"));
+        remarks.push(format!("showing the oldest {limit}; raise --limit for more"));
     }
     screen.show(&items, |items| text(items, &remarks, now_ms()))?;
     if screen.json {
@@ -39,7 +39,7 @@ fn text(items: &[InDoubt], remarks: &[String], now_ms: u64) -> String {
     for item in items {
         let Some(proposed) = &item.proposed else { continue };
         text += &format!(
-            "{} {}: {} proposed {} ({}); another operator can agree until {}\n",
+            "{} {}: {} proposed {} ({}); a second operator can confirm until {}\n",
             item.mch_id,
             item.out_trade_no,
             proposed.operator,
@@ -59,12 +59,12 @@ fn rows(items: &[InDoubt], now_ms: u64) -> String {
         "transaction_id",
         "state",
         "amount",
-        "cur",
+        "currency",
         "since",
         "channel",
-        "said",
-        "moved",
-        "why it waits",
+        "reported",
+        "charged",
+        "reason",
     ];
     let row = |item: &InDoubt| {
         let channel = if item.channel_name.is_empty() { &item.channel } else { &item.channel_name };

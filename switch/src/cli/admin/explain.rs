@@ -72,7 +72,7 @@ fn not_looked_up(error: ClientError, missed: Option<ClientError>) -> Failure {
         (ClientError::Refused { status: 400 | 404, .. }, Some(missed)) => missed.into(),
         (error, None) if is_earlier_version(&error) => Failure::new(
             Exit::Missed,
-            "this site has an earlier version, which needs the merchant and its order number",
+            "this site runs an older version: give both the merchant ID and the order ID",
         ),
         (error, _) => error.into(),
     }
@@ -91,7 +91,10 @@ fn with_story(client: &Client, lookup: Lookup) -> Result<Found, Failure> {
 }
 
 fn searched(lookup: &Lookup) -> String {
-    let silent = lookup.silent.iter().map(|it| remark(it, "this site's copy was searched") + "\n");
+    let silent = lookup
+        .silent
+        .iter()
+        .map(|it| remark(it, "searched the local copy, which may be stale") + "\n");
     format!("{}\n{}", lookup.searched, silent.collect::<String>())
 }
 
@@ -107,14 +110,24 @@ fn text(Found { lookup, story }: &Found, records: bool) -> String {
         (Some(story), _) => text + "\n" + &story::text(story, records),
         (None, []) => text,
         (None, hits) => {
-            text + "\n" + &rows(hits) + "\n`payswitch admin explain MERCHANT ORDER` tells one.\n"
+            text + "\n"
+                + &rows(hits)
+                + "\nFor details, run `payswitch admin explain MERCHANT ORDER`.\n"
         }
     }
 }
 
 fn rows(hits: &[Hit]) -> String {
-    let head =
-        ["merchant", "order", "transaction_id", "state", "amount", "cur", "accepted", "it is"];
+    let head = [
+        "merchant",
+        "order",
+        "transaction_id",
+        "state",
+        "amount",
+        "currency",
+        "created",
+        "matched as",
+    ];
     let row = |hit: &Hit| {
         vec![
             hit.mch_id.clone(),

@@ -42,7 +42,7 @@ fn gather<T: Listed>(
         let is_other = ![0, status.site].contains(&site);
         let theirs = is_other.then(|| client.at(site)?.get(&path).ok()).flatten();
         if is_other && theirs.is_none() {
-            let why = "no answer".to_owned();
+            let why = "no response".to_owned();
             list.silent.push(SilentLeader { site, why, earlier_version: false });
         }
         list.add(&part, theirs.map_or_else(|| client.get(&path), Ok)?, limit);
@@ -54,6 +54,6 @@ fn gather<T: Listed>(
 pub(super) fn remark(silent: &SilentLeader, so: &str) -> String {
     match silent.site {
         0 => format!("{}: {so}", silent.why),
-        site => format!("site {site} was not reached ({}): {so}", silent.why),
+        site => format!("cannot query site {site} ({}): {so}", silent.why),
     }
 }

@@ -3,7 +3,7 @@
 use super::doubt::moved;
 use super::lists::remark;
 use super::show::{amount, table, time};
-use crate::admin::api::{Explain, ExplainRecord, ExplainText, Said, ServiceAnswer, Story};
+use crate::admin::api::{CardIds, Explain, ExplainRecord, ExplainText, Said, ServiceAnswer, Story};
 use crate::engine::text::Harmless;
 
 /// `records`: the time line shows records as the log has them.
@@ -29,11 +29,14 @@ fn head(explain: &Explain) -> Vec<String> {
     let Explain { mch_id, out_trade_no, transaction_id, shard, state, reason, story, .. } = explain;
     let money = |minor| amount(minor, &explain.currency);
     let state = if story.authorised { "AUTHORISED" } else { state.as_str() };
-    let asked = if explain.said.is_some() { "asked for " } else { "" };
+    let reason = if reason == "NONE" { String::new() } else { format!(" ({reason})") };
+    let asked = if explain.said.is_some() { "requested " } else { "" };
     let mut lines = vec![
-        format!("{mch_id} {out_trade_no} (transaction {transaction_id}, shard {shard})"),
         format!(
-            "{state} {reason}: {asked}{} {}, refunded {}, reserved {}",
+            "merchant {mch_id}, order {out_trade_no} (transaction {transaction_id}, shard {shard})"
+        ),
+        format!(
+            "{state}{reason}: {asked}{} {}, refunded {}, refunds pending {}",
             money(explain.amount),
             explain.currency,
             money(explain.refunded),
@@ -42,8 +45,8 @@ fn head(explain: &Explain) -> Vec<String> {
     ];
     if let Some(until_ms) = explain.shut_until_ms {
         lines.push(format!(
-            "no payment: the number was cancelled before its pay came. A pay signed before that \
-             is CLOSED until {}",
+            "no payment: the order was cancelled before its payment request arrived. Until {}, a \
+             request signed before the cancellation returns CLOSED",
             time(until_ms)
         ));
     } else if !story.sentence.is_empty() {
@@ -52,13 +55,18 @@ fn head(explain: &Explain) -> Vec<String> {
             at_ms => format!(", final {}", time(at_ms)),
         };
         let (method, scene, begin) = (&story.method, &story.scene, time(story.created_at_ms));
-        lines.extend([story.sentence.clone(), format!("{method} {scene}, accepted {begin}{end}")]);
+        lines.extend([
+            story.sentence.clone(),
+            format!("method {method}, scene {scene}, created {begin}{end}"),
+        ]);
     } else if let Some(said @ Said { statement, channel_ref, .. }) = &explain.said {
         let (asked, moved) = (money(explain.amount), moved(said, &explain.currency));
-        let line = format!("asked {asked}, moved {moved}, by {statement} {channel_ref}");
+        let line = format!("requested {asked}, charged {moved}, result {statement} {channel_ref}");
         lines.push(line.trim_end().to_owned());
     }
-    lines.extend(story.silent.iter().map(|it| remark(it, "this is the asked site's copy")));
+    lines.extend(
+        story.silent.iter().map(|it| remark(it, "showing the local copy, which may be stale")),
+    );
     lines
 }
 
@@ -75,17 +83,18 @@ fn steps(story: &Story) -> Vec<String> {
     let mut lines = Vec::new();
     for it in &story.attempts {
         lines.push(format!("attempt {}: {}", it.ordinal, it.sentence));
-        lines.push(numbers(&it.charge_no, &it.channel_ref, &it.account));
+        lines.push(ids(&it.charge_no, it.card.as_ref(), &it.channel_ref, &it.account));
     }
     for it in &story.refunds {
         if it.kind == "CAPTURE" {
             lines.push(format!("capture: {}", it.sentence));
+            lines.extend(it.card.as_ref().map(|card| format!("  {card}")));
             continue;
         }
         let noun = if matches!(&*it.kind, "SHARE" | "FINISH") { "share" } else { "refund" };
         lines.push(format!("{noun} {}: {}", it.out_refund_no, it.sentence));
         if !it.refund_no.is_empty() {
-            lines.push(numbers(&it.refund_no, &it.channel_ref, ""));
+            lines.push(ids(&it.refund_no, it.card.as_ref(), &it.channel_ref, ""));
         }
     }
     for it in &story.events {
@@ -95,15 +104,17 @@ fn steps(story: &Story) -> Vec<String> {
         lines.extend(attempts.map(|it| format!("  {} {}", time(it.at_ms), it.outcome())));
         lines.extend(it.next_retry_ms.map(|at_ms| format!("  {} next retry", time(at_ms))));
     }
-    lines.extend(story.waits.iter().map(|it| format!("waits: {}. {}", it.why, it.look_up)));
+    lines.extend(story.waits.iter().map(|it| format!("unresolved: {}. {}", it.why, it.look_up)));
     lines
 }
 
-fn numbers(ours: &str, theirs: &str, account: &str) -> String {
-    let all = [("our number there", ours), ("its own", theirs), ("account", account)];
-    let known = all.iter().filter(|(_, number)| !number.is_empty());
-    let known: Vec<_> = known.map(|(name, number)| format!("{name} {number}")).collect();
-    format!("  {}", known.join(", "))
+/// `theirs` may also be a decline's code.
+fn ids(ours: &str, card: Option<&CardIds>, theirs: &str, account: &str) -> String {
+    // An acquirer never gets `ours`.
+    let sent = card.map_or_else(|| format!("ID sent to provider {ours}"), CardIds::to_string);
+    let rest = [("provider's reference", theirs), ("account", account)];
+    let known = rest.iter().filter(|(_, id)| !id.is_empty());
+    known.fold(format!("  {sent}"), |text, (name, id)| format!("{text}, {name} {id}"))
 }
 
 /// What the story lacks.
@@ -111,13 +122,13 @@ fn gaps(explain: &Explain) -> Vec<String> {
     let has_no_tags = !explain.story.tags_known && !explain.story.sentence.is_empty();
     let gaps = [
         explain.beginning_gone.then_some(
-            "the log no longer reaches back to its beginning: earlier records are gone \
-             (log.keep_mib, log.archive_mib)",
+            "the timeline is incomplete: older records were deleted from the log (retention: \
+             log.keep_mib, log.archive_mib)",
         ),
-        has_no_tags.then_some("its tags are unknown: no books that answered have them"),
+        has_no_tags.then_some("its tags are unknown: no reachable site has them in its books"),
         explain
             .excerpt
-            .then_some("records from around the payment's own times; `payswitch log dump` has all"),
+            .then_some("the timeline may omit records; `payswitch log dump` prints all of them"),
     ];
     gaps.into_iter().flatten().map(str::to_owned).collect()
 }
@@ -131,8 +142,8 @@ fn time_line(records: &[ExplainRecord], raw: bool) -> String {
         }
     };
     let head: &[&str] = match raw {
-        true => &["index", "term", "at", "record", "what (amounts in minor units)"],
-        false => &["at", "record", "what happened"],
+        true => &["index", "term", "time", "record", "content (amounts in minor units)"],
+        false => &["time", "record", "what happened"],
     };
     table(head, &records.iter().map(row).collect::<Vec<_>>())
 }
@@ -142,5 +153,5 @@ fn answers(answers: &[ServiceAnswer]) -> String {
         vec![time(it.at_ms), it.channel.clone(), Harmless(&it.text).to_string()]
     };
     let rows: Vec<_> = answers.iter().map(row).collect();
-    table(&["at", "channel", "what the service answered this site"], &rows)
+    table(&["time", "channel", "provider's response to this site"], &rows)
 }

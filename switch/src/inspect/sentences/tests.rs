@@ -38,6 +38,8 @@ fn attempt((state, class, reason): Standing<AttemptState>, charged: i64) -> Atte
         channel: 1,
         account,
         charge_no,
+        trace: None,
+        began_ms: 1,
         state,
         reason,
         class,
@@ -54,6 +56,7 @@ fn orphan(state: RefundState, class: Class) -> RefundView {
         reason_text: None,
         receiver: None,
         refund_no: channel_number(&[0; 16], NumberKind::Orphan, 1),
+        trace: None,
         state,
         reason: Reason::None,
         class,
@@ -74,13 +77,14 @@ fn a_paid_payment_tells_what_moved_and_what_went_back() {
     let told = |order| teller(order).payment();
     assert_eq!(
         told(OrderView { refunded: 250, reserved: 100, ..order() }),
-        "The payer paid 12.50 CNY through wallet. 2.50 CNY went back. 1.00 CNY has yet to go back."
+        "The payer paid 12.50 CNY through wallet. Refunded 2.50 CNY. Refunds of 1.00 CNY are \
+         pending."
     );
     let decided = attempt((AttemptState::Succeeded, Class::Success, Reason::Operator), 1200);
     assert_eq!(
         told(OrderView { reason: Reason::Operator, attempts: vec![decided], ..order() }),
-        "The payer paid 12.00 CNY through wallet, although 12.50 CNY was asked for. Operators \
-         decided so."
+        "The payer paid 12.00 CNY through wallet, although 12.50 CNY was requested. Operators \
+         confirmed this manually."
     );
     assert_eq!(
         told(OrderView { payer_amount: Some(1000), ..order() }),
@@ -96,7 +100,7 @@ fn a_paid_payment_tells_what_moved_and_what_went_back() {
 fn nothing_is_said_to_stand_charged_only_when_a_late_charge_has_gone_back() {
     let is_clear = |state, refunds| {
         let order = OrderView { state, reason: Reason::Expired, refunds, ..order() };
-        teller(order).payment().contains("Nothing stands charged")
+        teller(order).payment().contains("No charge remains")
     };
     assert!(is_clear(OrderState::Closed, vec![]));
     assert!(is_clear(OrderState::Failed, vec![orphan(RefundState::Success, Class::Success)]));
@@ -122,7 +126,7 @@ fn an_attempt_tells_who_said_what() {
             (S::Void, Class::NotSent, Reason::Expired),
             "Nothing was sent to wallet before the payment expired.",
         ),
-        ((S::Void, Class::NotFound, Reason::NotSent), "wallet does not know the charge"),
+        ((S::Void, Class::NotFound, Reason::NotSent), "wallet has no record of the charge"),
         (
             (S::Void, Class::Reversed, Reason::Cancelled),
             "The charge was closed or reversed at wallet.",
@@ -133,17 +137,31 @@ fn an_attempt_tells_who_said_what() {
         ),
         (
             (S::Declined, Class::Declined, Reason::InsufficientFunds),
-            "wallet declined: the payer's funds",
+            "wallet declined: the payer has insufficient funds",
         ),
         (
             (S::Manual, Class::BudgetSpent, Reason::BudgetSpent),
-            "wallet gave no definite answer in time.",
+            "wallet did not confirm the result in time.",
         ),
-        ((S::Manual, Class::Integrity, Reason::Integrity), "wallet named another amount"),
+        ((S::Manual, Class::Integrity, Reason::Integrity), "wallet reported a different amount"),
     ];
     for (standing, begins) in cases {
         let said = teller(order()).attempt(&attempt(standing, 0));
         assert!(said.starts_with(begins), "{standing:?}: {said}");
+    }
+}
+
+#[test]
+fn an_adopted_charge_is_not_described_as_a_timeout() {
+    let teller = teller(OrderView { flags: PayFlags::ADOPTED, ..order() });
+    for (class, reason, expected) in [
+        (Class::Silent, Reason::BudgetSpent, "lost in a restore"),
+        (Class::BudgetSpent, Reason::BudgetSpent, "lost in a restore"),
+        (Class::Silent, Reason::Integrity, "charged more than once"),
+        (Class::Integrity, Reason::Integrity, "a different amount"),
+    ] {
+        let text = teller.attempt(&attempt((AttemptState::Manual, class, reason), 0));
+        assert!(text.contains(expected), "{text}");
     }
 }
 
