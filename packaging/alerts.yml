@@ -1,4 +1,4 @@
-# Made from switch/base/src/metrics/alarms.rs: UPDATE=1 cargo test --test alarms
+# Made from switch/base/src/metrics/alarms.rs: UPDATE=1 cargo test -p switch alarms
 groups:
   - name: payswitch
     rules:
@@ -8,8 +8,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "no site leads shard {{ $labels.shard }}"
-          command: "payswitch admin status"
+          summary: "shard {{ $labels.shard }} has no leader, so its payments cannot be processed"
+          command: "journalctl -u payswitch -r -g 'peer site|majority'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#shard-without-leader
       - alert: PayswitchLinkDown
         expr: "payswitch_peer_link_fault{cause=~\"cut|udp_blocked|rejected\"} == 1"
@@ -18,15 +18,15 @@ groups:
           severity: page
         annotations:
           summary: "site {{ $labels.site }} has no direct link to site {{ $labels.peer }} ({{ $labels.cause }})"
-          command: "payswitch admin status"
+          command: "journalctl -u payswitch -r -g 'peer site'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#link-down
       - alert: PayswitchSiteAway
-        expr: "max by (peer) (payswitch_peer_up) == 0 and max by (peer) (payswitch_peer_member) == 1"
+        expr: "max by (peer) (payswitch_peer_up) == 0 and max by (peer) (payswitch_peer_member unless ignoring (peer) payswitch_non_member == 1) == 1"
         for: 10s
         labels:
           severity: page
         annotations:
-          summary: "site {{ $labels.peer }} is away"
+          summary: "site {{ $labels.peer }} is down or unreachable"
           command: "systemctl status payswitch"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#site-away
       - alert: PayswitchSiteSilent
@@ -35,7 +35,7 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "Prometheus cannot scrape the site at {{ $labels.instance }}"
           command: "systemctl status payswitch"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#site-silent
       - alert: PayswitchDiskFull
@@ -44,7 +44,7 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "the disk of site {{ $labels.site }} is full: other sites lead in its place, or new payments are refused"
+          summary: "site {{ $labels.site }} is out of disk space; new payments are rejected unless another site takes over"
           command: "df -h"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#disk-full
       - alert: PayswitchHistoryDamaged
@@ -53,8 +53,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "the history of site {{ $labels.site }} is damaged"
-          command: "journalctl -u payswitch -g history"
+          summary: "site {{ $labels.site }} has corrupt history files and cannot read some past payments"
+          command: "journalctl -u payswitch -r -g history"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#history-damaged
       - alert: PayswitchMerchantsLockedOut
         expr: "payswitch_merchants_locked_out > 0"
@@ -62,8 +62,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "site {{ $labels.site }} cannot read the keys of some merchants"
-          command: "payswitch check"
+          summary: "site {{ $labels.site }} cannot decrypt some merchants' secrets with its key-encryption key (keys.kek)"
+          command: "journalctl -u payswitch -r -g 'keys of merchant|kek'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#merchants-locked-out
       - alert: PayswitchChannelMisfit
         expr: "payswitch_channel_misfit == 1"
@@ -71,7 +71,7 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "channel {{ $labels.channel }} is another service in the log than at site {{ $labels.site }}"
+          summary: "site {{ $labels.site }} has disabled channel {{ $labels.channel }} because its configured ID conflicts with stored data"
           command: "payswitch check"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#channel-misfit
       - alert: PayswitchChannelDown
@@ -80,8 +80,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "site {{ $labels.site }} does not reach channel {{ $labels.channel }}"
-          command: "payswitch check"
+          summary: "channel {{ $labels.channel }} is unreachable or failing at site {{ $labels.site }}"
+          command: "journalctl -u payswitch -r -g channel"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#channel-down
       - alert: PayswitchAccountMissing
         expr: "payswitch_channel_account_missing == 1"
@@ -89,8 +89,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "site {{ $labels.site }} has no keys for an account that channel {{ $labels.channel }} shall charge"
-          command: "journalctl -u payswitch -g 'has no account'"
+          summary: "site {{ $labels.site }} has no working keys for a provider account that channel {{ $labels.channel }} needs"
+          command: "journalctl -u payswitch -r -g AccountMissing"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#account-missing
       - alert: PayswitchNotSent
         expr: "increase(payswitch_channel_not_sent_total[1m]) > 10 and increase(payswitch_channel_not_sent_total[1m]) > increase(payswitch_channel_answered_total[1m])"
@@ -98,17 +98,17 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "most payments do not get from site {{ $labels.site }} to channel {{ $labels.channel }}, and fail"
-          command: "payswitch admin status"
+          summary: "most payments for channel {{ $labels.channel }} are failing because site {{ $labels.site }} cannot send them"
+          command: "journalctl -u payswitch -r -g 'majority|channel'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#not-sent
       - alert: PayswitchNotReady
-        expr: "payswitch_ready == 0"
+        expr: "payswitch_ready == 0 unless payswitch_non_member == 1"
         for: 30s
         labels:
           severity: page
         annotations:
-          summary: "site {{ $labels.site }} takes no new payments"
-          command: "payswitch admin status"
+          summary: "site {{ $labels.site }} is not accepting new payments"
+          command: "journalctl -u payswitch -r -g 'NotReady|not ready'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#not-ready
       - alert: PayswitchServerErrors
         expr: "sum by (instance) (increase(payswitch_http_requests_total{status=~\"5..\"}[1m])) >= 5 and sum by (instance) (increase(payswitch_http_requests_total{status=~\"5..\"}[1m])) > 0.05 * sum by (instance) (increase(payswitch_http_requests_total[1m]))"
@@ -117,7 +117,7 @@ groups:
           severity: page
         annotations:
           summary: "over 5% of the HTTP API's responses at {{ $labels.instance }} are 5xx errors"
-          command: "journalctl -u payswitch -u payswitch-http -g 'HTTP error'"
+          command: "journalctl -u payswitch -u payswitch-http -r -g 'HTTP error'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#server-errors
       - alert: PayswitchServerSilent
         expr: "up{job=\"payswitch-http\"} == 0"
@@ -125,7 +125,7 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "the HTTP API server {{ $labels.instance }} does not respond"
+          summary: "Prometheus cannot scrape the HTTP API server at {{ $labels.instance }}"
           command: "systemctl status payswitch-http"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#server-silent
       - alert: PayswitchLimitReached
@@ -134,8 +134,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "a limit is used up, or was within ten minutes: that refuses new payments"
-          command: "journalctl -u payswitch -g 'used up'"
+          summary: "a capacity limit was reached in the last 10 minutes; new payments may be rejected"
+          command: "journalctl -u payswitch -r -g LimitReached"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#limit-reached
       - alert: PayswitchInvariantViolated
         expr: "increase(payswitch_alarms_total{kind=\"invariant_violated\"}[10m]) > 0"
@@ -143,8 +143,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "a refund or failover was rejected because it would violate a money invariant"
-          command: "journalctl -u payswitch -g InvariantViolated"
+          summary: "a safety check blocked an excess refund or a second charge; report this payswitch bug"
+          command: "journalctl -u payswitch -r -g InvariantViolated"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#invariant-violated
       - alert: PayswitchMerchantFrozen
         expr: "max(payswitch_risk_frozen_merchants) > 0"
@@ -152,7 +152,7 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "a risk rule has frozen a merchant, whose new payments are refused"
+          summary: "a risk rule has frozen a merchant, so its new payments are rejected"
           command: "payswitch admin risk"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#merchant-frozen
       - alert: PayswitchApprovalsFell
@@ -161,8 +161,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "channel {{ $labels.channel }} approves at most half of the share that it did in the hour before"
-          command: "payswitch admin status"
+          summary: "the approval rate of channel {{ $labels.channel }} has fallen by half or more since the previous hour"
+          command: "payswitch books list --state FAILED --json"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#approvals-fell
       - alert: PayswitchOverloaded
         expr: "sum by (site) (rate(payswitch_refusals_total{code=\"OVERLOADED\"}[1m])) > 0 or sum by (site) (rate(payswitch_throttles_total[1m])) > 0"
@@ -170,8 +170,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "site {{ $labels.site }} is overloaded: it refuses payments, or tells gateways to"
-          command: "payswitch admin status"
+          summary: "site {{ $labels.site }} is overloaded and is rejecting or throttling payments"
+          command: "vmstat 1 5"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#overloaded
       - alert: PayswitchNoPayments
         expr: "sum(increase(payswitch_channel_outcomes_total[5m])) == 0 and sum(increase(payswitch_channel_outcomes_total[1h] offset 5m)) > 0"
@@ -179,8 +179,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "no payment has come for five minutes, and there were some in the hour before"
-          command: "payswitch admin status"
+          summary: "payment traffic has stopped for 5 minutes, after activity in the previous hour"
+          command: "curl -sS 127.0.0.1:7402/metrics | grep -E 'connections|requests_total|refusals'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#no-payments
       - alert: PayswitchIntegrity
         expr: "increase(payswitch_alarms_total{kind=\"integrity\"}[10m]) > 0"
@@ -188,7 +188,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "a channel named another amount, currency or number than was asked"
+          summary: "a provider reported an amount, currency or ID that does not match the request"
           command: "payswitch admin in-doubt"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#integrity
       - alert: PayswitchManual
@@ -197,7 +197,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "payments or refunds wait for a decision"
+          summary: "payments or refunds need a manual decision by two operators"
           command: "payswitch admin in-doubt"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#manual
       - alert: PayswitchRefundStuck
@@ -206,7 +206,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "refunds cannot go on until somebody acts at the payment service"
+          summary: "refunds are blocked at the provider and need manual action"
           command: "payswitch admin in-doubt"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#refund-stuck
       - alert: PayswitchInDoubtTooLong
@@ -215,7 +215,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "a channel leaves payments without an answer; payswitch keeps asking"
+          summary: "a provider is overdue with the results of some payments; payswitch keeps querying it"
           command: "payswitch admin in-doubt"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#in-doubt-too-long
       - alert: PayswitchOrphanSuccess
@@ -224,8 +224,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "a charge appeared after its attempt was given up, and goes back"
-          command: "payswitch admin in-doubt"
+          summary: "a provider charged a payer after the attempt was abandoned; payswitch is refunding it"
+          command: "journalctl -u payswitch -r -g OrphanSuccess"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#orphan-success
       - alert: PayswitchConflict
         expr: "increase(payswitch_alarms_total{kind=\"conflict\"}[10m]) > 0"
@@ -233,8 +233,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "a channel contradicted its final word; the outcome stays"
-          command: "payswitch admin in-doubt"
+          summary: "a provider contradicted its own final result; the payment is unchanged, so verify it manually"
+          command: "journalctl -u payswitch -r -g 'Conflict|the acquirer sent'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#conflict
       - alert: PayswitchUnverified
         expr: "increase(payswitch_alarms_total{kind=\"unverified\"}[10m]) > 0"
@@ -242,8 +242,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "a channel spoke of money that no record counts; the switch does not follow that up"
-          command: "payswitch admin in-doubt"
+          summary: "a provider reported a charge or refund that payswitch has not recorded; verify it manually"
+          command: "journalctl -u payswitch -r -g 'Unverified|restored log'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#unverified
       - alert: PayswitchRiskFound
         expr: "max by (rule) (increase(payswitch_risk_findings_total{mode!=\"observe\"}[10m])) > 0"
@@ -251,7 +251,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "the risk rule {{ $labels.rule }} has found a merchant"
+          summary: "the risk rule {{ $labels.rule }} has found a merchant with suspicious payments"
           command: "payswitch admin risk"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#risk-found
       - alert: PayswitchBillDiffers
@@ -260,7 +260,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "a payment service's bill differs from the books of site {{ $labels.site }}"
+          summary: "reconciliation at site {{ $labels.site }} found differences from a provider's bill"
           command: "payswitch reconcile"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#bill-differs
       - alert: PayswitchBillOverdue
@@ -269,8 +269,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "site {{ $labels.site }} has not compared a payment service's bill within a day"
-          command: "journalctl -u payswitch-reconcile"
+          summary: "site {{ $labels.site }} has not reconciled a provider's bill within 24 hours"
+          command: "journalctl -u payswitch-reconcile -r"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#bill-overdue
       - alert: PayswitchWebhookStalled
         expr: "max by (webhook) (payswitch_webhook_stalled) == 1"
@@ -278,8 +278,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "webhook {{ $labels.webhook }} has taken nothing for five minutes, and events wait for it"
-          command: "journalctl -u payswitch -u payswitch-http -g webhook"
+          summary: "deliveries to webhook {{ $labels.webhook }} have been failing for 5 minutes"
+          command: "journalctl -u payswitch -u payswitch-http -r -g webhook"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#webhook-stalled
       - alert: PayswitchEventsUnsubscribed
         expr: "sum(payswitch_events_unsubscribed) + sum(payswitch_events_without_webhook) > 0"
@@ -287,8 +287,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "outcome events wait that no webhook and no gateway has subscribed to for five minutes"
-          command: "payswitch check"
+          summary: "payment events have been queued for 5 minutes with no webhook or gateway to receive them"
+          command: "curl -sS 127.0.0.1:7402/metrics | grep -E 'unsubscribed|without_webhook'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#events-unsubscribed
       - alert: PayswitchEventsGivenUp
         expr: "sum(max by (shard) (payswitch_events_given_up)) > 0"
@@ -296,7 +296,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "outcome events were given up, because their receiver was away"
+          summary: "payment events could not be delivered and are no longer retried"
           command: "payswitch admin events"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#events-given-up
       - alert: PayswitchAccountOut
@@ -305,8 +305,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "an account of channel {{ $labels.channel }} takes no charges at site {{ $labels.site }}"
-          command: "payswitch admin status"
+          summary: "a provider account of channel {{ $labels.channel }} cannot take payments at site {{ $labels.site }}"
+          command: "journalctl -u payswitch -r -g 'AccountOut|channel'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#account-out
       - alert: PayswitchTraceOverlap
         expr: "payswitch_channel_trace_overlap == 1"
@@ -314,7 +314,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "channel {{ $labels.channel }} shares its trace numbers, so a reversal can undo another payment"
+          summary: "the trace numbers (STANs) of card channel {{ $labels.channel }} may overlap with another's, so a reversal could undo the wrong payment"
           command: "payswitch check"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#trace-overlap
       - alert: PayswitchOnStandby
@@ -323,8 +323,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "site {{ $labels.site }} reaches channel {{ $labels.channel }} at a stand-by address"
-          command: "journalctl -u payswitch -g 'changes to'"
+          summary: "site {{ $labels.site }} has failed over to a standby address of channel {{ $labels.channel }}"
+          command: "journalctl -u payswitch -r -g channel"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#on-standby
       - alert: PayswitchNoticesRefused
         expr: "sum without (cause) (increase(payswitch_notices_refused_total[10m])) > 0"
@@ -332,8 +332,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "site {{ $labels.site }} keeps refusing the notices of channel {{ $labels.channel }}"
-          command: "payswitch admin status"
+          summary: "provider callbacks for channel {{ $labels.channel }} keep failing verification at site {{ $labels.site }}"
+          command: "journalctl -u payswitch -r -g callback"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#notices-refused
       - alert: PayswitchCertificateEnds
         expr: "payswitch_certificate_end_timestamp_seconds - time() < 1209600 or payswitch_authority_end_timestamp_seconds - time() < 1209600"
@@ -341,8 +341,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "a certificate between site {{ $labels.site }} and {{ $labels.shown_to }} ends within two weeks"
-          command: "payswitch admin status"
+          summary: "a certificate or CA that site {{ $labels.site }} uses for {{ $labels.shown_to }} has expired or expires within 14 days"
+          command: "journalctl -u payswitch -r -g CertificateEnds"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#certificate-ends
       - alert: PayswitchReloadRefused
         expr: "increase(payswitch_tls_reloads_total{result=\"refused\"}[10m]) > 0"
@@ -350,8 +350,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "site {{ $labels.site }} refused a reload, or a payment service refused its new keys"
-          command: "payswitch check"
+          summary: "site {{ $labels.site }} failed to reload its configuration or keys, and still uses the previous ones"
+          command: "journalctl -u payswitch -r -g reload"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#reload-refused
       - alert: PayswitchSettingsDiffer
         expr: "payswitch_peer_settings_differ > 0"
@@ -359,8 +359,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "site {{ $labels.site }} and site {{ $labels.peer }} differ in settings that must agree"
-          command: "payswitch admin status"
+          summary: "site {{ $labels.site }} and site {{ $labels.peer }} have different values for settings that must match"
+          command: "journalctl -u payswitch -r -g 'SettingsDiffer|reload'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#settings-differ
       - alert: PayswitchSiteFlapping
         expr: "max by (peer) (payswitch_peer_flapping) == 1"
@@ -368,8 +368,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "site {{ $labels.peer }} is flapping: it waits longer after each failure before it leads again"
-          command: "journalctl -u payswitch -g 'peer site'"
+          summary: "site {{ $labels.peer }} keeps failing and recovering, so it is temporarily not chosen as a leader"
+          command: "journalctl -u payswitch -r -g 'peer site'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#site-flapping
       - alert: PayswitchClockOff
         expr: "payswitch_clock_offset_seconds > 2 or min without (peer) (payswitch_peer_clock_offset_seconds and payswitch_peer_up == 1) > 2 or max without (channel) (payswitch_channel_clock_off) == 1"
@@ -377,7 +377,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "the clock of site {{ $labels.site }} is off"
+          summary: "the clock of site {{ $labels.site }} has jumped, or differs from other sites' or a provider's"
           command: "timedatectl"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#clock-off
       - alert: PayswitchPeerTooFar
@@ -386,8 +386,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "the link from site {{ $labels.site }} to site {{ $labels.peer }} is slower than configured"
-          command: "payswitch admin status"
+          summary: "latency from site {{ $labels.site }} to site {{ $labels.peer }} is too high for replication.round_trip_ms"
+          command: "journalctl -u payswitch -r -g 'peer site'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#peer-too-far
       - alert: PayswitchLinkDegraded
         expr: "payswitch_peer_link_fault{cause=~\"tcp_blocked|packet_loss\"} == 1"
@@ -396,7 +396,7 @@ groups:
           severity: ticket
         annotations:
           summary: "the link from site {{ $labels.site }} to site {{ $labels.peer }} is degraded ({{ $labels.cause }})"
-          command: "payswitch admin status"
+          command: "curl -sS 127.0.0.1:7402/metrics | grep -E 'peer_link_fault|peer_round_trip'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#link-degraded
       - alert: PayswitchNoGateways
         expr: "payswitch_gateways_missing == 1"
@@ -404,8 +404,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "gateways reach other sites, but not site {{ $labels.site }}"
-          command: "payswitch admin status"
+          summary: "remote gateways are connected to other sites, but not to site {{ $labels.site }}"
+          command: "curl -sS 127.0.0.1:7402/metrics | grep -E 'connections|handshakes'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#no-gateways
       - alert: PayswitchCheckpointFails
         expr: "increase(payswitch_checkpoint_failures_total[10m]) > 0 or increase(payswitch_history_merge_failures_total[10m]) > 0"
@@ -413,8 +413,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "site {{ $labels.site }} cannot write checkpoints, or cannot merge the tables of its history"
-          command: "df -h"
+          summary: "site {{ $labels.site }} cannot write checkpoints or compact its history files"
+          command: "journalctl -u payswitch -r -g checkpoint"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#checkpoint-fails
       - alert: PayswitchCheckpointDamaged
         expr: "payswitch_checkpoints_damaged > 0"
@@ -422,17 +422,17 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "site {{ $labels.site }} has set aside a corrupt or unreadable checkpoint"
-          command: "journalctl -u payswitch -g checkpoint"
+          summary: "site {{ $labels.site }} has quarantined a corrupt or unreadable checkpoint file; check its disk"
+          command: "journalctl -u payswitch -r -g checkpoint"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#checkpoint-damaged
       - alert: PayswitchBackupOld
-        expr: "payswitch_backup_age_seconds > 3600"
+        expr: "payswitch_backup_age_seconds > 3600 unless payswitch_non_member == 1"
         for: 0s
         labels:
           severity: ticket
         annotations:
-          summary: "site {{ $labels.site }} knows of no full backup in the last hour"
-          command: "journalctl -u payswitch-backup"
+          summary: "no full backup has completed in the last hour, according to site {{ $labels.site }}"
+          command: "journalctl -u payswitch-backup -r"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#backup-old
       - alert: PayswitchBackupLagging
         expr: "payswitch_backup_lag_seconds > 60"
@@ -440,8 +440,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "site {{ $labels.site }} knows of no continuous backup in the last minute"
-          command: "journalctl -u payswitch-backup-follow"
+          summary: "the continuous backup is over a minute behind, according to site {{ $labels.site }}"
+          command: "journalctl -u payswitch-backup-follow -r"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#backup-lagging
       - alert: PayswitchHistoryIncomplete
         expr: "payswitch_history_incomplete_shards > 0"
@@ -449,8 +449,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "site {{ $labels.site }} copies its history from the other sites"
-          command: "journalctl -u payswitch -g history"
+          summary: "site {{ $labels.site }} is still copying past payments from the other sites"
+          command: "journalctl -u payswitch -r -g history"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#history-incomplete
       - alert: PayswitchRestoreUnfinished
         expr: "payswitch_restore_window_age_seconds > 172800"
@@ -458,8 +458,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "a restore has been unfinished for two days"
-          command: "payswitch admin status"
+          summary: "a restore began over 2 days ago, and some channels still need `payswitch admin restore finish`"
+          command: "journalctl -u payswitch -r -g RestoreUnfinished"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#restore-unfinished
       - alert: PayswitchBooksStopped
         expr: "payswitch_books_stopped == 1"
@@ -467,8 +467,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "the books of site {{ $labels.site }} have stopped"
-          command: "journalctl -u payswitch -g books"
+          summary: "the books (reporting data) of site {{ $labels.site }} have stopped updating after an error"
+          command: "journalctl -u payswitch -r -g books"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#books-stopped
       - alert: PayswitchBooksShortOfDisk
         expr: "payswitch_books_short_of_disk == 1"
@@ -476,17 +476,17 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "the disk of site {{ $labels.site }} is too full for its books"
+          summary: "the books (reporting data) of site {{ $labels.site }} are paused because disk space is low"
           command: "df -h"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#books-short-of-disk
       - alert: PayswitchBooksBehind
-        expr: "payswitch_books_lag_seconds > 30"
+        expr: "payswitch_books_lag_seconds > 30 unless payswitch_non_member == 1"
         for: 270s
         labels:
           severity: ticket
         annotations:
-          summary: "the books of site {{ $labels.site }} are behind"
-          command: "payswitch admin status"
+          summary: "the books (reporting data) of site {{ $labels.site }} are over 30 seconds behind"
+          command: "curl -sS 127.0.0.1:7402/metrics | grep -E 'books_lag|books_filling|books_lines'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#books-behind
       - alert: PayswitchBooksLost
         expr: "payswitch_books_lost == 1"
@@ -494,6 +494,6 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "the books of site {{ $labels.site }} have payments that its log has lost"
-          command: "journalctl -u payswitch -g 'has lost'"
+          summary: "the books (reporting data) of site {{ $labels.site }} contain payments that were lost in a restore or recovery; resolve them manually"
+          command: "journalctl -u payswitch -r -g books"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#books-lost

@@ -37,6 +37,24 @@ tests:
         exp_samples:
           - { labels: '{alertname="PayswitchShardWithoutLeader", shard="4"}', value: 1 }
 
+  - name: Site 4 awaits `member add`, and does not know that site 3 was removed. Site 2 is an older version.
+    interval: 5s
+    input_series:
+      - { series: 'payswitch_non_member{site="1"}', values: 0x20 }
+      - { series: 'payswitch_non_member{site="4"}', values: 1x20 }
+      - { series: 'payswitch_ready{site="1"}', values: 0x20 }
+      - { series: 'payswitch_ready{site="2"}', values: 0x20 }
+      - { series: 'payswitch_ready{site="4"}', values: 0x20 }
+      - { series: 'payswitch_peer_up{site="4", peer="3"}', values: 0x20 }
+      - { series: 'payswitch_peer_member{site="1", peer="3"}', values: 0x20 }
+      - { series: 'payswitch_peer_member{site="4", peer="3"}', values: 1x20 }
+    promql_expr_test:
+      - expr: count by (alertname, site) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples:
+          - { labels: '{alertname="PayswitchNotReady", site="1"}', value: 1 }
+          - { labels: '{alertname="PayswitchNotReady", site="2"}', value: 1 }
+
   - name: An unused channel may be down. Site 3 runs a version without that gauge.
     interval: 5s
     input_series:

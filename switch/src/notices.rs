@@ -261,7 +261,7 @@ impl Receiver {
         let (now_us, last_us) = (clock::mono_us(), self.complained_us.load(Ordering::Relaxed));
         if last_us == 0 || now_us.saturating_sub(last_us) >= COMPLAINT_PAUSE_US {
             self.complained_us.store(now_us, Ordering::Relaxed);
-            warn!("channel {}: a notice proves nothing: {why}", service.name);
+            warn!("channel {}: a callback failed verification: {why}", service.name);
         }
     }
 }

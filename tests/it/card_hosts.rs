@@ -98,7 +98,7 @@ fn ends(deployment: &Deployment, path: &str, state: &str) -> Value {
 }
 
 /// Checks what pyiso8583 has read in one profile.
-fn check_messages(relay: &Process, profile: &str, paid: &Value) {
+fn check_messages(relay: &Process, profile: &str, paid: &Value, stories: &str) {
     let printed = relay.printed();
     let decoded = |line: &str| serde_json::from_str::<Value>(line.strip_prefix(profile)?).ok();
     let all: Vec<_> = printed.lines().filter_map(decoded).collect();
@@ -116,6 +116,11 @@ fn check_messages(relay: &Process, profile: &str, paid: &Value) {
     for (message, original) in [(reversal, lost), (refund, purchase)] {
         let (trace, time) = (field(original, "11"), field(original, "7"));
         assert_eq!(message["90"], format!("0200{trace}{time}0001234567800000000000"));
+    }
+    for message in [lost, purchase, refund] {
+        let [stan, rrn, time] = ["11", "37", "7"].map(|number| field(message, number));
+        let ids = format!("STAN {stan}, RRN {rrn}, transmission time {time}");
+        assert!(stories.contains(&ids), "{ids}: {stories}");
     }
 }
 
@@ -143,7 +148,8 @@ fn a_purchase_a_time_out_and_a_refund_run_in_each_example_profile() {
         let paid = ends(&deployment, &path, "PAID");
         ask(&deployment, "PUT", &refund, r#"{"amount": 250, "currency": "EUR"}"#);
         ends(&deployment, &refund, "SUCCESS");
-        check_messages(&relay, name, &paid);
+        let stories = ["lost", "paid"].map(|it| done(&deployment.admin(&["explain", mch_id, it])));
+        check_messages(&relay, name, &paid, &stories.concat());
         let (approval, _) = paid["channel_ref"].as_str().unwrap().split_once('/').unwrap();
         let story = done(&deployment.admin(&["explain", &format!("{mch_id} {approval}")]));
         assert!(story.contains(paid["transaction_id"].as_str().unwrap()), "{story}");
@@ -215,7 +221,7 @@ fn overlapping_trace_ranges_raise_an_alarm() {
     }
     let _switch = deployment.serve();
     let alarms = deployment.status().unwrap()["alarms"].to_string();
-    let is_named = |(name, _)| alarms.contains(&format!("channel {name} shares its trace numbers"));
+    let is_named = |(name, _)| alarms.contains(&format!("card channel {name} may overlap"));
     assert_eq!(PROFILES.map(is_named), [false, true, true], "{alarms}");
 }
 

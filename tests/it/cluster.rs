@@ -193,7 +193,7 @@ fn a_site_that_keeps_crashing_raises_an_alarm() {
         cluster.kill(3);
         std::thread::sleep(Duration::from_millis(500));
         cluster.bring_up(3);
-        cluster.status(1)["alarms"].to_string().contains("site 3 is flapping")
+        cluster.status(1)["alarms"].to_string().contains("site 3 keeps failing")
     });
 }
 

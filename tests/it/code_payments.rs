@@ -109,7 +109,7 @@ fn an_account_without_keys_is_refused_and_one_that_loses_them_raises_an_alarm() 
     });
     let line = format!("wechat.toml has no account {}", world.mchid);
     wait_until("the alarm is raised", || {
-        text(&deployment.admin(&["status"])).contains("has no keys for an account")
+        text(&deployment.admin(&["status"])).contains("has no working keys for a provider account")
     });
     switch.says(&line);
     assert_eq!(switch.printed().matches(&line).count(), 1, "{}", switch.printed());
@@ -141,7 +141,7 @@ fn a_site_with_an_older_keys_file_lets_the_others_lead_until_it_has_the_new_one(
     cluster.process(home).signal("HUP");
     cluster.process(home).says(&format!("older.toml has no account {mchid}"));
     wait_until("operators hear of it at any site", || {
-        cluster.admin(other, &["status"]).contains(&format!("site {home} has no keys"))
+        cluster.admin(other, &["status"]).contains(&format!("site {home} has no working keys"))
     });
     wait_until("another site leads", || ![0, home].contains(&cluster.leader(other, shard)));
     run(async {

@@ -82,7 +82,7 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
         .await;
         assert!(events(&deployment, &[]).contains("no event was given up"));
         wait_until("the alarm ends", || {
-            !done(&deployment.admin(&["status"])).contains("given up,")
+            !done(&deployment.admin(&["status"])).contains("EventsGivenUp")
         });
     });
 }

@@ -33,7 +33,7 @@ fn leave_in_doubt(deployment: &Deployment, sites: u8) {
 /// The lines of `admin in-doubt`, and whether it says that there are more.
 fn listed(deployment: &Deployment, limit: usize) -> (usize, bool) {
     let said = done(&deployment.admin(&["in-doubt", "--limit", &limit.to_string()]));
-    (said.lines().filter(|line| line.contains(" in-doubt ")).count(), said.contains("are more"))
+    (said.lines().filter(|line| line.contains(" in-doubt ")).count(), said.contains("--limit"))
 }
 
 #[test]
@@ -85,10 +85,10 @@ fn a_list_names_the_leader_that_did_not_answer_and_has_its_payments() {
     let list = |cluster: &Cluster, site| cluster.admin(site, &["in-doubt", "--limit", "1000"]);
     let is_whole = |said: &str| said.matches(" in-doubt ").count() == PAYMENTS;
     wait_until("site 2 has every leader's part", || is_whole(&list(&cluster, 2)));
-    assert!(!list(&cluster, 2).contains("not reached"));
+    assert!(!list(&cluster, 2).contains("cannot query"));
     let said = list(&cluster, 1);
-    assert!(is_whole(&said) && said.contains("site 3 was not reached ("), "{said}");
-    assert!(cluster.admin(1, &["events"]).contains("site 3 was not reached ("));
+    assert!(is_whole(&said) && said.contains("cannot query site 3 ("), "{said}");
+    assert!(cluster.admin(1, &["events"]).contains("cannot query site 3 ("));
 
     // An open payment of site 3 is found and told by the number that the list says to look up.
     let listed = cluster.admin(2, &["in-doubt", "--limit", "1000", "--json"]);
@@ -100,16 +100,16 @@ fn a_list_names_the_leader_that_did_not_answer_and_has_its_payments() {
     for site in [1, 2] {
         let told = cluster.admin(site, &["explain", number]);
         assert!(told.contains(&format!("look up the charge {number}")), "{told}");
-        assert_eq!(told.contains("site 3 was not reached"), site == 1, "{told}");
+        assert_eq!(told.contains("cannot query site 3"), site == 1, "{told}");
     }
     let unknown = ["explain", item["mch_id"].as_str().unwrap(), "never"];
     let said = text(&cluster.deployment.admin(&unknown));
-    assert!(said.contains("cannot ask the leader") && !said.contains("not found"), "{said}");
+    assert!(said.contains("the leader is unreachable") && !said.contains("not found"), "{said}");
 
     cluster.kill(3);
     wait_until("the others have its shards", || {
         let said = list(&cluster, 1);
-        is_whole(&said) && !said.contains("not reached") && !said.contains("no leader")
+        is_whole(&said) && !said.contains("cannot query") && !said.contains("no leader")
     });
 }
 
@@ -123,6 +123,6 @@ fn status_names_a_site_whose_alarms_are_unknown() {
     let _channel = deployment.channel(&[]);
     cluster.start();
     wait_until("site 3 is named", || {
-        text(&cluster.deployment.admin(&["status"])).contains("the alarms of site 3 are unknown")
+        text(&cluster.deployment.admin(&["status"])).contains("cannot fetch the alarms of site 3")
     });
 }

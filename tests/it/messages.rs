@@ -67,7 +67,7 @@ fn payments_go_on_when_nobody_reads_what_the_site_says() {
                 deployment.metric("messages_dropped_total") >= 20 - paid
             });
             let status = tests::done(&deployment.admin(&["status"]));
-            assert!(status.contains("lines were lost"), "{status}");
+            assert!(status.contains("dropped; check the log collector"), "{status}");
         }
         let admin = deployment.address("admin", "listen");
         assert_eq!(http::get(&admin, "/ready").unwrap().status, 200, "{what}");

@@ -96,8 +96,8 @@ fn the_last_site_is_not_drained_and_status_begins_with_the_sites() {
     wait_until("site 1 misses site 3", || {
         let status = cluster.admin(1, &["status"]);
         let lines: Vec<_> = status.lines().take(3).collect();
-        lines[..2] == ["site 1: serves, leads 12 shards", "site 2: drained"]
-            && lines[2].starts_with("site 3: away since 20")
+        lines[..2] == ["site 1: up, leads 12 shards", "site 2: drained"]
+            && lines[2].starts_with("site 3: unreachable since 20")
     });
 
     // The configuration need not be named in every command.

@@ -155,7 +155,7 @@ fn a_refund_that_needs_a_person_is_shown_with_its_amount_and_what_to_do() {
     world.order("paid", "QR_CODE", 600_000);
     assert_eq!(world.end("paid")["state"], "PAID");
     let admin = |words: &[&str]| done(&world.deployment.admin(words));
-    let is_stuck = || admin(&["status"]).contains("refunds cannot go on");
+    let is_stuck = || admin(&["status"]).contains("refunds are blocked");
     assert!(!is_stuck());
 
     let refund = json!({"amount": 340, "currency": "CNY"}).to_string();

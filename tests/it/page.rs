@@ -49,7 +49,9 @@ fn the_page_shows_who_died_who_took_over_and_where_to_look_when_its_own_site_is_
     wait_spread(&cluster, 2);
     let killed = std::time::Instant::now();
     cluster.kill(3);
-    wait_until("the dead site is named", || page.text("h1").contains("Site 3 is away (since "));
+    wait_until("the dead site is named", || {
+        page.text("h1").contains("Site 3 is down or unreachable (since ")
+    });
     println!("the page names the dead site after {:?}", killed.elapsed());
     wait_until("the takeover is told", || {
         let events = page.text(".events");
@@ -59,7 +61,7 @@ fn the_page_shows_who_died_who_took_over_and_where_to_look_when_its_own_site_is_
     page.until("document.documentElement.scrollWidth <= 390");
     page.click("Runbook: Site away");
     page.shows(".wanted + p", "The others have taken over");
-    page.shows(".banner", "Site 3 is away (since ");
+    page.shows(".banner", "Site 3 is down or unreachable (since ");
     page.click("Overview");
     assert_eq!(page.errors, Vec::<String>::new());
 

@@ -52,7 +52,7 @@ fn a_site_is_ready_exactly_while_it_takes_payments() {
     wait_for(&deployment, "", "");
 
     faults.hold_worker(true).unwrap();
-    let hangs = "the worker has had no turn for a second";
+    let hangs = "the worker thread has been stalled for over a second";
     wait_for(&deployment, hangs, hangs);
     faults.hold_worker(false).unwrap();
     wait_for(&deployment, "", "");
@@ -66,7 +66,7 @@ fn a_site_is_ready_exactly_while_it_takes_payments() {
     assert_eq!(answers(&deployment, &m, "full"), PAID);
 
     channel.kill();
-    wait_for(&deployment, "shard 0 has no channel that can be reached", "");
+    wait_for(&deployment, "shard 0 has no reachable channel", "");
     assert_eq!(answers(&deployment, &m, "away").0, Code::ChannelUnavailable);
     let _channel = deployment.channel(&[]);
     wait_for(&deployment, "", "");
@@ -83,7 +83,7 @@ fn a_channel_that_no_route_names_makes_no_site_ready() {
     deployment.edit("[[gateways]]", &retired.replace(route, ""));
     let _switch = deployment.serve();
     wait_until("it is reached", || deployment.status().unwrap()["channels"][1]["up"] == true);
-    wait_for(&deployment, "shard 0 has no channel that can be reached", "");
+    wait_for(&deployment, "shard 0 has no reachable channel", "");
 }
 
 #[test]

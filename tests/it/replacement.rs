@@ -73,6 +73,11 @@ fn replace(cluster: &mut Cluster, front: &Process, files: &[String; 3]) {
     reload(front, "keys read now");
 
     cluster.start_site(4);
+    wait_until("it awaits `member add` without an alarm", || {
+        // It has the ports of site 3.
+        let status = get(&local(&cluster.deployment, 22), "/status").map(|it| it.json());
+        status.is_ok_and(|it| it["shards"][0]["role"] == "none" && it["alarms"][0].is_null())
+    });
     cluster.admin(1, &["member", "add", "4"]);
     cluster.wait_ready(4);
 }

@@ -97,7 +97,7 @@ fn a_rule_observes_then_freezes_and_only_an_operator_releases() {
     switch.says(&format!("risk: addresses has found M000002, {FIGURES}"));
     let shown = status() + &done(&deployment.admin(&["risk", "M000002"]));
     assert!(shown.contains("are refused: M000002, addresses 3 networks"), "{shown}");
-    assert!(shown.contains(&format!("has found a merchant: M000002, {FIGURES}")), "{shown}");
+    assert!(shown.contains(&format!("suspicious payments: M000002, {FIGURES}")), "{shown}");
     assert!(shown.contains(&format!("{FIGURES}  frozen")), "{shown}");
     assert!(text(&deployment.admin(&["risk", "nobody"])).contains("no merchant nobody"));
 

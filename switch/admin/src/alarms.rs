@@ -83,7 +83,8 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
     let mut raise = |alarm: Alarm, labels: &[(&str, &dyn Display)], detail: &dyn Display| {
         all.push(Raised::new(alarm, labels, detail.to_string()));
     };
-    let leaderless = status.shards.iter().filter(|shard| shard.leader == 0);
+    // Only a shard's members hear from its leader.
+    let leaderless = status.shards.iter().filter(|shard| shard.leader == 0 && shard.role != "none");
     let leaderless: Vec<_> = leaderless.map(|shard| shard.shard.to_string()).collect();
     if !leaderless.is_empty() {
         raise(Alarm::ShardWithoutLeader, &[("shard", &leaderless.join(", "))], &"");
@@ -93,7 +94,7 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
     }
     if metrics.merchants_locked_out.value() > 0 {
         let count = metrics.merchants_locked_out.value();
-        raise(Alarm::MerchantsLockedOut, &[("site", &site)], &count);
+        raise(Alarm::MerchantsLockedOut, &[("site", &site)], &format_args!("{count} affected"));
     }
     for channel in &status.channels {
         let labels: [(&str, &dyn Display); 2] = [("site", &site), ("channel", &channel.name)];
@@ -155,7 +156,7 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
         (Alarm::EventsGivenUp, sum(|shard| shard.events_given_up)),
     ] {
         if count > 0 {
-            raise(alarm, &[], &count);
+            raise(alarm, &[], &format_args!("{count} affected"));
         }
     }
     for (alarm, days) in [
@@ -170,7 +171,7 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
         raise(Alarm::WebhookStalled, &[("webhook", &webhook)], &"");
     }
     if has_unsubscribed_events(metrics) {
-        raise(Alarm::EventsUnsubscribed, &[], &"");
+        raise(Alarm::EventsUnsubscribed, &[], &format_args!("at site {site}"));
     }
     let is_recent = |kind| past.now.alarms(kind) > past.ten_minutes_ago.alarms(kind);
     if metrics.limits_reached.value() > 0 || is_recent(AlarmKind::LimitReached) {
@@ -186,14 +187,16 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
         AlarmKind::Unverified,
     ] {
         if is_recent(kind) {
-            raise(kind.into(), &[], &"");
+            raise(kind.into(), &[], &format_args!("logged at site {site}"));
         }
     }
     let soon_ms = (clock::now().wall_us / 1000) as i64 + CERTIFICATE_MS;
     for of in &status.certificates {
         let ends = [of.ends_at_ms, of.authority_ends_at_ms].into_iter().flatten().min();
-        if ends.is_some_and(|ends| ends < soon_ms) {
-            raise(Alarm::CertificateEnds, &[("site", &site), ("shown_to", &of.shown_to)], &"");
+        if let Some(ends) = ends.filter(|ends| *ends < soon_ms) {
+            let which = if of.ends_at_ms == Some(ends) { of.file.as_str() } else { "a trusted CA" };
+            let expiry = format!("{which} is valid until {}", crate::tls::date(ends / 1000));
+            raise(Alarm::CertificateEnds, &[("site", &site), ("shown_to", &of.shown_to)], &expiry);
         }
     }
     for other in &status.sites {
@@ -212,6 +215,11 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
             }
         }
     }
+    if metrics.restore_window_age_s.value() > WINDOW_AGE_MAX_S {
+        let windows = status.restore.iter().flat_map(|restore| &restore.windows);
+        let channels: Vec<_> = windows.map(|it| format!("channel {}", it.channel)).collect();
+        raise(Alarm::RestoreUnfinished, &[], &channels.join(", "));
+    }
     if let Some(why) = metrics.books.stopped() {
         raise(Alarm::BooksStopped, &[("site", &site)], &why);
     }
@@ -225,7 +233,6 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
         (Alarm::BooksShortOfDisk, metrics.books.short_of_disk.value() > 0),
         (Alarm::BooksBehind, metrics.books.is_behind()),
         (Alarm::BooksLost, metrics.books.lost.value() > 0),
-        (Alarm::RestoreUnfinished, metrics.restore_window_age_s.value() > WINDOW_AGE_MAX_S),
         (Alarm::NoGateways, metrics.gateways_missing.value() > 0),
         (Alarm::NoPayments, payments_stopped(past)),
         (Alarm::ClockOff, clock_is_off(status, metrics)),
@@ -240,6 +247,7 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
     }
     all.extend(links(status));
     all.extend(risks(metrics, past));
+    all.retain(|it| metrics.non_member.value() == 0 || !it.alarm.is_only_for_members());
     all
 }
 
@@ -259,7 +267,8 @@ fn links(status: &Status) -> Vec<Raised> {
         let cause = fault.map_or("", LinkFault::text);
         let labels: [(&str, &dyn Display); 3] =
             [("site", &status.site), ("peer", &other.site), ("cause", &cause)];
-        let detail = link.and_then(|link| link.via).map(|via| format!("site {via} relays"));
+        let detail =
+            link.and_then(|link| link.via).map(|via| format!("site {via} relays the traffic"));
         all.push(Raised::new(alarm, &labels, detail.unwrap_or_default()));
     }
     all
@@ -363,7 +372,7 @@ mod tests {
         let reported = |report| sentences(&|metrics| metrics.stalls.hear(&report, later));
         assert_eq!(
             reported(Stalled::new(ShortText::new(b"shop"), false)),
-            ["webhook shop has taken nothing for five minutes, and events wait for it"]
+            ["deliveries to webhook shop have been failing for 5 minutes"]
         );
         let unsubscribed = [Alarm::EventsUnsubscribed.say(&[])];
         assert_eq!(reported(Stalled::new(None, true)), unsubscribed);

@@ -132,7 +132,8 @@ impl Live {
             let row = alarm.row();
             let fires = was_said || now_ms() >= since_ms + u64::from(row.for_s) * 1_000;
             if fires && !was_said {
-                tracing::warn!(alert = row.name, first = row.command, "{}", key.1);
+                let detail = Some(raised.detail.as_str()).filter(|it| !it.is_empty());
+                tracing::warn!(alert = row.name, detail, first = row.command, "{}", key.1);
             }
             seen.raised.insert(key.clone(), (since_ms, fires));
             if fires || alarm.is_shown_at_once() {

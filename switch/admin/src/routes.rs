@@ -165,9 +165,9 @@ async fn alarms(State(site): Site) -> Response {
             Err(why) => vec![RaisedAlarm {
                 name: Alarm::SiteSilent.row().name.to_owned(),
                 severity: "ticket".to_owned(),
-                text: format!("the alarms of site {} are unknown ({why})", other.site),
+                text: format!("cannot fetch the alarms of site {} ({why})", other.site),
                 since_ms: clock::now().wall_us / 1000,
-                command: format!("payswitch admin status, at site {}", other.site),
+                command: "payswitch check".to_owned(),
                 ..RaisedAlarm::default()
             }],
         };

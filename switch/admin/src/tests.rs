@@ -138,7 +138,7 @@ fn the_page_and_status_tell_since_when_what_is_wrong() {
     let reason = |reason: &str| *site.control.not_ready.lock().unwrap() = Some(reason.to_owned());
     reason("replaying the log");
     let first = live()["status"]["alarms"][0].clone();
-    assert_eq!(first["text"], "site 1 takes no new payments: replaying the log");
+    assert_eq!(first["text"], "site 1 is not accepting new payments: replaying the log");
     assert_eq!((&first["name"], &first["severity"]), (&"NotReady".into(), &"page".into()));
     reason("the site stops");
     let status: Status = site.operator().get("/status").unwrap();

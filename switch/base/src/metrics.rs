@@ -518,6 +518,8 @@ pub struct Metrics {
     pub remote_connections: Gauge,
     /// 1 while gateways reach other sites, but not this one.
     pub gateways_missing: Gauge,
+    /// 1 while this site awaits `member add`, or after its removal.
+    pub non_member: Gauge,
     /// The limit on gateway connections.
     pub connections_max: Gauge,
     /// Gateway connections refused.
@@ -656,6 +658,7 @@ impl Metrics {
             connections: Gauge::default(),
             remote_connections: Gauge::default(),
             gateways_missing: Gauge::default(),
+            non_member: Gauge::default(),
             connections_max: Gauge::default(),
             connections_refused: Counter::default(),
             throttles: Counter::default(),

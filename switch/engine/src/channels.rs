@@ -77,12 +77,12 @@ impl Misfit {
         match self {
             Self::Number(known) => format!(
                 "channel {number} is {name} in this site's configuration and {known} in the log: \
-                 nothing goes over it from here. Give [[channels]] back their numbers; if it is \
-                 the same service under a new name: payswitch admin channel rename {number} {name}"
+                 it is disabled here. Restore the previous IDs in [[channels]]; if it is \
+                 the same provider under a new name: payswitch admin channel rename {number} {name}"
             ),
             Self::Service(known) => format!(
                 "channel {number} is {name} in this site's configuration, which is channel {known} \
-                 in the log: nothing goes over it from here. Give [[channels]] back their numbers"
+                 in the log: it is disabled here. Restore the previous IDs in [[channels]]"
             ),
         }
     }

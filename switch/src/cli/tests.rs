@@ -1,3 +1,5 @@
+mod alarms;
+
 use super::*;
 use std::path::Path;
 
@@ -127,16 +129,6 @@ fn failures_name_what_is_wrong_and_their_exit_code() {
 }
 
 #[test]
-fn the_commands_of_alarms_exist() {
-    for command in crate::metrics::alarms::Alarm::ALL.iter().map(|alarm| alarm.row().command) {
-        if command.starts_with("payswitch ") {
-            let parsed = Cli::try_parse_from(command.split(' '));
-            assert!(parsed.is_ok(), "{command}: {}", parsed.unwrap_err());
-        }
-    }
-}
-
-#[test]
 fn wrong_usage_is_refused_by_the_parser() {
     let admin = ["admin", "--config", "x"];
     let with = |rest: &[&'static str]| [&admin[..], rest].concat();
@@ -201,7 +193,7 @@ fn operators_work_from_the_command_line() {
     for anywhere in
         [["--config", &config, "admin", "status"], ["admin", "status", "--config", &config]]
     {
-        assert!(run(&anywhere).unwrap().starts_with("site 1: serves, leads 12 shards\n"));
+        assert!(run(&anywhere).unwrap().starts_with("site 1: up, leads 12 shards\n"));
     }
 
     let merchants = site.dir.path().join("merchants.toml");
@@ -217,8 +209,8 @@ fn operators_work_from_the_command_line() {
 
     let doubts = admin(&["in-doubt", "--limit", "2"]).unwrap();
     assert!(doubts.starts_with("merchant") && doubts.lines().count() == 4, "{doubts}");
-    assert!(doubts.ends_with("there are more: these are the oldest 2 (--limit)\n"), "{doubts}");
-    assert!(admin(&["explain", "M1", "A|1*"]).unwrap().starts_with("M1 A|1* "));
+    assert!(doubts.ends_with("showing the oldest 2; raise --limit for more\n"), "{doubts}");
+    assert!(admin(&["explain", "M1", "A|1*"]).unwrap().starts_with("merchant M1, order A|1* "));
     let missing = admin(&["explain", "M404", "1"]).unwrap_err();
     assert!(
         missing.exit == Exit::Missed && missing.message.starts_with("not found"),

@@ -86,7 +86,7 @@ fn a_damaged_file_takes_one_account_out_until_it_is_replaced() {
     );
     deployment.edit("channels = [2]", "channels = [2]\nweights = [1, 2]");
     assert!(
-        text(&deployment.admin(&["status"])).contains("refused a reload"),
+        text(&deployment.admin(&["status"])).contains("failed to reload"),
         "despite that route"
     );
 }

@@ -57,7 +57,9 @@ fn a_shard_follows_its_wallet_to_sites_that_lack_an_unused_channel() {
     cluster.sites().for_each(|site| control(&cluster, &format!("cut {site}-9")));
     wait_until("every site has its alarm", || {
         let status = cluster.admin(1, &["status"]);
-        cluster.sites().all(|site| status.contains(&format!("site {site} does not reach channel")))
+        cluster
+            .sites()
+            .all(|site| status.contains(&format!("unreachable or failing at site {site}")))
     });
     wait_until("a site with the wallet leads", || {
         [second, third].contains(&cluster.leader(1, shard))

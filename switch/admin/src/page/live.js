@@ -166,7 +166,7 @@ function seen_from_here(alarm, site) {
   // Version 0.3 sends no labels. The only number in its text is the peer.
   const peer = alarm.labels?.peer ?? /\d+/.exec(alarm.text)?.[0] ?? "";
   if (!answer?.own.status.sites.some(it => `${it.site}` === peer && it.state !== "away")) return alarm;
-  const text = `site ${site} cannot reach site ${peer}`, command = "journalctl -u payswitch -e -g 'peer site'";
+  const text = `site ${site} cannot reach site ${peer}`, command = "journalctl -u payswitch -r -g 'peer site'";
   return { ...alarm, name: "LinkDown", text, command, labels: { site: `${site}`, peer } };
 }
 

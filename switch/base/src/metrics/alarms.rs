@@ -2,7 +2,7 @@
 //! runbook, `payswitch admin status`, the log and the page of a site.
 //!
 //! `{site}`, `{peer}`, `{shard}`, `{channel}` and the like in a sentence are labels of the
-//! condition's metric. `switch/tests/alarms.rs` checks the files against the table.
+//! condition's metric. `switch/src/cli/tests/alarms.rs` checks the files against the table.
 
 use crate::engine::output::AlarmKind;
 
@@ -36,9 +36,10 @@ pub struct Row {
     pub for_s: u32,
     /// When it is raised, as PromQL.
     pub condition: &'static str,
-    /// The description of the problem, without a full stop.
+    /// The description of the problem, without a full stop. Released sites redact it by their own
+    /// table and cut it at ": ", so it has no colon and never gains a label that names a merchant.
     pub sentence: &'static str,
-    /// The command that an operator runs first.
+    /// The command that finds the cause.
     pub command: &'static str,
 }
 
@@ -73,224 +74,224 @@ macro_rules! alarms {
 alarms! {
     ShardWithoutLeader Page 10
         "max by (shard) (payswitch_shard_leader) == 0"
-        "no site leads shard {shard}"
-        "payswitch admin status"
+        "shard {shard} has no leader, so its payments cannot be processed"
+        "journalctl -u payswitch -r -g 'peer site|majority'"
     LinkDown Page 30
         "payswitch_peer_link_fault{cause=~\"cut|udp_blocked|rejected\"} == 1"
         "site {site} has no direct link to site {peer} ({cause})"
-        "payswitch admin status"
+        "journalctl -u payswitch -r -g 'peer site'"
     SiteAway Page 10
-        "max by (peer) (payswitch_peer_up) == 0 and max by (peer) (payswitch_peer_member) == 1"
-        "site {peer} is away"
+        "max by (peer) (payswitch_peer_up) == 0 and max by (peer) (payswitch_peer_member unless ignoring (peer) payswitch_non_member == 1) == 1"
+        "site {peer} is down or unreachable"
         "systemctl status payswitch"
     SiteSilent Page 60
         "up{job=\"payswitch\"} == 0"
-        "{instance} does not answer"
+        "Prometheus cannot scrape the site at {instance}"
         "systemctl status payswitch"
     DiskFull Page 0
         "payswitch_disk_full == 1"
-        "the disk of site {site} is full: other sites lead in its place, or new payments are refused"
+        "site {site} is out of disk space; new payments are rejected unless another site takes over"
         "df -h"
     HistoryDamaged Page 0
         "payswitch_history_damaged == 1"
-        "the history of site {site} is damaged"
-        "journalctl -u payswitch -g history"
+        "site {site} has corrupt history files and cannot read some past payments"
+        "journalctl -u payswitch -r -g history"
     MerchantsLockedOut Page 0
         "payswitch_merchants_locked_out > 0"
-        "site {site} cannot read the keys of some merchants"
-        "payswitch check"
+        "site {site} cannot decrypt some merchants' secrets with its key-encryption key (keys.kek)"
+        "journalctl -u payswitch -r -g 'keys of merchant|kek'"
     ChannelMisfit Page 0
         "payswitch_channel_misfit == 1"
-        "channel {channel} is another service in the log than at site {site}"
+        "site {site} has disabled channel {channel} because its configured ID conflicts with stored data"
         "payswitch check"
     ChannelDown Page 30
         "(payswitch_channel_up == 0 or payswitch_channel_failing == 1) unless payswitch_channel_unused == 1"
-        "site {site} does not reach channel {channel}"
-        "payswitch check"
+        "channel {channel} is unreachable or failing at site {site}"
+        "journalctl -u payswitch -r -g channel"
     AccountMissing Page 0
         "payswitch_channel_account_missing == 1"
-        "site {site} has no keys for an account that channel {channel} shall charge"
-        "journalctl -u payswitch -g 'has no account'"
+        "site {site} has no working keys for a provider account that channel {channel} needs"
+        "journalctl -u payswitch -r -g AccountMissing"
     NotSent Page 60
         "increase(payswitch_channel_not_sent_total[1m]) > 10 and increase(payswitch_channel_not_sent_total[1m]) > increase(payswitch_channel_answered_total[1m])"
-        "most payments do not get from site {site} to channel {channel}, and fail"
-        "payswitch admin status"
+        "most payments for channel {channel} are failing because site {site} cannot send them"
+        "journalctl -u payswitch -r -g 'majority|channel'"
     NotReady Page 30
-        "payswitch_ready == 0"
-        "site {site} takes no new payments"
-        "payswitch admin status"
+        "payswitch_ready == 0 unless payswitch_non_member == 1"
+        "site {site} is not accepting new payments"
+        "journalctl -u payswitch -r -g 'NotReady|not ready'"
     ServerErrors Page 120
         "sum by (instance) (increase(payswitch_http_requests_total{status=~\"5..\"}[1m])) >= 5 and sum by (instance) (increase(payswitch_http_requests_total{status=~\"5..\"}[1m])) > 0.05 * sum by (instance) (increase(payswitch_http_requests_total[1m]))"
         "over 5% of the HTTP API's responses at {instance} are 5xx errors"
-        "journalctl -u payswitch -u payswitch-http -g 'HTTP error'"
+        "journalctl -u payswitch -u payswitch-http -r -g 'HTTP error'"
     ServerSilent Page 60
         "up{job=\"payswitch-http\"} == 0"
-        "the HTTP API server {instance} does not respond"
+        "Prometheus cannot scrape the HTTP API server at {instance}"
         "systemctl status payswitch-http"
     LimitReached Page 0
         "sum without (kind) (increase(payswitch_alarms_total{kind=\"limit_reached\"}[10m])) > 0 or payswitch_limits_reached > 0"
-        "a limit is used up, or was within ten minutes: that refuses new payments"
-        "journalctl -u payswitch -g 'used up'"
+        "a capacity limit was reached in the last 10 minutes; new payments may be rejected"
+        "journalctl -u payswitch -r -g LimitReached"
     InvariantViolated Page 0
         "increase(payswitch_alarms_total{kind=\"invariant_violated\"}[10m]) > 0"
-        "a refund or failover was rejected because it would violate a money invariant"
-        "journalctl -u payswitch -g InvariantViolated"
+        "a safety check blocked an excess refund or a second charge; report this payswitch bug"
+        "journalctl -u payswitch -r -g InvariantViolated"
     MerchantFrozen Page 0
         "max(payswitch_risk_frozen_merchants) > 0"
-        "a risk rule has frozen a merchant, whose new payments are refused"
+        "a risk rule has frozen a merchant, so its new payments are rejected"
         "payswitch admin risk"
     ApprovalsFell Page 60
         "sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[5m])) / sum by (channel) (rate(payswitch_channel_outcomes_total[5m])) <= 0.5 * (sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[1h] offset 5m)) / sum by (channel) (rate(payswitch_channel_outcomes_total[1h] offset 5m)) > 0) and sum by (channel) (increase(payswitch_channel_outcomes_total[5m])) >= 50"
-        "channel {channel} approves at most half of the share that it did in the hour before"
-        "payswitch admin status"
+        "the approval rate of channel {channel} has fallen by half or more since the previous hour"
+        "payswitch books list --state FAILED --json"
     Overloaded Page 120
         "sum by (site) (rate(payswitch_refusals_total{code=\"OVERLOADED\"}[1m])) > 0 or sum by (site) (rate(payswitch_throttles_total[1m])) > 0"
-        "site {site} is overloaded: it refuses payments, or tells gateways to"
-        "payswitch admin status"
+        "site {site} is overloaded and is rejecting or throttling payments"
+        "vmstat 1 5"
     NoPayments Ticket 0
         "sum(increase(payswitch_channel_outcomes_total[5m])) == 0 and sum(increase(payswitch_channel_outcomes_total[1h] offset 5m)) > 0"
-        "no payment has come for five minutes, and there were some in the hour before"
-        "payswitch admin status"
+        "payment traffic has stopped for 5 minutes, after activity in the previous hour"
+        "curl -sS 127.0.0.1:7402/metrics | grep -E 'connections|requests_total|refusals'"
     Integrity Ticket 0
         "increase(payswitch_alarms_total{kind=\"integrity\"}[10m]) > 0"
-        "a channel named another amount, currency or number than was asked"
+        "a provider reported an amount, currency or ID that does not match the request"
         "payswitch admin in-doubt"
     Manual Ticket 0
         "sum(max by (shard) (payswitch_orders_manual)) > 0"
-        "payments or refunds wait for a decision"
+        "payments or refunds need a manual decision by two operators"
         "payswitch admin in-doubt"
     RefundStuck Ticket 0
         "sum(max by (shard) (payswitch_refunds_stuck)) > 0"
-        "refunds cannot go on until somebody acts at the payment service"
+        "refunds are blocked at the provider and need manual action"
         "payswitch admin in-doubt"
     InDoubtTooLong Ticket 0
         "increase(payswitch_alarms_total{kind=\"in_doubt_too_long\"}[10m]) > 0"
-        "a channel leaves payments without an answer; payswitch keeps asking"
+        "a provider is overdue with the results of some payments; payswitch keeps querying it"
         "payswitch admin in-doubt"
     OrphanSuccess Ticket 0
         "increase(payswitch_alarms_total{kind=\"orphan_success\"}[10m]) > 0"
-        "a charge appeared after its attempt was given up, and goes back"
-        "payswitch admin in-doubt"
+        "a provider charged a payer after the attempt was abandoned; payswitch is refunding it"
+        "journalctl -u payswitch -r -g OrphanSuccess"
     Conflict Ticket 0
         "increase(payswitch_alarms_total{kind=\"conflict\"}[10m]) > 0"
-        "a channel contradicted its final word; the outcome stays"
-        "payswitch admin in-doubt"
+        "a provider contradicted its own final result; the payment is unchanged, so verify it manually"
+        "journalctl -u payswitch -r -g 'Conflict|the acquirer sent'"
     Unverified Ticket 0
         "increase(payswitch_alarms_total{kind=\"unverified\"}[10m]) > 0"
-        "a channel spoke of money that no record counts; the switch does not follow that up"
-        "payswitch admin in-doubt"
+        "a provider reported a charge or refund that payswitch has not recorded; verify it manually"
+        "journalctl -u payswitch -r -g 'Unverified|restored log'"
     RiskFound Ticket 0
         "max by (rule) (increase(payswitch_risk_findings_total{mode!=\"observe\"}[10m])) > 0"
-        "the risk rule {rule} has found a merchant"
+        "the risk rule {rule} has found a merchant with suspicious payments"
         "payswitch admin risk"
     BillDiffers Ticket 0
         "payswitch_bills_differing_days > 0"
-        "a payment service's bill differs from the books of site {site}"
+        "reconciliation at site {site} found differences from a provider's bill"
         "payswitch reconcile"
     BillOverdue Ticket 0
         "payswitch_bills_overdue_days > 0"
-        "site {site} has not compared a payment service's bill within a day"
-        "journalctl -u payswitch-reconcile"
+        "site {site} has not reconciled a provider's bill within 24 hours"
+        "journalctl -u payswitch-reconcile -r"
     WebhookStalled Ticket 300
         "max by (webhook) (payswitch_webhook_stalled) == 1"
-        "webhook {webhook} has taken nothing for five minutes, and events wait for it"
-        "journalctl -u payswitch -u payswitch-http -g webhook"
+        "deliveries to webhook {webhook} have been failing for 5 minutes"
+        "journalctl -u payswitch -u payswitch-http -r -g webhook"
     EventsUnsubscribed Ticket 300
         "sum(payswitch_events_unsubscribed) + sum(payswitch_events_without_webhook) > 0"
-        "outcome events wait that no webhook and no gateway has subscribed to for five minutes"
-        "payswitch check"
+        "payment events have been queued for 5 minutes with no webhook or gateway to receive them"
+        "curl -sS 127.0.0.1:7402/metrics | grep -E 'unsubscribed|without_webhook'"
     EventsGivenUp Ticket 0
         "sum(max by (shard) (payswitch_events_given_up)) > 0"
-        "outcome events were given up, because their receiver was away"
+        "payment events could not be delivered and are no longer retried"
         "payswitch admin events"
     AccountOut Ticket 0
         "payswitch_channel_accounts_out > 0"
-        "an account of channel {channel} takes no charges at site {site}"
-        "payswitch admin status"
+        "a provider account of channel {channel} cannot take payments at site {site}"
+        "journalctl -u payswitch -r -g 'AccountOut|channel'"
     TraceOverlap Ticket 0
         "payswitch_channel_trace_overlap == 1"
-        "channel {channel} shares its trace numbers, so a reversal can undo another payment"
+        "the trace numbers (STANs) of card channel {channel} may overlap with another's, so a reversal could undo the wrong payment"
         "payswitch check"
     OnStandby Ticket 0
         "payswitch_channel_on_standby == 1"
-        "site {site} reaches channel {channel} at a stand-by address"
-        "journalctl -u payswitch -g 'changes to'"
+        "site {site} has failed over to a standby address of channel {channel}"
+        "journalctl -u payswitch -r -g channel"
     NoticesRefused Ticket 900
         "sum without (cause) (increase(payswitch_notices_refused_total[10m])) > 0"
-        "site {site} keeps refusing the notices of channel {channel}"
-        "payswitch admin status"
+        "provider callbacks for channel {channel} keep failing verification at site {site}"
+        "journalctl -u payswitch -r -g callback"
     CertificateEnds Ticket 0
         "payswitch_certificate_end_timestamp_seconds - time() < 1209600 or payswitch_authority_end_timestamp_seconds - time() < 1209600"
-        "a certificate between site {site} and {shown_to} ends within two weeks"
-        "payswitch admin status"
+        "a certificate or CA that site {site} uses for {shown_to} has expired or expires within 14 days"
+        "journalctl -u payswitch -r -g CertificateEnds"
     ReloadRefused Ticket 0
         "increase(payswitch_tls_reloads_total{result=\"refused\"}[10m]) > 0"
-        "site {site} refused a reload, or a payment service refused its new keys"
-        "payswitch check"
+        "site {site} failed to reload its configuration or keys, and still uses the previous ones"
+        "journalctl -u payswitch -r -g reload"
     SettingsDiffer Ticket 300
         "payswitch_peer_settings_differ > 0"
-        "site {site} and site {peer} differ in settings that must agree"
-        "payswitch admin status"
+        "site {site} and site {peer} have different values for settings that must match"
+        "journalctl -u payswitch -r -g 'SettingsDiffer|reload'"
     SiteFlapping Ticket 0
         "max by (peer) (payswitch_peer_flapping) == 1"
-        "site {peer} is flapping: it waits longer after each failure before it leads again"
-        "journalctl -u payswitch -g 'peer site'"
+        "site {peer} keeps failing and recovering, so it is temporarily not chosen as a leader"
+        "journalctl -u payswitch -r -g 'peer site'"
     ClockOff Ticket 60
         "payswitch_clock_offset_seconds > 2 or min without (peer) (payswitch_peer_clock_offset_seconds and payswitch_peer_up == 1) > 2 or max without (channel) (payswitch_channel_clock_off) == 1"
-        "the clock of site {site} is off"
+        "the clock of site {site} has jumped, or differs from other sites' or a provider's"
         "timedatectl"
     PeerTooFar Ticket 60
         "payswitch_peer_too_far == 1"
-        "the link from site {site} to site {peer} is slower than configured"
-        "payswitch admin status"
+        "latency from site {site} to site {peer} is too high for replication.round_trip_ms"
+        "journalctl -u payswitch -r -g 'peer site'"
     LinkDegraded Ticket 30
         "payswitch_peer_link_fault{cause=~\"tcp_blocked|packet_loss\"} == 1"
         "the link from site {site} to site {peer} is degraded ({cause})"
-        "payswitch admin status"
+        "curl -sS 127.0.0.1:7402/metrics | grep -E 'peer_link_fault|peer_round_trip'"
     NoGateways Ticket 60
         "payswitch_gateways_missing == 1"
-        "gateways reach other sites, but not site {site}"
-        "payswitch admin status"
+        "remote gateways are connected to other sites, but not to site {site}"
+        "curl -sS 127.0.0.1:7402/metrics | grep -E 'connections|handshakes'"
     CheckpointFails Ticket 0
         "increase(payswitch_checkpoint_failures_total[10m]) > 0 or increase(payswitch_history_merge_failures_total[10m]) > 0"
-        "site {site} cannot write checkpoints, or cannot merge the tables of its history"
-        "df -h"
+        "site {site} cannot write checkpoints or compact its history files"
+        "journalctl -u payswitch -r -g checkpoint"
     CheckpointDamaged Ticket 0
         "payswitch_checkpoints_damaged > 0"
-        "site {site} has set aside a corrupt or unreadable checkpoint"
-        "journalctl -u payswitch -g checkpoint"
+        "site {site} has quarantined a corrupt or unreadable checkpoint file; check its disk"
+        "journalctl -u payswitch -r -g checkpoint"
     BackupOld Ticket 0
-        "payswitch_backup_age_seconds > 3600"
-        "site {site} knows of no full backup in the last hour"
-        "journalctl -u payswitch-backup"
+        "payswitch_backup_age_seconds > 3600 unless payswitch_non_member == 1"
+        "no full backup has completed in the last hour, according to site {site}"
+        "journalctl -u payswitch-backup -r"
     BackupLagging Ticket 0
         "payswitch_backup_lag_seconds > 60"
-        "site {site} knows of no continuous backup in the last minute"
-        "journalctl -u payswitch-backup-follow"
+        "the continuous backup is over a minute behind, according to site {site}"
+        "journalctl -u payswitch-backup-follow -r"
     HistoryIncomplete Ticket 0
         "payswitch_history_incomplete_shards > 0"
-        "site {site} copies its history from the other sites"
-        "journalctl -u payswitch -g history"
+        "site {site} is still copying past payments from the other sites"
+        "journalctl -u payswitch -r -g history"
     RestoreUnfinished Ticket 0
         "payswitch_restore_window_age_seconds > 172800"
-        "a restore has been unfinished for two days"
-        "payswitch admin status"
+        "a restore began over 2 days ago, and some channels still need `payswitch admin restore finish`"
+        "journalctl -u payswitch -r -g RestoreUnfinished"
     BooksStopped Ticket 0
         "payswitch_books_stopped == 1"
-        "the books of site {site} have stopped"
-        "journalctl -u payswitch -g books"
+        "the books (reporting data) of site {site} have stopped updating after an error"
+        "journalctl -u payswitch -r -g books"
     BooksShortOfDisk Ticket 0
         "payswitch_books_short_of_disk == 1"
-        "the disk of site {site} is too full for its books"
+        "the books (reporting data) of site {site} are paused because disk space is low"
         "df -h"
     BooksBehind Ticket 270
-        "payswitch_books_lag_seconds > 30"
-        "the books of site {site} are behind"
-        "payswitch admin status"
+        "payswitch_books_lag_seconds > 30 unless payswitch_non_member == 1"
+        "the books (reporting data) of site {site} are over 30 seconds behind"
+        "curl -sS 127.0.0.1:7402/metrics | grep -E 'books_lag|books_filling|books_lines'"
     BooksLost Ticket 0
         "payswitch_books_lost == 1"
-        "the books of site {site} have payments that its log has lost"
-        "journalctl -u payswitch -g 'has lost'"
+        "the books (reporting data) of site {site} contain payments that were lost in a restore or recovery; resolve them manually"
+        "journalctl -u payswitch -r -g books"
 }
 
 impl Alarm {
@@ -310,14 +311,13 @@ impl Alarm {
 
     /// Its heading in docs/RUNBOOK.md: `Site away`.
     pub fn heading(self) -> String {
-        let mut heading = String::new();
-        for letter in self.row().name.chars() {
-            match letter.is_uppercase() && !heading.is_empty() {
-                true => heading.extend([' ', letter.to_ascii_lowercase()]),
-                false => heading.push(letter),
-            }
-        }
-        heading
+        heading(self.row().name)
+    }
+
+    /// Whether its condition is normal at a site that awaits `member add`. Such a site gets no log,
+    /// so it also takes removed sites for members.
+    pub fn is_only_for_members(self) -> bool {
+        matches!(self, Self::SiteAway | Self::NotReady | Self::BackupOld | Self::BooksBehind)
     }
 
     /// The alarm's sentence with `labels` filled in. Labels without a value stay as they are.
@@ -332,6 +332,24 @@ impl Alarm {
     pub fn labels(self) -> impl Iterator<Item = &'static str> {
         self.row().sentence.split(['{', '}']).skip(1).step_by(2)
     }
+}
+
+/// Where the installed runbook explains an alarm. It takes a name, because a newer site may report
+/// an alarm that this version lacks.
+pub fn runbook_entry(name: &str) -> String {
+    let anchor = heading(name).to_lowercase().replace(' ', "-");
+    format!("/usr/share/doc/payswitch/RUNBOOK.md#{anchor}")
+}
+
+fn heading(name: &str) -> String {
+    let mut heading = String::new();
+    for letter in name.chars() {
+        match letter.is_uppercase() && !heading.is_empty() {
+            true => heading.extend([' ', letter.to_ascii_lowercase()]),
+            false => heading.push(letter),
+        }
+    }
+    heading
 }
 
 impl From<AlarmKind> for Alarm {

@@ -107,7 +107,7 @@ impl Page<'_> {
     }
 
     fn risk(&mut self, risk: &RiskMetrics) {
-        self.head("risk_findings_total", "counter", "Merchants that a risk rule has found.");
+        self.head("risk_findings_total", "counter", "Times that a risk rule flagged a merchant.");
         for rule in Rule::ALL {
             for mode in [Mode::Observe, Mode::Alarm, Mode::Freeze] {
                 let labels = format!(",rule=\"{}\",mode=\"{}\"", rule.name(), mode.name());
@@ -115,7 +115,7 @@ impl Page<'_> {
             }
         }
         self.gauge("risk_frozen_merchants", "Merchants that a risk rule has frozen.", &risk.frozen);
-        let help = "Devices that a full table has forgotten within their window.";
+        let help = "Devices evicted early from risk tracking because its table was full.";
         self.counter("risk_devices_evicted_total", help, &risk.devices_evicted);
     }
 
@@ -153,25 +153,25 @@ impl Metrics {
         for (op, n) in by_op(&self.requests) {
             page.sample("requests_total", &format!(",op=\"{op}\""), n);
         }
-        page.head("replies_total", "counter", "Replies sent.");
+        page.head("replies_total", "counter", "Responses sent.");
         for (op, n) in by_op(&self.replies) {
             page.sample("replies_total", &format!(",op=\"{op}\""), n);
         }
         let refusals = Code::ALL.iter().filter(|code| **code != Code::Ok);
         let refusals = refusals.map(|code| (code.name(), self.refusals.of(*code)));
-        page.family("refusals_total", "Replies with a code other than OK.", "code", refusals);
+        page.family("refusals_total", "Error responses, by code.", "code", refusals);
         let orders = OrderState::ALL.iter().map(|s| (s.name(), self.outcomes.order(*s)));
-        page.family("order_states_total", "Payment states told to gateways.", "state", orders);
+        page.family("order_states_total", "Payment states sent to gateways.", "state", orders);
         let refunds = RefundState::ALL.iter().map(|s| (s.name(), self.outcomes.refund(*s)));
-        page.family("refund_states_total", "Refund states told to gateways.", "state", refunds);
+        page.family("refund_states_total", "Refund states sent to gateways.", "state", refunds);
         let alarms = ALARMS.iter().map(|(kind, name)| (*name, self.alarm(*kind)));
-        page.family("alarms_total", "Alarms for the operator.", "kind", alarms);
-        page.counter("replayed_total", "Repeated requests answered from the log.", &self.replayed);
-        let help = "Card payments whose token has the form of a card number.";
+        page.family("alarms_total", "Alarms raised, by kind.", "kind", alarms);
+        page.counter("replayed_total", "Retries that got the stored result.", &self.replayed);
+        let help = "Card payments whose token looks like a card number.";
         page.counter("card_like_tokens_total", help, &self.card_like_tokens);
-        let help = "Merchants whose keys, webhook or Alipay tokens cannot be unwrapped.";
+        let help = "Merchants whose keys, webhook or Alipay tokens cannot be decrypted.";
         page.gauge("merchants_locked_out", help, &self.merchants_locked_out);
-        page.counter("events_total", "Events handed to subscribers.", &self.events);
+        page.counter("events_total", "Events sent to subscribers.", &self.events);
     }
 
     fn certificate_ends(&self, page: &mut Page<'_>) {
@@ -184,182 +184,197 @@ impl Metrics {
                 }
             }
         };
-        let help = "When a certificate ends that this site shows.";
+        let help = "Expiry of this site's certificate, as Unix time.";
         family("certificate_end_timestamp_seconds", help, |of| of.certificate);
-        let help = "When the next of the authorities ends by which the other side is judged.";
+        let help = "Earliest expiry of a trusted CA, as Unix time.";
         family("authority_end_timestamp_seconds", help, |of| of.authority);
     }
 
     fn webhooks(&self, page: &mut Page<'_>) {
         let now = Instant::now();
-        page.head("webhook_stalled", "gauge", "1 for a webhook that takes none of its events.");
+        page.head("webhook_stalled", "gauge", "1 if all deliveries to the webhook are failing.");
         for name in self.stalls.webhooks(now) {
             page.sample("webhook_stalled", &format!(",webhook=\"{}\"", escape(&name)), 1);
         }
-        page.head("events_without_webhook", "gauge", "1 while events wait that have no webhook.");
+        page.head("events_without_webhook", "gauge", "1 if queued events have no webhook.");
         page.sample("events_without_webhook", "", u8::from(self.stalls.uncovered(now)));
     }
 
     fn book_figures(&self, page: &mut Page<'_>) {
         let books = &self.books;
-        page.head("books_stopped", "gauge", "1 while the books have stopped for a failure.");
+        page.head(
+            "books_stopped",
+            "gauge",
+            "1 if an error has stopped the books (reporting data).",
+        );
         page.sample("books_stopped", "", u8::from(books.stopped().is_some()));
-        let help = "1 while the books' disk has too little room for them.";
+        let help = "1 if the books are paused because disk space is low.";
         page.gauge("books_short_of_disk", help, &books.short_of_disk);
-        page.gauge("books_lost", "1 while the books hold lines that the log lost.", &books.lost);
-        page.gauge("books_filling_shards", "Shards whose old lines are filled in.", &books.filling);
-        page.head("books_lag_seconds", "gauge", "Since when the books may lack lines.");
+        page.gauge(
+            "books_lost",
+            "1 if the books have payments that the log has lost.",
+            &books.lost,
+        );
+        page.gauge(
+            "books_filling_shards",
+            "Shards whose books are being backfilled.",
+            &books.filling,
+        );
+        page.head("books_lag_seconds", "gauge", "How far the books lag behind payments.");
         page.sample("books_lag_seconds", "", books.lag_ms() as f64 / 1e3);
-        page.counter("books_lines_total", "Lines booked.", &books.lines);
-        let help = "Deliveries of blocks that the books took too late, and read from the log.";
+        page.counter("books_lines_total", "Records written to the books.", &books.lines);
+        let help = "Batches that the books had to reread from the log after falling behind.";
         page.counter("books_dropped_total", help, &books.dropped);
-        let help = "From a block's stamp until its lines are in answers.";
+        let help = "Time from logging a record until reports include it.";
         page.time("books_delay_seconds", help, &books.delay);
         page.risk(&self.risk);
     }
 
     fn queues(&self, page: &mut Page<'_>) {
-        page.gauge("ready", "1 while the site takes new payments.", &self.ready);
-        let help = "Seconds since a restore that has an unfinished channel; 0: none has.";
+        page.gauge("ready", "1 if the site accepts new payments.", &self.ready);
+        let help = "1 if this site has not been added to the cluster yet, or was removed.";
+        page.gauge("non_member", help, &self.non_member);
+        let help = "Age of an unfinished restore, or 0 if there is none.";
         page.gauge("restore_window_age_seconds", help, &self.restore_window_age_s);
-        page.gauge("connections", "Gateway connections.", &self.connections);
-        page.gauge("connections_max", "How many there may be.", &self.connections_max);
-        page.gauge("handshakes", "Handshakes under way.", &self.handshakes);
-        let help = "Packets of other sites that were not to be understood.";
+        page.gauge("connections", "Open gateway connections.", &self.connections);
+        page.gauge("connections_max", "Limit on gateway connections.", &self.connections_max);
+        page.gauge("handshakes", "Gateway handshakes in progress.", &self.handshakes);
+        let help = "Invalid replication packets received from other sites.";
         page.counter("replica_packets_refused_total", help, &self.packets_refused);
         let name = "messages_dropped_total";
         page.head(
             name,
             "counter",
-            "Messages that nobody read in time, or that no disk had room for.",
+            "Log messages dropped because their reader was slow or the disk was full.",
         );
         page.sample(name, "", self.messages_dropped.value());
-        let help = "Gateway connections refused.";
+        let help = "Gateway connections rejected.";
         page.counter("connections_refused_total", help, &self.connections_refused);
-        let help = "Times that gateways were told to send less: ten a second in overload.";
+        let help = "Throttle signals sent to gateways; ten per second during overload.";
         page.counter("throttles_total", help, &self.throttles);
         let results = [("done", &self.tls_reloads), ("refused", &self.tls_reloads_refused)];
-        let help = "Certificates and keys read again.";
+        let help = "Reloads of certificates and keys, by result.";
         page.family("tls_reloads_total", help, "result", results.into_iter());
-        let help = "Distance of the host's clock from the site's time, which follows it slowly.";
+        let help =
+            "Offset between the host clock and the site's clock, which follows it gradually.";
         page.gauge("clock_offset_seconds", help, &self.clock_offset_s);
-        page.gauge("limits_reached", "Limits that are used up.", &self.limits_reached);
-        page.gauge("cores_awake", "1 while idle cores are kept awake.", &self.cores_awake);
-        page.gauge("in_flight", "Unanswered requests of gateways.", &self.in_flight);
-        let help = "Requests that wait for the worker or its log.";
+        page.gauge("limits_reached", "Capacity limits currently reached.", &self.limits_reached);
+        page.gauge("cores_awake", "1 if idle CPU cores are kept awake.", &self.cores_awake);
+        page.gauge("in_flight", "Gateway requests awaiting a response.", &self.in_flight);
+        let help = "Requests queued for the worker thread or a log write.";
         page.gauge("waiting", help, &self.waiting);
-        let help = "How many may wait before new ones are refused.";
+        let help = "Limit on queued requests, above which new ones are rejected.";
         page.gauge("waiting_max", help, &self.waiting_max);
-        page.gauge("inbox_batches", "Batches in the worker's inbox.", &self.inbox_batches);
+        page.gauge("inbox_batches", "Batches queued for the worker thread.", &self.inbox_batches);
         page.gauge("resident_memory_bytes", "Resident memory.", &self.resident_memory_bytes);
     }
 
     fn log(&self, page: &mut Page<'_>) {
-        page.counter("log_records_total", "Records made durable.", &self.records);
-        page.counter("log_batches_total", "Batches made durable.", &self.batches);
+        page.counter("log_records_total", "Log records synced to disk.", &self.records);
+        page.counter("log_batches_total", "Log batches synced to disk.", &self.batches);
         let help = "Bytes written to the log.";
         page.counter("log_written_bytes_total", help, &self.log_written_bytes);
-        page.counter("checkpoints_total", "Checkpoints made durable.", &self.checkpoints);
+        page.counter("checkpoints_total", "Checkpoints synced to disk.", &self.checkpoints);
         let help = "How long checkpoints have been running or failing without a break.";
         page.gauge("checkpoint_busy_seconds", help, &self.checkpoint_busy_s);
-        let help = "Checkpoints given up: disk full, write error.";
+        let help = "Checkpoints that failed because of a full disk or a write error.";
         page.counter("checkpoint_failures_total", help, &self.checkpoint_failures);
-        let help = "Corrupt or unreadable checkpoint files that were set aside.";
+        let help = "Corrupt or unreadable checkpoint files in quarantine.";
         page.gauge("checkpoints_damaged", help, &self.checkpoints_damaged);
         let help = "Time since any site's last full backup, or else since the log was created.";
         page.gauge("backup_age_seconds", help, &self.backup_age_s);
         let help = "How far the newest continuous backup of any site is behind; 0 without one.";
         page.gauge("backup_lag_seconds", help, &self.backup_lag_s);
-        let help = "Times the history was asked for a settled payment.";
+        let help = "Lookups of final payments in the on-disk history.";
         page.counter("history_reads_total", help, &self.history_reads);
-        let help = "Those that failed.";
+        let help = "History lookups that failed.";
         page.counter("history_failures_total", help, &self.history_failures);
-        let help = "Merges of the history's tables that failed: disk full, write error, damage.";
+        let help = "History compactions that failed: full disk, write error or corruption.";
         page.counter("history_merge_failures_total", help, &self.history_merge_failures);
-        let help = "Times that all of the history was read and found sound.";
+        let help = "Full scans of the history that found no corruption.";
         page.counter("history_scrubs_total", help, &self.history_scrubs);
-        let help = "Memory of the history's filters and fences.";
+        let help = "Memory used by the history's lookup filters and indexes.";
         page.gauge("history_filter_bytes", help, &self.history_filter_bytes);
-        let help = "Order IDs without a filter. Above 0, every new payment needs a disk read.";
+        let help = "Order IDs not in a memory filter. Above 0, each new payment reads the disk.";
         page.gauge("history_cold_keys", help, &self.history_cold_keys);
-        let help = "Keys that the history's due seals, merges and folds still have to write.";
+        let help = "Keys that pending history compactions still have to write.";
         page.gauge("history_merge_backlog_keys", help, &self.history_merge_backlog_keys);
-        let help = "Ended epochs of the history that wait to be sealed.";
+        let help = "Finished periods (epochs) of the history that await compaction.";
         page.gauge("history_unsealed_epochs", help, &self.history_unsealed_epochs);
-        let help = "Tables of the history that a start opens.";
+        let help = "History table files that the site must open at startup.";
         page.gauge("history_tables", help, &self.history_tables);
-        page.gauge("history_damaged", "1 once damage was found in it.", &self.history_damaged);
-        let help = "Shards whose settled payments are still to be copied from other sites.";
+        page.gauge("history_damaged", "1 if the history is corrupt.", &self.history_damaged);
+        let help = "Shards whose past payments must still be copied from other sites.";
         page.gauge("history_incomplete_shards", help, &self.history_incomplete);
         let BillMetrics { differing, overdue } = &self.bills;
         for (name, help, days) in [
             ("bills_differing_days", "Bills with differences that nobody has accepted.", differing),
-            ("bills_overdue_days", "Bills that were not compared within a day.", overdue),
+            ("bills_overdue_days", "Bills not reconciled within 24 hours.", overdue),
         ] {
             page.head(name, "gauge", help);
             page.sample(name, "", days.value().count);
         }
-        let help = "Snapshots that reached a site whose log ended too early.";
+        let help = "Snapshots sent to sites that were too far behind to catch up from the log.";
         page.counter("snapshots_sent_total", help, &self.snapshots_sent);
-        let help = "Snapshots of other sites that this one installed.";
+        let help = "Snapshots received from other sites and installed.";
         page.counter("snapshots_installed_total", help, &self.snapshots_installed);
-        let help = "Snapshots given up on their way between sites, and sent anew.";
+        let help = "Snapshot transfers between sites that failed. They are retried.";
         page.counter("snapshot_failures_total", help, &self.snapshot_failures);
-        page.gauge("log_bytes", "Bytes of the log's segments.", &self.log_bytes);
+        page.gauge("log_bytes", "Total size of the log's segment files.", &self.log_bytes);
         page.gauge("log_segments", "Segment files of the log.", &self.log_segments);
-        let help = "Free bytes of the log's file system.";
+        let help = "Free space on the log's file system.";
         page.gauge("disk_free_bytes", help, &self.disk_free_bytes);
-        let help = "Free bytes below which no payment is admitted.";
+        let help = "Free space below which new payments are rejected.";
         page.gauge("disk_free_bytes_min", help, &self.disk_free_bytes_min);
-        let help = "1 while no payment is admitted for lack of disk space.";
+        let help = "1 if disk space is too low to accept new payments.";
         page.gauge("disk_full", help, &self.disk_full);
     }
 
     fn stages(&self, page: &mut Page<'_>) {
-        let help = "From reception to the worker's hand.";
+        let help = "Time from receiving a request until the worker thread starts on it.";
         page.time("queue_delay_seconds", help, &self.queue_delay);
-        let help = "From the decision to admit a pay to its durable BEGIN, one payment in 16.";
+        let help = "Time to commit a new payment to the log. Samples 1 payment in 16.";
         page.time("begin_durable_seconds", help, &self.begin_durable);
-        let help = "From the send to the channel's answer.";
+        let help = "Time from sending a request to a provider until its response.";
         page.time("channel_round_trip_seconds", help, &self.channel_round_trip);
-        let help = "From the deciding evidence to its durable outcome, one payment in 16.";
+        let help = "Time to commit a payment's result to the log. Samples 1 payment in 16.";
         page.time("end_durable_seconds", help, &self.end_durable);
-        let help = "From reception to the reply of a pay that waited for its outcome.";
+        let help = "Latency of payment requests that wait for the result, provider included.";
         page.time("total_seconds", help, &self.total);
-        page.time("fsync_seconds", "Write and fdatasync of one batch.", &self.fsync);
-        let help = "The worker's time for one share of a checkpoint.";
+        page.time("fsync_seconds", "Time to write and sync one log batch.", &self.fsync);
+        let help = "Time that the worker thread spends on one step of a checkpoint.";
         page.time("checkpoint_slice_seconds", help, &self.checkpoint_slice);
-        page.size("batch_records", "Records per durable batch.", &self.batch_records);
-        page.size("batch_bytes", "Bytes per durable batch.", &self.batch_bytes);
+        page.size("batch_records", "Records per log batch.", &self.batch_records);
+        page.size("batch_bytes", "Bytes per log batch.", &self.batch_bytes);
     }
 
     fn shard_gauges(&self, page: &mut Page<'_>) {
         type Field = fn(&ShardMetrics) -> &Gauge;
         let fields: [(&str, &str, Field); 24] = [
-            ("shard_leader", "1 when this site leads the shard.", |s| &s.leader),
+            ("shard_leader", "1 if this site leads the shard.", |s| &s.leader),
             ("shard_term", "Raft term.", |s| &s.term),
-            ("shard_commit_index", "Highest committed index.", |s| &s.commit_index),
-            ("shard_applied_index", "Highest applied index.", |s| &s.applied_index),
-            ("shard_campaigns", "Times this site stood for election.", |s| &s.campaigns),
-            ("shard_elections", "Times this site came to lead.", |s| &s.elections),
+            ("shard_commit_index", "Last committed Raft index.", |s| &s.commit_index),
+            ("shard_applied_index", "Last applied Raft index.", |s| &s.applied_index),
+            ("shard_campaigns", "Leader elections that this site started.", |s| &s.campaigns),
+            ("shard_elections", "Leader elections that this site won.", |s| &s.elections),
             ("shard_transfers", "Leadership transfers that this site started.", |s| &s.transfers),
-            ("orders", "Payments.", |s| &s.orders),
-            ("orders_in_memory", "Those in memory, plus one per 300 bytes of tags.", |s| &s.held),
-            ("orders_max", "How many may be in memory.", |s| &s.orders_max),
+            ("orders", "Payments recorded in the shard.", |s| &s.orders),
+            ("orders_in_memory", "Payments in memory, plus 1 per 300 tag bytes.", |s| &s.held),
+            ("orders_max", "Limit on payments in memory.", |s| &s.orders_max),
             ("orders_open", "Payments without a final state.", |s| &s.open),
-            ("orders_in_doubt", "Payments in doubt.", |s| &s.in_doubt),
-            ("orders_manual", "Payments in front of an operator.", |s| &s.manual),
-            ("refunds_stuck", "Refunds that need a person at the service.", |s| &s.stuck_refunds),
-            ("waiters", "Requests waiting for an outcome.", |s| &s.waiters),
+            ("orders_in_doubt", "Payments and refunds with no result yet.", |s| &s.in_doubt),
+            ("orders_manual", "Payments and refunds needing a manual decision.", |s| &s.manual),
+            ("refunds_stuck", "Refunds blocked at the provider.", |s| &s.stuck_refunds),
+            ("waiters", "Requests waiting for a payment or refund result.", |s| &s.waiters),
             ("outbox_events", "Undelivered events.", |s| &s.outbox),
-            ("outbox_events_max", "How many there may be.", |s| &s.outbox_max),
-            ("outbox_age_seconds", "Age of the oldest of them.", |s| &s.outbox_age_s),
-            ("events_unsubscribed", "Those without a subscriber.", |s| &s.events_unsubscribed),
-            ("events_given_up", "Events given up and not sent again.", |s| &s.events_given_up),
-            ("checkpoint_index", "Last block in its checkpoint.", |s| &s.checkpoint_index),
-            ("checkpoint_age_seconds", "Age of its checkpoint.", |s| &s.checkpoint_age_s),
-            ("shard_beyond_log", "Sites that only a checkpoint can help.", |s| &s.beyond_log),
-            ("checkpoint_milliseconds", "What it took to write.", |s| &s.checkpoint_ms),
+            ("outbox_events_max", "Limit on undelivered events.", |s| &s.outbox_max),
+            ("outbox_age_seconds", "Age of the oldest undelivered event.", |s| &s.outbox_age_s),
+            ("events_unsubscribed", "Events without a subscriber.", |s| &s.events_unsubscribed),
+            ("events_given_up", "Undelivered events no longer retried.", |s| &s.events_given_up),
+            ("checkpoint_index", "Raft index of the last checkpoint.", |s| &s.checkpoint_index),
+            ("checkpoint_age_seconds", "Age of the last checkpoint.", |s| &s.checkpoint_age_s),
+            ("shard_beyond_log", "Lagging sites that need a snapshot.", |s| &s.beyond_log),
+            ("checkpoint_milliseconds", "Duration of the last checkpoint.", |s| &s.checkpoint_ms),
         ];
         for (name, help, field) in fields {
             page.head(name, "gauge", help);
@@ -371,7 +386,7 @@ impl Metrics {
 
     fn refused_notices(&self, page: &mut Page<'_>) {
         let name = "notices_refused_total";
-        page.head(name, "counter", "Notices of payment services that proved nothing.");
+        page.head(name, "counter", "Provider callbacks that failed verification.");
         for channel in &self.channels {
             let counts = channel.service.notices_refused();
             for ((_, cause), n) in crate::channel::Unverified::NAMES.iter().zip(counts) {
@@ -384,38 +399,83 @@ impl Metrics {
     fn channel_links(&self, page: &mut Page<'_>) {
         type Field = fn(&ChannelMetrics) -> u64;
         let fields: [(&str, &str, &str, Field); 18] = [
-            ("channel_up", "gauge", "1 when it can take requests.", |c| c.up.value()),
-            ("channel_failing", "gauge", "1: silent, or many requests fail.", |c| {
+            ("channel_up", "gauge", "1 if the channel can take requests.", |c| c.up.value()),
+            ("channel_failing", "gauge", "1 if many requests fail or get no response.", |c| {
                 (c.failing_percent() > 0).into()
             }),
-            ("channel_unused", "gauge", "1: unrouted and without open work.", |c| c.unused.value()),
-            ("channel_misfit", "gauge", "1: the log means another service.", |c| c.misfit.value()),
+            (
+                "channel_unused",
+                "gauge",
+                "1 if no route, open payment or refund uses the channel.",
+                |c| c.unused.value(),
+            ),
+            ("channel_misfit", "gauge", "1 if the channel's ID conflicts with stored data.", |c| {
+                c.misfit.value()
+            }),
             ("channel_unknown_codes_total", "counter", "Responses with an unknown code.", |c| {
                 c.service.unknown_codes.value()
             }),
-            ("channel_in_flight", "gauge", "Operations without answer.", |c| c.in_flight.value()),
-            ("channel_in_flight_max", "gauge", "How many there may be.", |c| {
-                c.in_flight_max.value()
+            ("channel_in_flight", "gauge", "Requests awaiting the provider's response.", |c| {
+                c.in_flight.value()
             }),
-            ("channel_sent_total", "counter", "Requests sent.", |c| c.sent.value()),
-            ("channel_answered_total", "counter", "Answers received.", |c| c.answered.value()),
-            ("channel_timeouts_total", "counter", "No answer in time.", |c| c.timeouts.value()),
-            ("channel_lost_total", "counter", "Lost with the connection.", |c| c.lost.value()),
-            ("channel_not_sent_total", "counter", "Proven not sent.", |c| c.not_sent.value()),
-            ("channel_account_missing", "gauge", "1: an account has no keys.", |c| {
-                c.account_missing.value()
+            (
+                "channel_in_flight_max",
+                "gauge",
+                "Limit on requests in flight to the provider.",
+                |c| c.in_flight_max.value(),
+            ),
+            ("channel_sent_total", "counter", "Requests sent to the provider.", |c| c.sent.value()),
+            ("channel_answered_total", "counter", "Responses received from the provider.", |c| {
+                c.answered.value()
             }),
-            ("channel_accounts_out", "gauge", "Accounts that take no charges.", |c| {
-                c.service.accounts_out().len() as u64
+            ("channel_timeouts_total", "counter", "Provider requests that timed out.", |c| {
+                c.timeouts.value()
             }),
-            ("channel_trace_overlap", "gauge", "1: its trace numbers are shared.", |c| {
-                c.service.trace_overlap.value()
-            }),
-            ("channel_on_standby", "gauge", "1: not at its first address.", |c| {
+            (
+                "channel_lost_total",
+                "counter",
+                "Requests whose connection closed before the response.",
+                |c| c.lost.value(),
+            ),
+            (
+                "channel_not_sent_total",
+                "counter",
+                "Requests that could not be sent to the provider.",
+                |c| c.not_sent.value(),
+            ),
+            (
+                "channel_account_missing",
+                "gauge",
+                "1 if a provider account in use has no working keys.",
+                |c| c.account_missing.value(),
+            ),
+            (
+                "channel_accounts_out",
+                "gauge",
+                "Provider accounts that cannot take payments.",
+                |c| c.service.accounts_out().len() as u64,
+            ),
+            (
+                "channel_trace_overlap",
+                "gauge",
+                "1 if another channel may use the same STANs.",
+                |c| c.service.trace_overlap.value(),
+            ),
+            ("channel_on_standby", "gauge", "1 if the channel is using a standby address.", |c| {
                 c.service.on_standby.value()
             }),
-            ("channel_clock_off", "gauge", "1: its answers are stale.", |c| c.clock_off.value()),
-            ("channel_unmatched_total", "counter", "Useless answers.", |c| c.unmatched.value()),
+            (
+                "channel_clock_off",
+                "gauge",
+                "1 if the provider's timestamps disagree with our clock.",
+                |c| c.clock_off.value(),
+            ),
+            (
+                "channel_unmatched_total",
+                "counter",
+                "Responses that were malformed or matched no request.",
+                |c| c.unmatched.value(),
+            ),
         ];
         for (name, kind, help, field) in fields {
             page.head(name, kind, help);
@@ -425,7 +485,7 @@ impl Metrics {
             }
         }
         let name = "route_passed_total";
-        page.head(name, "counter", "Payments that passed the channel over in shards led here.");
+        page.head(name, "counter", "Payments for which this site's routing skipped the channel.");
         for channel in &self.channels {
             for (why, n) in Passed::NAMES.iter().zip(channel.passed.values()) {
                 let labels = format!(",channel=\"{}\",why=\"{why}\"", escape(&channel.name));
@@ -433,7 +493,7 @@ impl Metrics {
             }
         }
         let name = "channel_outcomes_total";
-        page.head(name, "counter", "Attempts that ended in shards led here.");
+        page.head(name, "counter", "Payment attempts that this site completed, by outcome.");
         for channel in &self.channels {
             for (outcome, n) in OUTCOMES.iter().zip(channel.outcomes.values()) {
                 let labels =
@@ -449,39 +509,69 @@ impl Metrics {
     fn peer_links(&self, page: &mut Page<'_>) {
         type Field = fn(&PeerMetrics) -> u64;
         let fields: [(&str, &str, &str, Field); 18] = [
-            ("peer_up", "gauge", "1 while our link stands.", |p| p.up.value()),
-            ("peer_inbound_up", "gauge", "1 while its link stands.", |p| p.inbound.value()),
-            ("peer_member", "gauge", "1 unless it is spare or removed.", |p| p.member.value()),
-            ("peer_watched", "gauge", "1 while its process is watched.", |p| p.watched.value()),
-            ("peer_flapping", "gauge", "1 while it keeps failing.", |p| p.flapping.value()),
-            ("peer_settings_differ", "gauge", "Settings in which it differs.", |p| {
-                p.differing_settings.value().count_ones().into()
+            ("peer_up", "gauge", "1 if the link to the peer site is up.", |p| p.up.value()),
+            ("peer_inbound_up", "gauge", "1 if the link from the peer is up.", |p| {
+                p.inbound.value()
             }),
-            ("peer_too_far", "gauge", "1 while its round trip is too long.", |p| p.far.value()),
+            ("peer_member", "gauge", "1 if the peer is a cluster member.", |p| p.member.value()),
+            (
+                "peer_watched",
+                "gauge",
+                "1 if the TCP link that detects a peer's crash is up.",
+                |p| p.watched.value(),
+            ),
+            ("peer_flapping", "gauge", "1 if the peer keeps failing and recovering.", |p| {
+                p.flapping.value()
+            }),
+            (
+                "peer_settings_differ",
+                "gauge",
+                "Settings that must match but differ at the peer.",
+                |p| p.differing_settings.value().count_ones().into(),
+            ),
+            ("peer_too_far", "gauge", "1 if latency to the peer is too high.", |p| p.far.value()),
             (
                 "peer_clock_offset_seconds",
                 "gauge",
-                "Distance of its clock from this site's.",
+                "Clock skew between this site and the peer.",
                 |p| p.clock_offset_s.value(),
             ),
-            ("peer_packets_sent_total", "counter", "Packets sent.", |p| p.packets_sent.value()),
-            ("peer_bytes_sent_total", "counter", "Bytes sent.", |p| p.bytes_sent.value()),
-            ("peer_packets_received_total", "counter", "Packets received.", |p| {
+            ("peer_packets_sent_total", "counter", "Packets sent to the peer.", |p| {
+                p.packets_sent.value()
+            }),
+            ("peer_bytes_sent_total", "counter", "Bytes sent to the peer.", |p| {
+                p.bytes_sent.value()
+            }),
+            ("peer_packets_received_total", "counter", "Packets received from the peer.", |p| {
                 p.packets_received.value()
             }),
-            ("peer_bytes_received_total", "counter", "Bytes received.", |p| {
+            ("peer_bytes_received_total", "counter", "Bytes received from the peer.", |p| {
                 p.bytes_received.value()
             }),
-            ("peer_dropped_total", "counter", "Packets not sent.", |p| p.dropped.value()),
-            ("peer_dropped_received_total", "counter", "Packets not taken.", |p| {
-                p.dropped_received.value()
+            (
+                "peer_dropped_total",
+                "counter",
+                "Outgoing packets dropped: link down or congested.",
+                |p| p.dropped.value(),
+            ),
+            (
+                "peer_dropped_received_total",
+                "counter",
+                "Incoming packets dropped: worker busy.",
+                |p| p.dropped_received.value(),
+            ),
+            ("peer_forwarded_total", "counter", "Requests forwarded to the peer.", |p| {
+                p.forwarded.value()
             }),
-            ("peer_forwarded_total", "counter", "Requests sent on.", |p| p.forwarded.value()),
-            ("peer_forwarded_here_total", "counter", "Requests received for it.", |p| {
+            ("peer_forwarded_here_total", "counter", "Requests forwarded by the peer.", |p| {
                 p.forwarded_here.value()
             }),
-            ("peer_malformed_total", "counter", "Packets not readable.", |p| p.malformed.value()),
-            ("peer_gone_total", "counter", "Signs of its process' end.", |p| p.gone.value()),
+            ("peer_malformed_total", "counter", "Malformed packets from the peer.", |p| {
+                p.malformed.value()
+            }),
+            ("peer_gone_total", "counter", "Detected exits of the peer's process.", |p| {
+                p.gone.value()
+            }),
         ];
         if self.peers.count() == 0 {
             return;
@@ -494,9 +584,9 @@ impl Metrics {
                 page.sample(name, &format!(",peer=\"{site}\""), field(peer));
             }
         }
-        let help = "1 while gateways reach other sites, but not this one.";
+        let help = "1 if remote gateways are connected to other sites, but not to this one.";
         page.gauge("gateways_missing", help, &self.gateways_missing);
-        page.head("peer_link_fault", "gauge", "1 while the direct link has this fault.");
+        page.head("peer_link_fault", "gauge", "1 if the direct link to the peer has this fault.");
         for (site, peer) in others() {
             for fault in LinkFault::ALL {
                 let labels = format!(",peer=\"{site}\",cause=\"{}\"", fault.name());
@@ -505,7 +595,7 @@ impl Metrics {
             }
         }
         let name = "peer_round_trip_seconds";
-        page.head(name, "gauge", "Smoothed round trip.");
+        page.head(name, "gauge", "Smoothed round-trip time to the peer.");
         for (peer, metrics) in others() {
             let seconds = metrics.round_trip_us.value() as f64 / 1e6;
             let site = self.site;

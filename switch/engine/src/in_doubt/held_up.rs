@@ -12,7 +12,7 @@ use crate::view::Progress;
 /// A refund that is turned away so many times in a row needs a person, and is repeated less often.
 const TURNED_AWAY_MAX: u8 = 30;
 const TURNED_AWAY_TOO_OFTEN: &str =
-    "the service turns the refund away again and again: ask its support why; the switch repeats it";
+    "the provider keeps rejecting the refund: contact its support; payswitch is still retrying";
 /// The pause before a repeat at a channel without a plan for refunds.
 const REPEAT_US: u64 = 60_000_000;
 

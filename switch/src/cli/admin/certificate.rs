@@ -14,7 +14,7 @@ pub(super) fn certificates(list: &[CertificateStatus]) -> String {
         return String::new();
     }
     let now = UnixTime::now().as_secs() as i64;
-    let head = ["shown to", "ends", "days", "authority ends", "days", "certificate"];
+    let head = ["used for", "expires", "days left", "CA expires", "days left", "certificate"];
     let rows: Vec<_> = list
         .iter()
         .map(|of| {
@@ -27,7 +27,7 @@ pub(super) fn certificates(list: &[CertificateStatus]) -> String {
     let mut text = format!("\n{}", table(&head, &rows));
     for of in list.iter().filter(|of| !of.refused.is_empty()) {
         // Writing to a String cannot fail.
-        let _ = writeln!(text, "\n{} cannot be shown to {}: {}", of.file, of.shown_to, of.refused);
+        let _ = writeln!(text, "\n{} cannot be used for {}: {}", of.file, of.shown_to, of.refused);
     }
     text
 }
@@ -55,9 +55,10 @@ mod tests {
             refused: refused.to_owned(),
         };
         let text = certificates(&[of(12, ""), of(-1, "it ended")]);
-        let cells = |line: usize| text.lines().nth(line).unwrap().split("  ").collect::<Vec<_>>();
-        assert!(cells(2).contains(&"12"), "{text}");
-        assert!(cells(3).contains(&"-1"), "{text}");
-        assert!(text.ends_with("\nsite-1.pem cannot be shown to gateways: it ended\n"), "{text}");
+        let cells =
+            |line: usize| text.lines().nth(line).unwrap().split_whitespace().collect::<Vec<_>>();
+        assert!(cells(2)[6] == "12", "{text}");
+        assert!(cells(3)[6] == "-1", "{text}");
+        assert!(text.ends_with("\nsite-1.pem cannot be used for gateways: it ended\n"), "{text}");
     }
 }

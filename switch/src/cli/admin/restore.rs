@@ -157,12 +157,12 @@ fn period<'a>(cell: impl Fn(&str) -> &'a str) -> Result<LostPeriod, String> {
 
 /// What operators still have to do, for `admin status`.
 pub(super) fn next_steps(restore: &RestoreStatus) -> Vec<String> {
-    let resume = "no request moves money since a restore. Repeat lost revocations, then: \
-                  payswitch admin restore resume";
+    let resume = "payments and refunds are paused. Redo any revocations made since the backup, \
+                  then run: payswitch admin restore resume";
     let windows = restore.windows.iter().map(|it| {
         let (step, file) = if it.imported { ("finish", "") } else { ("import", " FILE") };
         format!(
-            "channel {0} is in its restore window: payswitch admin restore {step} {0}{file}",
+            "channel {0} is in its restore window; run: payswitch admin restore {step} {0}{file}",
             it.channel
         )
     });

@@ -4,19 +4,13 @@ use super::certificate::certificates;
 use super::show::{table, time};
 use crate::admin::api::{BooksStatus, RaisedAlarm, ShardStatus, SiteState, SiteStatus, Status};
 use crate::engine::{RECOVERY, RESTORE};
+use crate::metrics::alarms::{Severity, runbook_entry};
 use std::fmt::Write as _;
 
 /// Formats a site's status as text.
 pub(super) fn text(status: &Status) -> String {
     let mut text: String = status.sites.iter().map(site_line).collect();
-    let waits = for_people(status);
-    if waits.is_empty() {
-        text += "nothing waits for people\n\n";
-    } else {
-        text += "waits for people:\n";
-        waits.iter().for_each(|what| text += &format!("  {what}\n"));
-        text.push('\n');
-    }
+    text += &format!("\n{}\n{}", alarms(status), restore_steps(status));
     text + &limited_merchants(status) + &super::reach::text(status) + &figures(status)
 }
 
@@ -24,7 +18,9 @@ fn limited_merchants(status: &Status) -> String {
     if status.limited_merchants.is_empty() {
         return String::new();
     }
-    let mut text = "merchants that keep hitting a limit (payswitch admin limit set):\n".to_owned();
+    let mut text =
+        "Merchants that keep hitting a limit (change it with `payswitch admin limit set`):\n"
+            .to_owned();
     for it in &status.limited_merchants {
         let _ = writeln!(text, "  {}: {}, last at {}", it.mch, it.limit, time(it.at_ms));
     }
@@ -33,31 +29,51 @@ fn limited_merchants(status: &Status) -> String {
 
 fn site_line(site: &SiteStatus) -> String {
     let state = match (site.state, site.away_since_ms) {
-        (SiteState::Serves, _) => "serves".to_owned(),
+        (SiteState::Serves, _) => "up".to_owned(),
         (SiteState::Drained, _) => "drained".to_owned(),
-        (SiteState::Witness, _) => "votes, as a witness".to_owned(),
-        (SiteState::NoMember, _) => "no member".to_owned(),
-        (SiteState::Away, Some(since_ms)) => format!("away since {}", time(since_ms)),
-        (SiteState::Away, None) => "away; not seen since the asked site started".to_owned(),
+        (SiteState::Witness, _) => "up, witness (votes but never leads)".to_owned(),
+        (SiteState::NoMember, _) => "not a cluster member".to_owned(),
+        (SiteState::Away, Some(since_ms)) => format!("unreachable since {}", time(since_ms)),
+        (SiteState::Away, None) => "unreachable since this site started".to_owned(),
     };
     let leads = match site.leads {
         0 => String::new(),
+        1 => ", leads 1 shard".to_owned(),
         leads => format!(", leads {leads} shards"),
     };
     format!("site {}: {state}{leads}\n", site.site)
 }
 
-/// One line for each alarm that needs an operator.
-fn for_people(status: &Status) -> Vec<String> {
-    let Some(alarms) = &status.alarms else {
-        return vec![format!("site {} has an earlier version, which does not say", status.site)];
-    };
-    let line = |alarm: &RaisedAlarm| {
-        format!("{}, since {}: {}", alarm.text, time(alarm.since_ms), alarm.command)
-    };
-    let steps = status.restore.as_ref().map(super::restore::next_steps).unwrap_or_default();
-    let unreleased = unreleased(status).filter(|_| steps.is_empty());
-    alarms.iter().map(line).chain(steps).chain(unreleased).collect()
+fn alarms(status: &Status) -> String {
+    match status.alarms.as_deref() {
+        None => format!("Alarms are unknown: site {} runs an older version.\n", status.site),
+        Some([]) => "No active alarms.\n".to_owned(),
+        Some(alarms) => {
+            let mut alarms = Vec::from_iter(alarms);
+            // They arrive site by site.
+            alarms.sort_by_key(|alarm| alarm.severity != Severity::Page.name());
+            let head = "Active alarms (page: act now; ticket: next working day):\n";
+            alarms.into_iter().fold(head.to_owned(), |text, it| text + &alarm(it))
+        }
+    }
+}
+
+fn alarm(RaisedAlarm { name, severity, text, since_ms, command, .. }: &RaisedAlarm) -> String {
+    let facts =
+        [("since:", time(*since_ms)), ("run:", command.clone()), ("runbook:", runbook_entry(name))];
+    let facts = facts.map(|(label, value)| format!("    {label:<8} {value}\n"));
+    format!("  [{severity}] {name}: {text}\n{}", facts.concat())
+}
+
+fn restore_steps(status: &Status) -> String {
+    let mut steps = status.restore.as_ref().map(super::restore::next_steps).unwrap_or_default();
+    if steps.is_empty() {
+        steps.extend(unreleased(status));
+    }
+    if steps.is_empty() {
+        return String::new();
+    }
+    format!("Action needed to finish the restore:\n  {}\n\n", steps.join("\n  "))
 }
 
 /// A restored site is ready and its channels are up, but they take no payment until their release.
@@ -66,14 +82,15 @@ fn unreleased(status: &Status) -> Option<String> {
     let count = drains.filter(|it| [RECOVERY, RESTORE].contains(&it.operator.as_str())).count();
     (count > 0).then(|| {
         format!(
-            "channels that take no payments since a restore: {count}. Reconcile first \
+            "channels paused since the restore: {count}. Reconcile first \
              (docs/reference/older-recovery.md), then: payswitch admin channel release"
         )
     })
 }
 
 fn figures(status: &Status) -> String {
-    let ready = if status.ready { "ready" } else { "not ready" };
+    let ready =
+        if status.ready { "ready".to_owned() } else { format!("not ready: {}", status.reason) };
     let log = &status.log;
     let fsync = |value: Option<u64>| value.map_or("-".to_owned(), |us| us.to_string());
     let mut text = format!(
@@ -94,7 +111,8 @@ fn figures(status: &Status) -> String {
     text.extend(status.books.as_ref().map(books));
     text.extend(status.risk.as_ref().map(super::risk::status_line));
     if let lost @ 1.. = status.messages_lost {
-        let _ = writeln!(text, "messages: {lost} lines were lost; look at what reads them");
+        let _ =
+            writeln!(text, "log messages: {lost} dropped; check the log collector and its disk");
     }
     if let Some(namespace) = &status.namespace {
         let _ = writeln!(text, "namespace of provider IDs: {namespace}");
@@ -103,13 +121,24 @@ fn figures(status: &Status) -> String {
         let _ = writeln!(text, "{}", status.level.text);
     }
     let head = [
-        "shard", "role", "leader", "term", "commit", "applied", "orders", "open", "in_doubt",
-        "manual", "events", "oldest_s", "given_up",
+        "shard",
+        "role",
+        "leader",
+        "term",
+        "commit",
+        "applied",
+        "payments",
+        "open",
+        "in_doubt",
+        "manual",
+        "events_queued",
+        "oldest_event_s",
+        "events_abandoned",
     ];
     let rows: Vec<_> = status.shards.iter().map(shard_row).collect();
     let head = format!("\n{}\n", table(&head, &rows));
     text += &head;
-    let head = ["channel", "name", "up", "in_flight", "sent", "answered", "unanswered"];
+    let head = ["channel", "name", "state", "in_flight", "requests", "responses", "no_response"];
     let rows: Vec<_> = status
         .channels
         .iter()
@@ -127,11 +156,11 @@ fn figures(status: &Status) -> String {
 fn books(books: &BooksStatus) -> String {
     let state = match books.state.as_str() {
         "stopped" => format!("stopped ({})", books.problem),
-        "filling" => format!("filling {} shards", books.filling),
+        "filling" => format!("backfilling {} shards", books.filling),
         state => state.replace('_', " "),
     };
     let as_of = books.as_of.map(|ms| format!(", complete up to {}", time(ms))).unwrap_or_default();
-    format!("books: {state}{as_of}, {} lines since the start\n", books.lines)
+    format!("books: {state}{as_of}, {} records since startup\n", books.lines)
 }
 
 /// The drained channels, the digest of the routes, and what a reload could not change.
@@ -146,9 +175,10 @@ fn routes(status: &Status) -> String {
         }
     }
     if let Some(routes) = &status.routes {
-        let _ = writeln!(text, "routes: {}", routes.digest);
+        let _ = writeln!(text, "routes: digest {}", routes.digest);
         if !routes.wait_for_restart.is_empty() {
-            let _ = writeln!(text, "waits for a restart: {}", routes.wait_for_restart.join(", "));
+            let _ =
+                writeln!(text, "restart needed to apply: {}", routes.wait_for_restart.join(", "));
         }
     }
     text
@@ -187,15 +217,22 @@ mod tests {
             let drained = Some(DrainStatus { operator: operator.into(), since_ms: 0 });
             let channels = vec![ChannelStatus { drained, ..Default::default() }];
             let shown = text(&Status { channels, alarms: Some(Vec::new()), ..Status::default() });
-            assert_eq!(shown.starts_with("waits for people"), waits, "{shown}");
+            assert_eq!(shown.contains("Action needed"), waits, "{shown}");
             assert_eq!(shown.contains("admin channel release"), waits, "{shown}");
         }
     }
 
     #[test]
-    fn status_begins_with_the_sites_and_what_waits_for_people() {
+    fn status_begins_with_the_sites_and_the_most_urgent_alarm() {
         let shard =
             ShardStatus { role: "leader".into(), in_doubt: 41, manual: 2, ..Default::default() };
+        let raised = |name: &str, severity: &str| RaisedAlarm {
+            name: name.into(),
+            severity: severity.into(),
+            text: "a problem".into(),
+            command: "df -h".into(),
+            ..RaisedAlarm::default()
+        };
         let mut status = Status {
             site: 1,
             ready: true,
@@ -205,26 +242,24 @@ mod tests {
                 site(3, SiteState::Away, Some(1_766_437_200_000), 0),
             ],
             shards: vec![ShardStatus { shard: 7, ..shard }],
-            alarms: Some(vec![RaisedAlarm {
-                text: "payments or refunds wait for a decision: 2".into(),
-                command: "payswitch admin in-doubt".into(),
-                ..RaisedAlarm::default()
-            }]),
+            alarms: Some(vec![raised("Manual", "ticket"), raised("DiskFull", "page")]),
             ..Status::default()
         };
         let shown = text(&status);
-        let lines: Vec<_> = shown.lines().take(5).collect();
-        assert_eq!(lines[..2], ["site 1: serves, leads 12 shards", "site 2: drained"]);
-        assert!(lines[2].starts_with("site 3: away since 2025-12-2"), "{shown}");
-        assert_eq!(lines[3], "waits for people:");
-        assert!(lines[4].contains("wait for a decision: 2"), "{shown}");
-        assert!(lines[4].ends_with(": payswitch admin in-doubt"), "{shown}");
+        let lines: Vec<_> = shown.lines().collect();
+        assert_eq!(lines[..2], ["site 1: up, leads 12 shards", "site 2: drained"]);
+        assert!(lines[2].starts_with("site 3: unreachable since 2025-12-2"), "{shown}");
+        assert!(lines[4].starts_with("Active alarms"), "{shown}");
+        assert_eq!(lines[5], "  [page] DiskFull: a problem");
+        assert_eq!(lines[7], "    run:     df -h");
+        assert_eq!(lines[8], "    runbook: /usr/share/doc/payswitch/RUNBOOK.md#disk-full");
+        assert_eq!(lines[9], "  [ticket] Manual: a problem");
         let row = shown.lines().find(|line| line.contains("leader ") && line.contains("41"));
         assert!(row.is_some_and(|row| row.trim_start().starts_with('7')), "{shown}");
 
         status.alarms = Some(Vec::new());
-        assert_eq!(text(&status).lines().nth(3), Some("nothing waits for people"));
+        assert_eq!(text(&status).lines().nth(4), Some("No active alarms."));
         status.alarms = None;
-        assert!(text(&status).contains("does not say"), "silence is not health");
+        assert!(text(&status).contains("Alarms are unknown"), "silence is not health");
     }
 }

@@ -37,7 +37,7 @@ impl NodeControl {
                 not_ready.insert(by, reason);
             }
             (None, true) => {
-                info!("ready again, as far as this goes: {}", not_ready[&by]);
+                info!("readiness problem resolved: {}", not_ready[&by]);
                 not_ready.remove(&by);
             }
             (None, false) => {}
@@ -66,27 +66,27 @@ impl NodeControl {
 
     fn refuses_all(&self, report: &Report) -> Option<String> {
         let reason = if self.draining.load(Ordering::Acquire) {
-            "the site stops"
+            "the site is shutting down"
         } else if let Some(missing) = self.certificates.without_gateways() {
             return Some(missing);
         } else if self.is_stranger(report) {
-            "this site is no member: see admin member add"
+            "this site is not a cluster member; a new site needs `payswitch admin member add`"
         } else if !self.all_led() {
-            "not every shard is led yet: that takes a majority of the sites"
+            "some shards have no leader; an election needs a majority of the sites"
         } else if report.shards.iter().any(|shard| shard.incomplete && shard.leader == self.site) {
-            "the history is incomplete, and no other site leads in place of this one"
+            "the payment history is incomplete, and no other site has taken over"
         } else if let Some(site) = self.leader_away() {
-            return Some(format!("site {site}, which leads a shard, is out of reach"));
+            return Some(format!("site {site}, which leads a shard, is unreachable"));
         } else if let Some(reason) = self.not_ready.lock().ok()?.values().next() {
             return Some(reason.clone());
         } else if !self.listening.load(Ordering::Acquire) {
-            "the gateway port is not open, or its channels were not tried yet"
+            "the site is still opening its gateway port and connecting to its channels"
         } else if !self.bootstrapped.load(Ordering::Acquire) {
             let why = self.unrecorded.lock().map(|why| why.clone()).unwrap_or_default();
             let colon = if why.is_empty() { "" } else { ": " };
             return Some(format!("the configured merchants are being recorded{colon}{why}"));
         } else if !has_turns(report) {
-            "the worker has had no turn for a second"
+            "the worker thread has been stalled for over a second"
         } else {
             return None;
         };
@@ -96,7 +96,7 @@ impl NodeControl {
     /// Only shards led here count: requests for the others are forwarded to their leaders.
     fn refuses_payments(&self, report: &Report) -> Option<String> {
         if report.window.is_held() {
-            return Some("held since a restore, until `payswitch admin restore resume`".into());
+            return Some("paused after a restore, until `payswitch admin restore resume`".into());
         }
         let mut led = report.shards.iter().filter(|shard| self.leads(shard.shard)).peekable();
         led.peek()?;
@@ -107,12 +107,12 @@ impl NodeControl {
         led.find_map(|shard| {
             let number = shard.shard;
             if shard.engine.held >= self.orders_max {
-                return Some(format!("shard {number} holds engine.orders_max_per_shard payments"));
+                return Some(format!("shard {number} has reached engine.orders_max_per_shard"));
             }
             let channels = shard.engine.channels.iter();
             let mut channels = channels.filter(|channel| routed.contains(&channel.number));
             let takes = channels.any(|channel| channel.up && channel.misfit.is_none());
-            (!takes).then(|| format!("shard {number} has no channel that can be reached"))
+            (!takes).then(|| format!("shard {number} has no reachable channel"))
         })
     }
 
@@ -126,7 +126,7 @@ impl NodeControl {
     }
 
     /// Whether this site is a member of no shard: not yet, or not any more.
-    fn is_stranger(&self, report: &Report) -> bool {
+    pub(super) fn is_stranger(&self, report: &Report) -> bool {
         let site = u64::from(self.site);
         !report.shards.is_empty() && report.shards.iter().all(|shard| !shard.members.contains(site))
     }

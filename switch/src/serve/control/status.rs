@@ -85,6 +85,7 @@ impl NodeControl {
                 peer.clock_offset_s.set(ahead_ms.unwrap_or(0).unsigned_abs() / 1_000);
             }
         }
+        metrics.non_member.set(self.is_stranger(&report).into());
         metrics.ready.set(self.unready(Work::Payments).is_none().into());
         let unfinished_ms = report.window.channels().next().and(report.window.since_ms());
         metrics.restore_window_age_s.set(unfinished_ms.map_or(0, age_s));
