@@ -2,6 +2,7 @@
 
 mod back_office;
 mod desk;
+mod support;
 mod work;
 
 use crate::browser::Browser;
@@ -32,7 +33,7 @@ fn the_page_shows_who_died_who_took_over_and_where_to_look_when_its_own_site_is_
     let (own, other) = (address(1), address(2));
     let dir = tempfile::tempdir().unwrap();
     let mut page = Browser::open(program, dir.path(), &format!("http://{own}/"));
-    wait_until("all is well", || page.text("h1").starts_with("Payments flow. "));
+    wait_until("all is well", || page.text("h1").starts_with("Payments are operational. "));
 
     let gateway = cluster.deployment.file("gateway.toml");
     let run = ["run", "--config", gateway.to_str().unwrap(), "--rate", "100", "--duration", "600"];

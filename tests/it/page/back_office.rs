@@ -80,7 +80,7 @@ fn a_clerk_is_enrolled(desk: &mut Desk, operators: &[Tab; 2], (name, site): (&st
         desk.page.text(".who").starts_with(name)
     });
     desk.page.errors.retain(|error| !error.contains("/v1/session/passkey"));
-    desk.page.shows("h1", "Payments flow.");
+    desk.page.shows("h1", "Payments are operational.");
     tab
 }
 
@@ -211,7 +211,7 @@ fn a_merchant_is_created_and_its_token_revoked(desk: &mut Desk) {
     assert_eq!(query().unwrap().status, 404);
 
     desk.visit("search?q=店");
-    desk.page.click("shop");
+    desk.page.click(&format!("{MARKUP} shop"));
     desk.page.shows("h1", MARKUP);
     desk.page.shows("[aria-label='API tokens']", "admin");
     desk.has_no_markup();

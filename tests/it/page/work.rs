@@ -31,7 +31,7 @@ fn support_finance_and_two_operators_do_their_work_in_the_console() {
 }
 
 fn without_a_session_no_payment_is_shown(desk: &mut Desk) {
-    desk.page.shows("h1", "Payments flow.");
+    desk.page.shows("h1", "Payments are operational.");
     assert!(!desk.page.text("main").contains("CNY"));
     for view in ["payments", "totals", &story_of(ORDER), &format!("search?q={ORDER}")] {
         desk.visit(view);
@@ -56,7 +56,7 @@ fn a_code_works_once(desk: &mut Desk) -> Tab {
     desk.visit(&story_of(ORDER));
     desk.page.fill("link", &desk.login_link("admin"));
     desk.page.press("Enter");
-    desk.page.shows("h1", "1,234.50 CNY Paid");
+    desk.page.shows("h1", "1,234.50 CNY Partly refunded");
     desk.page.turn_to(&first);
     first
 }
@@ -88,7 +88,7 @@ fn a_payment_is_found_by_each_of_its_numbers(desk: &mut Desk) {
         desk.page.press("/");
         desk.page.write(number);
         desk.page.press("Enter");
-        desk.page.shows("h1", "1,234.50 CNY Paid");
+        desk.page.shows("h1", "1,234.50 CNY Partly refunded");
         desk.page.shows("main .notice", number);
         desk.page.shows("[aria-label=Details]", ORDER);
     }
@@ -102,7 +102,7 @@ fn a_payment_is_found_by_each_of_its_numbers(desk: &mut Desk) {
 fn takings_and_a_receipt_are_saved(desk: &mut Desk) {
     desk.visit(&story_of(ORDER));
     desk.page.click("Receipt");
-    desk.page.shows(".sheet", "Payment receipt 1,234.50 CNY Paid");
+    desk.page.shows(".sheet", "Payment receipt 1,234.50 CNY Partly refunded");
     desk.page.shows(".sheet", "Refunded 2.50 CNY");
     desk.page.click("Save signed file");
     assert_eq!(desk.saved("receipt_").trim().split('.').count(), 3, "a compact JWS");
@@ -129,7 +129,7 @@ fn a_rate_is_raised_for_an_hour(desk: &mut Desk) {
     desk.page.fill("value", "7654321");
     desk.outlast_polling();
     desk.page.click("Review");
-    desk.page.shows("dialog", "to 7,654,321 at once. After 1 hour");
+    desk.page.shows("dialog", "to 7,654,321 immediately. After 1 hour");
     let before_ms = now_ms();
     desk.page.click("Change the limit");
     desk.page.click("Close");
@@ -154,7 +154,7 @@ fn a_drained_channel_is_passed_over(desk: &mut Desk) {
     let name = config["channels"][0]["name"].as_str().unwrap();
     desk.visit("routes");
     desk.page.fill("mch", "M000001");
-    desk.page.click("Show the way");
+    desk.page.click("Preview route");
     desk.page.shows("#way", &format!("it would go to {name}."));
     for (verb, effect, way) in [
         ("Drain", "no channel is left", "rejected with CHANNEL_UNAVAILABLE"),
@@ -226,7 +226,7 @@ fn every_page_fits_a_telephone_and_a_keyboard(desk: &mut Desk) {
         ("payments?mch=M000001&tag=till&tag_value=%3D1%2B1%3B%3D2", ORDER),
         (&story, "Timeline"),
         (&in_doubt, "Go to the decision"),
-        ("search?q=M000001", "Its payments"),
+        ("search?q=M000001", "View payments"),
         ("totals", "Takings in CNY"),
         ("totals?by=tag.store", MARKUP),
         ("merchants?part=M00000", "M000009"),
@@ -261,7 +261,7 @@ fn a_viewer_has_no_controls(desk: &mut Desk) {
         ("decide", IN_DOUBT),
         ("merchant?mch=M000002", "Payments per minute"),
         (story_of(ORDER).as_str(), "Timeline"),
-        ("routes", "Where payments went"),
+        ("routes", "Traffic"),
         ("sites", "Shards by leader"),
     ] {
         desk.visit(view);

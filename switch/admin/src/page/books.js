@@ -41,7 +41,7 @@ export function span({ from, to, state, time }) {
 export function span_text(query) {
   const { from, to } = span(query);
   if (query.time) return t("within 30 minutes of {time} on {day}", { time: query.time, day: day_text(to) });
-  if (!from || !to) return from ? t("from {first}", { first: day_text(from) }) : to ? t("until {last}", { last: day_text(to) }) : t("of any day");
+  if (!from || !to) return from ? t("from {first}", { first: day_text(from) }) : to ? t("until {last}", { last: day_text(to) }) : t("on any day");
   return from === to ? t("on {day}", { day: day_text(from) }) : t("from {first} to {last}", { first: day_text(from), last: day_text(to) });
 }
 
@@ -64,7 +64,7 @@ function around(query) {
 export function parameters(query) {
   const { mch, kind, state, channel, account, method, tag, tag_value } = query;
   const currency = query.currency?.toUpperCase() ?? "";
-  if (!tag !== !tag_value) throw new Failure("input", t("To filter by a tag, give both its name and its value"));
+  if (!tag !== !tag_value) throw new Failure("input", t("To filter by tag, enter both its name and its value"));
   const [amount_min, amount_max, moved_min, moved_max] = [query.amount_min, query.amount_max, query.moved_min, query.moved_max]
     .map(text => text && parse_amount(text, currency));
   // Without a currency, an amount has two decimals.
@@ -120,7 +120,7 @@ export function filters(page, query) {
     ${page === "payments" ? html`${text(t("Order amount"), "amount", "25.80")}${text(t("At about"), "time", "14:30")}` : nothing}
     ${page === "payments" ? select(t("State"), "state", [["", t("Any finished")], ...states, ["open", t("Not finished")]], query.state) : nothing}
     ${any(t("Channel"), "channel", channels().map(({ number, name }) => [`${number}`, name]))}
-    ${text(t("Tag"), "tag", t("such as store"))}${text(t("Tag's value"), "tag_value")}`;
+    ${text(t("Tag"), "tag", t("such as store"))}${text(t("Tag value"), "tag_value")}`;
   const rare = html`${any(t("Kind"), "kind", Object.entries(KINDS))}${any(t("Method"), "method", Object.entries(METHODS))}
     ${text(t("Currency"), "currency", t("such as CNY"))}${text(t("Actual amount from"), "moved_min")}${text(t("Actual amount up to"), "moved_max")}
     ${text(t("Requested from"), "amount_min")}${text(t("Requested up to"), "amount_max")}
@@ -137,9 +137,9 @@ export function filters(page, query) {
 
 /** Says what an answer of the books may lack. @param {{ as_of?: number, tags_missing?: boolean }} answer @param {number} asked_ms */
 export const gaps = ({ as_of, tags_missing }, asked_ms) => html`
-  ${!as_of || asked_ms - as_of > LATE_MS ? notice("wait", t("The books are behind: {what} may be missing. The search field finds a payment by its ID all the same.",
-    { what: as_of ? t("what finished after {time}", { time: clock(as_of) }) : t("some payments") })) : nothing}
-  ${tags_missing ? notice("wait", t("The books lack the tags of some of these payments. A filter by tag passes over them.")) : nothing}`;
+  ${!as_of || asked_ms - as_of > LATE_MS ? notice("wait", t("The books are behind, so {what} may be missing. You can still search by ID.",
+    { what: as_of ? t("payments that finished after {time}", { time: clock(as_of) }) : t("some payments") })) : nothing}
+  ${tags_missing ? notice("wait", t("Some payments' tags are unknown. Tag filters skip those payments.")) : nothing}`;
 
 /**
  * A list of the books, newest first. An answer may be short or empty: only one without `next` ends the list.

@@ -56,7 +56,7 @@ export function draw() {
     forget();
     charts = [
       make("rates", [t("Total"), ...sites.map(site => t("Site {site}", { site }))], ["--ink", ...sites.map(site => `--c${(site - 1) % 5 + 1}`)], rate, false),
-      make("latency", [t("Median"), t("Slowest 1 % from")], ["--c1", "--bad"], ms, true),
+      make("latency", [t("Median"), t("p99")], ["--c1", "--bad"], ms, true),
     ];
   }
   const { rates, latency } = series(sites);

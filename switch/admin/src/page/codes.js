@@ -35,7 +35,7 @@ const form = ({ kind }) => html`${field(t("Store"), "store", { required: true, m
 /** @param {string} text */
 const parse_tags = text => Object.fromEntries(text.split(/[,，]/).map(pair => {
   const [, name, value] = /^([^=]+)=(.+)$/.exec(pair) ?? [];
-  if (!name) throw new Failure("input", t("Write tags like table=7, floor=2"));
+  if (!name) throw new Failure("input", t("Enter tags like table=7, floor=2"));
   return [name.trim(), value.trim()];
 }));
 
@@ -64,7 +64,7 @@ const reset = (mch, { id, store }, after) => ask({
 /** @param {string} mch @param {Code} code @param {() => void} after */
 const revoke = (mch, { id, store }, after) => ask({
   title: t("Revoke the code of {store}?", { store: store ? `${store} (${id})` : id }),
-  body: () => html`<p>${t("Every printed copy stops working at once. Open payments finish. That cannot be undone.")}</p>`,
+  body: () => html`<p>${t("Every printed copy stops working immediately. Open payments are not affected. This cannot be undone.")}</p>`,
   action: t("Revoke"),
   is_grave: true,
   run: async () => succeeded((await post("/v1/merchant/code/revoke", { mch, id })).done),
@@ -88,7 +88,7 @@ export function codes_card(mch, signal) {
   /** @type {Watched<Code[]>} */
   const watched = watch(signal, () => get("/v1/merchant/codes", { mch }, signal), () => 5000);
   const listed = (/** @type {Code[]} */ codes) => (codes.length ? items(codes.map(code => code_item(mch, code, watched.reload)))
-    : html`<p class="soft">${t("None. One printed code takes both WeChat Pay and Alipay.")}</p>`);
+    : html`<p class="soft">${t("None. One printed code accepts both WeChat Pay and Alipay.")}</p>`);
   return () => card(t("Collection codes"), loaded(watched, listed), change_button(t("New code"), () => create(mch, watched.reload)));
 }
 

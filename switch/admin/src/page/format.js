@@ -63,15 +63,15 @@ export function ungrouped(typed) {
 /** The minor units of an amount that somebody typed. @param {string} text @param {string} currency */
 export function parse_amount(text, currency) {
   const decimals = DECIMALS.get(currency);
-  if (decimals === undefined) throw new Failure("input", currency ? t("{currency} is no currency. Use a code such as CNY", { currency }) : t("An amount needs its currency"));
+  if (decimals === undefined) throw new Failure("input", currency ? t("Unknown currency {currency}. Use a code such as CNY", { currency }) : t("Enter the amount's currency"));
   // With three decimals, the comma in `1,250` could be a decimal point.
   const is_ambiguous = decimals >= 3 && /^\p{Nd}+[,，]\p{Nd}+$/u.test(text);
   const [, whole, fraction = ""] = /^(\d+)(?:\.(\d+))?$/.exec(ungrouped(text)) ?? [];
   if (!whole || is_ambiguous || fraction.length > decimals) {
-    throw new Failure("input", t("Write an amount of {currency} like {example}", { currency, example: decimal(1250 * 10 ** decimals, currency) }));
+    throw new Failure("input", t("Enter an amount in {currency} like {example}", { currency, example: decimal(1250 * 10 ** decimals, currency) }));
   }
   const minor = Number(whole + fraction.padEnd(decimals, "0"));
-  if (minor > AMOUNT_MAX) throw new Failure("input", t("An amount is at most {amount}", { amount: money(AMOUNT_MAX, currency) }));
+  if (minor > AMOUNT_MAX) throw new Failure("input", t("The maximum amount is {amount}", { amount: money(AMOUNT_MAX, currency) }));
   return minor;
 }
 

@@ -49,7 +49,7 @@ const value_of = (limits, { key, currency }) => limits.currency?.[currency]?.[ke
 
 /** @param {Merchant} merchant @param {Limit} limit @param {Query} values */
 function limit_request({ id }, { key, currency }, { value, span }) {
-  if (!currency && !/^\d{1,15}$/.test(ungrouped(value))) throw new Failure("input", t("Write a whole number"));
+  if (!currency && !/^\d{1,15}$/.test(ungrouped(value))) throw new Failure("input", t("Enter a whole number"));
   const wanted = currency ? parse_amount(value, currency) : Number(ungrouped(value));
   return { wanted, body: { mch: id, [key]: wanted, currency: currency || undefined, for_ms: Number(span) || undefined } };
 }
@@ -63,11 +63,11 @@ function change_limit(merchant, limit, after) {
     title: t("Change a limit of {id}", { id: merchant_label(merchant.id) }),
     body: () => html`<p>${rich("{limit}: now {value}.", { limit: limit_name(limit), value: html`<b>${now}</b>` })}</p>
       ${field(label, "value", { required: true, mode: "decimal" })}
-      ${select(t("For how long"), "span", [...DURATIONS, ["0", t("Until somebody changes it")]], "3600000")}`,
+      ${select(t("Duration"), "span", [...DURATIONS, ["0", t("Indefinitely")]], "3600000")}`,
     preview: async values => {
       const span = DURATIONS.find(([ms]) => ms === values.span)?.[1];
-      const change = t("“{limit}” goes from {now} to {next} at once.", { limit: limit_name(limit), now, next: limit_text(limit, limit_request(merchant, limit, values).wanted) });
-      return `${change} ${span ? t("After {span} the limit from before comes back by itself.", { span }) : t("It stays so until somebody changes it.")}`;
+      const change = t("“{limit}” changes from {now} to {next} immediately.", { limit: limit_name(limit), now, next: limit_text(limit, limit_request(merchant, limit, values).wanted) });
+      return `${change} ${span ? t("After {span}, the previous limit is restored.", { span }) : t("The change does not expire.")}`;
     },
     action: t("Change the limit"),
     run: async values => {
@@ -83,8 +83,8 @@ function change_limit(merchant, limit, after) {
 function suspend({ id }, suspended, after) {
   ask({
     title: suspended ? t("Suspend merchant {id}?", { id: merchant_label(id) }) : t("Resume merchant {id}?", { id: merchant_label(id) }),
-    body: () => html`<p>${suspended ? t("Its new payments are rejected until somebody resumes it. Open payments finish, and it can still refund.") : t("It can take new payments again at once.")}</p>
-      ${field(suspended ? t("Why, such as a ticket's number") : t("Why (optional)"), "note", { required: suspended, max: NOTE_MAX })}`,
+    body: () => html`<p>${suspended ? t("New payments are rejected until the merchant is resumed. Open payments and refunds are not affected.") : t("The merchant can accept payments again immediately.")}</p>
+      ${field(suspended ? t("Reason or ticket number") : t("Reason (optional)"), "note", { required: suspended, max: NOTE_MAX })}`,
     action: suspended ? t("Suspend {id}", { id }) : t("Resume {id}", { id }),
     is_grave: suspended,
     run: async ({ note }) => succeeded((await post("/v1/merchant/suspend", { mch: id, suspended, note })).done),
@@ -112,9 +112,9 @@ function limit_table(merchant, after) {
 /** @param {Merchant} merchant */
 function use_today({ today, day_ends_ms }) {
   const line = (/** @type {Merchant["today"][0]} */ { used, daily_cap, currency }) => html`<p class="figure">${money(used, currency)}</p>
-    ${daily_cap ? html`${meter(used / daily_cap, used >= 0.9 * daily_cap ? "bad" : "info")}<p>${t("{share} of the day's {amount}", { share: percent(used / daily_cap), amount: money(daily_cap, currency) })}</p>` : nothing}`;
+    ${daily_cap ? html`${meter(used / daily_cap, used >= 0.9 * daily_cap ? "bad" : "info")}<p>${t("{share} of the daily limit of {amount}", { share: percent(used / daily_cap), amount: money(daily_cap, currency) })}</p>` : nothing}`;
   return html`${today.length ? today.map(line) : html`<p>${t("Nothing yet.")}</p>`}
-    <small>${t("Paid and open payments count, and refunds free nothing. The merchant's day ends at {time}.", { time: minute(day_ends_ms) })}</small>`;
+    <small>${t("Includes paid and open payments. Refunds are not deducted. Resets at {time}.", { time: minute(day_ends_ms) })}</small>`;
 }
 
 /** @param {Merchant} merchant @param {() => void} after */
@@ -164,7 +164,7 @@ function head(merchant, after) {
 const access = ({ keys, gateways, addresses }) => facts([
   [t("Keys"), keys.map(({ key_id, kind }) => `${key_id} (${kind})`).join(", ") || t("None")],
   [t("Gateways"), gateways.join(", ") || t("All")],
-  [t("Addresses"), addresses.join(", ") || t("All")],
+  [t("Allowed IP addresses"), addresses.join(", ") || t("All")],
 ]);
 
 /** Starts to load the cards, and returns the page's view. @param {string} mch @param {AbortSignal} signal @param {() => void} after */
@@ -187,7 +187,7 @@ export function open({ query: { mch = "" }, signal }) {
   /** Started once the merchant is known to exist. @type {ReturnType<typeof cards> | undefined} */
   let shown;
   const missing = () => html`${heading(t("Merchant"))}<div class="card">${empty(t("There is no merchant {mch}", { mch }),
-    html`<a href=${address("merchants")}>${t("Look in the list of merchants.")}</a>`)}</div>`;
+    html`<a href=${address("merchants")}>${t("Browse all merchants.")}</a>`)}</div>`;
   const view = () => (watched.failure?.code === "not_found" ? missing() : loaded(watched, merchant => (shown ??= cards(mch, signal, watched.reload))(merchant)));
   return { get title() { return t("Merchant {mch}", { mch: watched.value?.name ?? mch }); }, view };
 }

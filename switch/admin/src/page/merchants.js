@@ -25,7 +25,7 @@ const used_today = ({ today }) => (today.some(({ used }) => used)
 const merchant_table = merchants => table([
   { name: t("Merchant"), cell: ({ id }) => merchant_link(id) },
   { name: t("Status"), cell: ({ status }) => state(status) },
-  { name: t("Accounts at"), cell: ({ accounts }) => accounts.map(({ service }) => word(service, SERVICES)).join(", ") || "–", kind: "more" },
+  { name: t("Provider accounts"), cell: ({ accounts }) => accounts.map(({ service }) => word(service, SERVICES)).join(", ") || "–", kind: "more" },
   { name: t("Payments per minute"), cell: ({ limits, later }) => html`${number(limits.pay_per_minute)}${aside(later && t("limits changed until {time}", { time: minute(later[0].from_ms) }))}`, kind: "n more" },
   { name: t("Accepted today"), cell: used_today, kind: "n" },
 ], merchants);

@@ -25,9 +25,9 @@ const form = values => html`${field(t("Name that payers see"), "name", { require
 function summary(values) {
   const { merchant: id, name } = values;
   if (!/^[\w-]+$/.test(id)) throw new Failure("input", t("A merchant ID has only Latin letters, digits, hyphens and underscores"));
-  return html`${rich("“{name}” is created as {id}. The ID cannot be changed later.", { id, name: written(name) })}
+  return html`${rich("“{name}” will be created as {id}. The ID cannot be changed later.", { id, name: written(name) })}
     ${WALLETS.every(service => values[service]) ? nothing
-      : t("Where it has no account, its money goes to the platform's default account, if there is one.")}`;
+      : t("At providers where it has no account, its funds go to the platform's default account, if there is one.")}`;
 }
 
 /** @param {Query} values */
@@ -46,7 +46,7 @@ export const create_merchant = after => ask({
   action: t("Create the merchant"),
   run: async values => {
     const created = await post("/v1/merchant/create", request(values));
-    return ["good", t("Merchant {id} is created.", { id: created.id }), secrets(created)];
+    return ["good", t("Created merchant {id}.", { id: created.id }), secrets(created)];
   },
   after,
 });

@@ -54,7 +54,7 @@ function channel_table() {
     { name: t("Channel"), cell: ({ name }) => name },
     { name: t("State"), cell: health },
     { name: t("Approved, last 5 minutes"), cell: approved("recent"), kind: "n" },
-    { name: t("The hour before"), cell: approved("hour_before"), kind: "n more" },
+    { name: t("Previous hour"), cell: approved("hour_before"), kind: "n more" },
     { name: t("Awaiting response"), cell: sum("in_flight"), kind: "n more" },
     { name: t("No response"), cell: sum("unanswered"), kind: "n more" },
   ], channels());
@@ -77,8 +77,8 @@ function certificates() {
     return ends === Infinity ? "–" : days < SOON_DAYS ? badge(days < 0 ? t("Expired") : number(days), "bad") : number(days);
   };
   return table([
-    { name: t("Shown to"), cell: ({ shown_to }) => shown_to, kind: "number" },
-    { name: t("By site"), cell: ({ sites }) => sites.join(", "), kind: "more whole" },
+    { name: t("Presented to"), cell: ({ shown_to }) => shown_to, kind: "number" },
+    { name: t("At sites"), cell: ({ sites }) => sites.join(", "), kind: "more whole" },
     { name: t("Expires"), cell: ({ ends }) => (ends === Infinity ? t("Unknown") : date(ends)), kind: "n" },
     { name: t("Days left"), cell: left, kind: "n" },
   ], [...all.values()].sort((a, b) => a.ends - b.ends));
@@ -89,9 +89,9 @@ function figures() {
   const happened = events().map(({ at_ms, text }) => html`<li>${time(at_ms, clock)}${text}</li>`);
   return html`<section class="sites" aria-label=${t("Sites")}>${answer?.own.status.sites.map(site => site_card(site))}</section>
     <div class="pair">${card(t("Responses per second"), html`<div id="rates"></div>`, html`<small>${t("last 15 minutes")}</small>`)}
-      ${card(t("Payment latency"), html`<div id="latency"></div>`, median ? html`<small>${t("median {median}, slowest 1 % from {slowest}", { median: ms(median), slowest: ms(slowest) })}</small>` : nothing)}</div>
+      ${card(t("Payment latency"), html`<div id="latency"></div>`, median ? html`<small>${t("median {median}, p99 {slowest}", { median: ms(median), slowest: ms(slowest) })}</small>` : nothing)}</div>
     ${card(t("Channels"), channel_table())}
-    <div class="pair">${card(t("What happened"), html`<ol class="events" lang="en">${happened}</ol>`)}${card(t("Certificates"), certificates())}</div>`;
+    <div class="pair">${card(t("Recent events"), html`<ol class="events" lang="en">${happened}</ol>`)}${card(t("Certificates"), certificates())}</div>`;
 }
 
 /** @param {Visit} visit @returns {Page} */

@@ -19,7 +19,7 @@ import { record_state } from "./words.js";
 
 /** What to do about a failure, by its code. @type {Record<string, string>} */
 const ADVICE = {
-  unreachable: t("Check that it runs, or open another site's console."),
+  unreachable: t("Check that it is running, or open another site's console."),
   no_books: t("Add [books] to its configuration, or open the console of a site that keeps them."),
   no_such_path: t("This site runs an earlier version."),
 };
@@ -99,7 +99,7 @@ export const loaded = ({ value, failure, reload }, view) => html`${failure ? fai
 
 /** Names the sites whose part of an answer is missing. @param {{ site: number }[]} silent @param {string} effect */
 export function silent_sites(silent, effect) {
-  const who = silent.map(({ site }) => (site ? t("site {site} does not respond", { site }) : t("some shards have no leader")));
+  const who = silent.map(({ site }) => (site ? t("site {site} is not responding", { site }) : t("some shards have no leader")));
   return who.length ? notice("wait", `${sentence(who.join(t(", and ")))} ${effect}`) : nothing;
 }
 

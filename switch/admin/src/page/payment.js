@@ -53,7 +53,7 @@ function details(story, name) {
     [t("Shared"), shared && money(shared, currency)],
     [t("Reason"), word(story.reason, REASONS)],
     [t("Method"), word(story.method, METHODS)],
-    [t("Where"), word(story.scene, SCENES)],
+    [t("Scene"), word(story.scene, SCENES)],
     [t("Accepted"), story.created_at_ms && time(story.created_at_ms)],
     [t("Finished"), finished_at_ms && time(finished_at_ms)],
     [story.authorised ? t("Capture by") : t("Expires"), !finished_at_ms && expires_at_ms && time(expires_at_ms)],

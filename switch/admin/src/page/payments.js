@@ -30,7 +30,7 @@ function amount({ kind, amount, moved, currency }) {
   if (kind === "finish") return "–";
   const sign = kind === "payment" || is_sharing(kind) ? 1 : -1;
   return html`<b class=${moved ? "" : "soft"}>${decimal(sign * (moved || amount), currency)}</b> <small>${currency}</small>
-    ${aside(moved && moved !== amount ? t("{amount} asked", { amount: decimal(amount, currency) }) : "")}`;
+    ${aside(moved && moved !== amount ? t("{amount} requested", { amount: decimal(amount, currency) }) : "")}`;
 }
 
 /** @param {Line} line */
@@ -67,8 +67,8 @@ export function open({ query, signal }) {
     return payments_file(query);
   };
   const none = (/** @type {number | undefined} */ back_to) => (back_to
-    ? empty(t("Nothing matches back to {time}", { time: moment(back_to) }), t("The search has not reached the first day yet. Go on with “Show older”."))
-    : empty(is_open ? t("No open payment {span} matches", { span: span_text(query) }) : t("No finished payment {span} matches", { span: span_text(query) }),
+    ? empty(t("Nothing matches back to {time}", { time: moment(back_to) }), t("Select “Show older” to continue the search."))
+    : empty(is_open ? t("No matching open payments {span}", { span: span_text(query) }) : t("No matching finished payments {span}", { span: span_text(query) }),
       t("Choose other days, or clear the filters. The search field finds a payment by any of its IDs, however old.")));
   const view = () => html`${heading(t("Payments"), html`<button @click=${() => go(location.hash)}>${t("Refresh")}</button>
       <a class="button" href=${address("totals", { ...query, state: "", amount: "", time: "" })}>${t("Totals")}</a>

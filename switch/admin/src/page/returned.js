@@ -30,7 +30,7 @@ function checked_total(story, values) {
 function effect(story, values) {
   const increase = checked_total(story, values) - recorded(story, values.origin), amount = Math.min(increase, refundable(story));
   const excess = increase > amount ? t("Another {amount} exceeds the payment and is not recorded.", { amount: money(increase - amount, story.currency) }) : "";
-  return `${t("{amount} is recorded as refunded once two operators have entered the same. That cannot be undone.", { amount: money(amount, story.currency) })} ${excess}`;
+  return `${t("{amount} is recorded as refunded once two operators have entered the same details. This cannot be undone.", { amount: money(amount, story.currency) })} ${excess}`;
 }
 
 /** @param {Story} story @param {() => void} after */
@@ -38,7 +38,7 @@ export function record_returned(story, after) {
   const { mch_id: mch, out_trade_no, currency } = story;
   ask({
     title: t("Record an external refund"),
-    body: ({ origin = "PROVIDER" }) => html`<p>${t("For money that has already gone back. Nothing is sent to the provider. Record a chargeback only when it is final.")}</p>
+    body: ({ origin = "PROVIDER" }) => html`<p>${t("Use this if the payer has already been refunded. Nothing is sent to the provider. Record a chargeback only when it is final.")}</p>
       ${select(t("Origin"), "origin", CHOICES)}${facts([[t("Already recorded"), money(recorded(story, origin), currency)]])}
       ${field(t("Total of this origin in {currency}, including what is recorded", { currency }), "total", { required: true, mode: "decimal" })}
       ${field(t("Note"), "note", { required: true, max: 32 })}`,

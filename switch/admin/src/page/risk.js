@@ -22,10 +22,10 @@ const RULES = {
   addresses: t("if payers at a till come from many networks"),
   cards: t("if one payer has many declined cards"),
   device: t("if one device pays at many merchants"),
-  night: t("if many small payments come at night"),
-  takings: t("if today is far above the mean day"),
+  night: t("if there are many small payments at night"),
+  takings: t("if today is far above the daily average"),
 };
-const MODES = { observe: t("Only lists a finding"), alarm: t("Raises an alarm"), freeze: t("Freezes the merchant") };
+const MODES = { observe: t("Only records a finding"), alarm: t("Raises an alarm"), freeze: t("Freezes the merchant") };
 
 /** @param {string} rule */
 const rule_name = rule => by_code(`rule.${rule}`) || capital(rule);
@@ -37,7 +37,7 @@ const rule_list = modes =>
 /** @param {Means[]} means */
 const mean_table = means => table([
   { name: t("Paid today"), cell: day => html`${money(day.sum, day.currency)}${aside(count(day.count, "payment"))}` },
-  { name: t("Mean day"), cell: ({ days, mean_sum, mean_count, currency }) =>
+  { name: t("Daily average"), cell: ({ days, mean_sum, mean_count, currency }) =>
     (days ? html`${money(mean_sum, currency)}${aside(t("{payments}, over {days}", { payments: count(mean_count, "payment"), days: count(days, "day") }))}` : t("None yet")) },
 ], means);
 
@@ -49,11 +49,11 @@ const finding_table = findings => table([
 
 /** @param {Report} report */
 const shown = ({ as_of, modes, findings, more, means }) => html`
-  ${findings.length ? finding_table(findings) : html`<p class="soft">${t("No finding since this site started.")}</p>`}
+  ${findings.length ? finding_table(findings) : html`<p class="soft">${t("No findings since this site started.")}</p>`}
   ${more ? html`<p class="soft">${rich("{command} lists earlier ones.", { command: html`<code>payswitch admin risk</code>` })}</p>` : nothing}
   ${means.length ? mean_table(means) : nothing}
   ${rule_list(modes)}
-  <small>${as_of ? t("Payments are counted up to {time}.", { time: clock(as_of) }) : t("The books have not counted all payments.")}</small>`;
+  <small>${as_of ? t("Payments are counted up to {time}.", { time: clock(as_of) }) : t("Some payments have not been counted yet.")}</small>`;
 
 /** The view of a merchant's card. A site without books has none. @param {string} mch @param {AbortSignal} signal */
 export function risk_card(mch, signal) {

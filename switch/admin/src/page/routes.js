@@ -27,16 +27,16 @@ import { METHODS, SCENES, word } from "./words.js";
 /** Why a payment passes a channel over. @type {Record<string, string>} */
 const PASSED = {
   unwanted: t("The payment does not allow this wallet"),
-  other_payer: t("The barcode is another wallet's"),
-  other_wallet: t("The payment keeps to another wallet"),
-  no_account: t("The merchant has no account there"),
-  payer_unknown: t("The provider must know who pays"),
-  unfit: t("The provider does not take such a payment"),
-  full: t("Too many requests wait for its response"),
-  unhealthy: t("The provider fails at present"),
-  unsupported: t("It does not offer this operation"),
-  no_trace: t("Its trace numbers are used up for now"),
-  handover: t("The shard is changing its leader"),
+  other_payer: t("The barcode belongs to another wallet"),
+  other_wallet: t("The payment is bound to another wallet"),
+  no_account: t("The merchant has no account at this provider"),
+  payer_unknown: t("The provider requires the payer's ID"),
+  unfit: t("The provider does not support this payment"),
+  full: t("Too many requests in flight"),
+  unhealthy: t("The channel is unavailable"),
+  unsupported: t("Operation not supported"),
+  no_trace: t("No trace number (STAN) is available"),
+  handover: t("A leader change is in progress"),
 };
 const NAMED_MAX = 5;
 
@@ -69,14 +69,14 @@ function drain({ rules, channels }, { number, name, drained: was_drained, last_o
   const effect = (/** @type {Rule} */ rule) => {
     const others = channels.filter(it => it.number !== number && !it.drained && it.health !== "down" && rule.channels.some(of => of.number === it.number));
     const left = last_of.includes(rule.index) ? html`<b class="bad">${t("no channel is left, so they are rejected.")}</b>`
-      : t("they go to {others}. A payment that only {name} can take is rejected.", { others: others.map(it => it.name).join(t(" or ")), name });
+      : t("routed to {others}. Payments that require {name} are rejected.", { others: others.map(it => it.name).join(t(" or ")), name });
     return html`<li><b>${matches(rule)}</b> (${rule_name(rule.index)}): ${left}</li>`;
   };
   ask({
     title: was_drained ? t("Undrain channel {name}?", { name }) : t("Drain channel {name}?", { name }),
-    body: () => (was_drained ? html`<p>${t("It gets its share of new payments again at once, at every site.")}</p>
-      ${was_drained.operator === "payswitch recover" ? html`<p><b>${t("It is held since a restore.")}</b> ${t("Reconcile first: a lost payment or refund that is retried moves money twice.")}</p>` : nothing}`
-      : html`<p>${t("It gets no new payments at any site until somebody undrains it. Its open payments and its refunds go on.")}</p>
+    body: () => (was_drained ? html`<p>${t("The channel immediately receives new payments again, at every site.")}</p>
+      ${was_drained.operator === "payswitch recover" ? html`<p><b>${t("It has been on hold since a restore.")}</b> ${t("Reconcile first: a lost payment or refund that is retried moves money twice.")}</p>` : nothing}`
+      : html`<p>${t("The channel receives no new payments until it is undrained. Open payments and refunds are not affected.")}</p>
         <ul>${rules.filter(rule => rule.channels.some(of => of.number === number)).map(effect)}</ul>`),
     action: was_drained ? t("Undrain {name}", { name }) : t("Drain {name}", { name }),
     is_grave: !was_drained,
@@ -99,11 +99,11 @@ function channel_table(routes, after) {
   return table([
     { name: t("Channel"), cell: it => it.name },
     { name: t("State"), cell: it => html`${health(it)}${aside(it.drained && t("by {operator} since {time}", { operator: it.drained.operator, time: clock(it.drained.since_ms) }))}` },
-    { name: t("Where payments went"), cell: it => meter(it.share), kind: "more fill" },
+    { name: t("Traffic"), cell: it => meter(it.share), kind: "more fill" },
     { name: t("Share"), cell: it => percent(it.share), kind: "n" },
     { name: t("Attempts"), cell: it => number(it.recent.finished), kind: "n more" },
     { name: t("Approved"), cell: it => approved(it.recent), kind: "n more" },
-    { name: t("Approved, hour before"), cell: it => approved(it.hour_before), kind: "n more" },
+    { name: t("Approved, previous hour"), cell: it => approved(it.hour_before), kind: "n more" },
     ...(may_change() ? [{ name: "", cell: control, kind: "n" }] : []),
   ], routes.channels);
 }
@@ -112,37 +112,37 @@ function channel_table(routes, after) {
 function rule_list({ rules, channels }) {
   const share = (/** @type {Rule["channels"][0]} */ { number, share }) => {
     const channel = channels.find(it => it.number === number), is_out = channel && (channel.drained || channel.health !== "up");
-    return html`<span>${channel?.name ?? channel_name(number)} ${is_out ? health(channel) : nothing}</span>${meter(share)}<span class="n">${share || is_out ? percent(share) : t("Stands by")}</span>`;
+    return html`<span>${channel?.name ?? channel_name(number)} ${is_out ? health(channel) : nothing}</span>${meter(share)}<span class="n">${share || is_out ? percent(share) : t("Standby")}</span>`;
   };
-  return html`<p class="soft">${t("The first rule that matches a payment decides. The shares are those of payments that all its channels could take.")}
-      ${t("A payer's code goes to its own wallet, also where that stands by.")}</p>
+  return html`<p class="soft">${t("The first matching rule applies. Percentages are for payments that all of its channels support.")}
+      ${t("Barcode payments go to the issuing wallet, even if it is on standby.")}</p>
     <ol class="items">${rules.map(rule => html`<li class="rule"><div><h3>${matches(rule)}</h3>
-      ${aside(sentence(`${rule_name(rule.index)}${rule.any_wallet ? t(". Any of its wallets may take a QR order") : ""}`))}</div>
+      ${aside(sentence(`${rule_name(rule.index)}${rule.any_wallet ? t(". QR orders can use any of its wallets") : ""}`))}</div>
       <div class="shares">${rule.channels.length ? rule.channels.map(share) : html`<span>${t("Rejected with NO_ROUTE")}</span>`}</div></li>`)}</ol>`;
 }
 
 /** @param {Route} route */
 function way({ rule, channels, refused, field }) {
   const takers = channels.filter(({ share }) => share).map(({ name }) => name);
-  const told = refused ? notice("bad", t("By {rule}, it would be rejected with {refused}{field}.", { rule: rule_name(rule), refused, field: field ? t(", for its field {field}", { field }) : "" }))
-    : notice("good", t("By {rule}, it would go to {channels}.", { rule: rule_name(rule), channels: takers.join(t(" or ")) }));
+  const told = refused ? notice("bad", t("Under {rule}, it would be rejected with {refused}{field}.", { rule: rule_name(rule), refused, field: field ? t(" (field {field})", { field }) : "" }))
+    : notice("good", t("Under {rule}, it would go to {channels}.", { rule: rule_name(rule), channels: takers.join(t(" or ")) }));
   return html`${told}${table([
     { name: t("Channel"), cell: it => it.name },
-    { name: t("Chance"), cell: it => percent(it.share), kind: "n" },
-    { name: t("Passed over because"), cell: it => (it.why ? `${word(it.why, PASSED)}${it.field ? ` (${it.field})` : ""}` : "") },
+    { name: t("Probability"), cell: it => percent(it.share), kind: "n" },
+    { name: t("Reason for skipping"), cell: it => (it.why ? `${word(it.why, PASSED)}${it.field ? ` (${it.field})` : ""}` : "") },
   ], channels)}`;
 }
 
 /** @param {Query} query */
-const question = query => html`<p class="soft">${t("No payment is made, and the merchant's limits are not looked at.")}</p>
+const question = query => html`<p class="soft">${t("This creates no payment and ignores the merchant's limits.")}</p>
   <form class="filters" @submit=${submitted(values => go(address("routes", values)))}><div class="fields">
     ${merchant_field(query.mch, { required: true })}
-    ${select(t("Method"), "method", Object.entries(METHODS), query.method)}${select(t("Where"), "scene", Object.entries(SCENES), query.scene)}
+    ${select(t("Method"), "method", Object.entries(METHODS), query.method)}${select(t("Scene"), "scene", Object.entries(SCENES), query.scene)}
     ${field(t("Amount"), "amount", { value: query.amount ?? "10", required: true, mode: "decimal" })}
     ${field(t("Currency"), "currency", { value: query.currency ?? "CNY", required: true })}
     ${field(t("Barcode prefix"), "payer", { value: query.payer, hint: t("such as 13"), max: 6 })}
     ${field(t("Wallets allowed"), "wallets", { value: query.wallets, hint: t("Any") })}</div>
-    <div class="actions"><button>${t("Show the way")}</button></div></form>`;
+    <div class="actions"><button>${t("Preview route")}</button></div></form>`;
 
 /** @param {Visit} visit @returns {Page} */
 export function open({ query, signal }) {
@@ -152,9 +152,9 @@ export function open({ query, signal }) {
   /** @type {Watched<Route> | undefined} */
   const route = !mch ? undefined
     : watch(signal, async () => post("/v1/route", { mch, method, scene, payer, wallets, currency, amount: parse_amount(query.amount ?? "", currency) }), () => 2000);
-  const view = () => html`${heading(t("Routes"))}<p class="lead">${t("To take a provider out, drain its channels. The rules then choose among the others.")}</p>
-    ${loaded(routes, all => html`${silent_sites(all.silent, t("The figures lack its payments."))}
-      ${all.other_routes.length ? notice("wait", t("These are the rules of site {site}. Those of site {others} differ: compare the files, and reload.", { site: all.site, others: all.other_routes.join(", ") })) : nothing}
+  const view = () => html`${heading(t("Routes"))}<p class="lead">${t("To take a provider offline, drain its channels. Payments are then routed to the remaining channels.")}</p>
+    ${loaded(routes, all => html`${silent_sites(all.silent, t("Its payments are not included."))}
+      ${all.other_routes.length ? notice("wait", t("Showing the rules of site {site}. Site {others} has different rules. Compare the configuration files and reload.", { site: all.site, others: all.other_routes.join(", ") })) : nothing}
       ${card(t("Channels"), channel_table(all, routes.reload), html`<small>${t("last {span}", { span: duration(all.seconds) })}</small>`)}${card(t("Rules"), rule_list(all))}`)}
     ${card(t("Where would this payment go?"), html`${question(query)}<div id="way" class="stack">${route ? loaded(route, way) : nothing}</div>`)}`;
   let is_shown = !route;

@@ -49,11 +49,11 @@ function summary({ number, understood, hits, searched, complete }) {
 /** @param {Lookup} lookup @param {boolean} has_merchants */
 function found(lookup, has_merchants) {
   const { hits, more, searched, complete } = lookup, silent = silent_sites(lookup.silent, t("The newest payments may be missing."));
-  const advice = t("Try the merchant's order ID, the transaction id, or one of the two IDs on the payer's wallet bill.");
+  const advice = t("Try the order ID, an ID from the payer's wallet, or an amount and a time such as 25.80 14:30.");
   if (!hits.length && !has_merchants) return html`${silent}<div class="card">${empty(summary(lookup), html`${advice}${aside(complete && searched)}`)}</div>`;
   return html`${hits.length || !complete ? notice("info", summary(lookup)) : nothing}${silent}
     ${hits.length ? card(t("Payments"), hit_table(hits)) : nothing}
-    ${more ? html`<small>${t("There are more. Type the merchant's id before the order ID.")}</small>` : nothing}`;
+    ${more ? html`<small>${t("More payments match. Enter the merchant ID before the order ID.")}</small>` : nothing}`;
 }
 
 /** Includes partial captures and open payments, which need queries of their own. @param {Clues} clues @param {string} mch @param {AbortSignal} signal @returns {Promise<Nearby>} */
@@ -116,7 +116,7 @@ async function search({ q = "", day, mch = "" }, signal) {
 /** @param {Matches} merchants @param {string} name @param {Query} query */
 function merchant_card({ ids }, name, query) {
   const payments = (/** @type {string} */ mch) => (name === query.q ? address("payments", { mch }) : address("search", { ...query, mch }));
-  return card(t("Merchants"), items(ids.map(id => html`<li class="heading">${merchant_link(id)}<a href=${payments(id)}>${t("Its payments")}</a></li>`)),
+  return card(t("Merchants"), items(ids.map(id => html`<li class="heading">${merchant_link(id)}<a href=${payments(id)}>${t("View payments")}</a></li>`)),
     html`<a href=${address("merchants", { part: name })}>${t("Show all")}</a>`);
 }
 

@@ -16,18 +16,18 @@ import { word } from "./words.js";
 function condition({ site, state, away_since_ms }) {
   if (state === "away") return badge(away_since_ms ? t("Down since {time}", { time: clock(away_since_ms) }) : t("Down"), "bad");
   if (state === "drained") return badge(t("Drained"), "wait");
-  if (state === "witness") return badge(t("Only votes"), "good");
-  if (state === "no_member") return badge(t("No member"), "soft");
-  return samples.get(site)?.status.ready === false ? badge(t("Not ready"), "bad") : badge(t("Serves"), "good");
+  if (state === "witness") return badge(t("Witness"), "good");
+  if (state === "no_member") return badge(t("Not a member"), "soft");
+  return samples.get(site)?.status.ready === false ? badge(t("Not ready"), "bad") : badge(t("Serving"), "good");
 }
 
 /** @param {SiteState} of */
 function figures({ site, state, leads }) {
   const sample = samples.get(site), step = last_step(site);
-  if (state === "away") return html`<p class="soft">${leads ? t("It does not respond.") : t("It does not respond, and leads no shard.")} ${t("Start it again, or look at the network.")}</p>`;
+  if (state === "away") return html`<p class="soft">${leads ? t("The site is not responding.") : t("The site is not responding, and leads no shards.")} ${t("Restart it, or check the network.")}</p>`;
   if (!sample || !is_fresh(site)) {
     const why = answer?.others.find(other => other.site === site)?.why ?? t("no response");
-    return html`${facts([[t("Shards led"), number(leads)]])}${aside(t("No figures: {why}", { why }))}`;
+    return html`${facts([[t("Shards led"), number(leads)]])}${aside(t("No metrics: {why}", { why }))}`;
   }
   const { status: { log, version, uptime_s }, most_refused } = sample;
   const per_second = (/** @type {"answers" | "refusals"} */ of) => (step ? number(+(step[of] / step.seconds).toFixed(step[of] < 100 * step.seconds ? 1 : 0)) : "–");
@@ -37,8 +37,8 @@ function figures({ site, state, leads }) {
     [t("Rejections per second"), per_second("refusals")],
     [t("Top rejection reason, last minute"), most_refused && word(most_refused)],
     [t("Free disk space"), `${number(Math.round(log.disk_free_bytes / 2 ** 30))} GiB`],
-    [t("Slowest 1 % of writes"), ms(log.fsync_us_p99 == null ? null : log.fsync_us_p99 / 1000)],
-    [t("Running for"), duration(uptime_s)],
+    [t("Write latency, p99"), ms(log.fsync_us_p99 == null ? null : log.fsync_us_p99 / 1000)],
+    [t("Uptime"), duration(uptime_s)],
     [t("Version"), version],
   ]);
 }
@@ -82,7 +82,7 @@ function tiles(shards, sites) {
     if (!site && !led.length) return nothing;
     return html`<dt>${site ? t("Site {site}", { site }) : t("No leader")}</dt><dd>${led.length ? html`<ul class="tiles">${led.map(tile)}</ul>` : html`<span class="soft">${t("None")}</span>`}</dd>`;
   };
-  return html`<p class="soft">${t("A shard is a group of merchants. Every site has a copy, and the site that leads it makes their payments.")}</p>
+  return html`<p class="soft">${t("A shard is a group of merchants. Every site has a replica, and the leader processes their payments.")}</p>
     <dl class="leaders">${[0, ...sites.map(({ site }) => site)].map(row)}</dl>`;
 }
 
@@ -96,7 +96,7 @@ function reach(sites) {
     return found ? badge(by_code(`link.${found.via ? "relayed" : found.cause ?? (found.up ? "up" : "down")}`, { via: found.via }) || capital(found.text),
       !found.up ? "bad" : found.via || found.cause ? "wait" : "good") : "–";
   };
-  return rows.length ? card(t("Who reaches whom"), table([
+  return rows.length ? card(t("Connectivity"), table([
     { name: t("From site"), cell: row => t("Site {site}", { site: row.site }), kind: "whole" },
     ...members.map(({ site }) => ({ name: t("To site {site}", { site }), cell: (/** @type {Reach} */ row) => link(row, site) })),
     { name: t("Unreachable channels"), cell: row => (row.unreachable_channels.length ? badge(row.unreachable_channels.join(", "), "bad") : "–") },
@@ -109,7 +109,7 @@ export function open() {
   const view = () => {
     const status = answer?.own.status;
     const lead = status?.sites.length === 1 ? t("This is the only site, so failover is not possible.")
-      : t("To switch away from a site, drain it: it hands its shards to the others, and no payment fails.");
+      : t("Drain a site to move its shards to the other sites without failing payments.");
     return html`${heading(t("Sites"))}
       <p class="lead">${lead}</p>
       ${status ? html`<div class="stack ${silent_ms ? "old" : ""}">

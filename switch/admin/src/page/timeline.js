@@ -48,7 +48,7 @@ export function timeline(story) {
   ];
   // Records keep the log's order, whatever the leaders' clocks said.
   if (answers.length) entries.sort((a, b) => a.at_ms - b.at_ms);
-  const gap = beginning_gone ? t("The log no longer has the first records.") : excerpt && t("Some records may be missing.");
+  const gap = beginning_gone ? t("The earliest records have been deleted from the log.") : excerpt && t("Some records may be missing.");
   return html`${gap ? html`<p class="soft">${gap} ${t("State and amounts are complete.")}</p>` : nothing}
     <ol class="line">${entries.map(({ at_ms, text }) => html`<li>${time(at_ms)}<div>${text}</div></li>`)}</ol>`;
 }

@@ -20,16 +20,16 @@ export const secrets = ({ token, webhook_secret }) => (token || webhook_secret ?
 /** @param {string} mch @param {() => void} after */
 const create = (mch, after) => ask({
   title: t("New API token for {mch}", { mch: merchant_label(mch) }),
-  body: () => field(t("What it is for (optional)"), "label", { max: 64 }),
+  body: () => field(t("Label (optional)"), "label", { max: 64 }),
   action: t("Create"),
-  run: async ({ label }) => ["good", t("The token works at once."), secrets(await post("/v1/merchant/token/create", { mch, label }))],
+  run: async ({ label }) => ["good", t("The token is active."), secrets(await post("/v1/merchant/token/create", { mch, label }))],
   after,
 });
 
 /** @param {string} mch @param {string} id @param {() => void} after */
 const revoke = (mch, id, after) => ask({
   title: t("Revoke token {id}?", { id }),
-  body: () => html`<p>${t("Requests with this token fail at once. That cannot be undone.")}</p>`,
+  body: () => html`<p>${t("The token stops working immediately. This cannot be undone.")}</p>`,
   action: t("Revoke"),
   is_grave: true,
   run: async () => succeeded((await post("/v1/merchant/token/revoke", { mch, id })).done),

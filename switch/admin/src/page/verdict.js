@@ -16,11 +16,11 @@ const FAILING = ["ShardWithoutLeader", "NotSent"];
 function trouble({ name, text, since_ms, also }) {
   const translation = by_code(`alarm.${name}`);
   const what = t("{alarm} (since {time}).", { alarm: translation || capital(text), time: clock(since_ms) });
-  return html`${what}${also.length ? ` ${t("The same at site {sites}.", { sites: also.join(", ") })}` : nothing}${aside(translation && capital(text))}`;
+  return html`${what}${also.length ? ` ${t("Also at site {sites}.", { sites: also.join(", ") })}` : nothing}${aside(translation && capital(text))}`;
 }
 
 /** Where its command is to be run. @param {Alarm} alarm */
-const where = ({ command }) => (command.startsWith("payswitch admin") ? t("at any site") : t("on that site's machine"));
+const where = ({ command }) => (command.startsWith("payswitch admin") ? t("at any site") : t("on that site's host"));
 
 /** Where the runbook explains an alarm. @param {Alarm} alarm */
 function runbook({ name }) {
@@ -45,11 +45,11 @@ export function verdict() {
   if (!answer) return undefined;
   const all = alarms(), [first] = all;
   const is_flowing = [...samples.keys()].some(takes_payments) && !all.some(({ name }) => FAILING.includes(name));
-  const calm = is_flowing ? t("Nothing waits for you.") : t("No site is ready with a channel that is up and not drained.");
+  const calm = is_flowing ? t("No active alarms.") : t("No ready site has an available channel.");
   return {
     tone: !is_flowing || first?.severity === "page" ? "bad" : first ? "wait" : "good",
     mark: !is_flowing ? "✕ " : first ? "! " : "",
-    text: html`${is_flowing ? t("Payments flow.") : t("Payments fail.")} ${first ? trouble(first) : calm}`,
+    text: html`${is_flowing ? t("Payments are operational.") : t("Payments are failing.")} ${first ? trouble(first) : calm}`,
   };
 }
 
@@ -61,20 +61,20 @@ function elsewhere() {
     const is_here = /^(127\.|localhost$|\[?::1)/.test(machine);
     return [html`<li><a href="http://${listen}/">${t("site {site}", { site })}: http://${listen}/</a>${is_here ? nothing : ` (${machine})`}</li>`];
   });
-  return html`${answer ? html`<p>${t("Everything below is as it was at {time}.", { time: clock(answered_ms) })}</p>` : nothing}
-    ${pages.length ? html`<p>${t("Open the page of another site:")}</p><ul>${pages}</ul>` : nothing}`;
+  return html`${answer ? html`<p>${t("Last updated {time}.", { time: clock(answered_ms) })}</p>` : nothing}
+    ${pages.length ? html`<p>${t("Open another site's console:")}</p><ul>${pages}</ul>` : nothing}`;
 }
 
 function troubles() {
   const [first, ...more] = alarms();
   if (!first) return nothing;
-  return html`<ul class="troubles"><li>${rich("Begin {where} with {command}", { where: where(first), command: copyable(first.command) })} ${runbook(first)}</li>
+  return html`<ul class="troubles"><li>${rich("First, run {command} {where}.", { where: where(first), command: copyable(first.command) })} ${runbook(first)}</li>
     ${more.map(alarm => html`<li>${trouble(alarm)} ${capital(where(alarm))}: ${copyable(alarm.command)} ${runbook(alarm)}</li>`)}</ul>`;
 }
 
 /** The head of the overview: the sentence, and all that is wrong. */
 export function verdict_in_full() {
-  const { tone, text } = verdict() ?? { tone: "soft", text: t("Asking the sites…") };
+  const { tone, text } = verdict() ?? { tone: "soft", text: t("Checking the sites…") };
   return html`<div class="verdict ${tone}"><h1 aria-live="polite">${text}</h1>${silent_ms ? elsewhere() : troubles()}</div>`;
 }
 

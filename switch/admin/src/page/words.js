@@ -11,14 +11,14 @@ export const STATES = {
   FAILED: [t("Failed"), "bad"],
   CLOSED: [t("Closed"), "soft"],
   PROCESSING: [t("Processing"), "info"],
-  WAIT_PAYER: [t("Waits for payer"), "info"],
+  WAIT_PAYER: [t("Awaiting payer"), "info"],
   AUTHORISED: [t("Authorised"), "info"],
   MANUAL: [t("To decide"), "wait"],
   SUCCESS: [t("Refunded"), "info"],
   STARTED: [t("Sent"), "info"],
   UNKNOWN: [t("No response yet"), "wait"],
-  AWAITING: [t("Waits for payer"), "info"],
-  REVERSING: [t("Being undone"), "wait"],
+  AWAITING: [t("Awaiting payer"), "info"],
+  REVERSING: [t("Reversing"), "wait"],
   SUCCEEDED: [t("Charged"), "good"],
   DECLINED: [t("Declined"), "bad"],
   VOID: [t("Not charged"), "soft"],
@@ -36,16 +36,16 @@ export const STATES = {
 /** @type {Record<string, string>} */
 export const REASONS = {
   NONE: "",
-  INSUFFICIENT_FUNDS: t("Not enough funds"),
-  CHANNEL_RISK: t("The provider's risk rules"),
+  INSUFFICIENT_FUNDS: t("Insufficient funds"),
+  CHANNEL_RISK: t("Blocked by the provider's risk rules"),
   PAYER_INVALID: t("Payer not accepted"),
   CHANNEL_DECLINED: t("Declined by the provider"),
-  NOT_SENT: t("No provider reached"),
+  NOT_SENT: t("Provider unreachable"),
   CANCELLED: t("Cancelled by the merchant"),
   EXPIRED: t("Expired"),
   OPERATOR: t("Decided by operators"),
-  INTEGRITY: t("The provider's figures differ"),
-  BUDGET_SPENT: t("No response in time"),
+  INTEGRITY: t("Mismatch in the provider's response"),
+  BUDGET_SPENT: t("Timed out"),
   CANCEL_REFUSED: t("Could not be cancelled"),
 };
 
@@ -53,7 +53,7 @@ export const REASONS = {
 export const METHODS = { QR_CODE: t("QR code"), MICROPAY: t("Barcode payment"), WALLET: t("Wallet"), CARD: t("Card"), BANK: t("Bank transfer") };
 
 /** @type {Record<string, string>} */
-export const SCENES = { POS: t("Shop counter"), WEB: t("Web page"), APP: t("App"), UNATTENDED: t("Unattended device"), RECURRING: t("Recurring charge") };
+export const SCENES = { POS: t("Point of sale"), WEB: t("Web page"), APP: t("App"), UNATTENDED: t("Unattended device"), RECURRING: t("Recurring charge") };
 
 /** Where a merchant has accounts. @type {Record<string, string>} */
 export const SERVICES = { wechatpay: t("WeChat Pay"), alipay: t("Alipay"), unionpay: t("UnionPay"), iso8583: t("Card acquirer") };
@@ -90,11 +90,11 @@ export const RATES = {
   pay_per_minute: t("Payments per minute"),
   query_per_minute: t("Queries per minute"),
   refund_per_minute: t("Refunds per minute"),
-  burst: t("Requests at once"),
+  burst: t("Burst size"),
 };
 
 /** @type {Record<string, string>} */
-export const AMOUNTS = { daily_cap: t("Sum per day"), single_max: t("Largest payment"), second_signature_from: t("Second signature from") };
+export const AMOUNTS = { daily_cap: t("Daily limit"), single_max: t("Maximum payment"), second_signature_from: t("Second signature threshold") };
 
 /** @type {Record<string, string>} */
 export const ROLES = { viewer: t("Viewer"), support: t("Support"), finance: t("Finance"), onboarding: t("Onboarding"), operator: t("Operator") };
