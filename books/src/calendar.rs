@@ -107,7 +107,7 @@ pub(crate) fn parse_offset(text: &str) -> Result<i16, &'static str> {
     });
     minutes
         .filter(|minutes| (-12 * 60..=14 * 60).contains(minutes))
-        .ok_or("expected hours and minutes ahead of UTC, from -12:00 to +14:00")
+        .ok_or("expected a UTC offset from -12:00 to +14:00")
 }
 
 /// The time that a text names: a day or a month, or an empty range at an instant.
@@ -173,7 +173,7 @@ fn parse_instant(date: &str, clock: &str, default: &Zone) -> Result<u64, &'stati
     let seconds = if clock.matches(':').count() == 1 { ":00" } else { "" };
     let whole = format!("{}T{hour}{clock}{seconds}Z", days.start);
     let time = OffsetDateTime::parse(&whole, &Rfc3339)
-        .map_err(|_| "expected a time of day from 00:00 to 23:59:59 behind the date")?;
+        .map_err(|_| "expected a time of day from 00:00 to 23:59:59 after the date")?;
     Ok(zone.instant_ms((time.unix_timestamp_nanos() / 1_000_000) as i64))
 }
 

@@ -18,19 +18,19 @@ pub enum Error {
         cause: String,
     },
     /// A seal is there, and its file is not.
-    #[error("{} is missing: only its seal is there", file.display())]
+    #[error("{} is missing: only its seal (signature file) exists", file.display())]
     Missing {
         /// The file.
         file: PathBuf,
     },
     /// A receipt was asked of a file that nobody vouches for.
-    #[error("{} has no seal: it is still growing, or the seal was lost", file.display())]
+    #[error("{} has no seal (signature file): it is still being written, or the seal was lost", file.display())]
     Unsealed {
         /// The file.
         file: PathBuf,
     },
     /// The file was replaced or deleted during the question.
-    #[error("{} changed while it was read: ask again", file.display())]
+    #[error("{} changed while it was being read; retry", file.display())]
     Changed {
         /// The file.
         file: PathBuf,
@@ -44,10 +44,12 @@ pub enum Error {
         source: io::Error,
     },
     /// The question reaches into deleted days, all of which lie before this UTC day.
-    #[error("the books have deleted days before {0}T00:00:00Z: ask from that time on")]
+    #[error(
+        "the books have deleted days before {0}T00:00:00Z; start the range at or after that time"
+    )]
     NotKept(crate::Day),
     /// The question was too wide.
-    #[error("by: more than {GROUPS_MAX} groups; ask for fewer days or lines")]
+    #[error("by: more than {GROUPS_MAX} groups; request fewer days or add filters")]
     TooManyGroups,
 }
 

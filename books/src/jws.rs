@@ -58,10 +58,12 @@ impl fmt::Debug for ReceiptKey {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// Not the kind of key that signs receipts.
-    #[error("expected a private Ed25519 key in PEM, as `openssl genpkey -algorithm ed25519` makes")]
+    #[error(
+        "expected a private Ed25519 key in PEM, as created by `openssl genpkey -algorithm ed25519`"
+    )]
     NoPrivateKey,
     /// Not the JSON of a JWK set.
-    #[error("expected a JWK set, as /v1/receipt-keys gives it: {0}")]
+    #[error("expected a JWK set, as returned by /v1/receipt-keys: {0}")]
     NoKeySet(String),
 }
 
@@ -89,7 +91,7 @@ impl KeySet {
             Some((thumbprint(&key), key))
         });
         let keys = keys.collect::<Option<_>>().map(Self);
-        keys.ok_or_else(|| KeyError::NoKeySet("an `x` is no Ed25519 key".into()))
+        keys.ok_or_else(|| KeyError::NoKeySet("a key's `x` is not an Ed25519 public key".into()))
     }
 
     /// The JWK set.
@@ -129,16 +131,16 @@ impl KeySet {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JwsError {
     /// Not a compact JWS.
-    #[error("expected three parts of base64url with dots between them")]
+    #[error("expected three parts in base64url, separated by dots")]
     Malformed,
     /// A JWS, but of something else.
-    #[error("it is another kind of signed text")]
+    #[error("it has an unexpected JWS type, algorithm or payload")]
     OtherKind,
     /// It names this key, which the set lacks.
-    #[error("its key {0:.64?} is not among the keys")]
+    #[error("its signing key {0:.64?} is not in the key set")]
     UnknownKey(String),
     /// It was changed, or never signed with that key.
-    #[error("the signature does not fit the content")]
+    #[error("the signature does not match the content")]
     BadSignature,
 }
 

@@ -145,7 +145,7 @@ impl FromStr for Position {
                 ordinal: parts.next()?.parse().ok()?,
             })
         };
-        read().ok_or("expected the `next` of an earlier page")
+        read().ok_or("expected the `next` cursor of an earlier page")
     }
 }
 

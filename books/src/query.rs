@@ -93,14 +93,14 @@ impl TotalsQuery {
         let by = parameters.take("by", str::parse)?;
         parameters.finish()?;
         if filter.wants_open() {
-            return Err(refusal("state", "totals add up final states only"));
+            return Err(refusal("state", "totals include only final states"));
         }
         let end = filter.to.unwrap_or(defaults.now_ms);
         // By local clocks, because a quarter may have an extra hour.
         let local = |ms: u64| ms.saturating_add_signed(i64::from(zone.offset_min(ms)) * 60_000);
         let length = filter.from.map_or(0, |from| local(end).saturating_sub(local(from)));
         if length > TOTALS_DAYS_MAX * DAY_MS as u64 {
-            let cause = format!("totals cover {TOTALS_DAYS_MAX} days at most; ask in parts");
+            let cause = format!("totals cover {TOTALS_DAYS_MAX} days at most; split the range");
             return Err(refusal("from", cause));
         }
         Ok(Self { filter, zone, by })
@@ -189,7 +189,7 @@ impl ExportQuery {
         let format = match (format.unwrap_or(Format::Csv), excel == Some(true)) {
             (format, false) => format,
             (Format::Csv, true) => Format::Excel,
-            (_, true) => return Err(refusal("excel", "only the format csv has this option")),
+            (_, true) => return Err(refusal("excel", "requires the format csv")),
         };
         Ok(Self { filter, zone, format })
     }
@@ -249,7 +249,7 @@ impl Parameters {
         for (name, value) in pairs {
             let name = name.as_ref();
             if left.iter().any(|(known, _)| known == name) {
-                return Err(refusal(name, "it stands there twice"));
+                return Err(refusal(name, "appears more than once"));
             }
             if left.len() == PARAMETERS_MAX {
                 return Err(refusal(name, format!("more than {PARAMETERS_MAX} parameters")));
@@ -299,9 +299,8 @@ impl Parameters {
             amount_max: self.take("amount_max", minor_units)?,
             moved_min: self.take("moved_min", minor_units)?,
             moved_max: self.take("moved_max", minor_units)?,
-            channel: self.take("channel", |text| {
-                text.parse().map_err(|_| "expected the number of a channel")
-            })?,
+            channel: self
+                .take("channel", |text| text.parse().map_err(|_| "expected a channel ID"))?,
             account: self.take("account", str::parse)?,
             method: self.value("method")?,
             out_trade_no: self.value("out_trade_no")?,
@@ -316,10 +315,10 @@ impl Parameters {
             tags: self.tags()?,
         };
         if filter.amount_min.zip(filter.amount_max).is_some_and(|(least, most)| least > most) {
-            return Err(refusal("amount_max", "it is less than amount_min"));
+            return Err(refusal("amount_max", "must be at least amount_min"));
         }
         if filter.moved_min.zip(filter.moved_max).is_some_and(|(least, most)| least > most) {
-            return Err(refusal("moved_max", "it is less than moved_min"));
+            return Err(refusal("moved_max", "must be at least moved_min"));
         }
         if from.is_none() && !filter.has_number() && !filter.wants_open() {
             let last = to.map_or(defaults.now_ms, |to| to.saturating_sub(1));
@@ -340,7 +339,7 @@ impl Parameters {
             Some(day) if day.is_empty() => Err(refusal("day", "expected a day or a month")),
             Some(day) => Ok((Some(day.start), Some(day.end))),
             None if from.zip(to).is_some_and(|(from, to)| from >= to) => {
-                Err(refusal("to", "it is not later than from"))
+                Err(refusal("to", "must be later than `from`"))
             }
             None => Ok((from, to)),
         }
@@ -361,7 +360,7 @@ impl Parameters {
             None => Ok(()),
             Some((name, _)) => Err(refusal(
                 name,
-                format!("no such parameter; there are {}", self.known.join(", ")),
+                format!("unknown parameter; expected one of {}", self.known.join(", ")),
             )),
         }
     }

@@ -100,7 +100,8 @@ impl Books {
             let mut strays = names(&dir)?;
             strays
                 .retain(|name| name.ends_with(".parquet") && FileName::parse(day, name).is_none());
-            let cause = "the books write no such name, and other readers may count it";
+            let cause =
+                "payswitch did not write this file name; move it away, or other tools may count it";
             verified
                 .problems
                 .extend(strays.iter().map(|name| Error::damaged(&dir.join(name), cause)));
@@ -146,7 +147,10 @@ impl Books {
             Error::damaged(&file, format_args!("its seal is not valid: {error}"))
         })?;
         if seal.file != name.to_string() {
-            return Err(Error::damaged(&file, format_args!("its seal is that of {}", seal.file)));
+            return Err(Error::damaged(
+                &file,
+                format_args!("its seal belongs to another file, {}", seal.file),
+            ));
         }
         Ok(seal)
     }
@@ -155,7 +159,7 @@ impl Books {
         let (file, seal) = (self.path(name), self.read_seal(name, keys)?);
         let bytes = self.bytes(name)?;
         if seal.sha256 != HEXLOWER.encode(&Sha256::digest(&bytes)) {
-            return Err(Error::damaged(&file, "its SHA-256 is not the one in its seal"));
+            return Err(Error::damaged(&file, "its SHA-256 does not match its seal"));
         }
         Ok((seal, Data::in_memory(&file, bytes.into())))
     }

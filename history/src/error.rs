@@ -16,16 +16,16 @@ pub enum HistoryError {
         sequence: u64,
     },
     /// The disk is full. Stored payments can still be read.
-    #[error("the history's disk is full: free some space, and it goes on by itself")]
+    #[error("the history's disk is full: free some space, and writing resumes automatically")]
     Full,
     /// Two processes, or one twice, opened the same directory.
-    #[error("the history is open already: stop the process that uses it")]
+    #[error("the history is already open: stop the process that uses it")]
     Locked,
     /// The store is another cluster's. It would treat this cluster's order numbers as new.
-    #[error("the history is that of cluster {0:016x}")]
+    #[error("the history belongs to another cluster, {0:016x}")]
     Foreign(u64),
     /// Another program's file or directory keeps the store from opening.
-    #[error("{} is no part of the history, and cannot be moved: {}. Remove it", .0.display(), .1)]
+    #[error("{} does not belong in the history's directory, and cannot be moved: {}. Remove it", .0.display(), .1)]
     InTheWay(PathBuf, #[source] io::Error),
     /// Stored data is damaged. Damage is never reported as a missing payment.
     #[error("the history is damaged: {0}")]
@@ -71,7 +71,7 @@ pub enum Damage {
     #[error("{0}")]
     Table(#[source] fjall::Error),
     /// A row passes its checksum but has invalid content.
-    #[error("a row is missing or has a wrong form")]
+    #[error("a row is missing or malformed")]
     Row,
 }
 
@@ -94,11 +94,11 @@ impl fmt::Display for Notice {
         match self {
             Self::Moved { from, to } => {
                 let (from, to) = (from.display(), to.display());
-                write!(f, "{from} is no part of the history: it is moved to {to}")
+                write!(f, "{from} does not belong in the history's directory: moved it to {to}")
             }
             Self::MergeFailed => f.write_str(
-                "the history could not merge its tables, and tries again with its next write: its \
-                 disk is full or fails, or a table is damaged",
+                "the history could not merge its tables, and will retry at the next write: its \
+                 disk is full or failing, or a table is damaged",
             ),
         }
     }

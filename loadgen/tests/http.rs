@@ -34,7 +34,7 @@ fn play(stream: TcpStream, paid: &Paid) -> Option<()> {
         reader.read_exact(&mut body).ok()?;
         let known = header("authorization: ") == Some("bearer secret");
         let (status, answer) = if !known {
-            (401, "{\"code\":\"UNAUTHORISED\",\"detail\":\"the token is not known here\"}")
+            (401, "{\"code\":\"UNAUTHORISED\",\"detail\":\"unknown API token\"}")
         } else if let Some(path) = head[0].strip_prefix("put ") {
             let order: Value = serde_json::from_slice(&body).unwrap();
             assert!(order["amount"].is_u64() && order["time_expire"].is_u64(), "{order}");
@@ -91,5 +91,5 @@ fn the_plan_is_paid_over_http_and_each_payment_once() {
     assert_eq!(report["by_state"]["PAID"], 200, "{report:#}");
 
     let refused = run(&["--token", file("other.token").to_str().unwrap()]);
-    assert!(format!("{refused:?}").contains("the token is not known here"), "{refused:?}");
+    assert!(format!("{refused:?}").contains("unknown API token"), "{refused:?}");
 }

@@ -64,7 +64,7 @@ pub enum CheckpointError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// A chunk is empty or longer than [`CHECKPOINT_CHUNK_MAX`].
-    #[error("chunk of {0} bytes")]
+    #[error("invalid chunk size of {0} bytes")]
     ChunkBytes(usize),
     /// There is no such checkpoint.
     #[error("no checkpoint of shard {shard} at index {index}")]

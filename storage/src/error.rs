@@ -70,10 +70,10 @@ pub enum DamageCause {
         index: u64,
     },
     /// Valid data that belongs elsewhere or to another time.
-    #[error("a valid write stands in the wrong place or order")]
+    #[error("a valid write is at the wrong offset or out of order")]
     Misplaced,
     /// Data where nothing was ever written.
-    #[error("data where nothing was written")]
+    #[error("unexpected data in an unwritten area")]
     UnexpectedData,
     /// The device could not read an acknowledged block.
     #[error("device cannot read the block")]
@@ -97,7 +97,7 @@ pub enum DamageCause {
     #[error("file does not match its checksum")]
     Identity,
     /// Written by another cluster.
-    #[error("belongs to cluster {found:016x}, and the configuration says {configured:016x}")]
+    #[error("belongs to cluster {found:016x}, but the configuration says {configured:016x}")]
     Cluster {
         /// The log's.
         found: u64,
@@ -153,7 +153,7 @@ pub enum LogError {
     #[error("{} is in use by another process", .0.display())]
     Locked(PathBuf),
     /// The log is damaged or foreign: not opened, not changed.
-    #[error("log refused: {0}")]
+    #[error("cannot open the log: {0}")]
     Damage(#[from] Box<Damage>),
     /// The replay callback refused a frame.
     #[error("record {lsn} cannot be replayed: {source}")]
@@ -164,16 +164,16 @@ pub enum LogError {
         source: ReplayError,
     },
     /// The replay callback refused the log as a whole: not opened, not changed.
-    #[error("log refused: {0}")]
+    #[error("cannot open the log: {0}")]
     Refused(ReplayError),
     /// The disk failed while opening or closing.
     #[error(transparent)]
     Disk(DiskError),
     /// A write failed. The log is unusable and returns this error from then on.
-    #[error("log stopped: {0}")]
+    #[error("log stopped after a failed write: {0}")]
     Poisoned(DiskError),
     /// The frame does not fit into the open batch; submit first.
-    #[error("open batch is full")]
+    #[error("the current write batch is full")]
     BatchFull,
     /// The frame can never fit into a batch.
     #[error("payload exceeds the largest frame of {max} bytes")]
@@ -190,7 +190,7 @@ pub enum LogError {
         index: u64,
     },
     /// No segment became ready in time while closing (disk full).
-    #[error("no segment became ready in time")]
+    #[error("timed out waiting for a new log segment; the disk may be full")]
     NoSegment,
 }
 
@@ -204,6 +204,6 @@ pub enum VerifyError {
     #[error(transparent)]
     Disk(DiskError),
     /// The directory holds no log.
-    #[error("{} holds no log", .0.display())]
+    #[error("{} contains no log", .0.display())]
     NoLog(PathBuf),
 }

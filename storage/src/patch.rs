@@ -30,10 +30,10 @@ const GAP_MAX: u64 = 16;
 #[derive(Debug, thiserror::Error)]
 pub enum FillError {
     /// The other log has lost them too, never had them, or is another cluster's.
-    #[error("the other log has no blocks of shard {0} that fit: try a third site")]
+    #[error("the other site's log lacks the missing blocks of shard {0}: try a third site")]
     Lacks(u16),
     /// The gap is too long.
-    #[error("at most {GAP_MAX} segments in a row are filled")]
+    #[error("cannot repair more than {GAP_MAX} consecutive segments")]
     TooLong,
     /// A log cannot be read, or this one written.
     #[error(transparent)]

@@ -307,7 +307,7 @@ fn a_forged_notice_changes_nothing(world: &World, switch: &Process) {
         let reply = send(&address, "POST", path, &[], &body).unwrap();
         assert!(reply.status == 401 && reply.body.starts_with("fail"), "{reply:?}");
     }
-    switch.says("its signature does not fit");
+    switch.says("its signature is invalid");
     assert_eq!(order.ask("GET", "", "")["state"], "WAIT_PAYER");
 }
 
@@ -409,7 +409,7 @@ fn a_bad_file_takes_one_account_out_and_a_reload_needs_alipays_word() {
     let certificate = std::fs::read(file(1, "certificate")).unwrap();
     std::fs::write(file(1, "certificate"), "lost").unwrap();
     let switch = world.serve();
-    switch.says("holds no readable certificate");
+    switch.says("contains no readable certificate");
     world.name_account(0);
     is_paid(0, "beside-a-bad-file");
 

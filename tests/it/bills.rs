@@ -347,7 +347,7 @@ fn planted_differences_are_found_and_accepted(world: &World, service: usize) {
 }
 
 fn a_bad_bill_is_refused(world: &World, service: usize) {
-    let faults = [("summary", "but the lines above come to"), ("hash", "SHA-1")];
+    let faults = [("summary", "but the lines above add up to"), ("hash", "SHA-1")];
     // Alipay names no hash.
     for (fault, cause) in &faults[..2 - service] {
         world.plant(service, fault);

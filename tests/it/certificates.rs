@@ -39,9 +39,9 @@ fn check_refuses(deployment: &Deployment, site: u8, says: &str) {
 fn unfit() -> [(Wanted<'static>, &'static str); 3] {
     let good = Wanted::good(SITE);
     [
-        (Wanted { life: (-2 * HOUR_S, -HOUR_S), ..good.clone() }, "it ended on "),
-        (Wanted { life: (HOUR_S, 2 * HOUR_S), ..good.clone() }, "it does not begin before "),
-        (Wanted { usages: vec![Usage::ClientAuth], ..good }, "it is not for servers"),
+        (Wanted { life: (-2 * HOUR_S, -HOUR_S), ..good.clone() }, "it expired on "),
+        (Wanted { life: (HOUR_S, 2 * HOUR_S), ..good.clone() }, "it is not valid before "),
+        (Wanted { usages: vec![Usage::ClientAuth], ..good }, "it is not valid for servers"),
     ]
 }
 
@@ -113,7 +113,7 @@ fn what_callers_over_http_see_is_judged_as_the_rest() {
             &deployment,
             1,
             &format!(
-                "the private key beside {}",
+                "the private key configured for {}",
                 deployment.file(&format!("certs/{name}.pem")).display()
             ),
         );
@@ -159,7 +159,7 @@ fn a_file_without_an_authority_keeps_nobody_out() {
     let ca = deployment.file("certs/ca.pem");
     let good = std::fs::read(&ca).unwrap();
     std::fs::copy(deployment.file("certs/gw-1.pem"), &ca).unwrap();
-    check_refuses(&deployment, 1, "ca.pem holds no authority's certificate");
+    check_refuses(&deployment, 1, "ca.pem contains no CA certificate");
     reload(&switch, STAYS);
     std::fs::write(&ca, good).unwrap();
     paid(&deployment, "still");
@@ -172,15 +172,11 @@ fn sites_must_know_the_authority_of_each_other() {
     cluster.start();
     let name = "site-2.site.payswitch";
     issue(&Authority::new().unwrap(), &cluster.deployment, "site-2", &Wanted::good(name));
-    check_refuses(
-        &cluster.deployment,
-        2,
-        "site-2.pem cannot be shown to other sites: no authority",
-    );
+    check_refuses(&cluster.deployment, 2, "site-2.pem cannot be shown to other sites: no CA");
     reload(cluster.process(2), STAYS);
     let only_server = Wanted { usages: vec![Usage::ServerAuth], ..Wanted::good(name) };
     issue(&own(&cluster.deployment), &cluster.deployment, "site-2", &only_server);
-    check_refuses(&cluster.deployment, 2, "other sites: it is not for clients");
+    check_refuses(&cluster.deployment, 2, "other sites: it is not valid for clients");
     reload(cluster.process(2), STAYS);
     // A new connection is accepted.
     cluster.kill(1);
@@ -208,7 +204,7 @@ fn with_ended(deployment: &Deployment, file: &str, audience: &str, look: impl Fn
     let ended = Wanted { life: (-2 * HOUR_S, -HOUR_S), ..good.clone() };
     issue(&authority, deployment, file, &ended);
     let switch = deployment.start_switch();
-    let says = format!("{file}.pem cannot be shown to {audience}: it ended on ");
+    let says = format!("{file}.pem cannot be shown to {audience}: it expired on ");
     wait_until("it says so at the start", || switch.printed().contains(&says));
     look(&switch, &says);
     issue(&authority, deployment, file, &good);
@@ -254,7 +250,7 @@ fn a_start_without_a_good_one_shuts_only_what_it_is_for() {
         &Wanted { life: (-2 * HOUR_S, -HOUR_S), ..Wanted::good("admin.admin.payswitch") },
     );
     let refused = text(&deployment.admin(&["status"]));
-    assert!(refused.contains("admin.pem cannot be shown to the admin server: it ended on "));
+    assert!(refused.contains("admin.pem cannot be shown to the admin server: it expired on "));
     issue(&own(&deployment), &deployment, "admin", &Wanted::good("admin.admin.payswitch"));
     with_ended(&deployment, "public", "callers over HTTP", |_, _| {
         wait_until("the site is ready", || readiness(&deployment).starts_with("200 "));

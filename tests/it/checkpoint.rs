@@ -294,5 +294,5 @@ fn a_released_log_restarts_and_says_that_its_beginning_is_gone() {
     let mut switch = deployment.start_switch();
     let status = switch.wait(std::time::Duration::from_secs(60));
     assert_eq!(status.code(), Some(2), "{}", switch.printed());
-    assert!(switch.printed().contains("in no sound checkpoint"), "{}", switch.printed());
+    assert!(switch.printed().contains("valid checkpoints only reach"), "{}", switch.printed());
 }

@@ -301,7 +301,7 @@ fn a_drained_site_leads_nothing_until_it_is_let_back() {
     cluster.admin(3, &["undrain", "3"]);
     wait_spread(&cluster, 3);
     let moved = cluster.admin(1, &["transfer", "0", "2"]);
-    assert!(moved.contains("shard 0 goes to site 2"), "{moved}");
+    assert!(moved.contains("transferring leadership of shard 0 to site 2"), "{moved}");
     wait_until("shard 0 has moved", || cluster.leader(3, 0) == 2);
     wait_spread(&cluster, 1);
 }

@@ -54,7 +54,7 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
         let shards = status["shards"].as_array().unwrap();
         let sum = |key: &str| shards.iter().filter_map(|shard| shard[key].as_u64()).sum::<u64>();
         assert_eq!((sum("events"), sum("events_given_up")), (16, 4));
-        switch.says("used up limit=outbox_events");
+        switch.says("capacity limit reached limit=outbox_events");
         wait_until("the end is said", || switch.printed().contains(" used=16 max=16"));
         assert_eq!(deployment.metric("limits_reached"), 0, "that would wake somebody");
 

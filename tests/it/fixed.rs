@@ -64,11 +64,11 @@ fn another_number_of_shards_is_refused_and_the_right_one_finds_the_payments() {
     let check = || deployment.check(1);
     // The running site is asked.
     deployment.edit("shards = 12", "shards = 24");
-    assert!(text(&check()).contains("made with shards = 12"), "{}", text(&check()));
+    assert!(text(&check()).contains("created with shards = 12"), "{}", text(&check()));
     assert!(switch.stop().success());
-    refused(&deployment, 1, &["shards = 24 in this configuration", "made with shards = 12"]);
+    refused(&deployment, 1, &["shards = 24 in this configuration", "created with shards = 12"]);
     deployment.edit("shards = 24", "shards = 5");
-    refused(&deployment, 1, &["shards = 5 in this configuration", "made with shards = 12"]);
+    refused(&deployment, 1, &["shards = 5 in this configuration", "created with shards = 12"]);
     deployment.edit("shards = 5", "shards = 12");
     assert!(check().status.success(), "{}", text(&check()));
     let _switch = deployment.serve();
@@ -79,9 +79,9 @@ fn another_number_of_shards_is_refused_and_the_right_one_finds_the_payments() {
 fn data_of_the_first_released_version_tell_their_number_of_shards() {
     let deployment = released("level-1.tar.gz");
     deployment.edit("shards = 64", "shards = 128");
-    refused(&deployment, 1, &["made with shards = 64"]);
+    refused(&deployment, 1, &["created with shards = 64"]);
     deployment.edit("shards = 128", "shards = 12");
-    refused(&deployment, 1, &["made with shards = 64"]);
+    refused(&deployment, 1, &["created with shards = 64"]);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_site_does_not_go_on_with_the_data_of_another_one_or_without_its_founders() 
         let entry = format!("id = {other}\n");
         deployment.edit_site(1, &entry, &format!("{entry}voter = false\n"));
     }
-    refused(deployment, 1, &["site 1 made the cluster alone", "voted for sites"]);
+    refused(deployment, 1, &["site 1 as the only initial voter", "voted for sites"]);
 }
 
 #[test]
@@ -126,7 +126,11 @@ fn a_site_that_was_alone_is_not_outvoted_by_new_ones() {
     for _ in 2..=3 {
         deployment.edit_site(1, "voter = false\n", "");
     }
-    refused(deployment, 1, &["sites 1, 2, 3 made the cluster", "site 1 made it alone"]);
+    refused(
+        deployment,
+        1,
+        &["sites 1, 2, 3 as initial voters", "site 1 created the cluster alone"],
+    );
     for other in 2..=3 {
         let entry = format!("id = {other}\n");
         deployment.edit_site(1, &entry, &format!("{entry}voter = false\n"));

@@ -171,7 +171,7 @@ fn one_host_without_end_of_handshakes_keeps_no_other_out() {
         let _under_way: Vec<_> =
             (0..100).map(|_| stranger.connect(relay, "site-1.site.payswitch").unwrap()).collect();
         let refused = || deployment.metric("connections_refused_total") >= 20;
-        until("there are too many", refused).await;
+        until("has too many tags", refused).await;
         assert_eq!(deployment.metric("handshakes"), 16, "a quarter");
         let mut gateway = Gateway::open(&deployment).await;
         let paid = gateway.order(&signed_pay(&m, &pay(&m, "h-1", 100), 1)).await;

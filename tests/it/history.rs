@@ -190,7 +190,7 @@ fn a_store_that_is_gone_or_damaged_is_told() {
     assert!(forced.contains("its history lacks settled payments"), "{forced}");
     let data = deployment.file("data/site-1");
     let copied = deployment.configured(1, "history", &["copy", data.to_str().unwrap()]);
-    assert!(tests::text(&copied).contains("it holds a log"));
+    assert!(tests::text(&copied).contains("it contains a log"));
     fs::remove_dir_all(&store).unwrap();
     fs::rename(&aside, &store).unwrap();
 

@@ -245,7 +245,10 @@ fn merchants_sign_their_own_requests_and_no_secret_reaches_a_log() {
         let old = ask("PUT", &path, &body.to_string(), &old);
         let problem = old.json();
         assert_eq!((old.status, &problem["again"]), (401, &json!("signed anew")), "{problem}");
-        assert!(problem["detail"].as_str().unwrap().contains("behind the clock here"), "{problem}");
+        assert!(
+            problem["detail"].as_str().unwrap().contains("behind the server's clock"),
+            "{problem}"
+        );
 
         let refund = Refund {
             mch_id: m.id,
@@ -317,8 +320,10 @@ fn callers_may_show_certificates() {
     };
     let paid = ask(Some("gw-1"));
     assert!(paid.contains("\"state\":\"PAID\"") && paid.ends_with(" 200"), "{paid}");
-    for (name, says) in [(None, "Bearer TOKEN is missing"), (Some("admin"), "no caller known here")]
-    {
+    for (name, says) in [
+        (None, "Bearer TOKEN is missing"),
+        (Some("admin"), "does not belong to a configured client"),
+    ] {
         let refused = ask(name);
         assert!(refused.contains(says) && refused.ends_with(" 401"), "{refused}");
     }

@@ -215,7 +215,7 @@ fn a_reload_and_a_stop_answer_the_callers_of_every_thread() {
     let callers = [(); 3].map(|()| begin(&caller, "GET", "M000001/a", ""));
     wait_until("they are held", || metric(&caller, "held") == Some(3));
     switch.signal("HUP");
-    switch.says("the tokens and webhooks read now are in use");
+    switch.says("reload: tokens and webhooks updated");
     (0..3).for_each(|_| assert_eq!(caller.ask("GET", "a", "").status, 202));
     wait_until("the old clients have closed", || deployment.metric("connections") == 3);
     assert!(switch.stop().success());

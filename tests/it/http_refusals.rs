@@ -33,7 +33,7 @@ fn order() -> Value {
 fn what_could_be_misread_is_refused_with_the_name_of_its_field() {
     let (_deployment, _process, front) = front();
     let cases = [
-        ("amount", json!("1250"), "INVALID_AMOUNT", "is a text; expected a whole number"),
+        ("amount", json!("1250"), "INVALID_AMOUNT", "is a string; expected a whole number"),
         ("amount", json!(12.5), "INVALID_AMOUNT", "fraction"),
         ("amount", json!(-5), "INVALID_AMOUNT", "negative"),
         ("amount", json!(0), "INVALID_AMOUNT", "out of range"),
@@ -41,16 +41,16 @@ fn what_could_be_misread_is_refused_with_the_name_of_its_field() {
         ("amount", json!(1e300), "INVALID_AMOUNT", "2^53"),
         ("amount", json!(true), "INVALID_AMOUNT", "true or false"),
         ("amount", Value::Null, "INVALID_AMOUNT", "is missing"),
-        ("currency", json!("cny"), "INVALID_FIELD", "capital letters"),
+        ("currency", json!("cny"), "INVALID_FIELD", "in capitals"),
         ("method", json!("wallet"), "INVALID_FIELD", "expected one of WALLET, CARD"),
         ("time_expire", json!(1_797_628_148), "INVALID_FIELD", "milliseconds since 1970, not"),
         ("payer_token", json!("a&b=c"), "INVALID_FIELD", "without & and ="),
         ("payer_token", json!("x".repeat(129)), "INVALID_FIELD", "up to 128"),
         ("client_ip", json!("example"), "INVALID_FIELD", "an IP address"),
-        ("notfy", json!("yes"), "INVALID_FIELD", "no such field here; known: amount,"),
-        ("tags", json!({ "a": 1 }), "INVALID_FIELD", "expected a text"),
+        ("notfy", json!("yes"), "INVALID_FIELD", "unknown field; allowed: amount,"),
+        ("tags", json!({ "a": 1 }), "INVALID_FIELD", "expected a string"),
         ("tags", json!({ "": "x" }), "INVALID_FIELD", "too long"),
-        ("notify", json!(1), "INVALID_FIELD", "expected true, false or a text"),
+        ("notify", json!(1), "INVALID_FIELD", "expected true, false or a string"),
         ("tags", json!(["a"]), "INVALID_FIELD", "is a list; expected an object"),
     ];
     for (field, value, code, says) in cases {
@@ -67,7 +67,7 @@ fn what_could_be_misread_is_refused_with_the_name_of_its_field() {
     }
     let twice = order().to_string().replacen('{', "{\"amount\":1,", 1);
     let bodies = [
-        (twice.as_str(), "amount: stands in the body more than once"),
+        (twice.as_str(), "amount: appears in the body more than once"),
         ("[1]", "the body is a list"),
         ("amount=1250&currency=CNY", "not JSON in UTF-8"),
         ("{\"amount\":1250", "not JSON in UTF-8"),

@@ -51,7 +51,7 @@ fn a_shard_that_fills_up_is_said_before_it_takes_no_more_payments() {
         wait_until("they are counted", || of_shard("orders") == 700);
         assert_eq!((of_shard("orders_max"), lines(&switch, "limit=orders")), (1_000, 0));
         assert!(ok(pays(&mut gateway, &m, "then", 200).await));
-        let near = "nearly used up limit=orders shard=0";
+        let near = "capacity limit nearly reached limit=orders shard=0";
         wait_until("it is said", || lines(&switch, near) == 1);
         assert_eq!(alarms(&deployment), 0);
         assert!(ok(pays(&mut gateway, &m, "last", 100).await));
@@ -112,7 +112,9 @@ fn a_channel_that_answers_nothing_fills_up_and_empties_again() {
     wait_until("there is an alarm", || alarms(&deployment) > 0 && lines(&switch, full) > 0);
     channel.kill();
     let _channel = deployment.channel(&[]);
-    wait_until("they are answered", || lines(&switch, "room again limit=channel_in_flight") > 0);
+    wait_until("they are answered", || {
+        lines(&switch, "below the capacity limit again limit=channel_in_flight") > 0
+    });
 }
 
 #[test]
@@ -135,7 +137,7 @@ fn a_disk_that_fills_up_is_said_before_it_is_full() {
         .sum();
     // One segment and what is left to others are enough.
     faults.disk_capacity(Some(used + (3 << 20))).unwrap();
-    wait_until("it is said", || lines(&switch, "nearly used up limit=disk") == 1);
+    wait_until("it is said", || lines(&switch, "capacity limit nearly reached limit=disk") == 1);
     assert_eq!((alarms(&deployment), deployment.metric("disk_full")), (0, 0));
     let min = deployment.metric("disk_free_bytes_min");
     assert!(min > 0 && deployment.metric("disk_free_bytes") >= min);
@@ -143,7 +145,7 @@ fn a_disk_that_fills_up_is_said_before_it_is_full() {
     wait_until("there is an alarm", || alarms(&deployment) == 1);
     wait_until("it is full", || deployment.metric("disk_full") == 1);
     faults.disk_capacity(roomy).unwrap();
-    let over = "room again limit=disk";
+    let over = "below the capacity limit again limit=disk";
     wait_until("it is over", || lines(&switch, over) == 1 && deployment.metric("disk_full") == 0);
 }
 

@@ -322,11 +322,11 @@ fn only_a_service_of_your_own_says_whether_it_reverses() {
     for (from, to, refusal) in [
         ("false # own", "\"no\"", "boolean"),
         ("false # own", "false\nauthorise_max_h = 1", "authorise_max_h"),
-        ("false # own", "false\nfence_on_cancel = false", "fence_on_cancel: not for kind"),
+        ("false # own", "false\nfence_on_cancel = false", "fence_on_cancel: not allowed for kind"),
         (
             "\"http\"\nproduct = \"charge\"",
             "\"wechatpay\"\nproduct = \"code\"",
-            "reversible: not for",
+            "reversible: not allowed for",
         ),
     ] {
         deployment.edit(from, to);

@@ -72,11 +72,11 @@ fn payments_and_webhooks_go_through_a_proxy_and_a_refused_tunnel_is_not_sent() {
     let told = pay_by_code(&caller, "refused");
     assert_eq!((&told["state"], &told["reason"]), (&json!("FAILED"), &json!("NOT_SENT")), "{told}");
     pay(&caller, "later");
-    switch.says("webhook shop takes no event");
+    switch.says("webhook shop delivery failed");
     // The webhook names only its first failure, which may be the old proxy's end. The link names
     // its fifth.
     (0..5).for_each(|at| drop(pay_by_code(&caller, &format!("refused-{at}"))));
-    switch.says("it answers CONNECT with 403");
+    switch.says("CONNECT returned 403");
     assert!(shop.messages().iter().all(|message| message.number == "through"));
 
     proxy.kill();

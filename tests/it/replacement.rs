@@ -70,7 +70,7 @@ fn replace(cluster: &mut Cluster, front: &Process, files: &[String; 3]) {
     }
     fs::rename(aside, key).unwrap();
     fs::write(cluster.deployment.file("http.toml"), &files[2]).unwrap();
-    reload(front, "keys read now");
+    reload(front, "reload: new connections use");
 
     cluster.start_site(4);
     wait_until("it awaits `member add` without an alarm", || {

@@ -94,7 +94,7 @@ fn a_rule_observes_then_freezes_and_only_an_operator_releases() {
     plant(&deployment, 1);
     wait_for(&deployment, "M000002", "frozen");
     assert!(!pays(&deployment, 1, "frozen"));
-    switch.says(&format!("risk: addresses has found M000002, {FIGURES}"));
+    switch.says(&format!("risk: rule addresses triggered for M000002, {FIGURES}"));
     let shown = status() + &done(&deployment.admin(&["risk", "M000002"]));
     assert!(shown.contains("are refused: M000002, addresses 3 networks"), "{shown}");
     assert!(shown.contains(&format!("suspicious payments: M000002, {FIGURES}")), "{shown}");

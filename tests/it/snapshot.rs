@@ -243,7 +243,7 @@ fn a_site_with_a_damaged_history_leads_only_once_it_has_copied_that_of_the_other
     cluster.kill(3);
     tables(&store).iter().for_each(|table| std::fs::write(table, "no table").unwrap());
     cluster.start_site(3);
-    wait_until("one shard is copied", || cluster.process(3).printed().contains("whole again"));
+    wait_until("one shard is copied", || cluster.process(3).printed().contains("complete again"));
     assert!(cluster.process(3).printed().contains("history.damaged-"));
     cluster.kill(3);
     cluster.kill(2);

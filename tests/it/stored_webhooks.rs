@@ -105,7 +105,7 @@ fn a_configured_ca_replaces_the_system_s_and_both_kinds_name_the_cause() {
     let pem = std::fs::read(deployment.file("certs/ca.pem")).unwrap();
     let (_channel, switch) = (deployment.channel(&[]), serve_with_system_store(&deployment, &pem));
     pay(&Caller::new(&deployment), "a");
-    switch.says("webhook all takes no event");
+    switch.says("webhook all delivery failed");
     webhook(&deployment, "set", &[&shop.url()]);
     last_attempt_is(&deployment, "TLS");
     let attempts = done(&deployment.admin(&["merchant", "webhook", "attempts", "M000001"]));

@@ -217,7 +217,7 @@ fn wechat_pay_passes_and_each_mistake_is_named() {
             "channels/wechat.toml",
             keys.replace("apiclient_", "partner_"),
             "credentials",
-            "refuses its certificate",
+            "rejected the account's certificate",
         ),
         ("channels/wechat.toml", format!("{keys}api_key = \"PLANTED"), "key files", "wechat.toml"),
         ("channels/apiclient_apiv3.key", "PLANTED0".repeat(4), "callback key", "api_key is wrong"),
@@ -268,7 +268,7 @@ fn alipay_passes_and_each_mistake_is_named() {
     let other_key = world.read("channels/app_cert_key.pem");
     world
         .run_with("channels/app_key.pem", &other_key, &plain)
-        .fails("credentials", "refuses its app_id, key");
+        .fails("credentials", "rejected the account's app_id, key");
     // The third line is a part of the modulus.
     let public_key = world.read("channels/alipay_pub.pem");
     let wrong = public_key.replace(public_key.lines().nth(2).unwrap(), &"A".repeat(64));
@@ -287,7 +287,9 @@ fn unionpay_passes_and_each_mistake_is_named() {
     world.run("code", &account, &[]).passes(&["query"]);
     let other = "777000000000009";
     let keys = world.read("channels/unionpay.toml").replace(&account, other);
-    world.run_with("channels/unionpay.toml", &keys, other).fails("credentials", "UnionPay refuses");
+    world
+        .run_with("channels/unionpay.toml", &keys, other)
+        .fails("credentials", "UnionPay rejected");
     world.names_faults_of_network_and_clock(&account, &url);
 }
 
@@ -416,6 +418,6 @@ fn a_provider_that_quotes_the_token_does_not_get_it_into_the_transcript() {
     assert!(text(&run.0).contains("request [redacted]"));
     world
         .run_with("own.token", &"PLANTED0".repeat(4), "shop")
-        .fails("credentials", "refuses the token");
+        .fails("credentials", "rejected the token");
     world.names_faults_of_network_and_clock("shop", &url);
 }

@@ -41,7 +41,7 @@ impl<'a> Front<'a> {
     }
 
     pub fn takes(&self, tables: &str) {
-        self.reload(tables, "the tokens and webhooks read now are in use");
+        self.reload(tables, "reload: tokens and webhooks updated");
     }
 }
 

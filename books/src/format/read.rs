@@ -56,10 +56,13 @@ impl Index {
         let columns = file.schema_descr().columns();
         let known = columns.len().clamp(FIRST_COLUMNS, Column::ALL.len());
         if !columns.starts_with(&SCHEMA.columns()[..known]) {
-            return Err(data.damaged("it has other columns than the books"));
+            return Err(data.damaged("its columns do not match the schema of the books"));
         }
         let groups = footer.row_groups().iter().map(RowGroupIndex::new).collect::<Option<_>>();
-        Ok(Self { sums, groups: groups.ok_or_else(|| data.damaged("it lacks statistics"))? })
+        Ok(Self {
+            sums,
+            groups: groups.ok_or_else(|| data.damaged("it lacks Parquet column statistics"))?,
+        })
     }
 
     /// Checks every byte of the file.
@@ -145,8 +148,9 @@ impl RowGroup<'_> {
             return Ok(admitted);
         }
         let size = filter.len() / bloom::BLOCK * bloom::BLOCK;
-        let mark =
-            needle.mark(size).ok_or_else(|| self.data.damaged("a Bloom filter's size is odd"))?;
+        let mark = needle
+            .mark(size)
+            .ok_or_else(|| self.data.damaged("a Bloom filter has an invalid size"))?;
         let start = filter.end as usize - size + mark.offset;
         Ok(mark.is_in(&self.sums.checked(self.data, start..start + bloom::BLOCK)?))
     }
@@ -192,7 +196,7 @@ impl RowGroup<'_> {
 
     /// For a value that its column cannot have.
     pub(crate) fn invalid(&self) -> Error {
-        self.data.damaged("it holds a value that no line can have")
+        self.data.damaged("a record has an invalid value")
     }
 
     fn bytes(&self, range: &Range<u32>) -> Result<bytes::Bytes, Error> {

@@ -52,7 +52,7 @@ impl Data {
                 match file.read_exact_at(&mut bytes, range.start as u64) {
                     Ok(()) => Ok(bytes.into()),
                     Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-                        Err(self.damaged("it is cut short"))
+                        Err(self.damaged("it is truncated"))
                     }
                     Err(error) => Err(Error::io(&self.path)(error)),
                 }
@@ -92,9 +92,9 @@ impl Sums {
         let mut trailer = data.read(start..end)?;
         let footer = trailer.split_off(TRAILER);
         if !trailer.ends_with(MAGIC) {
-            return Err(data.damaged("it has no checksums, as if another program had written it"));
+            return Err(data.damaged("it has no checksums; another program may have written it"));
         }
-        let wrong = || data.damaged("its footer does not fit its checksum");
+        let wrong = || data.damaged("its footer does not match its checksum");
         let body = u64::from_le_bytes(std::array::from_fn(|at| trailer[at])) as usize;
         if body.checked_add(body.div_ceil(BLOCK) * 4) != Some(start) {
             return Err(wrong());
@@ -120,7 +120,7 @@ impl Sums {
         match sums.position(|(block, sum)| crc32c(block) != *sum) {
             None => Ok(bytes.slice(range.start - start..range.end - start)),
             Some(block) => Err(data.damaged(format_args!(
-                "the bytes from {} on do not fit their checksum",
+                "the block at byte {} does not match its checksum",
                 start + block * BLOCK
             ))),
         }

@@ -117,7 +117,7 @@ fn no_flipped_bit_and_no_cut_changes_an_answer_unnoticed() {
         view.all(&lookup).map_or_else(named, |found| assert_eq!(found, lines[7..8]));
         named(site.books.read(name).unwrap_err());
     }
-    assert!(site.problems()[0].ends_with("is damaged: its SHA-256 is not the one in its seal"));
+    assert!(site.problems()[0].ends_with("is damaged: its SHA-256 does not match its seal"));
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn a_seal_without_its_file_fails_every_answer_that_needs_the_file() {
     let path = site.books.path(site.seal(4, &some(3..6)));
     assert_eq!(site.lines().unwrap().len(), 6);
     fs::remove_file(&path).unwrap();
-    let missing = format!("{} is missing: only its seal is there", path.display());
+    let missing = format!("{} is missing: only its seal (signature file) exists", path.display());
     let page = site.view().page(&ListQuery::of(Filter::default()), None);
     for error in [site.totals().err(), page.err(), site.export(Format::Csv).err()] {
         assert_eq!(error.unwrap().to_string(), missing);
@@ -144,7 +144,10 @@ fn a_copy_under_another_name_never_counts() {
     let path = site.books.path(name);
     fs::copy(&path, path.with_file_name("copy.parquet")).unwrap();
     assert_eq!(site.lines().unwrap().len(), 3);
-    assert!(site.problems()[0].contains("copy.parquet is damaged: the books write no such name"));
+    assert!(
+        site.problems()[0]
+            .contains("copy.parquet is damaged: payswitch did not write this file name")
+    );
 
     fs::copy(&path, site.books.path(FileName { part: Part::Block(2), ..name })).unwrap();
     let error = site.totals().unwrap_err().to_string();
@@ -187,9 +190,9 @@ fn verify_tells_growing_files_from_those_whose_seal_is_gone_or_false() {
     let seal = site.books.seal_path(first);
     assert!(seal.ends_with(format!("_{}.jws", first.file())));
     fs::copy(site.books.seal_path(second), &seal).unwrap();
-    assert!(site.problems()[0].ends_with(&format!("its seal is that of {second}")));
+    assert!(site.problems()[0].ends_with(&format!("its seal belongs to another file, {second}")));
     site.books.seal(&file(1, &some(0..2)), CHAIN, &ReceiptKey::from_seed([2; 32])).unwrap();
-    assert!(site.problems()[0].ends_with("is not among the keys"));
+    assert!(site.problems()[0].ends_with("is not in the key set"));
     site.books.write(&file(1, &some(0..2))).unwrap();
     assert!(site.problems()[0].contains("has no seal"));
 }

@@ -10,16 +10,16 @@ use crate::message::DecodeError;
 #[non_exhaustive]
 pub enum LinkError {
     /// The site has not answered yet, or has stopped answering.
-    #[error("the site does not answer")]
+    #[error("the site does not respond")]
     Silent,
     /// The address or server name cannot be used.
-    #[error("the address or server name cannot be used")]
+    #[error("the address or server name is invalid")]
     Address,
     /// TLS failed: authority, certificate, name or protocol.
     #[error("the TLS handshake failed")]
     Handshake,
     /// The site takes no connection at present.
-    #[error("the site takes no connection at present")]
+    #[error("the site is not accepting connections")]
     Refused,
     /// The site closed the connection, or asked us to leave, with this code.
     #[error("the site closed the connection: {}", .0.name())]
@@ -95,38 +95,38 @@ pub enum ConnectError {
 #[non_exhaustive]
 pub enum ClientError {
     /// The request is not well formed; nothing was sent.
-    #[error("the request is not well formed")]
+    #[error("the request is malformed")]
     Invalid(#[source] DecodeError),
     /// The deadline is above [`DEADLINE_MAX`](super::DEADLINE_MAX); nothing was sent.
-    #[error("the deadline is above 240 s")]
+    #[error("the deadline exceeds 240 s")]
     DeadlineTooLong,
     /// The client or every connected site is at its limit of unanswered requests, or an overloaded
     /// site throttles the client. Nothing was sent. Try again after answers arrive.
-    #[error("too many requests are without answer")]
+    #[error("too many requests are in flight; nothing was sent")]
     Full,
     /// No site was connected before the deadline: nothing was sent.
     #[error("nothing was sent before the deadline")]
     NotSent,
     /// The deadline passed, and the request may have been carried out: ask by
     /// query, or send the same content again. Never use a new number.
-    #[error("the outcome is unknown: ask by query")]
+    #[error("the outcome is unknown: query it, or retry with the same ID")]
     OutcomeUnknown {
         /// Last refusal of a copy of the request, when there was one. It does
         /// not speak for the other copies.
         last: Option<Code>,
     },
     /// The deadline passed without an answer to a request that changes nothing.
-    #[error("no answer before the deadline")]
+    #[error("no response before the deadline")]
     NoAnswer,
     /// The client cannot decode the answer, perhaps because the switch is newer. The request may
     /// have been carried out.
-    #[error("the answer cannot be read: the outcome is unknown")]
+    #[error("the response cannot be decoded: the outcome is unknown")]
     Unreadable,
     /// The switch answered with an error frame: it did not take the request.
-    #[error("the switch refused: {}", .0.name())]
+    #[error("the switch rejected the request: {}", .0.name())]
     Refused(Code),
     /// The subscription's connection is gone; the event will come again.
-    #[error("the connection ended")]
+    #[error("the connection was lost")]
     ConnectionLost,
     /// The client is shutting down; nothing was sent.
     #[error("the client is shutting down")]

@@ -34,7 +34,7 @@ pub enum TlsError {
     #[error("no private key in the PEM text")]
     Key,
     /// Certificate and key do not go together, or their algorithm is unknown.
-    #[error("certificate and key do not go together")]
+    #[error("the private key does not match the certificate, or its algorithm is unsupported")]
     Mismatch,
     /// The provider lacks TLS 1.3 or QUIC's initial cipher suite.
     #[error("the crypto provider lacks TLS 1.3 for QUIC")]

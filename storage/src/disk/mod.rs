@@ -79,7 +79,7 @@ impl std::fmt::Display for DiskError {
             Some(errno) => {
                 write!(f, "{:?} failed: {}", self.op, std::io::Error::from_raw_os_error(errno))
             }
-            None => write!(f, "{:?} was short", self.op),
+            None => write!(f, "{:?} transferred fewer bytes than requested", self.op),
         }
     }
 }
@@ -193,7 +193,7 @@ pub enum BackendKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Fallback {
     /// The preferred backend could not start.
-    #[error("io_uring and writer thread: the preferred one could not start ({0})")]
+    #[error("the log's writer thread could not start ({0}); using io_uring")]
     Backend(DiskError),
     /// The file system has no direct I/O.
     #[error("the file system has no direct I/O: writing through the page cache")]

@@ -114,7 +114,7 @@ impl Egress {
         loop {
             let found = timeout_at(until, self.target.next()).await;
             let ip = found
-                .unwrap_or_else(|_| Err(format!("{} cannot be looked up in time", self.target)))
+                .unwrap_or_else(|_| Err(format!("DNS lookup of {} timed out", self.target)))
                 .map_err(|why| EgressErrorKind::Lookup.with(why))?;
             tried += 1;
             let is_last = tried >= self.target.count();
@@ -127,7 +127,7 @@ impl Egress {
                     return Ok(open);
                 }
                 Ok(Err(error)) => error,
-                Err(_) => EgressErrorKind::Timeout.with("no connection in time"),
+                Err(_) => EgressErrorKind::Timeout.with("connection timed out"),
             };
             if is_last {
                 let why = error.message;
@@ -177,7 +177,7 @@ async fn tunnel(
     let upgraded = async {
         let response = sender.send_request(request).await?;
         if !response.status().is_success() {
-            return Err(format!("it answers CONNECT with {}", response.status()).into());
+            return Err(format!("CONNECT returned {}", response.status()).into());
         }
         Ok::<_, Box<dyn std::error::Error + Send + Sync>>(hyper::upgrade::on(response).await?)
     };
@@ -187,10 +187,12 @@ async fn tunnel(
         Ok(())
     };
     let (upgraded, ()) = tokio::try_join!(upgraded, driven)?;
-    let parts = upgraded.downcast::<TokioIo<TcpStream>>().map_err(|_| "the tunnel is no TCP")?;
+    let parts = upgraded
+        .downcast::<TokioIo<TcpStream>>()
+        .map_err(|_| "the tunnel is not a TCP connection")?;
     match parts.read_buf.is_empty() {
         true => Ok(parts.io.into_inner()),
-        false => Err("the tunnel spoke first".into()),
+        false => Err("unexpected data after the CONNECT response".into()),
     }
 }
 
@@ -238,6 +240,6 @@ mod tests {
     #[tokio::test]
     async fn a_refused_tunnel_is_named() {
         let (_, echo) = through("HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").await;
-        assert!(echo.unwrap_err().ends_with("it answers CONNECT with 403 Forbidden"));
+        assert!(echo.unwrap_err().ends_with("CONNECT returned 403 Forbidden"));
     }
 }

@@ -87,8 +87,8 @@ impl Target {
         }
         self.look_up().await;
         let Some(next) = choose(&self.found, self.tried) else {
-            let trouble = self.trouble.as_deref().unwrap_or("no answer yet");
-            return Err(format!("{} cannot be looked up: {trouble}", self.address));
+            let trouble = self.trouble.as_deref().unwrap_or("no DNS response yet");
+            return Err(format!("{} cannot be resolved: {trouble}", self.address));
         };
         self.tried = Some((next, false));
         Ok(next)
@@ -145,7 +145,7 @@ impl fmt::Display for Target {
             write!(f, " ({})", tried.ip())?;
         }
         match &self.trouble {
-            Some(trouble) => write!(f, ", found earlier; now: {trouble}"),
+            Some(trouble) => write!(f, ", cached; the latest DNS lookup failed: {trouble}"),
             None => Ok(()),
         }
     }
@@ -192,6 +192,6 @@ mod tests {
         // No resolver takes this, so none is asked.
         let mut target = Target::new(named("a\0b"));
         let error = run(target.next()).unwrap_err();
-        assert!(error.starts_with("a\0b:7 cannot be looked up: "), "{error}");
+        assert!(error.starts_with("a\0b:7 cannot be resolved: "), "{error}");
     }
 }

@@ -15,7 +15,7 @@ pub fn raise(channel_connections: u64) {
     }
     let (limit, needed) = (limit(), RESERVED + channel_connections);
     if limit < needed {
-        warn!("note: {needed} open files may be needed, and `ulimit -Hn` allows {limit}");
+        warn!("note: {needed} open files may be needed, but `ulimit -Hn` allows {limit}; raise it");
     }
 }
 

@@ -56,8 +56,8 @@ pub enum SecretError {
     },
     /// Users who must not know the secret can read or change the file.
     #[error(
-        "{} is readable by others (mode {mode:o}); set it to 600, or to 440 with group root or \
-         one of this process",
+        "{} is readable by others (mode {mode:o}); set it to 600, or to 440 with group root or a \
+         group of this process",
         path.display()
     )]
     Exposed {
@@ -80,10 +80,13 @@ pub enum SecretError {
     },
     /// The wrapped key is damaged, belongs to another merchant, or was wrapped
     /// by another key-encryption key.
-    #[error("a merchant's key does not unwrap: damaged, or another key-encryption key")]
+    #[error(
+        "cannot decrypt a merchant's key: it is damaged, or was encrypted with another \
+         key-encryption key"
+    )]
     Unwrap,
     /// The system gives no random bytes.
-    #[error("the system gives no random bytes")]
+    #[error("the system's random number generator failed")]
     Random,
 }
 

@@ -89,7 +89,7 @@ async fn hear(
             heard.hangups += u64::from(!ends);
         });
         if ends && !heard.borrow().serves {
-            info!("stopped before it served");
+            info!("stopped during startup");
             messages::flush();
             std::process::exit(0);
         }

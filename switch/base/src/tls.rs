@@ -71,7 +71,7 @@ pub enum TlsError {
         form: OtherForm,
     },
     /// The file holds no certificate.
-    #[error("{} holds no certificate", path.display())]
+    #[error("{} contains no certificate", path.display())]
     Empty {
         /// The file.
         path: PathBuf,
@@ -80,7 +80,7 @@ pub enum TlsError {
     #[error(transparent)]
     Key(#[from] SecretError),
     /// A certificate of the authorities' file is not usable.
-    #[error("{} holds an unusable authority: {source}", path.display())]
+    #[error("{} contains an invalid CA certificate: {source}", path.display())]
     Authority {
         /// The file.
         path: PathBuf,
@@ -88,13 +88,13 @@ pub enum TlsError {
         source: rustls::Error,
     },
     /// The key is another certificate's.
-    #[error("the private key beside {} belongs to another certificate", path.display())]
+    #[error("the private key configured for {} belongs to another certificate", path.display())]
     OtherKey {
         /// The certificate's file.
         path: PathBuf,
     },
     /// Certificate or key cannot be used.
-    #[error("certificate {} with its key: {source}", path.display())]
+    #[error("cannot use certificate {} with its key: {source}", path.display())]
     Certificate {
         /// The certificate's file.
         path: PathBuf,
@@ -102,7 +102,7 @@ pub enum TlsError {
         source: rustls::Error,
     },
     /// A server's certificate that its clients would refuse.
-    #[error("{} is no certificate for {expected}, the name that clients look for", path.display())]
+    #[error("{} is not valid for {expected}, the name that clients expect", path.display())]
     WrongName {
         /// The certificate's file.
         path: PathBuf,
@@ -110,7 +110,7 @@ pub enum TlsError {
         expected: String,
     },
     /// A certificate that other sites would refuse.
-    #[error("{} is no site's certificate (NAME.site.payswitch), which other sites ask for", path.display())]
+    #[error("{} is not a site certificate (NAME.site.payswitch), which other sites require", path.display())]
     NotASite {
         /// The certificate's file.
         path: PathBuf,
@@ -124,13 +124,13 @@ pub enum TlsError {
         source: rustls::server::VerifierBuilderError,
     },
     /// The settings would accept early data.
-    #[error("early data is on; it must be off: a replayed pay would be a second pay")]
+    #[error("TLS early data (0-RTT) must be disabled, because it lets requests be replayed")]
     EarlyData,
     /// The provider has no cipher suite for QUIC's first packets.
     #[error("the crypto provider has no cipher suite for QUIC's first packets")]
     InitialSuite,
     /// The endpoint's persistent keys cannot be read or written.
-    #[error("endpoint keys {}: {source}", path.display())]
+    #[error("cannot read or write the QUIC endpoint keys in {}: {source}", path.display())]
     EndpointKeys {
         /// The file.
         path: PathBuf,
@@ -138,13 +138,13 @@ pub enum TlsError {
         source: std::io::Error,
     },
     /// The endpoint's persistent keys are damaged.
-    #[error("{} is damaged; remove it (connections of before a restart then end by time-out)", path.display())]
+    #[error("{} is damaged; remove it (connections from before the restart will then time out)", path.display())]
     EndpointKeysDamaged {
         /// The file.
         path: PathBuf,
     },
     /// The system gives no random bytes.
-    #[error("the system gives no random bytes")]
+    #[error("the system's random number generator failed")]
     Random,
 }
 

@@ -23,7 +23,7 @@ pub enum Call {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unproven {
     /// It says nothing about the keys.
-    #[error("the service was not reached, or does not work")]
+    #[error("the provider is unreachable or unavailable")]
     Unasked,
     /// Keys, number or clock are wrong. The text is for operators.
     #[error("{0}")]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use switch_contract::Evidence;
 
 const KEYS_REJECTED: &str = "the provider rejects this site's keys: install the current ones and \
-    send SIGHUP, the switch retries the request";
+    send SIGHUP; the request is retried automatically";
 
 impl ServiceCall<'_> {
     /// Whether it queries an order that a restore may have lost. The engine then knows neither its

@@ -19,28 +19,28 @@ use rustls_pki_types::pem::PemObject;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// No private key in PEM.
-    #[error("holds no private key in PEM")]
+    #[error("contains no private key in PEM")]
     NoPrivateKey,
     /// Not an RSA key of 2048 bits.
     #[error("is not an RSA key of 2048 bits")]
     NotRsa2048,
     /// Neither a certificate nor a public key in PEM.
-    #[error("holds neither a certificate nor a public key in PEM")]
+    #[error("contains neither a certificate nor a public key in PEM")]
     NoPublicKey,
     /// A certificate that cannot be read.
-    #[error("holds no readable certificate in PEM")]
+    #[error("contains no readable certificate in PEM")]
     NoCertificate,
     /// Not the length of the service's symmetric key.
     #[error("is not 32 characters long")]
     NotSymmetric,
     /// A private key that does not belong to its certificate.
-    #[error("is not the key of the certificate")]
+    #[error("does not match the certificate")]
     OtherKey,
     /// A certificate after its end.
-    #[error("the certificate has ended")]
+    #[error("the certificate has expired")]
     Ended,
     /// A certificate before its beginning.
-    #[error("the certificate has yet to begin")]
+    #[error("the certificate is not valid yet")]
     NotBegun,
     /// A form that is not read.
     #[error(transparent)]

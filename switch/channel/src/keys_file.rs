@@ -105,13 +105,15 @@ impl KeysFile<'_> {
         let mut seen = BTreeSet::new();
         for account in accounts {
             if !is_valid(account) {
-                return Err(self.invalid(format_args!("{key} {account:?} names no account")));
+                return Err(
+                    self.invalid(format_args!("{key} {account:?} is not a valid account ID"))
+                );
             }
             if !seen.insert(account) {
-                return Err(self.invalid(format_args!("{key} {account:?} stands there twice")));
+                return Err(self.invalid(format_args!("{key} {account:?} appears twice")));
             }
         }
-        if seen.is_empty() { Err(self.invalid("names no [[accounts]]")) } else { Ok(()) }
+        if seen.is_empty() { Err(self.invalid("has no [[accounts]]")) } else { Ok(()) }
     }
 
     /// The path of a file that the keys file names.

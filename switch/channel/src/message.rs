@@ -101,10 +101,10 @@ impl<'a> HttpMessage<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsent {
     /// This site has no keys of the payment's account.
-    #[error("no keys of this account")]
+    #[error("no keys are configured for this account")]
     NoKeys,
     /// The product does not support the request.
-    #[error("the service cannot take it: {0}")]
+    #[error("cannot send the request to the provider: {0}")]
     Unfit(&'static str),
 }
 
@@ -118,16 +118,16 @@ pub enum Unverified {
     #[error("it is signed by an unknown key")]
     UnknownKey,
     /// The signature is invalid.
-    #[error("its signature does not fit")]
+    #[error("its signature is invalid")]
     Forged,
     /// The signature is valid, but its timestamp is too far from the host's time.
-    #[error("its time differs from this host's by five minutes or more")]
+    #[error("its timestamp differs from this host's clock by five minutes or more")]
     Clock,
     /// Verified, but the account's symmetric key does not decrypt it.
     #[error("the account's symmetric key does not decrypt it")]
     Undecryptable,
     /// Verified, but the content is not in a known format.
-    #[error("it cannot be read")]
+    #[error("it cannot be parsed")]
     Unreadable,
 }
 

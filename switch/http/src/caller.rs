@@ -100,7 +100,7 @@ impl Callers {
             None => by_certificate(&known, peer)?,
         };
         if !caller.merchants.cover(mch_id) {
-            let detail = format!("{} may not speak for this merchant", caller.name);
+            let detail = format!("{} is not authorised for this merchant", caller.name);
             return Err(Problem::of(Code::GatewayNotAllowed).because(detail));
         }
         let signer = Signer::certificate().for_caller(address);
@@ -126,7 +126,7 @@ fn bearer(header: &[u8]) -> Option<&str> {
 }
 
 fn unknown_token() -> Problem {
-    Problem::from(UNAUTHORISED).because("the token is not known here")
+    Problem::from(UNAUTHORISED).because("unknown API token")
 }
 
 fn by_certificate<'a>(
@@ -141,7 +141,7 @@ fn by_certificate<'a>(
     let known = callers.iter().find(|known| known.name == identity.name);
     known
         .filter(|_| identity.role == Role::Gateway)
-        .ok_or_else(|| refused("the certificate is that of no caller known here"))
+        .ok_or_else(|| refused("the client certificate does not belong to a configured client"))
 }
 
 fn hash(token: &str) -> TokenHash {

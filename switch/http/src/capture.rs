@@ -13,7 +13,7 @@ request! {
     struct CaptureRequest {
         /// Minor units of the currency; at most the authorised amount.
         amount: Amount,
-        /// The payment's.
+        /// The payment's currency.
         currency: Currency,
     }
 }

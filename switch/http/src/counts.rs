@@ -105,7 +105,7 @@ impl Counts {
         // Writing to a String cannot fail.
         let _ = writeln!(
             text,
-            "# HELP payswitch_http_requests_total Requests answered, by status.\n\
+            "# HELP payswitch_http_requests_total Completed requests, by HTTP status.\n\
              # TYPE payswitch_http_requests_total counter"
         );
         for (status, count) in (100..).zip(&self.answered) {
@@ -117,7 +117,8 @@ impl Counts {
             }
         }
         let name = "payswitch_http_latency_seconds";
-        let help = "Time from a request's head to its response's, including the provider's time.";
+        let help = "Time from the request's headers to the response's headers, including the \
+            provider's time.";
         let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} histogram");
         for (class, latencies) in CLASSES.iter().zip(&self.latencies) {
             latencies.render(name, class, &mut text);
@@ -125,11 +126,11 @@ impl Counts {
         let took: f64 = self.latencies.iter().map(Latencies::sum_s).sum();
         let _ = writeln!(
             text,
-            "# HELP payswitch_http_request_seconds Time from a request's head to its answer.\n\
+            "# HELP payswitch_http_request_seconds Time from request headers to response.\n\
              # TYPE payswitch_http_request_seconds summary\n\
              payswitch_http_request_seconds_sum {took}\n\
              payswitch_http_request_seconds_count {all}\n\
-             # HELP payswitch_http_in_flight Requests without an answer.\n\
+             # HELP payswitch_http_in_flight Requests in progress.\n\
              # TYPE payswitch_http_in_flight gauge\n\
              payswitch_http_in_flight {}",
             self.under_way.load(Ordering::Relaxed)

@@ -61,7 +61,7 @@ impl Read for Currency {
             Json::Text(text) => text.as_bytes().try_into().ok().and_then(Self::new),
             _ => None,
         };
-        code.ok_or("expected three capital letters of ISO 4217, such as CNY".into())
+        code.ok_or("expected an ISO 4217 code in capitals, such as CNY".into())
     }
 }
 
@@ -151,7 +151,7 @@ impl Schema for ClientIp {
 
 impl Read for ClientIp {
     fn read(value: Json) -> Result<Self, Refused> {
-        let Json::Text(text) = &value else { return expected(&value, "an IP address as text") };
+        let Json::Text(text) = &value else { return expected(&value, "an IP address as a string") };
         if let Some(bytes) = hex::decode(text).and_then(|bytes| bytes.try_into().ok()) {
             return Ok(Self(bytes));
         }
@@ -182,7 +182,7 @@ impl<const MAX: usize> Read for Signable<MAX> {
                 Err(format!("expected up to {MAX} printable ASCII characters without & and =")
                     .into())
             }
-            other => expected(&other, "a text"),
+            other => expected(&other, "a string"),
         }
     }
 }
@@ -195,7 +195,9 @@ impl Notify {
     pub(super) fn warning(&self) -> Option<&'static str> {
         let is = |word: &&str| self.0.trim().eq_ignore_ascii_case(word);
         if ["false", "no", "off", "0", "null", "none"].iter().any(is) {
-            return Some("notify: any text requests webhooks; send false without quotes for none");
+            return Some(
+                "notify: any string enables webhooks; send false without quotes to disable them",
+            );
         }
         self.0
             .contains("://")
@@ -216,7 +218,7 @@ impl Read for Notify {
         match value {
             Json::Bool(wanted) => Ok(Self(if wanted { "yes" } else { "" }.to_owned())),
             Json::Text(_) => NotifyText::read(value).map(|text| Self(text.0)),
-            other => expected(&other, "true, false or a text"),
+            other => expected(&other, "true, false or a string"),
         }
     }
 }
@@ -227,13 +229,13 @@ pub(super) struct Free<const MAX: usize>(pub(super) String);
 impl<const MAX: usize> Schema for Free<MAX> {
     fn schema() -> Value {
         // JSON Schema counts characters, and has no keyword for bytes.
-        json!({ "type": "string", "maxLength": MAX, "description": format!("Any text of {}.", limit(MAX)) })
+        json!({ "type": "string", "maxLength": MAX, "description": format!("A string of {}.", limit(MAX)) })
     }
 }
 
 impl<const MAX: usize> Read for Free<MAX> {
     fn read(value: Json) -> Result<Self, Refused> {
-        let Json::Text(text) = &value else { return expected(&value, "a text") };
+        let Json::Text(text) = &value else { return expected(&value, "a string") };
         let too_long = || format!("is too long; allowed: {}", limit(MAX)).into();
         text::encode(text, MAX).map(Self).ok_or_else(too_long)
     }
@@ -263,7 +265,7 @@ impl Tags {
             Some(_) => {}
             None => pairs.push(("subject", &*subject)),
         }
-        Self::from_texts(&pairs).ok_or("counts as a tag, and there are too many")
+        Self::from_texts(&pairs).ok_or("counts as a tag, and the request has too many tags")
     }
 
     fn from_texts(pairs: &[(&str, &str)]) -> Option<Self> {
@@ -297,12 +299,12 @@ impl Read for Tags {
         let fields = match value {
             Json::Object(fields) => fields,
             Json::EmptyList => Vec::new(),
-            other => return expected(&other, "an object of texts"),
+            other => return expected(&other, "an object with string values"),
         };
         let mut pairs = Vec::with_capacity(fields.len());
         for (name, value) in fields {
             let Json::Text(value) = value else {
-                return Err(format!("{name:?} is {}; expected a text", value.kind()).into());
+                return Err(format!("{name:?} is {}; expected a string", value.kind()).into());
             };
             if name.is_empty() || text::encode(&name, TAG_NAME_MAX).is_none() {
                 return Err(format!(
@@ -320,11 +322,12 @@ impl Read for Tags {
         }
         pairs.sort_unstable();
         if pairs.windows(2).any(|two| two[0].0 == two[1].0) {
-            return Err("a name stands there more than once".into());
+            return Err("a tag name appears more than once".into());
         }
         let pairs: Vec<_> = pairs.iter().map(|(name, value)| (&**name, &**value)).collect();
-        Self::from_texts(&pairs)
-            .ok_or_else(|| format!("has {} names; at most {TAGS_MAX}", pairs.len()).into())
+        Self::from_texts(&pairs).ok_or_else(|| {
+            format!("has {} tags; at most {TAGS_MAX} are allowed", pairs.len()).into()
+        })
     }
 
     fn absent() -> Option<Self> {

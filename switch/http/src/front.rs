@@ -102,10 +102,14 @@ impl Front {
             let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
         };
         for (name, help, value) in [
-            ("sites_up", "Sites that the front is connected to.", self.way.sites_up()),
-            ("held", "Requests that are held until their state is final.", self.held.count()),
-            ("connections", "Open connections of callers.", self.slots.taken()),
-            ("connections_max", "The limit on connections of callers.", self.slots.all),
+            ("sites_up", "Sites that the HTTP API server is connected to.", self.way.sites_up()),
+            (
+                "held",
+                "Long-polling requests that are waiting for a final state.",
+                self.held.count(),
+            ),
+            ("connections", "Open client connections.", self.slots.taken()),
+            ("connections_max", "The limit on client connections.", self.slots.all),
         ] {
             sample(name, "gauge", help, value as u64);
         }
@@ -119,7 +123,7 @@ impl Front {
             sample("checkout_limited_total", "counter", help, limited);
         }
         let name = "payswitch_http_certificate_end_timestamp_seconds";
-        let _ = write!(text, "# HELP {name} When a certificate ends.\n# TYPE {name} gauge\n");
+        let _ = write!(text, "# HELP {name} Certificate expiry time.\n# TYPE {name} gauge\n");
         for of in &*self.certificates.lock().unwrap_or_else(PoisonError::into_inner) {
             if let Some(ends) = of.ends {
                 let _ = writeln!(text, "{name}{{shown_to=\"{}\"}} {ends}", of.audience);

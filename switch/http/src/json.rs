@@ -79,7 +79,7 @@ impl Json {
     /// The name of the value's type, for error messages.
     pub(super) fn kind(&self) -> &'static str {
         match self {
-            Self::Text(_) => "a text",
+            Self::Text(_) => "a string",
             Self::Whole(_) => "a number",
             Self::Object(_) => "an object",
             Self::Bool(_) => "true or false",
@@ -211,7 +211,7 @@ impl<'a> Fields<'a> {
         let (first, second) = (found.next(), found.next());
         drop(found);
         if second.is_some() {
-            return Err(refused("stands in the body more than once".into()));
+            return Err(refused("appears in the body more than once".into()));
         }
         match first {
             None | Some((_, Json::Null)) => T::absent().ok_or_else(|| refused("is missing".into())),
@@ -226,7 +226,7 @@ impl<'a> Fields<'a> {
             Some((name, _)) => {
                 let known = if known.is_empty() { "none".into() } else { known.join(", ") };
                 Err(Problem::of(Code::InvalidField)
-                    .field(name, &format!("no such field here; known: {known}")))
+                    .field(name, &format!("unknown field; allowed: {known}")))
             }
         }
     }

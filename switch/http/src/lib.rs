@@ -108,10 +108,10 @@ pub enum HttpError {
         source: std::io::Error,
     },
     /// The settings towards the sites cannot be used.
-    #[error("towards the sites: {0}")]
+    #[error("cannot set up connections to the sites: {0}")]
     Client(#[from] ConnectError),
     /// The system gives no thread or runtime.
-    #[error("cannot start the HTTP front: {0}")]
+    #[error("cannot start the HTTP API server: {0}")]
     System(#[from] std::io::Error),
 }
 
@@ -273,7 +273,7 @@ impl HttpServer {
         self.front.callers.replace(parties.tokens);
         // After the client, so that the new subscription is made on the new one.
         self.front.webhooks.replace(parties.webhooks);
-        info!("reload: the tokens and webhooks read now are in use");
+        info!("reload: tokens and webhooks updated");
     }
 
     /// Payments and reports go to the sites of this configuration from now on.
@@ -351,7 +351,7 @@ pub fn run(config: HttpConfig, mut signals: Signals) -> Result<(), HttpError> {
     runtime.block_on(async {
         let tls = FrontTls::read(&config)?;
         for refused in tls.certificates().filter(|certificate| certificate.unfit.is_some()) {
-            error!("shut: {refused}; replace it and send SIGHUP");
+            error!("unusable certificate: {refused}; replace it and send SIGHUP");
         }
         let server = HttpServer::start(config, tls, || true)?;
         signals.serve();
@@ -375,10 +375,11 @@ fn reload(server: &HttpServer) {
     match read_again(server) {
         Ok((tls, parties)) => {
             server.replace(tls, parties);
-            info!("reload: new connections use the certificates and keys read now");
+            info!("reload: new connections use the reloaded certificates and keys");
         }
         Err(error) => warn!(
-            "reload refused: {error}; the certificates and keys in use stay, and the tokens and webhooks"
+            "reload rejected: {error}; keeping the current certificates and keys, tokens and \
+             webhooks"
         ),
     }
 }

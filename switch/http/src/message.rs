@@ -39,14 +39,14 @@ impl From<&WithParts<Event>> for FullEvent {
 }
 
 object! {
-    /// An outcome. `webhook-id` is the same whenever it is sent.
+    /// A webhook event. Its `webhook-id` is the same in every delivery.
     #[derive(Serialize)]
     struct Message {
         /// What happened.
         r#type: What,
-        /// When, ISO 8601.
+        /// The time of the event, in ISO 8601.
         timestamp: String,
-        /// To what.
+        /// The payment or refund that the event is about.
         data: Outcome,
     }
 }
@@ -59,25 +59,25 @@ object! {
         sequence: u32,
         /// The merchant.
         mch_id: String,
-        /// The merchant's number of the payment.
+        /// The merchant's order ID.
         out_trade_no: String,
-        /// The switch's number of the payment, 18 digits.
+        /// The transaction ID that payswitch assigned, 18 digits.
         transaction_id: String,
-        /// Of the payment.
+        /// The state of the payment.
         state: Named<OrderState>,
-        /// Why it is so.
+        /// The reason for the state.
         reason: Named<Reason>,
-        /// Of the payment or refund, minor units.
+        /// The amount of the payment or refund, in minor units.
         amount: i64,
-        /// ISO 4217.
+        /// The ISO 4217 currency code.
         currency: String,
         /// The provider's ID of the payment or refund, or its response code after a failure.
         #[serde(skip_serializing_if = "Option::is_none")]
         channel_ref: Option<String>,
-        /// The merchant's number of the refund.
+        /// The merchant's refund ID.
         #[serde(skip_serializing_if = "Option::is_none")]
         out_refund_no: Option<String>,
-        /// Of the refund.
+        /// The state of the refund.
         #[serde(skip_serializing_if = "Option::is_none")]
         refund_state: Option<Named<RefundState>>,
         /// Only for an external refund: `PROVIDER`, `CHARGEBACK` or `LOST`.

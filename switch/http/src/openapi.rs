@@ -17,14 +17,14 @@ use protocol::id::ShortText;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
-const ABOUT: &str = "Payments, refunds and their outcomes. The merchant's number is the \
-     idempotency key: send a request again until it is answered, with the same number and \
-     the same content. Responses can gain fields and enumerated values.";
+const ABOUT: &str = "Payments, refunds and their outcomes. Your order ID or refund ID is the \
+    idempotency key: retry with the same ID and parameters until you get a response. Responses \
+    can gain fields and enumerated values.";
 
 /// The groups of operations. Generators make a class of each.
 const TAGS: [(&str, &str); 7] = [
-    ("Payments", "Take, query and cancel payments."),
-    ("Refunds", "Return all or part of a payment."),
+    ("Payments", "Create, query and cancel payments."),
+    ("Refunds", "Refund all or part of a payment."),
     ("Shares", "Split a payment among receivers."),
     ("Links", "Let the payer pay on a hosted page."),
     ("Shops", "Manage collection codes and stores."),
@@ -46,18 +46,18 @@ struct Operation {
 
 #[rustfmt::skip]
 const OPERATIONS: &[Operation] = &[
-    Operation { path: PAYMENT, method: "put", id: "pay", about: "Pay. Sent again, it tells what became of the payment.", body: Some("PayRequest"), answer: "Payment" },
-    Operation { path: PAYMENT, method: "get", id: "query", about: "The payment as it stands. With `Prefer: wait`, once it is final.", body: None, answer: "Payment" },
-    Operation { path: CAPTURE, method: "post", id: "capture", about: "Take all or part of an authorised amount, once. A retry reports the outcome.", body: Some("CaptureRequest"), answer: "Payment" },
+    Operation { path: PAYMENT, method: "put", id: "pay", about: "Create a payment. A retry returns its current state.", body: Some("PayRequest"), answer: "Payment" },
+    Operation { path: PAYMENT, method: "get", id: "query", about: "Get a payment. With `Prefer: wait`, wait for its final state.", body: None, answer: "Payment" },
+    Operation { path: CAPTURE, method: "post", id: "capture", about: "Capture all or part of an authorised amount, once. A retry reports the outcome.", body: Some("CaptureRequest"), answer: "Payment" },
     Operation { path: CLOSE, method: "post", id: "close", about: "Cancel a payment that is not paid.", body: None, answer: "Payment" },
-    Operation { path: REVERSE, method: "post", id: "reverse", about: "Cancel a payment, or give all of it back when it was just paid.", body: None, answer: "Payment" },
-    Operation { path: REFUND, method: "put", id: "refund", about: "Give money back. Sent again, it tells what became of the refund.", body: Some("RefundRequest"), answer: "Refund" },
-    Operation { path: REFUND, method: "get", id: "queryRefund", about: "The refund as it stands. With `Prefer: wait`, once it is final.", body: None, answer: "Refund" },
+    Operation { path: REVERSE, method: "post", id: "reverse", about: "Cancel a payment, or refund it in full if it was just paid.", body: None, answer: "Payment" },
+    Operation { path: REFUND, method: "put", id: "refund", about: "Create a refund. A retry returns its current state.", body: Some("RefundRequest"), answer: "Refund" },
+    Operation { path: REFUND, method: "get", id: "queryRefund", about: "Get a refund. With `Prefer: wait`, wait for its final state.", body: None, answer: "Refund" },
     Operation { path: SHARE, method: "put", id: "share", about: "Pay a part of a frozen payment to a receiver, or unfreeze the rest. A retry reports the outcome.", body: Some("ShareRequest"), answer: "Share" },
-    Operation { path: SHARE, method: "get", id: "queryShare", about: "The state of a share. With `Prefer: wait`, once it is final.", body: None, answer: "Share" },
+    Operation { path: SHARE, method: "get", id: "queryShare", about: "Get a share. With `Prefer: wait`, wait for its final state.", body: None, answer: "Share" },
     Operation { path: LINK, method: "put", id: "putLink", about: "Create a payment link. A retry returns the same link.", body: Some("PutLinkRequest"), answer: "NewLink" },
     Operation { path: LINK, method: "get", id: "getLink", about: "The link's terms, whether it is paid, and by which payment.", body: None, answer: "PaymentLink" },
-    Operation { path: LINK_CLOSE, method: "post", id: "cancelLink", about: "Cancel a link for good, unless it is paid. Money that arrives later is refunded.", body: None, answer: "PaymentLink" },
+    Operation { path: LINK_CLOSE, method: "post", id: "cancelLink", about: "Cancel a link permanently, unless it is paid. Money that arrives later is refunded.", body: None, answer: "PaymentLink" },
     Operation { path: CHECKOUT, method: "put", id: "createLink", about: "Create a payment link without recording it. Use /v1/links instead.", body: Some("LinkRequest"), answer: "NewLink" },
     Operation { path: CHECKOUT, method: "get", id: "queryLink", about: "Whether the link is paid, and by which payment.", body: None, answer: "LinkStatus" },
     Operation { path: CHECKOUT_CLOSE, method: "post", id: "closeLink", about: "Cancel a link unless it is paid. Money that arrives later is refunded.", body: Some("CloseLinkRequest"), answer: "LinkStatus" },
@@ -136,7 +136,7 @@ pub(super) fn document() -> Value {
 
 fn webhook() -> Value {
     let headers = [
-        ("webhook-id", "The same in every delivery of an event."),
+        ("webhook-id", "The event's ID, which is the same in every delivery."),
         ("webhook-timestamp", "When this delivery was signed, Unix seconds."),
         ("webhook-signature", "One or more signatures, separated by spaces."),
     ];
@@ -150,13 +150,13 @@ fn webhook() -> Value {
         "operationId": "outcome",
         // In generated code, a webhook overwrites the operations that share its tag.
         "tags": ["Webhooks"],
-        "summary": "A payment or refund has its outcome. Signed as Standard Webhooks says.",
+        "summary": "A payment or refund reached a final state. The signature follows Standard Webhooks.",
         "security": [],
         "parameters": parameters,
         "requestBody": content("application/json", "Message"),
         "responses": {
-            "2XX": { "description": "Taken. After anything else it comes again." },
-            "429": { "description": "Not taken. No message comes until `Retry-After`, then one at a time at first." },
+            "2XX": { "description": "Acknowledges the event. After any other response, delivery is retried." },
+            "429": { "description": "Pauses delivery until `Retry-After`. It then resumes, one event at a time at first." },
         },
     })
 }
@@ -165,8 +165,9 @@ fn response_headers() -> Value {
     json!({
         "X-Request-Id": {
             "schema": { "type": "string" },
-            "description": "The request's own if it has 1 to 128 visible ASCII characters, or else \
-                a new one. Logged rejections carry it, and the trace ID of `traceparent`.",
+            "description": "Echoes the request's ID if it has 1 to 128 visible ASCII characters; \
+             otherwise a new ID. Errors are logged with it and with the trace ID from \
+             `traceparent`.",
         },
         "Retry-After": {
             "schema": { "type": "integer" },
@@ -214,8 +215,8 @@ impl Operation {
             answer
         };
         let mut responses = Map::new();
-        responses.insert("200".to_owned(), answer("Its state is final."));
-        let asked_again = "Its state is not final: GET it after `Retry-After`.";
+        responses.insert("200".to_owned(), answer("The state is final."));
+        let asked_again = "The state is not final yet. Poll with GET after `Retry-After`.";
         responses.insert("202".to_owned(), answer(asked_again));
         if matches!(self.path, LINK | CHECKOUT) {
             responses = Map::from_iter([("200".to_owned(), answer("The link."))]);
@@ -236,7 +237,7 @@ impl Operation {
         if self.id == "query" {
             described["parameters"] = json!([{
                 "name": "refresh", "in": "query", "schema": { "type": "boolean" },
-                "description": "Whether the payment service is asked too.",
+                "description": "Whether to also query the provider.",
             }]);
         }
         described
@@ -279,8 +280,8 @@ fn prefer() -> Value {
     json!({
         "name": "Prefer", "in": "header", "schema": { "type": "string" }, "example": "wait=2",
         "description": "How many seconds to wait for a final state: at most 30 for a GET, and for \
-            other methods at most the sites' bound, 2 by default. `wait-for-offer=10` makes a \
-            payment's PUT or GET wait, for at most 30 seconds, until the payer must act.",
+         other methods at most the configured limit, 2 by default. `wait-for-offer=10` makes a \
+         payment's PUT or GET wait, for at most 30 seconds, until the payer must act.",
     })
 }
 

@@ -82,37 +82,41 @@ impl Kind {
 }
 
 pub(super) const UNAUTHORISED: Kind =
-    Kind::own("UNAUTHORISED", 401, Again::Never, "a token of this deployment is needed");
+    Kind::own("UNAUTHORISED", 401, Again::Never, "a valid API token is required");
 pub(super) const OUTCOME_UNKNOWN: Kind = Kind {
     money: Money::Possibly,
-    ..Kind::own("OUTCOME_UNKNOWN", 504, Again::Same, "no answer before the deadline")
+    ..Kind::own("OUTCOME_UNKNOWN", 504, Again::Same, "no response before the deadline")
 };
 pub(super) const NO_ANSWER: Kind =
-    Kind::own("NO_ANSWER", 504, Again::Same, "no answer before the deadline");
+    Kind::own("NO_ANSWER", 504, Again::Same, "no response before the deadline");
 pub(super) const NO_SITE: Kind =
     Kind::own("NO_SITE", 503, Again::Same, "no site could be reached, and nothing was sent");
 pub(super) const NO_SUCH_PATH: Kind =
     Kind::own("NO_SUCH_PATH", 404, Again::Never, "there is no such path");
 pub(super) const METHOD_NOT_ALLOWED: Kind =
-    Kind::own("METHOD_NOT_ALLOWED", 405, Again::Never, "the path does not take this method");
+    Kind::own("METHOD_NOT_ALLOWED", 405, Again::Never, "this method is not allowed for this path");
 pub(super) const REQUEST_TIMEOUT: Kind =
-    Kind::own("REQUEST_TIMEOUT", 408, Again::Same, "the body did not come in time");
+    Kind::own("REQUEST_TIMEOUT", 408, Again::Same, "timed out reading the request body");
 pub(super) const BODY_TOO_LARGE: Kind =
-    Kind::own("BODY_TOO_LARGE", 413, Again::Never, "the body is above 16 KiB");
+    Kind::own("BODY_TOO_LARGE", 413, Again::Never, "the body exceeds 16 KiB");
 pub(super) const UNSUPPORTED_ENCODING: Kind =
     Kind::own("UNSUPPORTED_ENCODING", 415, Again::Never, "the body must not be compressed");
 pub(super) const HEAD_TOO_LARGE: Kind =
-    Kind::own("HEAD_TOO_LARGE", 431, Again::Never, "path and headers are above 16 KiB");
+    Kind::own("HEAD_TOO_LARGE", 431, Again::Never, "the path and headers exceed 16 KiB");
 pub(super) const NOT_FOUND: Kind =
-    Kind::own("NOT_FOUND", 404, Again::Never, "there is no such code or store");
+    Kind::own("NOT_FOUND", 404, Again::Never, "there is no such collection code or store");
 pub(super) const NOT_POSSIBLE: Kind =
     Kind::own("NOT_POSSIBLE", 409, Again::Never, "a limit or the current state prevents this");
-pub(super) const NO_BOOKS: Kind =
-    Kind::own("NO_BOOKS", 404, Again::Never, "no site of this front keeps books");
+pub(super) const NO_BOOKS: Kind = Kind::own(
+    "NO_BOOKS",
+    404,
+    Again::Never,
+    "reports are not enabled: no site with books is configured for this server",
+);
 pub(super) const NOT_IN_BOOKS: Kind =
-    Kind::own("NOT_IN_BOOKS", 404, Again::Never, "the books no longer keep this line");
+    Kind::own("NOT_IN_BOOKS", 404, Again::Never, "this record is no longer stored in the books");
 pub(super) const BOOKS_UNAVAILABLE: Kind =
-    Kind::own("BOOKS_UNAVAILABLE", 503, Again::Same, "no site's books can answer at present");
+    Kind::own("BOOKS_UNAVAILABLE", 503, Again::Same, "reports are temporarily unavailable");
 pub(super) const OLD_HTTP: Kind =
     Kind::own("OLD_HTTP", 400, Again::Never, "an export needs HTTP/1.1");
 
@@ -140,28 +144,34 @@ pub(super) const OWN: [Kind; 16] = [
 fn judged(code: Code) -> (u16, Again, &'static str) {
     use Again::{AskFirst, Never, Same, SignedAnew};
     match code {
-        Code::Ok => (500, AskFirst, "an answer without a state"),
-        Code::MalformedFrame => (400, Never, "the header is not a frame of the protocol"),
+        Code::Ok => (500, AskFirst, "internal error: the site's response has no state"),
+        Code::MalformedFrame => (400, Never, "invalid protocol frame header"),
         Code::FrameTooLarge => (400, Never, "the request is too long"),
-        Code::UnknownKind => (400, Never, "the sites do not know this kind of request"),
-        Code::MalformedBody => (400, Never, "the body cannot be read"),
-        Code::InvalidField => (400, Never, "a field's value is not allowed"),
-        Code::InvalidAmount => (400, Never, "the amount is not allowed"),
+        Code::UnknownKind => (400, Never, "the sites do not support this request type"),
+        Code::MalformedBody => (400, Never, "the request body is malformed"),
+        Code::InvalidField => (400, Never, "a field has an invalid value"),
+        Code::InvalidAmount => (400, Never, "the amount is invalid"),
         Code::UnknownMerchant => (403, Never, "there is no such merchant"),
-        Code::UnknownKey => (401, SignedAnew, "the merchant has no live key of this id"),
+        Code::UnknownKey => (401, SignedAnew, "the merchant has no active key with this ID"),
         Code::BadSignature => (401, SignedAnew, "the signature does not match the request"),
-        Code::StaleTimestamp => (401, SignedAnew, "the signature's timestamp is too far off"),
-        Code::GatewayNotAllowed => (403, Never, "the caller may not speak for this merchant"),
-        Code::AddressNotAllowed => (403, Never, "the merchant does not allow this address"),
-        Code::MerchantNotActive => (403, Never, "the merchant may not do this at present"),
+        Code::StaleTimestamp => {
+            (401, SignedAnew, "the signature's timestamp is too far from the server's time")
+        }
+        Code::GatewayNotAllowed => (403, Never, "the client is not authorised for this merchant"),
+        Code::AddressNotAllowed => {
+            (403, Never, "this IP address is not on the merchant's allowlist")
+        }
+        Code::MerchantNotActive => {
+            (403, Never, "the merchant's status does not allow this operation")
+        }
         Code::Expired => (422, Never, "time_expire has passed, or leaves no time to pay"),
-        Code::IdempotencyConflict => (409, Never, "the number is used, with other content"),
+        Code::IdempotencyConflict => (409, Never, "ID already used with different parameters"),
         Code::OrderNotFound => (404, Never, "there is no such payment"),
         Code::OrderNotFinal => (409, Same, "the payment has no final outcome yet"),
         Code::NotPaid => {
             (409, Never, "the payment is not paid: there is nothing to refund or capture")
         }
-        Code::OrderPaid => (409, Never, "the payment is paid: refund it"),
+        Code::OrderPaid => (409, Never, "the payment is already paid: refund it instead"),
         Code::OrderCancelling => (409, Never, "the payment is being reversed"),
         Code::HasRefund => (409, Never, "the payment has refunds or shares: refund the rest"),
         Code::RefundExceedsPaid => (422, Never, "the refunds would exceed the payment"),
@@ -170,28 +180,32 @@ fn judged(code: Code) -> (u16, Again, &'static str) {
             (422, Never, "it is too late to capture, refund or reverse the payment")
         }
         Code::RefundNotFound => (404, Never, "there is no such refund"),
-        Code::NoRoute => (422, Never, "no channel takes this method, currency and amount"),
+        Code::NoRoute => (422, Never, "no channel accepts this method, currency and amount"),
         Code::SecondSignatureRequired => (422, Never, "the amount needs a second signature"),
-        Code::CurrencyMismatch => (422, Never, "the currency is not the payment's"),
+        Code::CurrencyMismatch => (422, Never, "the currency differs from the payment's"),
         Code::RiskRejected => (422, Never, "the risk rules reject the payment"),
-        Code::RateLimited => (429, Same, "the merchant's rate is used up"),
+        Code::RateLimited => (429, Same, "the merchant's rate limit is exceeded"),
         Code::DailyCapExceeded => (429, Same, "the merchant's daily cap would be exceeded"),
-        Code::SingleLimitExceeded => (422, Never, "the amount is above the merchant's limit"),
+        Code::SingleLimitExceeded => {
+            (422, Never, "the amount exceeds the merchant's limit per payment")
+        }
         Code::Overloaded => (503, Same, "the sites are overloaded"),
-        Code::TooManyInFlight => (503, Same, "too many requests are under way"),
-        Code::ChannelUnavailable => (503, Same, "no payment service can be reached"),
-        Code::StorageFull => (503, Same, "the sites take no new payments: a disk is full"),
-        Code::CapacityReached => (503, Same, "the sites take no new payments: they are full"),
+        Code::TooManyInFlight => (503, Same, "too many requests are in progress"),
+        Code::ChannelUnavailable => (503, Same, "no provider is available"),
+        Code::StorageFull => (503, Same, "new payments are rejected because a disk is full"),
+        Code::CapacityReached => (503, Same, "too many open payments"),
         Code::Draining => (503, Same, "the server is stopping"),
-        Code::DeadlineUnreachable => (503, Same, "there is not enough time left"),
-        Code::NotLeader => (503, Same, "the merchant's site cannot be reached"),
-        Code::NoLeader => (503, Same, "no site serves the merchant at present"),
-        Code::Internal => (500, AskFirst, "a defect of the switch"),
+        Code::DeadlineUnreachable => {
+            (503, Same, "the request cannot be completed before its deadline")
+        }
+        Code::NotLeader => (503, Same, "the site that serves this merchant is unreachable"),
+        Code::NoLeader => (503, Same, "no site is currently serving this merchant"),
+        Code::Internal => (500, AskFirst, "internal error"),
     }
 }
 
 object! {
-    /// Why a request was not carried out (RFC 9457).
+    /// An error response (RFC 9457).
     #[derive(Clone, Serialize)]
     struct Problem {
         /// `urn:payswitch:code:` and the code.
@@ -200,24 +214,24 @@ object! {
         title: &'static str,
         /// The HTTP status.
         status: u16,
-        /// To branch on.
+        /// The machine-readable error code.
         code: &'static str,
-        /// Whether this request may have moved money. An earlier one with the same number
-        /// has an outcome of its own, which a GET tells.
+        /// Whether this request may have moved money. It says nothing about earlier requests with
+        /// the same ID: use GET for their outcome.
         money: Money,
-        /// What to do: send the same request again, sign the same content anew, nothing of
-        /// the kind, or GET first.
+        /// How to retry. `same`: send the same request. `signed anew`: sign it again first.
+        /// `never`: do not retry. `ask first`: GET the outcome first.
         again: Again,
-        /// More about this case, for people.
+        /// Human-readable details. The wording may change.
         #[serde(skip_serializing_if = "Option::is_none")]
         detail: Option<Box<str>>,
-        /// Name of the field at fault.
+        /// The name of the invalid field.
         #[serde(skip_serializing_if = "Option::is_none")]
         field: Option<Box<str>>,
-        /// When to come back, milliseconds; `Retry-After` has it in seconds.
+        /// Milliseconds to wait before a retry; `Retry-After` has it in seconds.
         #[serde(skip_serializing_if = "Option::is_none")]
         retry_after_ms: Option<u64>,
-        /// The payment as it stands, where the refusal is about one.
+        /// The current state of the payment, if the error concerns one.
         #[serde(skip_serializing_if = "Option::is_none")]
         payment: Option<Box<Payment>>,
         /// After `IDEMPOTENCY_CONFLICT`, the payment that has this order ID, without its offer.
@@ -231,21 +245,20 @@ object! {
 fn advice(code: Code) -> Option<&'static str> {
     match code {
         Code::OrderNotFound | Code::RefundNotFound => {
-            Some("if its PUT was not answered, send that PUT again")
+            Some("if your PUT got no response, retry that PUT")
         }
-        Code::IdempotencyConflict => Some("GET tells what stands under the number"),
-        Code::SecondSignatureRequired => {
-            Some("a token is not enough for this amount: two keys of the merchant sign it")
-        }
-        Code::NoRoute => Some(
-            "the operator has named no account of the merchant at the payment service, or no \
-             route takes this method, currency and amount, or the payer's code is another \
-             wallet's; `payswitch admin route` tells which. A manual capture or profit sharing also \
-             needs a channel that enables it",
+        Code::IdempotencyConflict => Some("use GET to see what was created with this ID"),
+        Code::SecondSignatureRequired => Some(
+            "a token is not enough for this amount: sign the request with two of the \
+             merchant's keys",
         ),
-        Code::CapacityReached => {
-            Some("it passes when open payments end, or the operator raises it")
-        }
+        Code::NoRoute => Some(
+            "the merchant has no account at the provider, or no route accepts this method, \
+             currency and amount, or the payer's barcode belongs to another wallet; `payswitch \
+             admin route` shows which. A manual capture or profit sharing also needs a channel \
+             that enables it",
+        ),
+        Code::CapacityReached => Some("retry later, or ask the operator to raise the limit"),
         _ => None,
     }
 }
@@ -254,7 +267,7 @@ fn advice(code: Code) -> Option<&'static str> {
 const RETRY_AFTER_MS: u64 = 1_000;
 
 const UNKNOWN: &str =
-    "the outcome is unknown: send the same request again, or GET it; never use a new number";
+    "the outcome is unknown: retry the same request, or GET it; never use a new ID";
 
 impl From<Kind> for Problem {
     fn from(kind: Kind) -> Self {

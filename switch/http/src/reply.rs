@@ -18,23 +18,24 @@ use protocol::message::{
 use serde::Serialize;
 
 object! {
-    /// A payment as it stands.
+    /// The current state of a payment.
     #[derive(Clone, Serialize)]
     struct Payment {
-        /// `PAID`, `FAILED` and `CLOSED` are final. A payment that was reversed stays `PAID`:
-        /// `refunded` tells. `AUTHORISED` occurs only with `"capture":"manual"`.
+        /// `PAID`, `FAILED` and `CLOSED` are final. A reversed payment stays `PAID`; see
+        /// `refunded`. `AUTHORISED` occurs only with `"capture":"manual"`.
         state: PaymentState,
-        /// Why it is so.
+        /// The reason for the state.
         reason: Named<Reason>,
-        /// Whether the state stays for ever.
+        /// Whether the state can no longer change.
         r#final: bool,
-        /// Whether the same request came before, and this is what it led to.
+        /// Whether this request is a retry, so that the response describes the original.
         replayed: bool,
         /// The merchant.
         mch_id: String,
-        /// The merchant's number.
+        /// The merchant's order ID.
         out_trade_no: String,
-        /// The switch's number, 18 digits. Absent: the number was closed before its payment came.
+        /// The transaction ID that payswitch assigned, 18 digits. Absent if the order ID was closed
+        /// before any payment request arrived.
         #[serde(skip_serializing_if = "Option::is_none")]
         transaction_id: Option<String>,
         /// Minor units of the currency; 0 without a `transaction_id`. After a capture, the captured
@@ -43,19 +44,19 @@ object! {
         /// What the payer paid after discounts, minor units. Absent: unknown.
         #[serde(skip_serializing_if = "Option::is_none")]
         payer_amount: Option<i64>,
-        /// ISO 4217.
+        /// The ISO 4217 currency code.
         #[serde(skip_serializing_if = "Option::is_none")]
         currency: Option<String>,
-        /// Given back so far, minor units.
+        /// The amount refunded so far, in minor units.
         refunded: i64,
-        /// Reserved by refunds under way, minor units.
+        /// The amount reserved by refunds in progress, in minor units.
         refunding: i64,
-        /// What the payer must act on, while the state is `WAIT_PAYER` and the payment service
-        /// says it. Show it to nobody else: whoever has it can pay.
+        /// The QR code, URL or SDK parameters for the payer, if the state is `WAIT_PAYER` and the
+        /// provider has returned them. Show it only to the payer: whoever has it can pay.
         #[serde(skip_serializing_if = "Option::is_none")]
         offer: Option<ForPayer>,
-        /// How to go on when the offer has ended before the payment, for people. Programs see that
-        /// by the state `WAIT_PAYER` with the reason `EXPIRED`.
+        /// Human-readable advice when the offer expires before the payment does. In code, check for
+        /// the state `WAIT_PAYER` with the reason `EXPIRED`.
         #[serde(skip_serializing_if = "Option::is_none")]
         advice: Option<String>,
         /// When the state became final, Unix milliseconds.
@@ -81,14 +82,14 @@ object! {
     /// What the payer must act on.
     #[derive(Clone, Serialize)]
     struct ForPayer {
-        /// 1: text of a QR code. 2: an address to open on the payer's device. 3: JSON for the
-        /// wallet's SDK.
+        /// 1: text of a QR code. 2: a URL to open on the payer's device. 3: JSON for the wallet's
+        /// SDK.
         kind: u16,
         /// The name of `kind`.
         kind_name: Named<OfferKind>,
-        /// The text.
+        /// The content, as described by `kind`.
         data: String,
-        /// Until when it works, Unix milliseconds.
+        /// When the offer expires, in Unix milliseconds.
         until: u64,
         /// The wallet that the payer needs, such as `wechatpay` or `alipay`. Absent: the channel
         /// names none.
@@ -98,47 +99,48 @@ object! {
 }
 
 object! {
-    /// A refund as it stands.
+    /// The current state of a refund.
     #[derive(Serialize)]
     struct Refund {
         /// `SUCCESS` and `FAILED` are final.
         state: Named<RefundState>,
-        /// Why it is so.
+        /// The reason for the state.
         reason: Named<Reason>,
-        /// Whether the state stays for ever.
+        /// Whether the state can no longer change.
         r#final: bool,
-        /// Whether the same request came before, and this is what it led to.
+        /// Whether this request is a retry, so that the response describes the original.
         replayed: bool,
         /// The merchant.
         mch_id: String,
-        /// The merchant's number of the payment.
+        /// The merchant's order ID.
         out_trade_no: String,
-        /// The merchant's number of the refund.
+        /// The merchant's refund ID.
         out_refund_no: String,
-        /// The switch's number of the payment, 18 digits.
+        /// The transaction ID that payswitch assigned, 18 digits.
         #[serde(skip_serializing_if = "Option::is_none")]
         transaction_id: Option<String>,
-        /// Of this refund, minor units.
+        /// The amount of this refund, in minor units.
         amount: i64,
-        /// ISO 4217.
+        /// The ISO 4217 currency code.
         #[serde(skip_serializing_if = "Option::is_none")]
         currency: Option<String>,
-        /// Given back by all refunds of the payment, minor units.
+        /// The total refunded from the payment, in minor units.
         refunded: i64,
-        /// Reserved by refunds under way, minor units.
+        /// The amount reserved by refunds in progress, in minor units.
         refunding: i64,
         /// When the state became final, Unix milliseconds.
         #[serde(skip_serializing_if = "Option::is_none")]
         finished_at: Option<u64>,
-        /// The payment service's own number of the refund.
+        /// The provider's refund ID.
         #[serde(skip_serializing_if = "Option::is_none")]
         channel_ref: Option<String>,
     }
 }
 
-const DIFFERS: &str = "differs from the first request with this order ID; a retry must repeat it. GET shows the payment";
+const DIFFERS: &str = "differs from the first request with this order ID; a retry must use the \
+    same value. GET shows the payment";
 const OFFER_ENDED: &str =
-    "the offer has ended: for a new one, close this payment and pay under a new out_trade_no";
+    "the offer has expired: close this payment, then create another with a new out_trade_no";
 
 impl Payment {
     pub(super) fn new(
@@ -229,22 +231,22 @@ fn refused_by_the_switch(field: &str) -> &'static str {
     match field {
         "time_expire" => {
             "is further ahead than the switch allows (7 days at most), or than the channel keeps \
-             an authorisation; it is in milliseconds"
+             an authorisation; expected Unix milliseconds"
         }
         "payer_token" => {
-            "is missing, or has the form of a card number; expected a token of the payment service"
+            "is missing, or looks like a card number; expected a token from the provider"
         }
         "currency" => {
-            "is no currency with minor units in ISO 4217, or no payment service of the route takes it"
+            "is not an ISO 4217 currency with minor units, or no provider on the route supports it"
         }
-        "method" | "scene" => "is taken by no payment service of the route",
-        "client_ip" => "is missing; the payment service needs the payer's address for this payment",
+        "method" | "scene" => "is not supported by any provider on the route",
+        "client_ip" => "is missing; the provider needs the payer's IP address for this payment",
         "tags" => {
-            "`wallets` allows no wallet of the route, or `appid` is not listed for this way to pay; \
-             or a `to.` tag is unknown to its provider, has an invalid value or needs another tag; \
-             or a tag is too long for a switch below format level 6, where each byte that is not \
-             printable ASCII counts as three (`payswitch admin level raise`); or a card payment's \
-             tag contains a card number"
+            "`wallets` excludes every wallet on the route, or `appid` is not configured for this \
+             payment type; or a `to.` tag is unknown to its provider, has an invalid value or \
+             needs another tag; or a tag is too long for a switch below format level 6, where \
+             each byte that is not printable ASCII counts as three (`payswitch admin level \
+             raise`); or a card payment's tag contains a card number"
         }
         "capture" => "was not \"manual\" in this payment, so there is nothing to capture",
         "reason" => BAD_REASON,
@@ -253,9 +255,9 @@ fn refused_by_the_switch(field: &str) -> &'static str {
 }
 
 /// The front has checked the text's length, so the switch can only reject it for these causes.
-const BAD_REASON: &str = "is too long for the switch below format level 6, where each byte that is \
-     not printable ASCII counts as three; operators lift that with `payswitch admin level raise`; \
-     or it contains a card number";
+const BAD_REASON: &str = "contains a card number, or is too long for a switch below format level \
+    6, where each byte that is not printable ASCII counts as three (`payswitch admin level \
+    raise`)";
 
 /// Converts a site's reply about a refund into an HTTP response.
 pub(super) fn refund(

@@ -41,49 +41,49 @@ const BODY_MAX: usize = 16 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 
 request! {
-    /// A payment that is asked for. With the same number and the same content it is the same
-    /// payment, however often it is sent.
+    /// A payment request. Retries with the same order ID and parameters never create a second
+    /// payment.
     struct PayRequest {
-        /// Minor units of the currency: 1250 are 12.50 CNY.
+        /// The amount in minor units: 1250 is 12.50 CNY.
         amount: Amount,
-        /// ISO 4217.
+        /// The ISO 4217 currency code.
         currency: Currency,
         /// How the payer pays.
         method: Named<Method>,
         /// Where the payment happens.
         scene: Named<Scene>,
-        /// The payer, as a token of the payment service; never a card number. Without one nobody
-        /// is named: whoever scans a `QR_CODE` pays.
+        /// The provider's token for the payer; never a card number. A `QR_CODE` payment needs none:
+        /// whoever scans it pays.
         payer_token: Option<Signable<128>>,
-        /// After this the payment is not tried any more, Unix milliseconds; at most 7 days
-        /// ahead. Keep it with the order: it belongs to the content.
+        /// When the payment expires, in Unix milliseconds; at most 7 days ahead. Store it with the
+        /// order, and send the same value in retries.
         time_expire: Millis,
         /// `manual` only reserves the amount, until it is captured or closed, or `time_expire`.
         capture: Option<Named<CaptureMode>>,
         /// The description that the payer sees, up to 128 bytes. It is signed, stored and compared
         /// as the tag `subject`.
         subject: Option<Free<TAG_VALUE_MAX>>,
-        /// Whether webhooks are wanted. Any short text means that, too; `true` is the text `yes`.
-        /// A merchant's stored webhook gets them regardless.
+        /// Whether to send webhook events. A short non-empty string also enables them; `true`
+        /// equals the string `yes`. A merchant's stored webhook receives them regardless.
         notify: Option<Notify>,
         /// The paying device.
         device_id: Option<Signable<64>>,
-        /// The payer's address.
+        /// The payer's IP address.
         client_ip: Option<ClientIp>,
-        /// Names and values of your own.
+        /// Your own metadata, as names and values.
         tags: Tags,
     }
 }
 
 request! {
-    /// Money that is given back. With the same number and amount it is the same refund.
+    /// A refund request. Retries with the same refund ID and amount never create a second refund.
     struct RefundRequest {
-        /// Minor units of the currency.
+        /// The amount in minor units.
         amount: Amount,
-        /// The payment's.
+        /// The payment's currency.
         currency: Currency,
-        /// Why, for the payer and for operators. At most 80 bytes of UTF-8, where each of % & =
-        /// counts as three.
+        /// The reason for the refund, shown to the payer and to operators. At most 80 bytes of
+        /// UTF-8, where each of % & = counts as three.
         reason: Option<Free<REASON_MAX>>,
     }
 }
@@ -139,7 +139,7 @@ struct AskedRefund {
 /// The names in a request's path.
 pub(super) struct Names(HashMap<String, String>);
 
-const NUMBER: &str = "expected 1 to 32 of 0-9 A-Z a-z _ - | *";
+const NUMBER: &str = "expected 1 to 32 characters of 0-9 A-Z a-z _ - | *";
 
 impl Names {
     /// A front that stops takes no request.
@@ -155,7 +155,7 @@ impl Names {
 
     pub(super) fn mch_id(&self) -> Result<MchId, Problem> {
         MchId::parse(self.of("mch_id"))
-            .map_err(|_| refused("mch_id", "expected 1 to 32 of 0-9 A-Z a-z _ -"))
+            .map_err(|_| refused("mch_id", "expected 1 to 32 characters of 0-9 A-Z a-z _ -"))
     }
 
     pub(super) fn out_trade_no(&self) -> Result<OutTradeNo, Problem> {
@@ -215,7 +215,7 @@ impl Asked {
                 let (now_ms, signed_ms) = (i128::from(now_ms()), i128::from(signed_ms));
                 let (off_ms, side) = ((signed_ms - now_ms).abs(), signed_ms > now_ms);
                 let side = if side { "ahead of" } else { "behind" };
-                problem.because(format!("the timestamp is {off_ms} ms {side} the clock here"))
+                problem.because(format!("the timestamp is {off_ms} ms {side} the server's clock"))
             }
             _ => problem,
         })
@@ -294,7 +294,7 @@ pub(super) async fn read<T: super::json::Body>(
     let bytes = body.map_err(|_| REQUEST_TIMEOUT)?.map_err(|error| {
         match error.into_inner().is::<LengthLimitError>() {
             true => BODY_TOO_LARGE.into(),
-            false => Problem::of(Code::MalformedBody).because("the body broke off"),
+            false => Problem::of(Code::MalformedBody).because("the request body is incomplete"),
         }
     })?;
     T::read(Fields::parse(&bytes)?)
@@ -442,7 +442,7 @@ fn refresh(uri: &Uri) -> Result<bool, Problem> {
         None | Some("" | "refresh=false") => Ok(false),
         Some("refresh=true") => Ok(true),
         Some(_) => Err(Problem::of(Code::InvalidField)
-            .because("the query may say refresh=true or refresh=false, and nothing else")),
+            .because("the only allowed query parameter is refresh=true or refresh=false")),
     }
 }
 
@@ -509,7 +509,7 @@ async fn metrics(
 ) -> Result<Response, Problem> {
     if !proxies::comes_directly_from(&front.metrics_from, &peer, &headers) {
         return Err(Problem::from(NO_SUCH_PATH)
-            .because("/metrics is for the front's own machine and http.metrics_from"));
+            .because("/metrics is available only from localhost and http.metrics_from"));
     }
     let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     Ok(([(CONTENT_TYPE, kind)], front.render_metrics()).into_response())

@@ -70,7 +70,7 @@ request! {
     struct StoreVersion {
         /// The store.
         name: Free<TAG_VALUE_MAX>,
-        /// As in the list of stores.
+        /// The store's `issued_ms`, from the list of stores.
         issued_ms: Millis,
     }
 }

@@ -28,12 +28,12 @@ pub(super) fn read(headers: &HeaderMap) -> Result<Option<Signed>, Problem> {
     let first = pairs(headers, FIRST, ["key_id", "timestamp", "nonce", "signature"])?;
     let second = pairs(headers, SECOND, ["key_id", "signature"])?;
     let Some([key_id, timestamp, nonce, signature]) = first else {
-        let alone = || refused(FIRST, "is missing beside payswitch-signature-2");
+        let alone = || refused(FIRST, "is required with payswitch-signature-2");
         return second.map_or(Ok(None), |_| Err(alone()));
     };
     let (key_id, signature) = key_and_signature(FIRST, key_id, signature)?;
     let number = |name: &str, text: &str| {
-        text.parse::<u64>().map_err(|_| refused(FIRST, &format!("{name} is no whole number")))
+        text.parse::<u64>().map_err(|_| refused(FIRST, &format!("{name} must be a whole number")))
     };
     let (timestamp_ms, nonce) = (number("timestamp", timestamp)?, number("nonce", nonce)?);
     let first = Auth { key_id, timestamp_ms, nonce, signature: &signature };
@@ -45,7 +45,7 @@ pub(super) fn read(headers: &HeaderMap) -> Result<Option<Signed>, Problem> {
         ..Auth::NONE
     });
     let signer = Signer::signed(&first, &second);
-    let signer = signer.ok_or_else(|| refused(FIRST, "signatures have 32 or 64 bytes"))?;
+    let signer = signer.ok_or_else(|| refused(FIRST, "a signature must have 32 or 64 bytes"))?;
     Ok(Some(Signed { signer, timestamp_ms }))
 }
 
@@ -55,9 +55,10 @@ fn refused(header: &str, why: &str) -> Problem {
 
 fn key_and_signature(header: &str, key_id: &str, hex: &str) -> Result<(u32, Vec<u8>), Problem> {
     let key_id = key_id.parse::<u32>().ok().filter(|key_id| *key_id > 0);
-    let key_id = key_id.ok_or_else(|| refused(header, "key_id is a number from 1"))?;
+    let key_id = key_id.ok_or_else(|| refused(header, "key_id must be a positive integer"))?;
     let signature = hex::decode(hex).filter(|bytes| [32, 64].contains(&bytes.len()));
-    let signature = signature.ok_or_else(|| refused(header, "signature is 64 or 128 hex digits"));
+    let signature =
+        signature.ok_or_else(|| refused(header, "signature must be 64 or 128 hex digits"));
     Ok((key_id, signature?))
 }
 
@@ -69,7 +70,12 @@ fn pairs<'h, const N: usize>(
 ) -> Result<Option<[&'h str; N]>, Problem> {
     let mut values = headers.get_all(header).iter();
     let Some(value) = values.next() else { return Ok(None) };
-    let expected = || refused(header, &format!("expected once each: {}=...", names.join("=..., ")));
+    let expected = || {
+        refused(
+            header,
+            &format!("expected each of these exactly once: {}=...", names.join("=..., ")),
+        )
+    };
     let mut found = [None; N];
     for pair in value.to_str().map_err(|_| expected())?.split(',') {
         let (name, value) = pair.split_once('=').ok_or_else(expected)?;

@@ -18,8 +18,8 @@ pub const STALL_MAX: Duration = Duration::from_secs(30);
 const CHUNK_MAX: usize = 64 << 10;
 
 /// Why a request cannot be answered with a stream.
-pub const NEEDS_CHUNKS: &str = "with HTTP/1.0 a file that broke off would look complete: use \
-     HTTP/1.1, also in a proxy (nginx: proxy_http_version 1.1)";
+pub const NEEDS_CHUNKS: &str = "with HTTP/1.0 a truncated file would look complete: use HTTP/1.1, \
+    also in a proxy (nginx: proxy_http_version 1.1)";
 
 /// Whether a reader with this version of HTTP can tell a broken stream from a whole one.
 pub fn has_chunks(version: Version) -> bool {
@@ -69,7 +69,7 @@ impl Writer {
 struct Reader(Option<mpsc::Receiver<Option<Bytes>>>);
 
 #[derive(Debug, thiserror::Error)]
-#[error("the answer broke off")]
+#[error("the response was interrupted")]
 struct BrokeOff;
 
 impl hyper::body::Body for Reader {

@@ -118,10 +118,10 @@ fn configurations_are_refused_with_what_is_allowed() {
     let cases = [
         ("listen = \"127.0.0.1:7406\"", "listen = \"0.0.0.0:7406\"", "http.listen: 0.0.0.0:7406"),
         ("# deadline_ms = 30000", "deadline_ms = 999", "http.deadline_ms: 999; allowed: 1000"),
-        ("# cert = \"certs/public.pem\"", "cert = \"a.pem\"", "http.cert: only together"),
-        ("# ca = \"certs/callers.pem\"", "ca = \"a.pem\"", "http.ca: only together"),
+        ("# cert = \"certs/public.pem\"", "cert = \"a.pem\"", "http.cert: set both"),
+        ("# ca = \"certs/callers.pem\"", "ca = \"a.pem\"", "http.ca: requires http.cert"),
         ("gateway_key = ", "# ", "http.gateway_cert: "),
-        ("merchants = [\"*\"]", "merchants = []", "tokens[0]: merchants: expected merchants' ids"),
+        ("merchants = [\"*\"]", "merchants = []", "tokens[0]: merchants: expected merchant IDs"),
         ("merchants = [\"*\"]", "", "tokens[0]: missing field `merchants`"),
         ("merchants = [\"*\"]", "merchants = [\"M1\", \"*\"]", "tokens[0]: merchants: expected"),
         ("sha256 = \"", "sha256 = \"a", "tokens[0]: sha256: expected 64 hex digits"),
@@ -129,13 +129,17 @@ fn configurations_are_refused_with_what_is_allowed() {
         ("name = \"first\"", "name = \"First\"", "tokens[0].name: \"First\""),
         ("[[tokens]]", &hook("http://192.0.2.7/", SECRET, "*"), "webhooks[0]: url: expected https"),
         ("[[tokens]]", &hook("http://localhost/", SECRET, "*"), "webhooks[0]: url: expected https"),
-        ("[[tokens]]", &hook("https://a:b@c.example/", SECRET, "*"), "no name or password"),
+        (
+            "[[tokens]]",
+            &hook("https://a:b@c.example/", SECRET, "*"),
+            "without a user name or password",
+        ),
         ("[[tokens]]", &hook("https://c.example/", "whsec_MfKQ", "*"), "expected whsec_ and 24"),
         ("[[tokens]]", &plain("old_secret = \"whsec_MfKQ\""), "expected whsec_ and 24"),
-        ("[[tokens]]", &plain("ca = \"a.pem\""), "webhooks[0].ca: only with an https url"),
-        ("[[tokens]]", &plain("proxy = \"http://p:1\""), "webhooks[0].proxy: only with an https"),
+        ("[[tokens]]", &plain("ca = \"a.pem\""), "webhooks[0].ca: requires an https url"),
+        ("[[tokens]]", &plain("proxy = \"http://p:1\""), "webhooks[0].proxy: requires an https"),
         ("[[tokens]]", &twice, "webhooks[1].name: \"shop\""),
-        ("[[tokens]]", &twice, "webhooks[1].merchants: each merchant in one webhook"),
+        ("[[tokens]]", &twice, "webhooks[1].merchants: overlaps another webhook"),
     ];
     for (from, to, says) in cases {
         assert!(good.contains(from), "{from}");

@@ -132,7 +132,7 @@ impl Way {
             && count < self.clients_max
             && let Err(error) = clients.add(&self.runtimes[count % self.runtimes.len()])
         {
-            warn!("the HTTP front cannot open another connection to the sites: {error}");
+            warn!("the HTTP API server cannot open another connection to the sites: {error}");
         }
         Arc::clone(clients.with_room().next().unwrap_or(&clients.open[0]))
     }
@@ -168,7 +168,10 @@ impl Way {
     fn reopen(&self, config: ClientConfig) {
         match Clients::open(config, &self.runtimes) {
             Ok(clients) => *self.write() = clients,
-            Err(error) => warn!("the HTTP front keeps its connections to the sites: {error}"),
+            Err(error) => warn!(
+                "the HTTP API server cannot reconnect to the sites, and keeps its existing \
+                 connections: {error}"
+            ),
         }
     }
 

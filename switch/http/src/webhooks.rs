@@ -98,7 +98,7 @@ impl Webhooks {
         // Writing to a String cannot fail.
         let _ = writeln!(
             text,
-            "# HELP payswitch_http_webhooks_total Events for webhooks: taken with a 2xx, not taken, or deferred for lack of room.\n\
+            "# HELP payswitch_http_webhooks_total Webhook events: accepted with a 2xx, failed, or deferred at a capacity limit.\n\
              # TYPE payswitch_http_webhooks_total counter"
         );
         for (webhook, health) in all.clone() {

@@ -14,9 +14,9 @@ use super::store;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForceError {
-    #[error("this site does not vote in shard {0}: force it at a site that does")]
+    #[error("this site is not a voter in shard {0}: run the command at a site that is")]
     NotVoter(u16),
-    #[error("this site is a witness: take witness = true out of its [[sites]] entry first")]
+    #[error("this site is a witness: remove witness = true from its [[sites]] entry first")]
     Witness,
 }
 

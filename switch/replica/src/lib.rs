@@ -92,22 +92,22 @@ impl HardState {
 /// Why a recovered log is inconsistent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
-    #[error("block {found} of shard {shard} follows block {last}")]
+    #[error("gap in the log: block {found} of shard {shard} follows block {last}")]
     Gap { shard: u16, last: u64, found: u64 },
-    #[error("block {index} of shard {shard} goes back from term {last} to {found}")]
+    #[error("the Raft term decreases from {last} to {found} at block {index} of shard {shard}")]
     TermBackwards { shard: u16, index: u64, last: u64, found: u64 },
     #[error(
-        "the log of shard {shard} begins with block {found}; what comes before is in no sound \
-         checkpoint (there is one up to block {base}): put its checkpoint files back from a copy of \
-         them, or replace the site (docs/operate/sites.md#replace-a-site)"
+        "the log of shard {shard} begins with block {found}, but valid checkpoints only reach \
+         block {base}: restore its checkpoint files from a copy, or replace the site \
+         (docs/operate/sites.md#replace-a-site)"
     )]
     Missing { shard: u16, base: u64, found: u64 },
     #[error("the log of shard {shard} ends with block {last}, before its checkpoint at {base}")]
     EndsBefore { shard: u16, base: u64, last: u64 },
-    #[error("the checkpoint of shard {shard} at block {base} is not of this log's history")]
+    #[error("the checkpoint of shard {shard} at block {base} does not match this log")]
     OtherHistory { shard: u16, base: u64 },
-    #[error("hard state of shard {shard} is not readable")]
+    #[error("cannot decode the Raft term and vote of shard {shard}")]
     HardState { shard: u16 },
-    #[error("over a gigabyte of shard {shard} behind block {applied} was never committed")]
+    #[error("shard {shard} has over a gigabyte of uncommitted log after block {applied}")]
     Uncommitted { shard: u16, applied: u64 },
 }

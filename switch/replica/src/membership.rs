@@ -17,15 +17,17 @@ const GOODBYE_BYTES_MAX: u64 = 1 << 20;
 pub enum ChangeError {
     #[error("this site does not lead the shard")]
     NotLeader,
-    #[error("another change is under way: ask again")]
+    #[error("another membership change is in progress; retry later")]
     Busy,
-    #[error("site {0} was removed: a number is never used again; give the new site a new one")]
+    #[error("site {0} was removed, and site IDs cannot be reused; give the new site a new ID")]
     UsedUp(u64),
-    #[error("site {0} has not caught up: it has to be a learner first, and to catch up")]
+    #[error("site {0} has not caught up: add it as a learner first, and wait until it has")]
     NotLevel(u64),
-    #[error("without it, fewer than a majority of the sites that vote would be there and level")]
+    #[error(
+        "without that site, fewer than a majority of the voters would be reachable and caught up"
+    )]
     NoMajority,
-    #[error("no site that may lead would be left")]
+    #[error("no remaining site could become leader")]
     NoLeader,
     #[error("there is no site {0}")]
     NoSuchSite(u64),

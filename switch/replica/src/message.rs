@@ -19,11 +19,11 @@ const CONTEXT_MAX: usize = 64;
 /// A malformed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
-    #[error("a replica message is cut short")]
+    #[error("truncated replication message")]
     Short,
-    #[error("a replica message of kind {0}")]
+    #[error("replication message of unknown kind {0}")]
     Kind(u8),
-    #[error("a replica message with an impossible {0}")]
+    #[error("replication message with an invalid {0}")]
     Field(&'static str),
 }
 

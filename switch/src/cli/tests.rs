@@ -63,7 +63,7 @@ fn check_judges_what_the_file_refers_to() {
         "{warned}"
     );
     std::fs::write(&merchants, good).unwrap();
-    assert!(broken("certs/site-2.pem", "").contains("holds no certificate"));
+    assert!(broken("certs/site-2.pem", "").contains("contains no certificate"));
     assert!(broken("certs/site-2.key", "").contains("private key"));
     assert!(broken("certs/ca.pem", "x").contains("ca.pem"));
     assert!(run(&["check", "--config", &config]).is_ok());

@@ -117,7 +117,9 @@ fn payments_after_the_last_full_backup_are_restored_from_an_encrypted_remote() {
 
     let tails = rclone(deployment, &format!("lsf {folder}tails"));
     rclone(deployment, &format!("deletefile {folder}tails/{}", tails.lines().min().unwrap()));
-    assert!(verify_until_gap(deployment, &folder, "missing tail").contains(": 1 payments"));
+    assert!(
+        verify_until_gap(deployment, &folder, "follows a missing file").contains(": 1 payments")
+    );
 }
 
 #[test]

@@ -410,7 +410,7 @@ fn a_gateway_is_held_to_one_merchant_that_allows_it(shop: &Shop) {
 
 fn bad_questions_are_told_why(shop: &Shop) {
     let cases = [
-        ("payments", "form=2026-12-17", "form", "no such parameter"),
+        ("payments", "form=2026-12-17", "form", "unknown parameter"),
         ("payments", "from=03/04/2026", "from", "year first"),
         ("payments", "limit=1001", "limit", "1 to 1000"),
         ("payments", "amount_min=12.50", "amount_min", "minor units"),
@@ -456,7 +456,7 @@ fn operators_changes_are_paged(shop: &Shop) {
     let after = newest()["next"].as_str().unwrap().to_owned();
     let older = changes(&format!("mch={FAR}&after={after}")).unwrap();
     assert_eq!((&older["changes"][0]["kind"], &older["next"]), (&json!("merchant"), &Value::Null));
-    assert!(changes("merchant=M1").unwrap_err().1.starts_with("merchant: no such parameter"));
+    assert!(changes("merchant=M1").unwrap_err().1.starts_with("merchant: unknown parameter"));
 }
 
 fn an_unread_export_keeps_nobody_waiting(shop: &Shop) {

@@ -37,7 +37,7 @@ impl Named {
         let mut found = self.left.extract_if(.., |(other, _)| other == name);
         match (found.next(), found.next()) {
             (first, None) => first.map(|(_, text)| read(&text)).transpose(),
-            _ => Err(Refusal::bad_request(format!("{name}: it stands there twice"))),
+            _ => Err(Refusal::bad_request(format!("{name}: appears more than once"))),
         }
     }
 
@@ -61,6 +61,6 @@ impl Named {
     pub(super) fn end(self) -> Result<(), Refusal> {
         let Some((name, _)) = self.left.first() else { return Ok(()) };
         let (name, known) = (name.escape_debug().to_string(), self.known.join(", "));
-        Err(Refusal::bad_request(format!("{name:.64}: no such parameter; there are {known}")))
+        Err(Refusal::bad_request(format!("{name:.64}: unknown parameter; expected one of {known}")))
     }
 }

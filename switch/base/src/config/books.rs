@@ -50,11 +50,17 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
     let Some(books) = &config.books else { return };
     let mut refuse = |key: &str, message| problems.push(Problem { key: key.to_owned(), message });
     if let Some(days) = books.keep_days.filter(|days| !(1..=KEEP_DAYS_MAX).contains(days)) {
-        let allowed = format!("1 to {KEEP_DAYS_MAX}; without the key, all days stay");
+        let allowed = format!("1 to {KEEP_DAYS_MAX}; omit the key to keep all days");
         refuse("books.keep_days", format!("{days}; allowed: {allowed}"));
     }
     // The books are copied to other places, and must not take the log or keys with them.
     if !books.dir.as_os_str().is_empty() && config.data_dir.starts_with(&books.dir) {
-        refuse("books.dir", format!("{:?}; allowed: a directory of their own", books.dir));
+        refuse(
+            "books.dir",
+            format!(
+                "{:?}; allowed: a separate directory that does not contain data_dir",
+                books.dir
+            ),
+        );
     }
 }

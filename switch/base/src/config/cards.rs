@@ -115,7 +115,8 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
         };
         check_ways(channel, &cards.vault, &mut refuse);
         if cards.terminals.is_empty() || !cards.terminals.iter().all(|it| is_pattern(it)) {
-            let allowed = "MERCHANT/TERMINAL of up to 15 and 16 characters, or its beginning and *";
+            let allowed =
+                "MERCHANT/TERMINAL of up to 15 and 16 characters, or a prefix followed by *";
             refuse(
                 "terminals",
                 format!("{:?}; allowed: one or more of {allowed}", cards.terminals),
@@ -123,8 +124,11 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
         }
         for other in &config.channels[..at] {
             if let Some(shared) = other.cards.as_ref().and_then(|it| cards.shared_with(it)) {
-                let why = "the host would get each trace number twice";
-                refuse("terminals", format!("{shared:?} is also of channel {}: {why}", other.name));
+                let why = "the acquirer would receive duplicate trace numbers";
+                refuse(
+                    "terminals",
+                    format!("{shared:?} is also used by channel {}: {why}", other.name),
+                );
             }
         }
         let is_currency = |(code, number): (&String, &u16)| {
@@ -135,7 +139,7 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
             refuse("currencies", format!("{:?}; allowed: {allowed}", cards.currencies));
         }
         if channel.max_msg_life_ms == 0 {
-            refuse("max_msg_life_ms", "0; a card channel must state it".to_owned());
+            refuse("max_msg_life_ms", "0; a card channel requires a value above 0".to_owned());
         }
     }
 }
@@ -150,7 +154,7 @@ fn check_ways(
         refuse("access", format!("{url:?}; allowed: tls://NAME:PORT; tcp:// on loopback"));
     }
     if is_given(&channel.cert) != is_given(&channel.key) {
-        refuse("cert", "cert and key go together".to_owned());
+        refuse("cert", "set both cert and key, or neither".to_owned());
     }
     match Access::parse(&vault.access) {
         None => {
@@ -158,7 +162,10 @@ fn check_ways(
             refuse("vault.access", format!("{:?}; allowed: {allowed}", vault.access));
         }
         Some(access) if access.is_plain || is_given(&vault.cert) && is_given(&vault.key) => {}
-        Some(_) => refuse("vault", "needs cert and key: the vault must know who asks".to_owned()),
+        Some(_) => refuse(
+            "vault",
+            "needs cert and key, so that the vault can authenticate this site".to_owned(),
+        ),
     }
 }
 
@@ -193,6 +200,8 @@ fn range<'de, D: Deserializer<'de>>(deserializer: D) -> Result<TraceRange, D::Er
     let [first, last] = <[u32; 2]>::deserialize(deserializer)?;
     let size = TraceRange::SIZE_MIN;
     TraceRange::new(first, last).ok_or_else(|| {
-        D::Error::custom(format!("expected [first, last]: {size} or more of 1 to {TRACE_MAX}"))
+        D::Error::custom(format!(
+            "expected [first, last]: a range of {size} or more numbers within 1 to {TRACE_MAX}"
+        ))
     })
 }

@@ -87,8 +87,8 @@ impl Config {
         self.channels.get(at).is_none_or(|running| running.name != *name).then(|| Problem {
             key: "routes".to_owned(),
             message: format!(
-                "the site was not started with {name} as channel {number}: restart it, before or \
-                 with the route"
+                "the site was not started with {name} as channel {number}: restart it to use this \
+                 route"
             ),
         })
     }

@@ -81,7 +81,7 @@ impl Check<'_> {
 
     fn name(&mut self, key: impl Display, value: &str) {
         if !is_name(value) {
-            self.refuse(key, value, "1 to 32 of a-z, 0-9 and -");
+            self.refuse(key, value, "1 to 32 characters of a-z, 0-9 and -");
         }
     }
 
@@ -98,7 +98,7 @@ impl Check<'_> {
                 self.refuse(
                     format_args!("{list}[{at}].{key}"),
                     number,
-                    format_args!("{}: numbers run from 1 without gaps, in order", at + 1),
+                    format_args!("{}: IDs must be consecutive, starting at 1", at + 1),
                 );
             }
         }
@@ -108,7 +108,7 @@ impl Check<'_> {
         let mut seen = HashSet::new();
         for (at, name) in names.enumerate() {
             if !seen.insert(name) {
-                self.refuse(format_args!("{list}[{at}].{key}"), name, "each name once");
+                self.refuse(format_args!("{list}[{at}].{key}"), name, "a unique name");
             }
         }
     }
@@ -120,7 +120,11 @@ impl Check<'_> {
             let allowed = format_args!("1 to {SITES_MAX} [[sites]] tables");
             self.refuse("sites", config.sites.len(), allowed);
         } else if config.sites.iter().all(|site| !site.voter || site.witness) {
-            self.refuse("sites", "none may lead", "at least one with voter and without witness");
+            self.refuse(
+                "sites",
+                "no site can be leader",
+                "at least one site with voter = true and witness = false",
+            );
         }
         self.numbered("sites", "id", config.sites.iter().map(|site| site.id));
         self.unique("sites", "server_name", config.sites.iter().map(|s| s.server_name.as_str()));
@@ -130,7 +134,7 @@ impl Check<'_> {
                 self.refuse(
                     format_args!("sites[{at}].peer"),
                     &site.peer,
-                    "another address than its gateway's",
+                    "an address other than this site's `gateway`",
                 );
             }
         }
@@ -196,11 +200,12 @@ impl Check<'_> {
             self.refuse(
                 "admin.listen",
                 admin.listen,
-                "a loopback address: it is plain HTTP; use admin.tls_listen for others",
+                "a loopback address, because it is plain HTTP; use admin.tls_listen for remote \
+                 access",
             );
         }
         if let Some(tls) = admin.tls_listen.filter(|tls| *tls == admin.listen && tls.port() != 0) {
-            self.refuse("admin.tls_listen", tls, "another address than admin.listen");
+            self.refuse("admin.tls_listen", tls, "an address other than admin.listen");
         }
         if admin.admin_cert.is_some() != admin.admin_key.is_some() {
             self.refuse(
@@ -222,7 +227,7 @@ impl Check<'_> {
         }
         let is_taken = |at| at == admin.listen || Some(at) == admin.tls_listen;
         if let Some(at) = admin.console_listen.filter(|at| is_taken(*at) && at.port() != 0) {
-            let allowed = "another address than admin.listen and admin.tls_listen";
+            let allowed = "an address other than admin.listen and admin.tls_listen";
             self.refuse("admin.console_listen", at, allowed);
         }
         for (at, name) in admin.console_names.iter().enumerate() {
@@ -263,8 +268,8 @@ impl Check<'_> {
             return;
         };
         if http.http.gateway_cert.is_none() || http.http.gateway_key.is_none() {
-            let allowed =
-                "both of gateway_cert and gateway_key, which the front shows to the sites";
+            let allowed = "both gateway_cert and gateway_key, which authenticate the HTTP API \
+                server to the sites";
             self.refuse("http.gateway_cert", &http.http.gateway_cert, allowed);
         }
         let most = config.gateway.connections_per_identity_max;
@@ -292,7 +297,7 @@ impl Check<'_> {
         self.range("log.checkpoint_mib", log.checkpoint_mib, 0, 1 << 20);
         self.range("log.keep_mib", log.keep_mib, 0, 1 << 30);
         if log.keep_mib > 0 && log.checkpoint_mib == 0 {
-            self.refuse("log.keep_mib", log.keep_mib, "0 without checkpoints");
+            self.refuse("log.keep_mib", log.keep_mib, "only 0 while log.checkpoint_mib is 0");
         }
         if let Some(archive_mib) = log.archive_mib {
             self.range("log.archive_mib", archive_mib, 0, 1 << 30);
@@ -331,9 +336,9 @@ impl Check<'_> {
         let most_ms = config.timing().round_trip_max_us() / 1_000;
         if round_trip_ms > most_ms {
             let allowed = format_args!(
-                "0, or at least {}: with less, elections between sites {round_trip_ms} ms apart \
-                 (replication.round_trip_ms) do not end, and a leader's lease to send runs out \
-                 between two answers",
+                "0, or at least {}: with less, sites {round_trip_ms} ms apart \
+                 (replication.round_trip_ms) cannot finish an election or renew the leader's \
+                 lease in time",
                 round_trip_ms * 6
             );
             self.refuse("replication.election_ms", election_ms, allowed);
@@ -404,9 +409,9 @@ impl Check<'_> {
         let idle_ms = channel.link_idle_ms();
         if life_ms != 0 && !(idle_ms..=DAY_MS * 7).contains(&life_ms) {
             let allowed = format_args!(
-                "0, or {idle_ms} to {}: a request can wait that long in the link before it is \
-                 given up (reply_timeout_ms, at least 1 s and at most 3 s), beside what the channel's \
-                 own network adds",
+                "0, or {idle_ms} to {}: it must cover the time that a request can wait in the \
+                 connection (reply_timeout_ms, limited to between 1 s and 3 s) plus delays in the \
+                 provider's network",
                 DAY_MS * 7
             );
             self.refuse(format_args!("{at}.max_msg_life_ms"), life_ms, allowed);
@@ -480,13 +485,17 @@ impl Check<'_> {
     /// The keys that say whose payers a channel takes.
     fn payers(&mut self, at: &str, channel: &ChannelSection) {
         let hears = channel.details || channel.service().is_some();
-        let deaf = "only for a payment service, or with details = true";
+        let deaf = "only with details = true, or a kind other than native";
         if let Some(wallet) = channel.wallet.as_ref().filter(|wallet| !wallet.is_empty()) {
             let key = format_args!("{at}.wallet");
             if !hears {
                 self.refuse(key, wallet, deaf);
             } else if !is_name(wallet) || wallet.starts_with('-') {
-                self.refuse(key, wallet, "up to 32 of a-z, 0-9 and -, which is not the first");
+                self.refuse(
+                    key,
+                    wallet,
+                    "up to 32 characters of a-z, 0-9 and -, not starting with -",
+                );
             }
         }
         let prefixes = channel.payer_prefixes.as_deref().unwrap_or_default();
@@ -496,7 +505,7 @@ impl Check<'_> {
         if !hears && !prefixes.is_empty() {
             self.refuse(key, prefixes, deaf);
         } else if prefixes.len() > 64 || !prefixes.iter().all(is_prefix) {
-            self.refuse(key, prefixes, "up to 64 texts, each of 1 to 32 ASCII characters");
+            self.refuse(key, prefixes, "up to 64 strings, each of 1 to 32 ASCII characters");
         }
     }
 
@@ -504,7 +513,7 @@ impl Check<'_> {
         if !config.default_route.is_empty() {
             self.route_channels("default_route", &config.default_route, &[], config);
         } else if config.routes.is_empty() {
-            let allowed = "missing or empty only if there are [[routes]]";
+            let allowed = "at least one channel ID, unless there are [[routes]]";
             self.refuse("default_route", &config.default_route, allowed);
         }
         self.range("routes (entries)", config.routes.len(), 0, 10_000);
@@ -540,7 +549,11 @@ impl Check<'_> {
         }
         for merchant in &route.merchants {
             if MchId::parse(merchant.as_bytes()).is_err() {
-                self.refuse(format_args!("{at}.merchants"), merchant, "1 to 32 of 0-9 A-Z a-z _ -");
+                self.refuse(
+                    format_args!("{at}.merchants"),
+                    merchant,
+                    "1 to 32 characters of 0-9 A-Z a-z _ -",
+                );
             }
         }
         self.range(format_args!("{at}.amount_min"), route.amount_min, 0, Amount::MAX);
@@ -558,13 +571,13 @@ impl Check<'_> {
     /// failed, so it must be the last channel of a route.
     fn route_channels(&mut self, key: &str, numbers: &[u16], methods: &[String], config: &Config) {
         if numbers.is_empty() || numbers.len() > ROUTE_MAX {
-            self.refuse(key, numbers, format_args!("1 to {ROUTE_MAX} channel numbers"));
+            self.refuse(key, numbers, format_args!("1 to {ROUTE_MAX} channel IDs"));
         }
         let mut seen = HashSet::new();
         for (at, number) in numbers.iter().enumerate() {
             let channel = config.channels.iter().find(|channel| channel.number == *number);
             let Some(channel) = channel else {
-                self.refuse(key, number, "numbers of [[channels]]");
+                self.refuse(key, number, "the `number` of a [[channels]] entry");
                 continue;
             };
             if !seen.insert(*number) {
@@ -580,7 +593,12 @@ impl Check<'_> {
             let repeats = channel.idempotent_pay && !channel.details;
             let provable = repeats || channel.queryable || channel.reversible;
             if !provable && at + 1 < numbers.len() {
-                self.refuse(key, number, "only as the last: a channel that is neither idempotent, queryable nor reversible cannot fail over");
+                self.refuse(
+                    key,
+                    number,
+                    "only as the last channel of a route: a channel that is neither idempotent, \
+                     queryable nor reversible cannot fail over",
+                );
             }
         }
     }

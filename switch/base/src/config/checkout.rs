@@ -133,32 +133,37 @@ impl CheckoutSection {
         require(
             self.cert.is_some() == self.key.is_some(),
             "cert",
-            "only together with checkout.key",
+            "set both checkout.cert and checkout.key, or neither",
         );
         require(
             self.cert.is_some() || !self.url.0.starts_with("https:") || !self.proxies.is_empty(),
             "proxies",
-            "missing; behind a proxy, all payers would share the limits of its address",
+            "missing; list your proxy, or all payers will share one address's rate limits",
         );
         require(
             self.wechat_appid.is_some() == self.wechat_secret.is_some(),
             "wechat_appid",
-            "only together with checkout.wechat_secret",
+            "set both checkout.wechat_appid and checkout.wechat_secret, or neither",
         );
         let is_id = |id: &String| {
             (1..=32).contains(&id.len()) && id.bytes().all(|it| it.is_ascii_alphanumeric())
         };
-        require(self.wechat_appid.iter().all(is_id), "wechat_appid", "1 to 32 letters and digits");
+        require(
+            self.wechat_appid.iter().all(is_id),
+            "wechat_appid",
+            "expected 1 to 32 letters and digits",
+        );
         require(self.wechat_server().is_some(), "wechat_api", "expected https://HOST[:PORT]");
         require(
             self.icp.as_deref().is_none_or(is_icp),
             "icp",
-            "1 to 64 letters, digits, spaces and hyphens",
+            "expected 1 to 64 letters, digits, spaces and hyphens",
         );
         require(
             self.verification_files.iter().all(|path| self.is_publishable(path)),
             "verification_files",
-            "expected names such as MP_verify_AbCd1234.txt, and none of this section's secrets",
+            "expected names such as MP_verify_AbCd1234.txt; these files are public, so list no \
+             key or secret",
         );
         for (key, value, least, most) in [
             ("payments_per_payer_minute", self.payments_per_payer_minute, 1, 1_000_000),

@@ -37,10 +37,10 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
         if Layout::of(&fee.service).is_none() {
             report("service", &format!("allowed: {}", LAYOUTS.map(|it| it.kind).join(", ")));
         } else if !is_account(&fee.service, &fee.account) {
-            report("account", "not an account of this provider");
+            report("account", "not a valid account ID for this provider");
         }
         if fee.min.zip(fee.max).is_some_and(|(min, max)| min > max) {
-            report("min", "above max");
+            report("min", "must not exceed max");
         }
         if !fee.channels.iter().all(|number| config.channels.iter().any(|it| it.number == *number))
         {

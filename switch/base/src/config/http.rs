@@ -148,7 +148,7 @@ pub(super) fn proxies<'de, D: Deserializer<'de>>(
     let read = |text: &String| match parse_range(text) {
         // Every caller would be a proxy, and could name its own address.
         Some(range) if text.ends_with("/0") => Err(D::Error::custom(format_args!(
-            "proxies: {} would believe everybody; name the proxies' own addresses",
+            "proxies: {} would let any client forge its address; list only your proxies",
             format_range(&range)
         ))),
         range => range.ok_or_else(|| D::Error::custom(EXPECTED)),
@@ -227,7 +227,7 @@ pub struct TokenHash(pub [u8; 32]);
 
 impl<'de> Deserialize<'de> for Merchants {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        const EXPECTED: &str = "merchants: expected merchants' ids, or [\"*\"] for all of them";
+        const EXPECTED: &str = "merchants: expected merchant IDs, or [\"*\"] for all merchants";
         let names = Vec::<String>::deserialize(deserializer)?;
         if names == ["*"] {
             return Ok(Self::All);
@@ -296,7 +296,7 @@ impl HttpConfig {
             refuse(
                 &mut problems,
                 "http.gateway_cert",
-                "only in a site's file; here [gateway] says it",
+                "allowed only in a site's configuration; use [gateway] in this file",
             );
         }
         if config.sites.is_empty() {
@@ -323,7 +323,11 @@ impl HttpConfig {
         }
         Config::load(&self.path)?.http_front().ok_or_else(|| {
             let mut problems = Vec::new();
-            refuse(&mut problems, "http", "missing; only a restart ends the HTTP front");
+            refuse(
+                &mut problems,
+                "http",
+                "missing; removing the HTTP API server requires a restart",
+            );
             ConfigError::Invalid { path: self.path.clone(), problems }
         })
     }
@@ -374,11 +378,11 @@ impl HttpConfig {
         let HttpSection { listen, cert, key, ca, deadline_ms, threads, connections_max, .. } =
             &self.http;
         if cert.is_some() != key.is_some() {
-            refuse(problems, "http.cert", "only together with http.key");
+            refuse(problems, "http.cert", "set both http.cert and http.key, or neither");
         }
         problems.extend(self.http.plain_from.check("http", *listen, cert.is_some()));
         if ca.is_some() && cert.is_none() {
-            refuse(problems, "http.ca", "only together with http.cert");
+            refuse(problems, "http.ca", "requires http.cert");
         }
         for (key, value, least, most) in [
             ("http.deadline_ms", *deadline_ms, 1_000, 240_000),
@@ -407,14 +411,15 @@ impl HttpConfig {
         let mut told = HashSet::new();
         for (at, webhook) in self.webhooks.iter().enumerate() {
             for key in webhook.without_https() {
-                refuse(problems, format_args!("webhooks[{at}].{key}"), "only with an https url");
+                refuse(problems, format_args!("webhooks[{at}].{key}"), "requires an https url");
             }
             let is_new = match &webhook.merchants {
                 Merchants::All => told.insert("*"),
                 Merchants::These(these) => these.iter().all(|mch_id| told.insert(mch_id.as_str())),
             };
             if !is_new {
-                let once = "each merchant in one webhook, and one webhook for all";
+                let once =
+                    "overlaps another webhook; each merchant ID, and \"*\", may appear in only one";
                 refuse(problems, format_args!("webhooks[{at}].merchants"), once);
             }
         }
@@ -426,11 +431,16 @@ impl HttpConfig {
         for (at, token) in self.tokens.iter().enumerate() {
             match token.sha256 {
                 None if self.http.ca.is_none() => {
-                    let needed = "missing; only callers with certificates (http.ca) need none";
+                    let needed =
+                        "missing; required unless clients authenticate with certificates (http.ca)";
                     refuse(problems, format_args!("tokens[{at}].sha256"), needed);
                 }
                 Some(hash) if !hashes.insert(hash) => {
-                    refuse(problems, format_args!("tokens[{at}].sha256"), "each token once");
+                    refuse(
+                        problems,
+                        format_args!("tokens[{at}].sha256"),
+                        "duplicate; each token must be unique",
+                    );
                 }
                 _ => {}
             }
@@ -459,7 +469,7 @@ fn named<'n>(list: &str, names: impl Iterator<Item = &'n str>, problems: &mut Ve
     let mut seen = HashSet::new();
     for (at, name) in names.enumerate() {
         if !check::is_name(name) || !seen.insert(name) {
-            let allowed = "1 to 32 of a-z, 0-9 and -, each name once";
+            let allowed = "a unique name, 1 to 32 characters of a-z, 0-9 and -";
             refuse(
                 problems,
                 format_args!("{list}[{at}].name"),

@@ -18,7 +18,7 @@ use std::io::Read;
 use std::net::IpAddr;
 use std::path::Path;
 
-/// A merchant in the operators' form. No `Debug`: it holds keys in clear.
+/// A merchant's definition. It contains plaintext keys, so it must never be logged.
 #[derive(Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MerchantSpec {
@@ -27,10 +27,10 @@ pub struct MerchantSpec {
     /// The status, which decides the operations that it may use.
     #[serde(default)]
     pub status: StatusSpec,
-    /// One or two live keys.
+    /// One or two active signing keys.
     #[serde(default)]
     pub keys: Vec<KeySpec>,
-    /// Names of the gateways that may speak for it; empty: every gateway.
+    /// Names of the gateways that may send this merchant's requests. Empty allows all.
     #[serde(default)]
     pub gateways: Vec<String>,
     /// Address ranges (`10.0.0.0/8`, `2001:db8::/32`, or one address) its
@@ -57,7 +57,7 @@ pub enum StatusSpec {
     Dormant,
 }
 
-/// How a key signs.
+/// A signature algorithm.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, JsonSchema)]
 pub enum KindSpec {
     /// HMAC-SHA256.
@@ -68,13 +68,13 @@ pub enum KindSpec {
     Ed25519,
 }
 
-/// A key in clear. No `Debug`.
+/// A plaintext signing key, which must never be logged.
 #[derive(Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KeySpec {
-    /// Id on the wire, from 1.
+    /// The key ID that signed requests carry, at least 1.
     pub key_id: u32,
-    /// Kind.
+    /// The signature algorithm.
     pub kind: KindSpec,
     /// `hmac-sha256`: the shared secret, hex, 16 to 64 bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -88,24 +88,24 @@ pub struct KeySpec {
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct LimitsSpec {
-    /// Pays per minute; 0 forbids.
+    /// Payments per minute; 0 allows none.
     pub pay_per_minute: u32,
-    /// Queries per minute; 0 forbids.
+    /// Queries per minute; 0 allows none.
     pub query_per_minute: u32,
-    /// Refunds, closes and reverses per minute; 0 forbids.
+    /// Refunds, closes and reversals per minute; 0 allows none.
     pub refund_per_minute: u32,
     /// Operations allowed in a burst before a rate limit applies.
     pub burst: u32,
-    /// Sum of pays per day, in each currency by itself, minor units; 0: no cap.
+    /// The maximum total of payments per day and currency, in minor units; 0 for no cap.
     pub daily_cap: i64,
-    /// Largest single payment, minor units; 0: no bound.
+    /// The largest single payment, in minor units; 0 for no limit.
     pub single_max: i64,
-    /// A second signature is demanded from this amount on; 0: never.
+    /// Amounts of at least this value require a second signature; 0 for never.
     pub second_signature_from: i64,
     /// The merchant's offset from UTC, such as `+08:00`. It decides when the merchant's day begins.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub utc_offset: String,
-    /// Amounts that hold for one currency in place of those above.
+    /// Per-currency overrides of the amount limits.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub currency: BTreeMap<String, AmountsSpec>,
 }
@@ -114,13 +114,13 @@ pub struct LimitsSpec {
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize, PartialEq, Eq, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AmountsSpec {
-    /// As [`LimitsSpec::daily_cap`].
+    /// Overrides `daily_cap` for this currency.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub daily_cap: Option<i64>,
-    /// As [`LimitsSpec::single_max`].
+    /// Overrides `single_max` for this currency.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub single_max: Option<i64>,
-    /// As [`LimitsSpec::second_signature_from`].
+    /// Overrides `second_signature_from` for this currency.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_signature_from: Option<i64>,
 }
@@ -192,7 +192,7 @@ fn read(path: &Path, problems: &mut Vec<Problem>) -> Result<Vec<MerchantSpec>, C
     let mut seen = std::collections::HashSet::new();
     for (at, spec) in specs.iter().enumerate() {
         if !seen.insert(spec.id.as_str()) {
-            problems.push(problem(format!("merchants[{at}].id"), &spec.id, "each id once"));
+            problems.push(problem(format!("merchants[{at}].id"), &spec.id, "a unique ID"));
         }
     }
     Ok(specs)
@@ -217,7 +217,7 @@ impl MerchantSpec {
         let mch_id = match MchId::parse(self.id.as_bytes()) {
             Ok(mch_id) => mch_id,
             Err(_) => {
-                problems.push(problem("id", &self.id, "1 to 32 of 0-9 A-Z a-z _ -"));
+                problems.push(problem("id", &self.id, "1 to 32 characters of 0-9 A-Z a-z _ -"));
                 return Err(problems);
             }
         };
@@ -249,13 +249,13 @@ impl MerchantSpec {
         problems: &mut Vec<Problem>,
     ) -> Vec<MerchantKey> {
         if self.keys.len() > 2 {
-            problems.push(problem("keys", self.keys.len(), "at most 2 live keys"));
+            problems.push(problem("keys", self.keys.len(), "at most 2 active keys"));
         }
         let mut keys = Vec::new();
         for (at, spec) in self.keys.iter().enumerate() {
             if spec.key_id == 0 || self.keys[..at].iter().any(|k| k.key_id == spec.key_id) {
                 let key = format!("keys[{at}].key_id");
-                problems.push(problem(key, spec.key_id, "from 1, each once"));
+                problems.push(problem(key, spec.key_id, "a unique number, at least 1"));
             }
             match spec.material() {
                 Ok(material) => match kek.wrap(mch_id, spec.key_id, spec.kind.into(), &material) {
@@ -300,7 +300,7 @@ impl MerchantSpec {
                 None => problems.push(problem(
                     format!("addresses[{at}]"),
                     text,
-                    "ADDRESS/BITS without bits set behind the prefix, or one address",
+                    "an IP address, or a CIDR range without host bits, such as 10.0.0.0/8",
                 )),
             }
         }
@@ -321,7 +321,10 @@ impl KeySpec {
         };
         const { assert!(64 <= SECRET_MAX) };
         if other.is_some() {
-            return Err((field, "only this one of secret and public_key for its kind"));
+            return Err((
+                field,
+                "only secret for kind hmac-sha256, and only public_key for kind ed25519",
+            ));
         }
         let bytes = text.as_deref().and_then(hex::decode).map(Secret::new);
         bytes.filter(|b| (min..=max).contains(&b.expose().len())).ok_or((field, allowed))
@@ -391,7 +394,7 @@ impl AmountsSpec {
 pub fn parse_currency(key: &str, code: &str, problems: &mut Vec<Problem>) -> Option<Currency> {
     let currency = super::engine::currency(code);
     if currency.is_none() {
-        problems.push(problem(key, code, "a currency of ISO 4217, for example CNY"));
+        problems.push(problem(key, code, "an ISO 4217 currency code, for example CNY"));
     }
     currency
 }
@@ -413,7 +416,7 @@ pub fn parse_offset(key: &str, text: &str, problems: &mut Vec<Problem>) -> Optio
     });
     let minutes = minutes.filter(|minutes| OFFSETS_MIN.contains(minutes));
     if minutes.is_none() {
-        problems.push(problem(key, text, "hours and minutes ahead of UTC, -12:00 to +14:00"));
+        problems.push(problem(key, text, "a UTC offset from -12:00 to +14:00"));
     }
     minutes
 }
@@ -640,7 +643,7 @@ mod tests {
             assert!(!error.contains("5ecre7"), "{error}");
         }
         let twice = parse("[[merchants]]\nid = \"M\"\n[[merchants]]\nid = \"M\"\n").unwrap_err();
-        assert!(twice.contains("each id once"), "{twice}");
+        assert!(twice.contains("a unique ID"), "{twice}");
     }
 
     #[test]

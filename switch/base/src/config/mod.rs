@@ -556,7 +556,7 @@ impl Document {
         let cell = Cell::of_cluster(cluster);
         let made = cell.number();
         if number != made {
-            let why = "`payswitch init --cell` chooses it once";
+            let why = "the cell cannot change after `payswitch init --cell`";
             self.problem("cell", format!("{number}; this cluster is cell {made}, and {why}"));
         }
         (number == made).then_some(cell)

@@ -93,7 +93,7 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
         return;
     };
     if notices.cert.is_some() != notices.key.is_some() {
-        refuse("notices.cert", "only together with notices.key".into());
+        refuse("notices.cert", "set both notices.cert and notices.key, or neither".into());
     }
     let public = &notices.public.0;
     if public.query().is_some() || public.to_string().len() > PUBLIC_MAX {

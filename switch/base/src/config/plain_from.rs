@@ -34,9 +34,10 @@ impl PlainFrom {
         has_tls: bool,
     ) -> Option<Problem> {
         let (key, message) = match (has_tls, self.0.is_empty()) {
-            (true, false) => ("plain_from", format!("only without {section}.cert")),
+            (true, false) => ("plain_from", format!("cannot be combined with {section}.cert")),
             (false, true) if !listen.ip().is_loopback() => {
-                let only = format!("without {section}.cert a loopback address: it is plain HTTP");
+                let only =
+                    format!("a loopback address, because it is plain HTTP without {section}.cert");
                 ("listen", format!("{listen}; allowed: {only}. Behind a proxy, set plain_from"))
             }
             _ => return None,

@@ -16,7 +16,7 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
     let Some(rules) = &config.risk else { return };
     let Rules { freezes_per_hour_max, takings, night, addresses, device, cards } = rules;
     if config.books.is_none() {
-        let message = "needs [books], whose thread applies the rules".to_owned();
+        let message = "needs [books]: add that section to use risk rules".to_owned();
         problems.push(Problem { key: "risk".to_owned(), message });
     }
     let mut refuse =
@@ -43,14 +43,14 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
     for (code, amount) in &night.small {
         let key = format!("night.small.{}", code.0.as_str());
         if code.0.exponent().is_none() {
-            refuse(&key, "no currency of ISO 4217".to_owned());
+            refuse(&key, "not an ISO 4217 currency code".to_owned());
         } else if !(1..=Amount::MAX.cast_unsigned()).contains(amount) {
             refuse(&key, format!("{amount}; allowed: 1 to {} minor units", Amount::MAX));
         }
     }
     let unfreezing = [("device.mode", device.mode), ("cards.mode", cards.mode)];
     for (key, _) in unfreezing.into_iter().filter(|(_, mode)| *mode == Mode::Freeze) {
-        let why = "a stranger could shut a shop with a few payments";
+        let why = "anyone could get a merchant frozen with a few payments";
         refuse(key, format!("\"freeze\"; allowed: off, observe or alarm, because {why}"));
     }
 }

@@ -38,7 +38,7 @@ pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
         }
         return of(&SERVICE)
             .or_else(|| of(&["refund_plan_ms", "proxy"]))
-            .map_or(Ok(()), |key| Err(format!("{key}: not for kind {kind:?}")));
+            .map_or(Ok(()), |key| Err(format!("{key}: not allowed for kind {kind:?}")));
     }
     let has_choice =
         product_for(&kind, &name, true).is_some() && product_for(&kind, &name, false).is_some();
@@ -48,7 +48,7 @@ pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
     };
     let mut fixed = NATIVE.into_iter().filter(|key| !is_stated(key));
     if let Some(key) = fixed.find(|key| entry.contains_key(*key)) {
-        return Err(format!("{key}: not for kind {kind:?}, whose product says it"));
+        return Err(format!("{key}: not allowed for kind {kind:?}, where `product` determines it"));
     }
     if let Some(key) = SERVICE.into_iter().find(|key| !entry.contains_key(*key)) {
         return Err(format!("missing key {key}, which kind {kind:?} needs"));

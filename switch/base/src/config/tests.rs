@@ -122,8 +122,12 @@ fn every_bad_value_is_named_with_what_is_allowed() {
     let cases = [
         ("site = 1\n", "site = 3\n", "site: 3; allowed: the id of one of the 2 [[sites]]"),
         ("[books]", "[books]\nkeep_days = 0", "books.keep_days: 0; allowed: 1 to 36500"),
-        ("[books]", "[books]\ndir = \"data\"", "books.dir: \"data\"; allowed: a directory of"),
-        ("\"+00:00\"", "\"+8\"", "\"+8\"; allowed: hours and minutes ahead of UTC"),
+        (
+            "[books]",
+            "[books]\ndir = \"data\"",
+            "books.dir: \"data\"; allowed: a separate directory",
+        ),
+        ("\"+00:00\"", "\"+8\"", "\"+8\"; allowed: a UTC offset"),
         ("receipt_key", "# receipt_key", "books: missing field `receipt_key`"),
         ("shards = 12", "shards = 0", "shards: 0; allowed: 1 to 900"),
         ("shards = 12", "cell = 1", "cell: 1; this cluster is cell 0"),
@@ -131,10 +135,14 @@ fn every_bad_value_is_named_with_what_is_allowed() {
         ("shards = 12", "shards = \"12\"", "shards: invalid type"),
         ("shards = 12", "shards = -1", "shards: invalid value"),
         ("shards = 12", "shard = 12", "shard: unknown key"),
-        ("default_route = [1]", "default_route = [2]", "default_route: 2; allowed: numbers of"),
+        (
+            "default_route = [1]",
+            "default_route = [2]",
+            "default_route: 2; allowed: the `number` of",
+        ),
         ("default_route = [1]", "default_route = []", "default_route: []"),
         ("default_route = [1]", "default_route = [1, 1]", "each channel once"),
-        ("default_route = [1]", "", "missing or empty only if there are [[routes]]"),
+        ("default_route = [1]", "", "at least one channel ID, unless there are [[routes]]"),
         ("id = 2", "id = 3", "sites[1].id: 3"),
         ("id = 2", "voter = \"no\"\nid = 2", "sites[1]: invalid type"),
         ("peer = \"127.0.0.1:7401\"", "peer = \"127.0.0.1:7400\"", "sites[0].peer"),
@@ -156,7 +164,7 @@ fn every_bad_value_is_named_with_what_is_allowed() {
         (
             "keep_mib = 1024",
             "keep_mib = 1\ncheckpoint_mib = 0",
-            "log.keep_mib: 1; allowed: 0 without",
+            "log.keep_mib: 1; allowed: only 0 while",
         ),
         (
             "keep_mib = 1024",
@@ -190,7 +198,7 @@ fn every_bad_value_is_named_with_what_is_allowed() {
         (
             "[replication]",
             "[replication]\nround_trip_ms = 60\nelection_ms = 359",
-            "election_ms: 359; allowed: 0, or at least 360: with less, elections between sites 60 ms",
+            "election_ms: 359; allowed: 0, or at least 360: with less, sites 60 ms",
         ),
         ("[replication]", "[replication]\nlease_ms = 100", "replication: unknown field `lease_ms`"),
         ("[worker]", "[worker]\nblock_max_bytes = 1", "worker.block_max_bytes: 1"),
@@ -220,7 +228,7 @@ fn every_bad_value_is_named_with_what_is_allowed() {
         (
             "fence_on_cancel = true",
             "fence_on_cancel = true\nmax_msg_life_ms = 999",
-            "channels[0].max_msg_life_ms: 999; allowed: 0, or 1000 to 604800000: a request can wait",
+            "channels[0].max_msg_life_ms: 999; allowed: 0, or 1000 to 604800000: it must cover",
         ),
         (
             "reply_timeout_ms = 1000",
@@ -326,7 +334,11 @@ channels = [2]
         ("\"code\"", "\"order\"", "notices: missing; channel \"wechat-code\" with product"),
         ("\"code\"", "\"order\"", "routes[0].channels: 2; allowed: only in"),
         ("product = \"code\"\n", "", "channels[1]: missing key product"),
-        ("product =", "queryable = true\nproduct =", "channels[1]: queryable: not for kind"),
+        (
+            "product =",
+            "queryable = true\nproduct =",
+            "channels[1]: queryable: not allowed for kind",
+        ),
         ("https://", "http://", "channels[1].access: \"http://api.mch.weixin.qq.com\"; allowed:"),
         ("[\"MICROPAY\"]", "[\"MICROPAY\", \"CARD\"]", "routes[0].channels: 2; allowed: only in"),
         ("default_route = [1]", "default_route = [2]", "default_route: 2; allowed: only in"),
@@ -360,7 +372,11 @@ public = "https://pay.example.com/notice/"
     assert_eq!(notices.cert.unwrap(), Path::new("/etc/payswitch/certs/notices.pem"));
     let long = format!("notice/{}", "x".repeat(200));
     let cases = [
-        ("cert = \"certs/notices.pem\"\n", "", "notices.cert: only together with notices.key"),
+        (
+            "cert = \"certs/notices.pem\"\n",
+            "",
+            "notices.cert: set both notices.cert and notices.key",
+        ),
         ("https://pay", "http://pay", "notices: url: expected https://HOST/PATH"),
         ("notice/", "notice?a=1", "notices.public: https://pay.example.com/notice?a=1; allowed:"),
         ("notice/", &long, "allowed: at most 200 characters"),
@@ -371,7 +387,7 @@ public = "https://pay.example.com/notice/"
     }
     let plain = text.replace("cert = \"certs/notices.pem\"\nkey = \"certs/notices.key\"\n", "");
     let error = parse(&plain).unwrap_err();
-    assert!(error.contains("notices.listen: 0.0.0.0:7480; allowed: without"), "{error}");
+    assert!(error.contains("notices.listen: 0.0.0.0:7480; allowed: a loopback"), "{error}");
     assert!(parse(&plain.replace("0.0.0.0:7480", "127.0.0.1:7480")).is_ok());
 }
 
@@ -441,7 +457,7 @@ fn plain_http_beyond_loopback_needs_plain_from() {
         for (to, named) in [
             ("plain_from = []", ".listen: 0.0.0.0:1"),
             ("plain_from = ['proxy']", "expected addresses"),
-            ("plain_from = ['::1']\ncert = 'c'\nkey = 'k'", ".plain_from: only without"),
+            ("plain_from = ['::1']\ncert = 'c'\nkey = 'k'", ".plain_from: cannot be combined"),
         ] {
             let error = refused(&text, PLAIN, to);
             assert!(error.contains(named), "{error}");

@@ -123,8 +123,8 @@ impl std::str::FromStr for WebhookUrl {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str = "url: expected https://HOST/PATH; http only with a loopback \
-             address in numbers, and no name or password in it";
+        const EXPECTED: &str = "url: expected https://HOST/PATH without a user name or password; \
+            http is allowed only with a loopback IP address";
         let url = text.parse::<Uri>().ok().filter(|url| {
             let Some(authority) = url.authority() else { return false };
             let address = authority.host().trim_matches(['[', ']']).parse::<IpAddr>();

@@ -69,9 +69,10 @@ impl Keyed {
     /// A message for operators; `kek` is the configured file.
     pub fn describe(self, kek: &Path) -> String {
         format!(
-            "{} of {} merchants have no key that {} unwraps: their secrets were wrapped with another \
-             key-encryption key, so their signed requests, stored webhooks and Alipay tokens fail. \
-             Put that key back, or store the secrets again (RUNBOOK.md, Merchants locked out)",
+            "{} of {} merchants have no key that {} can decrypt: their secrets were encrypted \
+             with another key-encryption key, so their signed requests, stored webhooks and \
+             Alipay tokens fail. Restore that key, or store the secrets again (RUNBOOK.md, \
+             Merchants locked out)",
             self.locked_out,
             self.merchants,
             kek.display()

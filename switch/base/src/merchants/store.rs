@@ -97,9 +97,9 @@ pub struct Tally {
     /// The merchant's display name.
     pub merchant: String,
     pub store: String,
-    /// How far the merchant's day is ahead of UTC.
+    /// The merchant's UTC offset in minutes.
     pub utc_offset_min: i16,
-    /// Today's, by currency. Empty unless the state is `complete`.
+    /// Today's totals by currency. Empty unless the state is `complete`.
     pub totals: Vec<TallyTotal>,
     /// The latest payments and refunds, newest first.
     pub entries: Vec<TallyEntry>,

@@ -262,8 +262,8 @@ fn is_forbidden(pay: &Pay<'_>, taken: bool, count: &Counter) -> bool {
     if taken && count.value() == 0 {
         warn!(
             mch_id = %pay.mch_id,
-            "merchant {}: a card payment's token has the form of a card number, and the log keeps \
-             tokens; if it is none of a card network, set gateway.card_like_tokens = false",
+            "merchant {}: a card payment's token looks like a card number, and tokens are stored \
+             in the log; unless it is a network token, set gateway.card_like_tokens = false",
             pay.mch_id
         );
     }

@@ -11,15 +11,15 @@ use crate::engine::text::Note;
 /// A rule has found a merchant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// The stamp of the payment that passed the bound, Unix milliseconds.
+    /// The time of the payment that crossed the threshold, in Unix milliseconds.
     pub at_ms: u64,
     /// The merchant.
     pub mch_id: Mch,
     /// The rule's mode at that time.
     pub mode: Mode,
-    /// What the rule had counted.
+    /// The measurements that triggered the rule.
     pub figures: Figures,
-    /// What has come of it.
+    /// The action taken.
     pub outcome: Outcome,
 }
 
@@ -48,7 +48,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What a rule had counted.
+/// The measurements that triggered a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Figures {
@@ -56,44 +56,44 @@ pub enum Figures {
     Sum {
         /// The payments' currency.
         currency: CurrencyCode,
-        /// The day so far.
+        /// Today's value so far.
         today: u64,
-        /// The mean day.
+        /// The daily average.
         mean: u64,
-        /// The one of the other, rounded up.
+        /// `today` as a percentage of `mean`, rounded up.
         percent: u64,
     },
     /// The day's number of payments.
     Count {
         /// The payments' currency.
         currency: CurrencyCode,
-        /// The day so far.
+        /// Today's value so far.
         today: u64,
-        /// The mean day.
+        /// The daily average.
         mean: u64,
-        /// The one of the other, rounded up.
+        /// `today` as a percentage of `mean`, rounded up.
         percent: u64,
     },
-    /// A window at night.
+    /// Many small payments within ten minutes at night.
     Night {
-        /// Its small payments.
+        /// The number of small payments.
         payments: u32,
     },
-    /// A window at a till.
+    /// Payers from many networks at a point of sale within ten minutes.
     Addresses {
-        /// Its payers' networks.
+        /// The number of distinct networks.
         networks: u32,
     },
-    /// A device's window.
+    /// One device paying many merchants within ten minutes.
     Device {
-        /// The first half of the log's hash of its id.
+        /// The first half of the device ID's hash, as stored in the log.
         device: u32,
-        /// Its merchants up to this one, at least.
+        /// A lower bound on the number of merchants, including this one.
         merchants: u32,
     },
-    /// A card payer's window.
+    /// Many card declines from one address or device within ten minutes.
     Cards {
-        /// Its declined payments, at any merchants.
+        /// The number of declined payments, across all merchants.
         declines: u32,
     },
 }
@@ -150,7 +150,7 @@ impl fmt::Display for Figures {
     }
 }
 
-/// What has come of a finding. All from `Pending` on belong to the mode `freeze`.
+/// The action taken for a finding. `Pending` and later values occur only in the mode `freeze`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
@@ -179,13 +179,13 @@ impl fmt::Display for Outcome {
         f.write_str(match self {
             Self::Observed => "observed",
             Self::Alarmed => "alarm",
-            Self::Pending => "freeze under way",
+            Self::Pending => "freeze in progress",
             Self::Frozen => "frozen",
-            Self::Suspended => "suspended already",
+            Self::Suspended => "already suspended",
             Self::Released => "not frozen: resumed within 24 hours",
             Self::Capped => "not frozen: too many freezes in an hour",
             Self::Late => "not frozen: older than ten minutes",
-            Self::Filled => "not frozen: books filled within 24 hours",
+            Self::Filled => "not frozen: books backfilled within 24 hours",
         })
     }
 }

@@ -18,20 +18,20 @@ pub(super) struct Days {
     sums: [u64; DAYS],
 }
 
-/// A merchant's day beside its mean day. Amounts are minor units, and means are rounded.
+/// A merchant's totals for today, and its rounded daily averages. Amounts are in minor units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Means {
     /// The payments' currency.
     pub currency: CurrencyCode,
     /// Paid today.
     pub sum: u64,
-    /// Payments of today.
+    /// The number of payments today.
     pub count: u64,
-    /// The days with takings that the means cover.
+    /// The number of days with payments that the averages cover.
     pub days: u32,
-    /// Paid on the mean day.
+    /// The average amount paid per day.
     pub mean_sum: u64,
-    /// Payments of the mean day.
+    /// The average number of payments per day.
     pub mean_count: u64,
 }
 

@@ -60,13 +60,13 @@ pub struct Signer {
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum SignatureError {
     /// A handshake would refuse the certificate.
-    #[error("its certificate is refused ({0})")]
+    #[error("its certificate was rejected ({0})")]
     Certificate(rustls::Error),
     /// The certificate names nobody.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The certificate's key did not sign this message.
-    #[error("its signature is wrong")]
+    #[error("its signature is invalid")]
     Wrong,
 }
 
@@ -113,7 +113,9 @@ impl Credentials {
         let failed = |source| self.certificate_error(source);
         let key = crypto_provider().key_provider.load_private_key(self.key.clone_key());
         let signer = key.map_err(failed)?.choose_scheme(&SCHEMES);
-        let signer = signer.ok_or_else(|| failed(rustls::Error::General("no scheme".into())))?;
+        let signer = signer.ok_or_else(|| {
+            failed(rustls::Error::General("the key has no supported signature scheme".into()))
+        })?;
         let bytes = signer.sign(message).map_err(failed)?;
         Ok(Signature { scheme: signer.scheme(), bytes, chain: self.chain.clone() })
     }

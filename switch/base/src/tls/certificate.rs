@@ -82,25 +82,25 @@ impl fmt::Display for Audience {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
     /// It expired at this time, Unix seconds.
-    #[error("it ended on {}", date(*.0))]
+    #[error("it expired on {}", date(*.0))]
     Ended(i64),
     /// It is not valid before this time, Unix seconds.
-    #[error("it does not begin before {}", date(*.0))]
+    #[error("it is not valid before {}", date(*.0))]
     NotYet(i64),
     /// It is for other purposes.
-    #[error("it is not for {0}")]
+    #[error("it is not valid for {0}")]
     Purpose(&'static str),
     /// No authority in this file signed it, and the audience verifies with that file.
-    #[error("no authority in {} signed it", .0.display())]
+    #[error("no CA in {} signed it", .0.display())]
     Authority(PathBuf),
     /// The rest of the chain in its file belongs to another certificate, or has expired.
-    #[error("none of the valid certificates behind it in its file signed it")]
+    #[error("its chain is broken: no valid certificate after it in its file signed it")]
     Chain,
     /// This file holds no authority, so no peer could be verified with it.
-    #[error("{} holds no authority's certificate", .0.display())]
+    #[error("{} contains no CA certificate", .0.display())]
     NoAuthority(PathBuf),
     /// Another error from webpki.
-    #[error("it would be refused: {0}")]
+    #[error("it would be rejected: {0}")]
     Other(Error),
 }
 

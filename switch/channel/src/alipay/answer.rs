@@ -22,12 +22,12 @@ use switch_contract::{Discount, Evidence};
 /// HTTP status of a proxy that asks for a pause. Alipay itself does so under 200.
 const TOO_MANY: u16 = 429;
 
-const TOP_UP: &str = "the merchant's balance at Alipay is too low to give the money back: \
-    top it up, the switch repeats the request";
-const UNAUTHORISED: &str = "Alipay rejects the seller's app_auth_token: \
-    store a new one, the switch retries the request";
-const FROZEN: &str = "Alipay has frozen the trade, so it cannot be cancelled: \
-    ask Alipay's support, the switch repeats the request";
+const TOP_UP: &str = "the merchant's balance at Alipay is too low for the refund: top it up; the \
+    request is retried automatically";
+const UNAUTHORISED: &str = "Alipay rejects the seller's app_auth_token: store a new one; the \
+    request is retried automatically";
+const FROZEN: &str = "Alipay has frozen the trade, so it cannot be cancelled: contact Alipay's \
+    support; the request is retried automatically";
 
 /// The fields of all answers; each has some.
 #[derive(Deserialize, Default)]
@@ -311,7 +311,7 @@ pub(super) fn proves(account: &Account, answer: &HttpMessage<'_>) -> Result<(), 
             return Err(Unproven::Unasked);
         }
         _ if codes::refuses_keys(&code, &sub_code) => {
-            "Alipay refuses its app_id, key or certificate".to_owned()
+            "Alipay rejected the account's app_id, key or certificate".to_owned()
         }
         (_, Ok(())) if codes::bare(&sub_code) == "APP_NOT_ISV" => {
             "it has service_provider = true, but is not a third-party application".to_owned()
@@ -322,8 +322,8 @@ pub(super) fn proves(account: &Account, answer: &HttpMessage<'_>) -> Result<(), 
         {
             return Ok(());
         }
-        (_, Ok(())) => "Alipay refuses a query".to_owned(),
-        (_, Err(why)) => format!("the answer proves nothing: {why}"),
+        (_, Ok(())) => "Alipay rejected a test query".to_owned(),
+        (_, Err(why)) => format!("cannot verify the response: {why}"),
     };
     Err(Unproven::Refused(format!("{why} (HTTP {}{})", answer.status, remark(answer))))
 }
@@ -336,7 +336,7 @@ pub(super) fn authorising_seller(
     let (content, verified) = open(account, sellers::TOKEN_QUERY, response.body);
     // Not the message, which may quote the token.
     let code = short(codes::bare(&content.sub_code));
-    verified.map_err(|why| format!("Alipay's response proves nothing: {why} {code}"))?;
+    verified.map_err(|why| format!("cannot verify Alipay's response: {why} {code}"))?;
     match (&*content.code, &*content.status) {
         (codes::DONE, "valid") => Ok(content.user_id),
         (codes::DONE, _) => Err("Alipay reports that it is no longer valid".to_owned()),

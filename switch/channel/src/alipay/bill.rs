@@ -56,7 +56,7 @@ fn parts(names: &[String]) -> Result<Vec<usize>, String> {
         // Somebody has packed it again under another name. Its content tells.
         _ if names.len() == 1 => Ok(vec![0]),
         found if found.is_empty() => Err(format!(
-            "expected the bill of the type trade, with a file *_业务明细.csv, and found {}",
+            "expected a bill of type trade, with a file *_业务明细.csv, but found {}",
             listed(names)
         )),
         found => Ok(found.into_iter().chain(places(is_summary)).collect()),
@@ -83,7 +83,7 @@ fn read_text(
         });
         added.map_err(|cause| Refusal::at(row.number, cause))?;
     }
-    Err(lines.refuse("the file ends here, without its summary: it is cut"))
+    Err(lines.refuse("the file is truncated: its summary is missing"))
 }
 
 /// The text behind the `#` that begins a line.
@@ -118,20 +118,22 @@ fn read_preface(
         } else if text.contains("支付宝交易号") {
             return match has_account && has_day {
                 true => Ok(Header::new(lines.line())),
-                false => Err(lines.refuse("the lines #账号 and #起始日期 are missing above it")),
+                false => {
+                    Err(lines.refuse("the lines #账号 and #起始日期 are missing above the header"))
+                }
             };
         }
     }
-    Err(Refusal::at(1, "no header of Alipay's, in UTF-8 or GBK: expected the column 支付宝交易号"))
+    Err(Refusal::at(1, "no Alipay header found, in UTF-8 or GBK: expected the column 支付宝交易号"))
 }
 
 fn check_kind(line: &str) -> Result<(), String> {
     match () {
         () if line.contains("#支付宝业务汇总") => {
-            Err("this file has only sums: give the zip file, or its *_业务明细.csv".to_owned())
+            Err("this file has only totals: use the zip file, or its *_业务明细.csv".to_owned())
         }
         () if line.contains("#支付宝账务") => {
-            Err("this is a bill of the flow of funds: give the bill of the type trade".to_owned())
+            Err("this is a fund flow bill: use the bill of type trade".to_owned())
         }
         () => Ok(()),
     }
@@ -145,8 +147,8 @@ fn check_account(named: &str, bill: &Expected<'_>, tally: &mut Tally<'_>) -> Res
         Some(_) => return Err(format!("this is the bill of {named}, not of {}", bill.account)),
         None if bill.is_delivered || !tally.totals.remarks.is_empty() => {}
         None => tally.totals.remarks.push(format!(
-            "This is the bill of {named}. To have that checked, give the account a seller_id in \
-             its keys file."
+            "This is the bill of {named}. To verify that it belongs to this account, set \
+             seller_id in the keys file."
         )),
     }
     Ok(())
@@ -158,7 +160,7 @@ fn check_day(from: &str, to: &str, bill: &Expected<'_>) -> Result<(), String> {
         true => Ok(()),
         false => {
             let [from, to] = [from, to].map(|text| shown(text.as_bytes()));
-            Err(format!("this is the bill from {from} to {to}, not that of {}", bill.day))
+            Err(format!("this bill covers {from} to {to}, not {}", bill.day))
         }
     }
 }

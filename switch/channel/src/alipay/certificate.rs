@@ -85,7 +85,7 @@ impl Trust {
         let leaf = leaf.ok_or("it has expired or is not valid yet")?;
         let mut known = self.listed.iter().filter_map(|listed| parse(listed.first()?));
         if !known.any(|it| common_name(&it).is_some_and(|name| Some(name) == common_name(&leaf))) {
-            return Err("its common name is not that of a file in `alipay_certificates`");
+            return Err("its common name matches no file in `alipay_certificates`");
         }
         let roots: Vec<_> = self.roots.iter().filter_map(parse).filter(is_current).collect();
         let issuers = chain.iter().take(CHAIN_MAX).chain(self.listed.iter().flatten());

@@ -66,7 +66,8 @@ impl Tickets for Alipay {
         let refused = |why: &str| {
             NoTicket::Refused(format!("{why} (HTTP {}{})", heard.status, answer::remark(heard)))
         };
-        let account = self.account(signer).map_err(|_| refused("it has no keys"))?;
+        let account =
+            self.account(signer).map_err(|_| refused("no keys are configured for this account"))?;
         let envelope = Envelope::parse(heard.body).filter(|envelope| envelope.answers(METHOD));
         let address = envelope.ok_or(Unverified::Unreadable).and_then(|it| {
             account.verify(it.content, it.sign.as_deref(), it.serial.as_deref())?;
@@ -74,7 +75,7 @@ impl Tickets for Alipay {
             serde_json::from_str::<Address>(&content).map_err(|_| Unverified::Unreadable)
         });
         let address =
-            address.map_err(|why| refused(&format!("Alipay's answer proves nothing: {why}")))?;
+            address.map_err(|why| refused(&format!("cannot verify Alipay's response: {why}")))?;
         let sub_code = address.sub_code.to_ascii_uppercase();
         match (&*address.code, sub_code.trim_start_matches("ISP.")) {
             (codes::DONE, _) if !address.bill_download_url.is_empty() => {
@@ -82,7 +83,7 @@ impl Tickets for Alipay {
             }
             (codes::DONE, _) if !address.bill_file_code.is_empty() => Err(NoTicket::Absent),
             (_, "BILL_NOT_EXIST" | "NO_BILL_DATA") => Err(NoTicket::Absent),
-            _ => Err(refused("Alipay refuses")),
+            _ => Err(refused("Alipay rejected the request")),
         }
     }
 

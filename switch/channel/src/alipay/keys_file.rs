@@ -100,14 +100,14 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
 impl Content {
     fn shop(&self, file: &KeysFile<'_>) -> Result<Shop, FileError> {
         if self.subject.trim().is_empty() {
-            return Err(file.invalid("subject: Alipay takes no empty text"));
+            return Err(file.invalid("subject: must not be empty"));
         }
         let is_url = |url: &String| {
             url.len() <= URL_MAX && (url.starts_with("https://") || url.starts_with("http://"))
         };
         if !self.return_url.iter().chain(&self.checkout_return_url).all(is_url) {
             return Err(file.invalid(format_args!(
-                "return_url, checkout_return_url: expected an http or https address of at most \
+                "return_url, checkout_return_url: expected an http or https URL of at most \
                  {URL_MAX} bytes"
             )));
         }

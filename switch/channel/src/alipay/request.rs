@@ -128,7 +128,7 @@ impl Draft<'_> {
             return Err(Unsent::Unfit("the currency is not CNY"));
         }
         if !(kind::CHARGE..=kind::QUERY_REFUND).contains(&request.kind) {
-            return Err(Unsent::Unfit("no such call"));
+            return Err(Unsent::Unfit("unsupported operation"));
         }
         let mut content = json!({ "out_trade_no": request.charge_no.as_str() });
         if request.kind == kind::CHARGE {
@@ -136,7 +136,7 @@ impl Draft<'_> {
         }
         if matches!(request.kind, kind::REFUND | kind::QUERY_REFUND) {
             // Without a number Alipay would refund the whole charge.
-            let number = request.refund_no.ok_or(Unsent::Unfit("the refund has no number"))?;
+            let number = request.refund_no.ok_or(Unsent::Unfit("the refund has no ID"))?;
             content["out_request_no"] = number.as_str().into();
         }
         if request.kind == kind::QUERY_REFUND {
@@ -152,7 +152,11 @@ impl Draft<'_> {
     }
 
     fn charge(&self, mut content: Value) -> Result<Call, Unsent> {
-        let payer = self.call.payer.as_ref().ok_or(Unsent::Unfit("nobody here knows who pays"))?;
+        let payer = self
+            .call
+            .payer
+            .as_ref()
+            .ok_or(Unsent::Unfit("the payer's details are not available at this site"))?;
         let way = way(self.product, payer).map_err(Unsent::Unfit)?;
         content["total_amount"] = yuan::format(self.call.request.amount).into();
         content["subject"] = self.subject(payer).into();
@@ -278,7 +282,7 @@ impl Draft<'_> {
     /// payment's, which would not hold for one that is made too late.
     fn time_left_ms(&self) -> Result<u64, Unsent> {
         match self.call.request.time_expire_ms.saturating_sub(self.now.0) {
-            0 => Err(Unsent::Unfit("its time to pay is over")),
+            0 => Err(Unsent::Unfit("the payment has expired")),
             left_ms => Ok(left_ms.min(EXPIRY_MAX_MS)),
         }
     }
@@ -365,6 +369,6 @@ fn beijing_time(unix_s: u64) -> Result<String, Unsent> {
         let utc = OffsetDateTime::from_unix_timestamp(unix_s.try_into().ok()?).ok()?;
         utc.checked_to_offset(UtcOffset::from_hms(8, 0, 0).ok()?)
     };
-    let at = at().ok_or(Unsent::Unfit("its time is out of range"))?;
+    let at = at().ok_or(Unsent::Unfit("the timestamp is out of range"))?;
     Ok(format!("{} {:02}:{:02}:{:02}", at.date(), at.hour(), at.minute(), at.second()))
 }

@@ -52,7 +52,7 @@ impl Header {
         let mut places = (0..self.names.len()).filter(|at| self.names[*at] == name);
         match (places.next(), places.next()) {
             (Some(at), None) => Ok(Column { at, name }),
-            (Some(_), Some(_)) => Err(format!("the column {name} stands there twice")),
+            (Some(_), Some(_)) => Err(format!("the column {name} appears twice")),
             (None, _) => Err(format!("the column {name} is missing")),
         }
     }
@@ -89,8 +89,10 @@ impl Header {
             split_plain(lines.line(), self.separator, cells);
         }
         if cells.len() < width {
-            let cause =
-                format!("it has {} of {width} cells: the file is cut or changed", cells.len());
+            let cause = format!(
+                "it has {} of {width} cells: the file is truncated or was edited",
+                cells.len()
+            );
             return Err(Refusal::at(number, cause));
         }
         let (line, separator) = (lines.line(), self.separator);
@@ -176,7 +178,9 @@ impl<'a> Row<'a> {
         let is_empty = |cell: &Range<usize>| bare(&self.line[cell.clone()]).is_empty();
         match self.cells[self.width..].iter().all(is_empty) {
             true => Ok(()),
-            false => Err(format!("it has {} cells, the header {}", self.cells.len(), self.width)),
+            false => {
+                Err(format!("it has {} cells, but the header has {}", self.cells.len(), self.width))
+            }
         }
     }
 
@@ -188,7 +192,7 @@ impl<'a> Row<'a> {
     /// A cell that the service never leaves empty.
     pub(crate) fn required(&self, column: Column) -> Result<&'a [u8], String> {
         match self.cell(column) {
-            [] => Err(format!("{} is empty: give the file as it was delivered", column.name)),
+            [] => Err(format!("{} is empty: use the provider's original file", column.name)),
             cell => Ok(cell),
         }
     }
@@ -197,7 +201,7 @@ impl<'a> Row<'a> {
     pub(crate) fn wrong(&self, column: Column, why: impl std::fmt::Display) -> String {
         let cell = self.cell(column);
         let hint = match value::is_rounded(cell) {
-            true => "; a spreadsheet has rounded it, so give the file as the service delivered it",
+            true => "; a spreadsheet has rounded it, so use the provider's original file",
             false => "",
         };
         format!("{} is \"{}\", {why}{hint}", column.name, shown(cell))
@@ -216,7 +220,8 @@ impl<'a> Row<'a> {
 
     /// Yuan, in fen.
     pub(crate) fn fen(&self, column: Column) -> Result<i64, String> {
-        value::whole_fen(self.parts(column)?).ok_or_else(|| self.wrong(column, "not whole fen"))
+        value::whole_fen(self.parts(column)?)
+            .ok_or_else(|| self.wrong(column, "not a whole number of fen"))
     }
 
     /// A time of the bill's day, in seconds since midnight.

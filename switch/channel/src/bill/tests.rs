@@ -251,8 +251,8 @@ fn a_bill_of_another_day_account_or_service_is_refused() {
         "line 2: 交易时间 is \"2019-02-19 05:01:46\", which is not on 2019-02-20",
     );
     day(ALIPAY, "2026-12-18")
-        .refuses(alipay, "业务明细.csv: line 3: this is the bill from 2026年12月17日");
-    ALIPAY.refuses(ALIPAY.with("12月18日 00", "12月31日 00"), "line 3: this is the bill from");
+        .refuses(alipay, "业务明细.csv: line 3: this bill covers 2026年12月17日");
+    ALIPAY.refuses(ALIPAY.with("12月18日 00", "12月31日 00"), "line 3: this bill covers");
     ALIPAY.refuses(ALIPAY.with("17 23:59:58", "18 00:00:00"), "line 9: 完成时间");
     day(UNIONPAY, "2026-12-16")
         .refuses(UNIONPAY.file, "expected a file INN261216??ZM_777000000000001");
@@ -281,20 +281,20 @@ fn a_bill_that_contradicts_its_summary_is_refused() {
     };
     WECHATPAY.refuses(
         without(WECHATPAY, 3),
-        "line 47: 总交易单数 is \"45.0\", but the lines above come to 44",
+        "line 47: 总交易单数 is \"45.0\", but the lines above add up to 44",
     );
     WECHATPAY.refuses(
         WECHATPAY.with("%,`0.03", "%,`0.04"),
-        "line 48: 订单总金额 is \"0.47\", but the lines above come to 0.48",
+        "line 48: 订单总金额 is \"0.47\", but the lines above add up to 0.48",
     );
     WECHATPAY.refuses(WECHATPAY.with("%,`0.00,`0.01", "%,`0.00,`0.02"), "line 48: 申请退款总金额");
     ALIPAY.refuses(without(ALIPAY, 5), "line 10: the summary says \"交易合计：3笔");
     ALIPAY.refuses(
         ALIPAY.with("-2.50,-2.50", "-2.50,-2.40"),
-        "but the lines above come to 1 and -2.40",
+        "but the lines above add up to 1 and -2.40",
     );
     for sample in [WECHATPAY, ALIPAY] {
-        sample.refuses(format!("{0}\n{0}", sample.text()), "the file goes on behind its summary");
+        sample.refuses(format!("{0}\n{0}", sample.text()), "unexpected content after the summary");
     }
 }
 
@@ -316,18 +316,18 @@ fn cells_that_cannot_be_trusted_are_named() {
     for (old, new, cause) in [
         ("100.00", "\"1,000\"", "line 7: 订单金额（元） is \"1,000\", not an amount"),
         ("100.00", "1E+02", "a spreadsheet has rounded it"),
-        ("100.00", "100.001", "not whole fen"),
+        ("100.00", "100.001", "not a whole number of fen"),
         ("100.00", "-100.00", "the wrong sign"),
         ("100.00", "", "is \"\", not an amount"),
-        ("100.00", "9999999999999", "more than any payment"),
+        ("100.00", "9999999999999", "too large for a payment"),
         ("100.00", "\u{1b}[2J", "is \"?[2J\""),
         ("2026-12-17 12:10:09", "46373.507", "line 7: 完成时间 is \"46373.507\", not a time"),
         ("2026-12-17 12:10:09", "17 Dec 2026 12:10:09", "not a time"),
         ("完成时间", "时间", "line 5: the column 完成时间 is missing"),
-        ("创建时间", "完成时间", "the column 完成时间 stands there twice"),
+        ("创建时间", "完成时间", "the column 完成时间 appears twice"),
         ("#账号", "#", "the lines #账号 and #起始日期 are missing"),
-        ("业务明细查询", "业务汇总查询", "line 1: this file has only sums"),
-        ("业务明细查询", "账务明细查询", "a bill of the flow of funds"),
+        ("业务明细查询", "业务汇总查询", "line 1: this file has only totals"),
+        ("业务明细查询", "账务明细查询", "a fund flow bill"),
     ] {
         ALIPAY.refuses(ALIPAY.with(old, new), cause);
     }
@@ -337,16 +337,16 @@ fn cells_that_cannot_be_trusted_are_named() {
         ("`CNY", "`HKD", "货币种类 is \"HKD\""),
         ("`till-7,", "", "line 2: it has 26 of 27 cells"),
         ("`till-7,", "`a,`b,", "line 2: 货币种类"),
-        (",微信退款单号", "", "line 1: this is a bill of payments alone"),
-        (",微信退款单号", ",退款申请时间,微信退款单号", "a bill of refunds alone"),
+        (",微信退款单号", "", "line 1: this is a bill of payments only"),
+        (",微信退款单号", ",退款申请时间,微信退款单号", "a bill of refunds only"),
         (",订单金额", ",金额", "the column 订单金额 is missing"),
     ] {
         WECHATPAY.refuses(WECHATPAY.with(old, new), cause);
     }
     let february = Sample { day: "2019-02-01", ..WECHATPAY };
-    february.refuses(WECHATPAY.with("2019-02-19", "01/02/2019"), "what is month and what is day");
+    february.refuses(WECHATPAY.with("2019-02-19", "01/02/2019"), "month and day are ambiguous");
     let moved = UNIONPAY.read(UNIONPAY.with("S22 ", "S22").as_bytes()).unwrap_err();
-    assert!(moved.starts_with("line 1: its fields are not in their places"), "{moved}");
+    assert!(moved.starts_with("line 1: its fixed-width fields are misaligned"), "{moved}");
 }
 
 #[test]
@@ -354,7 +354,7 @@ fn only_a_delivered_bill_may_be_empty() {
     let text = WECHATPAY.text();
     let lines: Vec<_> = text.lines().collect();
     let empty = [lines[0], lines[46], "`0,`0,`0,`0,`0,`0,`0"].join("\n");
-    WECHATPAY.refuses(&empty, "the bill has no lines");
+    WECHATPAY.refuses(&empty, "the bill has no records");
     let expected = Expected { account: "1", day: Day(0), is_delivered: true };
     let read = LAYOUTS[0].read(&mut Cursor::new(empty), &expected, &mut |_| panic!());
     assert_eq!(read, Ok(Totals::default()));
@@ -370,8 +370,8 @@ fn other_files_are_refused_by_their_names() {
             (utf16.clone(), "UTF-16"),
             (b"<html>403</html>".to_vec(), "a web page"),
             (zipped(&[("[Content_Types].xml", b"<")]), "a workbook"),
-            (zipped(&[("a", b"a"), ("b", b"b")]), "and found a, b"),
-            (gzipped(&gzipped(sample.file)), "packed twice"),
+            (zipped(&[("a", b"a"), ("b", b"b")]), "but found a, b"),
+            (gzipped(&gzipped(sample.file)), "compressed twice"),
             (vec![b'a'; 70_000], "line 1: it is longer than 65536 bytes"),
         ] {
             sample.refuses(file, cause);
@@ -383,8 +383,8 @@ fn other_files_are_refused_by_their_names() {
 fn a_file_that_unpacks_without_end_is_refused() {
     let blank = [&[b' '; 60_000][..], b"\n"].concat().repeat(100);
     let bomb = [UNIONPAY.unpacked(), blank].concat();
-    UNIONPAY.refuses(gzipped(&bomb), "unpacks to far more");
-    UNIONPAY.refuses(zipped(&[("bill", &bomb)]), "unpacks to far more");
+    UNIONPAY.refuses(gzipped(&bomb), "ratio is too high");
+    UNIONPAY.refuses(zipped(&[("bill", &bomb)]), "ratio is too high");
 }
 
 #[test]

@@ -14,7 +14,7 @@ const UNPACKED_MAX: (u64, u64) = (200, 4 << 20);
 const GZIP: &[u8] = b"\x1f\x8b";
 const ZIP: &[u8] = b"PK";
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-const SAVE_AS_CSV: &str = "give the file as the service delivered it, or save it as CSV in UTF-8";
+const SAVE_AS_CSV: &str = "use the provider's original file, or save it as CSV in UTF-8";
 
 /// Picks parts of a zip file by their names, or says why it cannot.
 pub(crate) type Choose<'a> = dyn FnMut(&[String]) -> Result<Vec<usize>, String> + 'a;
@@ -47,7 +47,7 @@ fn each_part(
 ) -> Result<(), Refusal> {
     let mut zip = zip_limits::open(file)?;
     if zip.has_duplicate_names() {
-        return Err(Refusal::of_file("it holds two files of one name"));
+        return Err(Refusal::of_file("it contains two files with the same name"));
     }
     let (places, names) = files_of(zip.file_names_raw());
     if names.iter().any(|name| name == "[Content_Types].xml" || name == "mimetype") {
@@ -136,7 +136,7 @@ impl<'a> Lines<'a> {
         if self.line.len() > LINE_MAX {
             return Err(self.refuse(format_args!("it is longer than {LINE_MAX} bytes")));
         }
-        let too_much = "the file unpacks to far more than a bill of its size can hold";
+        let too_much = "the file's compression ratio is too high for a bill";
         *self.left = self.left.checked_sub(count as u64).ok_or_else(|| self.refuse(too_much))?;
         Ok(true)
     }
@@ -159,22 +159,24 @@ impl<'a> Lines<'a> {
 }
 
 fn damaged(error: &std::io::Error) -> String {
-    format!("the file is cut or damaged ({error})")
+    format!("the file is truncated or damaged ({error})")
 }
 
 fn check_is_text(head: &[u8]) -> Result<(), String> {
     let what = match head {
         _ if head.trim_ascii().is_empty() => return Err("the file is empty".to_owned()),
-        [0x1f, 0x8b, ..] | [b'P', b'K', ..] => return Err("it is packed twice: unpack it".into()),
+        [0x1f, 0x8b, ..] | [b'P', b'K', ..] => {
+            return Err("it is compressed twice: unpack it".into());
+        }
         _ if head.get(257..262) == Some(b"ustar") => {
             return Err("it is a tar file: unpack it".into());
         }
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "a text in UTF-16",
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "UTF-16 text",
         [0xd0, 0xcf, 0x11, 0xe0, ..] => "a workbook",
         [b'%', b'P', b'D', b'F', ..] => "a PDF document",
         [b'<', ..] => "a web page",
         [b'{', ..] => "JSON",
-        _ if head.iter().take(64).any(|byte| *byte == 0) => "no text in UTF-8 or GBK",
+        _ if head.iter().take(64).any(|byte| *byte == 0) => "not UTF-8 or GBK text",
         _ => return Ok(()),
     };
     Err(format!("it is {what}: {SAVE_AS_CSV}"))

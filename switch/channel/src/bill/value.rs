@@ -81,7 +81,7 @@ pub(crate) fn moved(fen: i64) -> Result<i64, &'static str> {
     match fen {
         ..0 => Err("which has the wrong sign"),
         0..=FEN_MAX => Ok(fen),
-        _ => Err("more than any payment"),
+        _ => Err("too large for a payment"),
     }
 }
 
@@ -153,8 +153,7 @@ impl Calendar {
         match is_turned {
             _ if written == self.date => Ok(()),
             true if day > 12 || day == month => Ok(()),
-            true => Err("which leaves open what is month and what is day: save dates as \
-                         2026-12-17 09:00:04"
+            true => Err("in which month and day are ambiguous: save dates as 2026-12-17 09:00:04"
                 .to_owned()),
             false => Err(format!("which is not on {}", self.day)),
         }

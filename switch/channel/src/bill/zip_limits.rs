@@ -16,7 +16,7 @@ const END_RECORD: usize = 40;
 const CHUNK: u64 = 64 << 10;
 
 pub(super) fn open(file: &mut dyn Source) -> Result<ZipArchive<impl Source>, Refusal> {
-    let too_many = || Refusal::of_file(format_args!("it holds more than {PARTS_MAX} files"));
+    let too_many = || Refusal::of_file(format_args!("it contains more than {PARTS_MAX} files"));
     if declares_too_many(file).map_err(Refusal::of_file)? {
         return Err(too_many());
     }
@@ -26,7 +26,7 @@ pub(super) fn open(file: &mut dyn Source) -> Result<ZipArchive<impl Source>, Ref
             0 => format!("its directory is missing or exceeds {DIRECTORY_MAX} bytes"),
             _ => error.to_string(),
         };
-        Refusal::of_file(format_args!("the zip file is cut or damaged ({cause})"))
+        Refusal::of_file(format_args!("the zip file is truncated or damaged ({cause})"))
     })?;
     left.set(u64::MAX);
     if zip.len() as u64 > PARTS_MAX { Err(too_many()) } else { Ok(zip) }

@@ -93,7 +93,7 @@ pub(super) fn notice(account: &str, body: &[u8]) -> Option<Notice> {
 /// Whether the answer to the probe confirms token and clock.
 pub(super) fn proves(heard: &HttpMessage<'_>, now: HostTime) -> Result<(), Unproven> {
     if matches!(heard.status, UNAUTHORIZED | FORBIDDEN) {
-        let why = format!("the service refuses the token; HTTP status {}", heard.status);
+        let why = format!("the provider rejected the token; HTTP status {}", heard.status);
         return Err(Unproven::Refused(why));
     }
     let answer =
@@ -102,8 +102,8 @@ pub(super) fn proves(heard: &HttpMessage<'_>, now: HostTime) -> Result<(), Unpro
         Some(ChannelStatus::NotFound) => check_clock(heard, now),
         Some(ChannelStatus::Unavailable) => Err(Unproven::Unasked),
         _ => Err(Unproven::Foreign(format!(
-            "a query for an unknown charge must be NOT_FOUND with HTTP status 200; the answer is \
-             another, with status {}",
+            "a query for an unknown charge must return NOT_FOUND with HTTP status 200; got a \
+             different response with status {}",
             heard.status
         ))),
     }
@@ -114,7 +114,7 @@ fn check_clock(heard: &HttpMessage<'_>, now: HostTime) -> Result<(), Unproven> {
     let date = heard.header("date").and_then(|date| OffsetDateTime::parse(date, &Rfc2822).ok());
     match date.map(|date| date.unix_timestamp().abs_diff(now.seconds() as i64)) {
         Some(apart_s) if apart_s > SKEW_MS / 1000 => Err(Unproven::Refused(format!(
-            "the service's clock differs from this host's by {apart_s} s; allowed: {} s",
+            "the provider's clock differs from this host's by {apart_s} s; allowed: {} s",
             SKEW_MS / 1000
         ))),
         _ => Ok(()),

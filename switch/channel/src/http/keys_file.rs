@@ -34,7 +34,7 @@ impl Token {
         let text = file.trim_ascii();
         // Whoever guesses it can tell the switch that a payer has paid.
         if !(16..=512).contains(&text.len()) || !text.iter().all(u8::is_ascii_graphic) {
-            return Err("is no token; allowed: 16 to 512 ASCII characters without spaces");
+            return Err("is not a valid token; allowed: 16 to 512 ASCII characters without spaces");
         }
         Ok(Self { text: String::from_utf8_lossy(text).into(), digest: digest(&SHA256, text) })
     }

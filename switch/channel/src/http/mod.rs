@@ -184,7 +184,7 @@ impl Adapter for OwnService {
         _: &HttpMessage<'_>,
         _: HostTime,
     ) -> Result<Box<dyn Adapter>, String> {
-        Err("the service has no keys to fetch".into())
+        Err("this provider has no keys to download".into())
     }
 
     fn probe(&self, account: &str, _: HostTime, _: &[u8; 16]) -> Result<HttpRequest, Unsent> {

@@ -74,7 +74,7 @@ pub(super) fn write(
             ("PUT", refund(no.as_str()), json(&Refund { amount, currency, reason: call.reason })?)
         }
         (kind::QUERY_REFUND, Some(no)) => ("GET", refund(no.as_str()), String::new()),
-        _ => return Err(Unsent::Unfit("no such call")),
+        _ => return Err(Unsent::Unfit("unsupported operation")),
     };
     Ok(with_headers(token, method, path, body))
 }
@@ -88,7 +88,10 @@ fn charge_body(
     call: &ServiceCall<'_>,
     now: HostTime,
 ) -> Result<String, Unsent> {
-    let payer = call.payer.as_ref().ok_or(Unsent::Unfit("a charge without its payer"))?;
+    let payer = call
+        .payer
+        .as_ref()
+        .ok_or(Unsent::Unfit("the payer's details are not available at this site"))?;
     let (request, notices) = (&call.request, &service.notices);
     json(&Charge {
         product: if request.kind == kind::AUTHORISE { "authorise" } else { service.product.name },
@@ -120,7 +123,7 @@ fn tags<'a>(payer: &PayerDetails<'a>) -> BTreeMap<Cow<'a, str>, Cow<'a, str>> {
 }
 
 fn json(body: &impl Serialize) -> Result<String, Unsent> {
-    serde_json::to_string(body).map_err(|_| Unsent::Unfit("it is no JSON"))
+    serde_json::to_string(body).map_err(|_| Unsent::Unfit("the request cannot be encoded as JSON"))
 }
 
 fn with_headers(token: &Token, method: &'static str, path: String, body: String) -> HttpRequest {

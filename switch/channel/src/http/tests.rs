@@ -314,7 +314,7 @@ fn the_probe_confirms_token_and_clock() {
     assert_eq!(proves(200, "UNAVAILABLE", "00:00:00"), Err(Unproven::Unasked));
     for (refused, why) in [
         (proves(200, "NOT_FOUND", "00:00:16"), "clock differs from this host's by 16 s"),
-        (proves(401, "NOT_FOUND", "00:00:00"), "refuses the token"),
+        (proves(401, "NOT_FOUND", "00:00:00"), "rejected the token"),
     ] {
         assert!(
             matches!(&refused, Err(Unproven::Refused(text)) if text.contains(why)),
@@ -323,7 +323,7 @@ fn the_probe_confirms_token_and_clock() {
     }
     for (foreign, why) in [
         (proves(404, "NOT_FOUND", "00:00:00"), "with status 404"),
-        (proves(200, "DECLINED", "00:00:00"), "must be NOT_FOUND"),
+        (proves(200, "DECLINED", "00:00:00"), "must return NOT_FOUND"),
     ] {
         assert!(
             matches!(&foreign, Err(Unproven::Foreign(text)) if text.contains(why)),
@@ -348,13 +348,15 @@ fn a_bad_token_takes_only_its_account_out() {
     {
         let Loaded { adapter, broken, .. } = load(&CHARGE, TWO_ACCOUNTS, [bad, TOKENS[1]]).unwrap();
         assert_eq!((adapter.accounts(), &*broken[0].0), (vec!["two".to_owned()], "one"));
-        assert!(broken[0].1.message.starts_with("1.token: is no token"));
+        assert!(broken[0].1.message.starts_with("1.token: is not a valid token"));
     }
     let refusal = |keys: &str, tokens| load(&CHARGE, keys, tokens).err().unwrap().message;
     assert!(
         refusal(TWO_ACCOUNTS, [TOKENS[0]; 2]).ends_with(r#""one" and "two" have the same token"#)
     );
-    assert!(refusal(&TWO_ACCOUNTS.replace("two", "a/b"), TOKENS).ends_with("names no account"));
+    assert!(
+        refusal(&TWO_ACCOUNTS.replace("two", "a/b"), TOKENS).ends_with("is not a valid account ID")
+    );
 }
 
 #[test]

@@ -11,12 +11,13 @@ impl Acquirer {
             match (&profile.authorisation, &profile.capture, &profile.void) {
                 (None, None, None) => return Ok(()),
                 (Some(authorisation), Some(capture), Some(_)) => (authorisation, capture),
-                _ => return Err("[authorisation], [capture] and [void] go together"),
+                _ => return Err("define all of [authorisation], [capture] and [void], or none"),
             };
         let links = [Original, OriginalRrn, OriginalTrace, Approval, Reference];
         let mut captures = self.samples().filter(|(_, call)| call.purpose == Purpose::Capture);
         if self.types.purchase == self.types.authorisation {
-            Err("types.purchase is the type of an authorisation, which would charge the card")
+            Err("types.purchase must differ from types.authorisation, or an authorisation would \
+                charge the card")
         } else if authorisation.field_of(Pan).is_none() {
             Err("[authorisation] needs a field with {pan}")
         } else if !capture.values().any(|(_, value)| links.contains(&value)) {

@@ -55,10 +55,10 @@ impl Card {
     /// What is wrong, in our words: the parser's would quote the answer.
     pub fn parse(body: &[u8]) -> Result<Self, &'static str> {
         if body.len() > ANSWER_MAX {
-            return Err("its answer is longer than 16 KiB");
+            return Err("its response is longer than 16 KiB");
         }
         let card: Self = serde_json::from_slice(body)
-            .map_err(|_| "its answer is not JSON with pan, expiry and fields as texts")?;
+            .map_err(|_| "its response is not JSON with string values in pan, expiry and fields")?;
         match (is_digits(card.pan(), 12..=19), is_digits(card.expiry(), 4..=4)) {
             (false, _) => Err("its pan is not 12 to 19 digits"),
             (_, false) => Err("its expiry is not YYMM"),

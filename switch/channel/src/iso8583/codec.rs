@@ -75,20 +75,20 @@ pub enum CodecError {
     #[error("field {0} {1}")]
     Field(u8, Fault),
     /// After this field, which is the last.
-    #[error("bytes are left after field {0}")]
+    #[error("unexpected bytes after field {0}")]
     Trailing(u8),
 }
 
 /// What is wrong with a part of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    #[error("is cut short")]
+    #[error("is truncated")]
     Cut,
     #[error("has a length that its format does not allow")]
     Length,
     #[error("has a character that its format does not allow")]
     Character,
-    #[error("is not in the table of fields")]
+    #[error("is not defined in the profile")]
     Unknown,
 }
 

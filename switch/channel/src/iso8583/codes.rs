@@ -121,7 +121,7 @@ impl Codes {
     }
 
     pub(super) fn check(&self) -> Result<(), String> {
-        const OPEN: &str = "does not say what was booked; leave it out";
+        const OPEN: &str = "does not show whether money moved; remove it from the list";
         let standard = self.standard();
         if !self.approves(standard.approved) {
             return Err("[codes]: approved lacks \"00\", or \"000\" for codes of 3 digits".into());
@@ -129,7 +129,9 @@ impl Codes {
         let results = self.declines().into_iter().map(|(codes, _)| codes).chain([&self.approved]);
         self.check_lists(results, |code| standard.is_open(code).then_some(OPEN))?;
         self.check_lists([&self.authenticate, &self.do_not_retry], |code| {
-            self.decline(code).is_none().then_some("has retry advice, but is no listed decline")
+            self.decline(code)
+                .is_none()
+                .then_some("has retry advice, but is not listed as a decline")
         })?;
         self.check_lists([&self.reversed, &self.not_found], |code| {
             if self.confirms_reversal(code) && self.finds_no_purchase(code) {
@@ -150,7 +152,7 @@ impl Codes {
             if code.len() != width || !code.bytes().all(|it| it.is_ascii_alphanumeric()) {
                 return Err(format!("[codes]: {code:?} is not {width} letters or digits"));
             }
-            let twice = (!seen.insert(code)).then_some("stands in two lists");
+            let twice = (!seen.insert(code)).then_some("appears in two lists");
             if let Some(fault) = fault_of(code).or(twice) {
                 return Err(format!("[codes]: {code:?} {fault}"));
             }

@@ -15,7 +15,7 @@ impl TryFrom<String> for Number {
     fn try_from(text: String) -> Result<Self, String> {
         match text.parse::<u8>() {
             Ok(number @ (2..=64 | 66..=128)) if number.to_string() == text => Ok(Self(number)),
-            _ => Err(format!("{text:?} is no field; allowed: 2 to 128, except 65")),
+            _ => Err(format!("{text:?} is not a field number; allowed: 2 to 128, except 65")),
         }
     }
 }
@@ -70,7 +70,8 @@ impl TryFrom<String> for Format {
     fn try_from(text: String) -> Result<Self, String> {
         Self::parse(&text).ok_or_else(|| {
             format!(
-                "{text:?} is no format; expected n, z, an, ans or b, up to 6 dots, and a length"
+                "{text:?} is not a field format; expected n, z, an, ans or b, up to 6 dots, and a \
+                 length"
             )
         })
     }

@@ -63,7 +63,8 @@ pub struct Frame<'a> {
 /// A length that no frame has. Nothing tells where the next frame begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a frame's length is unreadable, shorter than its header, above {BODY_MAX} bytes, or misses its trailer"
+    "invalid frame: its length is unreadable, shorter than its header or above {BODY_MAX} bytes, \
+     or its trailer is missing"
 )]
 pub struct BadLength;
 

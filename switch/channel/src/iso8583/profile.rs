@@ -215,7 +215,9 @@ impl Profile {
         }
         let code = &Number(3);
         if self.refund.as_ref().is_some_and(|it| it.0.get(code) == self.purchase.0.get(code)) {
-            return Err("[refund] has field 3 of [purchase], and would charge the card".into());
+            return Err(
+                "[refund] has the same field 3 as [purchase], and would charge the card".into()
+            );
         }
         Ok(())
     }

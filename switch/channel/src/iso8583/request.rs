@@ -79,13 +79,16 @@ pub struct Stamp {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unwritable {
     /// The channel has no message for the operation.
-    #[error("the channel has no such message")]
+    #[error("the channel has no message defined for this operation")]
     NoLayout,
     /// The template of this field names a value that the message does not have.
-    #[error("field {0} names a value that this message does not have")]
+    #[error("field {0} uses a placeholder that has no value in this message")]
     NoValue(u8),
     /// A [`Mistake`] affects the message.
-    #[error("it would move the wrong money; run `payswitch check`")]
+    #[error(
+        "a configuration error would send the wrong currency or transaction type; run `payswitch \
+         check`"
+    )]
     Mistaken,
     /// A value does not fit its field.
     #[error(transparent)]

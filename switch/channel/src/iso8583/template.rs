@@ -105,17 +105,18 @@ impl TryFrom<toml::Value> for Template {
         let toml::Value::Table(mut table) = written else {
             return Ok(Self { default: parts(&written)?, by_scene: BTreeMap::new() });
         };
-        let default = parts(&table.remove("default").ok_or("a table by scene needs `default`")?)?;
+        let default =
+            parts(&table.remove("default").ok_or("a per-scene table needs a `default` entry")?)?;
         let by_scene = table.iter().map(|(name, text)| {
             let scene = Scene::ALL.iter().find(|scene| scene.name() == name);
-            Ok((*scene.ok_or_else(|| format!("{name:?} is no scene"))?, parts(text)?))
+            Ok((*scene.ok_or_else(|| format!("unknown scene {name:?}"))?, parts(text)?))
         });
         Ok(Self { default, by_scene: by_scene.collect::<Result<_, String>>()? })
     }
 }
 
 fn parts(written: &toml::Value) -> Result<Vec<Part>, String> {
-    let mut rest = written.as_str().ok_or("expected a text in quotes")?;
+    let mut rest = written.as_str().ok_or("expected a quoted string")?;
     let mut parts = Vec::new();
     while !rest.is_empty() {
         if let Some(named) = rest.strip_prefix('{') {

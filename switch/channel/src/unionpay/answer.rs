@@ -192,14 +192,16 @@ pub(super) fn proves(
     let code = fields.text("respCode");
     let why = match (codes::meaning(code), verified) {
         (Meaning::Absent, Ok(())) => return Ok(()),
-        _ if code == codes::BAD_SIGNATURE => "UnionPay refuses its key or certificate".to_owned(),
-        (Meaning::Failed(_), Ok(())) => "UnionPay refuses a query".to_owned(),
+        _ if code == codes::BAD_SIGNATURE => {
+            "UnionPay rejected the account's key or certificate".to_owned()
+        }
+        (Meaning::Failed(_), Ok(())) => "UnionPay rejected a test query".to_owned(),
         (Meaning::Closed | Meaning::Busy | Meaning::Slow, _)
         | (_, Ok(()) | Err(Unverified::Unreadable)) => return Err(Unproven::Unasked),
         (_, Err(why)) => {
             let fault = account.authority.signer_of(&fields, now).err();
             let fault = fault.filter(|_| why == Unverified::UnknownKey);
-            format!("the answer proves nothing: {}", fault.unwrap_or_else(|| why.to_string()))
+            format!("cannot verify the response: {}", fault.unwrap_or_else(|| why.to_string()))
         }
     };
     Err(Unproven::Refused(format!("{why} (HTTP {}{})", answer.status, words(&fields))))

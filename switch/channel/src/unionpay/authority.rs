@@ -78,11 +78,11 @@ impl Authority {
         let signer = Link::from_pem(message.text("signPubKeyCert").as_bytes())
             .map_err(|why| format!("its signPubKeyCert {why}"))?;
         if !self.middle.has_issued(&signer) {
-            return Err("`middle` of the keys file has not issued its certificate".into());
+            return Err("its certificate was not issued by the keys file's `middle` CA".into());
         }
         let holder = signer.holder().unwrap_or_default();
         if holder != self.signer {
-            return Err(format!("{holder:?} has signed it, not `signer` of the keys file"));
+            return Err(format!("it is signed by {holder:?}, not by the keys file's `signer`"));
         }
         for (name, link) in [("root", &self.root), ("middle", &self.middle), ("signer", &signer)] {
             let in_time = link.certificate.check_time(now.seconds() as i64);

@@ -75,7 +75,7 @@ fn read(file: &mut dyn Source, bill: &Expected<'_>, tally: &mut Tally<'_>) -> Re
         true if sums.count > 0 => sums.check(lines).map(|it| tally.totals.remarks.extend(it)),
         _ => read_text(lines, bill, tally, &mut sums),
     })?;
-    let remark = |name| format!("{name} holds disputes and corrections. It was not compared.");
+    let remark = |name| format!("{name} contains disputes and corrections. It was not reconciled.");
     tally.totals.remarks.extend(unread.iter().map(remark));
     Ok(())
 }
@@ -106,7 +106,7 @@ fn payments(names: &[String], bill: &Expected<'_>) -> Result<Vec<usize>, String>
         // Somebody has packed it again under another name. Its content tells.
         (_, [only]) if Name::parse(only).is_none() => Ok(vec![0]),
         (found, _) if found.is_empty() => Err(format!(
-            "expected a file INN{day}??ZM_{} for this day and account, and found {}",
+            "expected a file INN{day}??ZM_{} for this day and account, but found {}",
             bill.account,
             listed(names)
         )),
@@ -176,11 +176,11 @@ fn entry<'a>(
         LAYOUT.check_is_not_anothers(&decode(line))?;
         return Err(match line.len() {
             short @ ..308 => {
-                format!("it has {short} of at least 308 bytes: the file is cut, or no bill")
+                format!(
+                    "it has {short} of at least 308 bytes: the file is truncated, or is not a bill"
+                )
             }
-            _ => {
-                "its fields are not in their places: give the file as UnionPay delivered it".into()
-            }
+            _ => "its fixed-width fields are misaligned: use UnionPay's original file".into(),
         });
     }
     let field = |place: Range<usize>| line[place].trim_ascii();
@@ -193,8 +193,9 @@ fn entry<'a>(
     let second = since_s.clamp(0, DAY_S - 1) as u32;
     let fen = value::moved(value::number(field(AMOUNT)).unwrap_or(-1));
     let fen = fen.map_err(|why| format!("its amount is {why}"))?;
-    let fee = -credit(field(FEE)).ok_or("its fee is not C or D and a number")?;
-    let settled = credit(field(SETTLED)).ok_or("its settled amount is not C or D and a number")?;
+    let fee = -credit(field(FEE)).ok_or("its fee is not C or D followed by a number")?;
+    let settled =
+        credit(field(SETTLED)).ok_or("its settled amount is not C or D followed by a number")?;
     let original = line.get(ORIGINAL_ORDER_ID).unwrap_or_default().trim_ascii();
     let (kind, charge_no, refund_no) = match field(TYPE) {
         b"01" => (Kind::Charge, field(ORDER_ID), &[][..]),

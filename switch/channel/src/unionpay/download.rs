@@ -49,10 +49,12 @@ impl Enclosures for UnionPay {
         let account = self.account(signer).map_err(|why| NoTicket::Refused(why.to_string()))?;
         let (fields, verified) = answer::open(account, answer, now);
         let refused = |why: &str| NoTicket::Refused(format!("{why}{}", answer::words(&fields)));
-        verified.map_err(|why| refused(&format!("UnionPay's answer proves nothing: {why}")))?;
+        verified.map_err(|why| refused(&format!("cannot verify UnionPay's response: {why}")))?;
         match fields.text("respCode") {
             codes::NO_FILE => Err(NoTicket::Absent),
-            code if codes::meaning(code) != Meaning::Done => Err(refused("UnionPay refuses")),
+            code if codes::meaning(code) != Meaning::Done => {
+                Err(refused("UnionPay rejected the request"))
+            }
             _ => inflate(fields.text("fileContent"), FILE_MAX)
                 .map_err(|why| refused(&format!("UnionPay's fileContent {why}"))),
         }

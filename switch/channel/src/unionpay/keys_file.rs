@@ -80,7 +80,7 @@ impl Content {
         for (key, url) in [("return_url", &self.return_url), ("bills", &self.bills)] {
             if !url.iter().all(is_url) {
                 return Err(file.invalid(format_args!(
-                    "{key}: expected an http or https address of at most {URL_MAX} bytes"
+                    "{key}: expected an http or https URL of at most {URL_MAX} bytes"
                 )));
             }
         }

@@ -224,7 +224,7 @@ impl Adapter for UnionPay {
         _: &HttpMessage<'_>,
         _: HostTime,
     ) -> Result<Box<dyn Adapter>, String> {
-        Err("UnionPay's authorities come from the keys file only".into())
+        Err("UnionPay's CA certificates cannot be downloaded; set them in the keys file".into())
     }
 
     fn probe(&self, account: &str, now: HostTime, _: &[u8; 16]) -> Result<HttpRequest, Unsent> {

@@ -105,22 +105,26 @@ impl Draft<'_> {
             // UnionPay closes no order. Its undo (31) would give back what was paid meanwhile.
             kind::REVERSE => Ok(Call::Reply(ServiceReply::nothing(request.currency))),
             kind::REFUND | kind::QUERY_REFUND if request.refund_no.is_none() => {
-                Err(Unsent::Unfit("the refund has no number"))
+                Err(Unsent::Unfit("the refund has no ID"))
             }
             kind::REFUND => self.refund(),
             kind::QUERY | kind::QUERY_REFUND => {
                 Ok(Call::Send(query(self.account, order_id(self.call), self.call.begun_ms)))
             }
-            _ => Err(Unsent::Unfit("no such call")),
+            _ => Err(Unsent::Unfit("unsupported operation")),
         }
     }
 
     fn charge(&self) -> Result<Call, Unsent> {
-        let payer = self.call.payer.as_ref().ok_or(Unsent::Unfit("nobody here knows who pays"))?;
+        let payer = self
+            .call
+            .payer
+            .as_ref()
+            .ok_or(Unsent::Unfit("the payer's details are not available at this site"))?;
         let way = way(self.product, payer).map_err(Unsent::Unfit)?;
         let until_ms = self.call.request.time_expire_ms;
         if way != Way::Code && until_ms <= self.now.0 {
-            return Err(Unsent::Unfit("its time to pay is over"));
+            return Err(Unsent::Unfit("the payment has expired"));
         }
         let (end, subject) = (time(until_ms), subject(payer));
         let (end, subject) = (("payTimeout", &*end), ("orderDesc", &*subject));

@@ -328,10 +328,10 @@ impl Refund<'_> {
     }
 }
 
-const ABNORMAL: &str = "the payer's account cannot take the refund: \
-    in the WeChat Pay merchant console, send it to another account";
-const TOP_UP: &str = "the merchant's balance at WeChat Pay is too low for the refund: \
-    top it up, the switch repeats the refund";
+const ABNORMAL: &str = "the payer's account cannot receive the refund: in the WeChat Pay merchant \
+    console, send it to another account";
+const TOP_UP: &str = "the merchant's balance at WeChat Pay is too low for the refund: top it up; \
+    the refund is retried automatically";
 
 impl Of {
     /// The account, under this merchant number, that the charge or refund belongs to.

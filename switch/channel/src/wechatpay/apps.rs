@@ -72,7 +72,7 @@ impl Apps {
         let is_id =
             |id: &&String| !id.is_empty() && id.bytes().all(|it| it.is_ascii_alphanumeric());
         if let Some(id) = tables().flat_map(ByWay::all).chain(&self.default).find(|id| !is_id(id)) {
-            return Err(format!("{id:?} is no appid"));
+            return Err(format!("{id:?} is not a valid appid"));
         }
         // The reversal must name the same one, and knows no tags.
         if tables().any(|table| table.of(Way::Codepay).len() > 1) {

@@ -48,7 +48,7 @@ impl Sum {
 fn read(file: &mut dyn Source, bill: &Expected<'_>, tally: &mut Tally<'_>) -> Result<(), Refusal> {
     let mut only = |names: &[String]| match names {
         [_] => Ok(vec![0]),
-        _ => Err(format!("expected one file in it, and found {}", listed(names))),
+        _ => Err(format!("expected one file in the archive, but found {}", listed(names))),
     };
     each_text(&LAYOUT, file, &mut only, &mut |lines| read_text(lines, bill, tally))
 }
@@ -64,7 +64,7 @@ fn read_text(
     let (day, mut cells) = (Calendar::new(bill.day), Vec::new());
     loop {
         if !lines.advance()? {
-            return Err(lines.refuse("the file ends here, without its summary: it is cut"));
+            return Err(lines.refuse("the file is truncated: its summary is missing"));
         }
         // An entry has digits, whatever its product is called.
         if !lines.line().iter().any(u8::is_ascii_digit) && decode(lines.line()).contains(COUNT) {
@@ -81,10 +81,12 @@ fn read_text(
     }
     check_summary(lines, columns.is_early, tally.totals.lines, &sums)?;
     if tally.totals.lines == 0 && !bill.is_delivered {
-        return Err(Refusal::of_file("the bill has no lines, so it names neither account nor day"));
+        return Err(Refusal::of_file(
+            "the bill has no records, so its account and day cannot be verified",
+        ));
     }
     match lines.advance()? {
-        true => Err(lines.refuse("the file goes on behind its summary")),
+        true => Err(lines.refuse("unexpected content after the summary")),
         false => Ok(()),
     }
 }
@@ -99,7 +101,7 @@ fn find_header(lines: &mut Lines<'_>) -> Result<Header, Refusal> {
     }
     Err(Refusal::at(
         1,
-        "no header of WeChat Pay's, in UTF-8 or GBK: expected the column 微信订单号",
+        "no WeChat Pay header found, in UTF-8 or GBK: expected the column 微信订单号",
     ))
 }
 
@@ -128,13 +130,13 @@ struct Columns {
 impl Columns {
     fn of(header: &Header) -> Result<Self, String> {
         let other = match () {
-            () if header.has("记账时间") => Some("a bill of the flow of funds"),
-            () if header.has("退款申请时间") => Some("a bill of refunds alone"),
-            () if !header.has("微信退款单号") => Some("a bill of payments alone"),
+            () if header.has("记账时间") => Some("a fund flow bill"),
+            () if header.has("退款申请时间") => Some("a bill of refunds only"),
+            () if !header.has("微信退款单号") => Some("a bill of payments only"),
             () => None,
         };
         if let Some(other) = other {
-            return Err(format!("this is {other}: give the trade bill of the type ALL"));
+            return Err(format!("this is {other}: use the trade bill of type ALL"));
         }
         let is_early = header.has("总金额");
         let sub_merchant =
@@ -176,7 +178,7 @@ impl Columns {
         let optional = |column| Some(row.cell(column)).filter(|it| *it != b"0").unwrap_or_default();
         let sub_merchant = optional(self.sub_merchant);
         if !sub_merchant.iter().all(u8::is_ascii_digit) {
-            return Err(row.wrong(self.sub_merchant, "not a merchant's number"));
+            return Err(row.wrong(self.sub_merchant, "not a merchant ID"));
         }
         if row.cell(self.currency) != CURRENCY.as_bytes() {
             return Err(row.wrong(self.currency, format_args!("not {CURRENCY}")));
@@ -226,7 +228,7 @@ fn check_summary(
 ) -> Result<(), Refusal> {
     let (header, mut cells) = (Header::new(lines.line()), Vec::new());
     if !lines.advance()? {
-        return Err(lines.refuse("the file ends here, inside its summary: it is cut"));
+        return Err(lines.refuse("the file is truncated inside its summary"));
     }
     let row = header.split(lines, &mut cells)?;
     let check = |name: &'static str, fen: i128, found: String| {
@@ -234,7 +236,7 @@ fn check_summary(
         // Fees have five decimals, and their sum may have two.
         match value::rounded_fen(row.parts(column)?.into()) == fen {
             true => Ok(()),
-            false => Err(row.wrong(column, format_args!("but the lines above come to {found}"))),
+            false => Err(row.wrong(column, format_args!("but the lines above add up to {found}"))),
         }
     };
     let required = if is_early {

@@ -46,14 +46,17 @@ impl Tickets for WechatPay {
         now: HostTime,
     ) -> Result<Ticket, NoTicket> {
         let refused = |why: &str| NoTicket::Refused(refusal(why, heard));
-        let account = self.accounts.get(signer).ok_or_else(|| refused("it has no keys"))?;
+        let account = self
+            .accounts
+            .get(signer)
+            .ok_or_else(|| refused("no keys are configured for this account"))?;
         platform::verify(&account.platform, heard, now)
-            .map_err(|why| refused(&format!("WeChat Pay's answer proves nothing: {why}")))?;
+            .map_err(|why| refused(&format!("cannot verify WeChat Pay's response: {why}")))?;
         match &*answer::remark(heard).code {
             "" => {}
             "NO_STATEMENT_EXIST" => return Err(NoTicket::Absent),
             "STATEMENT_CREATING" => return Err(NoTicket::Unfinished),
-            _ => return Err(refused("WeChat Pay refuses")),
+            _ => return Err(refused("WeChat Pay rejected the request")),
         }
         let ticket = |address: Address| {
             let sha1 = HEXLOWER_PERMISSIVE.decode(address.hash_value.as_bytes()).ok()?;
@@ -61,7 +64,7 @@ impl Tickets for WechatPay {
             (address.hash_type == "SHA1").then_some(ticket)
         };
         let read = serde_json::from_slice(heard.body).ok().and_then(ticket);
-        read.ok_or_else(|| refused("WeChat Pay's answer has no address with a SHA-1"))
+        read.ok_or_else(|| refused("WeChat Pay's response lacks a download URL with a SHA-1 hash"))
     }
 
     fn fetch(

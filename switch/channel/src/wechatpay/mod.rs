@@ -350,7 +350,12 @@ impl Adapter for WechatPay {
             Ok(fetched) => known.learn(fetched, now),
             // Newer merchants get no certificates.
             Err(_) if known.has_public_key() => {}
-            Err(why) => return Err(refusal(&format!("its certificates: {why}"), heard)),
+            Err(why) => {
+                return Err(refusal(
+                    &format!("cannot load WeChat Pay's platform certificates: {why}"),
+                    heard,
+                ));
+            }
         }
         Ok(Box::new(renewed))
     }
@@ -369,17 +374,19 @@ impl Adapter for WechatPay {
         now: HostTime,
     ) -> Result<(), Unproven> {
         let refused = |why: &str| Err(Unproven::Refused(refusal(why, heard)));
-        let Some(account) = self.accounts.get(account) else { return refused("it has no keys") };
+        let Some(account) = self.accounts.get(account) else {
+            return refused("no keys are configured for this account");
+        };
         let code = answer::remark(heard).code.replace('_', "");
         if heard.status == UNAUTHORIZED || code == "SIGNERROR" || code == "MCHNOTEXISTS" {
-            return refused("WeChat Pay refuses its certificate, key or number");
+            return refused("WeChat Pay rejected the account's certificate, key or mchid");
         }
         match platform::verify(&account.platform, heard, now) {
-            Ok(()) if code.is_empty() => refused("the answer is not the expected one"),
+            Ok(()) if code.is_empty() => refused("unexpected response to a test query"),
             Ok(()) => Ok(()),
             // Something else has answered in WeChat Pay's place.
             Err(Unverified::Unsigned) if code.is_empty() => Err(Unproven::Unasked),
-            Err(why) => refused(&format!("the answer proves nothing: {why}")),
+            Err(why) => refused(&format!("cannot verify the response: {why}")),
         }
     }
 

@@ -46,7 +46,8 @@ pub(crate) fn caller<'a>(
     adapter: &'a dyn Adapter,
     account: &'a str,
 ) -> Result<(&'a Account, Merchant<'a>), String> {
-    let wechat = adapter.downcast::<WechatPay>().ok_or("only WeChat Pay has receivers")?;
+    let wechat =
+        adapter.downcast::<WechatPay>().ok_or("only WeChat Pay has profit-sharing receivers")?;
     let (keys, merchant) = wechat.account(account).map_err(|why| why.to_string())?;
     let usual = keys.apps.choose(&wechat.shop.appid, merchant, Way::Codepay, None);
     Ok((keys, usual.unwrap_or(Merchant { appid: keys.apps.first_listed(), ..merchant })))

@@ -250,13 +250,13 @@ pub(super) fn call(
         }
         kind::REFUND | kind::QUERY_REFUND => return refund(merchant, asked),
         other if sharing::is_sharing(other) => return sharing::request(merchant, asked),
-        _ => return Err(Unsent::Unfit("no such call")),
+        _ => return Err(Unsent::Unfit("unsupported operation")),
     })
 }
 
 fn refund(merchant: &Merchant<'_>, asked: &ServiceCall<'_>) -> Result<Unsigned, Unsent> {
     let request = &asked.request;
-    let number = request.refund_no.as_ref().ok_or(Unsent::Unfit("the refund has no number"))?;
+    let number = request.refund_no.as_ref().ok_or(Unsent::Unfit("the refund has no ID"))?;
     if request.kind == kind::QUERY_REFUND {
         let sub = merchant.sub_mchid.map(|sub| format!("?sub_mchid={sub}")).unwrap_or_default();
         return Ok(Unsigned::get(format!("{REFUNDS}/{number}{sub}")));
@@ -279,7 +279,10 @@ fn charge(
     asked: &ServiceCall<'_>,
     pay: &str,
 ) -> Result<Unsigned, Unsent> {
-    let payer = asked.payer.as_ref().ok_or(Unsent::Unfit("nobody here knows who pays"))?;
+    let payer = asked
+        .payer
+        .as_ref()
+        .ok_or(Unsent::Unfit("the payer's details are not available at this site"))?;
     let way = way(product, payer).map_err(Unsent::Unfit)?;
     let till = way == Way::Codepay;
     let order = Order {
@@ -327,7 +330,9 @@ fn scene<'a>(
             },
         })),
         Way::H5 => {
-            let ip = payer.client_ip.ok_or(Unsent::Unfit("the payer's address is unknown"))?;
+            let ip = payer
+                .client_ip
+                .ok_or(Unsent::Unfit("the payer's IP address (client_ip) is missing"))?;
             let payer_client_ip = ip.to_canonical();
             Ok(Some(SceneInfo::Page { payer_client_ip, h5_info: H5Info { kind: "Wap" } }))
         }
@@ -355,7 +360,7 @@ fn plain(character: char) -> char {
 
 /// Formats a time as RFC 3339 in UTC+8, rounded down to whole seconds.
 fn moment(unix_ms: u64) -> Result<String, Unsent> {
-    let unfit = Unsent::Unfit("its time to pay is out of range");
+    let unfit = Unsent::Unfit("the payment's expiry is out of range");
     let offset = UtcOffset::from_hms(8, 0, 0).map_err(|_| unfit)?;
     let moment = OffsetDateTime::from_unix_timestamp((unix_ms / 1000) as i64);
     moment.ok().and_then(|at| at.to_offset(offset).format(&Rfc3339).ok()).ok_or(unfit)

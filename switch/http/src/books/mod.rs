@@ -125,9 +125,12 @@ impl FromRequestParts<Arc<Front>> for Asked {
         }
         let query = parts.uri.query().unwrap_or_default().to_owned();
         if query.len() > QUERY_BYTES_MAX {
-            return Err(Problem::of(Code::InvalidField).because("the query is above 4 KiB"));
+            return Err(Problem::of(Code::InvalidField).because("the query string exceeds 4 KiB"));
         }
-        let full = || Problem::of(Code::Overloaded).because("too many questions are under way");
+        let full = || {
+            Problem::of(Code::Overloaded)
+                .because("too many report queries are in progress; retry later")
+        };
         let _place = front.books.asking.take(mch_id).ok_or_else(full)?;
         Ok(Self { front: Arc::clone(front), mch_id, caller, names, query, _place })
     }
@@ -166,7 +169,9 @@ impl Asked {
         fields: serde_json::Value,
     ) -> Result<Whole, Problem> {
         if !self.query.is_empty() {
-            return Err(Problem::of(Code::InvalidField).because("this path takes no query"));
+            return Err(
+                Problem::of(Code::InvalidField).because("this path accepts no query parameters")
+            );
         }
         let (path, deadline) = (format!("/v1/shops/{}", self.mch_id), self.front.deadline);
         let body = serde_json::json!({ name: fields }).to_string().into();
@@ -178,7 +183,9 @@ impl Asked {
     /// The number of a request about one payment. Such a request has no filters.
     fn out_trade_no(&self) -> Result<OutTradeNo, Problem> {
         if !self.query.is_empty() {
-            return Err(Problem::of(Code::InvalidField).because("this path takes no query"));
+            return Err(
+                Problem::of(Code::InvalidField).because("this path accepts no query parameters")
+            );
         }
         self.names.out_trade_no()
     }
@@ -199,7 +206,7 @@ impl Asked {
         let told = told.map_err(|error| Problem::from(error).of_reading())?;
         require_ok(told.code, told.retry_after_ms)?;
         if told.transaction_id.is_none() {
-            let why = "the number was closed before its payment came";
+            let why = "this order ID was closed before any payment request arrived";
             return Err(Problem::of(Code::OrderNotFound).because(why));
         }
         let refunded = if told.state == OrderState::Paid { told.refunded } else { 0 };
@@ -346,7 +353,9 @@ impl Whole {
         let (head, body) = answer.into_parts();
         match timeout(within, Limited::new(body, ANSWER_BYTES_MAX).collect()).await {
             Ok(Ok(body)) => Ok(Self(relayed(&head.headers), body.to_bytes())),
-            _ => Err(Problem::from(BOOKS_UNAVAILABLE).because("the site's answer broke off")),
+            _ => {
+                Err(Problem::from(BOOKS_UNAVAILABLE).because("the site's response was interrupted"))
+            }
         }
     }
 }

@@ -102,7 +102,7 @@ impl Sites {
         caller: Option<IpAddr>,
         within: Duration,
     ) -> Result<Response<Incoming>, Unanswered> {
-        let late = || Problem::from(NO_ANSWER).because("if that repeats, ask for fewer days");
+        let late = || Problem::from(NO_ANSWER).because("if this persists, request fewer days");
         let asked = timeout(within, self.first(path, caller)).await;
         asked.unwrap_or_else(|_| Err(Unanswered::Problem(late())))
     }
@@ -139,7 +139,7 @@ impl Sites {
             let cause = match site.ask(Arc::clone(&tls), path, caller).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(cause)) => cause,
-                Err(error) => Cause { code: "no answer".to_owned(), message: error.to_string() },
+                Err(error) => Cause { code: "no response".to_owned(), message: error.to_string() },
             };
             passed = passed.max(site.judge(cause).map_err(Unanswered::Problem)?);
         }
@@ -225,7 +225,7 @@ impl Site {
             "address_not_allowed" => Err(Problem::of(Code::AddressNotAllowed)),
             // Not the next site: a merchant's share would grow with their number.
             "overloaded" => Err(Problem::of(Code::Overloaded).because(message)),
-            "too_long" => Err(Problem::from(NO_ANSWER).because("ask for fewer days")),
+            "too_long" => Err(Problem::from(NO_ANSWER).because("request fewer days")),
             // Earlier versions do not know the path.
             "no_books" | "no_such_path" => Ok(Passed::NoBooks),
             "not_found" | "not_kept" => Ok(Passed::NotFound(message)),
@@ -242,7 +242,10 @@ impl Site {
         let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
         if warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
             *warned_at = Some(Instant::now());
-            warn!("the HTTP front asked the books at {}: {message} ({code})", self.entry.address);
+            warn!(
+                "the HTTP API server cannot query the books at {}: {message} ({code})",
+                self.entry.address
+            );
         }
     }
 }

@@ -46,9 +46,9 @@ request! {
     /// A payment link. All links with one `id` are paid once in total, so a new price needs a new
     /// `id`.
     struct LinkRequest {
-        /// Minor units of the currency.
+        /// The amount in minor units.
         amount: Amount,
-        /// ISO 4217.
+        /// The ISO 4217 currency code.
         currency: Currency,
         /// What the payer buys. At most 128 bytes of UTF-8, where each of % & = counts as three.
         subject: Free<TAG_VALUE_MAX>,
@@ -71,7 +71,7 @@ object! {
     /// A new payment link.
     #[derive(Serialize)]
     struct NewLink {
-        /// The merchant's ID for it.
+        /// The merchant's link ID.
         id: String,
         /// The payment page.
         url: String,
@@ -84,11 +84,11 @@ object! {
     /// The state of the links with one `id`.
     #[derive(Serialize)]
     struct LinkStatus {
-        /// The merchant's ID for them.
+        /// The merchant's link ID.
         id: String,
         /// Only `PAID` is permanent. Links are not stored, so an expired or unknown one is `OPEN`.
         state: Named<LinkState>,
-        /// The try that is paid or in progress. Refunds need its `out_trade_no`.
+        /// The attempt that is paid or in progress. Refunds need its `out_trade_no`.
         #[serde(skip_serializing_if = "Option::is_none")]
         payment: Option<Payment>,
     }
@@ -248,7 +248,8 @@ impl Asked {
             Position::Paid(current) => (LinkState::Paid, Some(current)),
             Position::Shut | Position::Exhausted => (LinkState::Cancelled, None),
             Position::Taken => {
-                let detail = "another payment has the order ID of one of this link's tries";
+                let detail =
+                    "another payment already uses an order ID reserved for this link's attempts";
                 return Err(Problem::of(Code::IdempotencyConflict).because(detail));
             }
         };

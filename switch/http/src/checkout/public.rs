@@ -62,7 +62,10 @@ impl Browser {
         if ["/c/", "/q/"].iter().any(|start| parts.uri.path().starts_with(start))
             && let Some(fault) = proxies::fault(&public.checkout.config.proxies, peer, &headers)
         {
-            public.warn("all payers share the address and limits of a proxy", &fault);
+            public.warn(
+                "all payers appear to come from one proxy address, and share its rate limits",
+                &fault,
+            );
         }
         Self { public: public.clone(), device: Device::of(&headers), headers, address }
     }

@@ -115,8 +115,8 @@ impl Pages {
 
     async fn fetch(&self, query: TallyQuery) -> Result<Update, Rejection> {
         let Ok(Ok(update)) = timeout(RESPONSE_MAX, self.primary.send(query.clone())?).await else {
-            let detail = "no site in http.books responds with current books";
-            self.public.warn("shopkeepers' pages are not updated", detail);
+            let detail = "no site in http.books is reachable and has up-to-date books";
+            self.public.warn("cannot update store pages", detail);
             return Err(Rejection::Unavailable);
         };
         if update.state == TallyState::Incomplete

@@ -41,7 +41,8 @@ pub(super) async fn read(
         (None, Code::Ok | Code::OrderNotFound | Code::NoRoute) => Err(Problem::of(Code::NoRoute)
             .because("payment links need a higher format level (`payswitch admin level raise`)")),
         (None, code @ Code::GatewayNotAllowed) => Err(Problem::of(code).because(
-            "this server lacks front = true in [[gateways]], or the merchant excludes it",
+            "this server lacks front = true in [[gateways]], or is not in the merchant's \
+             `gateways`",
         )),
         (None, code) => Err(Problem::of(code).after(told.reply.retry_after_ms).of_reading()),
     }

@@ -59,7 +59,8 @@ impl Try {
 
 pub(super) fn order_id(id: &str, ordinal: u8) -> Result<OutTradeNo, Problem> {
     OutTradeNo::parse(format!("{id}*{ordinal}").as_bytes()).map_err(|_| {
-        Problem::of(Code::InvalidField).field("id", "expected 1 to 30 of 0-9 A-Z a-z _ - | *")
+        Problem::of(Code::InvalidField)
+            .field("id", "expected 1 to 30 characters of 0-9 A-Z a-z _ - | *")
     })
 }
 

@@ -101,9 +101,12 @@ impl Public {
             }
             (None, Code::UnknownMerchant) => Ok(None),
             (None, code) => {
-                let needs = "it needs format level 8, and front = true in [[gateways]]";
+                let needs = "the checkout needs format level 8, and front = true in [[gateways]]";
                 let hint = if code.retryable() { "the sites are unavailable" } else { needs };
-                self.warn(code.name(), &format!("no profile of {mch_id}; {hint}"));
+                self.warn(
+                    code.name(),
+                    &format!("cannot load the checkout profile of {mch_id}; {hint}"),
+                );
                 Err(Rejection::Unavailable)
             }
         }

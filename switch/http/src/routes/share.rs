@@ -29,9 +29,9 @@ const RECEIVER_MAX: usize = Receiver::MAX;
 request! {
     /// Either `amount`, `currency` and `receiver`, or `finish`.
     struct ShareRequest {
-        /// Minor units of the currency.
+        /// The amount in minor units.
         amount: Option<Amount>,
-        /// The payment's.
+        /// The payment's currency.
         currency: Option<Currency>,
         /// `TYPE:ACCOUNT`, as registered with WeChat Pay. The type is `MERCHANT_ID`,
         /// `PERSONAL_OPENID` or `PERSONAL_SUB_OPENID`.
@@ -63,7 +63,7 @@ object! {
         out_share_no: String,
         /// Minor units; 0 for a finish.
         amount: i64,
-        /// ISO 4217.
+        /// The ISO 4217 currency code.
         #[serde(skip_serializing_if = "Option::is_none")]
         currency: Option<String>,
         /// When the state became final, Unix milliseconds.
@@ -86,14 +86,15 @@ impl ShareRequest {
         if self.finish == Some(true) {
             return match (self.amount, self.currency, &self.receiver) {
                 (None, None, None) => Ok(None),
-                _ => Err(refused("finish", "excludes amount, currency and receiver")),
+                _ => Err(refused("finish", "cannot be combined with amount, currency or receiver")),
             };
         }
         let missing = |field| refused(field, "is required unless finish is true");
         let amount = self.amount.ok_or_else(|| missing("amount"))?;
         let currency = self.currency.ok_or_else(|| missing("currency"))?;
         let receiver = self.receiver.as_ref().ok_or_else(|| missing("receiver"))?;
-        let form = "expected MERCHANT_ID:, PERSONAL_OPENID: or PERSONAL_SUB_OPENID: and an account";
+        let form = "expected MERCHANT_ID:, PERSONAL_OPENID: or PERSONAL_SUB_OPENID: followed by \
+            an account";
         let receiver =
             Receiver::parse(receiver.0.as_bytes()).ok_or_else(|| refused("receiver", form))?;
         Ok(Some(Payout { amount, currency, receiver }))
@@ -180,11 +181,14 @@ fn problem(code: Code) -> Problem {
             let why = "was not \"true\" in this payment's tags, or no channel had sharing = true";
             return refused(message::Share::TAG.0, why);
         }
-        Code::OrderNotFinal => "the payment, a finish, or a share before this finish is still open",
+        Code::OrderNotFinal => {
+            "the payment, a `finish` request, or a share that must precede this `finish` is still \
+             in progress"
+        }
         Code::RefundExceedsPaid => "shares and refunds together would exceed the payment",
         Code::RefundNotFound => "there is no such share",
-        Code::RefundTooMany => "a payment has at most 20 shares and 5 finishes",
-        Code::WindowClosed => "sharing is finished",
+        Code::RefundTooMany => "a payment allows at most 20 shares and 5 `finish` requests",
+        Code::WindowClosed => "profit sharing is already finished for this payment",
         _ => return Problem::of(code),
     })
 }

@@ -11,8 +11,8 @@ const OPERATIONS: [[&str; 6]; 9] = [
     [CODES, "get", "listCodes", "The collection codes, oldest first.", "", "Codes"],
     [CODES, "post", "createCode", "Create a collection code. A retry returns the same one.", "CodeRequest", "Code"],
     [CODE_POSTER, "get", "codePoster", "A printable A6 page.", "", "Poster"],
-    [CODE_RESET, "post", "resetCode", "Create a successor with the same terms. A retry returns the same one.", "ResetCodeRequest", "Code"],
-    [CODE_REVOKE, "post", "revokeCode", "Reject new payments at once. Open ones finish.", "", "Revoked"],
+    [CODE_RESET, "post", "resetCode", "Replace a collection code with a new one on the same terms. A retry returns the same one.", "ResetCodeRequest", "Code"],
+    [CODE_REVOKE, "post", "revokeCode", "Disable a collection code immediately. Payments in progress still complete.", "", "Revoked"],
     [STORES, "get", "listStores", "The stores by name, without their URLs.", "", "Stores"],
     [STORES, "post", "createStore", "Create a store's private page. For an hour, a retry returns the same URL.", "StoreRequest", "Store"],
     [STORE_RESET, "post", "resetStore", "Replace a store's URL. For an hour, a retry returns the same one.", "StoreVersion", "Store"],
@@ -39,10 +39,13 @@ pub(crate) fn operations() -> [(&'static str, &'static str, Value); 9] {
 /// `request` adjusts the schemas of request bodies.
 pub(crate) fn schemas(request: impl Fn(Value) -> Value) -> [(&'static str, Value); 10] {
     let code = vec![
-        field::<String>("id", "Its payments' tag `code`, and `code_id` in events."),
+        field::<String>(
+            "id",
+            "The code's ID: the tag `code` on its payments, and `code_id` in events.",
+        ),
         field::<String>("url", "The content of its QR code."),
         field::<String>("store", "May be empty."),
-        field::<Currency>("currency", "ISO 4217."),
+        field::<Currency>("currency", "The ISO 4217 currency code."),
         field::<Option<Amount>>("amount", "The fixed amount, minor units."),
         field::<Option<Amount>>("max_amount", "The most that a payer may enter."),
         field::<Millis>("created_ms", "Unix milliseconds."),

@@ -120,7 +120,7 @@ async fn subscribe(front: &Front, courier: &mut Courier, source: &mut File<'_>) 
     match subscribed {
         Ok(events) => courier.deliver(front, source, events).await,
         Err(error) => {
-            warn!("no events for webhooks: {error}");
+            warn!("cannot subscribe to webhook events, will retry: {error}");
             sleep(PAUSE).await;
         }
     }
@@ -144,7 +144,10 @@ impl File<'_> {
         }
         let (mut uncovered, now) = (self.webhooks.uncovered(), Instant::now());
         if !uncovered.holds(now) {
-            warn!("events of merchant {} wait, and no webhook names it", event.mch_id);
+            warn!(
+                "merchant {} has pending events, but no webhook is configured for it",
+                event.mch_id
+            );
         }
         uncovered.left(age(event), now);
     }
@@ -197,7 +200,7 @@ impl Source for File<'_> {
     }
 
     fn rejected(code: Code) {
-        warn!("a site does not tell the HTTP front events: {}", code.name());
+        warn!("a site rejected the HTTP API server's event subscription: {}", code.name());
     }
 
     fn close_idle(&self, now: Instant) {

@@ -88,14 +88,14 @@ impl Health {
         self.taken.add(1);
         self.stall().taken(now);
         if self.logged().take().is_some() {
-            info!("webhook {name} takes events again");
+            info!("webhook {name} is accepting events again");
         }
     }
 
     pub(super) fn not_taken(&self, name: &str, outcome: &Outcome, now: Instant) {
         self.not_taken.add(1);
         if self.should_log((outcome.attempt.result, outcome.attempt.status, outcome.cause), now) {
-            warn!("webhook {name} takes no event: {outcome}; the switch sends it again");
+            warn!("webhook {name} delivery failed: {outcome}; will retry");
         }
     }
 

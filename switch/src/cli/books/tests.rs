@@ -130,9 +130,9 @@ fn a_refusal_names_the_option_and_the_cause() {
     for (command, message) in [
         ("list --dir @/copy --from 17.12.2026", "--from: \"17.12.2026\": write the year first"),
         ("totals --dir @/copy --amount-min 1.5", "--amount-min: \"1.5\": expected a whole number"),
-        ("list --dir @/copy --tag a=1 --tag a=2", "--tag a: it stands there twice"),
+        ("list --dir @/copy --tag a=1 --tag a=2", "--tag a: appears more than once"),
         ("list --dir @/copy --state open", "--state: files hold only what is final"),
-        ("export --dir @/copy --out @/x.parquet --excel", "--excel: only the format csv"),
+        ("export --dir @/copy --out @/x.parquet --excel", "--excel: requires the format csv"),
         ("export --dir @/copy --out @/x.xlsx", "--out: no workbooks"),
         ("totals --dir @/copy/lines", "no books: "),
     ] {
@@ -181,10 +181,10 @@ fn a_receipt_needs_a_trusted_seal_and_a_changed_one_is_refused() {
     write("receipt", &format!("{signed}.{signature}"));
     let failure = copy.run("receipt verify @/receipt --keys @/keys").unwrap_err();
     assert_eq!(failure.exit, Exit::Missed);
-    assert!(failure.message.ends_with("the signature does not fit the content"));
+    assert!(failure.message.ends_with("the signature does not match the content"));
 
     copy.seal(&ReceiptKey::from_seed([9; 32]));
-    assert!(make("order-2").unwrap_err().message.ends_with("is not among the keys"));
+    assert!(make("order-2").unwrap_err().message.ends_with("is not in the key set"));
     assert_eq!(copy.run("books verify @/copy --keys @/keys").unwrap_err().exit, Exit::Missed);
     assert_eq!(make("order-2 --keys @/copy/receipt-keys.json").unwrap(), receipt);
 }

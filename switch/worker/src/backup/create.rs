@@ -151,8 +151,8 @@ impl Job<'_> {
             }
         }
         Err(Error::unavailable(
-            "the site's log does not lead from the backup to its current state. If this recurs, \
-             raise log.keep_mib or use a new directory",
+            "the site's log does not cover all changes since the backup. If this recurs, raise \
+             log.keep_mib or use a new directory",
         ))
     }
 

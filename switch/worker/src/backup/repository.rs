@@ -121,7 +121,10 @@ impl Repository {
         let bytes = read_from_disk(&path, MANIFEST_BYTES_MAX)?;
         let manifest = Manifest::decode(&bytes).map_err(|why| Error::damaged(&path, why))?;
         if manifest.number != number {
-            return Err(Error::damaged(&path, format_args!("holds backup {}", manifest.number)));
+            return Err(Error::damaged(
+                &path,
+                format_args!("contains a different backup, {}", manifest.number),
+            ));
         }
         Ok(manifest)
     }

@@ -103,9 +103,12 @@ impl Backup {
             saved.channels.get(*at).is_none_or(|channel| channel.name != **name)
         };
         let why = if manifest.origin.cluster != format!("{:016x}", saved.cluster) {
-            format!("is a backup of cluster {}, and {file} is not", manifest.origin.cluster)
+            format!(
+                "is a backup of cluster {}, but {file} configures another cluster",
+                manifest.origin.cluster
+            )
         } else if manifest.shards.len() != usize::from(saved.shards) {
-            format!("has {} shards, and {file} has {}", manifest.shards.len(), saved.shards)
+            format!("has {} shards, but {file} has {}", manifest.shards.len(), saved.shards)
         } else if !switch_base::secret::has_keys(kek_check, &manifest.kek_check) {
             format!(
                 "needs another key-encryption key than {}: the backup uses {}, and the file has \
@@ -114,9 +117,9 @@ impl Backup {
                 manifest.kek_check
             )
         } else if let Some((at, name)) = manifest.channels.iter().enumerate().find(differs) {
-            format!("has {name} as channel {}, and {file} does not", at + 1)
+            format!("has {name} as channel {}, but {file} does not", at + 1)
         } else if saved.books.is_none() && !manifest.books.is_empty() {
-            format!("includes books, and {file} has no [books]")
+            format!("includes books, but {file} has no [books]")
         } else {
             return Ok(());
         };

@@ -70,7 +70,8 @@ pub(super) fn copy(
         let advances =
             |body: &[u8]| rows(body).next().is_some_and(|(first, _)| first >= query.from);
         let parts = split_chunk(&chunk).filter(|(_, body)| advances(body));
-        let (newest, body) = parts.ok_or_else(|| Error::unavailable("the site sent bad rows"))?;
+        let (newest, body) =
+            parts.ok_or_else(|| Error::unavailable("the site sent invalid history rows"))?;
         shard.newest_row = shard.newest_row.max(newest);
         for (sequence, state) in rows(body) {
             let fingerprint = fingerprint(sequence, state);

@@ -158,7 +158,7 @@ impl Chain {
         }
         let mut shards = self.head.shards.iter().zip(&next.shards);
         if shards.any(|(reached, next)| reached.end.index < next.base.index) {
-            return Err(Error::damaged(&path, "follows a missing tail"));
+            return Err(Error::damaged(&path, "follows a missing file of the continuous backup"));
         }
         next.objects().try_for_each(|object| tail.compressed(object).map(drop))?;
         self.head = self.head.merged(&next);

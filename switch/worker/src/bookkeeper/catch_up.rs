@@ -155,7 +155,8 @@ impl Behind<'_> {
         while let Some(replica) = &mut self.replica
             && let Some(found) = replica.next_committed()
         {
-            let chain = replica.chain().ok_or_else(|| Error::log("a block has no chain value"))?;
+            let chain =
+                replica.chain().ok_or_else(|| Error::log("a block has no hash chain value"))?;
             let block = Block {
                 index: found.index,
                 term: found.term,

@@ -192,7 +192,7 @@ impl fmt::Display for Position {
 
 /// A text is no [`Position`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not the `next` of an earlier answer")]
+#[error("expected the `next` cursor of an earlier response")]
 pub struct NoPosition;
 
 impl FromStr for Position {

@@ -10,9 +10,9 @@ use crate::engine::ApplyError;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     /// The site stops. Memory is consistent, and may still be written.
-    #[error("the site stopped first")]
+    #[error("interrupted by the site's shutdown")]
     Interrupted,
-    #[error("their disk is nearly full")]
+    #[error("the books' disk is nearly full")]
     ShortOfDisk,
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },

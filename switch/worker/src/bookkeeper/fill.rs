@@ -85,7 +85,7 @@ pub(super) fn moor(site: &Site, shards: &mut [Shard], mark: &Mark) -> Result<(),
         match stuck {
             None => begin(site, shard, fill, files)?,
             Some(Stuck::Gap(why)) => return Err(Error::Log(why)),
-            Some(Stuck::Diverged) => return Err(Error::log("it does not follow its checkpoint")),
+            Some(Stuck::Diverged) => return Err(Error::log("it does not match its checkpoint")),
         }
     }
     Ok(())
@@ -173,7 +173,7 @@ fn fill_in_rows(site: &Site, shard: &mut Shard, read: &Rows) -> Result<(), Error
     shard.fill = shard.fill.zip(read.next).map(|(fill, next)| Fill { next, ..fill });
     shard.unwritten_us.get_or_insert_with(clock::mono_us);
     if shard.fill.is_none() {
-        info!(shard = shard.number, "books: shard {} is filled", shard.number);
+        info!(shard = shard.number, "books: shard {} is backfilled", shard.number);
         shard.write(site)?;
     }
     Ok(())

@@ -22,7 +22,7 @@ const LOOK_US: u64 = 1_000_000;
 /// A day's files are sealed so long after its end, in case a leader's clock is late, milliseconds.
 const AFTER_MIDNIGHT_MS: u64 = 60_000;
 
-const DIVERGED: &str = "the log has other blocks than those that were booked";
+const DIVERGED: &str = "the log differs from the blocks already recorded in the books";
 
 pub(super) struct Keeper {
     pub(super) site: Site,

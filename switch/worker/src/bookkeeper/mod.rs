@@ -89,7 +89,7 @@ pub enum KeyFileError {
     #[error(transparent)]
     Secret(#[from] SecretError),
     /// It holds no such key.
-    #[error("{}: {source}. `openssl genpkey -algorithm ed25519` makes one", path.display())]
+    #[error("{}: {source}. Create one with `openssl genpkey -algorithm ed25519`", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
@@ -166,8 +166,8 @@ impl Bookkeeper {
         });
         match finishing.ok().and_then(|_| awaited.recv_timeout(STOP_MAX).ok()) {
             Some(None | Some(Ok(()))) => {}
-            Some(Some(Err(error))) => warn!("books: not written to their end: {error}"),
-            None => warn!("books: not written to their end within {} s", STOP_MAX.as_secs()),
+            Some(Some(Err(error))) => warn!("books: could not flush at shutdown: {error}"),
+            None => warn!("books: could not flush within {} s at shutdown", STOP_MAX.as_secs()),
         }
     }
 }
@@ -176,7 +176,7 @@ impl Bookkeeper {
 fn release_archives(config: &Config) {
     let Ok(mut log) = WholeLog::open(config.worker_log().dir) else { return };
     if let Err(error) = log.hold_archives(None) {
-        warn!("the archives that were held for the books stay: {error}");
+        warn!("cannot release the log archives retained for the books: {error}");
     }
 }
 
@@ -187,11 +187,11 @@ fn keep(view: &View, open: &dyn Fn(u64) -> Result<Keeper, Error>) -> Option<Keep
         let why = match catch_unwind(AssertUnwindSafe(|| run(open(since_us)?, view))) {
             Ok(Ok(keeper)) => return Some(keeper),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "their thread panicked, which is a defect of this program".to_owned(),
+            Err(_) => "the books' thread panicked, which is a bug in payswitch".to_owned(),
         };
         let before = view.figures().stopped();
         if before.as_ref() != Some(&why) {
-            error!("books: stopped, and tried again later: {why}");
+            error!("books: stopped, will retry: {why}");
         }
         view.withdraw(why);
         pause = if before.is_some() { (pause * 2).min(RETRY_MAX) } else { RETRY };
@@ -213,7 +213,7 @@ fn run(mut keeper: Keeper, view: &View) -> Result<Keeper, Error> {
             Ok(true) | Err(Error::Interrupted) => {}
             Ok(false) => {
                 if keeper.has_booked() && view.figures().stopped().is_some() {
-                    info!("books: they go on");
+                    info!("books: resumed");
                     view.figures().set_stopped(None);
                 }
                 thread::park_timeout(IDLE);

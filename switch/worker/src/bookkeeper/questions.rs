@@ -50,10 +50,10 @@ pub enum QuestionError {
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
     /// The books are known to lack lines. Operators get lists and totals all the same, with `as_of`.
-    #[error("the books are catching up: ask again")]
+    #[error("the books are catching up; retry later")]
     Incomplete,
     /// A report reaches beyond this time, up to which the books are complete.
-    #[error("the books are complete only up to {}: ask again, or end the report there", books::rfc3339(*.0, 0))]
+    #[error("the books are complete only up to {}: retry later, or end the report at that time", books::rfc3339(*.0, 0))]
     Behind(u64),
     /// A file cannot be read, or the question is too wide.
     #[error(transparent)]
@@ -62,7 +62,7 @@ pub enum QuestionError {
     #[error(transparent)]
     Changes(io::Error),
     /// The job panicked.
-    #[error("the question met a defect of the switch; the site's messages say where")]
+    #[error("the query failed with an internal error; see the site's log messages")]
     Panicked,
 }
 
@@ -252,7 +252,7 @@ impl Questions {
 fn scoped(view: &View, asker: Asker, mut parameters: Parameters) -> Answer<(Parameters, Defaults)> {
     let mch_id = match asker {
         Asker::Merchant(_) if parameters.iter().any(|(name, _)| name == "mch") => {
-            let cause = "the path names the merchant".to_owned();
+            let cause = "not allowed, because the path already specifies the merchant".to_owned();
             return Err(QueryError { parameter: "mch".to_owned(), cause }.into());
         }
         Asker::Merchant(mch_id) => {

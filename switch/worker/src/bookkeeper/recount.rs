@@ -59,7 +59,9 @@ fn files(site: &Site, shard: u16, day: Day, through: u64) -> Result<BTreeSet<Fil
 fn payments(site: &Site, name: FileName, through: u64) -> Vec<Payment> {
     let growing = site.view.ledger(name.shard).growing().find(|lines| lines.name() == name);
     let file = growing.map_or_else(|| site.books.read(name), Ok);
-    let file = file.inspect_err(|error| error!("risk: the means lack a file's payments: {error}"));
+    let file = file.inspect_err(|error| {
+        error!("risk: daily averages omit the payments in an unreadable file: {error}")
+    });
     let lines = file.iter().flat_map(|file| file.lines());
     let unread = lines.filter(|line| line.block.is_none_or(|block| block <= through));
     unread

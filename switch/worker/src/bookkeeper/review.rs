@@ -44,7 +44,8 @@ pub(super) fn review(site: &Site, shard: u16, booked: u64, files: &[Listed]) -> 
     error!(
         shard,
         lines,
-        "books: the log has lost {lines} payments and refunds of shard {shard}. Their lines are in {}",
+        "books: the log has lost {lines} payments and refunds of shard {shard}. Their records are \
+         in {}",
         site.view.dir().join("lost").display()
     );
     Ok(sound_block)

@@ -198,7 +198,7 @@ impl Shard {
     /// Seals what the shard has, and gives up its ledger: the log does not continue it.
     pub(super) fn cast_off(&mut self, site: &Site, why: &str) -> Result<(), Error> {
         let (shard, block) = (self.number, self.booked);
-        warn!(shard, block, "books: shard {shard} starts again from a checkpoint: {why}");
+        warn!(shard, block, "books: shard {shard} restarts from a checkpoint: {why}");
         site.view.ledger(shard).close(|_| true);
         if site.view.ledger(shard).has_closed() {
             self.write(site)?;
@@ -259,18 +259,18 @@ fn read_state(site: &Site, shard: u16, files: &[Listed]) -> Result<Option<State>
         Ok(bytes) => match State::decode(&bytes, site.settings.cluster, config) {
             None => "cannot be read",
             Some(State::Follows(ledger, ..)) if is_overtaken(&ledger, files) => {
-                "is older than the files"
+                "is older than the data files"
             }
             Some(State::Follows(ledger, fill, _))
                 if is_sealed_beyond(site, &ledger, fill.is_some(), files)?
                     || is_doubled(site, &ledger) =>
             {
-                "does not fit the files of another site"
+                "does not match the files copied from another site"
             }
             state => return Ok(state),
         },
     };
-    warn!(shard, "books: {} {why}: the shard's lines are checked and filled in", path.display());
+    warn!(shard, "books: {} {why}: verifying and backfilling the shard's records", path.display());
     Ok(Some(State::Adrift(0)))
 }
 
@@ -334,7 +334,10 @@ pub(super) fn booked_tags(
     let view = site.books.view(Live { growing: ledger.growing().collect(), ..Live::default() });
     match view.tags(payment.mch_id, payment.transaction_id, payment.at) {
         Err(error @ (books::Error::Damaged { .. } | books::Error::Missing { .. })) => {
-            error!("books: a refund of {} is booked without tags: {error}", payment.transaction_id);
+            error!(
+                "books: a refund of {} was recorded without tags: {error}",
+                payment.transaction_id
+            );
             Ok(None)
         }
         tags => Ok(tags?),

@@ -176,11 +176,11 @@ impl Site {
         let (is_short, gauge) = (free < self.free_bytes_min, &self.view.figures().short_of_disk);
         match (is_short, gauge.value() == 1) {
             (true, false) => warn!(
-                "books: not written while their disk has less than {} MiB free; it has {}",
+                "books: writing is paused until the disk has {} MiB free; it has {} MiB",
                 self.free_bytes_min >> 20,
                 free >> 20
             ),
-            (false, true) => info!("books: their disk has room again"),
+            (false, true) => info!("books: the disk has enough free space again"),
             _ => {}
         }
         gauge.set(is_short.into());
@@ -212,7 +212,7 @@ impl Site {
         let first = Day::of(now_ms).plus(-days.cast_signed());
         if self.first_day.replace(Some(first)) != Some(first) {
             for day in self.books.delete_before(first)? {
-                info!("books: {day} is deleted, as books.keep_days = {days} says");
+                info!("books: deleted {day} (books.keep_days = {days})");
             }
         }
         Ok(())

@@ -20,7 +20,7 @@ use crate::queues::books::BookQueue;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
     /// The bookkeeper has not read its state yet.
-    #[error("the books are being opened: ask again")]
+    #[error("the books are still loading; retry later")]
     Starting,
     /// The bookkeeper has failed for this reason.
     #[error("the books have stopped: {0}")]

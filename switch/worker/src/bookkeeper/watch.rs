@@ -132,6 +132,6 @@ fn facts(engine: &Engine, line: &Line, source: Source) -> Option<Payment> {
 fn say(finding: &Finding) {
     if finding.mode >= Mode::Alarm {
         let (rule, mch_id) = (finding.figures.rule().name(), finding.mch_id.0.as_str());
-        warn!(rule, mch_id, "risk: {rule} has found {finding} ({})", finding.outcome);
+        warn!(rule, mch_id, "risk: rule {rule} triggered for {finding} ({})", finding.outcome);
     }
 }

@@ -85,7 +85,7 @@ impl<D: Disk> Archiver<D> {
                     for segment in unreadable {
                         error!(
                             segment,
-                            "log: segment {segment} cannot be read: it is deleted without an archive"
+                            "log: segment {segment} cannot be read: deleting it without an archive"
                         );
                     }
                     return Some(*release);
@@ -93,14 +93,15 @@ impl<D: Disk> Archiver<D> {
                 Err(error) if space == Space::Reserve && self.max_bytes > 0 => {
                     warn!(
                         segment = first,
-                        "log: segments before {first} are deleted without an archive, the disk is full: {error}"
+                        "log: the disk is full, so segments before {first} are deleted without an \
+                         archive: {error}"
                     );
                     return Some(*release);
                 }
                 Err(error) => {
                     warn!(
                         segment = first,
-                        "log: segments before {first} are not compressed, tried again later: {error}"
+                        "log: cannot compress segments before {first}, will retry: {error}"
                     );
                     self.not_before_us = now.mono_us + RETRY_US;
                     self.waiting = Some(release);

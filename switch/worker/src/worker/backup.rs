@@ -37,22 +37,24 @@ const SLICE: u64 = 4096;
 pub enum CopyError {
     /// Blocks between the copy and the log are gone.
     #[error(
-        "the log of shard {0} does not reach back to the copy: begin a new one from the stopped \
-         site (docs/reference/older-recovery.md#copy-the-history). Archives need log.archive_mib, and \
-         room on the disk"
+        "the log of shard {0} does not reach back to the copy: start a new copy from the stopped \
+         site (docs/reference/older-recovery.md#copy-the-history). Archives need log.archive_mib \
+         and free disk space"
     )]
     TooOld(u16),
     /// The directory holds a copy that does not match this log.
     #[error(
-        "shard {0} of the copy does not fit this site's log: begin a new one \
+        "shard {0} of the copy does not match this site's log: start a new copy \
          (docs/reference/older-recovery.md#copy-the-history)"
     )]
     Foreign(u16),
     /// The copy would change a site's data, or a backup of it.
-    #[error("it holds a log: name another directory")]
+    #[error("it contains a log: choose another directory")]
     HoldsLog,
     /// The site is not the only member. Such a log can hold blocks that were never committed.
-    #[error("several sites copy a history from each other: this is for a site that is alone")]
+    #[error(
+        "this command is for a single site: in a cluster, sites copy the history from each other"
+    )]
     NotAlone,
     /// The site has checkpoints of a shard, and none can be used.
     #[error("the site's checkpoints of shard {0} cannot be read")]
@@ -65,8 +67,8 @@ pub enum CopyError {
     Log(#[from] VerifyError),
     /// The copy's history is damaged.
     #[error(
-        "{0}. Check the copy's disk, move the copy away, and begin a new one while the site's own \
-         history is sound (docs/reference/older-recovery.md#copy-the-history)"
+        "{0}. Check the copy's disk, move the copy away, and start a new one while the site's own \
+         history is intact (docs/reference/older-recovery.md#copy-the-history)"
     )]
     Damaged(HistoryError),
     /// A checkpoint of the copy was damaged, and is set aside.

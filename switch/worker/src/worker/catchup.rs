@@ -128,7 +128,7 @@ pub(super) fn read<P: Pages>(
         // intervenes.
         error!(
             block = route.from(),
-            "catch-up: blocks for another site cannot be read back: {error}"
+            "catch-up: cannot read the log blocks that another site needs: {error}"
         );
     }
     entries

@@ -154,9 +154,9 @@ fn transfer(shard: &mut Shard, ticket: u64, site: u16) {
     let answer = if !shard.replica.leads() {
         Err(NotDone::Moved)
     } else if shard.replica.transfer(u64::from(site)) {
-        Ok(format!("shard {} goes to site {site}", shard.replica.shard()))
+        Ok(format!("transferring leadership of shard {} to site {site}", shard.replica.shard()))
     } else {
-        Err(NotDone::Refused(format!("site {site} cannot take the shard now")))
+        Err(NotDone::Refused(format!("site {site} cannot become the shard's leader now")))
     };
     shard.out.admin.push((ticket, answer));
 }

@@ -25,8 +25,9 @@ const SHARDS_MAX: u16 = 900;
 pub enum Unfit {
     /// The number of shards.
     #[error(
-        "shards = {configured} in this configuration, and the log was made with shards = {made}: \
-         payments would be unknown, and be taken again. Put {made} back"
+        "shards = {configured} in this configuration, but the log was created with shards = \
+         {made}: existing payments would not be found, and could be charged again. Set it back to \
+         {made}"
     )]
     Shards {
         /// As configured.
@@ -36,9 +37,10 @@ pub enum Unfit {
     },
     /// Sites without a log could outvote this one.
     #[error(
-        "by this configuration sites {} made the cluster, and by the log site {site} made it \
-         alone: the others could decide without its payments. Say `voter = false` for them at \
-         every site, and add them with `payswitch admin member add`", list(*voters)
+        "the configuration lists sites {} as initial voters, but the log shows that site {site} \
+         created the cluster alone: the others could form a majority without its payments. Set \
+         `voter = false` for them at every site, and add them with `payswitch admin member add`",
+        list(*voters)
     )]
     MadeAlone {
         /// This site.
@@ -48,8 +50,9 @@ pub enum Unfit {
     },
     /// This site would commit alone, independently of the other founders.
     #[error(
-        "by this configuration site {site} made the cluster alone, and by the log {}: both sides \
-         would take payments. Put the [[sites]] and their `voter` back",
+        "the configuration lists site {site} as the only initial voter, but the log shows that \
+         {}: both sides would accept payments independently. Restore the original [[sites]] and \
+         their `voter` settings",
         rivals(*others)
     )]
     MadeTogether {
@@ -70,7 +73,7 @@ fn list(set: u64) -> String {
 
 fn rivals(others: u64) -> String {
     match others {
-        0 => "other sites have led it".to_owned(),
+        0 => "other sites have been leaders".to_owned(),
         _ => format!("it has voted for sites {}", list(others)),
     }
 }

@@ -54,7 +54,7 @@ impl fmt::Display for Outlook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "format level {} is in force", self.in_force.number())?;
         if self.possible > self.in_force {
-            write!(f, "; all sites can read level {}, which comes", self.possible.number())?;
+            write!(f, "; all sites can read level {}, which takes effect", self.possible.number())?;
             if let Some(left_s) = self.rises_in_s {
                 let (hours, minutes) = (left_s / 3_600, left_s / 60 % 60);
                 write!(f, " in {hours} h {minutes} min, or")?;
@@ -67,7 +67,7 @@ impl fmt::Display for Outlook {
         let list: Vec<_> = self.held_up_by.iter().map(ToString::to_string).collect();
         write!(
             f,
-            "; level {} waits for site {}, which has not said of late that it can read it: it is \
+            "; level {} waits for site {}, which has not recently confirmed support for it: it is \
              down, or runs an earlier version",
             Level::NEWEST.number(),
             list.join(" and site ")
@@ -243,7 +243,7 @@ impl Levels {
         let Outlook { in_force, possible, .. } = self.outlook;
         if possible > in_force {
             let level = possible.number();
-            info!(level, %operator, "format level {level} is asked for by {operator}");
+            info!(level, %operator, "format level {level} requested by {operator}");
             self.asked.push(ticket);
             return Ok(());
         }

@@ -232,18 +232,18 @@ pub enum WorkerError {
     #[error("the worker cannot wait for input: {0}")]
     Sleep(std::io::Error),
     /// The recovered log is inconsistent.
-    #[error("the log does not fit: {0}")]
+    #[error("the log is inconsistent: {0}")]
     Replay(#[from] ReplayError),
     /// The configuration or the program does not match the log.
     #[error(transparent)]
     Unfit(#[from] Unfit),
     /// The log lacks blocks that this site has acknowledged to a leader.
     #[error(
-        "the log of shard {shard} ends with block {last}, but its leader was told that it holds \
-         block {known}: the disk was wiped, or went back to an older state, and votes may be lost \
-         as well. This site must not take part any more: at a site that serves, `payswitch admin \
-         member remove {site}`, then bring this one up with an empty data_dir under a new number \
-         with `member add` (docs/operate/sites.md#replace-a-site)"
+        "the log of shard {shard} ends with block {last}, but this site had acknowledged block \
+         {known}: the disk was wiped or rolled back, and votes may be lost as well. This site \
+         must not rejoin. Run `payswitch admin member remove {site}` at a healthy site, then \
+         start this one with an empty data_dir and a new site ID, and run `member add` \
+         (docs/operate/sites.md#replace-a-site)"
     )]
     Forgotten {
         /// This site.
@@ -260,8 +260,8 @@ pub enum WorkerError {
     Apply(String),
     /// A leader made a block that it cannot parse. The block was not proposed.
     #[error(
-        "shard {shard} made a block that it cannot parse ({error}), which is a defect of this \
-         program: the block was not proposed and the log is intact, so start the site again"
+        "shard {shard} produced a block that it cannot parse ({error}), which is a bug in \
+         payswitch: the block was not proposed and the log is intact, so restart the site"
     )]
     Unreadable {
         /// Shard.
@@ -701,7 +701,7 @@ impl<D: Disk> Worker<D> {
             }
             if news && !self.alone {
                 match leader {
-                    0 => info!(shard = number, term, "shard {number}: no site leads"),
+                    0 => info!(shard = number, term, "shard {number}: no leader"),
                     site => info!(shard = number, term, "shard {number}: site {site} leads"),
                 }
             }

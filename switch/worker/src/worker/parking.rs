@@ -514,9 +514,11 @@ impl Lookups {
         let failed = std::mem::replace(&mut self.fails, gone_on.is_err());
         match gone_on {
             Err(why) if !failed => {
-                error!("payments that have left memory cannot be answered for: {why}");
+                error!(
+                    "cannot read older payments from the history, so requests for them fail: {why}"
+                );
             }
-            Ok(()) if failed => info!("payments that have left memory can be read again"),
+            Ok(()) if failed => info!("older payments can be read from the history again"),
             _ => {}
         }
     }

@@ -202,9 +202,9 @@ impl<D: Disk> Worker<D> {
                     kind = "AccountMissing",
                     channel = name,
                     %account,
-                    "channel {name}: {keys} has no account {account} whose keys the service has \
-                     confirmed, so other sites lead where they can: add its keys and send SIGHUP, \
-                     or name another one with `payswitch admin account`"
+                    "channel {name}: {keys} has no account {account} whose keys the provider has \
+                     confirmed, so leadership moves to other sites where possible: add its keys \
+                     and send SIGHUP, or choose another account with `payswitch admin account`"
                 );
             }
         }
@@ -215,10 +215,7 @@ impl<D: Disk> Worker<D> {
         let removed = self.log.stats().room.map_or(0, |room| room.archives_removed);
         let more = removed - self.archives_removed;
         if more > 0 {
-            warn!(
-                more,
-                "the disk is nearly full: the {more} oldest archives of the log are deleted"
-            );
+            warn!(more, "the disk is nearly full: deleted the {more} oldest log archives");
             self.archives_removed = removed;
         }
     }
@@ -236,16 +233,22 @@ impl<D: Disk> Worker<D> {
             let Some(news) = self.limits.look(limit, used, max) else { continue };
             let (refuses, (limit, shard, channel)) = (limit.refuses(), limit.labels());
             match news {
-                News::Near => warn!(%limit, shard, channel, used, max, "nearly used up"),
+                News::Near => {
+                    warn!(%limit, shard, channel, used, max, "capacity limit nearly reached")
+                }
                 // Dropped events raise their own alarm, which does not page an operator.
-                News::Reached if !refuses => error!(%limit, shard, used, max, "used up"),
+                News::Reached if !refuses => {
+                    error!(%limit, shard, used, max, "capacity limit reached")
+                }
                 News::Reached => {
                     let kind = AlarmKind::LimitReached;
                     self.shared.metrics.alarm(kind).add(1);
                     let sentence = Alarm::from(kind).row().sentence;
                     error!(?kind, %limit, shard, channel, used, max, "{sentence}");
                 }
-                News::Over => info!(%limit, shard, channel, used, max, "there is room again"),
+                News::Over => {
+                    info!(%limit, shard, channel, used, max, "below the capacity limit again")
+                }
             }
         }
     }
@@ -260,7 +263,7 @@ impl<D: Disk> Worker<D> {
             error!(channel = number, "{}", misfit.describe(*number, name));
         }
         if misfits.is_empty() {
-            info!("channels: every number means what the log says again");
+            info!("channels: all configured channel IDs match the log again");
         }
         self.misfits = misfits;
     }

@@ -28,9 +28,9 @@ enum Refused {
     File(#[from] CheckpointError),
     #[error(transparent)]
     State(#[from] RestoreError),
-    #[error("its state is of block {0}")]
+    #[error("it contains the state of a different block, {0}")]
     Index(u64),
-    #[error("its note cannot be read")]
+    #[error("its metadata cannot be read")]
     Note,
 }
 
@@ -133,14 +133,14 @@ fn restore<F: Files>(
                 error!(
                     shard,
                     index,
-                    "checkpoint of shard {shard} at block {index} is NOT USED: {why}; going on \
-                     with the one before, or with the log alone"
+                    "checkpoint of shard {shard} at block {index} is NOT USED: {why}; falling \
+                     back to the previous checkpoint, or to the log alone"
                 );
                 if why.is_damage()
                     && whose == Whose::Own
                     && let Err(error) = checkpoints.set_aside(shard, index)
                 {
-                    error!(shard, index, "it cannot be set aside: {error}");
+                    error!(shard, index, "cannot set the unusable checkpoint aside: {error}");
                 }
             }
         }

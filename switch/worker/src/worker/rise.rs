@@ -135,7 +135,7 @@ impl Shard {
             Rise::Drains { until_us } if !is_wanted || now.mono_us >= until_us => Rise::again(now),
             Rise::Proposed { to } if level >= to => {
                 let (shard, level) = (self.replica.shard(), level.number());
-                info!(shard, level, "shard {shard}: format level {level}");
+                info!(shard, level, "shard {shard}: format level {level} is now active");
                 Rise::NONE
             }
             Rise::Proposed { .. } if !may_propose && !self.out.block.is_empty() => {

@@ -170,7 +170,8 @@ impl Shard {
             let (shard, first) = (self.replica.shard(), self.replica.first_served());
             warn!(
                 shard,
-                "shard {shard}: {sites} sites need blocks before {first}, the first in the log"
+                "shard {shard}: {sites} sites need blocks before {first}, which this log no \
+                 longer has"
             );
             self.beyond_log = sites;
         }
@@ -267,7 +268,9 @@ impl Shard {
                 Step::Restore { index } => {
                     let engine = arrived.take().filter(|engine| engine.applied() == index);
                     let Some(mut engine) = engine else {
-                        return Err(WorkerError::Apply(format!("no state of block {index}")));
+                        return Err(WorkerError::Apply(format!(
+                            "the snapshot at block {index} is missing"
+                        )));
                     };
                     engine.inherit(&mut self.engine);
                     // Publishes the merchants, as applying their records would have done.

@@ -48,7 +48,7 @@ fn an_entry_states_its_hosts_contract() {
 fn channels_never_share_a_terminal() {
     for shared in [["M/T", "M/T"], ["M/*", "M/T"], ["M/T1*", "M*"], ["*", "*"]] {
         let error = parse(&with_channels(&shared)).unwrap_err();
-        assert!(error.contains("is also of channel cards-2"), "{error}");
+        assert!(error.contains("is also used by channel cards-2"), "{error}");
     }
     for apart in [["M/T", "M/T1"], ["M/T", "M/T1*"], ["M/*", "M2/*"]] {
         parse(&with_channels(&apart)).unwrap();
@@ -72,8 +72,8 @@ fn a_faulty_key_is_named() {
         ("EUR = 978", "EUX = 978", "currencies"),
         ("\"advice\"", "true", "refunds"),
         ("refunds = \"advice\"", "", "refunds"),
-        ("\"advice\"", "false\nqueryable = true", "queryable: not for kind"),
-        ("\"advice\"", "false\nmax_msg_life_ms = 0", "must state it"),
+        ("\"advice\"", "false\nqueryable = true", "queryable: not allowed for kind"),
+        ("\"advice\"", "false\nmax_msg_life_ms = 0", "requires a value above 0"),
         ("kind = \"native\"", "kind = \"native\"\nrefunds = false", "refunds"),
     ] {
         let error = refused(&good, from, to);

@@ -19,7 +19,7 @@ fn wrong_rules_are_named() {
         ("takings.except = [\"店\"]", "\"店\"; allowed: 1 to 32 letters"),
         ("night.hours = [6, 6]", "risk.night.hours: [6, 6]; allowed: two different"),
         ("night.hours = [0, 6, 9]", "invalid length 3"),
-        ("night.small = { RMB = 5 }", "risk.night.small.RMB: no currency"),
+        ("night.small = { RMB = 5 }", "risk.night.small.RMB: not an ISO 4217"),
         ("night.small = { cny = 5 }", "\"cny\"; allowed: three capital letters"),
         ("night.small = { CNY = 0 }", "risk.night.small.CNY: 0; allowed: 1 to"),
         ("freezes_per_hour_max = 0", "risk.freezes_per_hour_max: 0; allowed: 1 to"),

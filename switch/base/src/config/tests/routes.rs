@@ -44,8 +44,8 @@ fn wrong_keys_of_routes_are_named() {
         ("weights = [", "5, ", "routes[0].weights: [5, 1, 0]; allowed: one for each channel"),
         (PRODUCT, "\nwallet = \"-pay\"", "channels[1].wallet: \"-pay\"; allowed: up to 32"),
         (PRODUCT, "\npayer_prefixes = [\"\"]", "channels[1].payer_prefixes: [\"\"]; allowed: up"),
-        (NATIVE, "\nwallet = \"ecny\"", "channels[0].wallet: \"ecny\"; allowed: only for"),
-        (NATIVE, "\npayer_prefixes = [\"01\"]", "payer_prefixes: [\"01\"]; allowed: only for"),
+        (NATIVE, "\nwallet = \"ecny\"", "channels[0].wallet: \"ecny\"; allowed: only with"),
+        (NATIVE, "\npayer_prefixes = [\"01\"]", "payer_prefixes: [\"01\"]; allowed: only with"),
     ] {
         let error = refused(&text, after, &format!("{after}{added}"));
         assert!(error.contains(expected), "{added}: {error}");

@@ -23,9 +23,9 @@ const GRACE_MS: u64 = 24 * HOUR_MS;
 pub struct Frozen {
     /// The merchant.
     pub mch_id: Mch,
-    /// The record's stamp, Unix milliseconds.
+    /// When the merchant was frozen, in Unix milliseconds.
     pub since_ms: u64,
-    /// The rule and its figure.
+    /// The rule, and the measurement that triggered it.
     pub note: String,
 }
 
@@ -45,7 +45,7 @@ impl Frozen {
 pub struct Freeze {
     /// The merchant.
     pub mch_id: MchId,
-    /// The rule and its figure.
+    /// The rule, and the measurement that triggered it.
     pub note: Note,
     /// The last block of its shard that the watcher has read.
     pub read: u64,

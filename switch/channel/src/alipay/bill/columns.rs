@@ -29,7 +29,7 @@ pub(super) const AMOUNTS: [&str; 12] = [
 const SURPLUS_MAX: usize = 256;
 /// Most alignments of a row that are followed up. This bounds the search.
 const ALIGNMENTS_MAX: usize = 16;
-const AMBIGUOUS: &str = "its cells can be read in two ways: quote its texts";
+const AMBIGUOUS: &str = "its columns are ambiguous: put text cells in quotes";
 
 pub(super) struct Columns {
     charge_no: Column,
@@ -135,7 +135,9 @@ impl Columns {
         };
         if entry.refund_no.contains(&b'.') && row.surplus() > 0 && row.parts(self.refund_no).is_ok()
         {
-            return Err(row.wrong(self.refund_no, "an amount: its cells have shifted"));
+            return Err(
+                row.wrong(self.refund_no, "which looks like an amount: the columns have shifted")
+            );
         }
         let mut amounts = [None; AMOUNTS.len()];
         for (amount, column) in amounts.iter_mut().zip(self.amounts) {

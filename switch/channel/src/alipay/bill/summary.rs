@@ -57,12 +57,12 @@ impl Sums {
         let mut seen = [false; 2];
         loop {
             let text = remark(lines.line()).filter(|text| !text.starts_with("支付宝"));
-            let text = text.ok_or_else(|| lines.refuse("the file goes on behind its summary"))?;
+            let text = text.ok_or_else(|| lines.refuse("unexpected content after the summary"))?;
             if let Some(kind) = LABELS.iter().position(|[label, ..]| text.starts_with(label)) {
                 self.check_footer_line(&text, kind).map_err(|found| {
                     let said = shown(text.as_bytes());
                     lines.refuse(format_args!(
-                        "the summary says \"{said}\", but the lines above come to {found}"
+                        "the summary says \"{said}\", but the lines above add up to {found}"
                     ))
                 })?;
                 seen[kind] = true;
@@ -70,7 +70,7 @@ impl Sums {
             if !lines.advance()? {
                 return match seen {
                     [true, true] => Ok(()),
-                    _ => Err(lines.refuse("the file ends here, inside its summary: it is cut")),
+                    _ => Err(lines.refuse("the file is truncated inside its summary")),
                 };
             }
         }
@@ -118,7 +118,7 @@ impl Sums {
 
     fn check_total(&self, header: &Header, row: &Row<'_>) -> Result<(), String> {
         let differs =
-            |column, found| row.wrong(column, format_args!("but the details come to {found}"));
+            |column, found| row.wrong(column, format_args!("but the details add up to {found}"));
         for (name, count) in COUNTS.into_iter().zip(self.counts) {
             if let Some(column) = header.optional(name)?
                 && value::number(row.cell(column)) != Some(count)

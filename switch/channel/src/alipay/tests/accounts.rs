@@ -48,11 +48,11 @@ fn a_bad_file_takes_only_its_account_out() {
     let (own, other) = ("is the application's own public key, not Alipay's", "2021000000000002");
     for (keys, good, bad, problem) in [
         (WITH_PUBLIC_KEY, "app_key.pem", "gone.pem", "no such file"),
-        (WITH_PUBLIC_KEY, "app_key.pem", "app_pub.pem", "holds no private key"),
+        (WITH_PUBLIC_KEY, "app_key.pem", "app_pub.pem", "contains no private key"),
         (WITH_PUBLIC_KEY, "alipay_pub.pem", "app_pub.pem", own),
         (WITH_CERTIFICATES, "alipay.crt", "app.crt", own),
-        (WITH_CERTIFICATES, "app_key.pem", "other.pem", "is not the key of the certificate"),
-        (WITH_CERTIFICATES, "root.crt", "app_pub.pem", "holds no readable certificate"),
+        (WITH_CERTIFICATES, "app_key.pem", "other.pem", "does not match the certificate"),
+        (WITH_CERTIFICATES, "root.crt", "app_pub.pem", "contains no readable certificate"),
     ] {
         let keys = WITH_PUBLIC_KEY.to_owned() + &keys.replace(APP_ID, other).replace(good, bad);
         let Loaded { adapter, broken, .. } = loaded(&keys, &[("other.pem", ALIPAY_KEY)]).unwrap();
@@ -66,9 +66,9 @@ fn a_bad_file_takes_only_its_account_out() {
 #[test]
 fn a_fault_in_the_keys_file_refuses_it() {
     for (keys, problem) in [
-        ("accounts = []".to_owned(), "names no [[accounts]]"),
+        ("accounts = []".to_owned(), "has no [[accounts]]"),
         (WITH_PUBLIC_KEY.repeat(2), "twice"),
-        (WITH_PUBLIC_KEY.replace(APP_ID, "2021/2088"), "names no account"),
+        (WITH_PUBLIC_KEY.replace(APP_ID, "2021/2088"), "is not a valid account ID"),
         (format!("{WITH_PUBLIC_KEY}app_auth_token = \"t\""), "app_auth_token"),
         (format!("{WITH_PUBLIC_KEY}root = \"root.crt\""), "expected either alipay_key"),
         (WITH_CERTIFICATES.replace("\"alipay.crt\"", ""), "expected either alipay_key"),
@@ -90,7 +90,7 @@ fn the_ends_of_both_certificates_are_reported() {
     assert_eq!(ends(&valid), [("app.crt".to_owned(), ENDS_S), ("alipay.crt".to_owned(), ENDS_S)]);
     assert_eq!(ends(&loaded(WITH_PUBLIC_KEY, &[]).unwrap()), []);
     let late = load(&CODE, WITH_CERTIFICATES, &[], ENDS_S + 1).unwrap();
-    assert_eq!(late.broken[0].1.message, "app.crt: the certificate has ended");
+    assert_eq!(late.broken[0].1.message, "app.crt: the certificate has expired");
 
     // A certificate of Alipay's that has ended matters only while no other one is listed.
     let mut params = rcgen::CertificateParams::default();
@@ -103,7 +103,7 @@ fn the_ends_of_both_certificates_are_reported() {
     assert_eq!((ends(&both), both.broken), (ends(&valid), vec![]));
     let ended = listing(r#""old.crt""#);
     assert_eq!(ends(&ended)[1], ("old.crt".to_owned(), 1_796_083_200));
-    assert_eq!(ended.broken[0].1.message, "old.crt: the certificate has ended");
+    assert_eq!(ended.broken[0].1.message, "old.crt: the certificate has expired");
 }
 
 #[test]
@@ -126,9 +126,9 @@ fn the_probe_tells_wrong_keys_from_an_outage() {
     for (body, why) in [
         (signed("40002", "isv.invalid-signature"), "key or certificate (HTTP 200, isv.invalid-sig"),
         (unsigned("40002", "isv.invalid-app-id"), "key or certificate (HTTP 200, isv.invalid-app"),
-        (signed("40006", "isv.insufficient-isv-permissions"), "Alipay refuses a query"),
+        (signed("40006", "isv.insufficient-isv-permissions"), "Alipay rejected a test query"),
         (unsigned("40004", "ACQ.TRADE_NOT_EXIST"), "it is not signed"),
-        (signed("40004", "ACQ.TRADE_NOT_EXIST").replace("失败", "x"), "signature does not fit"),
+        (signed("40004", "ACQ.TRADE_NOT_EXIST").replace("失败", "x"), "signature is invalid"),
     ] {
         let Err(Unproven::Refused(said)) = verdict(&body) else { panic!("{body}") };
         assert!(said.contains(why), "{said}");

@@ -358,7 +358,7 @@ fn a_capture_is_never_sent_as_another_call() {
     let mut other = call(kind::REFUND);
     for unknown in [kind::AUTHORISE, kind::CAPTURE, kind::QUERY_CAPTURE] {
         other.request.kind = unknown;
-        assert_eq!(written(&ORDER, &other).err(), Some(Unsent::Unfit("no such call")));
+        assert_eq!(written(&ORDER, &other).err(), Some(Unsent::Unfit("unsupported operation")));
     }
 }
 

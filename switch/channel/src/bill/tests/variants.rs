@@ -62,7 +62,7 @@ fn commas_in_any_texts_of_an_alipay_row_move_no_cell() {
         match ALIPAY.read(bill.as_bytes()) {
             // Coupons beside texts that look like amounts can be ambiguous, but are never misread.
             Err(error) if !cells[18].is_empty() && [cells[18], cells[24]].contains(&samples[3]) => {
-                assert!(error.contains("two ways"), "{error}")
+                assert!(error.contains("ambiguous"), "{error}")
             }
             _ => ALIPAY.reads_the_same(bill),
         }
@@ -82,7 +82,7 @@ fn every_sum_of_a_wechat_pay_summary_is_checked() {
     let row = "`45.0,`0.47,`0.14,`0.0,`0.08,`0.47,`0.14";
     assert_eq!(falsified(row).count(), 7);
     falsified(row)
-        .for_each(|it| WECHATPAY.refuses(WECHATPAY.with(row, &it), "lines above come to"));
+        .for_each(|it| WECHATPAY.refuses(WECHATPAY.with(row, &it), "lines above add up to"));
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn every_sum_of_an_alipay_summary_is_checked() {
     };
     let row = "合计\t,\t,3,1,110.29,100.29,0.00,10.00,0.00,-0.60,0.00";
     ALIPAY.reads_the_same(bill(row));
-    falsified(row).for_each(|row| ALIPAY.refuses(bill(&row), "but the details come to"));
+    falsified(row).for_each(|row| ALIPAY.refuses(bill(&row), "but the details add up to"));
 }
 
 #[test]

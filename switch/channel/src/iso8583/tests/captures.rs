@@ -70,7 +70,7 @@ fn a_profile_that_would_move_the_wrong_money_is_rejected() {
     for (keys, tables, named) in [
         ("", TABLES.replace("000000", "200000"), "begins with 00"),
         ("", TABLES.replace("{original}", "").replace("{approval}", ""), "identifies"),
-        ("", TABLES.split("[void]").next().unwrap().to_owned(), "go together"),
+        ("", TABLES.split("[void]").next().unwrap().to_owned(), "define all of"),
         ("types.purchase = '0100'\n", TABLES.to_owned(), "would charge the card"),
         ("match_fields = [11]\n", TABLES.to_owned(), "7, 12 or 37"),
     ] {

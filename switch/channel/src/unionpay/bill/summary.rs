@@ -57,7 +57,9 @@ impl Sums {
             let stated = i128::from(sides[1].abs() - sides[0].abs());
             if stated != found {
                 let [stated, found] = [stated, found].map(yuan);
-                return Err(format!("the summary has {name} of {stated}, but the lines {found}"));
+                return Err(format!(
+                    "the summary has {name} of {stated}, but the lines add up to {found}"
+                ));
             }
         }
         Ok(())

@@ -22,27 +22,27 @@ fn an_outage_never_looks_like_wrong_keys() {
     for code in ["02", "03", "06", "37", "99"] {
         assert_eq!(proves(KEYS, code, SIGNER, NOW), Err(Unproven::Unasked), "{code}");
     }
-    assert_refused(proves(KEYS, "11", SIGNER, NOW), "refuses its key");
-    assert_refused(proves(KEYS, "31", SIGNER, NOW), "refuses a query (HTTP 200, 31)");
+    assert_refused(proves(KEYS, "11", SIGNER, NOW), "rejected the account's key");
+    assert_refused(proves(KEYS, "31", SIGNER, NOW), "rejected a test query (HTTP 200, 31)");
 }
 
 #[test]
 fn a_signer_needs_its_chain_its_name_and_its_time() {
     let namesake = include_str!("../vectors/false_signer_cert.pem");
-    assert_refused(proves(KEYS, "34", namesake, NOW), "has not issued");
-    assert_refused(proves(KEYS, "34", SIGNER, LATE), "has ended");
+    assert_refused(proves(KEYS, "34", namesake, NOW), "was not issued by the keys file's `middle`");
+    assert_refused(proves(KEYS, "34", SIGNER, LATE), "has expired");
     let old = include_str!("../vectors/old_signer_cert.pem").replace('\n', "\r\n");
-    assert_refused(proves(KEYS, "34", &old, NOW), "\"00040000:SIGN\" has signed it");
+    assert_refused(proves(KEYS, "34", &old, NOW), "signed by \"00040000:SIGN\"");
     let keys = format!("signer = '00040000:SIGN'{KEYS}");
     assert_eq!(proves(&keys, "34", &old, NOW), Ok(()));
     let in_2039 = HostTime(2_200_000_000_000);
-    assert_refused(proves(&keys, "34", &old, in_2039), "signer: the certificate has ended");
+    assert_refused(proves(&keys, "34", &old, in_2039), "signer: the certificate has expired");
 }
 
 #[test]
 fn a_fault_in_the_keys_file_is_named() {
     for (right, wrong, words) in [
-        (MER_ID, "777", "mer_id \"777\" names no account"),
+        (MER_ID, "777", "mer_id \"777\" is not a valid account ID"),
         ("00000001", "1", "term_id: expected 8"),
         ("https://shop", "shop", "return_url: expected"),
         ("root =", "bills = 'files'\nroot =", "bills: expected"),
@@ -56,9 +56,9 @@ fn a_fault_in_the_keys_file_is_named() {
 #[test]
 fn a_fault_in_a_certificate_takes_its_accounts_out() {
     for (keys, now, words) in [
-        (KEYS.replace("key.pem", "other.pem"), NOW, "is not the key of the certificate"),
+        (KEYS.replace("key.pem", "other.pem"), NOW, "does not match the certificate"),
         (KEYS.replace("root.cer", "middle.cer"), NOW, "middle.cer: was not issued by"),
-        (KEYS.to_owned(), LATE, "has ended"),
+        (KEYS.to_owned(), LATE, "has expired"),
     ] {
         let Loaded { adapter, broken, .. } = load(&CODE, &keys, now).unwrap();
         assert!(adapter.accounts().is_empty() && broken[0].1.message.contains(words), "{broken:?}");

@@ -186,7 +186,7 @@ fn a_capture_is_never_sent_as_another_call() {
         other.request.kind = unknown;
         assert_eq!(
             adapter(&ORDER, KEYS).request(&other, NOW, NONCE).err(),
-            Some(Unsent::Unfit("no such call"))
+            Some(Unsent::Unfit("unsupported operation"))
         );
     }
 }

@@ -47,12 +47,12 @@ fn a_bad_file_takes_only_its_account_out() {
     let [(account, error)] = &loaded.broken[..] else { panic!("{:?}", loaded.broken) };
     assert_eq!(
         (&**account, &*error.message),
-        ("1900000110", "other.pem: is not the key of the certificate")
+        ("1900000110", "other.pem: does not match the certificate")
     );
 
     let ends_s = loaded.certificates[0].ends_s;
     let ended = load_at(ends_s + 1, &file(""), &[]).unwrap();
-    assert_eq!(ended.broken[0].1.message, "cert.pem: the certificate has ended");
+    assert_eq!(ended.broken[0].1.message, "cert.pem: the certificate has expired");
     assert_eq!((ended.certificates[0].ends_s, ended.adapter.accounts().len()), (ends_s, 0));
 }
 
@@ -61,7 +61,7 @@ fn a_fault_in_the_keys_file_is_named_by_line_and_key() {
     let fault = |text: &str| load(text, &[]).err().unwrap().message;
     let number = fault(&file("").replace("\"1900000109\"", "1900000109"));
     assert!(number.starts_with("wechat.toml: line 4, mchid: "), "{number}");
-    assert_eq!(fault(&file(ENTRY)), "wechat.toml: mchid \"1900000109\" stands there twice");
+    assert_eq!(fault(&file(ENTRY)), "wechat.toml: mchid \"1900000109\" appears twice");
     assert_eq!(
         fault(&format!("store = \"1\"{ENTRY}")),
         "wechat.toml: mchid 1900000109: has no appid"

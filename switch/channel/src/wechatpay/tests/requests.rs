@@ -207,7 +207,7 @@ fn a_capture_is_never_sent_as_another_call() {
         other.request.kind = unknown;
         assert_eq!(
             adapter(&ORDER).request(&other, HostTime(0), &[0; 16]).err(),
-            Some(Unsent::Unfit("no such call"))
+            Some(Unsent::Unfit("unsupported operation"))
         );
     }
 }

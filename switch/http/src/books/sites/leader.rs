@@ -32,8 +32,8 @@ impl Sites {
                 Err(error) => site.warn("no response", &error.to_string()),
             }
         }
-        let detail =
-            "if this persists, the merchant's leader is outdated or missing from http.books";
+        let detail = "if this persists, the site that leads this merchant's shard runs an older \
+            version or is missing from http.books";
         Err(Problem::of(Code::NoLeader).of_reading().because(detail))
     }
 }

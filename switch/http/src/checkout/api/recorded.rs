@@ -30,15 +30,15 @@ use serde_json::Value;
 const TAGS_MAX: usize = 8;
 /// A marker has this tag with the digest of `return_url`, which is too long for a tag itself.
 const RETURN_URL_TAG: &str = "checkout";
-const NO_ROUTE: &str = "no wallet of the merchant takes this amount or offers the requested profit \
-    sharing, or the format level is below 9 (`payswitch admin level raise`)";
+const NO_ROUTE: &str = "no wallet of the merchant accepts this amount or offers the requested \
+    profit sharing, or the format level is below 9 (`payswitch admin level raise`)";
 
 request! {
     /// A payment link. Its terms never change, so a new price needs a new `id`.
     struct PutLinkRequest {
-        /// Minor units of the currency.
+        /// The amount in minor units.
         amount: Amount,
-        /// ISO 4217.
+        /// The ISO 4217 currency code.
         currency: Currency,
         /// What the payer buys. At most 128 bytes of UTF-8, where each of % & = counts as three.
         subject: Free<TAG_VALUE_MAX>,
@@ -56,17 +56,17 @@ object! {
     /// restore.
     #[derive(Serialize)]
     struct PaymentLink {
-        /// The merchant's ID for it.
+        /// The merchant's link ID.
         id: String,
         /// `PAID` and `CANCELLED` are final.
         state: Named<LinkState>,
         /// Why it is `CANCELLED`.
         #[serde(skip_serializing_if = "Option::is_none")]
         reason: Option<Named<End>>,
-        /// Minor units of the currency.
+        /// The amount in minor units.
         #[serde(skip_serializing_if = "Option::is_none")]
         amount: Option<i64>,
-        /// ISO 4217.
+        /// The ISO 4217 currency code.
         #[serde(skip_serializing_if = "Option::is_none")]
         currency: Option<String>,
         /// What the payer buys.
@@ -78,7 +78,7 @@ object! {
         /// Unix milliseconds.
         #[serde(skip_serializing_if = "Option::is_none")]
         time_expire: Option<u64>,
-        /// The try that is paid or in progress. Refunds need its `out_trade_no`.
+        /// The attempt that is paid or in progress. Refunds need its `out_trade_no`.
         #[serde(skip_serializing_if = "Option::is_none")]
         payment: Option<Payment>,
     }
@@ -181,7 +181,7 @@ fn marker_tags<'a>(
     let own: Vec<_> = body.tags.wire().texts().collect();
     let mut pairs: Vec<_> = own.iter().map(|(name, value)| (&**name, &**value)).collect();
     if pairs.len() > TAGS_MAX {
-        return Err(invalid(&format!("a link has at most {TAGS_MAX}")));
+        return Err(invalid(&format!("a link has at most {TAGS_MAX} tags")));
     }
     if let Some((name, _)) = pairs.iter().find(|(name, _)| CHECKOUT_TAGS.contains(&name.as_bytes()))
     {
@@ -222,7 +222,9 @@ fn rejection(told: &WithParts<OrderReply>, sent: &Pay<'_>) -> Problem {
     match (told.reply.code, FieldAtFault::of(told.parts())) {
         (Code::IdempotencyConflict, _) => taken(),
         (Code::NoRoute, _) => problem.because(NO_ROUTE),
-        (Code::SecondSignatureRequired, _) => problem.because("links cannot take such an amount"),
+        (Code::SecondSignatureRequired, _) => {
+            problem.because("this amount is not allowed for a payment link")
+        }
         (_, Some(FieldAtFault(name))) if name.as_str() == "time_expire" => {
             problem.field("time_expire", "is more than 24 hours ahead")
         }

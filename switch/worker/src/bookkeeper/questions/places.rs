@@ -28,19 +28,22 @@ pub(super) enum Stay {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Full {
     /// All.
-    #[error("{ALL_MAX} questions wait for the books: ask again")]
+    #[error("{ALL_MAX} report queries are already pending; retry later")]
     All,
     /// That of all merchants.
-    #[error("{MERCHANTS_MAX} questions of merchants wait for the books: ask again")]
+    #[error("{MERCHANTS_MAX} report queries from merchants are already pending; retry later")]
     Merchants,
     /// This merchant's.
-    #[error("{OF_MERCHANT_MAX} questions of this merchant wait for the books: ask one at a time")]
+    #[error(
+        "{OF_MERCHANT_MAX} report queries from this merchant are already pending; send one at a \
+         time"
+    )]
     Merchant,
     /// That of this merchant's exports.
-    #[error("an export of this merchant is under way: ask again when it has ended")]
+    #[error("an export for this merchant is in progress; retry when it has finished")]
     OwnExport,
     /// That of operators' or of merchants' exports.
-    #[error("{} exports are under way: ask again when one has ended", MERCHANTS_MAX / 2)]
+    #[error("{} exports are in progress; retry when one has finished", MERCHANTS_MAX / 2)]
     Exports,
 }
 

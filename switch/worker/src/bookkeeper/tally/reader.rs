@@ -156,7 +156,7 @@ impl<'a> Reader<'a> {
             Ok(false) => {}
             Err(error) => {
                 if self.failed.is_empty() {
-                    warn!("books: cannot load a store's tally, will retry: {error}");
+                    warn!("books: cannot load a store's totals, will retry: {error}");
                 }
                 let load = loading.load;
                 if let Some(tally) = self.view.ledger_of(&load.mch_id).tallies.waiting_for(&load) {

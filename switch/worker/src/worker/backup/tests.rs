@@ -101,7 +101,7 @@ fn a_damaged_table_is_named_and_the_site_keeps_its_archives() {
         for at in [50, fs::metadata(&table).unwrap().len() as usize - 1] {
             flip(&table, at);
             scene.go_on();
-            scene.refuses(&table, "begin a new");
+            scene.refuses(&table, "start a new");
             flip(&table, at);
         }
     }
@@ -116,7 +116,7 @@ fn a_damaged_copy_is_still_brought_up_to_date() {
     let table = scene.files("history/store/keyspaces/1/tables").remove(0);
     flip(&table, fs::metadata(&table).unwrap().len() as usize - 1);
     scene.go_on();
-    scene.refuses(&table, "begin a new");
+    scene.refuses(&table, "start a new");
     let newest = scene.files("checkpoints").pop().unwrap();
     assert!(newest.ends_with("0000-0000000000000003.checkpoint"), "{}", newest.display());
 }

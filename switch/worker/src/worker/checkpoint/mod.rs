@@ -416,7 +416,7 @@ impl<D: Disk> Checkpointer<D> {
                     return active.waiting.push_front(order);
                 }
                 Err(NotTaken::Ended) => {
-                    return self.fail("its thread has ended", shards, now);
+                    return self.fail("the checkpoint thread has exited", shards, now);
                 }
             }
         }
@@ -578,13 +578,13 @@ fn run_release<D: Disk>(mut release: Box<LogRelease<D>>) -> Option<Box<LogReleas
     let first = release.first();
     match release.run() {
         Ok(()) => {
-            info!(segment = first, "log: begins with segment {first} now");
+            info!(segment = first, "log: released old segments; the oldest is now {first}");
             None
         }
         Err(error) => {
             warn!(
                 segment = first,
-                "log: segments before {first} are not released, tried again later: {error}"
+                "log: cannot release segments before {first}, will retry: {error}"
             );
             Some(release)
         }

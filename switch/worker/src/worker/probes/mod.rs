@@ -163,8 +163,11 @@ impl Probes {
         if self.contrary_rounds >= if slow { SLOW_ROUNDS } else { RECOVERY_ROUNDS } {
             (self.own.slow, self.contrary_rounds) = (slow, 0);
             match slow {
-                true => warn!("this site's links are slow: other sites lead where they can"),
-                false => info!("this site's links are no longer slower than the others"),
+                true => warn!(
+                    "this site's network links are slow: moving leadership to other sites where \
+                     possible"
+                ),
+                false => info!("this site's network links are no longer slow"),
             }
         }
     }

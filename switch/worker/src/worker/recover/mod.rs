@@ -116,7 +116,7 @@ impl Recovering {
                 let Frame { index, term, chain, .. } = *frame;
                 shard.replica.rebased(index, term, chain)?;
             }
-            other => return Err(WorkerError::Apply(format!("a frame of kind {other:?}"))),
+            other => return Err(WorkerError::Apply(format!("unexpected frame of kind {other:?}"))),
         }
         Ok(())
     }

@@ -102,7 +102,7 @@ fn a_leader_does_not_propose_a_block_that_it_cannot_parse() {
     shard.out.block_records = 1;
     let stops = |_| round(&mut sites, &[0, 1, 2], &ALL).pop();
     let (site, why) = (0..100).find_map(stops).expect("a site stops");
-    assert!(site == 0 && why.contains("shard 0 made a block that it cannot parse"), "{why}");
+    assert!(site == 0 && why.contains("shard 0 produced a block that it cannot parse"), "{why}");
     assert_eq!(sites.process(0).worker.shards[0].replica.last(), last);
 
     while (1..3).any(|site| sites.process(site).worker.shards[0].engine.applied() <= last) {

@@ -140,7 +140,7 @@ impl<F: Files> Handling<F> {
         }
         self.abandon(from.site);
         let engine = self.engines.iter().find(|engine| engine.shard == shard);
-        let engine = engine.ok_or("a shard that is not served here")?.clone();
+        let engine = engine.ok_or("this site does not serve the shard")?.clone();
         // The local log need not lead up to this snapshot.
         let base = Base { received: true, ..base };
         // This site may be writing its own checkpoint of the same block.
@@ -219,12 +219,12 @@ fn whole(
 ) -> Result<Engine, String> {
     let engine = restore.finish().map_err(|error| error.to_string())?;
     if engine.applied() != base.index {
-        return Err(format!("its state is of block {}", engine.applied()));
+        return Err(format!("it contains the state of a different block, {}", engine.applied()));
     }
     rows.write().map_err(|error| error.to_string())?;
     let (left, stored) = (engine.left(), history.extent(engine.shard()).payments);
     if stored < left {
-        return Err(format!("{stored} of its {left} settled payments came"));
+        return Err(format!("received only {stored} of its {left} final payments"));
     }
     if engine.level().forgets() {
         rows.finish().map_err(|error| error.to_string())?;

@@ -303,7 +303,7 @@ impl<F: Files> Snapshots<F> {
             let number = shard.replica.shard();
             info!(
                 shard = number,
-                "shard {number}: goes on from the state at block {} of site {from}", base.index
+                "shard {number}: installed the snapshot at block {} from site {from}", base.index
             );
         }
         Ok(())

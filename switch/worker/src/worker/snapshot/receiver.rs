@@ -158,7 +158,7 @@ impl Receiver {
         self.written.push((from, at));
         info!(
             shard,
-            "shard {shard}: the state at block {} comes from site {}", base.index, from.site
+            "shard {shard}: receiving the snapshot at block {} from site {}", base.index, from.site
         );
         let (id, left, heard_us) = (from.id, bytes, now_us);
         let coming = Incoming { id, at, shard, term, base, left, ordered: 0, taken: 0, heard_us };
@@ -251,7 +251,7 @@ impl Receiver {
         let (shard, index) = (coming.shard, coming.base.index);
         warn!(
             shard,
-            "shard {shard}: the state at block {index} of site {} is dropped: {why}", from.site
+            "shard {shard}: discarded the snapshot at block {index} from site {}: {why}", from.site
         );
         io.must(Job::Drop { from });
         io.metrics.snapshot_failures.add(1);

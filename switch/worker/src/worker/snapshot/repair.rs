@@ -158,7 +158,7 @@ impl Transfer {
         let number = self.shard;
         match self.stage {
             Stage::Counting if history.extent(number).payments >= shard.engine.left() => {
-                info!(shard = number, "shard {number}: the history is whole again");
+                info!(shard = number, "shard {number}: the history is complete again");
                 shard.set_gap(None);
                 shard.call_for_checkpoint();
                 false
@@ -170,7 +170,10 @@ impl Transfer {
             }
             _ if now_us < self.due_us => true,
             Stage::Counting => {
-                warn!(shard = number, "shard {number}: the history lacks payments: all are copied");
+                warn!(
+                    shard = number,
+                    "shard {number}: the history still lacks payments: copying all of them"
+                );
                 shard.set_gap(Some(Gap { since: 0, ..self.gap }));
                 false
             }
@@ -215,5 +218,5 @@ pub(super) fn can_fill<D: Disk>(
 }
 
 pub(super) fn failed(shard: u16, error: &HistoryError) {
-    error!(shard, "shard {shard}: settled payments cannot be copied: {error}");
+    error!(shard, "shard {shard}: cannot copy final payments between sites: {error}");
 }

@@ -119,7 +119,7 @@ impl Sender {
             if let Some(out) = &mut self.lanes[at].active {
                 out.go_on(site, shards, io, now_us);
                 if out.is_over(shards, now_us) {
-                    self.end(site, shards, io, "nothing is heard of it");
+                    self.end(site, shards, io, "the site stopped responding");
                 }
             }
             while self.lanes[at].active.is_none() && now_us >= self.lanes[at].rests_until_us {
@@ -153,7 +153,10 @@ impl Sender {
             // The checkpoint was replaced, its settled payments are missing, or the thread is busy.
             return shard.replica.not_sent(&sending);
         }
-        info!(shard = number, "shard {number}: the state at block {index} goes to site {site}");
+        info!(
+            shard = number,
+            "shard {number}: sending the snapshot at block {index} to site {site}"
+        );
         let out = Outgoing {
             at,
             shard: number,
@@ -188,11 +191,15 @@ impl Sender {
             io.metrics.snapshot_failures.add(1);
             warn!(
                 shard = number,
-                "shard {number}: the state at block {index} is not at site {site}: {why}"
+                "shard {number}: could not send the snapshot at block {index} to site {site}: \
+                 {why}"
             );
         } else if shard.replica.is_at(&out.sending) {
             io.metrics.snapshots_sent.add(1);
-            info!(shard = number, "shard {number}: the state at block {index} is at site {site}");
+            info!(
+                shard = number,
+                "shard {number}: sent the snapshot at block {index} to site {site}"
+            );
         }
     }
 
@@ -266,7 +273,7 @@ impl Sender {
         now_us: u64,
     ) {
         if self.active(to).is_some() {
-            self.end(to.site, shards, io, "it is refused there");
+            self.end(to.site, shards, io, "the site rejected it");
         }
         if let Some(lane) = self.lane(to.site) {
             lane.rests_until_us = now_us + REFUSED_US;

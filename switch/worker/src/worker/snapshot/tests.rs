@@ -253,7 +253,7 @@ fn a_received_state_gets_a_second_soon_and_is_missed_loudly() {
     let name = format!("0000-{INDEX:016x}.checkpoint");
     disk.edit_file(&name, |bytes| bytes[200] ^= 1);
     let refused = restarted(&disk, &engine).unwrap_err();
-    assert!(refused.contains("in no sound checkpoint"), "{refused}");
+    assert!(refused.contains("valid checkpoints only reach"), "{refused}");
     assert!(refused.contains("#replace-a-site"), "{refused}");
     // A sound copy can be put back in its place.
     let aside = format!("{name}.damaged");
