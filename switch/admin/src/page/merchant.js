@@ -63,7 +63,7 @@ function change_limit(merchant, limit, after) {
     title: t("Change a limit of {id}", { id: merchant_label(merchant.id) }),
     body: () => html`<p>${rich("{limit}: now {value}.", { limit: limit_name(limit), value: html`<b>${now}</b>` })}</p>
       ${field(label, "value", { required: true, mode: "decimal" })}
-      ${select(t("Duration"), "span", [...DURATIONS, ["0", t("Indefinitely")]], "3600000")}`,
+      ${select(t("Valid for"), "span", [...DURATIONS, ["0", t("Indefinitely")]], "3600000")}`,
     preview: async values => {
       const span = DURATIONS.find(([ms]) => ms === values.span)?.[1];
       const change = t("“{limit}” changes from {now} to {next} immediately.", { limit: limit_name(limit), now, next: limit_text(limit, limit_request(merchant, limit, values).wanted) });

@@ -133,12 +133,25 @@ fn gaps(explain: &Explain) -> Vec<String> {
     gaps.into_iter().flatten().map(str::to_owned).collect()
 }
 
+/// The log stores captures and shares as refund records. This names them for what they are.
+fn record_name(record: &ExplainRecord, all: &[ExplainRecord]) -> String {
+    let Some(suffix) = record.kind.strip_prefix("refund") else { return record.kind.clone() };
+    let fields = |it: &ExplainRecord| it.text.parse::<serde_json::Value>().unwrap_or_default();
+    let own = fields(record);
+    let mut starts = all.iter().filter(|it| it.kind == "refund").map(fields);
+    let start = starts.find(|it| it["ordinal"] == own["ordinal"]).unwrap_or_default();
+    match start["for"].as_str() {
+        Some(kind @ ("CAPTURE" | "SHARE" | "FINISH")) => kind.to_lowercase() + suffix,
+        _ => record.kind.clone(),
+    }
+}
+
 fn time_line(records: &[ExplainRecord], raw: bool) -> String {
     let row = |it: &ExplainRecord| {
         let (at, kind) = (time(it.at_ms), it.kind.clone());
         match raw {
             true => vec![it.index.to_string(), it.term.to_string(), at, kind, it.text.clone()],
-            false => vec![at, kind, Harmless(&it.sentence).to_string()],
+            false => vec![at, record_name(it, records), Harmless(&it.sentence).to_string()],
         }
     };
     let head: &[&str] = match raw {
