@@ -20,6 +20,7 @@ mod clock_step;
 mod cluster;
 mod code_payments;
 mod connect;
+mod console_access;
 mod containers;
 mod damage;
 mod deploy;

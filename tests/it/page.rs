@@ -30,7 +30,7 @@ fn the_page_shows_who_died_who_took_over_and_where_to_look_when_its_own_site_is_
         let config = cluster.deployment.site_config(site);
         config["admin"]["listen"].as_str().unwrap().to_owned()
     };
-    let (own, other) = (address(1), address(2));
+    let (own, other) = (address(1), address(2).replace("127.0.0.1", "localhost"));
     let dir = tempfile::tempdir().unwrap();
     let mut page = Browser::open(program, dir.path(), &format!("http://{own}/"));
     wait_until("all is well", || page.text("h1").starts_with("Payments are operational. "));

@@ -1,6 +1,7 @@
 //! Who may use which route. A route enters the server only through the [`Table`], which demands
 //! its [`Access`]. One guard then judges every request, at every port.
 
+pub(super) mod clients;
 mod recent;
 mod redact;
 #[cfg(test)]
@@ -37,7 +38,7 @@ pub(super) enum Access {
     /// Anybody who calls the site by its name.
     Login,
     /// This machine, any certificate and any session: figures that name no payment. Certificates
-    /// without [`Self::Lists`] get them redacted.
+    /// without [`Self::Lists`], and proxied requests without a session, get them redacted.
     Local,
     /// As [`Self::Read`], and the other sites: a site's part of a list.
     Lists,
@@ -204,12 +205,13 @@ async fn guard(
     next: Next,
 ) -> Routed {
     match (access, listener) {
-        // Probes and Prometheus send whatever headers they like.
-        (Access::Public | Access::Local, Listener::Loopback)
+        (Access::Public, Listener::Loopback)
         | (Access::Public | Access::Login, Listener::Certificates) => {
             return Ok(next.run(request).await);
         }
-        (Access::Local, Listener::Certificates) => return figures(&site, request, next).await,
+        (Access::Local, Listener::Loopback | Listener::Certificates) => {
+            return figures(&site, listener, request, next).await;
+        }
         (Access::Public | Access::Login, _) => {
             site.logins.check_names(request.headers())?;
             return Ok(next.run(request).await);
@@ -240,15 +242,24 @@ async fn guard(
     Ok(response)
 }
 
-/// Serves an [`Access::Local`] route to a certificate.
-async fn figures(site: &Context, request: Request, next: Next) -> Routed {
+/// Whether a request to an [`Access::Local`] route may see what names merchants.
+fn sees_merchants(site: &Context, listener: Listener, request: &Request) -> Result<bool, Refusal> {
+    if listener == Listener::Loopback && request.extensions().get::<clients::Direct>().is_some() {
+        return Ok(true);
+    }
+    let Some((settings, _)) = site.control.cluster_settings() else { return Ok(false) };
     let identity = request.extensions().get::<Peer>().and_then(|peer| peer.identity.clone()?.ok());
-    let sees_all = match (identity, site.control.cluster_settings()) {
-        (Some(identity), Some((settings, _))) => {
-            Access::Lists.admits(&Caller::new(identity, None, &settings)?)
-        }
-        _ => false,
+    let caller = match identity {
+        Some(identity) => Some(Caller::new(identity, None, &settings)?),
+        // Probes and Prometheus send whatever headers they like, so a wrong token is no error.
+        None => caller(site, listener, request, &settings).ok(),
     };
+    Ok(caller.is_some_and(|caller| Access::Lists.admits(&caller)))
+}
+
+/// Serves an [`Access::Local`] route at a listener where it needs no session.
+async fn figures(site: &Context, listener: Listener, request: Request, next: Next) -> Routed {
+    let sees_all = sees_merchants(site, listener, &request)?;
     let uri = request.uri().clone();
     let response = next.run(request).await;
     if sees_all { Ok(response) } else { redact::response(uri.path(), response).await }
@@ -303,7 +314,7 @@ fn caller(
             token
         }
         (Listener::Console, _, None) => {
-            let message = "log in first: `payswitch admin console` prints a link";
+            let message = "log in with a passkey, or with a link from `payswitch admin console`";
             return Err(Refusal::new(StatusCode::UNAUTHORIZED, "login_required", message));
         }
         _ => return Err(certificate_required()),
@@ -343,7 +354,7 @@ fn wrong_role(message: String) -> Refusal {
 }
 
 fn certificate_required() -> Refusal {
-    let message = "only over TLS with a client certificate of the role admin (admin.tls_listen), \
-                   or with a session (`payswitch admin console`)";
+    let message = "authentication required: use a client certificate at admin.tls_listen, or log \
+                   in to the console (`payswitch admin console`)";
     Refusal::new(StatusCode::FORBIDDEN, "client_certificate_required", message)
 }

@@ -2,6 +2,8 @@
 //! and recent events. The site samples once a second even when no page is open, so a page that is
 //! opened after an incident still shows it.
 
+mod polls;
+
 use super::alarms::{self, Decided, Past, Raised};
 use super::api::{RaisedAlarm, SiteState, Status};
 use super::control::Control;
@@ -31,6 +33,7 @@ pub(super) struct Live {
     /// The address that serves the page.
     listen: SocketAddr,
     seen: Mutex<Seen>,
+    pub(super) polls: polls::Polls,
 }
 
 #[derive(Default)]
@@ -94,7 +97,7 @@ pub(super) struct Sample {
 impl Live {
     pub(super) fn new(control: Arc<dyn Control>, listen: SocketAddr) -> Arc<Self> {
         let uptime_ms = control.status().uptime_s * 1000;
-        let live = Self { control, listen, seen: Mutex::default() };
+        let live = Self { control, listen, seen: Mutex::default(), polls: Default::default() };
         live.note_at(now_ms().saturating_sub(uptime_ms), "started".to_owned());
         live.seen().readings.push_back((now_ms() / 1000, live.control.metrics().read()));
         Arc::new(live)

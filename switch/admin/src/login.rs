@@ -7,6 +7,8 @@ mod codes;
 mod hosts;
 mod passkey;
 
+pub(super) use hosts::is_for_loopback;
+
 use super::access::{Access, Caller, Table, rights};
 use super::api::{LinkRequest, Login, LoginLink, LoginRequest, SessionView, StaffRole};
 use super::passkey::{Rejected, RelyingParty};
@@ -17,7 +19,7 @@ use super::session::{Invalid, PASSKEY, Session, cluster_id, now_ms};
 use super::staff::{self, Person, Rights};
 use crate::config::Config;
 use crate::engine::settings::Settings;
-use crate::http::server::Peer;
+use crate::http::server::{Peer, WarningPause};
 use attempts::Attempts;
 use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, StatusCode};
@@ -28,7 +30,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-const AGAIN: &str = "`payswitch admin console` prints a new link";
+const AGAIN: &str = "run `payswitch admin console` for a new link";
+/// Anybody may send a login, on thousands of connections. The longest token fits.
+const BODY_MAX: usize = 16 << 10;
 
 /// What a site needs to let browsers in.
 pub(super) struct Logins {
@@ -41,6 +45,7 @@ pub(super) struct Logins {
     ports: (SocketAddr, Option<SocketAddr>),
     codes: Mutex<Codes>,
     attempts: Mutex<Attempts>,
+    throttled: Mutex<WarningPause>,
 }
 
 pub(super) fn routes(table: Table) -> Table {
@@ -59,9 +64,9 @@ impl Logins {
         ports: (SocketAddr, Option<SocketAddr>),
     ) -> Self {
         let (site, cluster, hosts) = (config.site, config.cluster, Hosts::new(config));
-        let (codes, attempts) = Default::default();
+        let (codes, attempts, throttled) = Default::default();
         let passkeys = RelyingParty::new(&config.admin);
-        Self { site, cluster, keys, hosts, passkeys, ports, codes, attempts }
+        Self { site, cluster, keys, hosts, passkeys, ports, codes, attempts, throttled }
     }
 
     /// Refuses a browser's request with a foreign `Host` or `Origin`.
@@ -76,7 +81,14 @@ impl Logins {
         from: IpAddr,
         settings: &Settings,
     ) -> Result<Session, Refusal> {
-        self.attempt(from, || Ok(self.verify(token, settings)?))
+        // Colleagues behind one address must keep working while somebody there guesses.
+        let was_valid = lock(&self.attempts).was_valid(token);
+        let verify = || self.verify(token, settings).map_err(Refusal::from);
+        let session = if was_valid { verify() } else { self.attempt(from, verify) };
+        if session.is_ok() != was_valid {
+            lock(&self.attempts).set_valid(token, session.is_ok());
+        }
+        session
     }
 
     fn verify(&self, token: &str, settings: &Settings) -> Result<Session, Invalid> {
@@ -94,7 +106,10 @@ impl Logins {
         judge: impl FnOnce() -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         if !lock(&self.attempts).allows(from, Instant::now()) {
-            let message = "too many wrong codes or tokens: wait a second";
+            if lock(&self.throttled).is_over() {
+                tracing::warn!("console: rejected a login from {from}: too many failed attempts");
+            }
+            let message = "too many failed logins from this address: retry in a second";
             return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "too_many_attempts", message));
         }
         judge().inspect_err(|_| lock(&self.attempts).failed(from, Instant::now()))
@@ -102,7 +117,7 @@ impl Logins {
 
     fn view(&self, session: &Session, rights: Rights) -> Result<SessionView, Refusal> {
         let role = rights.role.filter(|role| *role != StaffRole::Onboarding).ok_or_else(|| {
-            Refusal::new(StatusCode::FORBIDDEN, "wrong_role", "the role onboarding has no console")
+            Refusal::new(StatusCode::FORBIDDEN, "wrong_role", "this role cannot use the console")
         })?;
         Ok(SessionView {
             name: session.identity.name.clone(),
@@ -125,7 +140,7 @@ impl Logins {
             Refusal::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "busy",
-                "the system gives no random bytes",
+                "the random number generator failed",
             )
         })?;
         let code = BASE64URL_NOPAD.encode(&random);
@@ -137,9 +152,12 @@ impl Logins {
 impl From<Invalid> for Refusal {
     fn from(invalid: Invalid) -> Self {
         let (code, message) = match invalid {
-            Invalid::Ended => ("session_ended", format!("the session has ended: {AGAIN}")),
+            Invalid::Ended => (
+                "session_ended",
+                format!("the session has expired: log in with your passkey, or {AGAIN}"),
+            ),
             Invalid::Passkey(why @ Rejected::Signature) => ("unknown_passkey", why.to_string()),
-            other => ("bad_session", format!("the session is refused: {other}")),
+            other => ("bad_session", format!("invalid session token: {other}")),
         };
         Self::new(StatusCode::UNAUTHORIZED, code, message)
     }
@@ -153,7 +171,7 @@ async fn link(
 ) -> Routed {
     let logins = &site.logins;
     if caller.session.is_some() {
-        let message = "only a certificate gets a link, and no session";
+        let message = "creating a login link requires a client certificate";
         return Err(Refusal::new(StatusCode::FORBIDDEN, "client_certificate_required", message));
     }
     let settings = staff::settings(&site, Duration::MAX).await?;
@@ -162,10 +180,9 @@ async fn link(
         return Err(Invalid::OtherName.into());
     }
     let (code, (plain, console)) = (logins.keep(&caller.identity.name, token)?, logins.ports);
-    let host = logins.hosts.first();
     Ok(json(&LoginLink {
-        url: format!("http://{plain}/#login={code}"),
-        console_url: console.map(|at| format!("https://{host}:{}/#login={code}", at.port())),
+        url: format!("{}/#login={code}", hosts::local_url(plain)),
+        console_url: logins.hosts.remote_url(console).map(|url| format!("{url}/#login={code}")),
         code,
         code_ends_ms: now_ms() + CODE_LIFE.as_millis() as u64,
         session: logins.view(&session, rights(&session.identity, Some(&session), &settings)?)?,
@@ -175,12 +192,13 @@ async fn link(
 async fn log_in(
     State(site): Site,
     Extension(peer): Extension<Peer>,
-    Json(LoginRequest { code }): Json<LoginRequest>,
+    Json(LoginRequest { code }): Json<LoginRequest, BODY_MAX>,
 ) -> Routed {
     let (logins, from) = (&site.logins, peer.address.ip());
     let token = logins.attempt(from, || {
         lock(&logins.codes).take(&code, Instant::now()).ok_or_else(|| {
-            let message = format!("a link works once, for two minutes, and at one site: {AGAIN}");
+            let message =
+                format!("this link is expired, already used, or for another site: {AGAIN}");
             Refusal::new(StatusCode::UNAUTHORIZED, "wrong_code", message)
         })
     })?;
@@ -198,7 +216,7 @@ async fn complete(site: &Context, token: String, from: IpAddr) -> Routed {
 }
 
 async fn who_am_i(State(site): Site, Extension(caller): Extension<Caller>) -> Routed {
-    let none = || Refusal::new(StatusCode::NOT_FOUND, "not_found", "a certificate has no session");
+    let none = || Refusal::new(StatusCode::NOT_FOUND, "not_found", "this request has no session");
     Ok(json(&site.logins.view(&caller.session.ok_or_else(none)?, caller.rights)?))
 }
 

@@ -6,7 +6,7 @@ use super::access::{Access, Table};
 mod tests;
 
 use super::live::Sample;
-use super::request::{Query, Routed, TEXT, json};
+use super::request::{JSON, Query, Routed, TEXT, json};
 use super::routes::{Context, Site};
 use axum::Router;
 use axum::extract::State;
@@ -169,8 +169,14 @@ pub(super) struct Other {
 
 async fn live(State(site): Site, query: Query) -> Routed {
     let since = query.since()?;
-    let others = site.neighbours.ask(&format!("/v1/sample?since={since}")).await;
-    Ok(json(&Live { own: site.live.sample(since), others }))
+    let respond = async {
+        let others = site.neighbours.ask(&format!("/v1/sample?since={since}")).await;
+        let live = Live { own: site.live.sample(since), others };
+        // Texts and numbers always serialise.
+        bytes::Bytes::from(serde_json::to_vec(&live).unwrap_or_default())
+    };
+    let body = site.live.polls.share(since, respond).await;
+    Ok(([(CONTENT_TYPE, JSON)], body).into_response())
 }
 
 async fn sample(State(site): Site, query: Query) -> Routed {

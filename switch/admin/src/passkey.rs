@@ -57,9 +57,9 @@ pub(crate) enum Rejected {
     Malformed,
     #[error("the passkey's response is not for a login")]
     Type,
-    #[error("the passkey signed another statement")]
+    #[error("the passkey signed a different challenge")]
     Challenge,
-    #[error("the passkey was used at a page that is not in admin.passkey_origins")]
+    #[error("the passkey was used at an address that is not in admin.console_urls")]
     Origin,
     #[error("the passkey was used inside a page of another origin")]
     Embedded,
@@ -98,7 +98,10 @@ impl PublicKey {
 
 impl RelyingParty {
     pub(crate) fn new(admin: &AdminConfig) -> Self {
-        Self { origins: admin.passkey_origins.clone(), id: admin.passkey_domain.clone() }
+        Self {
+            origins: admin.origins_with_passkeys().cloned().collect(),
+            id: admin.passkey_domain.clone(),
+        }
     }
 
     /// The RP ID for a page's origin; `None`: passkeys are not allowed there.

@@ -1,33 +1,63 @@
 //! The admin server's ports, on a thread of their own.
 
 use super::access::Listener;
+use super::access::clients::{Clients, identify};
 use super::books::Books;
 use super::control::Control;
 use super::live::Live;
 use super::login::Logins;
 use super::neighbours::Neighbours;
 use super::routes::{self, Context};
-use crate::config::Config;
+use crate::config::{AdminConfig, Config};
 use crate::http::server::{Bounds, Port, ServerTls};
 use crate::secret::Kek;
 use crate::tls::{AdminTls, Shown, Signers};
-use axum::Extension;
+use axum::middleware::from_fn_with_state;
+use axum::{Extension, Router};
 use rustls::ServerConfig;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
+use switch_base::open_files::{CONSOLE_MAX, for_console};
 use tokio::sync::watch;
 
 /// Each port has its own limits, so a flood on the plain port cannot lock operators out.
-const BOUNDS: Bounds = Bounds {
-    connections_max: 64,
-    handshake: Duration::from_secs(5),
-    head: Duration::from_secs(5),
-    head_max: 16 << 10,
-    age: Duration::from_secs(60),
-};
+fn open(listener: Listener, socket: TcpListener, tls: Option<ServerTls>) -> io::Result<Port> {
+    let connections_max = match listener {
+        Listener::Loopback | Listener::Console => for_console(),
+        Listener::Certificates => (for_console() / 4).max(64),
+    };
+    let bounds = Bounds {
+        connections_max,
+        handshake: Duration::from_secs(5),
+        head: Duration::from_secs(5),
+        head_max: 16 << 10,
+        age: Duration::from_secs(60),
+    };
+    // The share is large because all staff may come through one proxy or NAT.
+    Ok(Port::new(socket, tls, bounds)?.at_most_per_address(connections_max / 4 * 3))
+}
+
+/// The routes as one listener serves them.
+fn app_at(listener: Listener, app: &Router, admin: &AdminConfig) -> Router {
+    let app = app.clone().layer(Extension(listener));
+    if listener == Listener::Certificates {
+        return app;
+    }
+    // Less than the proxy's share, and still enough for an office behind it.
+    let clients = Clients::new(&admin.console_proxies, for_console() / 8 * 5);
+    app.layer(from_fn_with_state(clients, identify))
+}
+
+fn warn_of_low_limit(admin: &AdminConfig) {
+    let (is_remote, max) =
+        (admin.console_listen.is_some() || !admin.console_urls.is_empty(), for_console());
+    if is_remote && max < CONSOLE_MAX {
+        tracing::warn!("note: `ulimit -Hn` lowers the console's connection limit to {max}");
+    }
+}
 
 /// The certificates of the ports and the operators' authorities. A reload replaces them.
 #[derive(Clone)]
@@ -83,6 +113,7 @@ impl AdminServer {
         control: Arc<dyn Control>,
         kek: Arc<Kek>,
     ) -> io::Result<Self> {
+        warn_of_low_limit(&config.admin);
         let plain = listen("admin.listen", config.admin.listen)?;
         let secure =
             config.admin.tls_listen.map(|at| listen("admin.tls_listen", at)).transpose()?;
@@ -128,15 +159,15 @@ impl AdminServer {
         let ports = sockets.into_iter().filter_map(|(listener, socket, tls)| {
             // The sockets must be registered with this runtime.
             let _entered = runtime.enter();
-            Some(Port::new(socket?, tls, BOUNDS).map(|port| (listener, port)))
+            let port = open(listener, socket?, tls);
+            Some(port.map(|port| (port, app_at(listener, &app, &config.admin))))
         });
         let ports = ports.collect::<io::Result<Vec<_>>>()?;
         let serve = move || {
             runtime.block_on(async {
                 tokio::spawn(watching);
                 tokio::spawn(super::drift::watch(context));
-                for (listener, port) in ports {
-                    let app = app.clone().layer(Extension(listener));
+                for (port, app) in ports {
                     tokio::spawn(port.serve(app, stopped.clone()));
                 }
                 // An error means that the server object is gone: stop as well.

@@ -61,25 +61,25 @@ pub(super) struct Session {
 /// Why a token is no session.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(super) enum Invalid {
-    #[error("it is no token of this program")]
+    #[error("it is malformed")]
     Form,
-    #[error("it is longer than {TOKEN_MAX} bytes: the certificate's file holds too long a chain")]
+    #[error("it is longer than {TOKEN_MAX} bytes: shorten the certificate chain")]
     Length,
     #[error(transparent)]
     Signature(#[from] SignatureError),
     #[error(transparent)]
     Passkey(#[from] Rejected),
-    #[error("it names another person than its certificate")]
+    #[error("its name does not match the certificate")]
     OtherName,
-    #[error("a certificate of the role {} cannot sign it", .0.label())]
+    #[error("a certificate with the role {} cannot sign it", .0.label())]
     Role(Role),
     #[error("it is for another cluster")]
     OtherCluster,
     #[error("it lasts longer than {HOURS_MAX} hours")]
     Life,
-    #[error("it has not begun: the clocks of this site and of the signer's machine differ")]
+    #[error("it is not valid yet: check the clocks of this site and of your machine")]
     NotYet,
-    #[error("it has ended")]
+    #[error("it has expired")]
     Ended,
 }
 

@@ -276,6 +276,10 @@ pub struct Site {
 }
 
 pub fn site() -> Site {
+    site_with(|_| {})
+}
+
+pub fn site_with(change: impl FnOnce(&mut crate::config::AdminConfig)) -> Site {
     let dir = tempfile::tempdir().unwrap();
     let options = InitOptions::for_test(dir.path(), 1);
     init(&options).unwrap();
@@ -285,6 +289,7 @@ pub fn site() -> Site {
     let admin = &mut config.admin;
     (admin.console_listen, admin.console_names) = (Some(any), vec!["desk.example".to_owned()]);
     (admin.console_cert, admin.console_key) = (Some(admin.cert.clone()), Some(admin.key.clone()));
+    change(admin);
     let control = Arc::new(MadeUp::default());
     let kek = Arc::new(Kek::load(&config.keys.kek).unwrap());
     let (server, keys) = start(&config, control.clone(), kek).unwrap();
@@ -341,7 +346,8 @@ impl Site {
 
     pub fn plain_get(&self, path: &str) -> String {
         self.plain(
-            format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").as_bytes(),
+            format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
+                .as_bytes(),
         )
     }
 }

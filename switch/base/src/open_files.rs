@@ -6,23 +6,25 @@ use tracing::warn;
 
 /// For the log, the history, the books, webhooks and the smaller ports.
 const RESERVED: u64 = 2_048;
+/// A browser opens six connections while it loads the console, and 400 may share one address.
+pub const CONSOLE_MAX: usize = 4_096;
 
-/// Raises the limit to the hard one, and says if that is too low for the channels' connections.
-pub fn raise(channel_connections: u64) {
+/// Raises the limit to the hard one, and says if that is too low for the site's own connections.
+pub fn raise(site_connections: u64) {
     let maximum = getrlimit(Resource::Nofile).maximum;
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
         warn!("note: the limit on open files cannot be raised: {error}");
     }
-    let (limit, needed) = (limit(), RESERVED + channel_connections);
+    let (limit, needed) = (limit(), RESERVED + site_connections);
     if limit < needed {
         warn!("note: {needed} open files may be needed, but `ulimit -Hn` allows {limit}; raise it");
     }
 }
 
 /// How many files are left for callers' connections. Under a very low limit, a quarter of it.
-pub fn for_callers(channel_connections: u64) -> usize {
+pub fn for_callers(site_connections: u64) -> usize {
     let limit = limit();
-    let left = limit.saturating_sub(RESERVED + channel_connections).max(limit / 4);
+    let left = limit.saturating_sub(RESERVED + site_connections).max(limit / 4);
     left.try_into().unwrap_or(usize::MAX)
 }
 
@@ -32,6 +34,13 @@ pub fn for_webhooks(other_connections: u64) -> usize {
     let limit = limit();
     let left = limit.saturating_sub(RESERVED + other_connections) + (limit / 8).min(RESERVED / 4);
     left.try_into().unwrap_or(usize::MAX)
+}
+
+/// How many connections each listener of the console may have. Payments need most of the files.
+pub fn for_console() -> usize {
+    // The hard limit, because the result is needed before `raise`.
+    let limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    (limit / 16).clamp(64, CONSOLE_MAX as u64) as usize
 }
 
 fn limit() -> u64 {

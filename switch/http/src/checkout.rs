@@ -178,13 +178,13 @@ pub(crate) fn connections_max(config: &HttpConfig) -> usize {
 /// Shopkeepers get only what callers and payers leave, and share that with webhooks.
 fn store_connections_max(config: &HttpConfig) -> usize {
     let others = config.http.connections_max + payer_connections_max(config);
-    let left = open_files::for_callers(config.channel_connections).saturating_sub(others);
+    let left = open_files::for_callers(config.site_connections).saturating_sub(others);
     if config.checkout.is_some() { STORE_CONNECTIONS_MAX.min(left / 4 * 3) } else { 0 }
 }
 
 fn payer_connections_max(config: &HttpConfig) -> usize {
     let wanted = config.checkout.as_ref().map_or(0, |it| it.connections_max as usize);
-    wanted.min(open_files::for_callers(config.channel_connections) / 4)
+    wanted.min(open_files::for_callers(config.site_connections) / 4)
 }
 
 fn bounds(config: &HttpConfig, section: &CheckoutSection) -> Bounds {

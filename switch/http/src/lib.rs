@@ -299,7 +299,7 @@ impl Drop for HttpServer {
 
 fn bounds(config: &HttpConfig) -> Bounds {
     let wanted = config.http.connections_max;
-    let files = open_files::for_callers(config.channel_connections);
+    let files = open_files::for_callers(config.site_connections);
     let connections_max = wanted.min(files - checkout::connections_max(config));
     if connections_max < wanted {
         warn!("note: `ulimit -Hn` lowers http.connections_max from {wanted} to {connections_max}");
@@ -346,7 +346,7 @@ async fn serve(
 /// # Errors
 /// [`HttpError`].
 pub fn run(config: HttpConfig, mut signals: Signals) -> Result<(), HttpError> {
-    open_files::raise(config.channel_connections);
+    open_files::raise(config.site_connections);
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let tls = FrontTls::read(&config)?;

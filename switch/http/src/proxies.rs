@@ -15,7 +15,7 @@ const UNKNOWN: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
 ///
 /// Each proxy appends its own client to `X-Forwarded-For`, so the list is read from its end, and only
 /// while a named proxy wrote the entry. Anybody may have written what stands further left.
-pub(super) fn caller(proxies: &[AddressRange], peer: Option<&Peer>, headers: &HeaderMap) -> IpAddr {
+pub fn caller(proxies: &[AddressRange], peer: Option<&Peer>, headers: &HeaderMap) -> IpAddr {
     let is_proxy = |at: IpAddr| proxies.iter().any(|range| contains(range, &mapped(at)));
     let lines = headers.get_all(FORWARDED_FOR).into_iter().rev();
     let mut entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
@@ -70,7 +70,7 @@ pub(super) fn comes_directly_from(
 }
 
 /// Whether the request says that it came through a proxy, named or not.
-pub(super) fn is_proxied(headers: &HeaderMap) -> bool {
+pub fn is_proxied(headers: &HeaderMap) -> bool {
     let marks =
         [FORWARDED_FOR, "x-forwarded-host", "x-forwarded-proto", "x-real-ip", "forwarded", "via"];
     marks.into_iter().any(|name| headers.contains_key(name))

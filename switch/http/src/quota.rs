@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 const SLOTS: usize = 1 << 14;
 
-pub(crate) struct Quota {
+/// A limit for each party.
+pub struct Quota {
     hasher: RandomState,
     /// The reference counts are the numbers of holders.
     slots: Box<[Arc<()>]>,
@@ -13,16 +14,18 @@ pub(crate) struct Quota {
 }
 
 /// Counts until it is dropped.
-pub(crate) struct Permit {
+pub struct Permit {
     _slot: Arc<()>,
 }
 
 impl Quota {
-    pub(crate) fn new(max: usize) -> Self {
+    /// Allows each party `max` permits.
+    pub fn new(max: usize) -> Self {
         Self { hasher: RandomState::new(), slots: (0..SLOTS).map(|_| Arc::new(())).collect(), max }
     }
 
-    pub(crate) fn take(&self, party: impl Hash) -> Option<Permit> {
+    /// `None`: the party is at its limit.
+    pub fn take(&self, party: impl Hash) -> Option<Permit> {
         let slot = &self.slots[self.hasher.hash_one(party) as usize % SLOTS];
         (Arc::strong_count(slot) <= self.max).then(|| Permit { _slot: Arc::clone(slot) })
     }

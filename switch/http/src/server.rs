@@ -3,11 +3,12 @@
 
 mod long_lived;
 
+pub use super::proxies::{caller, is_proxied};
+pub use super::quota::{Permit, Quota};
+pub use super::throttle::network;
 pub(super) use long_lived::{LongLived, Slot};
 
 use super::hangup::{self, Hangup, Probing};
-use super::quota::{Permit, Quota};
-use super::throttle::network;
 use crate::engine::merchant::AddressRange;
 use crate::merchants::directory::{contains, mapped};
 use crate::tls::{Identity, IdentityError, identity};
@@ -55,8 +56,23 @@ pub struct Bounds {
 
 /// Pause after a failed accept (out of file descriptors), so as not to spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// The least time between two warnings about unlisted peers.
+/// The least time between two warnings of one kind.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
+
+/// Keeps a flood of rejections from flooding the log.
+#[derive(Default)]
+pub struct WarningPause(Option<Instant>);
+
+impl WarningPause {
+    /// Whether to warn now. If so, the next pause begins.
+    pub fn is_over(&mut self) -> bool {
+        let is_over = self.0.is_none_or(|at| at.elapsed() >= WARNING_PAUSE);
+        if is_over {
+            self.0 = Some(Instant::now());
+        }
+        is_over
+    }
+}
 
 /// The client of a connection.
 #[derive(Clone, Debug)]
@@ -118,7 +134,8 @@ pub struct Port {
     others: Vec<Handle>,
     /// The only peers that may connect; `None`: all.
     peers: Option<Vec<AddressRange>>,
-    warned: Option<Instant>,
+    unlisted: WarningPause,
+    full: WarningPause,
     /// The connections of one address or IPv6 /64; `None`: any number.
     per_address: Option<Quota>,
     long_lived: Option<Arc<Pool>>,
@@ -165,7 +182,8 @@ impl Port {
             slots,
             others: Vec::new(),
             peers: None,
-            warned: None,
+            unlisted: WarningPause::default(),
+            full: WarningPause::default(),
             per_address: None,
             long_lived: None,
         })
@@ -177,7 +195,9 @@ impl Port {
         Self { peers, ..self }
     }
 
-    pub(super) fn at_most_per_address(self, connections: usize) -> Self {
+    /// Limits the connections of one address or IPv6 /64.
+    #[must_use]
+    pub fn at_most_per_address(self, connections: usize) -> Self {
         Self { per_address: Some(Quota::new(connections)), ..self }
     }
 
@@ -189,8 +209,7 @@ impl Port {
     fn admits(&mut self, peer: SocketAddr) -> bool {
         let Some(peers) = &self.peers else { return true };
         let is_listed = peers.iter().any(|range| contains(range, &mapped(peer.ip())));
-        if !is_listed && self.warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
-            self.warned = Some(Instant::now());
+        if !is_listed && self.unlisted.is_over() {
             warn!("closed a connection from {}, which is not in plain_from", peer.ip());
         }
         is_listed
@@ -253,7 +272,22 @@ impl Port {
             {
                 return (stream, address, (slot, own.flatten()));
             }
-            self.slots.refused.fetch_add(1, Ordering::Relaxed);
+            self.reject(address, matches!(own, Some(None)));
+        }
+    }
+
+    fn reject(&mut self, peer: SocketAddr, is_over_quota: bool) {
+        let rejected = self.slots.refused.fetch_add(1, Ordering::Relaxed) + 1;
+        if self.full.is_over()
+            && let Ok(local) = self.listener.local_addr()
+        {
+            let (from, open) = (peer.ip(), self.slots.taken());
+            let who = if is_over_quota { "this address" } else { "the listener" };
+            warn!(
+                open,
+                rejected,
+                "rejected a connection from {from} to {local}: {who} is at its connection limit"
+            );
         }
     }
 }

@@ -94,7 +94,7 @@ fn count(slot: u64, now_ms: u64) -> u64 {
 }
 
 /// One IPv6 host usually has a whole /64.
-pub(super) fn network(address: IpAddr) -> IpAddr {
+pub fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6((v6.to_bits() >> 64 << 64).into()),
         v4 @ IpAddr::V4(_) => v4,

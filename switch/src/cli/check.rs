@@ -50,6 +50,7 @@ pub(super) fn check(out: &mut impl std::io::Write, path: &Path) -> Result<(), Fa
     warnings.extend(growth::without_copy(&config));
     warnings.extend(growth::disk_too_small(&config));
     warnings.extend(growth::books_without_archives(&config));
+    warnings.extend(config.admin.console_warnings());
     warnings.extend(card_like_tokens(&config));
     warnings.extend(card_like_texts(&config));
     warnings.extend(crate::link::iso8583::warnings(&config));

@@ -89,7 +89,7 @@ enum Event {
 /// [`ServeError`], with one line that says what to do.
 pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     let started = Instant::now();
-    crate::open_files::raise(config.channel_connections());
+    crate::open_files::raise(config.site_connections());
     let config_error = |error: &dyn std::fmt::Display| ServeError::Config(error.to_string());
     empty_volume::check(&config)?;
     storage::disk::make_dir(&config.data_dir)

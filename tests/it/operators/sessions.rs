@@ -29,7 +29,8 @@ fn code(deployment: &Deployment, name: &str, options: &[&str]) -> String {
     let output = deployment.admin(&[&words[..], options].concat());
     done(&output);
     let link = String::from_utf8(output.stdout).unwrap();
-    let start = format!("http://{}/#login=", address(deployment, 1));
+    let start =
+        format!("http://{}/#login=", address(deployment, 1).replace("127.0.0.1", "localhost"));
     link.strip_prefix(&start).expect(&link).trim_end().to_owned()
 }
 

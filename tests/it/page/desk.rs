@@ -62,7 +62,7 @@ impl Desk {
         let (_front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
         let downloads = tempfile::tempdir().unwrap();
         let url = format!("http://{}/", cluster.deployment.address("admin", "listen"));
-        let page = Browser::open(program, downloads.path(), &url);
+        let page = Browser::open(program, downloads.path(), &url.replace("127.0.0.1", "localhost"));
         let desk = Self { page, cluster, channel, caller, downloads, _front };
         desk.pay(ORDER, "PAID");
         let refund = json!({ "amount": 250, "currency": "CNY", "reason": MARKUP });

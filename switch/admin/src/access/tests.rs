@@ -1,5 +1,6 @@
 //! The guard as callers meet it, over the whole table of routes.
 
+mod proxies;
 mod recent;
 mod staff;
 
@@ -252,7 +253,7 @@ fn a_link_logs_in_once_and_only_its_signer_gets_one() {
     let request = LinkRequest { token: token(&site, "admin", Operator, now_ms()) };
     let link: LoginLink = site.operator().post("/v1/session/link", &request).unwrap();
     let (plain, console) = (site.server.plain_address(), site.server.console_address().unwrap());
-    assert_eq!(link.url, format!("http://{plain}/#login={}", link.code));
+    assert_eq!(link.url, format!("http://localhost:{}/#login={}", plain.port(), link.code));
     assert_eq!(
         link.console_url,
         Some(format!("https://desk.example:{}/#login={}", console.port(), link.code))

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum SessionRole {
-    /// It reads and changes.
+    /// Read and write.
     Operator,
-    /// It only reads.
+    /// Read-only.
     Viewer,
 }
 
@@ -30,16 +30,16 @@ pub struct SessionView {
     pub passkey: bool,
     /// The cluster's id.
     pub cluster: String,
-    /// The site that answers.
+    /// The responding site.
     pub site: u16,
-    /// Its beginning, Unix milliseconds.
+    /// When it began, Unix milliseconds.
     pub begins_ms: u64,
-    /// Its end.
+    /// When it expires, Unix milliseconds.
     pub ends_ms: u64,
     /// Until when it counts as a recent login, which most changes require; absent for a viewer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decides_until_ms: Option<u64>,
-    /// The site's time, by which those moments come.
+    /// The site's current time, Unix milliseconds.
     pub now_ms: u64,
 }
 
@@ -58,7 +58,7 @@ pub struct LinkRequest {
 pub struct LoginLink {
     /// At `admin.listen`.
     pub url: String,
-    /// At `admin.console_listen`, with the same code.
+    /// For remote browsers, at `admin.console_urls` or `admin.console_listen`, with the same code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub console_url: Option<String>,
     /// The code in both.
@@ -78,13 +78,13 @@ pub struct LoginRequest {
     pub code: String,
 }
 
-/// The answer to a login.
+/// The response to a login.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Login {
     /// To be sent as `Authorization: Bearer`.
     pub token: String,
-    /// What it stands for.
+    /// The session that the token represents.
     pub session: SessionView,
 }
 

@@ -1,19 +1,24 @@
 //! Counts wrong codes and tokens by address, so that a guesser locks out nobody else. The caller
 //! passes the time.
 
-use std::collections::HashMap;
+use sha2::{Digest, Sha256};
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 /// After so many wrong ones, an address is refused for the rest of the window.
 const WRONG_MAX: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(1);
+/// Beyond this many valid tokens, all are forgotten. Those in use return with their next request.
+const VALID_MAX: usize = 16_384;
 
 /// The current window, which bounds the number of addresses too.
 #[derive(Default)]
 pub(super) struct Attempts {
     ends: Option<Instant>,
     wrong: HashMap<IpAddr, u32>,
+    /// The hashes of tokens that passed their last verification. They grant no access.
+    valid: HashSet<[u8; 32]>,
 }
 
 impl Attempts {
@@ -25,14 +30,33 @@ impl Attempts {
     /// Counts a wrong code or token.
     pub(super) fn failed(&mut self, address: IpAddr, now: Instant) {
         if !self.is_open(now) {
-            *self = Self { ends: Some(now + WINDOW), wrong: HashMap::new() };
+            (self.ends, self.wrong) = (Some(now + WINDOW), HashMap::new());
         }
         *self.wrong.entry(address).or_default() += 1;
+    }
+
+    pub(super) fn was_valid(&self, token: &str) -> bool {
+        self.valid.contains(&hash(token))
+    }
+
+    pub(super) fn set_valid(&mut self, token: &str, is_valid: bool) {
+        if self.valid.len() >= VALID_MAX {
+            self.valid.clear();
+        }
+        if is_valid {
+            self.valid.insert(hash(token));
+        } else {
+            self.valid.remove(&hash(token));
+        }
     }
 
     fn is_open(&self, now: Instant) -> bool {
         self.ends.is_some_and(|ends| now < ends)
     }
+}
+
+fn hash(token: &str) -> [u8; 32] {
+    Sha256::digest(token.as_bytes()).into()
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! The names by which browsers may reach the console. A page of another site can make a browser
 //! send requests here, also under that site's own name; `Origin` and `Host` give it away.
 
-use crate::config::{Address, Config};
+use crate::config::{Address, Config, origin_host, url_host};
 use crate::request::Refusal;
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Names and IP addresses in lower case, without ports: a tunnel may change the port.
 pub(super) struct Hosts {
@@ -14,6 +14,10 @@ pub(super) struct Hosts {
     added: Vec<String>,
     /// What the configuration calls this site elsewhere, the best for a link first.
     own: Vec<String>,
+    /// `admin.console_urls`.
+    urls: Vec<String>,
+    /// Those and `admin.passkey_origins`.
+    origins: Vec<String>,
 }
 
 impl Hosts {
@@ -25,11 +29,21 @@ impl Hosts {
         Self {
             added: config.admin.console_names.iter().map(|name| plain(name)).collect(),
             own: own.chain([site.server_name.clone()]).map(|name| plain(&name)).collect(),
+            urls: config.admin.console_urls.clone(),
+            origins: config.admin.console_origins().cloned().collect(),
         }
     }
 
+    /// Where remote browsers reach this site. A login link works at no other.
+    pub(super) fn remote_url(&self, console_listen: Option<SocketAddr>) -> Option<String> {
+        let is_own = |name: &str| self.own.iter().any(|own| own == name);
+        let own = self.urls.iter().find(|url| origin_host(url).is_some_and(is_own));
+        let guess = || Some(format!("https://{}:{}", self.first(), console_listen?.port()));
+        own.or(self.urls.first()).cloned().or_else(guess)
+    }
+
     /// The host for a link to `admin.console_listen`.
-    pub(super) fn first(&self) -> String {
+    fn first(&self) -> String {
         match self.added.iter().chain(&self.own).next().map_or("localhost", String::as_str) {
             ipv6 if ipv6.contains(':') => format!("[{ipv6}]"),
             name => name.to_owned(),
@@ -38,26 +52,51 @@ impl Hosts {
 
     /// Refuses a request that is meant for another host, or that another site's page has caused.
     pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), Refusal> {
-        let host = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
-        let Some(host) = host.filter(|host| self.is_ours(&plain(host.host()))) else {
-            let message = "the console does not answer to this name: add it to admin.console_names";
+        let Some(host) = host(headers).filter(|host| self.is_ours(&plain(host.host()))) else {
+            let message =
+                "the console is not configured for this address: add it to admin.console_urls";
             return Err(Refusal::new(StatusCode::FORBIDDEN, "foreign_host", message));
         };
         // A proxy in front may replace the host, but not the origin.
         let is_ours =
             |origin: Authority| origin == host || self.added.contains(&plain(origin.host()));
-        if headers.get(ORIGIN).is_some_and(|origin| !authority(origin).is_some_and(is_ours)) {
-            let message = "the request comes from a page of another origin";
+        let is_listed =
+            |origin: &HeaderValue| self.origins.iter().any(|it| it.as_bytes() == origin.as_bytes());
+        let unlisted = headers.get(ORIGIN).filter(|origin| !is_listed(origin));
+        if unlisted.is_some_and(|origin| !authority(origin).is_some_and(is_ours)) {
+            let message = "cross-origin request: if this page is your console, add its address to \
+                           admin.console_urls";
             return Err(Refusal::new(StatusCode::FORBIDDEN, "foreign_origin", message));
         }
         Ok(())
     }
 
     fn is_ours(&self, name: &str) -> bool {
-        name == "localhost"
-            || name.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+        is_loopback(name)
+            || self.origins.iter().filter_map(|origin| url_host(origin)).any(|known| known == name)
             || self.added.iter().chain(&self.own).any(|known| known == name)
     }
+}
+
+/// The URL of `admin.listen`. Passkeys need a name, but `localhost` stands for only two addresses.
+pub(super) fn local_url(listen: SocketAddr) -> String {
+    if listen.ip() == Ipv4Addr::LOCALHOST || listen.ip() == Ipv6Addr::LOCALHOST {
+        return format!("http://localhost:{}", listen.port());
+    }
+    format!("http://{listen}")
+}
+
+/// Whether the client addressed the request to its own machine.
+pub(crate) fn is_for_loopback(headers: &HeaderMap) -> bool {
+    host(headers).is_some_and(|host| is_loopback(&plain(host.host())))
+}
+
+fn is_loopback(name: &str) -> bool {
+    name == "localhost" || name.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+fn host(headers: &HeaderMap) -> Option<Authority> {
+    Authority::try_from(headers.get(HOST)?.as_bytes()).ok()
 }
 
 fn authority(origin: &HeaderValue) -> Option<Authority> {
@@ -78,7 +117,12 @@ mod tests {
 
     #[test]
     fn only_our_names_and_our_own_pages_pass() {
-        let hosts = Hosts { added: vec!["desk.example".into()], own: vec!["2001:db8::1".into()] };
+        let hosts = Hosts {
+            added: vec!["desk.example".into()],
+            own: vec!["2001:db8::1".into()],
+            urls: Vec::new(),
+            origins: vec!["https://a.example:7404".into()],
+        };
         let cases = [
             ("127.0.0.1:7402", "", ""),
             ("LOCALHOST:9000", "http://localhost:9000", ""),
@@ -86,6 +130,9 @@ mod tests {
             ("[2001:DB8:0::1]:7404", "", ""),
             ("desk.example", "https://desk.example", ""),
             ("127.0.0.1:7402", "https://desk.example", ""),
+            ("a.example:7404", "https://a.example:7404", ""),
+            ("127.0.0.1:7402", "https://a.example:7404", ""),
+            ("127.0.0.1:7402", "https://a.example", "foreign_origin"),
             ("", "", "foreign_host"),
             ("other.example", "http://other.example", "foreign_host"),
             ("localhost.other.example", "", "foreign_host"),
@@ -102,5 +149,20 @@ mod tests {
             assert_eq!(code.unwrap_or_default(), refused, "{host} {origin}");
         }
         assert_eq!(Hosts { added: Vec::new(), ..hosts }.first(), "[2001:db8::1]");
+    }
+
+    #[test]
+    fn a_link_uses_the_url_with_this_sites_name_or_else_the_first() {
+        let urls =
+            ["https://a.example", "https://b.example", "https://127.0.0.1"].map(String::from);
+        for (own, expected) in [("b.example", 1), ("c.example", 0), ("127.0.0.1", 0)] {
+            let hosts = Hosts {
+                added: Vec::new(),
+                own: vec![own.into()],
+                urls: urls.to_vec(),
+                origins: Vec::new(),
+            };
+            assert_eq!(hosts.remote_url(None).as_ref(), Some(&urls[expected]));
+        }
     }
 }

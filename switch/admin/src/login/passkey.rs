@@ -1,5 +1,6 @@
 //! The two requests of a login with a passkey.
 
+use super::BODY_MAX;
 use crate::api::{ChallengeRequest, PasskeyLogin, SessionRole};
 use crate::control::ControlError;
 use crate::http::server::Peer;
@@ -17,13 +18,13 @@ const SESSION_HOURS: u8 = 8;
 pub(super) async fn challenge(
     State(site): Site,
     headers: HeaderMap,
-    Json(ChallengeRequest { name }): Json<ChallengeRequest>,
+    Json(ChallengeRequest { name }): Json<ChallengeRequest, BODY_MAX>,
 ) -> Routed {
     let (logins, name) = (&site.logins, staff::name(&name)?);
     let origin = headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
     let rp_id = logins.passkeys.id_at(origin).ok_or_else(|| {
         let message =
-            "passkeys work only at admin.passkey_origins, or at localhost if that is empty";
+            "passkeys work only at the host names in admin.console_urls, or at localhost if it has none";
         Refusal::new(StatusCode::FORBIDDEN, "no_passkeys_here", message)
     })?;
     let person = (name.as_str(), SessionRole::Operator);
@@ -34,7 +35,7 @@ pub(super) async fn challenge(
 pub(super) async fn log_in(
     State(site): Site,
     Extension(peer): Extension<Peer>,
-    Json(PasskeyLogin { token }): Json<PasskeyLogin>,
+    Json(PasskeyLogin { token }): Json<PasskeyLogin, BODY_MAX>,
 ) -> Routed {
     super::complete(&site, token, peer.address.ip()).await
 }

@@ -56,7 +56,7 @@ export function verdict() {
 /** Where the other sites' pages are. */
 function elsewhere() {
   const pages = (answer?.others ?? []).flatMap(({ site, machine }) => {
-    const listen = samples.get(site)?.listen;
+    const listen = samples.get(site)?.listen.replace("127.0.0.1:", "localhost:");
     if (!listen) return [];
     const is_here = /^(127\.|localhost$|\[?::1)/.test(machine);
     return [html`<li><a href="http://${listen}/">${t("site {site}", { site })}: http://${listen}/</a>${is_here ? nothing : ` (${machine})`}</li>`];

@@ -241,18 +241,32 @@ impl Check<'_> {
 
     fn passkeys(&mut self, admin: &super::AdminConfig) {
         let domain = admin.passkey_domain.as_deref();
-        if let Some(domain) = domain.filter(|_| admin.passkey_origins.is_empty()) {
-            self.refuse("admin.passkey_domain", domain, "only with admin.passkey_origins");
+        if let Some(domain) = domain.filter(|_| admin.origins_with_passkeys().next().is_none()) {
+            self.refuse(
+                "admin.passkey_domain",
+                domain,
+                "only with a host name in admin.console_urls",
+            );
         }
-        for (at, origin) in admin.passkey_origins.iter().enumerate() {
-            let allowed = match super::origin_host(origin) {
-                Some(host) if domain.is_none_or(|it| super::origin::is_within(host, it)) => {
-                    continue;
-                }
-                Some(_) => "a host within admin.passkey_domain",
-                None => "https://NAME[:PORT] or http://localhost[:PORT], as a browser shows it",
-            };
-            self.refuse(format_args!("admin.passkey_origins[{at}]"), origin, allowed);
+        let lists = [
+            ("console_urls", &admin.console_urls, true),
+            ("passkey_origins", &admin.passkey_origins, false),
+        ];
+        for (key, origins, allows_ip) in lists {
+            for (at, origin) in origins.iter().enumerate() {
+                let allowed = match super::origin_host(origin) {
+                    Some(host) if domain.is_none_or(|it| super::origin::is_within(host, it)) => {
+                        continue;
+                    }
+                    Some(_) => "a host within admin.passkey_domain",
+                    None if allows_ip && super::url_host(origin).is_some() => continue,
+                    None => {
+                        "https://NAME[:PORT] or http://localhost[:PORT], in lower case, \
+                             without the default port or a trailing slash"
+                    }
+                };
+                self.refuse(format_args!("admin.{key}[{at}]"), origin, allowed);
+            }
         }
     }
 

@@ -46,8 +46,8 @@ pub struct HttpConfig {
     pub checkout: Option<CheckoutSection>,
     /// The format of the front's log messages.
     pub messages: MessagesConfig,
-    /// The connections to payment services that the same process may have open.
-    pub channel_connections: u64,
+    /// The connections to providers and staff that the same process may have open.
+    pub site_connections: u64,
 }
 
 /// `[http]`: the server that callers see.
@@ -289,7 +289,7 @@ impl HttpConfig {
             webhooks,
             checkout,
             messages,
-            channel_connections: 0,
+            site_connections: 0,
         };
         config.check(&mut problems);
         if config.http.gateway_cert.is_some() || config.http.gateway_key.is_some() {
@@ -359,7 +359,7 @@ impl HttpConfig {
             webhooks: config.webhooks.clone(),
             checkout: config.checkout.clone(),
             messages: config.messages.clone(),
-            channel_connections: config.channel_connections(),
+            site_connections: config.site_connections(),
         })
     }
 

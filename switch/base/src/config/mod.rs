@@ -38,7 +38,7 @@ pub use changes::FixedKeys;
 pub use check::SITES_MAX;
 pub use engine::HOLD_US;
 pub use levels::LevelSettings;
-pub use origin::origin_host;
+pub use origin::{origin_host, url_host};
 pub use per_site::PerSite;
 pub use plain_from::PlainFrom;
 pub use proxy::Proxy;
@@ -366,9 +366,13 @@ impl Config {
         (u64::from(self.history.recent_mib) << 20) / PAYMENT_BYTES / u64::from(self.shards)
     }
 
-    /// The most connections to all payment services together.
-    pub fn channel_connections(&self) -> u64 {
-        self.channels.iter().map(|channel| u64::from(channel.connections)).sum()
+    /// The most connections that the channels and the admin server may have open.
+    pub fn site_connections(&self) -> u64 {
+        let channels: u64 = self.channels.iter().map(|it| u64::from(it.connections)).sum();
+        let each = crate::open_files::for_console() as u64;
+        let listeners = 1 + u64::from(self.admin.console_listen.is_some());
+        // Half as many again for the requests that sites forward to each other.
+        channels + listeners * each + each / 2
     }
 
     /// The HTTP front that the site runs, if it does.

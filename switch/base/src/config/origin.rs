@@ -1,6 +1,42 @@
-//! The origins at which browsers allow passkeys.
+//! The console's addresses, and those among them at which browsers allow passkeys.
 
+use super::AdminConfig;
 use rustls_pki_types::DnsName;
+use std::net::SocketAddr;
+
+impl AdminConfig {
+    /// Every origin of the console that the configuration names.
+    pub fn console_origins(&self) -> impl Iterator<Item = &String> {
+        self.console_urls.iter().chain(&self.passkey_origins)
+    }
+
+    /// The origins at which passkeys work. If there are none, they work at `localhost`.
+    pub fn origins_with_passkeys(&self) -> impl Iterator<Item = &String> {
+        self.console_origins().filter(|origin| origin_host(origin).is_some())
+    }
+
+    /// The warnings of `payswitch check` about the console's addresses.
+    pub fn console_warnings(&self) -> Vec<String> {
+        let at_ip = self.console_urls.iter().filter(|url| origin_host(url).is_none());
+        let mut all = Vec::from_iter(at_ip.map(|url| {
+            format!("passkeys do not work at {url}: use a host name in admin.console_urls")
+        }));
+        if self.console_listen.is_some() && self.console_origins().next().is_none() {
+            all.push("passkeys work only at localhost: list the console's addresses in admin.console_urls".to_owned());
+        }
+        all
+    }
+}
+
+/// As [`origin_host`], but also for `https://IP[:PORT]`.
+pub fn url_host(url: &str) -> Option<String> {
+    if let Some(name) = origin_host(url) {
+        return Some(name.to_owned());
+    }
+    let rest = url.strip_prefix("https://")?;
+    let with_port = rest.parse::<SocketAddr>().ok().filter(|it| it.port() != 443);
+    Some(with_port.or_else(|| format!("{rest}:443").parse().ok())?.ip().to_string())
+}
 
 /// The host of `https://NAME[:PORT]` or `http://localhost[:PORT]`, written as browsers send it.
 pub fn origin_host(origin: &str) -> Option<&str> {

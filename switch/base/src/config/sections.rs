@@ -161,10 +161,16 @@ pub struct AdminConfig {
     /// Its private key, PEM.
     #[serde(default)]
     pub console_key: Option<PathBuf>,
-    /// Further host names and IP addresses by which browsers reach the console.
+    /// The console's addresses at all sites, for host checks, passkeys and login links.
+    #[serde(default)]
+    pub console_urls: Vec<String>,
+    /// The reverse proxies in front of the console. Their `X-Forwarded-For` names the client.
+    #[serde(default, deserialize_with = "super::http::proxies")]
+    pub console_proxies: Vec<crate::engine::merchant::AddressRange>,
+    /// Older than `console_urls`: further host names and IP addresses, without passkeys.
     #[serde(default)]
     pub console_names: Vec<String>,
-    /// The origins at which staff log in with passkeys; empty: `localhost`.
+    /// Older than `console_urls`: further addresses, which login links do not use.
     #[serde(default)]
     pub passkey_origins: Vec<String>,
     /// The domain that passkeys belong to (their RP ID); `None`: each origin's host.

@@ -14,7 +14,7 @@ impl Config {
 
     /// The digest of the passkeys' origins and domain.
     pub fn passkeys_digest(&self) -> String {
-        digest(self.admin.passkey_origins.iter().chain(&self.admin.passkey_domain).cloned())
+        digest(self.admin.origins_with_passkeys().chain(&self.admin.passkey_domain).cloned())
     }
 }
 

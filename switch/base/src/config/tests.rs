@@ -1,4 +1,5 @@
 mod cards;
+mod console;
 mod fee_rates;
 mod reference;
 mod risk;

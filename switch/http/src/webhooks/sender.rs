@@ -102,7 +102,7 @@ impl Sender {
     /// `http.webhook_ca` cannot be read.
     pub(crate) fn stored(config: &HttpConfig) -> Result<Self, HttpError> {
         let incoming = config.http.connections_max + crate::checkout::connections_max(config);
-        let others = config.channel_connections + incoming as u64;
+        let others = config.site_connections + incoming as u64;
         let connections = open_files::for_webhooks(others).min(CONNECTIONS_MAX);
         let networks = config.http.webhook_networks.clone();
         Ok(Self {

@@ -1,0 +1,67 @@
+//! Finds out where a browser's request comes from, which a reverse proxy hides.
+
+use crate::engine::merchant::AddressRange;
+use crate::http::server::{Peer, Quota, WarningPause, caller, is_proxied, network};
+use crate::login::is_for_loopback;
+use crate::request::{Refusal, Routed};
+use axum::extract::{Extension, Request, State};
+use axum::http::{StatusCode, Version};
+use axum::middleware::Next;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use switch_base::merchants::directory::{contains, mapped};
+
+/// Marks a request that shows no sign of a proxy.
+#[derive(Clone, Copy)]
+pub(super) struct Direct;
+
+/// The clients of one listener.
+pub(crate) struct Clients {
+    proxies: Vec<AddressRange>,
+    /// Behind a proxy, each open request occupies one of the proxy's connections.
+    requests: Quota,
+    rejected: Mutex<WarningPause>,
+}
+
+impl Clients {
+    pub(crate) fn new(proxies: &[AddressRange], requests_max: usize) -> Arc<Self> {
+        let (proxies, requests) = (proxies.to_vec(), Quota::new(requests_max));
+        Arc::new(Self { proxies, requests, rejected: Mutex::default() })
+    }
+
+    fn reject(&self, client: IpAddr) -> Refusal {
+        let message = format!("{client} has too many open requests");
+        if self.rejected.lock().is_ok_and(|mut pause| pause.is_over()) {
+            tracing::warn!("console: rejected a request: {message}");
+        }
+        Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "busy", message)
+    }
+}
+
+/// Replaces a configured proxy's address in [`Peer`] by its client's, and marks direct requests.
+pub(crate) async fn identify(
+    State(clients): State<Arc<Clients>>,
+    Extension(mut peer): Extension<Peer>,
+    mut request: Request,
+    next: Next,
+) -> Routed {
+    let sender = mapped(peer.address.ip());
+    if !clients.proxies.iter().any(|range| contains(range, &sender)) {
+        if looks_direct(&request) {
+            request.extensions_mut().insert(Direct);
+        }
+        return Ok(next.run(request).await);
+    }
+    let client = caller(&clients.proxies, Some(&peer), request.headers());
+    let _permit = clients.requests.take(network(client)).ok_or_else(|| clients.reject(client))?;
+    peer.address.set_ip(client);
+    request.extensions_mut().insert(peer);
+    Ok(next.run(request).await)
+}
+
+/// A TCP forwarder adds no header, but keeps `Host`. A bare `proxy_pass` of nginx replaces `Host`
+/// too, but uses HTTP/1.0.
+fn looks_direct(request: &Request) -> bool {
+    let headers = request.headers();
+    request.version() == Version::HTTP_11 && is_for_loopback(headers) && !is_proxied(headers)
+}
