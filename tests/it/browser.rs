@@ -11,6 +11,17 @@ use std::time::{Duration, Instant};
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The topmost dialog if one is open, else the page.
 const IN_FRONT: &str = "([...document.querySelectorAll('dialog[open]')].at(-1) ?? document)";
+/// Removes from served pages what Chrome 109 lacks and the linters may miss.
+const AS_CHROME_109: &str = "if (location.protocol != 'file:') {
+    delete AbortSignal.any;
+    delete URL.parse;
+    delete URLSearchParams.prototype.size;
+    delete window.PublicKeyCredential?.prototype.toJSON;
+    for (const type of [Blob, Response]) delete type.prototype.bytes;
+    for (const name of ['toSorted', 'toReversed', 'toSpliced', 'with']) delete Array.prototype[name];
+    const parse = JSON.parse;
+    JSON.parse = (text, revive) => parse(text, revive && ((key, value) => revive(key, value)));
+}";
 
 /// One of a browser's tabs.
 #[derive(Clone)]
@@ -66,6 +77,7 @@ impl Browser {
         for domain in ["Runtime.enable", "Log.enable", "Page.enable"] {
             self.call(domain, json!({}));
         }
+        self.call("Page.addScriptToEvaluateOnNewDocument", json!({ "source": AS_CHROME_109 }));
         self.call("Page.navigate", json!({ "url": url }));
         tab
     }

@@ -2,6 +2,7 @@
 
 mod back_office;
 mod desk;
+mod login;
 mod support;
 mod work;
 

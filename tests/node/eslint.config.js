@@ -4,6 +4,9 @@ const globals = require("globals");
 // Browser APIs that Chrome 69 lacks. tsc rejects newer built-ins, but has one DOM for all versions.
 const NEWER_APIS =
   "/^(aria[A-Z].*|replaceChildren|dateStyle|timeStyle|globalThis|structuredClone|queueMicrotask|randomUUID|requestSubmit|AbortSignal)$/";
+// The same for Chrome 109.
+const AFTER_109 =
+  "/^(any|canParse|(show|hide|toggle)Popover|requestClose|startViewTransition|setHTMLUnsafe|getHTML|moveBefore|parse.*OptionsFromJSON|getClientCapabilities)$/";
 
 module.exports = [
   js.configs.recommended,
@@ -13,6 +16,12 @@ module.exports = [
     files: ["loadgen/src/report/page/*.js", "switch/http/src/checkout/*/*.js"],
     languageOptions: { sourceType: "script" },
     rules: { "no-undef": "off", "no-unused-vars": ["error", { vars: "local" }] },
+  },
+  {
+    // Chrome 109 is the last for Windows 7.
+    files: ["switch/admin/src/page/*.js"],
+    languageOptions: { ecmaVersion: 2022 },
+    rules: { "no-restricted-syntax": ["error", { selector: `MemberExpression[property.name=${AFTER_109}]`, message: "Chrome 109 lacks this." }] },
   },
   {
     // Older Alipay apps embed Chrome 69.

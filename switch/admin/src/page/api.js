@@ -36,8 +36,6 @@ export class Failure extends Error {
   /** @param {unknown} error */
   static of(error) {
     if (error instanceof Failure) return error;
-    const is_network = error instanceof DOMException || (error instanceof TypeError && /fetch|network|load failed/i.test(error.message));
-    if (is_network) return new Failure("unreachable", t("The site does not respond"), 0);
     reportError(error);
     return new Failure("defect", t("The console could not read the site's response: {error}", { error: `${error}` }));
   }
@@ -120,7 +118,7 @@ export async function log_in_at(path, body) {
 async function request(path, { body, token = login?.token, signal }) {
   const headers = new Headers(token ? { authorization: `Bearer ${token}` } : {});
   if (body) headers.set("content-type", "application/json");
-  const answer = await fetch(path, { method: body ? "POST" : "GET", headers, body: body && JSON.stringify(body), signal });
+  const answer = await fetch(path, { method: body ? "POST" : "GET", headers, body: body && JSON.stringify(body), signal }).catch(unreachable);
   if (answer.ok) return answer;
   const said = await answer.json().catch(() => ({}));
   const { code = "unknown", message = t("The site responded with status {status}", { status: answer.status }) } = said.error ?? {};
@@ -128,24 +126,42 @@ async function request(path, { body, token = login?.token, signal }) {
   throw new Failure(code, message, answer.status);
 }
 
+/** Turns a network error or a timeout into a `Failure`. @returns {never} */
+function unreachable() {
+  throw new Failure("unreachable", t("The site does not respond"), 0);
+}
+
 /** A body's JSON. A sum that a `number` would round becomes a `bigint`. @param {Response} answer */
 async function json(answer) {
-  const exact = (/** @type {string} */ _, /** @type {unknown} */ value, /** @type {{ source?: string }} */ context = {}) =>
-    Number.isInteger(value) && !Number.isSafeInteger(value) && /^-?\d+$/.test(context.source ?? "") ? BigInt(`${context.source}`) : value;
-  return JSON.parse(await answer.text(), exact);
+  const text = await answer.text().catch(unreachable);
+  if (!/\d{16}/.test(text)) return JSON.parse(text);
+  // In Chrome 109 a reviver does not get a number's digits, so each number is parsed as an index.
+  /** @type {(number | bigint)[]} */
+  const numbers = [];
+  const exact = (/** @type {string} */ it) => (/^-?\d+$/.test(it) && !Number.isSafeInteger(Number(it)) ? BigInt(it) : Number(it));
+  const indexed = text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|(-?\d[\d.eE+-]*)/g, (all, number) => (number ? `${numbers.push(exact(number)) - 1}` : all));
+  return JSON.parse(indexed, (_, value) => (typeof value === "number" ? numbers[value] : value));
 }
 
 /** @param {string} path @param {Parameters} [parameters] @param {AbortSignal} [signal] @returns {Promise<any>} */
 export async function get(path, parameters, signal) {
-  const signals = [AbortSignal.timeout(ANSWER_MAX_MS), ...(signal ? [signal] : [])];
-  return json(await request(with_query(path, parameters), { signal: AbortSignal.any(signals) }));
+  const controller = new AbortController(), abort = () => controller.abort();
+  const timer = setTimeout(abort, ANSWER_MAX_MS);
+  if (signal?.aborted) abort();
+  signal?.addEventListener("abort", abort);
+  try {
+    return await json(await request(with_query(path, parameters), { signal: controller.signal }));
+  } finally {
+    clearTimeout(timer);
+    signal?.removeEventListener("abort", abort);
+  }
 }
 
 /** @param {string} path @param {object} body @returns {Promise<any>} */
 export const post = async (path, body) => json(await request(path, { body, signal: AbortSignal.timeout(ANSWER_MAX_MS) }));
 
 /** A whole file. One that breaks off is an error. @param {string} path @param {Parameters} parameters */
-export const file = async (path, parameters) => (await request(with_query(path, parameters), {})).blob();
+export const file = async (path, parameters) => (await request(with_query(path, parameters), {})).blob().catch(unreachable);
 
 /**
  * Loads something for a view, and again after each pause while somebody looks. A failure keeps the

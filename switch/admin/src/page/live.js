@@ -121,7 +121,7 @@ export const is_fresh = site =>
   answer?.own.status.site === site || !!answer?.others.some(other => other.site === site && other.sample);
 
 /** The last step of a site. @param {number} site */
-export const last_step = site => samples.get(site)?.steps.at(-1) ?? [...steps.values()].findLast(at => at.has(site))?.get(site);
+export const last_step = site => samples.get(site)?.steps.at(-1) ?? [...steps.values()].reverse().find(at => at.has(site))?.get(site);
 
 /** The time that the share `q` of all pays did not exceed, milliseconds. @param {Step[]} of @param {number} q */
 function quantile(of, q) {

@@ -4,7 +4,7 @@ import { html, nothing } from "./lit-html.js";
 import { submitted, values_of } from "./address.js";
 import { Failure, log_in, session, why_logged_out } from "./api.js";
 import { sentence } from "./format.js";
-import { rich, t } from "./language.js";
+import { by_code, rich, t } from "./language.js";
 import { copyable, field, notice } from "./parts.js";
 import { create_passkey, log_in_with_passkey } from "./passkey.js";
 import { redraw } from "./redraw.js";
@@ -13,9 +13,9 @@ const LAST_NAME = "payswitch.name";
 
 /** By error code. @type {Record<string, string>} */
 const PROBLEMS = {
-  wrong_code: t("This login link does not work. A link works once, for two minutes, at the site that made it."),
+  wrong_code: t("This login link does not work. A link is valid once, for two minutes, and only at the site that issued it."),
   unknown_passkey: t("This passkey is not registered for this name. Two operators must add it first."),
-  no_passkeys_here: t("Passkeys do not work at this address. Use one from admin.passkey_origins, or localhost if that is empty."),
+  no_passkeys_here: t("Passkeys are not enabled at this address. Use an address from admin.console_urls, or ask an operator to add this one."),
   staff_disabled: t("An operator has disabled this person."),
   bad_request: t("A name has 1 to 32 Latin letters, digits, hyphens or underscores."),
 };
@@ -33,7 +33,7 @@ async function attempt(step) {
     login_problem = "";
   } catch (error) {
     const { code, message } = Failure.of(error);
-    login_problem = PROBLEMS[code] ?? (code === "passkey" ? message : sentence(message));
+    login_problem = PROBLEMS[code] ?? (code === "passkey" ? message : by_code(`error.${code}`) || sentence(message));
   }
   redraw();
 }

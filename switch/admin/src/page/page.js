@@ -158,6 +158,7 @@ addEventListener("sessionchange", () => {
   arrive();
 });
 await arrive();
+document.getElementById("unloaded")?.remove();
 draw_with(draw);
 redraw();
 live.follow();

@@ -45,7 +45,6 @@ export function record_returned(story, after) {
     preview: async values => effect(story, values),
     action: t("Record it"),
     is_grave: true,
-    needs_fresh_login: true,
     run: async values => approval(await post("/v1/returned", { mch, out_trade_no, origin: values.origin, total: checked_total(story, values), note: values.note })),
     after,
   });

@@ -56,6 +56,23 @@ fn error_codes(folder: &Path) -> Vec<String> {
     codes
 }
 
+/// A browser silently ignores CSS that it does not know. Look a new name up before you list it.
+#[test]
+fn the_style_sheets_use_only_what_chrome_109_has() {
+    const FUNCTIONS: &str = "attr calc clamp fit-content grayscale has is lang linear-gradient max \
+                             min minmax not nth-child repeat rgb rgba var where";
+    const NEWER: &str = "& @scope @starting-style :user- :open :popover- ::details- anchor \
+                         field-sizing scrollbar-color scrollbar-width subgrid text-wrap";
+    for (path, _, css) in FILES.iter().filter(|(path, ..)| path.ends_with(".css")) {
+        for (at, _) in css.match_indices('(') {
+            let name =
+                css[..at].rsplit(|it: char| !it.is_alphanumeric() && it != '-').next().unwrap();
+            assert!(name.is_empty() || FUNCTIONS.split(' ').any(|it| it == name), "{path}: {name}");
+        }
+        assert_eq!(NEWER.split(' ').find(|it| css.contains(it)), None, "{path}");
+    }
+}
+
 #[test]
 fn every_text_has_a_translation_with_the_same_placeholders() {
     let text =

@@ -334,9 +334,9 @@ export const TEXTS = {
   "channel {number}": "渠道 {number}",
 
   // login.js
-  "This login link does not work. A link works once, for two minutes, at the site that made it.": "登录链接无效。链接只能在生成它的站点使用一次，两分钟内有效。",
+  "This login link does not work. A link is valid once, for two minutes, and only at the site that issued it.": "登录链接无效。链接只能在生成它的站点使用一次，两分钟内有效。",
   "This passkey is not registered for this name. Two operators must add it first.": "此通行密钥未登记在该登录名下，需先由两位管理员添加。",
-  "Passkeys do not work at this address. Use one from admin.passkey_origins, or localhost if that is empty.": "此地址无法使用通行密钥。请使用 admin.passkey_origins 中的地址；未配置时请使用 localhost。",
+  "Passkeys are not enabled at this address. Use an address from admin.console_urls, or ask an operator to add this one.": "此地址未启用通行密钥。请使用 admin.console_urls 中的地址，或请管理员添加此地址。",
   "An operator has disabled this person.": "该员工已被管理员停用。",
   "A name has 1 to 32 Latin letters, digits, hyphens or underscores.": "登录名由 1 至 32 个英文字母、数字、连字符或下划线组成。",
   "Send the name {name} and this public key to two operators yourself. It is not secret. You can log in once both have added it.": "请亲自将登录名 {name} 和此公钥发送给两位管理员。公钥无需保密。两人都添加后即可登录。",
@@ -502,7 +502,15 @@ export const TEXTS = {
   "No file was saved.": "文件未保存。",
 
   // passkey.js
-  "The passkey request was cancelled, or this device cannot complete it.": "通行密钥请求已取消，或此设备无法完成该请求。",
+  "Passkeys do not work at an IP address. Open {url} instead.": "通过 IP 地址访问时无法使用通行密钥，请改用 {url}。",
+  "Passkeys do not work at an IP address. Open the console by its host name.": "通过 IP 地址访问时无法使用通行密钥，请通过域名打开控制台。",
+  "Passkeys require HTTPS. Open the console at its https:// address.": "通行密钥需要 HTTPS，请通过 https:// 地址打开控制台。",
+  "This browser does not support passkeys (WebAuthn). Use Chrome 109 or later, or log in with a certificate.": "此浏览器不支持通行密钥（WebAuthn）。请使用 Chrome 109 或更高版本，或使用证书登录。",
+  "The browser blocks passkeys because it does not trust this site's certificate. Install the certificate's CA on this device, then restart the browser.": "浏览器不信任此站点的证书，因此禁用了通行密钥。请在此设备上安装对应的 CA 证书，然后重启浏览器。",
+  "The browser blocks passkeys here. Check that it trusts this site's certificate, and that admin.passkey_domain matches this address.": "浏览器禁止在此页面使用通行密钥。请确认浏览器信任此站点的证书，且 admin.passkey_domain 与此地址匹配。",
+  "The passkey request was cancelled or timed out, or this device has no passkey for this address.": "通行密钥请求已取消或超时，或此设备上没有该地址的通行密钥。",
+  "This device cannot use passkeys. Try a security key or another device.": "此设备无法使用通行密钥，请改用安全密钥或其他设备。",
+  "Browser message: {message}": "浏览器提示：{message}",
 
   // payment.js
   "Check the webhook": "查看通知地址和记录",
@@ -1060,8 +1068,8 @@ export const CODES = {
   "error.client_certificate_required": "请先登录。",
   "error.contradicted": "与另一位管理员提交的内容不一致。",
   "error.earlier_version": "负责处理的站点版本较旧，不支持此操作。",
-  "error.foreign_host": "不允许通过该域名访问控制台。",
-  "error.foreign_origin": "不允许跨站请求。",
+  "error.foreign_host": "控制台未配置此地址，请将其加入 admin.console_urls。",
+  "error.foreign_origin": "不允许跨站请求。如果这是控制台的地址，请将其加入 admin.console_urls。",
   "error.internal": "站点内部错误。",
   "error.login_required": "请先登录。",
   "error.merchant_exists": "该商户号已存在。",
