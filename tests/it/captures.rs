@@ -113,3 +113,24 @@ fn a_confirmed_void_is_final() {
     world.request("POST", "a/close", "");
     assert_eq!(world.state(), "CLOSED");
 }
+
+#[test]
+fn an_operator_captures_or_voids_under_their_name() {
+    for (command, state, record) in [
+        (
+            "capture M000001 a --amount 600 --currency CNY",
+            "PAID",
+            "admin requested a capture of 6.00",
+        ),
+        ("void M000001 a", "CLOSED", "admin asked to close"),
+    ] {
+        let world = World::start(true);
+        let args = Vec::from_iter(["payment"].into_iter().chain(command.split(' ')));
+        for _ in 0..2 {
+            done(&world.deployment.admin(&args));
+            assert_eq!(world.state(), state);
+        }
+        let timeline = done(&world.deployment.admin(&["explain", "M000001", "a"]));
+        assert_eq!(timeline.matches(record).count(), 1, "{timeline}");
+    }
+}

@@ -33,7 +33,7 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);
-    assert!(events(&deployment, &[]).contains("no event was given up"));
+    assert!(events(&deployment, &[]).contains("no abandoned events"));
     run(async {
         let mut gateway = Gateway::open(&deployment).await;
         for number in 0..20 {
@@ -49,7 +49,7 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
         }
         assert!(events(&deployment, &["--limit", "3"]).contains("there are more"));
         assert!(!events(&deployment, &["--limit", "4"]).contains("there are more"));
-        assert!(events(&deployment, &["--mch", "M000002"]).contains("no event was given up"));
+        assert!(events(&deployment, &["--mch", "M000002"]).contains("no abandoned events"));
         let status = deployment.status().unwrap();
         let shards = status["shards"].as_array().unwrap();
         let sum = |key: &str| shards.iter().filter_map(|shard| shard[key].as_u64()).sum::<u64>();
@@ -72,7 +72,7 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
             if is_new && heard.len() == 16 {
                 assert!(!heard.contains("away-3"), "{heard:?}");
                 let said = events(&deployment, &["resend", "--all"]);
-                assert!(said.contains(": 4 sent again"), "{said}");
+                assert!(said.contains(": 4 resent"), "{said}");
             }
         }
         until("all were taken over", || {
@@ -80,7 +80,7 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
             status["shards"].as_array().unwrap().iter().all(|shard| shard["events"] == 0)
         })
         .await;
-        assert!(events(&deployment, &[]).contains("no event was given up"));
+        assert!(events(&deployment, &[]).contains("no abandoned events"));
         wait_until("the alarm ends", || {
             !done(&deployment.admin(&["status"])).contains("EventsGivenUp")
         });

@@ -58,6 +58,7 @@ mod own_service;
 mod page;
 mod paths;
 mod payments;
+mod proposals;
 mod proxy;
 mod python;
 mod reach;

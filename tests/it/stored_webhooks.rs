@@ -67,6 +67,35 @@ fn a_webhook_is_set_retried_rotated_moved_and_removed() {
     assert!([&first[6..], &second[6..], "hunter2"].iter().all(|it| !visible.contains(it)));
 }
 
+#[test]
+fn a_delivered_event_is_resent_from_the_history_and_across_a_restart() {
+    let (deployment, shop) = (Deployment::init(1), Shop::open());
+    deployment.small_segments();
+    deployment.edit("reply_timeout_ms = 1000", "reply_timeout_ms = 3000");
+    deployment.edit("[log]", "[log]\ncheckpoint_mib = 1");
+    deployment.edit("[history]", "[history]\nrecent_mib = 0");
+    deployment.edit("\n[http]", "\n[http]\nwebhook_networks = ['127.0.0.1']");
+    let (_channel, switch) = (deployment.channel(&[]), deployment.serve());
+    webhook(&deployment, "set", &[&shop.url()]);
+    pay(&Caller::new(&deployment), "old");
+    let first = shop.takes("old");
+    let story = || done(&deployment.admin(&["explain", "M000001", "old"]));
+    wait_until("the acknowledgement", || story().contains("was delivered"));
+    webhook(&deployment, "remove", &[]);
+    crate::history::pay_until_forgotten(
+        &deployment,
+        &tests::gateway::merchant(&deployment, 0),
+        "h",
+    );
+
+    done(&deployment.admin(&["payment", "resend", "M000001", "old"]));
+    assert!(switch.stop().success());
+    let (_switch, shop) = (deployment.serve(), Shop::open());
+    webhook(&deployment, "set", &[&shop.url()]);
+    let second = shop.takes("old");
+    assert_eq!((second.id(), &second.body), (first.id(), &first.body));
+}
+
 /// Starts a site whose system store has only the CAs in its file `system.pem`.
 fn serve_with_system_store(deployment: &Deployment, pem: &[u8]) -> Process {
     std::fs::write(deployment.file("system.pem"), pem).unwrap();

@@ -101,11 +101,14 @@ def merchants(api: Api) -> None:
     account = NEW | {key: account[key] for key in ("service", "account")}
     api.post("/v1/account", account)
     api.post("/v1/account/propose", account | {"account": ""}, status=202)
+    api.get("/v1/cluster/account-proposals")
+    api.get("/v1/account/holders", {key: account[key] for key in ("service", "account")})
     receiver = SHOP | {"receiver": "MERCHANT_ID:1900000110"}
     api.post("/v1/merchant/receiver/remove", receiver)
     api.post("/v1/merchant/receiver/add", receiver | {"relation": "STORE", "name": "示例门店"})
     link = {"amount": 100, "currency": "CNY", "subject": "Tea", "valid_ms": 600_000}
-    api.post("/v1/merchant/link/create", SHOP | link)
+    created = api.post("/v1/merchant/link/create", SHOP | link)
+    api.post("/v1/merchant/link/close", SHOP | {"id": created["id"]})
     api.post("/v1/merchant/code/create", NEW | {"store": "north"})
     code = NEW | {"id": api.get("/v1/merchant/codes", NEW)[0]["id"]}
     api.get("/v1/merchant/code/poster", code)
@@ -114,6 +117,7 @@ def merchants(api: Api) -> None:
     api.post("/v1/merchant/suspend", NEW | {"suspended": True, "note": "T-1"})
     for path in ("merchant", "merchant/tokens", "merchant/webhook", "account/proposals", "account/grants"):
         api.get(f"/v1/{path}", NEW)
+    api.post("/v1/account/reject", account | {"account": ""})
     api.post("/v1/merchant/webhook/remove", NEW)
 
 
@@ -137,6 +141,10 @@ def payments(api: Api) -> None:
     payment = SHOP | {"out_trade_no": number}
     refund = {"out_refund_no": "r", "amount": 1, "currency": "CNY", "seen_refunded": 7}
     api.post("/v1/refund", payment | refund, status=409)
+    api.post("/v1/payment/close", payment, status=409)
+    api.post("/v1/payment/capture", payment | {"amount": 1, "currency": "CNY"}, status=409)
+    api.post("/v1/payment/finish", payment, status=409)
+    api.post("/v1/payment/resend", payment | {"out_refund_no": "unknown"}, status=409)
     returned = {"origin": "CHARGEBACK", "total": 1, "note": "T-2"}
     api.post("/v1/returned", payment | returned, status=202)
     for path in ("decide", "decide/check"):

@@ -1,17 +1,23 @@
 //! Changes to receiving accounts, and the policy that requires two operators for them.
 
+mod proposals;
+#[cfg(test)]
+mod tests;
+
 use super::access::{Access, Table};
-use super::api::{AccountProposal, AccountRequest, Done, Policy};
+use super::api::{AccountChanged, AccountRequest, HOLDERS_MAX, Policy};
 use super::approvals::{Approvals, Moment, in_effect, pending};
 use super::request::{Json, Query, Refusal, Routed, json, mch_id, text, wait};
-use super::routes::{Context, Operator, Site, command};
+use super::routes::{Context, Operator, Site, execute};
 use super::{alipay, auth_codes, settings};
 use crate::channel::{is_account, kinds};
 use crate::engine::input::{AccountOf, AdminCommand};
 use crate::engine::settings::{Change, Edit, Kind, Owner, Settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
-use protocol::id::ShortText;
+use axum::response::{IntoResponse, Response};
+use protocol::id::{MchId, ShortText};
+use std::sync::Mutex;
 
 /// The name of the policy's setting, which exists while it is on.
 const APPROVAL: &str = "account_approval";
@@ -22,30 +28,23 @@ type Account = (ShortText, Box<str>);
 /// What waits for a second operator.
 #[derive(Default)]
 pub(super) struct AccountApprovals {
-    accounts: Approvals<(Owner, ShortText), AccountChange>,
+    unlogged: Mutex<proposals::Unlogged>,
     policy: Approvals<(), Policy>,
 }
 
-#[derive(Clone)]
 struct AccountChange {
     owner: Owner,
     old: Box<str>,
     new: Account,
     token: Option<Change>,
-}
-
-/// Operators need not agree on the token: the provider has confirmed that it is the account's.
-impl PartialEq for AccountChange {
-    fn eq(&self, other: &Self) -> bool {
-        (self.owner, &self.old, &self.new) == (other.owner, &other.old, &other.new)
-    }
+    shared_with: Vec<String>,
 }
 
 pub(super) fn routes(table: Table) -> Table {
     table
         .post("/v1/account", Access::Merchants, put)
-        .post("/v1/account/propose", Access::Decide, propose)
-        .get("/v1/account/proposals", Access::Read, proposals)
+        .with(proposals::routes)
+        .get("/v1/account/holders", Access::Read, holders)
         .get("/v1/policy", Access::Read, show_policy)
         .post("/v1/policy", Access::Decide, set_policy)
 }
@@ -53,7 +52,7 @@ pub(super) fn routes(table: Table) -> Table {
 pub(super) fn parse(service: &str, account: &str) -> Result<Account, Refusal> {
     if !account.is_empty() && !is_account(service, account) {
         return Err(Refusal::bad_request(match kinds().any(|kind| kind == service) {
-            true => format!("account: not one of the service {service:?}"),
+            true => format!("account: not a valid {service} account"),
             false => {
                 format!("service: {service:?}; allowed: {}", Vec::from_iter(kinds()).join(", "))
             }
@@ -87,29 +86,16 @@ pub(super) async fn token_change(
 impl AccountChange {
     /// The change that a request makes at the leader, still without its token.
     async fn of(site: &Context, request: &AccountRequest) -> Result<Self, Refusal> {
-        let owner = match (&request.mch, request.shard) {
-            (Some(mch), None) => Owner::Merchant(mch_id(mch)?),
-            (None, Some(shard)) => Owner::Shard(shard),
-            _ => return Err(Refusal::bad_request("exactly one of mch and shard")),
-        };
+        let owner = owner_of(request.mch.as_deref(), request.shard)?;
         let new = parse(&request.service, &request.account)?;
         site.control.check_leads(owner)?;
         let old = wait(site.control.own_account(owner, new.0)).await?;
         if request.old.as_ref().is_some_and(|seen| *seen != old) {
-            let message = format!("the account was changed meanwhile: it is now {old:?}");
+            let message = format!("somebody else has changed the account to {old:?}");
             return Err(Refusal::new(StatusCode::CONFLICT, "account_changed", message));
         }
-        Ok(Self { owner, old: old.into(), new, token: None })
-    }
-
-    /// Its token under today's key-encryption key: a rotation does not see open proposals.
-    fn fresh_token(&self, site: &Context) -> Result<Option<Change>, Refusal> {
-        let Some((id, token)) = self.owner.mch_id().zip(self.token.as_ref()) else {
-            return Ok(None);
-        };
-        site.kek.rewrap_setting(&id, &token.setting()).map(Some).map_err(|_| {
-            Refusal::bad_request("app_auth_token: send it again, because keys.kek has changed")
-        })
+        let shared_with = other_holders(site, owner.mch_id(), &new).await?;
+        Ok(Self { owner, old: old.into(), new, token: None, shared_with })
     }
 
     fn keeps_account(&self) -> bool {
@@ -129,23 +115,59 @@ impl AccountChange {
         }
     }
 
-    /// Commits it, unless the old account has been replaced meanwhile.
-    async fn commit(
-        self,
-        site: &Context,
-        [operator, second]: [ShortText; 2],
-    ) -> Result<String, Refusal> {
-        let (done, service) = (self.describe(), self.new.0);
-        let edit = Edit {
+    /// The edit fails if the old account has been replaced meanwhile.
+    fn edit(&self, second: ShortText) -> Edit {
+        Edit {
             second,
-            seen_account: Some((service, self.old)),
-            accounts: vec![self.new],
-            ..Edit::new(self.owner, Settings::default(), Vec::from_iter(self.token))
-        };
-        settings::commit(site, operator, edit).await?;
-        site.live.note(&format!("changed an account at {service}"));
-        Ok(done)
+            seen_account: Some((self.new.0, self.old.clone())),
+            accounts: vec![self.new.clone()],
+            ..Edit::new(self.owner, Settings::default(), Vec::from_iter(self.token.clone()))
+        }
     }
+
+    /// The response once its edit is committed.
+    fn report(self, site: &Context) -> Response {
+        site.live.note(&format!("changed an account at {}", self.new.0));
+        respond(self.describe(), false, self.shared_with)
+    }
+}
+
+fn owner_of(mch: Option<&str>, shard: Option<u16>) -> Result<Owner, Refusal> {
+    match (mch, shard) {
+        (Some(mch), None) => Ok(Owner::Merchant(mch_id(mch)?)),
+        (None, Some(shard)) => Ok(Owner::Shard(shard)),
+        _ => Err(Refusal::bad_request("specify exactly one of mch and shard")),
+    }
+}
+
+/// Sharing is allowed, because a chain's branches may have one account. More often it is a typo.
+pub(super) async fn other_holders(
+    site: &Context,
+    own: Option<MchId>,
+    (service, account): &Account,
+) -> Result<Vec<String>, Refusal> {
+    let all = wait(site.control.account_holders(*service, account, HOLDERS_MAX + 1)).await?;
+    let others = all.into_iter().filter(|it| Some(*it) != own);
+    Ok(others.take(HOLDERS_MAX).map(|it| it.to_string()).collect())
+}
+
+/// The end of a response's text; empty if no other merchant has the account.
+pub(super) fn sharing_warning(account: &str, others: &[String]) -> String {
+    match others {
+        [] => String::new(),
+        _ => format!(". Warning: {account} also receives the payments of {}", others.join(", ")),
+    }
+}
+
+fn respond(done: String, pending: bool, shared_with: Vec<String>) -> Response {
+    let status = if pending { StatusCode::ACCEPTED } else { StatusCode::OK };
+    let done = done + &sharing_warning("this account", &shared_with);
+    (status, json(&AccountChanged { done, pending, shared_with })).into_response()
+}
+
+async fn holders(State(site): Site, query: Query) -> Routed {
+    let account = parse(&query.required("service")?, &query.required("account")?)?;
+    Ok(json(&other_holders(&site, None, &account).await?))
 }
 
 async fn requested_token(
@@ -177,7 +199,8 @@ async fn put(
     let token = requested_token(&site, change.owner, request).await?;
     change.token = token_change(&site, change.owner, &change.new, token.as_deref()).await?;
     if needs_approval || change.token.is_some() {
-        return Ok(json(&Done { done: change.commit(&site, [operator, ShortText::EMPTY]).await? }));
+        settings::commit(&site, operator, change.edit(ShortText::EMPTY)).await?;
+        return Ok(change.report(&site));
     }
     // This record also exists at earlier format levels.
     let whose = match change.owner {
@@ -185,47 +208,8 @@ async fn put(
         Owner::Shard(shard) => AccountOf::Others(shard),
     };
     let (kind, account) = change.new;
-    command(&site, operator, AdminCommand::PutAccount { whose, kind, account }).await
-}
-
-async fn propose(
-    State(site): Site,
-    Extension(operator): Operator,
-    Json(request): Json<AccountRequest>,
-) -> Routed {
-    let mut change = AccountChange::of(&site, &request).await?;
-    // Rejects an unknown merchant before anybody is asked to confirm.
-    settings::read(&site, change.owner).await?;
-    let token = requested_token(&site, change.owner, request).await?;
-    let (open, subject) = (&site.account_approvals.accounts, (change.owner, change.new.0));
-    let earlier = open.list(|known| *known == subject, &Moment::at(&site)).pop();
-    change.token = match (earlier, token.as_deref()) {
-        (Some((_, earlier)), None) if earlier.change == change => {
-            earlier.change.fresh_token(&site)?
-        }
-        (_, token) => token_change(&site, change.owner, &change.new, token).await?,
-    };
-    if change.keeps_account() {
-        return Ok(in_effect(change.commit(&site, [operator, ShortText::EMPTY]).await?));
-    }
-    match open.submit((subject, change.clone()), operator, &Moment::at(&site))? {
-        Some(first) => Ok(in_effect(change.commit(&site, [first, operator]).await?)),
-        None => Ok(pending(&change.describe())),
-    }
-}
-
-async fn proposals(State(site): Site, query: Query) -> Routed {
-    let owner = Owner::Merchant(mch_id(&query.required("mch")?)?);
-    site.control.check_leads(owner)?;
-    let mut open = site.account_approvals.accounts.list(|(of, _)| *of == owner, &Moment::at(&site));
-    open.sort_by_key(|((_, service), _)| *service);
-    let views = open.into_iter().map(|((_, service), proposal)| AccountProposal {
-        service: service.to_string(),
-        old: proposal.change.old.into(),
-        account: proposal.change.new.1.into(),
-        operator: proposal.operator.to_string(),
-    });
-    Ok(json(&Vec::from_iter(views)))
+    let done = execute(&site, operator, AdminCommand::PutAccount { whose, kind, account }).await?;
+    Ok(respond(done, false, change.shared_with))
 }
 
 pub(super) fn policy(settings: &Settings) -> Policy {

@@ -1,5 +1,7 @@
 //! Bodies of the admin API, shared by server and command line.
 
+mod accounts;
+mod actions;
 mod alipay;
 mod batch;
 mod bills;
@@ -27,6 +29,8 @@ mod stores;
 mod story;
 mod webhooks;
 
+pub use accounts::*;
+pub use actions::*;
 pub use alipay::*;
 pub use batch::*;
 pub use bills::*;
@@ -114,6 +118,18 @@ pub struct InDoubt {
     /// Why it waits.
     #[serde(default)]
     pub why: String,
+    /// `why` as a code, such as `MISMATCH` or `TIMEOUT`. Later versions may add codes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// Whether the channel is down.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub channel_down: bool,
+    /// Whether the payment began as an authorisation.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub authorisation: bool,
+    /// What identifies it at a card acquirer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub card: Option<CardIds>,
     /// An operator's proposal; only the site that leads the shard knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proposed: Option<Proposed>,
@@ -496,6 +512,9 @@ pub struct ErrorDetail {
     /// With the code `not_leader`: the site to ask.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<u16>,
+    /// Why a command was rejected, such as `already_paid`. Later versions may add reasons.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
     /// Why, and what to do.
     pub message: String,
 }

@@ -115,11 +115,16 @@ impl<K: Clone + Eq + Hash, V: Clone + PartialEq> Approvals<K, V> {
 
 /// The response to the first operator.
 pub(super) fn pending(change: &str) -> Response {
-    let minutes = PROPOSAL_LIFE.as_secs() / 60;
-    let done = format!(
-        "proposed: {change}. A second operator must send the same within {minutes} minutes"
-    );
+    let done = pending_text(change, false);
     (StatusCode::ACCEPTED, json(&Approval { done, pending: true })).into_response()
+}
+
+pub(super) fn pending_text(change: &str, survives_failover: bool) -> String {
+    let minutes = PROPOSAL_LIFE.as_secs() / 60;
+    let caveat = if survives_failover { "" } else { "; a failover discards the proposal" };
+    format!(
+        "proposed: {change}. A second operator must confirm it within {minutes} minutes{caveat}"
+    )
 }
 
 /// The response once the change is in effect.

@@ -14,6 +14,7 @@ use super::routes::{Context, Operator, Site};
 use super::session::now_ms;
 use super::settings;
 use crate::engine::CHECKOUT_TAGS;
+use crate::engine::Ground;
 use crate::engine::settings::codes::{Code, end_ms};
 use crate::engine::settings::{Change, Kind, Owner, Settings};
 use crate::engine::text::Harmless;
@@ -55,7 +56,7 @@ pub(super) fn find(settings: &Settings, id: &str) -> Result<Code, Refusal> {
 fn find_valid(settings: &Settings, id: &str) -> Result<Code, Refusal> {
     let code = find(settings, id)?;
     match code.terms.has_ended(now_ms()) {
-        true => Err(conflict("the code has ended: create a new one")),
+        true => Err(conflict(Ground::CodeEnded, "the code has ended: create a new one")),
         false => Ok(code),
     }
 }
@@ -77,14 +78,17 @@ fn replaces(new: &Code, old: &Code) -> bool {
 /// The changes that add a code. At the limit, the one that ended first makes room.
 pub(super) fn add(code: &Code, settings: &Settings) -> Result<Vec<Change>, Refusal> {
     if settings.get(Kind::Code, &code.id()).is_some() {
-        return Err(conflict("the random ID is taken: try again"));
+        return Err(conflict(Ground::Busy, "the random ID is taken: try again"));
     }
     let mut changes = vec![code.save()];
     if settings.of(Kind::Code).count() >= CODES_MAX {
         let ends = settings.of(Kind::Code).filter_map(|it| Some((end_ms(it)?, it.name)));
         let ended = ends.min().filter(|(end_ms, _)| *end_ms <= code.terms.created_ms);
         let (_, id) = ended.ok_or_else(|| {
-            conflict(&format!("a merchant has at most {CODES_MAX} codes: revoke one first"))
+            conflict(
+                Ground::SettingsFull,
+                &format!("a merchant has at most {CODES_MAX} codes: revoke one first"),
+            )
         })?;
         changes.push(Change::remove(Kind::Code, id));
     }
@@ -105,7 +109,10 @@ pub(super) fn replace(
     // A second successor would end with the grace period, perhaps after it was printed.
     if let Some(new) = settings.of(Kind::Code).filter_map(Code::read).find(|it| replaces(it, &old))
     {
-        return Err(conflict(&format!("code {} already replaces it: use that one", new.id())));
+        return Err(conflict(
+            Ground::CodeEnded,
+            &format!("code {} already replaces it: use that one", new.id()),
+        ));
     }
     let terms = CodeTerms { created_ms, ..old.terms.clone() };
     let new = Code { bits: random_bits()?, terms, tags: old.tags.clone(), request };
@@ -152,12 +159,14 @@ pub(super) fn poster_of(
     let code = find_valid(settings, id)?;
     let name = settings.get(Kind::Name, "").map_or(mch, |name| name.value);
     let svg = url(&code, site, mch).and_then(|url| poster::svg(&url, name, id, &code.terms));
-    let svg = svg.ok_or_else(|| conflict("to print codes, set admin.checkout_url at all sites"))?;
+    let svg = svg.ok_or_else(|| {
+        conflict(Ground::CheckoutUrl, "to print codes, set admin.checkout_url at all sites")
+    })?;
     Ok(Poster { svg })
 }
 
-pub(super) fn conflict(message: &str) -> Refusal {
-    Refusal::new(StatusCode::CONFLICT, "refused", message)
+pub(super) fn conflict(ground: Ground, message: &str) -> Refusal {
+    ground.because(message).into()
 }
 
 pub(super) fn routes(table: Table) -> Table {

@@ -13,10 +13,10 @@ use crate::bookkeeper::View;
 use crate::channel::AccountCall;
 use crate::config::merchants::StatusSpec;
 use crate::config::{RouteSection, SiteConfig};
-use crate::engine::NotDone;
 use crate::engine::input::AdminCommand;
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Owner, Settings};
+use crate::engine::{NotDone, Rejection};
 use crate::metrics::Metrics;
 use bytes::Bytes;
 use protocol::id::{MchId, OutTradeNo, ShortText, TransactionId};
@@ -106,6 +106,17 @@ pub trait Control: Send + Sync + 'static {
 
     /// An owner's own account at a provider, as this site knows it; empty: none.
     fn own_account(&self, owner: Owner, service: ShortText) -> Answer<String>;
+
+    /// The merchants that have this account as their own, up to `limit` from each shard.
+    fn account_holders(
+        &self,
+        service: ShortText,
+        account: &str,
+        limit: usize,
+    ) -> Answer<Vec<MchId>>;
+
+    /// The settings of every owner that may have a proposed account, as this site knows them.
+    fn settings_with_proposals(&self) -> Answer<Vec<(Owner, Settings)>>;
 
     /// Sends a request about an account to its provider.
     fn call_account(&self, account: &str, call: AccountCall) -> Answer<String>;
@@ -205,27 +216,30 @@ pub enum ControlError {
     #[error("not found")]
     NotFound,
     /// Another site leads the shard; ask there.
-    #[error("site {leader} leads this shard: ask there")]
+    #[error("site {leader} leads this shard; send the request there")]
     NotLeader {
         /// The site.
         leader: u16,
     },
     /// The shard has no leader at present, or its leader has just changed.
-    #[error("the shard has no leader at present: ask again while most sites run")]
+    #[error("the shard has no leader; retry when a majority of sites is up")]
     NoLeader,
     /// The worker's inbox is full.
-    #[error("the node is overloaded: ask again")]
+    #[error("the site is overloaded; retry later")]
     Busy,
-    /// The engine or the directory refuses; the text says why.
+    /// The request has failed; the text says why.
     #[error("{0}")]
     Refused(String),
+    /// The command is rejected.
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
 }
 
 impl From<NotDone> for ControlError {
     fn from(why: NotDone) -> Self {
         match why {
             NotDone::Moved => Self::NoLeader,
-            NotDone::Refused(why) => Self::Refused(why),
+            NotDone::Refused(why) => Self::Rejected(why),
         }
     }
 }

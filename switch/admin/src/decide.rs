@@ -37,6 +37,7 @@ pub(super) async fn decide(
         }
         Verdict::Proposed => {
             let minutes = PROPOSAL_LIFE.as_secs() / 60;
+            // Consoles up to 0.3.0 recognise a proposal by its first two words.
             let done = format!(
                 "proposed by {operator}: {outlook}. Another operator must send the same decision within {minutes} minutes"
             );
@@ -144,7 +145,7 @@ fn word(request: &DecideRequest) -> Result<Word, Refusal> {
         (true, false, amount) => Ok(Word::Moved(amount)),
         (true, true, amount) => Ok(Word::GiveBack(amount)),
         (false, false, None) => Ok(Word::NotMoved),
-        (false, ..) => Err(Refusal::bad_request("money that did not move has no amount")),
+        (false, ..) => Err(Refusal::bad_request("success: must be true with amount or give_back")),
     }
 }
 

@@ -8,9 +8,9 @@ use super::api::{
     DrainDone, DrainOutcome, DrainPlan, DrainRequest, ReachStatus, ShardMove, ShardStatus,
     SiteState, Status,
 };
-use super::control::ControlError;
 use super::request::{Json, Query, Refusal, Routed, json, wait};
 use super::routes::{Context, Operator, Site, site_number};
+use crate::engine::Ground;
 use crate::replica::Priorities;
 use axum::extract::{Extension, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,7 +52,7 @@ async fn drain(
     let before = Before::ask(&site).await;
     // The log judges the rest. It does not know the disks.
     if let Some(why) = before.lacks_room(&request) {
-        return Err(ControlError::Refused(why).into());
+        return Err(Ground::DisksFull.because(why).into());
     }
     let done = wait(site.control.drain(operator, number, request.drained)).await?;
     if !waits {

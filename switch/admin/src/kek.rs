@@ -6,8 +6,9 @@ use super::cluster::silent;
 use super::control::ControlError;
 use super::request::{Json, Refusal, Routed, json, wait};
 use super::routes::{Context, Operator, Site};
+use crate::engine::Ground;
 use crate::engine::input::AdminCommand;
-use crate::engine::settings::{CONFLICT, Owner};
+use crate::engine::settings::Owner;
 use axum::extract::{Extension, State};
 use std::time::Duration;
 
@@ -45,7 +46,7 @@ async fn rewrap(
     };
     for response in pending {
         match wait(response).await {
-            Err(refusal) if refusal.message != CONFLICT => return Err(refusal),
+            Err(refusal) if !refusal.is(Ground::Conflict) => return Err(refusal),
             _ => {}
         }
     }

@@ -10,6 +10,7 @@
 
 mod access;
 mod accounts;
+mod actions;
 mod alarms;
 mod alipay;
 pub mod api;

@@ -9,7 +9,8 @@ use super::request::{Json, Refusal, Routed, invalid, json, label, mch_id};
 use super::routes::{Operator, Site};
 use super::{accounts, auth_codes, settings, tokens, webhooks};
 use crate::config::merchants::MerchantSpec;
-use crate::engine::settings::{Change, Edit, Kind, MERCHANT_EXISTS, Owner, Settings};
+use crate::engine::Ground;
+use crate::engine::settings::{Change, Edit, Kind, Owner, Settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use protocol::id::{MchId, ShortText};
@@ -43,15 +44,19 @@ async fn create(
     // Without a webhook of its own, its events go to a handler that may not expect these.
     edit.changes.extend(endpoint.is_some().then(|| super::returned::events_change(true)));
     edit.changes.extend(endpoint);
+    let (mut done, mut shared_with) = (format!("merchant {id} created"), Vec::new());
     for (service, NewAccount { account, app_auth_token, app_auth_code }) in accounts {
         // An unset variable in a script must not send the money to the default account.
         if account.is_empty() {
             return Err(Refusal::bad_request("accounts: an account is empty"));
         }
         let account = accounts::parse(&service, &account)?;
+        let others = accounts::other_holders(&site, Some(id), &account).await?;
+        done += &accounts::sharing_warning(&format!("its {service} account"), &others);
+        shared_with.extend(others);
         // A merchant ID that is taken must not use up the code.
         if app_auth_code.is_some() && settings::read(&site, owner).await.is_ok() {
-            return Err(explain(Refusal::bad_request(MERCHANT_EXISTS), id));
+            return Err(explain(Ground::MerchantExists.into(), id));
         }
         let token =
             auth_codes::token(&site, Some(id), &account.1, app_auth_token, app_auth_code).await?;
@@ -63,7 +68,8 @@ async fn create(
     settings::commit(&site, operator, edit).await.map_err(|refusal| explain(refusal, id))?;
     site.live.note(&format!("created merchant {id}"));
     Ok(json(&MerchantCreated {
-        done: format!("merchant {id} created"),
+        done,
+        shared_with,
         id: id.to_string(),
         token: token.expose(),
         token_id: token.id(),
@@ -72,7 +78,7 @@ async fn create(
 }
 
 fn explain(refusal: Refusal, id: MchId) -> Refusal {
-    if refusal.message != MERCHANT_EXISTS {
+    if !refusal.is(Ground::MerchantExists) {
         return refusal;
     }
     let message = format!(

@@ -7,7 +7,7 @@ use super::request::{Json, Refusal, Routed, mch_id, out_refund_no, out_trade_no}
 use super::routes::{Operator, Site, command};
 use crate::engine::input::AdminCommand;
 use crate::engine::text::WireReason;
-use crate::engine::{REFUNDS_CHANGED, StaffRefund};
+use crate::engine::{Ground, StaffRefund};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use protocol::money::{Amount, Currency};
@@ -25,7 +25,7 @@ pub(super) async fn refund(
         check_limit(&refund, &caller.rights.refund_limits)?;
     }
     command(&site, operator, AdminCommand::Refund(Box::new(refund))).await.map_err(|mut refusal| {
-        if refusal.message.starts_with(REFUNDS_CHANGED) {
+        if refusal.is(Ground::RefundsChanged) {
             refusal.code = "refunds_changed";
         }
         refusal
@@ -34,7 +34,7 @@ pub(super) async fn refund(
 
 pub(super) fn currency(code: &str) -> Result<Currency, Refusal> {
     let currency = code.as_bytes().try_into().ok().and_then(Currency::new);
-    currency.ok_or_else(|| Refusal::bad_request("currency: an ISO 4217 code, such as CNY"))
+    currency.ok_or_else(|| Refusal::bad_request("currency: expected an ISO 4217 code, such as CNY"))
 }
 
 fn parse(request: &RefundRequest) -> Result<StaffRefund, Refusal> {
@@ -47,11 +47,11 @@ fn parse(request: &RefundRequest) -> Result<StaffRefund, Refusal> {
         mch_id: mch_id(&request.mch)?,
         out_trade_no: out_trade_no(&request.out_trade_no)?,
         out_refund_no: out_refund_no(&request.out_refund_no)?,
-        amount: Amount::new(request.amount).ok_or_else(|| range("amount: 1"))?,
+        amount: Amount::new(request.amount).ok_or_else(|| range("amount: expected 1"))?,
         currency: currency(&request.currency)?,
         reason,
         card_like_reason: contains_card_number(reason.as_bytes(), request.out_trade_no.as_bytes()),
-        seen: seen.ok_or_else(|| range("seen_refunded: 0"))?,
+        seen: seen.ok_or_else(|| range("seen_refunded: expected 0"))?,
     })
 }
 

@@ -13,7 +13,11 @@ use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use serde_json::Value;
+use std::time::Duration;
 use tokio::time::{Instant, sleep};
+
+const STATUS_MAX: Duration = Duration::from_secs(2);
 
 /// Carries a request out here, or at the site that the handler names as the leader. As the command
 /// line does, it repeats the request while a leader is elected.
@@ -58,7 +62,7 @@ fn refusal(answer: &Response) -> Option<&ErrorDetail> {
 
 async fn pass(neighbours: &Neighbours, site: u16, head: &Parts, body: Bytes) -> Routed {
     let mut line = neighbours.connect(site).await.map_err(|error| {
-        let message = format!("site {site} must carry this out, and is not reached: {error}");
+        let message = format!("site {site} must handle this request, but is unreachable: {error}");
         Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "site_unreachable", message)
     })?;
     let (status, body) = line.pass(head, body).await.map_err(|error| lost(site, &error))?;
@@ -67,9 +71,9 @@ async fn pass(neighbours: &Neighbours, site: u16, head: &Parts, body: Bytes) -> 
         Some(error) if matches!(&*error.code, "not_leader" | "no_leader") => {
             Err(ControlError::NoLeader.into())
         }
-        Some(error) if is_from_earlier_version(&error.code, &error.message) => {
+        Some(error) if is_too_old(neighbours, site, &error.code).await => {
             let message = format!(
-                "site {site} must carry this out, and its version is too old for that: upgrade it"
+                "site {site} must handle this request, but its version is too old: upgrade it"
             );
             Err(Refusal::new(StatusCode::BAD_GATEWAY, "earlier_version", message))
         }
@@ -77,33 +81,45 @@ async fn pass(neighbours: &Neighbours, site: u16, head: &Parts, body: Bytes) -> 
     }
 }
 
-fn is_from_earlier_version(code: &str, message: &str) -> bool {
+async fn is_too_old(neighbours: &Neighbours, site: u16, code: &str) -> bool {
     match code {
         "no_such_path" | "method_not_allowed" => true,
         // A version without sessions rejects this site's certificate. A later one rejects the
         // session itself, if it already knows that the person's role was lowered.
-        "wrong_role" => message.starts_with("the certificate of"),
+        "wrong_role" => {
+            let status = neighbours.get::<Value>(site, "/status", STATUS_MAX).await;
+            status.is_ok_and(|it| !has_staff_list(&it))
+        }
         _ => false,
     }
+}
+
+/// Only the staff list can lower a role. The first release reports no level.
+fn has_staff_list(status: &Value) -> bool {
+    status["level"]["in_force"].as_u64().is_some_and(|level| level >= 8)
 }
 
 /// The request has left, so it must not be repeated unseen.
 fn lost(site: u16, error: &ClientError) -> Refusal {
     let message = format!(
-        "site {site} did not answer ({error}): the command may still be carried out; look before \
-         asking again"
+        "site {site} did not respond ({error}). The command may still take effect; check before \
+         you retry"
     );
     Refusal::new(StatusCode::GATEWAY_TIMEOUT, "no_answer", message)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::is_from_earlier_version;
+    use super::has_staff_list;
+    use crate::api::Status;
 
     #[test]
     fn a_lowered_role_is_not_blamed_on_the_version() {
-        let is_earlier = |message| is_from_earlier_version("wrong_role", message);
-        assert!(is_earlier("the certificate of site-1 has the role site; a certificate of"));
-        assert!(!is_earlier("the session of mei has the role viewer; a session of"));
+        for (level, expected) in [(4, false), (8, true)] {
+            let mut status = Status::default();
+            status.level.in_force = level;
+            assert_eq!(has_staff_list(&serde_json::to_value(status).unwrap()), expected);
+        }
+        assert!(!has_staff_list(&serde_json::json!({ "site": 1 })));
     }
 }

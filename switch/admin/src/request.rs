@@ -5,6 +5,7 @@ use super::api::{ErrorBody, ErrorDetail};
 use super::control::{Answer, ControlError};
 use crate::config::{Problem, quotes_a_value};
 use crate::engine::text::{Harmless, Note};
+use crate::engine::{Ground, Rejection};
 use crate::secret::Secret;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Extension, FromRequest, FromRequestParts, Request};
@@ -38,11 +39,16 @@ pub(super) struct Refusal {
     pub(super) code: &'static str,
     pub(super) message: String,
     leader: Option<u16>,
+    ground: Option<Ground>,
 }
 
 impl Refusal {
     pub(super) fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
-        Self { status, code, message: message.into(), leader: None }
+        Self { status, code, message: message.into(), leader: None, ground: None }
+    }
+
+    pub(super) fn is(&self, ground: Ground) -> bool {
+        self.ground == Some(ground)
     }
 
     pub(super) fn bad_request(message: impl Into<String>) -> Self {
@@ -57,6 +63,7 @@ impl From<ControlError> for Refusal {
             ControlError::NotLeader { .. } => (StatusCode::MISDIRECTED_REQUEST, "not_leader"),
             ControlError::NoLeader => (StatusCode::SERVICE_UNAVAILABLE, "no_leader"),
             ControlError::Busy => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
+            ControlError::Rejected(rejection) => return rejection.clone().into(),
             ControlError::Refused(_) => (StatusCode::CONFLICT, "refused"),
         };
         let leader = match &error {
@@ -67,10 +74,27 @@ impl From<ControlError> for Refusal {
     }
 }
 
+impl From<Rejection> for Refusal {
+    fn from(Rejection { ground, message }: Rejection) -> Self {
+        Self { ground: Some(ground), ..Self::new(StatusCode::CONFLICT, "refused", message) }
+    }
+}
+
+impl From<Ground> for Refusal {
+    fn from(ground: Ground) -> Self {
+        Rejection::from(ground).into()
+    }
+}
+
 impl From<Refusal> for ErrorDetail {
     fn from(refusal: Refusal) -> Self {
-        let Refusal { code, message, leader, .. } = refusal;
-        Self { code: code.to_owned(), leader, message }
+        let Refusal { code, message, leader, ground, .. } = refusal;
+        Self {
+            code: code.to_owned(),
+            leader,
+            reason: ground.map(|it| it.code().to_owned()),
+            message,
+        }
     }
 }
 
@@ -174,12 +198,12 @@ pub(super) async fn wait<T>(answer: Answer<T>) -> Result<T, Refusal> {
     match tokio::time::timeout(ANSWER_TIMEOUT, answer).await {
         Ok(Ok(answer)) => Ok(answer?),
         Ok(Err(_)) => {
-            Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the node is stopping"))
+            Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the site is stopping"))
         }
         Err(_) => Err(Refusal::new(
             StatusCode::GATEWAY_TIMEOUT,
             "no_answer",
-            "no answer in time: the command may still be carried out; look before asking again",
+            "timed out, but the command may still take effect; check before you retry",
         )),
     }
 }

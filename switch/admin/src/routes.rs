@@ -83,6 +83,7 @@ pub(super) fn table() -> Table {
         .get("/v1/limit/hits", Read, merchants::limited)
         .post("/v1/limit", Merchants, merchants::limit)
         .with(accounts::routes)
+        .with(super::actions::routes)
         .with(super::alipay::routes)
         .with(super::receivers::routes)
         .with(super::statement::routes)

@@ -2,8 +2,9 @@
 
 use super::request::{Refusal, wait};
 use super::routes::Context;
+use crate::engine::Ground;
 use crate::engine::input::AdminCommand;
-use crate::engine::settings::{CONFLICT, Change, Edit, Owner, Settings};
+use crate::engine::settings::{Change, Edit, Owner, Settings};
 use axum::http::StatusCode;
 use protocol::id::ShortText;
 use std::time::Duration;
@@ -69,15 +70,24 @@ pub(super) async fn transact<T>(
 }
 
 /// Commits an edit that does not depend on the current settings.
-pub(super) async fn commit(
+pub(super) async fn commit(site: &Context, operator: ShortText, edit: Edit) -> Result<(), Refusal> {
+    commit_if(site, operator, edit, |_| true).await
+}
+
+/// Commits an edit, provided that the settings meet a condition at that moment.
+pub(super) async fn commit_if(
     site: &Context,
     operator: ShortText,
     mut edit: Edit,
+    condition: impl Fn(&Settings) -> bool,
 ) -> Result<(), Refusal> {
     let until = Instant::now() + CONFLICTS_MAX;
     loop {
         if edit.entry.is_none() {
             edit.seen = read_at_leader(site, edit.owner).await?;
+        }
+        if !condition(&edit.seen) {
+            return Err(Ground::Conflict.into());
         }
         if try_commit(site, operator, edit.clone(), until).await? {
             return Ok(());
@@ -93,7 +103,7 @@ async fn try_commit(
     until: Instant,
 ) -> Result<bool, Refusal> {
     match wait(site.control.command(operator, AdminCommand::EditSettings(Box::new(edit)))).await {
-        Err(refusal) if refusal.message == CONFLICT && Instant::now() < until => {
+        Err(refusal) if refusal.is(Ground::Conflict) && Instant::now() < until => {
             sleep(CONFLICT_PAUSE).await;
             Ok(false)
         }

@@ -16,8 +16,9 @@ use super::request::{Json, Refusal, Routed, json};
 use super::routes::{Context, Site};
 use super::session::now_ms;
 use super::settings;
+use crate::engine::Ground;
 use crate::engine::settings::codes::{Code, request_of};
-use crate::engine::settings::{CONFLICT, Change, Kind, Owner, Settings};
+use crate::engine::settings::{Change, Kind, Owner, Settings};
 use axum::extract::{FromRequestParts, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
@@ -120,20 +121,24 @@ async fn execute(
     };
     let author = ShortText::new(AUTHOR).unwrap_or(ShortText::EMPTY);
     match settings::transact(&site, author, Owner::Merchant(mch_id), change).await {
-        Err(refusal) if refusal.message == CONFLICT => Err(ControlError::Busy.into()),
+        Err(refusal) if refusal.is(Ground::Conflict) => Err(ControlError::Busy.into()),
         result => Ok(json(&result?)),
     }
 }
 
 fn check_room(seen: &Settings, changes: &[Change]) -> Result<(), Refusal> {
     match seen.with(changes).room() < seen.room().min(RESERVED_BYTES) {
-        true => Err(conflict("the merchant's codes and stores are too large: revoke some")),
+        true => Err(conflict(
+            Ground::SettingsFull,
+            "the merchant's codes and stores are too large: revoke some",
+        )),
         false => Ok(()),
     }
 }
 
 fn plan(site: &Context, mch: &str, command: &ShopCommand, seen: &Settings) -> Plan<Value> {
-    let unset = || conflict("the operator must set admin.checkout_url at all sites");
+    let unset =
+        || conflict(Ground::CheckoutUrl, "the operator must set admin.checkout_url at all sites");
     let url = &site.checkout_url.as_ref().ok_or_else(unset)?.0;
     let stores = stores::Stores { kek: &site.kek, url, mch, seen, now_ms: now_ms() };
     let show = |(code, changes): (Code, Vec<Change>)| {

@@ -6,6 +6,7 @@ use super::request::{Json, Query, Refusal, Routed, json, mch_id};
 use super::routes::{Context, Operator, Site};
 use super::session::now_ms;
 use super::settings;
+use crate::engine::Ground;
 use crate::engine::settings::stores::{self, Command, Error};
 use crate::engine::settings::{Owner, Settings};
 use axum::extract::{Extension, State};
@@ -77,7 +78,7 @@ fn new_page(
     let url = site.checkout_url.as_ref().map(|origin| secret.url(&origin.0, mch.as_str()));
     let svg = url.as_deref().and_then(card);
     let (url, svg) = url.zip(svg).ok_or_else(|| {
-        Refusal::new(StatusCode::CONFLICT, "refused", "stores need admin.checkout_url at all sites")
+        Refusal::from(Ground::CheckoutUrl.because("stores need admin.checkout_url at all sites"))
     })?;
     let done = format!("store {name} of merchant {mch} {verb}");
     Ok((StorePage { done, name, url, svg }, secret.hash()))
@@ -113,7 +114,8 @@ pub(super) fn rejection(error: Error) -> Refusal {
     let (status, code) = match error {
         Error::InvalidName => (StatusCode::BAD_REQUEST, "bad_request"),
         Error::NotFound => (StatusCode::NOT_FOUND, "not_found"),
-        Error::Exists | Error::TooMany => (StatusCode::CONFLICT, "refused"),
+        Error::Exists => return Ground::StoreExists.because(error.to_string()).into(),
+        Error::TooMany => return Ground::SettingsFull.because(error.to_string()).into(),
     };
     Refusal::new(status, code, error.to_string())
 }

@@ -162,6 +162,14 @@ impl Control for MadeUp {
         now(Ok(String::new()))
     }
 
+    fn account_holders(&self, _: ShortText, _: &str, _: usize) -> Answer<Vec<MchId>> {
+        now(Ok(Vec::new()))
+    }
+
+    fn settings_with_proposals(&self) -> Answer<Vec<(Owner, Settings)>> {
+        now(Ok(vec![(Owner::CLUSTER, self.settings.lock().unwrap().clone())]))
+    }
+
     fn call_account(&self, _: &str, _: crate::channel::AccountCall) -> Answer<String> {
         now(Err(ControlError::Refused("this node has no channel".into())))
     }

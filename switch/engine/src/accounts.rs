@@ -16,6 +16,7 @@ use super::order::{FollowUp, PayFlags};
 use super::output::{CardRequest, Outputs, Payer, ServiceRequest};
 use super::payer::is_in_person;
 use super::record::{AccountPut, Begin, ForService};
+use super::rejection::{Ground, Rejection};
 use super::settings::Kind;
 use super::{ApplyError, Engine};
 use protocol::code::Method;
@@ -245,13 +246,14 @@ impl Engine {
     }
 
     /// Validates a command that sets a merchant's account or the default account.
-    pub(super) fn judge_account(&self, put: &AccountPut) -> Result<(), String> {
+    pub(super) fn judge_account(&self, put: &AccountPut) -> Result<(), Rejection> {
         self.level.require(3)?;
         if put.kind.is_empty() || !is_account(put.account.as_bytes()) {
-            return Err(format!("an account has at most {ACCOUNT_MAX} printable characters"));
+            return Err(Ground::Invalid
+                .because(format!("an account has at most {ACCOUNT_MAX} printable characters")));
         }
         if put.mch_id.as_ref().is_some_and(|mch_id| self.merchants.find(mch_id).is_none()) {
-            return Err("no such merchant".into());
+            return Err(Ground::NoMerchant.into());
         }
         Ok(())
     }
@@ -270,6 +272,9 @@ impl Engine {
             None => &mut self.accounts_of_all,
         };
         accounts.put(put.kind, &put.account);
+        if let Some(place) = put.mch_id.and_then(|mch_id| self.merchants.find(&mch_id)) {
+            self.merchants.reindex(place);
+        }
         self.channels.iter_mut().for_each(|channel| channel.signers.needs(&put.account));
         self.answer_ticket(leads, out, || {
             let whose = match put.mch_id {

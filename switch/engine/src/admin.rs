@@ -9,6 +9,8 @@ use super::record::{
     AccountPut, ChannelDrain, ChannelNamed, Decision, LimitsEdit, LimitsPut, MerchantPut, Record,
     SITES_END, SiteDrain, SiteMember, Suspend,
 };
+use super::rejection::{Ground, Rejection};
+use super::staff_action::PendingAction;
 use super::staff_refund::Pending;
 use super::{ApplyError, Engine, RestoreRecord, RestoreStep};
 
@@ -28,7 +30,7 @@ impl Engine {
         admin: AdminInput,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, Rejection> {
         let operator = admin.operator;
         let record = match admin.command {
             AdminCommand::PutMerchant { merchant, existing } => {
@@ -67,24 +69,24 @@ impl Engine {
             }
             AdminCommand::SetDrained { site, drained, others } => {
                 if !(1..SITES_END).contains(&site) {
-                    return Err("no such site".into());
+                    return Err(Ground::NoSite.into());
                 }
                 if (self.drained >> site & 1 == 1) == drained {
                     let is = if drained { "is drained already" } else { "is not drained" };
                     return Ok(Some(format!("site {site} {is}")));
                 }
                 if drained && others & !self.drained & !self.leading.draining == 0 {
-                    return Err(format!(
+                    return Err(Ground::LastSite.because(format!(
                         "site {site} is the last one that may lead: no shard would have a leader. \
                          First undrain another site, or add one"
-                    ));
+                    )));
                 }
                 self.leading.draining |= u64::from(drained) << site;
                 Record::SiteDrain(SiteDrain { operator, site, drained })
             }
             AdminCommand::SetMember { site, member } => {
                 if !(1..SITES_END).contains(&site) {
-                    return Err("no such site".into());
+                    return Err(Ground::NoSite.into());
                 }
                 Record::SiteMember(SiteMember { operator, site, member })
             }
@@ -143,6 +145,16 @@ impl Engine {
                 );
                 return Ok(None);
             }
+            AdminCommand::Act(request) => {
+                self.level.check_staff_actions()?;
+                let (request, ticket) = (*request, admin.ticket);
+                self.staff_action(
+                    PendingAction { request, operator, ticket, accepted: None },
+                    now,
+                    out,
+                );
+                return Ok(None);
+            }
             AdminCommand::Weigh { mch_id, out_trade_no, out_refund_no, word, note } => {
                 self.level.judge_note(&note)?;
                 let about = (&mch_id, &out_trade_no, out_refund_no.as_ref());
@@ -157,7 +169,7 @@ impl Engine {
                 // "Not moved" is a decision about money too: it frees a reservation, or reports
                 // FAILED to a merchant who then pays under another number.
                 if second.is_empty() || second == operator {
-                    return Err("a decision about money needs a second operator".into());
+                    return Err(Ground::SecondOperator.into());
                 }
                 let money = self.weigh(subject, word, out)?;
                 let (sequence, ordinal) = self.mark_decided(subject);
@@ -183,14 +195,14 @@ impl Engine {
     }
 
     /// Validates a change of limits; returns the merchant with only this change applied.
-    fn judge_change(&self, edit: &LimitsEdit, now: Now) -> Result<Merchant, String> {
-        let place = self.merchants.find(&edit.mch_id).ok_or("no such merchant")?;
+    fn judge_change(&self, edit: &LimitsEdit, now: Now) -> Result<Merchant, Rejection> {
+        let place = self.merchants.find(&edit.mch_id).ok_or(Ground::NoMerchant)?;
         let now_ms = now.wall_us / 1000;
         if edit.until_ms != 0 && edit.until_ms <= now_ms {
-            return Err("the end of the temporary limits has passed".into());
+            return Err(Ground::Invalid.because("the end time of the temporary limits has passed"));
         }
         if edit.until_ms != 0 && edit.change.utc_offset_min.is_some() {
-            return Err("the beginning of the day cannot be changed for a time".into());
+            return Err(Ground::Invalid.because("utc_offset cannot be changed temporarily"));
         }
         let merchant = &self.merchants.at(place).merchant;
         let changed = merchant.with_limits(&edit.change, edit.until_ms, now_ms)?;
@@ -198,11 +210,13 @@ impl Engine {
         Ok(changed)
     }
 
-    pub(super) fn judge_level(&self, limits: &Limits) -> Result<(), String> {
+    pub(super) fn judge_level(&self, limits: &Limits) -> Result<(), Rejection> {
         if limits.is_plain() {
             return Ok(());
         }
-        let why = |why| format!("limits of single currencies, and utc_offset: {why}");
+        let why = |why: Rejection| {
+            Ground::Level.because(format!("per-currency limits and utc_offset: {why}"))
+        };
         self.level.require(2).map_err(why)
     }
 
@@ -215,7 +229,7 @@ impl Engine {
         changed: &Merchant,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, Rejection> {
         let limits = changed.limits_at(now.wall_us / 1000);
         self.judge_level(limits)?;
         let mut puts = vec![(limits, edit.until_ms)];
@@ -287,7 +301,7 @@ impl Engine {
         &mut self,
         leads: bool,
         out: &mut Outputs,
-        answer: impl FnOnce() -> Result<String, String>,
+        answer: impl FnOnce() -> Result<String, Rejection>,
     ) {
         if leads && let Some(ticket) = self.leading.tickets.pop_front() {
             out.admin.push((ticket, answer().map_err(NotDone::Refused)));
@@ -295,16 +309,17 @@ impl Engine {
     }
 }
 
-pub(super) fn check_limits(limits: &Limits) -> Result<(), String> {
+pub(super) fn check_limits(limits: &Limits) -> Result<(), Rejection> {
     let own = limits.own.iter().flat_map(|(_, own)| {
         [own.daily_cap, own.single_max, own.second_signature_from].into_iter().flatten()
     });
     let general = [limits.daily_cap, limits.single_max, limits.second_signature_from];
     if general.into_iter().chain(own).any(|amount| amount < 0) {
-        return Err("amount limits are not negative".into());
+        return Err(Ground::Invalid.because("amount limits must not be negative"));
     }
     if limits.own.len() > CURRENCIES_MAX || !limits.own.is_sorted_by(|(a, _), (b, _)| a < b) {
-        return Err(format!("at most {CURRENCIES_MAX} currencies, each once and in order"));
+        return Err(Ground::Invalid
+            .because(format!("at most {CURRENCIES_MAX} currencies, each once and in order")));
     }
     Ok(())
 }

@@ -197,6 +197,12 @@ impl Engine {
                 self.apply_sent_again(*event_id, operator, at, out);
                 Ok(())
             }
+            Record::Staff(record) => {
+                let Some(event) = record.event else { return Ok(()) };
+                self.apply_resend(record, event, at.us / 1000)?;
+                self.answer_ticket(at.leads, out, || "the event is queued for delivery".into());
+                Ok(())
+            }
             Record::Decision(decision) => self.apply_decision(decision, at, now, out),
             Record::MerchantPut(put) => {
                 self.apply_merchant_put(put, at.leads, out);

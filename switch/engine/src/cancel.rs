@@ -62,11 +62,7 @@ impl Engine {
             out.replies.push(Reply { waiter, body });
             return Ok(());
         }
-        if self.is_capturing(sequence) && !self.mutated(Mutation::VoidIgnoresCapture)
-            || self.void_may_hide_capture(sequence)
-        {
-            return Err(Code::OrderNotFinal.into());
-        }
+        self.check_cancellable(sequence)?;
         let first = !self.goes_back(order, order.cancel_wish());
         // If a proposed outcome ends the order, there is nothing to cancel: the caller is told that
         // outcome.
@@ -85,6 +81,16 @@ impl Engine {
         if !waits {
             let body = self.order_body(sequence, Code::Ok, again);
             out.replies.push(Reply { waiter, body });
+        }
+        Ok(())
+    }
+
+    /// A capture that may still succeed excludes a void.
+    pub(super) fn check_cancellable(&self, sequence: u64) -> Result<(), Code> {
+        if self.is_capturing(sequence) && !self.mutated(Mutation::VoidIgnoresCapture)
+            || self.void_may_hide_capture(sequence)
+        {
+            return Err(Code::OrderNotFinal);
         }
         Ok(())
     }

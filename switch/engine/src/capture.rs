@@ -11,6 +11,7 @@ use super::mutation::Mutation;
 use super::order::{CancelCause, FollowUp, FollowUpKind};
 use super::output::Outputs;
 use super::postponed::Postponed;
+use super::record::RefundedBy;
 use super::waiter::Owner;
 use protocol::code::{Code, OrderState, Reason, RefundState};
 
@@ -46,15 +47,28 @@ impl Engine {
             self.leading.postponed.push(Postponed::Capture(*input));
             return Ok(());
         }
+        let place = self.start_capture(sequence, input, None, now, out)?;
+        self.attach(Owner::Refund(place), input.origin.waiter, input.origin.wait_us, false, now);
+        Ok(())
+    }
+
+    /// Validates and proposes the first capture. No outcome or void may be proposed.
+    pub(super) fn start_capture(
+        &mut self,
+        sequence: u64,
+        input: &CaptureInput,
+        by: Option<RefundedBy<'_>>,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<u32, Refused> {
         self.check_capturable(sequence, input, now)?;
         self.judge_channel(sequence, now)?;
         let attempt = self.orders[sequence].attempt.ordinal;
         let capture = (sequence, FollowUpKind::Capture, attempt, input.amount.minor());
-        let place = self.propose_refund(capture, None, false, now, out)?;
+        let place = self.propose_refund_by((by, ""), capture, None, false, now, out)?;
         // Without its case the attempt cannot expire.
         self.close_case(self.orders[sequence].live.case);
-        self.attach(Owner::Refund(place), input.origin.waiter, input.origin.wait_us, false, now);
-        Ok(())
+        Ok(place)
     }
 
     fn check_capturable(&self, sequence: u64, input: &CaptureInput, now: Now) -> Result<(), Code> {

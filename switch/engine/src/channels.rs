@@ -20,6 +20,7 @@ use super::input::Now;
 use super::order::AttemptState;
 use super::output::Outputs;
 use super::record::{ChannelNamed, Record};
+use super::rejection::{Ground, Rejection};
 use protocol::code::Code;
 use protocol::id::ShortText;
 use std::collections::BTreeMap;
@@ -342,29 +343,32 @@ impl Engine {
         &mut self,
         number: u16,
         name: ShortText,
-    ) -> Result<ChannelName, String> {
+    ) -> Result<ChannelName, Rejection> {
         self.level.require(2)?;
         let legal = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
         if name.is_empty() || !name.as_bytes().iter().all(legal) {
-            return Err("a channel's name: 1 to 32 of a-z, 0-9 and -".into());
+            return Err(Ground::Invalid.because("a channel's name: 1 to 32 of a-z, 0-9 and -"));
         }
         let Some(known) = self.names.of(number) else {
-            return Err(format!("the log knows no channel {number}"));
+            return Err(Ground::NoChannel.because(format!("there is no channel {number}")));
         };
         if let Some(other) = self.names.0.iter().find(|other| other.name == name) {
             return match other.channel == number {
-                true => Err(format!("channel {number} has this name")),
-                false => Err(format!(
-                    "{name} is the name of channel {}: payments of two services must not meet under \
-                     one number. Give [[channels]] back their numbers",
+                true => {
+                    Err(Ground::ChannelName
+                        .because(format!("channel {number} already has this name")))
+                }
+                false => Err(Ground::ChannelName.because(format!(
+                    "{name} is the name of channel {}, and a channel ID must keep its provider. \
+                     Restore the original IDs in [[channels]]",
                     other.channel
-                )),
+                ))),
             };
         }
         let renamed = ChannelName { channel: number, name, renames: known.renames + 1 };
-        let live = self.live_channel(number).ok_or("this site has no such channel")?;
+        let live = self.live_channel(number).ok_or(Ground::NoChannel)?;
         if std::mem::replace(&mut live.naming, true) {
-            return Err("it is being renamed: ask again".into());
+            return Err(Ground::Busy.because("the channel is being renamed; retry"));
         }
         Ok(renamed)
     }

@@ -13,14 +13,13 @@ use super::level::Level;
 use super::order::{Attempt, AttemptState, CancelCause, Class, FollowUp, FollowUpKind};
 use super::output::{AlarmKind, Outputs};
 use super::record::{Decision, Money, Outcome, Record, RefundOutcome};
+use super::rejection::{Ground, Rejection};
 use protocol::code::{OrderState, Reason, RefundState};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo};
 use protocol::money::{Amount, Currency};
 
 const NOTHING_CAPTURED: &str = "this is an authorisation that was never captured, so no money has \
     moved: have the provider release the amount, and decide --not-moved";
-const REVERSAL_IN_FLIGHT: &str = "a reversal was just sent and may undo the charge: look at the \
-    payment again in two minutes";
 
 impl Attempt {
     /// Whether the channel reported a charge, of any amount, that has not been undone.
@@ -43,14 +42,14 @@ impl Engine {
     pub(super) fn find_undecided(
         &self,
         (mch_id, out_trade_no, out_refund_no): (&MchId, &OutTradeNo, Option<&OutRefundNo>),
-    ) -> Result<Subject, String> {
-        let merchant = self.merchants.find(mch_id).ok_or("no such merchant")?;
+    ) -> Result<Subject, Rejection> {
+        let merchant = self.merchants.find(mch_id).ok_or(Ground::NoMerchant)?;
         let digest = protocol::channel::order_digest(mch_id, out_trade_no);
         let sequence = self
             .orders
             .find(&digest, merchant, out_trade_no)
             .filter(|&sequence| self.orders.payment(sequence).is_some())
-            .ok_or("no such payment")?;
+            .ok_or(Ground::NoPayment)?;
         let order = &self.orders[sequence];
         let wanted = |refund: &FollowUp| match out_refund_no {
             Some(no) => refund.out_refund_no == *no,
@@ -70,7 +69,8 @@ impl Engine {
             && !order.live.ending;
         let subject = decidable.then_some(Subject::Attempt(sequence));
         subject.ok_or_else(|| {
-            format!("it is {}, and nothing of it waits for an operator", order.state.name())
+            Ground::NothingToDecide
+                .because(format!("no decision is needed: the payment is {}", order.state.name()))
         })
     }
 
@@ -112,17 +112,17 @@ impl Engine {
         subject: Subject,
         word: Word,
         out: &mut Outputs,
-    ) -> Result<Option<Money>, String> {
+    ) -> Result<Option<Money>, Rejection> {
         let weighed = match subject {
             Subject::Attempt(sequence)
                 if word != Word::NotMoved && self.is_uncaptured(sequence) =>
             {
-                Err(NOTHING_CAPTURED.into())
+                Err(Ground::NotCaptured.because(NOTHING_CAPTURED))
             }
             Subject::Attempt(sequence)
                 if word != Word::NotMoved && self.reversal_may_land(sequence) =>
             {
-                Err(REVERSAL_IN_FLIGHT.into())
+                Err(Ground::ReversalInFlight.into())
             }
             Subject::Attempt(sequence) => {
                 let order = &self.orders[sequence];
@@ -131,7 +131,7 @@ impl Engine {
             }
             Subject::Refund(place) => match self.orders.refunds.get(place) {
                 Some(refund) => weigh_refund(refund, word, self.is_on_hold(refund)),
-                None => Err("no such refund".into()),
+                None => Err(Ground::NothingToDecide.into()),
             },
         };
         if weighed.is_err() && word == Word::NotMoved {
@@ -176,8 +176,8 @@ impl Engine {
                 "the payment becomes {unpaid} without a void: have the provider release the amount"
             ),
             (Word::NotMoved, _) => format!("the payment becomes {unpaid}"),
-            (_, true) => format!("{moved} go back, then the payment becomes CLOSED"),
-            (_, false) => format!("the payment becomes PAID over {moved} (asked: {asked})"),
+            (_, true) => format!("{moved} is refunded, then the payment becomes CLOSED"),
+            (_, false) => format!("the payment becomes PAID for {moved} (requested: {asked})"),
         }
     }
 
@@ -397,7 +397,7 @@ fn refund_outlook(follow_up: Option<&FollowUp>, word: Word) -> String {
         (FollowUpKind::Capture, Word::NotMoved) => {
             "the authorisation is voided, then the payment becomes FAILED".into()
         }
-        (FollowUpKind::Capture, _) => "the payment becomes PAID over the captured amount".into(),
+        (FollowUpKind::Capture, _) => "the payment becomes PAID for the captured amount".into(),
         (kind, Word::NotMoved) => format!("the {} becomes FAILED", kind.word()),
         (kind, _) => format!("the {} becomes SUCCESS", kind.word()),
     }
@@ -409,22 +409,24 @@ fn weigh_charge(
     (asked, currency): (i64, Currency),
     word: Word,
     level: Level,
-) -> Result<Money, String> {
+) -> Result<Money, Rejection> {
     let said = attempt.charged;
     let (amount, give_back) = match word {
         Word::NotMoved if attempt.stands() => {
             let took = match said {
                 0 => "money".to_owned(),
-                said => format!("{} (asked: {})", currency.display(said), currency.display(asked)),
+                said => {
+                    format!("{} (requested: {})", currency.display(said), currency.display(asked))
+                }
             };
             let instead = match level.keeps_what_moved() {
-                true => "--give-back returns it to the payer, --moved lets it count",
-                false => "have the charge undone there, or let it count with --moved",
+                true => "use --give-back to refund it, or --moved to keep it",
+                false => "have the provider reverse it, or use --moved to keep it",
             };
-            return Err(format!(
-                "the channel says that it took {took}, and nothing undid that: {instead}. \
-                 It is being asked again: look at the payment in a moment"
-            ));
+            return Err(Ground::ChargeReported.because(format!(
+                "the provider reports that it took {took}, and has not reversed that: \
+                 {instead}. It is being queried again, so check the payment in a moment"
+            )));
         }
         Word::NotMoved => return Ok(Money { said, moved: 0, give_back: false }),
         Word::Moved(amount) => (amount, false),
@@ -440,55 +442,57 @@ fn weigh_charge(
         (Some(amount), _) => amount.minor(),
         // The channel named another currency or charge, or the log did not keep the amount.
         (None, 0) if attempt.class == Class::Integrity => {
-            return Err(format!(
-                "the channel took money, and the log does not know how much {currency}: find it \
-                 out there and name it with --amount, in minor units. If it took another \
-                 currency, have the charge undone there: a payment has one currency"
-            ));
+            return Err(Ground::AmountRequired.because(format!(
+                "the provider charged an unknown amount of {currency}: look it up there, and \
+                 specify it with --amount, in minor units. If it charged another currency, have \
+                 the provider reverse the charge"
+            )));
         }
         (None, 0) => asked,
         // No refund could carry it.
         (None, said) if Amount::new(said).is_none() => {
-            return Err(format!(
-                "the channel says that it took {}, which no payment can have: find out there how \
-                 much it took and name it with --amount, in minor units",
+            return Err(Ground::AmountRequired.because(format!(
+                "the provider reports an impossible amount of {}: look up the real amount \
+                 there, and specify it with --amount, in minor units",
                 currency.display(said)
-            ));
+            )));
         }
         (None, said) => said,
     };
     Ok(Money { said, moved, give_back })
 }
 
-fn weigh_refund(refund: &FollowUp, word: Word, is_held: bool) -> Result<Money, String> {
+fn weigh_refund(refund: &FollowUp, word: Word, is_held: bool) -> Result<Money, Rejection> {
     let (said, give_back, noun) = (0, false, refund.kind.word());
     match (word, refund.last_word()) {
         (Word::Moved(None), _) => Ok(Money { said, moved: refund.amount, give_back }),
         (Word::Moved(Some(_)) | Word::GiveBack(_), _) if !refund.kind.is_refund() => {
-            Err(format!("a {noun} takes only --moved or --not-moved, without an amount"))
+            Err(Ground::Invalid
+                .because(format!("a {noun} takes only --moved or --not-moved, without an amount")))
         }
         (Word::NotMoved, Class::Pending | Class::Integrity) if !refund.kind.is_refund() => {
-            Err(format!("the provider reports this {noun} as pending or done; it is queried again"))
+            Err(Ground::RefundReported.because(format!(
+                "the provider reports this {noun} as pending or done; it is queried again"
+            )))
         }
-        (Word::Moved(Some(_)) | Word::GiveBack(_), _) => Err(
-            "--amount and --give-back are about a payment's charge, and this is about a refund: \
-             say --moved when its money went back, --not-moved when it did not"
-                .into(),
-        ),
-        (Word::NotMoved, _) if is_held => Err(format!(
-            "a {noun} that has not moved needs no decision: it goes on when its channel is \
-             released"
+        (Word::Moved(Some(_)) | Word::GiveBack(_), _) => Err(Ground::Invalid.because(
+            "--amount and --give-back do not apply to a refund: use --moved if it \
+                 succeeded, or --not-moved if it failed",
         )),
+        (Word::NotMoved, _) if is_held => Err(Ground::NothingToDecide.because(format!(
+            "a {noun} that has not moved needs no decision: it continues when its channel \
+                 is released"
+        ))),
         (Word::NotMoved, last @ (Class::Pending | Class::Integrity)) => {
             let last = match last {
-                Class::Pending => "works on this refund",
-                _ => "has given money back for this refund",
+                Class::Pending => "is processing this refund",
+                _ => "has paid out money for this refund",
             };
-            Err(format!(
-                "the channel says that it {last}: asked for again it would be given twice. Say \
-                 --moved when the money went back, or have the channel decline it. It is being \
-                 asked again: look at the refund in a moment"
-            ))
+            Err(Ground::RefundReported.because(format!(
+                "the provider reports that it {last}, so a new refund could pay twice. Use \
+                 --moved once it has succeeded, or have the provider decline it. It is being \
+                 queried again, so check the refund in a moment"
+            )))
         }
         (Word::NotMoved, _) => Ok(Money { said, moved: 0, give_back }),
     }

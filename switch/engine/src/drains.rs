@@ -13,6 +13,7 @@ use super::Engine;
 use super::input::Now;
 use super::output::Outputs;
 use super::record::{Body, ChannelDrain, Record, put_text, put_u16, put_u64};
+use super::rejection::{Ground, Rejection};
 use protocol::id::ShortText;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -139,14 +140,15 @@ impl Engine {
         wish: &ChannelDrain,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), String> {
+    ) -> Result<(), Rejection> {
         if !self.drains.by(RESTORE).any(|channel| channel == wish.channel) {
             return Ok(());
         }
         if !wish.drained {
-            return Err("after a restore, use `payswitch admin channel release`: with only some \
-                        channels, a retried payment could be charged twice"
-                .into());
+            return Err(Ground::ReleaseTogether.because(
+                "after a restore, use `payswitch admin channel release`: with only some \
+                 channels, a retried payment could be charged twice",
+            ));
         }
         self.propose_drain(ChannelDrain { drained: false, ..*wish }, now, out);
         Ok(())
@@ -172,12 +174,14 @@ impl Engine {
 
     /// Validates a command. One that changes nothing is recorded too: its opposite may be proposed
     /// and not yet applied.
-    pub(super) fn judge_channel_drain(&self, wish: &ChannelDrain) -> Result<(), String> {
+    pub(super) fn judge_channel_drain(&self, wish: &ChannelDrain) -> Result<(), Rejection> {
         self.level.require(6)?;
         // A channel that has left the configuration can still be undrained.
         match self.is_configured(wish.channel) || self.drain_of(wish.channel).is_some() {
             true => Ok(()),
-            false => Err(format!("there is no channel {}", wish.channel)),
+            false => {
+                Err(Ground::NoChannel.because(format!("there is no channel {}", wish.channel)))
+            }
         }
     }
 

@@ -12,6 +12,7 @@ use super::order::{FollowUpKind, REVERSAL_ORDINAL};
 use super::output::{AlarmKind, Outputs};
 use super::postponed::Postponed;
 use super::record::{Confirmation, RefundedBy};
+use super::rejection::{Ground, Rejection};
 use super::settings::{Change, Edit, Kind};
 use super::text::Note;
 use protocol::channel::order_digest;
@@ -139,17 +140,17 @@ impl Engine {
         (operator, ticket): (ShortText, u64),
         now: Now,
         out: &mut Outputs,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, Rejection> {
         let Returned { mch_id, out_trade_no, refund, confirmation } = request;
-        let merchant = self.merchants.find(mch_id).ok_or("no such merchant")?;
+        let merchant = self.merchants.find(mch_id).ok_or(Ground::NoMerchant)?;
         let found = self.orders.find(&order_digest(mch_id, out_trade_no), merchant, out_trade_no);
         let found = found.filter(|it| !self.orders[*it].is_marker());
-        let plan = self.plan_external(found.ok_or("no such payment")?, *refund)?;
+        let plan = self.plan_external(found.ok_or(Ground::NoPayment)?, *refund)?;
         let Some((second, notes)) = confirmation else {
             return Ok(Some(self.describe_external(&plan) + &self.overlap_warning(&plan)));
         };
         if second.is_empty() || *second == operator {
-            return Err("a second operator must confirm it".into());
+            return Err(Ground::SecondOperator.into());
         }
         let notes = notes.each_ref().map(Note::as_str);
         let by = RefundedBy {
@@ -169,11 +170,13 @@ impl Engine {
         &self,
         sequence: u64,
         refund: ExternalRefund,
-    ) -> Result<Plan, String> {
+    ) -> Result<Plan, Rejection> {
         self.level.require(9)?;
         let order = &self.orders[sequence];
         if order.state != OrderState::Paid {
-            return Err(format!("the payment is {}, not PAID", order.state.name()));
+            return Err(
+                Ground::NotPaid.because(format!("the payment is {}, not PAID", order.state.name()))
+            );
         }
         let (origin, id, increase) = match refund {
             ExternalRefund::Provider(total) => {
@@ -183,22 +186,19 @@ impl Engine {
                 self.increase(sequence, RefundOrigin::Chargeback, total)?
             }
             ExternalRefund::Lost(..) if !self.ids.have_moved() => {
-                return Err("the log was never restored, so it has lost no refund".into());
+                return Err(Ground::NotRestored.into());
             }
             ExternalRefund::Lost(id, amount) => (RefundOrigin::Lost, id, amount.minor()),
         };
         let kind = FollowUpKind::External(origin);
         let left = order.counted() - order.refunded - order.reserved - order.live.reserving;
         let obstacles = [
-            (self.is_settling(sequence), "the payment is being updated; retry"),
-            (self.collides(sequence, kind, &id), "the payment already has a refund with this ID"),
-            (left <= 0, "the payment is already refunded in full"),
+            (self.is_settling(sequence), Ground::Busy),
+            (self.collides(sequence, kind, &id), Ground::RefundExists),
+            (left <= 0, Ground::FullyRefunded),
             // A capped amount would make the merchant's retry a conflict.
-            (
-                origin == RefundOrigin::Lost && increase > left,
-                "the refunds would exceed the amount paid",
-            ),
-            (order.refund_count + 1 >= REVERSAL_ORDINAL, "the payment has too many refunds"),
+            (origin == RefundOrigin::Lost && increase > left, Ground::ExceedsPaid),
+            (order.refund_count + 1 >= REVERSAL_ORDINAL, Ground::TooMany),
         ];
         if let Some((_, why)) = obstacles.into_iter().find(|(applies, _)| *applies) {
             return Err(why.into());
@@ -213,17 +213,19 @@ impl Engine {
         sequence: u64,
         origin: RefundOrigin,
         total: Amount,
-    ) -> Result<(RefundOrigin, OutRefundNo, i64), String> {
+    ) -> Result<(RefundOrigin, OutRefundNo, i64), Rejection> {
         let (order, recorded) = (&self.orders[sequence], self.external_total(sequence, origin));
         let money = |minor| order.currency.display(minor);
         if total.minor() <= recorded {
-            return Err(format!("a total of {} is already recorded", money(recorded)));
+            return Err(Ground::AlreadyRecorded
+                .because(format!("a total of {} is already recorded", money(recorded))));
         }
         if total.minor() > order.counted() {
-            return Err(format!("the total exceeds the {} paid", money(order.counted())));
+            return Err(Ground::ExceedsPaid
+                .because(format!("the total exceeds the {} paid", money(order.counted()))));
         }
         if self.has_open_refund(sequence) {
-            return Err("the payment has an open refund; retry when that is final".into());
+            return Err(Ground::OpenRefund.into());
         }
         let id = format!("external-{}-{}", self.transaction_id(sequence), order.refund_count + 1);
         let id = OutRefundNo::parse(id.as_bytes()).expect("at most 31 letters, digits and hyphens");
@@ -264,11 +266,11 @@ impl Engine {
         by: Option<RefundedBy<'_>>,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), Ground> {
         let attempt = self.orders[plan.sequence].attempt.ordinal;
         let what = (plan.sequence, plan.kind, attempt, plan.amount);
         let place = self.propose_refund_by((by, ""), what, Some((plan.id, "")), false, now, out);
-        let place = place.map_err(|_| "internal error; see the site's log")?;
+        let place = place.map_err(|_| Ground::Internal)?;
         if let Some(refund) = self.orders.refunds.get_mut(place) {
             // Later follow-ups must wait: their record's copy of the payment would erase this one.
             refund.ending = true;
@@ -295,7 +297,7 @@ impl Engine {
     }
 
     /// Below level 9 nobody can opt in, and merchants are created without the option.
-    pub(super) fn gate_external_events(&self, edit: &mut Edit) -> Result<(), String> {
+    pub(super) fn gate_external_events(&self, edit: &mut Edit) -> Result<(), Rejection> {
         let is_option = |it: &Change| {
             (it.setting().kind, it.setting().name) == (Kind::Policy, EXTERNAL_REFUND_EVENTS)
         };

@@ -292,6 +292,9 @@ pub enum AdminCommand {
     CreateLink(Box<super::StaffLink>),
     /// Refund a payment for its merchant. The response comes when the refund is durable.
     Refund(Box<super::StaffRefund>),
+    /// Close, capture or finish a payment, or resend its event. The response comes when that is
+    /// durable.
+    Act(Box<super::StaffAction>),
     /// Record money that went back outside payswitch, or only describe the effect.
     Returned(Box<super::Returned>),
     /// Rename a channel's service. Kept by shard 0, valid for all.

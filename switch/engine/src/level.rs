@@ -11,6 +11,7 @@
 //!
 //! Rules of the leader alone (refusals, when a channel is asked) need no level.
 
+use super::rejection::{Ground, Rejection};
 use super::text::Note;
 
 /// A format level. It never falls.
@@ -47,16 +48,16 @@ impl Level {
     ///
     /// # Errors
     /// A message for the operator with the reason and the remedy.
-    pub fn require(self, needed: u16) -> Result<(), String> {
+    pub fn require(self, needed: u16) -> Result<(), Rejection> {
         if self.0 >= needed {
             return Ok(());
         }
-        Err(format!(
-            "this needs format level {needed}, the shard is at level {}: once every site runs a \
-             version that knows it, `payswitch admin level raise` \
+        Err(Ground::Level.because(format!(
+            "this needs format level {needed}, but the shard is at level {}: upgrade every \
+             site, then run `payswitch admin level raise` \
              (docs/operate/upgrade.md#format-levels)",
             self.0
-        ))
+        )))
     }
 
     /// An attempt or refund that is MANUAL for lack of an answer reopens when the channel answers
@@ -160,14 +161,21 @@ impl Level {
     }
 
     /// Checks that this level can record an operator's note.
-    pub(super) fn judge_note(self, note: &Note) -> Result<(), String> {
+    pub(super) fn judge_note(self, note: &Note) -> Result<(), Rejection> {
         let needed = if note.as_bytes().is_ascii() { 1 } else { 6 };
-        self.require(needed).map_err(|remedy| format!("the note is not ASCII: {remedy}"))
+        self.require(needed)
+            .map_err(|remedy| Ground::Level.because(format!("the note is not ASCII: {remedy}")))
     }
 
     /// Checks that a refund's record can name the member of staff who requested it.
-    pub(super) fn check_staff_refunds(self) -> Result<(), String> {
+    pub(super) fn check_staff_refunds(self) -> Result<(), Rejection> {
         self.require(8)
+    }
+
+    /// Checks that records can name the staff who close, capture or finish a payment, and can
+    /// resend a delivered event.
+    pub(super) fn check_staff_actions(self) -> Result<(), Rejection> {
+        self.require(9)
     }
 
     /// Numbers keep their meaning when a part of the log is lost: refunds' numbers follow from the
@@ -230,7 +238,7 @@ impl Level {
     ///
     /// # Errors
     /// How to raise the level.
-    pub fn check_key_rotation(self) -> Result<(), String> {
+    pub fn check_key_rotation(self) -> Result<(), Rejection> {
         self.require(9)
     }
 
@@ -284,7 +292,7 @@ mod tests {
     #[test]
     fn a_command_that_needs_a_later_level_is_told_what_helps() {
         assert_eq!(Level::NEWEST.require(2), Ok(()));
-        let refused = Level::FIRST.require(2).unwrap_err();
+        let refused = Level::FIRST.require(2).unwrap_err().message;
         assert!(refused.contains("needs format level 2"), "{refused}");
         assert!(refused.contains("admin level raise"), "{refused}");
     }

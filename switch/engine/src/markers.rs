@@ -16,6 +16,8 @@ use super::output::{Fields, NotDone, Outputs, Reply};
 use super::payer::{PayerDetails, encode_fields};
 use super::postponed::Postponed;
 use super::record::Begin;
+use super::rejection::Ground;
+use super::staff_action::PendingAction;
 use super::window::named;
 use protocol::channel::order_digest;
 use protocol::code::{Code, Method, OrderState, Reason, Scene};
@@ -79,7 +81,7 @@ impl Begin<'_> {
         self.flags.has(PayFlags::MARKER)
     }
 
-    /// The member of staff who has created this link. The name takes the place of the device ID.
+    /// The member of staff who created or closed this link. The name replaces the device ID.
     pub fn link_operator(&self) -> Option<&str> {
         self.is_marker().then_some(())?;
         Some(details(self.content)?.device_id).filter(|name| !name.is_empty())
@@ -221,17 +223,59 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<(), Refused> {
         let OrderRef::OutTradeNo(id) = close.order else { return Err(Code::OrderNotFound.into()) };
+        let owner = (merchant, &close.origin);
+        let sequence = self.propose_link_end(owner, (id, ShortText::EMPTY), now, out)?;
+        self.report_marker(sequence, Requester::Other(close.origin.waiter), out);
+        Ok(())
+    }
+
+    /// Staff's requests cause no probes, so they must not close a link that may have lost tries.
+    pub(super) fn check_closable_link(&self, found: Option<u64>) -> Result<(), Ground> {
+        match found.map(|it| &self.orders[it]).filter(|it| it.is_link()) {
+            None => Err(Ground::NoLink),
+            Some(link) if link.created_ms < self.restored_ms() => Err(Ground::LinkRestored),
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// As [`Self::close_link`]. `found` is whatever has the try's order ID.
+    pub(super) fn staff_close_link(
+        &mut self,
+        (merchant, found): (u32, Option<u64>),
+        &PendingAction { request, operator, ticket, .. }: &PendingAction,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<(), NotDone> {
+        let sequence = match found.map(|it| (it, &self.orders[it])) {
+            Some((sequence, it)) if it.is_marker() && !it.is_link() => sequence,
+            Some((_, it)) if it.flags.has(PayFlags::CHECKOUT) => {
+                return Err(Ground::TryExists.into());
+            }
+            Some(_) => return Err(Ground::IdInUse.into()),
+            None => {
+                let owner = (merchant, &Origin::of_staff(request.mch_id));
+                self.propose_link_end(owner, (request.out_trade_no, operator), now, out)?
+            }
+        };
+        self.report_marker(sequence, Requester::Staff(ticket), out);
+        Ok(())
+    }
+
+    fn propose_link_end(
+        &mut self,
+        owner: (u32, &Origin),
+        (id, operator): (OutTradeNo, ShortText),
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<u64, Refused> {
         // A lost try that is paid later could not be adopted under a marker.
         if self.window.since_ms().is_some_and(|it| now.wall_us / 1000 < it + LOST_TRY_MS) {
             return Err(Refused(Code::ChannelUnavailable, 10_000));
         }
         self.check_room_for_marker()?;
         let money = Amount::new(1).zip(Currency::new(*b"XXX")).ok_or(Code::Internal)?;
-        let (tags, operator) = (Tags::default(), ShortText::EMPTY);
-        let marker = NewMarker { id, money, expire_ms: 0, tags, operator };
-        let sequence = self.propose_marker((merchant, &close.origin), &marker, now, out);
-        self.report_marker(sequence, Requester::Other(close.origin.waiter), out);
-        Ok(())
+        let marker = NewMarker { id, money, expire_ms: 0, tags: Tags::default(), operator };
+        Ok(self.propose_marker(owner, &marker, now, out))
     }
 
     fn check_room_for_marker(&self) -> Result<(), Code> {

@@ -10,6 +10,7 @@
 //! | `offer` | delivery: choice of subscriber, and retries |
 //! | `given_up` | the list of events that were given up; operators send them again |
 //! | `receivers` | the gateways that may receive an event |
+//! | `resend` | rebuilding a delivered event |
 //! | `shares`, `row` | each merchant's events by age; the merchant with the most |
 //! | `subscribers` | subscriptions by gateway |
 //! | `view` | a payment's events, for operators |
@@ -18,6 +19,7 @@
 mod given_up;
 mod offer;
 mod receivers;
+mod resend;
 mod row;
 mod shares;
 mod subscribers;
@@ -345,12 +347,24 @@ impl Engine {
             return;
         }
         order.events += 1;
+        let (number, refunded) = (order.events, order.refunded);
+        self.add_event((sequence, number), refund, refunded, at_ms);
+    }
+
+    #[inline]
+    fn add_event(
+        &mut self,
+        (sequence, number): (u64, u32),
+        refund: Option<u32>,
+        refunded: i64,
+        at_ms: u64,
+    ) {
         let about = refund.and_then(|place| self.orders.refunds.get(place));
         let order = &self.orders[sequence];
         let reason = about.map_or(order.reason, |refund| refund.reason);
         let refund_state = about.map_or(RefundState::None, |refund| refund.state);
         let event = UndeliveredEvent::new(
-            (sequence, order.events),
+            (sequence, number),
             order.merchant,
             (order.state, reason),
             refund,
@@ -359,7 +373,7 @@ impl Engine {
         );
         let place = self.outbox.add(UndeliveredEvent {
             alias: self.ids.take_alias(),
-            refunded: self.level.keeps_context().then_some(order.refunded),
+            refunded: self.level.keeps_context().then_some(refunded),
             is_checkout: order.flags.has(PayFlags::CHECKOUT),
             ..event
         });

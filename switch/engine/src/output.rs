@@ -96,11 +96,11 @@ pub type Done = Result<String, NotDone>;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotDone {
     /// Another site leads. The command may still have taken effect, and can be repeated.
-    #[error("leadership moved: ask the new leader")]
+    #[error("the leader has changed; retry at the new leader")]
     Moved,
     /// The command was refused for this reason.
     #[error("{0}")]
-    Refused(String),
+    Refused(super::Rejection),
 }
 
 /// A stage of a payment that ends with a durable record.

@@ -11,6 +11,7 @@ use super::input::{CaptureInput, Now, OrderInput, RefundInput, ShareInput};
 use super::markers::Requester;
 use super::mutation::Mutation;
 use super::output::{AlarmKind, NotDone, Outputs, Reply};
+use super::staff_action::PendingAction;
 use super::staff_refund::Pending;
 use super::waiter::Wait;
 use protocol::code::Code;
@@ -21,6 +22,7 @@ pub(super) enum Postponed {
     Refund(RefundInput),
     Share(ShareInput),
     StaffRefund(Pending),
+    StaffAction(PendingAction),
     /// A request about a marker that is only proposed.
     Marker(u64, Requester),
     /// A reverse of a paid payment.
@@ -65,6 +67,7 @@ impl Engine {
                 Postponed::Capture(capture) => self.capture(&capture, now, out),
                 Postponed::Refund(refund) => self.refund(&refund, now, out),
                 Postponed::StaffRefund(request) => self.staff_refund(request, now, out),
+                Postponed::StaffAction(request) => self.staff_action(request, now, out),
                 Postponed::Marker(sequence, to) => self.report_marker(sequence, to, out),
                 Postponed::Share(share) => self.share(&share, now, out),
                 Postponed::Reverse(reverse) => self.reverse(&reverse, now, out),
@@ -99,8 +102,9 @@ impl Engine {
                     requester.redirect(out);
                     continue;
                 }
-                Postponed::StaffRefund(request) => {
-                    out.admin.push((request.ticket, Err(NotDone::Moved)));
+                Postponed::StaffRefund(Pending { ticket, .. })
+                | Postponed::StaffAction(PendingAction { ticket, .. }) => {
+                    out.admin.push((ticket, Err(NotDone::Moved)));
                     continue;
                 }
                 Postponed::Orphan((sequence, ordinal)) => {

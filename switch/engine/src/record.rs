@@ -18,6 +18,7 @@ mod dump;
 mod evidence;
 mod read;
 mod settings;
+mod staff;
 mod write;
 
 pub use evidence::{read_evidence, write_evidence};
@@ -26,6 +27,7 @@ pub(super) use read::{
 };
 pub use read::{Records, is_members};
 pub use settings::{EDIT_ITEMS_MAX, SettingsPut};
+pub use staff::{PastEvent, StaffRecord};
 pub use write::{append, split_off};
 pub(super) use write::{
     put_text, put_u16, put_u64, write_channel_name, write_limits, write_merchant, write_own_limits,
@@ -529,6 +531,8 @@ pub enum Record<'a> {
         /// The operator who asked for it; empty in all but the last record of a command.
         operator: ShortText,
     },
+    /// a.
+    Staff(StaffRecord<'a>),
     /// M.
     Decision(Box<Decision>),
     /// Merchant record.
@@ -595,6 +599,7 @@ mod kind {
     pub(super) const DOUBT: u8 = b'U';
     pub(super) const DELIVERED: u8 = b'N';
     pub(super) const SENT_AGAIN: u8 = b'R';
+    pub(super) const STAFF: u8 = b'a';
     pub(super) const DECISION: u8 = b'M';
     pub(super) const MERCHANT_PUT: u8 = b'P';
     pub(super) const LIMITS_PUT: u8 = b'L';
@@ -663,6 +668,8 @@ impl Record<'_> {
             Self::Doubt { .. } => "doubt",
             Self::Delivered { .. } => "delivered",
             Self::SentAgain { .. } => "sent_again",
+            Self::Staff(r) if r.event.is_some() => "staff_resend",
+            Self::Staff(_) => "staff_close",
             Self::Decision(_) => "decided",
             Self::MerchantPut(_) => "merchant",
             Self::LimitsPut(_) => "limits",
@@ -694,6 +701,7 @@ impl Record<'_> {
             Self::CancelStart(r) => Some(r.sequence),
             Self::RefundStart(r) => Some(r.sequence),
             Self::RefundOutcome(r) => Some(r.sequence),
+            Self::Staff(r) => Some(r.sequence),
             Self::Decision(r) => Some(r.sequence),
             Self::Doubt { sequence, .. } => Some(*sequence),
             Self::Delivered { event_id, .. } | Self::SentAgain { event_id, .. } => {

@@ -5,6 +5,7 @@
 use super::Engine;
 use super::merchant::Merchant;
 use super::merchants::daily::until_tomorrow_ms;
+use super::settings::{Owner, Settings};
 use super::view::OrderView;
 use protocol::channel::is_part_of_card_ref;
 use protocol::code::Method;
@@ -133,6 +134,22 @@ impl Engine {
                     || entry.accounts.iter().any(|(_, account)| fits(account)))
         });
         found.map(|entry| entry.merchant.mch_id).collect()
+    }
+
+    /// Up to `limit` merchants that have this account as their own.
+    pub fn account_holders(&self, kind: &ShortText, account: &str, limit: usize) -> Vec<MchId> {
+        let entries = self.merchants.may_hold(account);
+        let found = entries.filter(|it| it.accounts.of(kind).is_some_and(|own| &**own == account));
+        found.take(limit).map(|entry| entry.merchant.mch_id).collect()
+    }
+
+    /// The settings that may have a proposed account: the shard's, and those of some merchants.
+    pub fn settings_with_proposals(&self) -> Vec<(Owner, Settings)> {
+        let merchants = self.merchants.with_proposals.iter().map(|place| {
+            let merchant = &self.merchants.at(*place).merchant;
+            (Owner::Merchant(merchant.mch_id), merchant.settings.clone())
+        });
+        merchants.chain([(Owner::Shard(self.shard()), self.settings.clone())]).collect()
     }
 
     /// A merchant as committed, with its use of its limits at this time, Unix microseconds.

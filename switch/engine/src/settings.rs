@@ -8,7 +8,7 @@ mod edit;
 mod h5;
 pub mod stores;
 
-pub use edit::{CONFLICT, Edit, MERCHANT_EXISTS, RewrappedKeys};
+pub use edit::{Edit, RewrappedKeys};
 
 use crate::record::{Body, put_text, put_u16};
 use protocol::id::MchId;
@@ -71,6 +71,8 @@ pub enum Kind {
     ReceiverRequest = 8,
     /// A store with a shopkeeper's page. From level 9.
     Store = 9,
+    /// A receiving account that waits for a second operator. From level 9.
+    AccountProposal = 14,
 }
 
 impl Kind {
@@ -88,6 +90,7 @@ impl Kind {
             7 => Self::Policy,
             8 => Self::ReceiverRequest,
             9 => Self::Store,
+            14 => Self::AccountProposal,
             _ => return None,
         })
     }
@@ -104,6 +107,7 @@ impl Kind {
             Self::Policy => "policy",
             Self::ReceiverRequest => "receiver_request",
             Self::Store => "store",
+            Self::AccountProposal => "account_proposal",
         }
     }
 }

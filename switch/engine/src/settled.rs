@@ -16,7 +16,7 @@ use super::input::Now;
 use super::level::Level;
 use super::mutation::Mutation;
 use super::order::{Class, Order};
-use super::record::{Body, Record, RefundStart, put_u16, put_u64};
+use super::record::{Body, Record, put_u16, put_u64};
 use super::store::slab::NIL;
 use protocol::id::{MchId, OutTradeNo};
 use protocol::message::OrderRef;
@@ -379,23 +379,22 @@ impl Engine {
         is_about_one.is_some_and(|sequence| self.orders.has_left(sequence))
     }
 
-    /// Prepares a refund: loads the payment into memory and marks its stored row as stale.
+    /// Prepares a refund or resent event: loads the payment and marks its stored row as stale.
     /// `Some(false)`: the record changes nothing on any replica. `None`: the record's copy of the
     /// payment cannot be read.
-    pub(super) fn make_ready(&mut self, start: &RefundStart<'_>) -> Option<bool> {
-        let sequence = start.sequence;
+    pub(super) fn make_ready(&mut self, sequence: u64, state: &[u8]) -> Option<bool> {
         let (has_left, begun) = (self.orders.has_left(sequence), sequence < self.orders.committed);
         if !self.level.forgets() || !begun {
             return Some(true);
         }
         let is_settled = has_left || self.is_settled(sequence);
-        if is_settled && start.state.is_empty() {
+        if is_settled && state.is_empty() {
             return Some(false);
         }
         if has_left {
-            self.take_back(sequence, start.state).then_some(())?;
+            self.take_back(sequence, state).then_some(())?;
         } else if is_settled {
-            self.replace(sequence, start.state).then_some(())?;
+            self.replace(sequence, state).then_some(())?;
         }
         if !self.mutated(Mutation::LeavesUnstored) {
             self.stored.changes(sequence);

@@ -13,6 +13,7 @@ use super::mutation::Mutation;
 use super::order::{FollowUp, FollowUpKind, PayFlags, REVERSAL_ORDINAL};
 use super::output::Outputs;
 use super::postponed::Postponed;
+use super::record::RefundedBy;
 use super::waiter::Owner;
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::id::OutRefundNo;
@@ -71,8 +72,22 @@ impl Engine {
             return Ok(());
         }
         checked?;
+        let place = self.start_share(sequence, input, None, now, out)?;
+        self.attach(Owner::Refund(place), origin.waiter, origin.wait_us, false, now);
+        Ok(())
+    }
+
+    /// Proposes a share or finish that has passed [`Self::check_sharing`].
+    pub(super) fn start_share(
+        &mut self,
+        sequence: u64,
+        input: &ShareInput,
+        by: Option<RefundedBy<'_>>,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<u32, Refused> {
         self.judge_channel(sequence, now)?;
-        self.take_refund_rate(merchant, now)?;
+        self.take_refund_rate(self.orders[sequence].merchant, now)?;
         let order = &self.orders[sequence];
         // Record F needs an amount. Only the provider knows how much a finish unfreezes.
         let payout = input.payout.as_ref().map(|(amount, _, to)| (amount.minor(), &**to));
@@ -80,12 +95,10 @@ impl Engine {
         let what = (sequence, input.kind(), order.attempt.ordinal, minor);
         let description = text::decode(input.description.as_bytes());
         let named = Some((input.out_share_no, &*description));
-        let place = self.propose_refund_by((None, receiver), what, named, true, now, out)?;
-        self.attach(Owner::Refund(place), origin.waiter, origin.wait_us, false, now);
-        Ok(())
+        self.propose_refund_by((by, receiver), what, named, true, now, out)
     }
 
-    fn check_sharing(&self, sequence: u64, input: &ShareInput) -> Result<(), Code> {
+    pub(super) fn check_sharing(&self, sequence: u64, input: &ShareInput) -> Result<(), Code> {
         let (order, kind) = (&self.orders[sequence], input.kind());
         let all = |kind| self.follow_ups(sequence, kind);
         let shares = all(FollowUpKind::Share).filter(|it| it.state != RefundState::Failed).count();

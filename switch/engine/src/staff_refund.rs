@@ -3,11 +3,12 @@
 
 use super::Engine;
 use super::admit::Refused;
-use super::input::{Now, Origin, RefundInput, Waiter};
+use super::input::{Now, Origin, RefundInput};
 use super::order::{FollowUp, FollowUpKind};
 use super::output::{NotDone, Outputs};
 use super::postponed::Postponed;
 use super::record::RefundedBy;
+use super::rejection::Ground;
 use super::text::WireReason;
 use protocol::channel::order_digest;
 use protocol::code::{Code, Method, RefundState};
@@ -15,9 +16,6 @@ use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
 use protocol::message::OrderRef;
 use protocol::money::{Amount, Currency};
 use protocol::text;
-
-/// Begins the rejection of a refund whose sender has not seen the payment's other refunds.
-pub const REFUNDS_CHANGED: &str = "the payment's refunds differ from what you saw";
 
 /// A refund that a member of staff requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,9 +50,9 @@ pub(super) struct Pending {
 
 impl StaffRefund {
     fn input(&self) -> RefundInput {
-        let (waiter, mch_id) = (Waiter::default(), self.mch_id);
+        let mch_id = self.mch_id;
         RefundInput {
-            origin: Origin { waiter, mch_id, gateway: 0, wait_us: 0, term: 0, checkout: None },
+            origin: Origin::of_staff(mch_id),
             order: OrderRef::OutTradeNo(self.out_trade_no),
             digest: order_digest(&mch_id, &self.out_trade_no),
             out_refund_no: self.out_refund_no,
@@ -116,13 +114,15 @@ impl Engine {
     }
 
     fn check_staff_refund(&self, sequence: u64, refund: &StaffRefund) -> Result<(), NotDone> {
-        self.check_lost_refunds(sequence, &refund.out_refund_no).map_err(NotDone::Refused)?;
+        self.check_lost_refunds(sequence, &refund.out_refund_no)?;
         let order = &self.orders[sequence];
         let taken = order.refunded + order.reserved;
         if taken != refund.seen {
             let taken = order.currency.display(taken);
-            let why = format!("{REFUNDS_CHANGED}: {taken} is already refunded or being refunded");
-            return Err(NotDone::Refused(why));
+            let changed = Ground::RefundsChanged;
+            let why =
+                format!("{}: {taken} is already refunded or being refunded", changed.message());
+            return Err(changed.because(why).into());
         }
         if refund.card_like_reason && order.method == Method::Card {
             return Err(rejection(Code::InvalidField.into()));
@@ -138,30 +138,19 @@ fn report(request: &Pending, known: &FollowUp, currency: Currency) -> Result<Str
     }
     let refund = format!("refund {} of {}", known.out_refund_no, currency.display(known.amount));
     match known.state {
-        RefundState::Failed => {
-            Err(NotDone::Refused(format!("{refund} has failed: a new attempt needs a new ID")))
-        }
+        RefundState::Failed => Err(NotDone::Refused(
+            Ground::RefundFailed
+                .because(format!("{refund} has failed: a new attempt needs a new ID")),
+        )),
         _ if request.has_proposed => Ok(format!("{refund} is accepted")),
         state => Ok(format!("{refund} was accepted earlier, and its state is {}", state.name())),
     }
 }
 
-fn rejection(Refused(code, _): Refused) -> NotDone {
-    let why = match code {
-        Code::NotLeader => return NotDone::Moved,
-        Code::UnknownMerchant => "no such merchant",
-        Code::OrderNotFound => "no such payment",
-        Code::NotPaid => "the payment was not paid",
-        Code::OrderNotFinal => "the payment is not final yet",
-        Code::OrderCancelling => "the payment is reversed, or being reversed",
-        Code::CurrencyMismatch => "the payment has another currency",
-        Code::WindowClosed => "the payment is too old to refund",
-        Code::RefundTooMany => "the payment has too many refunds",
-        Code::RefundExceedsPaid => "the refunds would exceed the amount paid",
-        Code::IdempotencyConflict => "a different refund has this ID",
-        Code::InvalidField => "the reason contains a card number",
-        Code::RateLimited | Code::ChannelUnavailable => "nothing was refunded; retry later",
-        _ => "nothing was refunded",
-    };
-    NotDone::Refused(format!("{}: {why}", code.name()))
+fn rejection(refused: Refused) -> NotDone {
+    match refused.0 {
+        code @ Code::WindowClosed => Ground::TooOld.with_code(code).into(),
+        code @ Code::InvalidField => Ground::CardNumber.with_code(code).into(),
+        _ => refused.into(),
+    }
 }

@@ -14,6 +14,7 @@ mod limit;
 mod lists;
 mod member;
 mod merchant;
+mod payment;
 mod policy;
 mod reach;
 mod receiver;
@@ -94,6 +95,8 @@ enum AdminCommand {
     Risk(risk::RiskArgs),
     /// Name the account that a provider charges for a merchant.
     Account(AccountArgs),
+    /// List the accounts that wait for a second operator.
+    AccountProposals,
     /// Receivers of a merchant's shares at WeChat Pay.
     #[command(subcommand)]
     Receiver(receiver::ReceiverCommand),
@@ -139,6 +142,9 @@ enum AdminCommand {
     Decide(DecideArgs),
     /// Refund a payment for its merchant. `admin explain` shows the outcome.
     Refund(refund::RefundArgs),
+    /// Close, capture, void or finish a payment for its merchant, or resend its event.
+    #[command(subcommand)]
+    Payment(payment::PaymentCommand),
     /// After a restore: resume payments, then import and finish each channel.
     #[command(subcommand)]
     Restore(restore::RestoreCommand),
@@ -258,6 +264,7 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
         AdminCommand::Kek(command) => kek::run(&mut screen, &client, command),
         AdminCommand::Policy(command) => policy::run(&mut screen, &client, command),
         AdminCommand::Receiver(command) => receiver::run(&mut screen, &client, command),
+        AdminCommand::AccountProposals => account::list(&mut screen, &client),
         AdminCommand::Account(args) => account::run(&mut screen, &client, args),
         AdminCommand::Channel(ChannelCommand::Rename { number, name }) => {
             is_used(&client.get("/status")?, number, &name)?;
@@ -290,6 +297,7 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
             member::change(&mut screen, &client, site, false)
         }
         AdminCommand::Level(LevelCommand::Raise) => level::raise(&mut screen, &client),
+        AdminCommand::Payment(command) => payment::run(&mut screen, &client, command),
         AdminCommand::Refund(args) => refund::run(&mut screen, &client, args),
         AdminCommand::Restore(command) => restore::run(&mut screen, &client, command),
         AdminCommand::Returned(args) => returned::run(&mut screen, &client, args),

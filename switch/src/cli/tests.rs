@@ -232,7 +232,7 @@ fn operators_work_from_the_command_line() {
     for operator in [&[][..], &second] {
         let refused = admin(&[&decide[..], operator].concat()).unwrap_err();
         assert_eq!(refused.exit, Exit::Missed);
-        let expected = "1 of 2 decisions were refused:\n  M1 404: no such payment";
+        let expected = "1 of 2 decisions were rejected:\n  M1 404: no such payment";
         assert!(refused.message.starts_with(expected), "{}", refused.message);
     }
     assert_eq!(site.commands(), 3, "no line of the table counts");

@@ -21,6 +21,8 @@ pub fn item(engine: &Engine, doubt: DoubtView) -> InDoubt {
     let order = &doubt.order;
     let refund = order.refunds.iter().find(|refund| refund.ordinal == doubt.ordinal);
     let attempt = order.attempts.last();
+    let of_charge = || attempt.map(|it| why_charge(it, &doubt));
+    let (cause, why) = refund.map(|it| why_refund(it, &doubt)).or_else(of_charge).unzip();
     let mut item = InDoubt {
         mch_id: order.mch_id.to_string(),
         out_trade_no: order.out_trade_no.to_string(),
@@ -41,11 +43,10 @@ pub fn item(engine: &Engine, doubt: DoubtView) -> InDoubt {
             Some(refund) => said_of_refund(refund),
             None => attempt.and_then(said_of_charge),
         },
-        why: match (refund, attempt) {
-            (Some(refund), _) => why_refund(refund, &doubt),
-            (None, Some(attempt)) => why_charge(attempt, &doubt),
-            (None, None) => String::new(),
-        },
+        cause: cause.map(str::to_owned),
+        why: why.unwrap_or_default(),
+        channel_down: !doubt.channel_is_up,
+        authorisation: order.flags.has(PayFlags::AUTHORISE),
         channel_name: doubt.channel_name,
         ..InDoubt::default()
     };
@@ -84,6 +85,9 @@ fn put_in_words(item: &mut InDoubt, teller: &Teller, ordinal: u8) {
         look_up += &format!(". The provider's reference is {theirs}");
     }
     item.number = number.to_string();
+    let (trace, at_ms) =
+        refund.map_or((attempt.trace, attempt.began_ms), |it| (it.trace, it.created_at_ms));
+    item.card = trace.map(|trace| CardIds::new(trace, at_ms));
     item.account = attempt.account.to_string();
     let verb = if what == "authorisation" { "reserve" } else { what };
     item.asked = format!("{channel} was asked to {verb} {}.", teller.money(item.amount));
@@ -91,54 +95,69 @@ fn put_in_words(item: &mut InDoubt, teller: &Teller, ordinal: u8) {
     item.look_up = look_up + ".";
 }
 
-fn why_charge(attempt: &AttemptView, doubt: &DoubtView) -> String {
+/// A code, which the console translates as `doubt.CODE`, and its English text.
+type Cause = (&'static str, String);
+
+fn why_charge(attempt: &AttemptView, doubt: &DoubtView) -> Cause {
     let standing = (attempt.state, attempt.class, attempt.reason);
     if let Some(why) = why_adoption_is_manual(&doubt.order, standing) {
-        return format!("the payment was lost in a restore, and {why}");
+        let is_repeated = (attempt.class, attempt.reason) == (Class::Silent, Reason::Integrity);
+        let code = if is_repeated { "LOST_AND_CHARGED_TWICE" } else { "LOST" };
+        return (code, format!("the payment was lost in a restore, and {why}"));
     }
     match attempt.state {
-        AttemptState::Awaiting if doubt.order.flags.has(PayFlags::AUTHORISE) => {
-            format!("the authorisation's state is not confirmed{}", asked(doubt))
+        AttemptState::Awaiting if doubt.order.flags.has(PayFlags::AUTHORISE) => (
+            "AUTHORISATION_UNCONFIRMED",
+            format!("the authorisation's state is not confirmed{}", asked(doubt)),
+        ),
+        AttemptState::Awaiting if doubt.is_cancelled => (
+            "STILL_PAYABLE",
+            "cancelled, but the payer can still pay; that would be refunded".into(),
+        ),
+        AttemptState::Awaiting => ("WAIT_PAYER", "waiting for the payer".into()),
+        AttemptState::Reversing => {
+            ("REVERSAL_UNCONFIRMED", format!("the reversal is not confirmed{}", asked(doubt)))
         }
-        AttemptState::Awaiting if doubt.is_cancelled => {
-            "cancelled, but the payer can still pay; that would be refunded".into()
-        }
-        AttemptState::Awaiting => "waiting for the payer".into(),
-        AttemptState::Reversing => format!("the reversal is not confirmed{}", asked(doubt)),
         AttemptState::Manual => match (attempt.class, attempt.reason) {
-            (Class::Integrity, _) => {
-                "the provider reported a different amount, currency or ID than requested".into()
-            }
+            (Class::Integrity, _) => (
+                "MISMATCH",
+                "the provider reported a different amount, currency or ID than requested".into(),
+            ),
             (Class::BudgetSpent, _) | (_, Reason::BudgetSpent) => {
-                "the provider did not confirm the result in time".into()
+                ("TIMEOUT", "the provider did not confirm the result in time".into())
             }
-            (Class::Declined, _) => "the provider declined the reversal".into(),
-            _ => "the result must be checked manually with the provider".into(),
+            (Class::Declined, _) => {
+                ("REVERSAL_DECLINED", "the provider declined the reversal".into())
+            }
+            _ => ("UNVERIFIED", "the result must be checked manually with the provider".into()),
         },
-        _ => format!("no result yet{}", asked(doubt)),
+        _ => ("NO_RESULT", format!("no result yet{}", asked(doubt))),
     }
 }
 
-fn why_refund(refund: &RefundView, doubt: &DoubtView) -> String {
+fn why_refund(refund: &RefundView, doubt: &DoubtView) -> Cause {
     if refund.state != RefundState::Manual {
         return match (doubt.progress, refund.class) {
-            (Progress::Stuck(advice), _) => advice.into(),
+            (Progress::Stuck(advice), _) => ("NEEDS_ACTION", advice.into()),
             (Progress::TurnedAway, _) => {
-                "the provider rejected it temporarily; payswitch is retrying".into()
+                ("RETRYING", "the provider rejected it temporarily; payswitch is retrying".into())
             }
-            (Progress::Accepted, _) | (_, Class::Pending) => "the provider is processing it".into(),
-            _ => format!("no result yet{}", asked(doubt)),
+            (Progress::Accepted, _) | (_, Class::Pending) => {
+                ("PROCESSING", "the provider is processing it".into())
+            }
+            _ => ("NO_RESULT", format!("no result yet{}", asked(doubt))),
         };
     }
     match (refund.class, refund.reason) {
         (Class::Integrity, _) if !refund.kind.is_refund() => {
-            "the provider reported a different amount or currency".into()
+            ("MISMATCH", "the provider reported a different amount or currency".into())
         }
-        (Class::Integrity, _) | (_, Reason::Integrity) => {
-            "the provider refunded a different amount or currency than requested".into()
-        }
-        (Class::Declined, _) => "the provider declined it".into(),
-        _ => "the provider did not confirm the result in time".into(),
+        (Class::Integrity, _) | (_, Reason::Integrity) => (
+            "MISMATCH",
+            "the provider refunded a different amount or currency than requested".into(),
+        ),
+        (Class::Declined, _) => ("DECLINED", "the provider declined it".into()),
+        _ => ("TIMEOUT", "the provider did not confirm the result in time".into()),
     }
 }
 
@@ -168,4 +187,20 @@ fn said((class, reason): (Class, Reason), moved: i64, channel_ref: &ShortText) -
         moved: Some(moved).filter(|moved| *moved != 0),
         channel_ref: channel_ref.to_string(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_console_translates_every_cause() {
+        let source = include_str!("doubt.rs").split("fn said_of_charge").next().unwrap();
+        let is_code =
+            |it: &&str| it.len() > 3 && it.chars().all(|it| it.is_uppercase() || it == '_');
+        let codes: Vec<_> = source.split('"').filter(is_code).collect();
+        assert!(codes.contains(&"MISMATCH"));
+        for code in codes {
+            let entry = format!("\"doubt.{code}\":");
+            assert!(include_str!("../../admin/src/page/zh.js").contains(&entry), "{code}");
+        }
+    }
 }

@@ -19,6 +19,21 @@ pub struct Engines {
 }
 
 impl Engines {
+    /// Joins the lists of all shards. It asks one at a time, so as not to fill the queue of commands.
+    ///
+    /// # Errors
+    /// The site stops.
+    pub async fn gather<T: Send + 'static>(
+        self,
+        look: impl Fn(&Engine) -> Vec<T> + Clone + Send + Sync + 'static,
+    ) -> Result<Vec<T>, ControlError> {
+        let mut all = Vec::new();
+        for shard in 0..self.shards {
+            all.extend(self.look(shard, look.clone()).await?);
+        }
+        Ok(all)
+    }
+
     /// Runs `look` on an engine, on its worker's thread.
     ///
     /// # Errors

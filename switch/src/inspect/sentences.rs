@@ -313,6 +313,8 @@ impl Teller {
             Record::SentAgain { event_id, .. } => {
                 format!("{} was resent by an operator.", event(*event_id))
             }
+            Record::Staff(it) if it.event.is_some() => format!("{} resent an event.", it.operator),
+            Record::Staff(it) => format!("{} asked to close the payment.", it.operator),
             Record::Decision(it) => self.decision(it),
             // No other record is about a payment.
             _ => String::new(),
@@ -341,7 +343,7 @@ impl Teller {
 
     fn cancel(&self, it: &CancelStart) -> String {
         let cause = match it.cause {
-            CancelCause::Merchant => "The merchant cancelled the payment.",
+            CancelCause::Merchant => "The payment was cancelled on request.",
             CancelCause::Expired => "The payment expired.",
             CancelCause::GaveUp => "payswitch stopped waiting for this attempt.",
             CancelCause::Operators | CancelCause::None => "The payment was cancelled.",
@@ -359,6 +361,7 @@ impl Teller {
     }
 
     fn refund_start(&self, it: &RefundStart<'_>) -> String {
+        let who = it.by.map_or("The merchant", |by| by.operator);
         let (amount, channel) = (self.money(it.amount.minor()), self.channel(it.attempt));
         match it.kind {
             FollowUpKind::External(origin) => {
@@ -368,9 +371,8 @@ impl Teller {
                     None => format!("The provider reported {what}."),
                 }
             }
-            FollowUpKind::Capture => format!("The merchant requested a capture of {amount}."),
+            FollowUpKind::Capture => format!("{who} requested a capture of {amount}."),
             FollowUpKind::Merchant => {
-                let who = it.by.map_or("The merchant", |by| by.operator);
                 format!("{who} requested refund {} of {amount}.", it.out_refund_no)
             }
             FollowUpKind::Reversal => format!("Reversing the charge with a refund of {amount}."),
@@ -383,7 +385,7 @@ impl Teller {
                     it.out_refund_no, it.receiver
                 )
             }
-            FollowUpKind::Finish => "The merchant asked to finish profit sharing.".to_owned(),
+            FollowUpKind::Finish => format!("{who} asked to finish profit sharing."),
         }
     }
 
@@ -427,7 +429,7 @@ fn why(reason: Reason) -> &'static str {
     match reason {
         Reason::ChannelDeclined => ": the provider declined it",
         Reason::NotSent => ": it never reached a provider, or was reversed there",
-        Reason::Cancelled => ": the merchant cancelled it",
+        Reason::Cancelled => ": it was cancelled on request",
         Reason::Expired => ": it expired",
         Reason::Operator => ": operators decided it manually",
         reason => why_declined(reason),
@@ -445,7 +447,7 @@ fn why_declined(reason: Reason) -> &'static str {
 
 fn why_not_sent(reason: Reason) -> &'static str {
     match reason {
-        Reason::Cancelled => " before the merchant cancelled the payment",
+        Reason::Cancelled => " before the payment was cancelled",
         Reason::Expired => " before the payment expired",
         _ => ": the channel was down, or the site could not send the request",
     }

@@ -1,5 +1,6 @@
 //! The story of a payment, from its state alone: so it is told also when the log is gone.
 
+use crate::engine::order::PayFlags;
 use protocol::id::OutRefundNo;
 
 use super::doubt;
@@ -47,6 +48,11 @@ impl Payment {
     /// acknowledged.
     pub fn story(&self, taken: impl Fn(u64) -> Option<bool>) -> Story {
         let (teller, order) = (&self.teller, &self.teller.order);
+        let link = order
+            .out_trade_no
+            .as_str()
+            .rsplit_once('*')
+            .filter(|_| order.flags.has(PayFlags::LINK));
         Story {
             sentence: teller.payment(),
             method: order.method.name().into(),
@@ -56,6 +62,8 @@ impl Payment {
             expires_at_ms: order.time_expire_ms,
             moved: order.attempts.last().map_or(0, |attempt| teller.moved(attempt)),
             authorised: teller.is_authorised(),
+            sharing: order.flags.has(PayFlags::SHARING),
+            link_id: link.map(|(id, _)| id.to_owned()),
             tags_known: false,
             attempts: order.attempts.iter().map(|it| self.attempt(it)).collect(),
             refunds: order.refunds.iter().map(|it| self.refund(it)).collect(),
@@ -139,6 +147,9 @@ impl Payment {
     fn refund_of(&self, event: &EventView) -> Option<OutRefundNo> {
         if let Some(held) = event.held {
             return held.out_refund_no;
+        }
+        if event.refund.is_some() {
+            return event.refund;
         }
         let later = self.events.last().filter(|_| event.number > 1)?.number - event.number;
         let refunds = self.teller.order.refunds.iter();

@@ -1,6 +1,7 @@
 //! A TCP connection to a payment service, with TLS unless it stays on this machine.
 
 use crate::config::Access;
+use rustls::CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use std::sync::Arc;
@@ -32,5 +33,14 @@ pub(super) async fn open(
     }
     let name = ServerName::try_from(access.host.clone()).map_err(|error| text(&error))?;
     let secured = tokio_rustls::TlsConnector::from(tls).connect(name, tcp).await;
-    Ok(Box::new(secured.map_err(|error| text(&error))?))
+    Ok(Box::new(secured.map_err(|error| handshake_error(&error))?))
+}
+
+fn handshake_error(error: &std::io::Error) -> String {
+    match error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>()) {
+        Some(rustls::Error::InvalidCertificate(
+            Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. },
+        )) => format!("{error}; check this host's clock"),
+        _ => error.to_string(),
+    }
 }

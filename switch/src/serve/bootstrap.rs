@@ -142,7 +142,9 @@ impl Open {
         }
         for (at, mch_id, answer) in proposed {
             match answer.await {
-                Ok(Err(NotDone::Refused(why))) => self.refuse(at, mch_id, why, &way.control),
+                Ok(Err(NotDone::Refused(why))) => {
+                    self.refuse(at, mch_id, why.message, &way.control)
+                }
                 // Where leadership moved, the new leader's site proposes it.
                 Ok(Ok(_) | Err(NotDone::Moved)) | Err(_) => {}
             }

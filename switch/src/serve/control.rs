@@ -44,7 +44,7 @@ use crate::engine::Input;
 use crate::engine::input::{AccountOf, AdminCommand, AdminInput};
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Owner, Settings};
-use crate::engine::{Done, Engine, GivenUpEvents, NotDone};
+use crate::engine::{Done, Engine, GivenUpEvents, Ground};
 use crate::inspect::bill_files::BillFiles;
 use crate::inspect::engines::Engines;
 use crate::inspect::{doubt, explain, find, known, merchants};
@@ -381,7 +381,7 @@ pub async fn run_commands(open: Rc<Inbox>, links: Rc<Links>, control: Arc<NodeCo
         if let Item::Input(Input::Admin(input)) = &item
             && let Some(why) = cannot_charge(&links, &input.command)
         {
-            control.answer(input.ticket, Err(NotDone::Refused(why)));
+            control.answer(input.ticket, Err(Ground::AccountKeys.because(why).into()));
             continue;
         }
         open.push(shard, item);
@@ -525,6 +525,22 @@ impl Control for NodeControl {
         })
     }
 
+    fn account_holders(
+        &self,
+        service: ShortText,
+        account: &str,
+        limit: usize,
+    ) -> Answer<Vec<MchId>> {
+        let account = account.to_owned();
+        later(
+            self.engines().gather(move |engine| engine.account_holders(&service, &account, limit)),
+        )
+    }
+
+    fn settings_with_proposals(&self) -> Answer<Vec<(Owner, Settings)>> {
+        later(self.engines().gather(Engine::settings_with_proposals))
+    }
+
     fn call_account(&self, account: &str, call: crate::channel::AccountCall) -> Answer<String> {
         self.call_provider(account.to_owned(), call)
     }
@@ -572,12 +588,15 @@ impl Control for NodeControl {
             | AdminCommand::Decide { mch_id, .. } => mch_id.shard(self.shards),
             AdminCommand::CreateLink(link) => link.mch_id.shard(self.shards),
             AdminCommand::Refund(refund) => refund.mch_id.shard(self.shards),
+            AdminCommand::Act(request) => request.mch_id.shard(self.shards),
             AdminCommand::Returned(request) => request.mch_id.shard(self.shards),
             // Concerns every shard: see `ask_channel`.
             AdminCommand::AskChannel { .. } => return refused(ControlError::NotFound),
             AdminCommand::SetDrained { site, .. } | AdminCommand::SetMember { site, .. } => {
                 if !(1..=self.cluster_view().sites()).contains(site) {
-                    return refused(ControlError::Refused(format!("there is no site {site}")));
+                    return refused(
+                        Ground::NoSite.because(format!("there is no site {site}")).into(),
+                    );
                 }
                 0
             }
@@ -612,7 +631,9 @@ impl Control for NodeControl {
 
     fn ask_channel(&self, operator: ShortText, channel: u16) -> Answer<String> {
         if self.metrics().channel(channel).is_none() {
-            return refused(ControlError::Refused(format!("there is no channel {channel}")));
+            return refused(
+                Ground::NoChannel.because(format!("there is no channel {channel}")).into(),
+            );
         }
         let command = AdminCommand::AskChannel { channel };
         let (here, elsewhere): (Vec<_>, Vec<_>) =
@@ -657,7 +678,7 @@ impl Control for NodeControl {
                 "site {} knows of no site {site}: append it to [[sites]] there and send SIGHUP",
                 self.site
             );
-            return refused(ControlError::Refused(text));
+            return refused(Ground::NoSite.because(text).into());
         }
         if let Some(error) = self.elsewhere(shard) {
             return refused(error);

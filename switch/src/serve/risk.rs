@@ -16,7 +16,7 @@ use super::control::NodeControl;
 use crate::bookkeeper::View;
 use crate::clock;
 use crate::engine::input::AdminCommand;
-use crate::engine::{NotDone, UNREAD_SUSPENSION};
+use crate::engine::{Ground, NotDone};
 use crate::risk::{Freeze, OPERATOR, Rules};
 
 /// The time between two looks for freezes.
@@ -66,7 +66,7 @@ fn propose(control: &NodeControl, Freeze { mch_id, note, read }: Freeze) -> Opti
             warn!(mch_id = mch_id.as_str(), "risk: {note}: {done}");
             None
         }
-        Err(NotDone::Refused(why)) if why != UNREAD_SUSPENSION => Some(why),
+        Err(NotDone::Refused(why)) if why.ground != Ground::UnreadSuspension => Some(why.message),
         Err(_) => None,
     }
 }

@@ -32,6 +32,7 @@ fn a_recorded_link_keeps_its_terms() {
     bad_terms_create_nothing(&world);
     payment_routes_point_to_the_link(&world);
     only_a_permanent_close_counts(&world);
+    an_operator_closes_a_link_and_its_open_try(&world);
     unrecorded_links_work_but_never_share_an_id_with_a_recorded_one(&world);
     wait_until("the expiry", || world.state("brief")["state"] != "OPEN");
     world.link("brief", Value::Null);
@@ -116,6 +117,20 @@ fn only_a_permanent_close_counts(world: &World) {
     world.call("POST", "checkouts", "b/close", &json!({ "time_expire": now_ms() }));
     world.assert_cancelled("b", "CLOSED");
     assert_eq!(world.payer(1).pay(&link, WECHAT)["state"], "cancelled");
+}
+
+fn an_operator_closes_a_link_and_its_open_try(world: &World) {
+    let (link, mut payer) = (world.link("e", Value::Null), world.payer(3));
+    payer.pay(&link, WECHAT);
+    assert_eq!(world.state("e")["payment"]["out_trade_no"], "e*1");
+    for _ in 0..2 {
+        world.admin(&format!("payment close-link {SHOP} e"));
+    }
+    wait_until("the close", || world.state("e")["state"] != "OPEN");
+    world.assert_cancelled("e", "CLOSED");
+    assert_eq!(payer.pay(&link, WECHAT)["state"], "cancelled");
+    let unknown = world.deployment.admin(&["payment", "close-link", SHOP, "unknown"]);
+    assert_eq!(unknown.status.code(), Some(1));
 }
 
 fn unrecorded_links_work_but_never_share_an_id_with_a_recorded_one(world: &World) {

@@ -15,6 +15,7 @@ const ANY_AGE: &[&str] = &[
     "/v1/transfer",
     // Events go only to the webhook that the merchant already has.
     "/v1/events/resend",
+    "/v1/payment/resend",
     // Revoking access must never wait.
     "/v1/merchant/token/revoke",
     "/v1/staff/disable",

@@ -73,6 +73,9 @@ pub struct MerchantCreated {
     /// The secret that signs its webhooks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook_secret: Option<String>,
+    /// Other merchants that have one of its accounts, up to 10 for each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shared_with: Vec<String>,
 }
 
 /// `POST /v1/merchant/h5`.
@@ -166,18 +169,4 @@ pub struct Approval {
     pub done: String,
     /// Nothing has changed yet: a second operator must send the same request.
     pub pending: bool,
-}
-
-/// An item of `GET /v1/account/proposals`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct AccountProposal {
-    /// Kind of the provider.
-    pub service: String,
-    /// The account that is replaced; empty: none.
-    pub old: String,
-    /// The proposed account; empty: none.
-    pub account: String,
-    /// Who proposed it.
-    pub operator: String,
 }

@@ -26,6 +26,12 @@ pub struct Story {
     /// Whether its amount is reserved and waits for a capture.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub authorised: bool,
+    /// Whether it uses profit sharing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub sharing: bool,
+    /// The payment link that it was made through.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub link_id: Option<String>,
     /// `false`: neither log nor books have its tags any more.
     pub tags_known: bool,
     /// Attempts, oldest first.

@@ -84,6 +84,7 @@ fn merchants() -> Vec<Operation> {
         get::<Vec<CollectionCode>>("/v1/merchant/codes", "List collection codes").query("mch"),
         get::<Poster>("/v1/merchant/code/poster", "Get a code for printing").query("mch id"),
         post::<CreateLinkRequest, LinkCreated>("/v1/merchant/link/create", "Create a payment link"),
+        post::<StaffCloseLinkRequest, Done>("/v1/merchant/link/close", "Close a payment link"),
         post::<CreateCodeRequest, CodeCreated>("/v1/merchant/code/create", "Create a code"),
         post::<ResetCodeRequest, CodeCreated>("/v1/merchant/code/reset", "Replace a code"),
         post::<RevokeCodeRequest, Done>("/v1/merchant/code/revoke", "Revoke a code"),
@@ -94,10 +95,24 @@ fn merchants() -> Vec<Operation> {
             "Rotate a webhook's secret",
         ),
         post::<WebhookOfRequest, WebhookChanged>("/v1/merchant/webhook/remove", "Remove a webhook"),
-        post::<AccountRequest, Done>("/v1/account", "Assign a receiving account"),
-        post::<AccountRequest, Approval>("/v1/account/propose", "Propose or confirm an account")
-            .by_two_operators(),
-        get::<Vec<AccountProposal>>("/v1/account/proposals", "List proposed accounts").query("mch"),
+        post::<AccountRequest, AccountChanged>("/v1/account", "Assign a receiving account"),
+        post::<AccountRequest, AccountChanged>(
+            "/v1/account/propose",
+            "Propose or confirm an account",
+        )
+        .by_two_operators(),
+        get::<Vec<AccountProposal>>("/v1/account/proposals", "List a merchant's proposed accounts")
+            .query("mch expired:boolean?"),
+        get::<ClusterList<AccountProposal>>(
+            "/v1/cluster/account-proposals",
+            "List proposed accounts",
+        )
+        .query(LIMIT),
+        get::<Vec<AccountProposal>>("/v1/account-proposals", "List proposed accounts at this site")
+            .query(PART),
+        post::<RejectAccountRequest, Done>("/v1/account/reject", "Reject a proposed account"),
+        get::<Vec<String>>("/v1/account/holders", "List up to 10 merchants that have an account")
+            .query("service account"),
         post::<AddReceiverRequest, Approval>("/v1/merchant/receiver/add", "Add a receiver")
             .by_two_operators(),
         post::<RemoveReceiverRequest, Done>("/v1/merchant/receiver/remove", "Remove a receiver"),
@@ -119,6 +134,13 @@ fn payments() -> Vec<Operation> {
         get::<Explain>("/v1/explain", "Get a payment's timeline at its leader").query(PAYMENT),
         get::<Vec<ServiceAnswer>>("/v1/answers", "List recent provider responses").query(PAYMENT),
         post::<RefundRequest, Done>("/v1/refund", "Refund a payment"),
+        post::<PaymentActionRequest, Done>("/v1/payment/close", "Close or void a payment"),
+        post::<StaffCaptureRequest, Done>("/v1/payment/capture", "Capture an authorisation"),
+        post::<PaymentActionRequest, Done>("/v1/payment/finish", "Finish profit sharing"),
+        post::<ResendEventRequest, Done>(
+            "/v1/payment/resend",
+            "Resend an event, even if delivered",
+        ),
         post::<ReturnedRequest, Approval>("/v1/returned", "Record an external refund")
             .by_two_operators(),
         get::<ClusterList<InDoubt>>("/v1/cluster/in-doubt", "List payments in doubt").query(LIMIT),

@@ -4,6 +4,7 @@
 //! is derived from the key-encryption key, the request and the time of issue.
 
 use super::{Plan, conflict, reused, revoked};
+use crate::engine::Ground;
 use crate::engine::settings::stores::{self, Command, Error, Store};
 use crate::engine::settings::{Change, Kind, Settings};
 use crate::request::{self, Refusal};
@@ -44,7 +45,8 @@ impl Stores<'_> {
         let store =
             Store { name, created_ms: known.map_or(issued_ms, |it| it.created_ms), issued_ms };
         let secret = self.secrets(store, replaces).into_iter().next();
-        let secret = secret.ok_or_else(|| conflict("there is no key-encryption key"))?;
+        let secret =
+            secret.ok_or_else(|| conflict(Ground::Internal, "there is no key-encryption key"))?;
         let command = match replaces {
             None => Command::Create { name, hash: secret.hash() },
             Some(_) => Command::Reset { name, hash: secret.hash() },

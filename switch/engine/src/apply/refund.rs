@@ -21,7 +21,7 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<(), ApplyError> {
         let (sequence, ordinal) = (start.sequence, start.ordinal);
-        if !self.make_ready(start).ok_or(ApplyError::Impossible { sequence })? {
+        if !self.make_ready(sequence, start.state).ok_or(ApplyError::Impossible { sequence })? {
             self.counters.ignored_records += 1;
             return Ok(());
         }
@@ -133,7 +133,7 @@ impl Engine {
         Ok(())
     }
 
-    fn committed_refund(&self, sequence: u64, ordinal: u8) -> Result<u32, ApplyError> {
+    pub(crate) fn committed_refund(&self, sequence: u64, ordinal: u8) -> Result<u32, ApplyError> {
         self.orders
             .refunds_of(sequence)
             .find(|(_, refund)| refund.ordinal == ordinal && !refund.proposed)

@@ -2,11 +2,12 @@
 
 use super::{NewMarker, Requester, encoded, tags_of};
 use crate::admit::{NotTaken, TOO_MANY_ASK};
-use crate::input::{Now, Origin, PayInput, Waiter};
+use crate::input::{Now, Origin, PayInput};
 use crate::order::PayFlags;
 use crate::output::Outputs;
 use crate::payer::encode_fields;
 use crate::record::put_text;
+use crate::rejection::{Ground, Rejection};
 use crate::routing::{WALLETS_TAG, Wish};
 use crate::shut::CancelBefore;
 use crate::{Engine, LINK_LIFE_MAX_MS};
@@ -85,20 +86,20 @@ impl Engine {
         (operator, ticket): (ShortText, u64),
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), String> {
+    ) -> Result<(), Rejection> {
         self.level.require(9)?;
         if self.awaits_resume() {
-            return Err("payments are on hold after a restore".into());
+            return Err(Ground::OnHold.into());
         }
         let StaffLink { mch_id, id, amount, currency, expire_ms, .. } = *link;
-        let merchant = self.merchants.find(&mch_id).ok_or("no such merchant")?;
+        let merchant = self.merchants.find(&mch_id).ok_or(Ground::NoMerchant)?;
         let mut pairs = vec![("subject", link.subject.as_str()), ("store", link.store.as_str())];
         pairs.retain(|(_, value)| !value.is_empty());
-        let (waiter, mut buffer) = (Waiter::default(), Vec::new());
-        let tags =
-            Tags::from_texts(&pairs, &mut buffer).ok_or("subject, store: at most 128 bytes")?;
+        let mut buffer = Vec::new();
+        let tags = Tags::from_texts(&pairs, &mut buffer)
+            .ok_or_else(|| Ground::Invalid.because("subject, store: at most 128 bytes"))?;
         let marker = NewMarker { id, money: (amount, currency), expire_ms, tags, operator };
-        let origin = Origin { waiter, mch_id, gateway: 0, wait_us: 0, term: 0, checkout: None };
+        let origin = Origin::of_staff(mch_id);
         let recorded = self.record_link((merchant, &origin), &marker, now, out);
         self.report_marker(recorded.map_err(|it| explain(&it))?, Requester::Staff(ticket), out);
         Ok(())
@@ -211,15 +212,12 @@ fn conflict(is_committed: bool) -> NotTaken {
     if is_committed { Code::IdempotencyConflict.into() } else { TOO_MANY_ASK.into() }
 }
 
-fn explain(NotTaken(refused, field): &NotTaken) -> String {
-    let why = match (refused.0, *field) {
-        (Code::Expired, _) | (_, Some("time_expire")) => "a link must expire within 24 hours",
-        (Code::NoRoute | Code::InvalidField, _) => "no wallet of the merchant takes this amount",
-        (Code::MerchantNotActive, _) => "the merchant is not active",
-        (Code::SingleLimitExceeded | Code::SecondSignatureRequired, _) => {
-            "the amount exceeds the merchant's limit"
+fn explain(NotTaken(refused, field): &NotTaken) -> Rejection {
+    match (refused.0, *field) {
+        (Code::Expired, _) | (_, Some("time_expire")) => {
+            Ground::Invalid.because("a link must expire within 24 hours")
         }
-        _ => "no link was created; retry later",
-    };
-    format!("{}: {why}", refused.0.name())
+        (code @ (Code::NoRoute | Code::InvalidField), _) => Ground::NoWallet.with_code(code),
+        (code, _) => Ground::of(code).with_code(code),
+    }
 }

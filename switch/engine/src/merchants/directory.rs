@@ -9,10 +9,11 @@ use super::merchant::Merchant;
 use crate::accounts::Accounts;
 use crate::checkpoint::FrozenMerchants;
 use crate::level::Level;
+use crate::settings::Kind;
 use crate::store::hasher::FoldHasher;
 use protocol::id::MchId;
-use std::collections::{HashMap, VecDeque};
-use std::hash::BuildHasherDefault;
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 pub(crate) struct Entry {
     pub(crate) merchant: Merchant,
@@ -49,6 +50,10 @@ pub(crate) struct ProposedEntry {
 pub(crate) struct Directory {
     by_id: HashMap<MchId, u32, BuildHasherDefault<FoldHasher>>,
     entries: Vec<Entry>,
+    /// The entries that have a proposed account. Derived from their settings.
+    pub(crate) with_proposals: BTreeSet<u32>,
+    /// The hashes of accounts, with the entries that have or had them.
+    by_account: BTreeSet<(u32, u32)>,
     /// Volatile, in log order.
     pub(crate) proposed: VecDeque<ProposedEntry>,
     /// Present while a checkpoint writes the merchants.
@@ -93,6 +98,23 @@ impl Directory {
         &self.at(place).merchant
     }
 
+    /// Must follow each change of an entry's settings or accounts.
+    pub(crate) fn reindex(&mut self, place: u32) {
+        let accounts = self.entries[place as usize].accounts.iter();
+        self.by_account.extend(accounts.map(|(_, account)| (hash_of(account), place)));
+        if self.at(place).merchant.settings.of(Kind::AccountProposal).next().is_some() {
+            self.with_proposals.insert(place);
+        } else {
+            self.with_proposals.remove(&place);
+        }
+    }
+
+    /// A superset of the entries that have this account.
+    pub(crate) fn may_hold(&self, account: &str) -> impl Iterator<Item = &Entry> {
+        let hash = hash_of(account);
+        self.by_account.range((hash, 0)..=(hash, u32::MAX)).map(|(_, place)| self.at(*place))
+    }
+
     /// Forgets what was admitted or proposed and not applied: a new leader starts from the log.
     pub(crate) fn forget_admitted(&mut self) {
         self.proposed.clear();
@@ -121,6 +143,11 @@ impl Directory {
             return None;
         }
         self.entries.push(entry);
+        self.reindex(place);
         Some(())
     }
+}
+
+fn hash_of(account: &str) -> u32 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(account) as u32
 }

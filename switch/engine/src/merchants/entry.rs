@@ -10,11 +10,9 @@ use crate::apply::ApplyError;
 use crate::input::Now;
 use crate::output::Outputs;
 use crate::record::{KEY_MATERIAL_MAX, KEYS_MAX, MerchantPut, RANGES_MAX, Record, Suspend};
+use crate::rejection::{Ground, Rejection};
 use crate::{Engine, Level};
 use protocol::id::{MchId, ShortText};
-
-/// The refusal of a freeze whose sender is behind the log. It passes by itself.
-pub const UNREAD_SUSPENSION: &str = "a merchant was suspended or resumed meanwhile";
 
 /// The operator that the risk rules' freezes name.
 pub const RISK_OPERATOR: &str = "risk.watcher";
@@ -55,7 +53,11 @@ impl Engine {
     ///
     /// # Errors
     /// The reason why the entry is refused.
-    pub fn judge_entry(&self, merchant: &Merchant, existing: Existing) -> Result<Effect, String> {
+    pub fn judge_entry(
+        &self,
+        merchant: &Merchant,
+        existing: Existing,
+    ) -> Result<Effect, Rejection> {
         let proposed = self.merchants.proposed.iter().map(|entry| &entry.merchant);
         let newest = proposed.rev().find(|known| known.mch_id == merchant.mch_id);
         let known = newest.or_else(|| self.merchant(&merchant.mch_id));
@@ -66,17 +68,19 @@ impl Engine {
         if let Some(name) =
             merchant.gateways.iter().find(|name| !self.config.gateways.contains(name))
         {
-            return Err(format!("there is no gateway {name} in [[gateways]]"));
+            return Err(
+                Ground::Invalid.because(format!("there is no gateway {name} in [[gateways]]"))
+            );
         }
         self.judge_level(&merchant.limits)?;
         let Some(known) = known else { return Ok(Effect::Created) };
         if let Existing::Guarded { names_limits } = existing
             && let Some(lost) = lost(known, merchant, names_limits)
         {
-            return Err(format!(
-                "it would lose its {lost}, which the entry does not name: name them, or say \
+            return Err(Ground::Invalid.because(format!(
+                "it would lose its {lost}, which the entry omits: include them, or use \
                  --replace"
-            ));
+            )));
         }
         Ok(Effect::Replaced)
     }
@@ -89,7 +93,7 @@ impl Engine {
         (existing, ticket): (Existing, u64),
         now: Now,
         out: &mut Outputs,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, Rejection> {
         if self.judge_entry(&put.merchant, existing)? == Effect::Kept {
             return Ok(self.keep_entry(&put.merchant.mch_id, ticket));
         }
@@ -143,7 +147,7 @@ impl Engine {
         ticket: u64,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, Rejection> {
         let already = self.judge_suspend(&wish)?;
         if already.is_none() {
             self.leading.suspensions += 1;
@@ -154,16 +158,16 @@ impl Engine {
     }
 
     /// Refuses a freeze if an H record after block `read` is applied or proposed.
-    pub(crate) fn judge_freeze(&self, read: u64) -> Result<(), String> {
+    pub(crate) fn judge_freeze(&self, read: u64) -> Result<(), Rejection> {
         let is_current = self.leading.suspensions == 0 && read >= self.last_suspension;
-        if is_current { Ok(()) } else { Err(UNREAD_SUSPENSION.into()) }
+        if is_current { Ok(()) } else { Err(Ground::UnreadSuspension.into()) }
     }
 
     /// Validates a suspend or resume command. `Ok(Some)`: the merchant is already in that state.
-    fn judge_suspend(&self, wish: &Suspend) -> Result<Option<String>, String> {
+    fn judge_suspend(&self, wish: &Suspend) -> Result<Option<String>, Rejection> {
         self.level.require(2)?;
         self.level.judge_note(&wish.note)?;
-        let merchant = self.merchant(&wish.mch_id).ok_or("no such merchant")?;
+        let merchant = self.merchant(&wish.mch_id).ok_or(Ground::NoMerchant)?;
         Ok(match (&merchant.suspended, wish.suspended) {
             (Some(by), true) if !replaces(self.level, wish, by) => Some(format!(
                 "merchant {} is suspended already, by {}: {}",
@@ -235,28 +239,31 @@ fn lost(known: &Merchant, new: &Merchant, names_limits: bool) -> Option<&'static
     }
 }
 
-fn check_merchant(merchant: &Merchant) -> Result<(), String> {
+fn check_merchant(merchant: &Merchant) -> Result<(), Rejection> {
     check_limits(&merchant.limits)?;
     let keys = &merchant.keys;
     if keys.len() > KEYS_MAX {
-        return Err(format!("at most {KEYS_MAX} keys"));
+        return Err(Ground::Invalid.because(format!("at most {KEYS_MAX} keys")));
     }
     if keys.iter().any(|key| key.key_id == 0 || key.material.len() > KEY_MATERIAL_MAX) {
-        return Err(format!("key ids start at 1, material has at most {KEY_MATERIAL_MAX} bytes"));
+        return Err(Ground::Invalid.because(format!(
+            "key IDs start at 1, and a key has at most {KEY_MATERIAL_MAX} bytes"
+        )));
     }
     if let [one, two] = keys.as_slice()
         && one.key_id == two.key_id
     {
-        return Err("two keys with one id".into());
+        return Err(Ground::Invalid.because("two keys have the same ID"));
     }
     if merchant.gateways.len() > RANGES_MAX || merchant.addresses.len() > RANGES_MAX {
-        return Err(format!("at most {RANGES_MAX} gateways and {RANGES_MAX} address ranges"));
+        return Err(Ground::Invalid
+            .because(format!("at most {RANGES_MAX} gateways and {RANGES_MAX} address ranges")));
     }
     if merchant.gateways.iter().any(ShortText::is_empty) {
-        return Err("an empty gateway name".into());
+        return Err(Ground::Invalid.because("a gateway name is empty"));
     }
     if merchant.addresses.iter().any(|range| range.prefix_len > 128) {
-        return Err("an address prefix has at most 128 bits".into());
+        return Err(Ground::Invalid.because("an address prefix has at most 128 bits"));
     }
     Ok(())
 }

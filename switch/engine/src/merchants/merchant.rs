@@ -1,6 +1,7 @@
 //! A shard's merchants: keys, status, allowed gateways and addresses, limits. Part of the
 //! replicated state; changed only by admin records.
 
+use crate::rejection::{Ground, Rejection};
 use crate::settings::{Kind, Settings};
 use crate::text::Note;
 use protocol::id::{MchId, ShortText};
@@ -345,7 +346,7 @@ impl Merchant {
         change: &LimitsChange,
         until_ms: u64,
         now_ms: u64,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Rejection> {
         let mut changed = self.clone();
         let temporary = &mut changed.temporary;
         temporary.retain(|temporary| temporary.until_ms > now_ms);
@@ -364,11 +365,14 @@ impl Merchant {
         let lasts = temporary.len().min(end + 1);
         temporary[..lasts].iter_mut().for_each(|temporary| change.apply(&mut temporary.limits));
         if temporary.len() > TEMPORARY_MAX {
-            return Err(format!("temporary limits end at {TEMPORARY_MAX} moments at most"));
+            return Err(Ground::TooManyLimits
+                .because(format!("temporary limits can have at most {TEMPORARY_MAX} end times")));
         }
         let many = |limits: &Limits| limits.own.len() > CURRENCIES_MAX;
         if many(&changed.limits) || temporary.iter().any(|temporary| many(&temporary.limits)) {
-            return Err(format!("at most {CURRENCIES_MAX} currencies have limits of their own"));
+            return Err(Ground::TooManyLimits.because(format!(
+                "at most {CURRENCIES_MAX} currencies can have their own limits"
+            )));
         }
         Ok(changed)
     }

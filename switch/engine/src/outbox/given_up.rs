@@ -9,6 +9,7 @@ use crate::Engine;
 use crate::input::Now;
 use crate::output::{Alarm, AlarmKind, Outputs};
 use crate::record::Record;
+use crate::rejection::{Ground, Rejection};
 use protocol::id::{MchId, ShortText};
 use protocol::message::Event;
 
@@ -133,11 +134,11 @@ impl Engine {
         (operator, ticket): (ShortText, u64),
         now: Now,
         out: &mut Outputs,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, Rejection> {
         self.level.require(2)?;
         let merchant = match which {
             GivenUpEvents::Of(mch_id) => {
-                Some(self.merchants.find(&mch_id).ok_or("no such merchant")?)
+                Some(self.merchants.find(&mch_id).ok_or(Ground::NoMerchant)?)
             }
             GivenUpEvents::One(_) | GivenUpEvents::All(_) => None,
         };
@@ -165,9 +166,12 @@ impl Engine {
             _ if waiting > 0 => {
                 Ok(Some(format!("shard {}: {waiting} waiting, retried now", self.config.shard)))
             }
-            GivenUpEvents::One(_) => Err("no event with this id is in the list".into()),
+            GivenUpEvents::One(_) => Err(Ground::NoEvent.because(
+                "no undelivered event has this ID; to resend a delivered one, use `payswitch \
+                 admin payment resend`",
+            )),
             GivenUpEvents::Of(_) | GivenUpEvents::All(_) => {
-                Ok(Some(format!("shard {}: no event was given up", self.config.shard)))
+                Ok(Some(format!("shard {}: no undelivered events", self.config.shard)))
             }
         }
     }
@@ -205,7 +209,7 @@ impl Engine {
             let count = std::mem::take(&mut self.outbox.sent_again);
             if let Some(ticket) = self.leading.tickets.pop_front() {
                 let shard = self.config.shard;
-                out.admin.push((ticket, Ok(format!("shard {shard}: {count} sent again"))));
+                out.admin.push((ticket, Ok(format!("shard {shard}: {count} resent"))));
             }
         }
     }

@@ -13,6 +13,8 @@ pub struct EventView {
     pub logged_id: u64,
     /// Its id for gateways. After a restore that is known only while the outbox holds the event.
     pub shown_id: Option<u64>,
+    /// Its refund, if that follows from the state of the payment.
+    pub refund: Option<OutRefundNo>,
     /// `None`: it has left the outbox.
     pub held: Option<HeldEvent>,
 }
@@ -49,6 +51,9 @@ impl Engine {
         });
         let plain_id = Some(logged_id).filter(|_| !self.ids.have_moved());
         let shown_id = event.map(|event| outbox.shown_id(event)).or(plain_id);
-        EventView { number, logged_id, shown_id, held }
+        let refund = number.checked_sub(2).and_then(|at| {
+            Some(self.refunds_with_events(sequence)?.get(at as usize)?.out_refund_no)
+        });
+        EventView { number, logged_id, shown_id, refund, held }
     }
 }

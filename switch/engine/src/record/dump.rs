@@ -69,6 +69,15 @@ impl Stamped<'_> {
                     Escaped(operator.as_str())
                 )
             }
+            Record::Staff(r) => {
+                write!(out, ",\"operator\":\"{}\"", Escaped(r.operator.as_str()))?;
+                write!(
+                    out,
+                    ",\"mch_id\":\"{}\",\"out_trade_no\":\"{}\"",
+                    r.mch_id, r.out_trade_no
+                )?;
+                r.event.map_or(Ok(()), |event| write!(out, ",\"event\":{}", event.number))
+            }
             Record::Decision(r) => write_decision_json(r, out),
             Record::MerchantPut(r) => write!(
                 out,

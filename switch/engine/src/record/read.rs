@@ -186,6 +186,7 @@ fn is_kind(kind: u8) -> bool {
             | b'Z'
             | b'I'
             | b'Q'
+            | b'a'
     )
 }
 
@@ -300,7 +301,7 @@ fn known_flags(kind: u8) -> u8 {
         kind::REFUND_START => 63 | RefundedBy::FLAG | Confirmation::FLAG,
         kind::DECISION => 15,
         kind::NEXT_ATTEMPT | kind::EVIDENCE | kind::CANCEL_RESULT => 7,
-        kind::CANCEL_START | kind::SETTINGS_PUT => 3,
+        kind::CANCEL_START | kind::SETTINGS_PUT | kind::STAFF => 3,
         kind::DELIVERED
         | kind::LEVEL
         | kind::MEMBERS
@@ -370,6 +371,7 @@ fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
         kind::DOUBT => Record::Doubt { sequence: b.u64()?, attempt: b.u8()? },
         kind::DELIVERED => Record::Delivered { event_id: b.u64()?, taken: flags & 1 != 0 },
         kind::SENT_AGAIN => Record::SentAgain { event_id: b.u64()?, operator: b.short()? },
+        kind::STAFF => Record::Staff(super::StaffRecord::read(&mut b, flags)?),
         kind::DECISION => Record::Decision(Box::new(Decision {
             sequence: b.u64()?,
             ordinal: b.u8()?,

@@ -142,6 +142,7 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
             put_text(b, operator.as_bytes());
             (kind::SENT_AGAIN, 0)
         }
+        Record::Staff(r) => (kind::STAFF, r.write(b)),
         Record::Decision(r) => {
             put_u64(b, r.sequence);
             b.push(r.ordinal);

@@ -10,13 +10,9 @@ use crate::merchant::{Merchant, MerchantKey};
 use crate::merchants::directory::ProposedEntry;
 use crate::output::Outputs;
 use crate::record::{AccountPut, EDIT_ITEMS_MAX, MerchantPut, Record, SettingsPut};
+use crate::rejection::{Ground, Rejection};
 use crate::{ApplyError, Effect, Engine, Existing};
 use protocol::id::ShortText;
-
-/// Rejects an edit that is based on outdated settings. Read them again, and retry.
-pub const CONFLICT: &str = "the settings were changed meanwhile: try again";
-/// Rejects the creation of a merchant.
-pub const MERCHANT_EXISTS: &str = "the merchant exists already";
 
 /// The most bytes in one record's changes.
 const CHANGES_BYTES_MAX: usize = 24 << 10;
@@ -67,16 +63,19 @@ impl Edit {
         }
     }
 
-    fn check_sizes(&self) -> Result<(), String> {
+    fn check_sizes(&self) -> Result<(), Rejection> {
         let bytes = self.changes.iter().map(|it| it.name.len() + it.value.len() + it.secret.len());
         if self.changes.len().max(self.accounts.len()) > EDIT_ITEMS_MAX
             || self.changes.iter().any(|change| change.name.len() > usize::from(u8::MAX))
             || bytes.sum::<usize>() > CHANGES_BYTES_MAX
         {
-            return Err("the change is too large".into());
+            return Err(Ground::SettingsFull.into());
         }
         if self.seen.with(&self.changes).0.len() > BYTES_MAX {
-            return Err(format!("the settings would exceed {} KiB: remove some", BYTES_MAX >> 10));
+            return Err(Ground::SettingsFull.because(format!(
+                "the settings would exceed {} KiB: remove some",
+                BYTES_MAX >> 10
+            )));
         }
         Ok(())
     }
@@ -108,7 +107,7 @@ impl Engine {
         (operator, ticket): (ShortText, u64),
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), String> {
+    ) -> Result<(), Rejection> {
         self.level.require(8)?;
         if edit.changes.iter().any(|change| change.kind >= super::Kind::ReceiverRequest) {
             self.level.require(9)?;
@@ -145,41 +144,42 @@ impl Engine {
         Ok(())
     }
 
-    fn check_creation(&self, owner: Owner, entry: &Merchant) -> Result<(), String> {
+    fn check_creation(&self, owner: Owner, entry: &Merchant) -> Result<(), Rejection> {
         if owner != Owner::Merchant(entry.mch_id) {
-            return Err("the entry is another merchant's".into());
+            return Err(Ground::Invalid.because("the entry is another merchant's"));
         }
         match self.judge_entry(entry, Existing::Kept)? {
             Effect::Created => Ok(()),
-            _ if self.merchant(&entry.mch_id).is_some() => Err(MERCHANT_EXISTS.into()),
+            _ if self.merchant(&entry.mch_id).is_some() => Err(Ground::MerchantExists.into()),
             // A failover can still lose the other creation.
-            _ => Err(CONFLICT.into()),
+            _ => Err(Ground::Conflict.into()),
         }
     }
 
-    fn check_rewrap(&self, owner: Owner, keys: &RewrappedKeys) -> Result<(), String> {
+    fn check_rewrap(&self, owner: Owner, keys: &RewrappedKeys) -> Result<(), Rejection> {
         self.level.check_key_rotation()?;
         let merchant =
-            owner.mch_id().and_then(|id| self.merchant(&id)).ok_or("no such merchant")?;
+            owner.mch_id().and_then(|id| self.merchant(&id)).ok_or(Ground::NoMerchant)?;
         let mut proposed = self.merchants.proposed.iter();
         if merchant.keys != keys.seen || proposed.any(|it| it.merchant.mch_id == merchant.mch_id) {
-            return Err(CONFLICT.into());
+            return Err(Ground::Conflict.into());
         }
         let shape = |key: &MerchantKey| (key.key_id, key.kind, key.material.len());
         let is_same = keys.seen.iter().map(shape).eq(keys.new.iter().map(shape));
-        if is_same { Ok(()) } else { Err("a rewrap cannot change keys".into()) }
+        if is_same { Ok(()) } else { Err(Ground::Invalid.because("a rewrap cannot change keys")) }
     }
 
     /// Only the leader checks conditions, so every record in the log has taken effect.
-    fn check_conditions(&self, edit: &Edit) -> Result<(), String> {
-        let settings = self.settings(edit.owner).ok_or("no such merchant")?;
+    fn check_conditions(&self, edit: &Edit) -> Result<(), Rejection> {
+        let settings = self.settings(edit.owner).ok_or(Ground::NoMerchant)?;
         if *settings != edit.seen || self.leading.edits.contains(&edit.owner.mch_id()) {
-            return Err(CONFLICT.into());
+            return Err(Ground::Conflict.into());
         }
         if let Some((kind, seen)) = &edit.seen_account
             && self.own_account(edit.owner, kind).unwrap_or_default() != &**seen
         {
-            return Err(format!("the account at {kind} was changed meanwhile"));
+            return Err(Ground::AccountChanged
+                .because(format!("somebody else has changed the account at {kind}")));
         }
         Ok(())
     }
@@ -226,6 +226,9 @@ impl Engine {
         for (kind, account) in &put.accounts {
             accounts.put(*kind, account);
             self.channels.iter_mut().for_each(|channel| channel.signers.needs(account));
+        }
+        if let Some(place) = put.mch_id.and_then(|mch_id| self.merchants.find(&mch_id)) {
+            self.merchants.reindex(place);
         }
         Ok(())
     }

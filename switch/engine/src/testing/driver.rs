@@ -12,6 +12,7 @@ use crate::namespace::Namespace;
 use crate::output::{Fields, Outputs, ReplyBody, Send};
 use crate::record::{ChannelDrain, Record, split_off};
 use crate::text::{Note, WireReason};
+use crate::{Action, Ground, NotDone, StaffAction};
 use crate::{
     Engine, Existing, Level, LostEntry, OrderView, RestoreRecord, RestoreStep, Slice, Wanted,
     digest_of, first_id, rows,
@@ -201,6 +202,10 @@ impl Store {
             Input::Refund(of) => named(&of.origin, &of.order, &of.digest),
             Input::Share(of) => named(&of.origin, &of.order, &of.digest),
             Input::QueryRefund(of) => named(&of.origin, &of.order, &of.digest),
+            Input::Admin(AdminInput { command: AdminCommand::Act(of), .. }) => {
+                let digest = order_digest(&of.mch_id, &of.out_trade_no);
+                engine.wants_number(&of.mch_id, (&of.out_trade_no, &digest), perhaps)
+            }
             Input::Evidence { operation, .. } => engine.wants_payment(operation.sequence),
             _ => None,
         };
@@ -715,6 +720,33 @@ impl World {
         self.give(Input::Admin(AdminInput { ticket: 7, operator, command }));
         self.settle();
         self.out.admin.pop().expect("a response").1.map_err(|why| why.to_string())
+    }
+
+    /// Sends a request of the operator mei.
+    pub fn request_action(&mut self, id: &str, action: Action) {
+        let request = StaffAction { mch_id: mch(), out_trade_no: no(id), action };
+        let (operator, command) =
+            (ShortText::new(b"mei").expect("short"), AdminCommand::Act(request.into()));
+        self.out.admin.clear();
+        self.give(Input::Admin(AdminInput { ticket: 7, operator, command }));
+    }
+
+    /// Commits such a request.
+    pub fn act(&mut self, id: &str, action: Action) -> Result<(), Ground> {
+        self.request_action(id, action);
+        self.settle();
+        self.out.admin.pop().expect("a response").1.map(drop).map_err(|why| match why {
+            NotDone::Refused(rejection) => rejection.ground,
+            NotDone::Moved => panic!("it does not lead"),
+        })
+    }
+
+    /// The dump of the open block.
+    pub fn proposed_json(&self) -> String {
+        let mut json = String::new();
+        let records = crate::record::Records::new(&self.out.block).expect("a block");
+        records.for_each(|record| record.expect("a record").to_json(&mut json));
+        json
     }
 
     /// Gives each record its own block, as the smallest log writes would.

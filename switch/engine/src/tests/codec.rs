@@ -4,6 +4,7 @@ use crate::ChannelName;
 use crate::merchant::*;
 use crate::order::{AttemptState, CancelCause, Class, FollowUpKind, PayFlags};
 use crate::record::*;
+use crate::record::{PastEvent, StaffRecord};
 use crate::settings::{Change, Kind};
 use crate::text::Note;
 use proptest::prelude::*;
@@ -319,6 +320,22 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
             .prop_map(|(event_id, taken)| Record::Delivered { event_id, taken }),
         (any::<u64>(), short())
             .prop_map(|(event_id, operator)| Record::SentAgain { event_id, operator }),
+        (any::<u64>(), short(), any::<Option<(u32, u8, i64)>>(), 0..2_usize).prop_map(
+            |(sequence, operator, event, length)| {
+                Record::Staff(StaffRecord {
+                    sequence,
+                    operator,
+                    mch_id: super::driver::mch(),
+                    out_trade_no: super::driver::no("a"),
+                    event: event.map(|(number, refund, refunded)| PastEvent {
+                        number,
+                        refund,
+                        refunded,
+                    }),
+                    state: &b"row"[..length],
+                })
+            }
+        ),
         decision,
         (short(), merchants()).prop_map(|(operator, merchant)| {
             Record::MerchantPut(Box::new(MerchantPut { operator, merchant }))

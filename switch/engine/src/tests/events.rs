@@ -1,6 +1,7 @@
 //! Outcome events: delivery, retries, giving up, and sending again.
 
 mod context;
+mod resend;
 mod webhooks;
 
 use super::driver::*;
@@ -511,18 +512,18 @@ fn operators_send_events_again_one_of_a_merchant_or_all() {
     assert_eq!(delivered(&mut world), ["e"]);
     let event_id = world.engine.given_up_events(None, 1)[0].0.event_id;
     let one = GivenUpEvents::One(event_id);
-    assert_eq!(send_again(&mut world, one), Ok("shard 3: 1 sent again".into()));
+    assert_eq!(send_again(&mut world, one), Ok("shard 3: 1 resent".into()));
     world.pass(SECOND);
     assert_eq!(delivered(&mut world), ["d"]);
     assert!(send_again(&mut world, one).is_err(), "it has left the outbox");
     let mch_id = MchId::parse(b"one").expect("valid");
     let of_one = GivenUpEvents::Of(mch_id);
-    assert_eq!(send_again(&mut world, of_one), Ok("shard 3: 2 sent again".into()));
+    assert_eq!(send_again(&mut world, of_one), Ok("shard 3: 2 resent".into()));
     world.pass(SECOND);
     assert_eq!(delivered(&mut world), ["a", "c"]);
-    assert_eq!(send_again(&mut world, of_one), Ok("shard 3: no event was given up".into()));
+    assert_eq!(send_again(&mut world, of_one), Ok("shard 3: no undelivered events".into()));
     let all = GivenUpEvents::All(world.config.shard);
-    assert_eq!(send_again(&mut world, all), Ok("shard 3: 1 sent again".into()));
+    assert_eq!(send_again(&mut world, all), Ok("shard 3: 1 resent".into()));
     world.pass(SECOND);
     assert_eq!(world.out.events[0].1.out_trade_no.as_str(), "b");
     assert!(given_up(&world.engine).is_empty());

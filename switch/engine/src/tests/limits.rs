@@ -176,7 +176,7 @@ fn ends_of_temporary_limits_are_bounded_and_not_in_the_past() {
     for minute in 1..=TEMPORARY_MAX as u64 {
         world.change_limits(single_max(1), now_ms + minute * 60_000).expect("room");
     }
-    assert!(world.refused_limits(single_max(1), now_ms + 1).contains("8 moments"));
+    assert!(world.refused_limits(single_max(1), now_ms + 1).contains("8 end times"));
     world.change_limits(single_max(2), now_ms + 60_000).expect("an end that is known");
     world.jump(world.now.mono_us + 60 * SECOND);
     world.change_limits(single_max(1), now_ms + 3_600_000).expect("one has ended");

@@ -119,7 +119,7 @@ fn an_entry_takes_no_setting_away_that_it_does_not_name() {
     world.settle();
     let poor = Merchant { limits: Default::default(), ..merchant() };
     let judge = |entry: &Merchant, names_limits| {
-        world.engine.judge_entry(entry, Existing::Guarded { names_limits })
+        world.engine.judge_entry(entry, Existing::Guarded { names_limits }).map_err(|it| it.message)
     };
     let refused = judge(&poor, false).expect_err("it would lose them");
     assert!(refused.contains("its keys and limits") && refused.contains("--replace"), "{refused}");

@@ -4,7 +4,7 @@ use super::driver::*;
 use crate::input::{AdminCommand, AdminInput, Input, PayInput};
 use crate::record::{ForService, Record, Records};
 use crate::routing::Routes;
-use crate::{Engine, Level, NotDone, UNREAD_SUSPENSION};
+use crate::{Engine, Ground, Level, NotDone};
 use protocol::code::Scene;
 use protocol::id::ShortText;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ fn send(world: &mut World, command: AdminCommand) {
 /// Whether the freeze is taken.
 fn freeze(world: &mut World, read: u64) -> bool {
     send(world, AdminCommand::FreezeMerchant { mch_id: mch(), note: note("takings 412%"), read });
-    !matches!(&world.out.admin[..], [(_, Err(NotDone::Refused(why)))] if why == UNREAD_SUSPENSION)
+    !matches!(&world.out.admin[..], [(_, Err(NotDone::Refused(why)))] if why.ground == Ground::UnreadSuspension)
 }
 
 fn is_suspended(world: &mut World) -> bool {

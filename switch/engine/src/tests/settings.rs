@@ -1,14 +1,15 @@
 //! Record O: settings, and merchants that are created with them.
 
 use super::driver::*;
+use crate::Ground;
 use crate::input::{AdminCommand, AdminInput, Input};
 use crate::merchant::{KeyKind, Merchant, MerchantKey};
 use crate::record::Records;
-use crate::settings::{
-    CONFLICT, Change, Edit, Kind, MERCHANT_EXISTS, Owner, RewrappedKeys, Settings,
-};
+use crate::settings::{Change, Edit, Kind, Owner, RewrappedKeys, Settings};
 use crate::{Engine, Existing, Level};
 use protocol::id::{MchId, ShortText};
+
+const CONFLICT: &str = Ground::Conflict.message();
 
 fn short(text: &str) -> ShortText {
     ShortText::new(text.as_bytes()).unwrap()
@@ -68,7 +69,7 @@ fn one_record_creates_a_merchant_with_its_accounts_and_settings() {
     let reported: Vec<_> = world.out.merchants.iter().map(Merchant::name).collect();
     assert_eq!(reported, [Some("朝阳咖啡")]);
     assert_eq!(world.engine.own_account(creation().owner, &short("wechatpay")), Some("19/20"));
-    assert_eq!(send(&mut world, creation()).unwrap_err(), MERCHANT_EXISTS);
+    assert_eq!(send(&mut world, creation()).unwrap_err(), Ground::MerchantExists.message());
     world.assert_follower_agrees();
 }
 
@@ -116,7 +117,7 @@ fn an_edit_of_outdated_state_is_rejected() {
         seen_account: Some((short("wechatpay"), seen.into())),
         ..edit(&world, owner, token("b"))
     });
-    assert!(send(&mut world, wrong).unwrap_err().starts_with("the account at wechatpay"));
+    assert!(send(&mut world, wrong).unwrap_err().ends_with("the account at wechatpay"));
     send(&mut world, right).unwrap();
 }
 
@@ -141,7 +142,7 @@ fn settings_need_level_8() {
 
 #[test]
 fn receiver_requests_and_stores_need_level_9() {
-    for kind in [Kind::ReceiverRequest, Kind::Store] {
+    for kind in [Kind::ReceiverRequest, Kind::AccountProposal, Kind::Store] {
         let mut world = World::at_level(Level::known(8).unwrap(), config(vec![channel(1)]), None);
         let (owner, change) = (Owner::Merchant(mch()), Change::set(kind, "", "a", b""));
         assert!(commit(&mut world, owner, change.clone()).unwrap_err().contains("level 9"));

@@ -8,6 +8,7 @@ use crate::input::{Evidence, Now, Operation, OperationId, Phase};
 use crate::namespace::parse_digest;
 use crate::output::{AlarmKind, Outputs};
 use crate::record::{ChannelDrain, Record};
+use crate::rejection::{Ground, Rejection};
 use crate::routing::ATTEMPTS_MAX;
 use crate::{Engine, is_account};
 use protocol::channel::charge_number;
@@ -104,23 +105,26 @@ impl Engine {
         mut entries: Vec<LostEntry>,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), String> {
-        self.window.since_ms().ok_or("this cluster was not restored with a hold")?;
+    ) -> Result<(), Rejection> {
+        self.window.since_ms().ok_or_else(|| {
+            Ground::NotRestored.because("this cluster was not restored with a hold")
+        })?;
         if !self.is_configured(channel) && !self.window.is_open(channel) {
-            return Err(format!("there is no channel {channel}"));
+            return Err(Ground::NoChannel.because(format!("there is no channel {channel}")));
         }
         for entry in &mut entries {
-            entry.order =
-                self.check_entry(channel, entry).map_err(|why| format!("{}: {why}", entry.id))?;
+            entry.order = self
+                .check_entry(channel, entry)
+                .map_err(|why| Ground::Invalid.because(format!("{}: {why}", entry.id)))?;
         }
         let is_new = |it: &&LostEntry| {
             it.amount > 0
                 && !self.window.lost.contains_key(&(it.order, channel, it.is_refund, it.id))
         };
         if entries.iter().filter(is_new).count() > LOST_MAX.saturating_sub(self.window.lost.len()) {
-            return Err(format!(
+            return Err(Ground::Invalid.because(format!(
                 "the list is limited to {LOST_MAX} entries: remove those that the log knows"
-            ));
+            )));
         }
         for entry in entries {
             let step = RestoreStep::Lost(Box::new(entry));
@@ -158,18 +162,20 @@ impl Engine {
         (operator, channel): (ShortText, u16),
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), String> {
+    ) -> Result<(), Rejection> {
         let Some(open) = self.window.channels.get(&channel) else {
-            return Err(format!("channel {channel} has no open restore window"));
+            return Err(Ground::RestoreStep
+                .because(format!("channel {channel} has no open restore window")));
         };
         if self.window.is_held {
-            return Err("first run `payswitch admin restore resume`".into());
+            return Err(Ground::RestoreStep.because("first run `payswitch admin restore resume`"));
         }
         if !open.is_imported {
-            return Err(format!("first run `payswitch admin restore import {channel} FILE`"));
+            return Err(Ground::RestoreStep
+                .because(format!("first run `payswitch admin restore import {channel} FILE`")));
         }
         if let Some(gap) = self.window.gap(channel) {
-            return Err(gap);
+            return Err(Ground::RestoreStep.because(gap));
         }
         if self.is_held(channel) {
             self.propose_drain(ChannelDrain { operator, channel, drained: false }, now, out);

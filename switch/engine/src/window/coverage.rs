@@ -3,6 +3,7 @@
 
 use super::Window;
 use crate::Engine;
+use crate::rejection::{Ground, Rejection};
 
 /// Bills use Beijing time.
 const BILL_OFFSET_MIN: i16 = 8 * 60;
@@ -39,7 +40,7 @@ impl Engine {
         &self,
         channel: u16,
         mut periods: Vec<ListPeriod>,
-    ) -> Result<u64, String> {
+    ) -> Result<u64, Rejection> {
         let config = self.config.channels.get(usize::from(channel).wrapping_sub(1));
         let service = config.and_then(|it| it.service.as_ref());
         // These kinds are protocols, which many providers share.
@@ -50,9 +51,9 @@ impl Engine {
         let is_named = periods.iter().any(is_own);
         let fits = |it: &ListPeriod| is_own(it) || is_named && it.provider.starts_with("channel ");
         if let Some(ListPeriod { provider, .. }) = periods.iter().find(|it| !fits(it)) {
-            return Err(format!(
+            return Err(Ground::Invalid.because(format!(
                 "the list is of `{provider}`, but this channel needs `{expected}`"
-            ));
+            )));
         }
         periods.retain(is_own);
         periods.sort_unstable_by_key(|it| it.from_ms);

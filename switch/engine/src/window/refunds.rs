@@ -10,6 +10,7 @@ use crate::channel_answer::Statement;
 use crate::input::{Input, Now};
 use crate::order::{Class, FollowUp, FollowUpKind};
 use crate::output::Outputs;
+use crate::rejection::{Ground, Rejection};
 use crate::{Engine, ExternalRefund};
 use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::id::{ChannelNo, OutRefundNo};
@@ -147,17 +148,21 @@ impl Engine {
     }
 
     /// Staff choose a new ID each time, so no provider recognises their repeat of a lost refund.
-    pub(crate) fn check_lost_refunds(&self, sequence: u64, no: &OutRefundNo) -> Result<(), String> {
+    pub(crate) fn check_lost_refunds(
+        &self,
+        sequence: u64,
+        no: &OutRefundNo,
+    ) -> Result<(), Rejection> {
         if self.window.since_ms().is_none() || !self.may_lack_refunds(sequence) {
             return Ok(());
         }
         let order = &self.orders[sequence];
         let channel = order.attempt.channel;
         if self.awaits_resume() || self.awaits_list(channel) {
-            return Err(format!(
+            return Err(Ground::LostRefunds.because(format!(
                 "a restore may have lost refunds of this payment: retry after `payswitch admin \
                  restore finish {channel}`"
-            ));
+            )));
         }
         let Some(id) = self.stable_refund_id(sequence, no) else { return Ok(()) };
         let listed = self.lost_refunds(sequence, self.now);
@@ -171,9 +176,9 @@ impl Engine {
         if unrecorded <= 0 || lost.iter().any(|it| it.id == id.into()) {
             return Ok(());
         }
-        Err(format!(
+        Err(Ground::LostRefunds.because(format!(
             "a restore has lost refunds of {}: first record them with `payswitch admin returned`",
             order.currency.display(unrecorded)
-        ))
+        )))
     }
 }

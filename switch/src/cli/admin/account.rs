@@ -1,9 +1,13 @@
 //! `payswitch admin account`: sets the account that a payment service charges for a merchant.
 
-use super::Screen;
-use crate::admin::api::{AccountRequest, Approval, Done, Status};
+use super::lists;
+use super::show::{Screen, table, time};
+use crate::admin::api::{
+    AccountChanged, AccountProposal, AccountRequest, ClusterList, Done, LINES_MAX,
+    RejectAccountRequest, Status,
+};
 use crate::admin::client::Client;
-use crate::cli::{Exit, Failure};
+use crate::cli::{Exit, Failure, tell};
 use clap::Args;
 use std::io::Write;
 use std::path::PathBuf;
@@ -25,6 +29,9 @@ pub(super) struct AccountArgs {
     /// Change it only when a second operator runs the same command.
     #[arg(long)]
     propose: bool,
+    /// Reject or withdraw the proposal of this account.
+    #[arg(long, conflicts_with_all = ["propose", "app_auth_code", "app_auth_token_file"])]
+    reject: bool,
 }
 
 #[derive(Args, Debug)]
@@ -48,7 +55,7 @@ impl AlipayToken {
 pub(super) fn run<W: Write>(
     screen: &mut Screen<'_, W>,
     client: &Client,
-    AccountArgs { mch, service, account, token, app_auth_code, propose }: AccountArgs,
+    AccountArgs { mch, service, account, token, app_auth_code, propose, reject }: AccountArgs,
 ) -> Result<(), Failure> {
     let mut shards = vec![None];
     if mch == "*" {
@@ -65,18 +72,62 @@ pub(super) fn run<W: Write>(
         app_auth_token: app_auth_token.clone(),
         app_auth_code: app_auth_code.clone(),
     };
-    if !propose {
-        let put = |shard| Ok(client.post::<Done>("/v1/account", &request(shard))?);
-        // All shards give the same answer, so show only the last.
-        return in_turn(&shards, put, |_| true)?.last().map_or(Ok(()), |done| screen.done(done));
+    if reject {
+        return reject_all(screen, client, shards.into_iter().map(request));
     }
-    let put = |shard| Ok(client.post::<Approval>("/v1/account/propose", &request(shard))?);
+    let path = if propose { "/v1/account/propose" } else { "/v1/account" };
+    let put = |shard| Ok(client.post::<AccountChanged>(path, &request(shard))?);
     let approvals = in_turn(&shards, put, |approval| !approval.pending)?;
     summary(approvals).map_or(Ok(()), |it| screen.show(&it, |it| format!("{}\n", it.done)))
 }
 
-/// A failover loses the proposals of some shards, so their responses can differ.
-fn summary(approvals: Vec<Approval>) -> Option<Approval> {
+/// Goes on after a failure, so that an interrupted approval leaves no shard's proposal behind.
+fn reject_all<W: Write>(
+    screen: &mut Screen<'_, W>,
+    client: &Client,
+    requests: impl Iterator<Item = AccountRequest>,
+) -> Result<(), Failure> {
+    let reject = |AccountRequest { mch, shard, service, account, .. }| {
+        client.post::<Done>(
+            "/v1/account/reject",
+            &RejectAccountRequest { mch, shard, service, account },
+        )
+    };
+    let shown = requests.map(reject).min_by_key(Result::is_ok).transpose()?;
+    shown.map_or(Ok(()), |done| screen.done(&done))
+}
+
+pub(super) fn list<W: Write>(screen: &mut Screen<'_, W>, client: &Client) -> Result<(), Failure> {
+    let path = format!("/v1/cluster/account-proposals?limit={LINES_MAX}");
+    let ClusterList::<AccountProposal> { items, more, silent } = client.get(&path)?;
+    for leader in &silent {
+        tell(format_args!("payswitch: {}", lists::remark(leader, "proposals may be missing")));
+    }
+    if more {
+        tell(format_args!("payswitch: showing only the newest {LINES_MAX}"));
+    }
+    let account = |it: &str| if it.is_empty() { "none".to_owned() } else { it.to_owned() };
+    let row = |it: &AccountProposal| {
+        let owner = it.mch.clone().unwrap_or_else(|| format!("* (shard {})", it.shard));
+        let until = if it.expired { "expired".to_owned() } else { time(it.until_ms) };
+        vec![
+            owner,
+            it.service.clone(),
+            account(&it.old),
+            account(&it.account),
+            it.operator.clone(),
+            until,
+        ]
+    };
+    let head = ["merchant", "provider", "old account", "new account", "proposed by", "approve by"];
+    screen.show(&items, |items| match items.is_empty() {
+        true => "no account is proposed\n".to_owned(),
+        false => table(&head, &Vec::from_iter(items.iter().map(row))),
+    })
+}
+
+/// An interrupted command has reached only some shards, so their responses can differ.
+fn summary(approvals: Vec<AccountChanged>) -> Option<AccountChanged> {
     let (all, changed) = (approvals.len(), approvals.iter().filter(|it| !it.pending).count());
     let mut shown = approvals.into_iter().max_by_key(|approval| approval.pending)?;
     if shown.pending && changed > 0 {
@@ -96,8 +147,8 @@ fn in_turn<T>(
         let response = put(*shard).map_err(|mut failure| {
             if changed > 0 {
                 failure.message += &format!(
-                    "; {changed} of {} shards have the new account already: repeat the command \
-                     when that is mended, or put the old account back",
+                    "; {changed} of {} shards have the new account already: fix the cause and \
+                     retry, or restore the old account",
                     shards.len()
                 );
             }
@@ -115,7 +166,8 @@ mod tests {
 
     #[test]
     fn a_proposal_is_pending_while_any_shard_waits() {
-        let approvals = [true, false].map(|pending| Approval { done: String::new(), pending });
+        let approvals =
+            [true, false].map(|pending| AccountChanged { pending, ..Default::default() });
         let shown = summary(approvals.into()).unwrap();
         assert!(shown.pending && shown.done.contains("1 of 2 shards"), "{shown:?}");
     }

@@ -28,16 +28,15 @@ pub(super) struct DecideArgs {
     refund: Option<String>,
     #[command(flatten)]
     word: Word,
-    /// How much moved, minor units of the payment's currency. Without it: as much as
-    /// the channel said, or else as was asked.
+    /// The amount charged, in minor units. Default: the amount that the provider reported, or else
+    /// the amount requested.
     #[arg(long, value_name = "AMOUNT", conflicts_with = "not_moved", value_parser = minor_units)]
     amount: Option<i64>,
-    /// Evidence: a ticket or file number, at most 32 characters. With --file for the lines
-    /// that have none of their own.
+    /// Evidence: a ticket or file number, at most 32 characters. With --file, the default for
+    /// rows without a note.
     #[arg(long, required_unless_present = "file")]
     note: Option<String>,
-    /// With --file: accept amounts that contradict what the channel said. Each of the two
-    /// operators has to say so.
+    /// With --file: accept amounts that contradict the provider's. Both operators must use it.
     #[arg(long, conflicts_with_all = ["moved", "give_back", "not_moved"])]
     override_amounts: bool,
 }
@@ -45,7 +44,7 @@ pub(super) struct DecideArgs {
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 struct Word {
-    /// The money moved, and counts.
+    /// The money moved, and the merchant keeps it. For a refund: it succeeded.
     #[arg(long)]
     moved: bool,
     /// The money moved: return it to the payer and close the payment.
@@ -103,8 +102,10 @@ pub(super) fn run<W: Write>(
     match refused.len() {
         0 => Ok(()),
         some => {
-            let text =
-                format_args!("{some} of {all} decisions were refused:\n  {}", refused.join("\n  "));
+            let text = format_args!(
+                "{some} of {all} decisions were rejected:\n  {}",
+                refused.join("\n  ")
+            );
             Err(Failure::new(Exit::Missed, text))
         }
     }

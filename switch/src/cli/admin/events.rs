@@ -15,7 +15,7 @@ pub(super) struct EventsArgs {
     /// Only events of this merchant.
     #[arg(long, value_name = "MCH")]
     mch: Option<String>,
-    /// Maximum records, the last event first.
+    /// Maximum number of events, newest first.
     #[arg(long, default_value_t = 100)]
     limit: usize,
     #[command(subcommand)]
@@ -24,14 +24,14 @@ pub(super) struct EventsArgs {
 
 #[derive(Subcommand, Debug)]
 enum EventsCommand {
-    /// Retry waiting events now, and those that were given up for another day.
+    /// Retry waiting and abandoned events now. For a delivered event, use `admin payment resend`.
     Resend(Which),
 }
 
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 struct Which {
-    /// The event with this id.
+    /// The event with this ID.
     #[arg(long, value_name = "ID")]
     event: Option<String>,
     /// All events of this merchant.
@@ -63,10 +63,7 @@ pub(super) fn run<W: Write>(
         ));
     }
     if more {
-        tell(format_args!(
-            "payswitch: there are more: these are the last {} (--limit)",
-            args.limit
-        ));
+        tell(format_args!("payswitch: showing only the last {}; use --limit for more", args.limit));
     }
     warn_of_full_lists(&client.get("/status")?);
     screen.show(&list, |list: &Vec<GivenUpEvent>| events_table(list))
@@ -77,7 +74,7 @@ fn warn_of_full_lists(status: &Status) {
     let full: Vec<_> = full.map(|shard| shard.shard.to_string()).collect();
     if !full.is_empty() {
         tell(format_args!(
-            "payswitch: shards {} keep only their last {GIVEN_UP_MAX} events that were given up: \
+            "payswitch: shards {} keep only their last {GIVEN_UP_MAX} abandoned events: \
              merchants must query older payments",
             full.join(", ")
         ));
@@ -104,14 +101,14 @@ fn resend<W: Write>(
         said.push(done);
     }
     if said.is_empty() {
-        said.push("no event was given up".to_owned());
+        said.push("no undelivered events".to_owned());
     }
     screen.done(&Done { done: said.join("; ") })
 }
 
 fn events_table(list: &[GivenUpEvent]) -> String {
     if list.is_empty() {
-        return "no event was given up\n".to_owned();
+        return "no abandoned events\n".to_owned();
     }
     let head = [
         "event",
@@ -123,7 +120,7 @@ fn events_table(list: &[GivenUpEvent]) -> String {
         "amount",
         "cur",
         "ended",
-        "given up",
+        "abandoned",
     ];
     let rows: Vec<_> = list
         .iter()

@@ -79,13 +79,7 @@ impl Provider {
     }
 
     fn reach(&self, access: &Access, transcript: &mut Transcript<'_>) -> Result<Response, String> {
-        let response = self.probe(access).map_err(|why| {
-            let is_about_time = why.contains("expired") || why.contains("not valid yet");
-            format!(
-                "cannot reach {why}{}",
-                if is_about_time { "; check this host's clock" } else { "" }
-            )
-        })?;
+        let response = self.probe(access).map_err(|why| format!("cannot reach {why}"))?;
         if response.answer.is_served() {
             return Ok(response);
         }

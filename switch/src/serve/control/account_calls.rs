@@ -3,6 +3,7 @@
 use super::{NodeControl, later};
 use crate::admin::control::{Answer, ControlError};
 use crate::channel::AccountCall;
+use crate::engine::Ground;
 use crate::engine::signer;
 use crate::link::https::HttpLink;
 use crate::link::links::{AnyLink, Links};
@@ -34,7 +35,11 @@ impl NodeControl {
             let result = tokio::time::timeout(TIMEOUT, send(&links, &account, &call))
                 .await
                 .unwrap_or_else(|_| Err("the outcome is unknown: no response in time".to_owned()))
-                .map_err(|why| ControlError::Refused(format!("{field}: {why}")))?;
+                .map_err(|why| {
+                    ControlError::Rejected(
+                        Ground::ProviderRejected.because(format!("{field}: {why}")),
+                    )
+                })?;
             if matches!(call, AccountCall::VerifyToken(_)) {
                 let channels = (1..=u16::MAX).map_while(|number| metrics.channel(number));
                 channels.for_each(|channel| channel.service.accept_grant(&account));

@@ -12,7 +12,7 @@ impl NodeControl {
     pub async fn check_kek(&self, fresh: &Kek) -> Result<(), String> {
         let (file, mut removed) = (fresh.check_value(), self.keys.split());
         if fresh.split().len() > removed.len() {
-            self.report().levels.in_force.check_key_rotation()?;
+            self.report().levels.in_force.check_key_rotation().map_err(|it| it.message)?;
         }
         removed.retain(|key| !has_keys(&file, &key.check_value()));
         let usage =

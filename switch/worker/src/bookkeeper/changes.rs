@@ -64,6 +64,7 @@ impl Change {
 fn is_change(record: &Record<'_>, shard: u16) -> bool {
     match record {
         Record::Decision(_)
+        | Record::Staff(_)
         | Record::MerchantPut(_)
         | Record::LimitsPut(_)
         | Record::LimitsEdit(_)

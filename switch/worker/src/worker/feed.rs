@@ -12,7 +12,7 @@ use crate::engine::input::{PayInput, Waiter};
 use crate::engine::mutation::Mutation;
 use crate::engine::output::Reply;
 use crate::engine::prefetch::prefetch;
-use crate::engine::{Input, NotDone, Now};
+use crate::engine::{Ground, Input, NotDone, Now};
 use crate::queues::exchange::{Batch, Item};
 
 /// Batches taken from the inbox between two polls of the log.
@@ -156,7 +156,9 @@ fn transfer(shard: &mut Shard, ticket: u64, site: u16) {
     } else if shard.replica.transfer(u64::from(site)) {
         Ok(format!("transferring leadership of shard {} to site {site}", shard.replica.shard()))
     } else {
-        Err(NotDone::Refused(format!("site {site} cannot become the shard's leader now")))
+        Err(Ground::Handover
+            .because(format!("site {site} cannot become the shard's leader now"))
+            .into())
     };
     shard.out.admin.push((ticket, answer));
 }

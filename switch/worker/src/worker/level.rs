@@ -17,7 +17,7 @@ use super::rise::Due;
 use super::shard::Shard;
 use super::snapshot::Capabilities;
 use crate::config::LevelSettings;
-use crate::engine::{Done, Level, NotDone, Now};
+use crate::engine::{Done, Ground, Level, NotDone, Now};
 use crate::queues::cluster_view::{ClusterView, Route, Urgency};
 use crate::replica::{Members, sites};
 
@@ -248,7 +248,11 @@ impl Levels {
             return Ok(());
         }
         let text = self.outlook.to_string();
-        Err(if in_force == Level::NEWEST { Ok(text) } else { Err(NotDone::Refused(text)) })
+        Err(if in_force == Level::NEWEST {
+            Ok(text)
+        } else {
+            Err(Ground::Level.because(text).into())
+        })
     }
 
     /// Answers waiting operators once the outcome is known.
@@ -259,7 +263,9 @@ impl Levels {
             true if first.engine.level() > in_force => {
                 Ok(format!("format level {} is in force", first.engine.level().number()))
             }
-            true if possible == in_force => Err(NotDone::Refused(self.outlook.to_string())),
+            true if possible == in_force => {
+                Err(Ground::Level.because(self.outlook.to_string()).into())
+            }
             true => return,
         };
         first.out.admin.extend(self.asked.drain(..).map(|ticket| (ticket, answer.clone())));

@@ -29,7 +29,7 @@ use super::{Shared, feed};
 use crate::engine::Input;
 use crate::engine::input::{AdminCommand, OrderInput, Origin, QueryRefundInput};
 use crate::engine::output::Reply;
-use crate::engine::{NotDone, Now, Wanted, digest_of};
+use crate::engine::{Ground, Now, Wanted, digest_of};
 use crate::queues::exchange::{Exchange, Item};
 
 /// Requests of a shard that may wait in each lane; more are refused.
@@ -211,6 +211,10 @@ impl Shard {
                     let digest = order_digest(&of.mch_id, &of.out_trade_no);
                     engine.wants_number(&of.mch_id, (&of.out_trade_no, &digest), perhaps)
                 }
+                AdminCommand::Act(of) => {
+                    let digest = order_digest(&of.mch_id, &of.out_trade_no);
+                    engine.wants_number(&of.mch_id, (&of.out_trade_no, &digest), perhaps)
+                }
                 AdminCommand::Refund(of) => {
                     let digest = order_digest(&of.mch_id, &of.out_trade_no);
                     engine.wants_number(&of.mch_id, (&of.out_trade_no, &digest), perhaps)
@@ -300,7 +304,7 @@ impl Shard {
                 (Item::Input(Input::Evidence { .. }), _) => kept.push((item, content)),
                 (Item::Input(Input::Admin(admin)), _) => {
                     let why = "the payment cannot be read from the history".to_owned();
-                    self.out.admin.push((admin.ticket, Err(NotDone::Refused(why))));
+                    self.out.admin.push((admin.ticket, Err(Ground::History.because(why).into())));
                 }
                 _ => {}
             }

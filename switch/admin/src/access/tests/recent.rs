@@ -23,6 +23,7 @@ fn an_old_session_passes_only_the_routes_that_cannot_move_money() {
             "/v1/drain",
             "/v1/events/resend",
             "/v1/merchant/token/revoke",
+            "/v1/payment/resend",
             "/v1/staff/disable",
             "/v1/transfer",
         ];

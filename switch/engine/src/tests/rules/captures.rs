@@ -1,6 +1,7 @@
 //! Authorisations, captures and voids (docs/internals/state-machine.md, C20).
 
 mod outages;
+mod staff;
 
 use super::cards::{host, restart_from_checkpoint, world_with};
 use super::services::short;

@@ -427,7 +427,7 @@ fn c16_an_order_that_had_only_expired_is_paid_when_operators_say_moved() {
     world.engine = Engine::restore(world.config.clone(), chunks).expect("sound");
     world.lead();
     let told = say(&mut world, None, Word::Moved(None)).expect("decided");
-    assert!(told.contains("becomes PAID over 1.00"), "{told}");
+    assert!(told.contains("becomes PAID for 1.00"), "{told}");
     let view = world.view("a");
     assert_eq!((view.state, view.refunds.len()), (OrderState::Paid, 0));
     world.assert_follower_agrees();

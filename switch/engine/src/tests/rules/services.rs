@@ -526,3 +526,22 @@ fn another_leader_never_fails_over_without_the_agreement_number() {
     assert_eq!(world.engine.payers.len(), 1);
     assert!(world.replay(world.log.len()).payers.is_empty());
 }
+
+#[test]
+fn holders_and_proposals_of_accounts_are_found_after_a_checkpoint() {
+    use crate::settings::{Change, Edit, Kind, Owner};
+    let mut world = world_with(vec![service(1)]);
+    let (owner, kind) = (Owner::Merchant(mch()), short("other"));
+    let proposal = Change::set(Kind::AccountProposal, "other", "{}", b"");
+    let removal = Change::remove(Kind::AccountProposal, "other");
+    for (account, change, found) in [("1/2", proposal, 1), ("1/23", removal, 0)] {
+        let edit = Edit::new(owner, world.engine.settings(owner).unwrap().clone(), vec![change]);
+        let edit = Edit { accounts: vec![(kind, account.into())], ..edit };
+        world.command(crate::input::AdminCommand::EditSettings(edit.into())).unwrap();
+        for _ in 0..2 {
+            assert_eq!(world.engine.account_holders(&kind, "1/2", 9).len(), found);
+            assert_eq!(world.engine.settings_with_proposals().len(), 1 + found);
+            super::cards::restart_from_checkpoint(&mut world);
+        }
+    }
+}

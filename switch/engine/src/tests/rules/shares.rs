@@ -3,11 +3,11 @@
 use super::cards::restart_from_checkpoint;
 use super::services::{next, service, world_with};
 use super::*;
-use crate::Level;
 use crate::input::{Input, OrderInput, PayInput, ShareInput};
 use crate::merchant::{Merchant, MerchantStatus};
 use crate::order::PayFlags;
 use crate::text::WireReason;
+use crate::{Action, Ground, Level};
 use books::Kind;
 use protocol::channel::ChannelStatus::{self, Declined, NotFound, Success};
 use protocol::channel::kind::{FINISH, QUERY_SHARE, REFUND, SHARE};
@@ -234,5 +234,21 @@ fn staff_do_not_take_a_share_for_a_refund() {
     assert_eq!(share(world, "t", 1), Code::RefundExceedsPaid);
     responds(world, REFUND, Success);
     assert_eq!(world.view("a").refunded, 70);
+    world.assert_follower_agrees();
+}
+
+#[test]
+fn staff_finish_once_and_again_after_a_failure() {
+    let mut world = frozen();
+    for status in [Declined, Success] {
+        world.request_action("a", Action::Finish);
+        assert!(world.proposed_json().contains(r#""operator":"mei""#));
+        assert_eq!(world.act("a", Action::Finish), Ok(()));
+        responds(&mut world, FINISH, status);
+    }
+    assert_eq!(world.act("a", Action::Finish), Ok(()));
+    assert_eq!(world.view("a").refunds.len(), 2);
+    world.paid("b", 100);
+    assert_eq!(world.act("b", Action::Finish), Err(Ground::NotFrozen));
     world.assert_follower_agrees();
 }

@@ -4,10 +4,12 @@ use crate::input::{AdminCommand, AdminInput, Input, Operation};
 use crate::record::Records;
 use crate::tests::driver::*;
 use crate::text::WireReason;
-use crate::{Done, Level, NotDone, REFUNDS_CHANGED, StaffRefund};
+use crate::{Done, Ground, Level, NotDone, StaffRefund};
 use protocol::channel::ChannelStatus;
 use protocol::id::{OutRefundNo, ShortText};
 use protocol::money::Amount;
+
+const REFUNDS_CHANGED: &str = Ground::RefundsChanged.message();
 
 fn paid_at(level: Level) -> World {
     let mut world = World::at_level(level, config(vec![channel(1), channel(2)]), None);

@@ -43,7 +43,7 @@ pub(super) fn table(
     }
     let (some, all, problems) = (problems.len(), requests.len(), problems.join("\n  "));
     let text = format_args!(
-        "{some} of {all} decisions were refused:\n  {problems}\nNothing is proposed or decided."
+        "{some} of {all} decisions were rejected:\n  {problems}\nNothing is proposed or decided."
     );
     Err(Failure::new(Exit::Missed, text))
 }
@@ -89,13 +89,13 @@ impl Known {
     fn contradiction(&self, named: i64) -> Option<String> {
         let shown = |minor| format!("{} {}", amount(minor, &self.currency), self.currency);
         let (whose, minor) = match self.said {
-            Some(said) if said != named => ("the channel said", said),
-            None if self.is_asked_in_major_units(named) => ("the payment is over", self.asked),
+            Some(said) if said != named => ("the provider reported", said),
+            None if self.is_asked_in_major_units(named) => ("the payment is for", self.asked),
             _ => return None,
         };
         Some(format!(
             "amount {named} is {}, but {whose} {}. Write {minor} (minor units); if {} did move, \
-             each operator says --override-amounts",
+             both operators must add --override-amounts",
             shown(named),
             shown(minor),
             shown(named)

@@ -1,7 +1,7 @@
 //! Recorded links (docs/internals/state-machine.md, C22).
 
 use super::*;
-use crate::StaffLink;
+use crate::{Action, Ground, StaffLink};
 use protocol::message::{LinkTerms, LinkValidity, Marker, OrderRef};
 use protocol::money::Amount;
 use switch_contract::testing::content;
@@ -247,4 +247,26 @@ fn the_dump_names_the_member_of_staff_but_no_tag() {
     Records::new(world.log.last().unwrap()).unwrap().next().unwrap().unwrap().to_json(&mut dump);
     assert!(dump.contains(r#""kind":"link""#) && dump.ends_with(r#""operator":"anna"}"#), "{dump}");
     assert!(!dump.contains("Tea") && !dump.contains("charge_no"), "{dump}");
+}
+
+#[test]
+fn staff_close_a_link_only_at_a_free_try() {
+    let mut world = shop();
+    create(&mut world, "a", 100, TEA);
+    show(&mut world, "a*1", 100, LINK).unwrap();
+    world.forget();
+    assert_eq!(world.act("a", Action::CheckLink), Ok(()));
+    assert_eq!(world.act("a", Action::Close), Err(Ground::NoPayment));
+    assert_eq!(world.act("a*1", Action::CheckLink), Err(Ground::NoLink));
+    assert_eq!(world.act("a*1", Action::CloseLink), Err(Ground::TryExists));
+    world.request_action("a*2", Action::CloseLink);
+    assert!(world.proposed_json().contains(r#""operator":"mei""#));
+    assert_eq!(world.act("a*2", Action::CloseLink), Ok(()));
+    assert!(start(&mut world, "a*2", 100, Some(LINK)).is_err());
+
+    start(&mut world, "b*1", 100, None).unwrap();
+    assert_eq!(world.act("b*1", Action::CloseLink), Err(Ground::IdInUse));
+    world.pass(SECOND);
+    world.restore_at(world.log.len());
+    assert_eq!(world.act("a", Action::CheckLink), Err(Ground::LinkRestored));
 }

@@ -1,0 +1,91 @@
+//! Staff close, capture and finish payments, close links, and resend events. One person suffices,
+//! because the merchant could request the same and no money goes to a new account.
+
+use super::access::{Access, Table};
+use super::api::{
+    Done, PaymentActionRequest, ResendEventRequest, StaffCaptureRequest, StaffCloseLinkRequest,
+};
+use super::refund::currency;
+use super::request::{Json, Refusal, Routed, json, mch_id, out_refund_no, out_trade_no};
+use super::routes::{Command, Operator, Site, carry_out, command, execute};
+use crate::engine::input::AdminCommand;
+use crate::engine::{Action, Ground, StaffAction};
+use axum::extract::{Extension, State};
+use protocol::id::OutTradeNo;
+use protocol::money::Amount;
+
+pub(super) fn routes(table: Table) -> Table {
+    table
+        .post("/v1/payment/close", Access::Decide, close)
+        .post("/v1/payment/capture", Access::Decide, carry_out::<StaffCaptureRequest>)
+        .post("/v1/payment/finish", Access::Decide, finish)
+        .post("/v1/payment/resend", Access::Resend, carry_out::<ResendEventRequest>)
+        .post("/v1/merchant/link/close", Access::Decide, close_link)
+}
+
+fn act(mch: &str, id: &str, action: Action) -> Result<AdminCommand, Refusal> {
+    let request = StaffAction { mch_id: mch_id(mch)?, out_trade_no: out_trade_no(id)?, action };
+    Ok(AdminCommand::Act(Box::new(request)))
+}
+
+async fn close(
+    State(site): Site,
+    Extension(operator): Operator,
+    Json(request): Json<PaymentActionRequest>,
+) -> Routed {
+    command(&site, operator, act(&request.mch, &request.out_trade_no, Action::Close)?).await
+}
+
+async fn finish(
+    State(site): Site,
+    Extension(operator): Operator,
+    Json(request): Json<PaymentActionRequest>,
+) -> Routed {
+    command(&site, operator, act(&request.mch, &request.out_trade_no, Action::Finish)?).await
+}
+
+impl Command for StaffCaptureRequest {
+    fn command(self) -> Result<AdminCommand, Refusal> {
+        let amount = Amount::new(self.amount).ok_or_else(|| {
+            Refusal::bad_request(format!("amount: expected 1 to {} minor units", Amount::MAX))
+        })?;
+        act(&self.mch, &self.out_trade_no, Action::Capture(amount, currency(&self.currency)?))
+    }
+}
+
+impl Command for ResendEventRequest {
+    fn command(self) -> Result<AdminCommand, Refusal> {
+        let refund = self.out_refund_no.as_deref().map(out_refund_no).transpose()?;
+        act(
+            &self.mch,
+            &self.out_trade_no,
+            Action::Resend { refund, allows_new_id: self.allow_new_id },
+        )
+    }
+}
+
+/// Closes the tries in order, and the link at the first free one, as the merchant's request does.
+/// Each step is a command of its own, because its try may have to be read from the history.
+async fn close_link(
+    State(site): Site,
+    Extension(operator): Operator,
+    Json(StaffCloseLinkRequest { mch, id }): Json<StaffCloseLinkRequest>,
+) -> Routed {
+    OutTradeNo::parse(id.as_bytes()).map_err(|_| Ground::NoLink)?;
+    execute(&site, operator, act(&mch, &id, Action::CheckLink)?).await?;
+    for ordinal in 1..=9 {
+        let order = format!("{id}*{ordinal}");
+        match execute(&site, operator, act(&mch, &order, Action::CloseLink)?).await {
+            Ok(_) => break,
+            Err(refusal) if refusal.is(Ground::TryExists) => {}
+            Err(refusal) => return Err(refusal),
+        }
+        let closed = execute(&site, operator, act(&mch, &order, Action::Close)?).await;
+        closed.map_err(|mut refusal| {
+            refusal.message = format!("order {order}: {}", refusal.message);
+            refusal
+        })?;
+    }
+    let done = format!("link {id} accepts no new payment, and any open one is being closed");
+    Ok(json(&Done { done }))
+}

@@ -1,0 +1,71 @@
+//! Receiving accounts and their proposals.
+
+use super::Listed;
+use serde::{Deserialize, Serialize};
+
+/// The most merchants that a response names as having an account.
+pub const HOLDERS_MAX: usize = 10;
+
+/// The result of assigning or proposing an account.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct AccountChanged {
+    /// The result, as text.
+    pub done: String,
+    /// Nothing has changed yet: a second operator must send the same request.
+    #[serde(default)]
+    pub pending: bool,
+    /// Up to 10 other merchants that have this account.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shared_with: Vec<String>,
+}
+
+/// A change of account that one operator has requested.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct AccountProposal {
+    /// Merchant ID; absent for the shard's default account.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mch: Option<String>,
+    /// Shard.
+    pub shard: u16,
+    /// Kind of the provider.
+    pub service: String,
+    /// The account that is replaced; empty: none.
+    pub old: String,
+    /// The proposed account; empty: none.
+    pub account: String,
+    /// Who proposed it.
+    pub operator: String,
+    /// The deadline for the second operator, Unix milliseconds.
+    pub until_ms: u64,
+    /// It can only be rejected or replaced: the deadline has passed, or its author has lost access.
+    pub expired: bool,
+}
+
+impl Listed for AccountProposal {
+    fn shard(&self) -> u16 {
+        self.shard
+    }
+
+    fn rank(&self) -> u64 {
+        self.until_ms
+    }
+}
+
+/// `POST /v1/account/reject`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RejectAccountRequest {
+    /// Merchant ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mch: Option<String>,
+    /// Instead of `mch`: the shard whose default account was proposed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shard: Option<u16>,
+    /// Kind of the provider.
+    pub service: String,
+    /// The proposed account.
+    pub account: String,
+}

@@ -1,0 +1,88 @@
+//! Rebuilds an event that has left the outbox, for staff to resend. Tested in
+//! `tests/events/resend.rs`.
+//!
+//! Merchants detect duplicates by the event's ID, so an ID must never come with other content.
+
+use super::event_id;
+use crate::order::{FollowUp, FollowUpKind};
+use crate::record::{PastEvent, StaffRecord};
+use crate::{ApplyError, Engine, Ground};
+use protocol::code::RefundState;
+use protocol::id::OutRefundNo;
+
+impl Engine {
+    /// The event about a payment, or about one of its refunds.
+    pub(crate) fn past_event(
+        &self,
+        sequence: u64,
+        refund: Option<OutRefundNo>,
+    ) -> Result<PastEvent, Ground> {
+        if self.orders[sequence].events == 0 {
+            return Err(Ground::NoEvent);
+        }
+        let Some(id) = refund else { return Ok(PastEvent { number: 1, refund: 0, refunded: 0 }) };
+        let reported = self.refunds_with_events(sequence).ok_or(Ground::EventAmbiguous)?;
+        let at = reported.iter().position(|it| it.out_refund_no == id).ok_or(Ground::NoEvent)?;
+        let FollowUp { finished_ms, ordinal, .. } = *reported[at];
+        // The state does not keep the order of refunds that ended in one millisecond.
+        if self.ended_refunds(sequence).filter(|it| it.finished_ms == finished_ms).count() > 1 {
+            return Err(Ground::EventAmbiguous);
+        }
+        let counted = self
+            .ended_refunds(sequence)
+            .filter(|it| it.state == RefundState::Success && it.finished_ms <= finished_ms);
+        let refunded = counted.map(|it| it.amount).sum();
+        Ok(PastEvent { number: at as u32 + 2, refund: ordinal, refunded })
+    }
+
+    /// The refunds of the payment's second and later events. `None`: only some external refunds had
+    /// an event, because the merchant's option changed between them.
+    pub(super) fn refunds_with_events(&self, sequence: u64) -> Option<Vec<&FollowUp>> {
+        let count = self.orders[sequence].events.saturating_sub(1) as usize;
+        let mut refunds: Vec<_> = self.ended_refunds(sequence).collect();
+        if refunds.len() != count {
+            refunds.retain(|it| !it.kind.is_foreign());
+        }
+        refunds.sort_by_key(|it| (it.finished_ms, it.ordinal));
+        (refunds.len() == count).then_some(refunds)
+    }
+
+    /// The refunds that have ended since the payment became final.
+    fn ended_refunds(&self, sequence: u64) -> impl Iterator<Item = &FollowUp> {
+        let final_ms = self.orders[sequence].finished_ms;
+        self.orders.refunds_of(sequence).map(|(_, it)| it).filter(move |it| {
+            let is_earlier = it.kind == FollowUpKind::Reversal && it.finished_ms <= final_ms;
+            it.kind.reduces_payment() && !it.is_open() && !is_earlier
+        })
+    }
+
+    /// The ID that merchants see, if the outbox has this event.
+    pub(crate) fn held_event_id(&self, sequence: u64, number: u32) -> Option<u64> {
+        let outbox = &self.outbox;
+        let place = outbox.places.get(&event_id(outbox.prefix, sequence, number))?;
+        outbox.events.get(*place).map(|event| outbox.shown_id(event))
+    }
+
+    pub(crate) fn apply_resend(
+        &mut self,
+        record: &StaffRecord<'_>,
+        event: PastEvent,
+        at_ms: u64,
+    ) -> Result<(), ApplyError> {
+        let sequence = record.sequence;
+        let is_ready = self.make_ready(sequence, record.state);
+        if !is_ready.ok_or(ApplyError::Impossible { sequence })?
+            || self.held_event_id(sequence, event.number).is_some()
+        {
+            self.counters.ignored_records += 1;
+            return Ok(());
+        }
+        self.committed_mut(sequence, event.refund)?;
+        let refund = match event.refund {
+            0 => None,
+            ordinal => Some(self.committed_refund(sequence, ordinal)?),
+        };
+        self.add_event((sequence, event.number), refund, event.refunded, at_ms);
+        Ok(())
+    }
+}

@@ -1,0 +1,64 @@
+//! Record a: a member of staff has closed a payment or resent its event. From level 9 on.
+
+use super::{Body, put_text, put_u64};
+use protocol::id::{MchId, OutTradeNo, ShortText};
+
+/// It names the payment too, because the change history is written where that may have left memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StaffRecord<'a> {
+    /// Payment sequence.
+    pub sequence: u64,
+    /// The member of staff.
+    pub operator: ShortText,
+    /// The merchant.
+    pub mch_id: MchId,
+    /// The order ID.
+    pub out_trade_no: OutTradeNo,
+    /// `None`: the record changes nothing, and only says who requested the next X record.
+    pub event: Option<PastEvent>,
+    /// As [`super::RefundStart::state`].
+    pub state: &'a [u8],
+}
+
+/// What is needed, besides its payment, to rebuild an event that has left the outbox.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PastEvent {
+    /// Its sequence within the payment, from 1.
+    pub number: u32,
+    /// The ordinal of its refund; 0: it is about the payment.
+    pub refund: u8,
+    /// The payment's refunded total at the time.
+    pub refunded: i64,
+}
+
+impl<'a> StaffRecord<'a> {
+    /// Returns the record's flags.
+    pub(super) fn write(&self, b: &mut Vec<u8>) -> u8 {
+        put_u64(b, self.sequence);
+        for text in [self.operator.as_bytes(), self.mch_id.as_bytes(), self.out_trade_no.as_bytes()]
+        {
+            put_text(b, text);
+        }
+        if let Some(PastEvent { number, refund, refunded }) = self.event {
+            b.extend_from_slice(&number.to_le_bytes());
+            b.push(refund);
+            put_u64(b, refunded as u64);
+        }
+        b.extend_from_slice(self.state);
+        u8::from(self.event.is_some()) | u8::from(!self.state.is_empty()) << 1
+    }
+
+    pub(super) fn read(b: &mut Body<'a>, flags: u8) -> Option<Self> {
+        Some(Self {
+            sequence: b.u64()?,
+            operator: b.short()?,
+            mch_id: b.mch_id()?,
+            out_trade_no: OutTradeNo::parse(b.text()?).ok()?,
+            event: match flags & 1 {
+                0 => None,
+                _ => Some(PastEvent { number: b.u32()?, refund: b.u8()?, refunded: b.i64()? }),
+            },
+            state: if flags & 2 != 0 { b.rest()? } else { &[] },
+        })
+    }
+}

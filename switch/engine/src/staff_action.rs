@@ -1,0 +1,268 @@
+//! What staff do to a payment on its merchant's behalf (docs/internals/state-machine.md, C25).
+//!
+//! Each action passes the checks of the merchant's own request, and is one from then on. Tested by
+//! the tests named `staff_*`.
+
+use super::admit::Refused;
+use super::input::{CaptureInput, Now, Origin, ShareInput, Waiter};
+use super::order::{CancelCause, FollowUpKind};
+use super::output::{NotDone, Outputs};
+use super::postponed::Postponed;
+use super::record::{Record, RefundedBy, StaffRecord};
+use super::text::WireReason;
+use super::{Engine, GivenUpEvents, Ground, Rejection};
+use protocol::channel::order_digest;
+use protocol::code::{Code, OrderState, RefundState};
+use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
+use protocol::message::OrderRef;
+use protocol::money::{Amount, Currency};
+
+/// A request by a member of staff. Retrying it moves no further money.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StaffAction {
+    /// The merchant.
+    pub mch_id: MchId,
+    /// The order ID.
+    pub out_trade_no: OutTradeNo,
+    /// What to do.
+    pub action: Action,
+}
+
+/// What staff can request for an order ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Close an unpaid payment, or void an authorisation.
+    Close,
+    /// Capture an authorisation.
+    Capture(Amount, Currency),
+    /// End profit sharing.
+    Finish,
+    /// Resend an event, even if it was delivered.
+    Resend {
+        /// `None`: the event about the payment.
+        refund: Option<OutRefundNo>,
+        /// After a restore, a delivered event can only get a new ID.
+        allows_new_id: bool,
+    },
+    /// Check that the ID is that of a link that can be closed.
+    CheckLink,
+    /// Close a link at this try. [`Ground::TryExists`]: close that, and go on to the next.
+    CloseLink,
+}
+
+/// A request that has no response yet.
+pub(super) struct PendingAction {
+    pub(super) request: StaffAction,
+    pub(super) operator: ShortText,
+    pub(super) ticket: u64,
+    /// The response, once this request has proposed a follow-up.
+    pub(super) accepted: Option<String>,
+}
+
+enum Step {
+    Respond(String),
+    /// Try again after the next commit.
+    Wait,
+    /// The ticket gets its response with a record's commit.
+    Queued,
+}
+
+impl Origin {
+    /// The origin of a request that came through no gateway.
+    pub(super) fn of_staff(mch_id: MchId) -> Self {
+        Self { waiter: Waiter::default(), mch_id, gateway: 0, wait_us: 0, term: 0, checkout: None }
+    }
+}
+
+impl PendingAction {
+    fn names(&self) -> (Origin, OrderRef, [u8; 16]) {
+        let StaffAction { mch_id, out_trade_no, .. } = self.request;
+        let digest = order_digest(&mch_id, &out_trade_no);
+        (Origin::of_staff(mch_id), OrderRef::OutTradeNo(out_trade_no), digest)
+    }
+
+    fn author(&self, currency: Currency) -> RefundedBy<'_> {
+        RefundedBy {
+            operator: self.operator.as_str(),
+            mch_id: self.request.mch_id.as_str(),
+            out_trade_no: self.request.out_trade_no.as_str(),
+            currency,
+            confirmation: None,
+        }
+    }
+
+    fn record(&self, sequence: u64) -> StaffRecord<'static> {
+        let (StaffAction { mch_id, out_trade_no, .. }, operator) = (self.request, self.operator);
+        StaffRecord { sequence, operator, mch_id, out_trade_no, event: None, state: &[] }
+    }
+}
+
+impl Engine {
+    /// Decides and responds only from committed state.
+    pub(super) fn staff_action(&mut self, mut pending: PendingAction, now: Now, out: &mut Outputs) {
+        match self.try_staff_action(&mut pending, now, out) {
+            Ok(Step::Respond(done)) => out.admin.push((pending.ticket, Ok(done))),
+            Ok(Step::Wait) => self.leading.postponed.push(Postponed::StaffAction(pending)),
+            Ok(Step::Queued) => {}
+            Err(why) => out.admin.push((pending.ticket, Err(why))),
+        }
+    }
+
+    fn try_staff_action(
+        &mut self,
+        pending: &mut PendingAction,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<Step, NotDone> {
+        let (origin, order, digest) = pending.names();
+        let merchant = self.merchant_of(&origin)?;
+        let found = self.find_order(merchant, &order, &digest).ok();
+        if found.is_some_and(|sequence| self.has_proposal(sequence)) {
+            return Ok(Step::Wait);
+        }
+        if let Some(done) = pending.accepted.take() {
+            return Ok(Step::Respond(done));
+        }
+        if self.awaits_resume() || self.leading.probes.is_about(&digest) {
+            return Err(Ground::OnHold.into());
+        }
+        let payment = found.filter(|it| !self.orders[*it].is_marker()).ok_or(Ground::NoPayment);
+        match pending.request.action {
+            Action::Close => self.staff_close(payment?, pending, now, out),
+            Action::Capture(amount, currency) => {
+                let input = CaptureInput { origin, order, digest, amount, currency };
+                self.staff_capture(payment?, &input, pending, now, out)
+            }
+            Action::Finish => self.staff_finish(payment?, pending, now, out),
+            Action::Resend { refund, allows_new_id } => {
+                Ok(self.staff_resend(payment?, (refund, allows_new_id), pending, now, out)?)
+            }
+            Action::CheckLink => {
+                self.check_closable_link(found)?;
+                Ok(Step::Respond(String::new()))
+            }
+            Action::CloseLink => {
+                self.staff_close_link((merchant, found), pending, now, out)?;
+                Ok(Step::Queued)
+            }
+        }
+    }
+
+    /// Whether a record that could change the response is proposed.
+    fn has_proposal(&self, sequence: u64) -> bool {
+        let live = &self.orders[sequence].live;
+        self.orders.committed(sequence).is_none()
+            || live.ending
+            || live.cancelling != CancelCause::None
+            || self.orders.refunds_of(sequence).any(|(_, it)| it.proposed || it.ending)
+    }
+
+    fn staff_close(
+        &mut self,
+        sequence: u64,
+        pending: &PendingAction,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<Step, NotDone> {
+        let (state, merchant) = (self.orders[sequence].state, self.orders[sequence].merchant);
+        if state == OrderState::Paid {
+            return Err(Ground::AlreadyPaid.into());
+        }
+        if state.is_final() {
+            return Ok(Step::Respond(format!("the payment is {}", state.name())));
+        }
+        self.check_cancellable(sequence).map_err(Refused::from)?;
+        if self.cancel_is_durable(sequence) {
+            return Ok(Step::Respond("the payment is being closed".into()));
+        }
+        self.take_refund_rate(merchant, now)?;
+        // It comes first, because a block can be split and lose its end.
+        self.propose(now, &Record::Staff(pending.record(sequence)), out);
+        self.start_cancel(sequence, CancelCause::Merchant, true, now, out);
+        Ok(Step::Wait)
+    }
+
+    fn staff_capture(
+        &mut self,
+        sequence: u64,
+        input: &CaptureInput,
+        pending: &mut PendingAction,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<Step, NotDone> {
+        let (amount, currency) = (input.amount.minor(), self.orders[sequence].currency);
+        let capture = format!("the capture of {}", currency.display(amount));
+        if let Some((_, known)) = self.capture_of(sequence) {
+            return match known.state {
+                RefundState::Failed => Err(Ground::CaptureFailed.into()),
+                _ if (known.amount, currency) != (amount, input.currency) => {
+                    Err(Ground::CaptureDiffers.into())
+                }
+                state => Ok(accepted_earlier(&capture, state)),
+            };
+        }
+        let started = self.start_capture(sequence, input, Some(pending.author(currency)), now, out);
+        started.map_err(|refused| match refused.0 {
+            Code::InvalidField => NotDone::from(Ground::NotAuthorisation),
+            Code::InvalidAmount => Ground::ExceedsAuthorised.into(),
+            Code::WindowClosed => Ground::Expired.into(),
+            _ => refused.into(),
+        })?;
+        pending.accepted = Some(format!("{capture} is accepted"));
+        Ok(Step::Wait)
+    }
+
+    fn staff_finish(
+        &mut self,
+        sequence: u64,
+        pending: &mut PendingAction,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<Step, NotDone> {
+        let states = self.follow_ups(sequence, FollowUpKind::Finish).map(|it| it.state);
+        let states: Vec<_> = states.collect();
+        if let Some(state) = states.iter().find(|it| **it != RefundState::Failed) {
+            return Ok(accepted_earlier("the end of sharing", *state));
+        }
+        let id = format!("staff-finish-{}", states.len() + 1);
+        let out_share_no = OutRefundNo::parse(id.as_bytes()).map_err(|_| Ground::Internal)?;
+        let ((origin, order, digest), description) = (pending.names(), WireReason::EMPTY);
+        let input = ShareInput { origin, order, digest, out_share_no, payout: None, description };
+        self.check_sharing(sequence, &input).map_err(|code| match code {
+            Code::InvalidField => NotDone::from(Ground::NotFrozen),
+            code => Refused::from(code).into(),
+        })?;
+        let author = pending.author(self.orders[sequence].currency);
+        self.start_share(sequence, &input, Some(author), now, out)?;
+        pending.accepted = Some("the end of sharing is accepted".into());
+        Ok(Step::Wait)
+    }
+
+    fn staff_resend(
+        &mut self,
+        sequence: u64,
+        (refund, allows_new_id): (Option<OutRefundNo>, bool),
+        pending: &PendingAction,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<Step, Rejection> {
+        let event = self.past_event(sequence, refund)?;
+        if let Some(id) = self.held_event_id(sequence, event.number) {
+            let sender = (pending.operator, pending.ticket);
+            let done = self.send_again(GivenUpEvents::One(id), sender, now, out)?;
+            return Ok(done.map_or(Step::Queued, Step::Respond));
+        }
+        if self.ids.have_moved() && !allows_new_id {
+            return Err(Ground::EventIdLost.into());
+        }
+        let state = &self.brought_along(sequence);
+        let record = StaffRecord { event: Some(event), state, ..pending.record(sequence) };
+        self.leading.tickets.push_back(pending.ticket);
+        self.propose(now, &Record::Staff(record), out);
+        Ok(Step::Queued)
+    }
+}
+
+fn accepted_earlier(what: &str, state: RefundState) -> Step {
+    Step::Respond(format!("{what} was accepted earlier, and its state is {}", state.name()))
+}

@@ -1,0 +1,70 @@
+//! Receiving accounts that another merchant has, or that wait for a second operator.
+
+use serde_json::{Value, json};
+use tests::{Deployment, done, text};
+
+const ACCOUNT: &str = "1900000109/1900001234";
+
+fn run(deployment: &Deployment, who: &str, line: &str) -> std::process::Output {
+    let [cert, key] = ["pem", "key"].map(|it| deployment.file(&format!("certs/{who}.{it}")));
+    let line = format!("--json --cert {} --key {} {line}", cert.display(), key.display());
+    deployment.admin(&Vec::from_iter(line.split(' ')))
+}
+
+#[track_caller]
+fn admin(deployment: &Deployment, who: &str, line: &str) -> Value {
+    serde_json::from_str(&done(&run(deployment, who, line))).unwrap()
+}
+
+#[test]
+fn the_response_names_the_merchant_that_has_the_account() {
+    let deployment = &Deployment::init(1);
+    let _switch = deployment.serve();
+    for (line, other) in [
+        (format!("account M000001 wechatpay {ACCOUNT}"), None),
+        (format!("account M000001 wechatpay {ACCOUNT}"), None),
+        (format!("merchant create tea --account wechatpay={ACCOUNT}"), Some("M000001")),
+        ("account M000001 wechatpay 1900000109".to_owned(), None),
+        (format!("account M000001 wechatpay {ACCOUNT} --propose"), Some("tea")),
+        (format!("account M000001 wechatpay {ACCOUNT}"), Some("tea")),
+    ] {
+        let response = admin(deployment, "admin", &line);
+        assert_eq!(response["shared_with"], json!(other.map(|it| [it])), "{line}");
+        assert!(response["done"].as_str().unwrap().ends_with(other.unwrap_or_default()));
+    }
+}
+
+#[test]
+fn a_proposal_outlives_its_leader() {
+    let deployment = &Deployment::init(1);
+    let (switch, change) = (deployment.serve(), format!("account M000001 wechatpay {ACCOUNT}"));
+    assert_eq!(admin(deployment, "admin", &format!("{change} --propose"))["pending"], true);
+    assert!(switch.stop().success());
+    let _switch = deployment.serve();
+    assert_eq!(admin(deployment, "admin-2", &format!("{change} --propose"))["pending"], false);
+    assert_eq!(admin(deployment, "viewer", "account-proposals"), json!([]));
+    let late = run(deployment, "admin", &format!("{change} --reject"));
+    assert!(!late.status.success() && text(&late).contains("already in effect"));
+}
+
+#[test]
+fn a_rejected_proposal_approves_nothing_at_any_level() {
+    for level in [8, 9] {
+        let deployment = &Deployment::init(1);
+        deployment.edit("first_level = 9", &format!("first_level = {level}"));
+        let _switch = deployment.serve();
+        let listed = || admin(deployment, "viewer", "account-proposals");
+        for owner in ["M000001", "*"] {
+            let change = format!("account {owner} wechatpay {ACCOUNT}");
+            let propose = |who| admin(deployment, who, &format!("{change} --propose"));
+            assert_eq!(propose("admin").to_string().contains("a failover discards"), level == 8);
+            assert!(!run(deployment, "admin-2", &format!("{change}5 --reject")).status.success());
+            assert_eq!(listed()[0]["operator"], "admin");
+            admin(deployment, "admin-2", &format!("{change} --reject"));
+            assert_eq!(listed(), json!([]));
+            assert_eq!(propose("admin-2")["pending"], true);
+            assert_eq!(propose("admin")["pending"], false);
+            assert_eq!(listed(), json!([]));
+        }
+    }
+}
