@@ -1,5 +1,6 @@
 //! The console in a real browser. This file has its first page while sites die.
 
+mod actions;
 mod back_office;
 mod desk;
 mod login;

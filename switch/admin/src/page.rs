@@ -37,6 +37,7 @@ macro_rules! script {
 /// Path, type and content.
 pub(super) const FILES: &[(&str, &str, &str)] = &[
     script!("accounts"),
+    script!("actions"),
     script!("address"),
     script!("api"),
     script!("bill"),
@@ -49,6 +50,7 @@ pub(super) const FILES: &[(&str, &str, &str)] = &[
     script!("csv"),
     script!("decide"),
     script!("dialog"),
+    script!("evidence"),
     script!("export"),
     script!("format"),
     script!("language"),

@@ -80,7 +80,7 @@ fn a_clerk_is_enrolled(desk: &mut Desk, operators: &[Tab; 2], (name, site): (&st
         desk.page.text(".who").starts_with(name)
     });
     desk.page.errors.retain(|error| !error.contains("/v1/session/passkey"));
-    desk.page.shows("h1", "Payments are operational.");
+    desk.page.until("location.hash == '#/payments'");
     tab
 }
 
@@ -94,7 +94,7 @@ fn a_complaint_is_refunded_once(desk: &mut Desk, [first, second]: &[Tab; 2]) {
             ("12,50", "like 1,250.00"),
             ("1,232.01", "at most 1,232.00 CNY"),
             ("１，２００", "Your limit is 1,200.00 CNY"),
-            ("100.5", "100.50 CNY goes back"),
+            ("100.5", "100.50 CNY will be refunded"),
         ] {
             desk.page.fill("amount", amount);
             desk.page.click("Review");
@@ -192,7 +192,7 @@ fn a_capture_is_shown_and_its_event_retried(desk: &mut Desk) {
     desk.page.shows(EVENTS, "Rejected HTTP 500");
     desk.page.click("Retry now");
     shop.answers(TAKEN);
-    desk.confirm("Retry now", "1 waiting, retried now");
+    desk.confirm("Retry now", "queued for delivery");
     shop.takes(CAPTURED);
 }
 
@@ -271,6 +271,7 @@ fn two_operators_change_an_account(desk: &mut Desk, [_, second]: &[Tab; 2]) {
     desk.page.turn_to(second);
     desk.visit(SHOP);
     desk.page.click("Approve");
+    desk.page.shows("dialog", "What will happen");
     desk.confirm("Approve", "from none to 1900000109");
     desk.page.shows(ACCOUNTS, "WeChat Pay 1900000109");
 }

@@ -292,7 +292,7 @@ fn two_operators_decide_and_one_alone_cannot(desk: &mut Desk, first: &Tab) {
     assert_eq!(state(desk), "MANUAL");
 
     desk.decide("Decide", "The money moved", "OPS-3", "Decided: the payment becomes PAID");
-    desk.page.shows("main", "Nothing waits for a decision");
+    desk.page.shows("main", "Nothing needs a decision");
     assert_eq!(state(desk), "PAID");
     wait_until("the decision has ended the alarm", || {
         let alarms = |site| desk.cluster.status(site)["alarms"].to_string();

@@ -3,14 +3,24 @@
 import { html, nothing } from "./lit-html.js";
 import { get, post, session, watch } from "./api.js";
 import { approval, ask } from "./dialog.js";
+import { minute } from "./format.js";
 import { t } from "./language.js";
-import { aside, card, change_button, facts, field, loaded, notice, select } from "./parts.js";
+import { merchant_label, merchant_names } from "./names.js";
+import { aside, badge, card, change_button, facts, field, loaded, merchant_link, notice, select } from "./parts.js";
 import { SERVICES, word } from "./words.js";
 
 /** @import { Query } from "./address.js" */
 /** @import { Watched } from "./api.js" */
 /** @import { Merchant } from "./merchant.js" */
-/** @typedef {{ service: string, old: string, account: string }} AccountChange An empty account is the platform's default. */
+/**
+ * @typedef {{ mch?: string, service: string, old: string, account: string }} AccountChange An empty account is the platform's default.
+ * @typedef {AccountChange & { operator: string, shard?: number, until_ms?: number, expired?: boolean }} Proposal
+ * @typedef {{ items: Proposal[][], more: boolean }} Proposals Each item has one proposal, or a default account's for each shard.
+ */
+
+const LISTED_MAX = 1000, SHOWN_MAX = 50;
+/** How many accounts can be approved, as last loaded. */
+export let open_proposals = 0;
 
 /** @type {Record<string, string>} */
 export const ACCOUNT_HINTS = {
@@ -24,9 +34,18 @@ export const authorisation_field = (service, account) => (service === "alipay" &
   ? field(t("The seller's app_auth_token"), "app_auth_token", { required: true }) : nothing);
 
 /** @param {AccountChange} change */
-function describe({ service, old, account }) {
-  const [from, to] = [old, account].map(text => text || t("the platform's default"));
-  return t("New payments at {service} go to {to} instead of {from}.", { service: word(service, SERVICES), from, to });
+function describe({ mch, service, old, account }) {
+  const [from, to] = [old, account].map(text => text || (mch ? t("the platform's default") : t("no account")));
+  return t("New payments at {service} will go to {to} instead of {from}.", { service: word(service, SERVICES), from, to });
+}
+
+/** Names the other merchants that have an account. @param {{ mch?: string, service: string, account: string }} change */
+export async function sharing_warning({ mch, service, account }) {
+  /** @type {string[]} */
+  const holders = account ? await get("/v1/account/holders", { service, account }) : [];
+  const others = holders.filter(id => id !== mch), names = await merchant_names(others);
+  const merchants = others.map(id => (names.get(id) ? `${names.get(id)} (${id})` : id)).join(", ");
+  return merchants ? html`<br><b class="bad">${t("Warning: {account} already receives the payments of {merchants}.", { account, merchants })}</b>` : nothing;
 }
 
 /** @param {Merchant} merchant @param {boolean} needs_approval @param {() => void} after */
@@ -34,31 +53,80 @@ function change_account({ id: mch, accounts }, needs_approval, after) {
   const old = (/** @type {string} */ service) => accounts.find(it => it.own && it.service === service)?.account ?? "";
   const request = (/** @type {Query} */ { service, account, app_auth_token }) => ({ mch, service, account, app_auth_token, old: old(service) });
   ask({
-    title: t("Change an account of {mch}", { mch }),
+    title: t("Change an account of {mch}", { mch: merchant_label(mch) }),
     body: ({ service = "wechatpay", account }) => html`${select(t("Provider"), "service", Object.entries(SERVICES))}
       ${field(t("New account; empty for the platform's default"), "account", { hint: ACCOUNT_HINTS[service] })}${authorisation_field(service, account)}`,
-    preview: async values => describe(request(values)),
+    preview: async values => html`${describe(request(values))}${await sharing_warning(request(values))}`,
     action: needs_approval ? t("Propose") : t("Change the account"),
     is_grave: true,
-    needs_fresh_login: needs_approval,
     run: async values => approval(await post(needs_approval ? "/v1/account/propose" : "/v1/account", request(values))),
     after,
   });
 }
 
-/** @param {string} mch @param {AccountChange & { operator: string }} proposal @param {() => void} after */
-function proposal_notice(mch, { operator, ...change }, after) {
-  const approve = () => ask({
-    title: t("Approve this account for {mch}?", { mch }),
-    body: () => html`<p><b>${describe(change)}</b></p><p>${t("Confirm the account with the merchant yourself before you approve.")}</p>`,
-    action: t("Approve"),
-    is_grave: true,
-    needs_fresh_login: true,
-    run: async () => approval(await post("/v1/account/propose", { mch, ...change })),
-    after,
-  });
-  return notice("wait", html`<span><b>${t("Proposed by {operator}:", { operator })}</b> ${describe(change)}</span>
-    ${operator === session()?.name ? nothing : change_button(t("Approve"), approve)}`);
+/** @param {Proposal} proposal */
+const target = ({ mch, shard, service, account }) => ({ ...(mch ? { mch } : { shard }), service, account });
+/** @param {Proposal} proposal */
+const owner = ({ mch }) => (mch ? merchant_label(mch) : t("all merchants without their own"));
+
+/** @param {Proposal[]} parts @param {() => void} after */
+const approve = (parts, after) => ask({
+  title: t("Approve this account for {mch}?", { mch: owner(parts[0]) }),
+  preview: async () => html`${describe(parts[0])} ${t("Confirm the account with its holder yourself before you approve.")}${await sharing_warning(parts[0])}`,
+  action: t("Approve"),
+  is_grave: true,
+  run: async () => {
+    const responses = [];
+    for (const part of parts) responses.push(await post("/v1/account/propose", { ...target(part), old: part.old }));
+    return approval(responses.find(({ pending }) => pending) ?? responses[0]);
+  },
+  after,
+});
+
+/** @param {Proposal[]} parts @param {string} action @param {() => void} after */
+const reject = (parts, action, after) => ask({
+  title: t("Discard the proposed account for {mch}?", { mch: owner(parts[0]) }),
+  body: () => facts([[t("Provider"), word(parts[0].service, SERVICES)], [t("Proposed account"), parts[0].account || t("no account")]]),
+  action,
+  run: async () => {
+    for (const part of parts) await post("/v1/account/reject", target(part));
+    return ["good", t("The proposal is discarded.")];
+  },
+  after,
+});
+
+/** @param {Proposal[]} parts @param {() => void} after */
+function proposal_notice(parts, after) {
+  const [{ operator, expired, until_ms }] = parts, is_own = operator === session()?.name;
+  const verb = expired ? t("Dismiss") : is_own ? t("Withdraw") : t("Reject");
+  const deadline = expired ? t("This proposal has expired. To make the change, propose it again.")
+    : until_ms && t("A second operator must approve it by {until}.", { until: minute(until_ms) });
+  return notice(expired ? "soft" : "wait", html`<span><b>${t("Proposed by {operator}:", { operator })}</b> ${describe(parts[0])}${aside(deadline)}</span>
+    <div class="actions">${is_own || expired ? nothing : change_button(t("Approve"), () => approve(parts, after))}
+      ${change_button(verb, () => reject(parts, verb, after))}</div>`);
+}
+
+/** @param {AbortSignal} signal @param {number} pause_ms @returns {Watched<Proposals>} */
+export const watch_proposals = (signal, pause_ms) => watch(signal, async () => {
+  const list = await get("/v1/cluster/account-proposals", { limit: LISTED_MAX }, signal);
+  /** @type {Map<string, Proposal[]>} */
+  const groups = new Map();
+  for (const part of list.items) {
+    const key = JSON.stringify({ ...part, shard: 0, until_ms: 0 });
+    groups.set(key, [...groups.get(key) ?? [], part]);
+  }
+  const items = [...groups.values()];
+  open_proposals = items.filter(([{ expired }]) => !expired).length;
+  return { items: items.slice(0, SHOWN_MAX), more: list.more || items.length > SHOWN_MAX };
+}, () => pause_ms);
+
+/** @param {Watched<Proposals>} proposals */
+export function proposal_cards(proposals) {
+  const proposal_card = (/** @type {Proposal[]} */ parts) => card(t("Proposed account"),
+    html`${facts([[t("Merchant"), parts[0].mch ? merchant_link(parts[0].mch) : owner(parts[0])]])}${proposal_notice(parts, proposals.reload)}`,
+    parts[0].expired ? badge(t("Expired"), "soft") : nothing);
+  return loaded(proposals, ({ items, more }) => html`${items.map(proposal_card)}
+    ${more ? html`<p class="soft">${t("Only the newest proposals are shown.")}</p>` : nothing}`);
 }
 
 /** @param {AbortSignal} signal @returns {Watched<boolean>} */
@@ -66,13 +134,13 @@ const watch_policy = signal => watch(signal, async () => (await get("/v1/policy"
 
 /** @param {string} mch @param {AbortSignal} signal @param {() => void} reload_merchant */
 export function accounts_card(mch, signal, reload_merchant) {
-  /** @type {Watched<(AccountChange & { operator: string })[]>} */
-  const proposals = watch(signal, () => get("/v1/account/proposals", { mch }, signal), () => 5000);
+  /** @type {Watched<Proposal[]>} */
+  const proposals = watch(signal, () => get("/v1/account/proposals", { mch, expired: true }, signal), () => 5000);
   const policy = watch_policy(signal), after = () => [reload_merchant, proposals.reload, policy.reload].forEach(reload => reload());
   const list = (/** @type {Merchant} */ { accounts }) => (accounts.length ? html`<div class="long">${facts(accounts.map(({ service, account, own }) =>
     [word(service, SERVICES), html`${account}${aside(own ? "" : t("shared with other merchants"))}`]))}</div>` : html`<p class="soft">${t("None yet.")}</p>`);
   return (/** @type {Merchant} */ merchant) => card(t("Accounts at providers"),
-    html`${list(merchant)}${loaded(proposals, all => all.map(proposal => proposal_notice(mch, proposal, after)))}`,
+    html`${list(merchant)}${loaded(proposals, all => all.map(proposal => proposal_notice([{ ...proposal, mch }], after)))}`,
     policy.value === undefined ? nothing : change_button(t("Change"), () => change_account(merchant, !!policy.value, after), t("Account")));
 }
 
@@ -86,7 +154,6 @@ export function policy_card(signal) {
       : t("Scripts that change accounts will be rejected. Turning it off again takes two operators.")}</p>`,
     action: verb(is_on),
     is_grave: is_on,
-    needs_fresh_login: true,
     run: async () => approval(await post("/v1/policy", { account_approval: !is_on })),
     after: policy.reload,
   });

@@ -26,11 +26,12 @@ const BUSY_ONE_IN = 10;
 
 /** Why something was not done, in a sentence for people. */
 export class Failure extends Error {
-  /** @param {string} code @param {string} message @param {number} status 0: no answer came */
-  constructor(code, message, status = 400) {
+  /** @param {string} code @param {string} message @param {number} status 0: no answer came @param {string} reason Refines the code. */
+  constructor(code, message, status = 400, reason = "") {
     super(message);
     this.code = code;
     this.status = status;
+    this.reason = reason;
   }
 
   /** @param {unknown} error */
@@ -123,7 +124,7 @@ async function request(path, { body, token = login?.token, signal }) {
   const said = await answer.json().catch(() => ({}));
   const { code = "unknown", message = t("The site responded with status {status}", { status: answer.status }) } = said.error ?? {};
   if (answer.status === 401 && token && token === login?.token) log_out(code === "session_ended" ? t("Your session has ended") : by_code(`error.${code}`) || message);
-  throw new Failure(code, message, answer.status);
+  throw new Failure(code, message, answer.status, said.error?.reason);
 }
 
 /** Turns a network error or a timeout into a `Failure`. @returns {never} */
@@ -159,6 +160,15 @@ export async function get(path, parameters, signal) {
 
 /** @param {string} path @param {object} body @returns {Promise<any>} */
 export const post = async (path, body) => json(await request(path, { body, signal: AbortSignal.timeout(ANSWER_MAX_MS) }));
+
+/**
+ * Posts a request that needs two operators. Sites of every version respond to the first with 202.
+ * @param {string} path @param {object} body @returns {Promise<{ done: string, pending: boolean }>}
+ */
+export async function propose(path, body) {
+  const response = await request(path, { body, signal: AbortSignal.timeout(ANSWER_MAX_MS) });
+  return { ...await json(response), pending: response.status === 202 };
+}
 
 /** A whole file. One that breaks off is an error. @param {string} path @param {Parameters} parameters */
 export const file = async (path, parameters) => (await request(with_query(path, parameters), {})).blob().catch(unreachable);

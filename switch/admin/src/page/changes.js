@@ -17,7 +17,7 @@ import { AMOUNTS, ORIGINS, RATES, ROLES, SERVICES, word } from "./words.js";
 const SAME_COMMAND_US = 10_000_000;
 const SETTINGS = {
   name: t("Name"), token: t("API token"), webhook: t("Webhook"), alipay_token: t("Alipay authorisation"),
-  code: t("Collection code"), store: t("Stores"), staff: t("Staff"), policy: t("Policy"), receiver_request: t("Requested receiver change"),
+  code: t("Collection code"), store: t("Stores"), staff: t("Staff"), policy: t("Policy"), account_proposal: t("Proposed account"), receiver_request: t("Requested receiver change"),
 };
 const MEMBERS = { voter: t("voter"), learner: t("learner"), removed: t("removed") };
 
@@ -47,8 +47,9 @@ function decided(record) {
 /** The accounts and settings in a record. @param {Change} record */
 function settings({ accounts = [], settings = [] }) {
   const account = (/** @type {Change} */ { service, account }) => aside(`${word(service, SERVICES)}: ${account || t("removed")}`);
+  const removal = (/** @type {string} */ kind) => (kind !== "account_proposal" ? t("removed") : accounts.length ? t("approved") : t("rejected"));
   const setting = (/** @type {Change} */ { kind, name, value, removed }) =>
-    aside(written(`${`${word(kind, SETTINGS)} ${name}`.trim()}: ${removed ? t("removed") : setting_text(kind, value)}`));
+    aside(written(`${`${word(kind, SETTINGS)} ${name}`.trim()}: ${removed ? removal(kind) : setting_text(kind, value)}`));
   return [...accounts.map(account), ...settings.map(setting)];
 }
 
@@ -64,6 +65,7 @@ function code_text(terms) {
 
 /** @param {string} kind @param {string} value Plain text, or JSON. */
 function setting_text(kind, value) {
+  if (kind === "account_proposal") return JSON.parse(value).account || t("no account");
   if (kind === "code") return code_text(value);
   if (kind === "store") return t("Private code issued {time}", { time: minute(Number(value.split("issued_ms=")[1])) });
   if (kind === "name" || !value.startsWith("{")) return value || t("changed");
@@ -73,6 +75,12 @@ function setting_text(kind, value) {
   return parts.filter(Boolean).join(" · ") || t("changed");
 }
 
+/** These share the record of a refund. @type {Record<string, (record: Change) => unknown>} */
+const FOLLOW_UP_SENTENCES = {
+  CAPTURE: record => html`${rich("Requested a capture of {payment}", { payment: payment_of(record) })}${aside(money(record.amount, record.currency))}`,
+  FINISH: record => rich("Requested to finish the sharing of {payment}", { payment: payment_of(record) }),
+};
+
 /** @type {Record<string, (record: Change) => unknown>} */
 const SENTENCES = {
   decided,
@@ -80,7 +88,10 @@ const SENTENCES = {
   limits_change: limits,
   link: ({ mch_id, out_trade_no, amount, currency }) => html`${rich("Created a payment link for {merchant}", { merchant: merchant_link(mch_id) })}
     ${aside(html`<a class="number" href=${address("search", { q: `${mch_id} ${out_trade_no}` })}>${out_trade_no}</a> · ${money(amount, currency)}`)}`,
-  refund: record => html`${record.origin ? rich("Recorded an external refund of {payment}", { payment: payment_of(record) })
+  link_closed: ({ mch_id, out_trade_no }) => html`${rich("Closed a payment link of {merchant}", { merchant: merchant_link(mch_id) })}${aside(out_trade_no.slice(0, -2))}`,
+  staff_close: record => rich("Requested to close or void {payment}", { payment: payment_of(record) }),
+  staff_resend: record => rich("Resent an event of {payment}", { payment: payment_of(record) }),
+  refund: record => FOLLOW_UP_SENTENCES[record.for]?.(record) ?? html`${record.origin ? rich("Recorded an external refund of {payment}", { payment: payment_of(record) })
     : rich("Requested a refund of {payment}", { payment: payment_of(record) })}
     ${aside([ORIGINS[record.origin], record.currency && money(record.amount, record.currency), record.out_refund_no].filter(Boolean).join(" · "))}`,
   merchant: record => (record.settings ? html`${rich("Created merchant {merchant}", { merchant: merchant_link(record.mch_id) })}${settings(record)}`

@@ -1,22 +1,25 @@
 // What waits for two operators, and their decision.
 
 import { html, nothing } from "./lit-html.js";
+import { proposal_cards, watch_proposals } from "./accounts.js";
 import { address, payment_address } from "./address.js";
-import { Failure, get, may_change, post, session, site_now, watch } from "./api.js";
+import { Failure, get, may_change, post, propose, session, watch } from "./api.js";
 import { ask } from "./dialog.js";
+import { what_was_asked, what_was_said, why_waiting } from "./evidence.js";
 import { duration, minute, money, parse_amount, sentence } from "./format.js";
-import { IS_CHINESE, by_code, rich, t } from "./language.js";
-import { login_steps } from "./login.js";
+import { by_code, rich, t } from "./language.js";
+import { merchant_label } from "./names.js";
 import { badge, card, copyable, empty, facts, field, heading, loaded, merchant_link, notice, silent_sites, succeeded, table, translated, written } from "./parts.js";
-import { FOLLOW_UPS, KINDS, REASONS, follow_up_id, word } from "./words.js";
+import { FOLLOW_UPS, KINDS, follow_up_id, word } from "./words.js";
 
 /** @import { Page, Query, Visit } from "./address.js" */
 /** @import { Watched } from "./api.js" */
 /**
  * @typedef {{ operator: string, word: string, note: string, until_ms: number, disputed_by?: string[] }} Proposed
  * @typedef {{ mch_id: string, out_trade_no: string, out_refund_no?: string, kind?: string, reason?: string, state: string, amount: number, currency: string,
- *   age_s: number, channel_name: string, why: string, said?: { moved?: number, channel_ref: string }, proposed?: Proposed,
- *   number?: string, account?: string, asked?: string, answered?: string }} InDoubt
+ *   age_s: number, channel_name: string, why: string, said?: { statement: string, moved?: number, channel_ref: string }, proposed?: Proposed,
+ *   number?: string, account?: string, asked?: string, answered?: string, cause?: string, channel_down?: boolean, authorisation?: boolean,
+ *   card?: { stan: string, rrn: string, transmission_time: string } }} InDoubt
  * @typedef {{ items: InDoubt[], more: boolean, silent: { site: number }[] }} List
  */
 
@@ -61,32 +64,35 @@ const request = ({ mch_id, out_trade_no, out_refund_no, currency }, { choice, am
   amount: amount ? parse_amount(amount, currency) : undefined,
 });
 
+/** An acquirer knows only the ISO 8583 values. @param {InDoubt} item */
+const lookup_id = ({ number = "", card }) => (card ? html`STAN ${copyable(card.stan)} RRN ${copyable(card.rrn)} ${card.transmission_time} UTC` : copyable(number));
+
 /** @param {InDoubt} item @param {Query} values */
-const form = (item, { choice }) => html`<p>${item.asked} ${item.answered}</p>
-  ${item.number ? html`<p>${rich("Our ID at the provider: {id}", { id: copyable(item.number) })}</p>` : nothing}
+const form = (item, { choice }) => html`<p>${what_was_asked(item)} ${what_was_said(item)}</p>
+  ${item.number ? html`<p>${rich("Our ID at the provider: {id}", { id: lookup_id(item) })}</p>` : nothing}
   <fieldset><legend>${t("What does {channel} show? Look it up there, and never guess.", { channel: item.channel_name })}</legend>
     ${choices(item).map(([value, text, meaning]) => html`<label class="choice"><input type="radio" name="choice" value=${value} required>
       <span>${text}<small class="aside">${meaning}</small></span></label>`)}</fieldset>
   ${choice && choice !== "--not-moved" && !item.out_refund_no
     ? field(t("Amount in {currency}, only if the provider does not show {amount}", { currency: item.currency, amount: money(item.said?.moved ?? item.amount, item.currency) }), "amount", { mode: "decimal" }) : nothing}
-  ${field(t("Your evidence, such as a ticket's number"), "note", { required: true, max: NOTE_MAX })}`;
+  ${field(t("Your evidence, such as a ticket number"), "note", { required: true, max: NOTE_MAX })}`;
 
 /** @param {InDoubt} item @param {() => void} after */
 function decide(item, after) {
   ask({
-    title: item.out_refund_no ? t("Decide {id} of payment {order} of {mch}", { id: item.out_refund_no, order: item.out_trade_no, mch: item.mch_id })
-      : t("Decide payment {order} of {mch}", { order: item.out_trade_no, mch: item.mch_id }),
+    title: item.out_refund_no ? t("Decide {id} of payment {order} of {mch}", { id: item.out_refund_no, order: item.out_trade_no, mch: merchant_label(item.mch_id) })
+      : t("Decide payment {order} of {mch}", { order: item.out_trade_no, mch: merchant_label(item.mch_id) }),
     body: values => form(item, values),
     preview: async values => {
       const { done } = await post("/v1/decide/check", request(item, values));
       const choice = choices(item).find(([value]) => value === values.choice)?.[1];
-      return translated(by_code("decision.preview", { choice }), `Once two operators have chosen this, ${done}. That cannot be undone.`);
+      return translated(by_code("decision.preview", { choice }), `Once two operators have chosen this, ${done}. This cannot be undone.`);
     },
     action: t("Send my decision"),
     run: async values => {
       try {
-        const { done } = await post("/v1/decide", request(item, values));
-        return done.startsWith("proposed by ") ? ["info", translated(by_code("decision.proposed"), `Nothing is decided yet. ${sentence(done)}`)] : succeeded(done);
+        const { done, pending } = await propose("/v1/decide", request(item, values));
+        return pending ? ["info", translated(by_code("decision.proposed"), `Nothing is decided yet. ${sentence(done)}`)] : succeeded(done);
       } catch (error) {
         if (Failure.of(error).code !== "contradicted") throw error;
         return ["bad", t("The other operator chose otherwise, so nothing is decided. The list now shows their choice.")];
@@ -109,10 +115,10 @@ function item_card(item, after) {
     [t("Order ID"), order(item)],
     [t("Merchant"), merchant_link(item.mch_id)],
     [follow_up_id(item.kind), item.out_refund_no],
-    [t("Why it waits"), translated(IS_CHINESE ? word(item.reason ?? "", REASONS) : "", sentence(item.why))],
-    [t("What was asked"), item.asked],
-    [t("What the provider said"), item.answered],
-    [t("Look up at {channel}", { channel: item.channel_name }), item.number && copyable(item.number)],
+    [t("Why it needs a decision"), why_waiting(item)],
+    [t("Request"), what_was_asked(item)],
+    [t("Provider's response"), what_was_said(item)],
+    [t("Look up at {channel}", { channel: item.channel_name }), item.number && lookup_id(item)],
     [t("Provider's transaction ID"), item.said?.channel_ref && copyable(item.said.channel_ref)],
     [t("Account"), item.account],
   ])}</div>${progress(item)}`, html`${badge(t("Waiting for {time}", { time: duration(item.age_s) }), "wait")}
@@ -120,13 +126,13 @@ function item_card(item, after) {
 }
 
 /** @param {InDoubt[]} items */
-const still_asked = items => card(t("Open for more than a minute"), html`<p class="soft">${t("These need no decision yet. payswitch keeps asking the provider, and most end by themselves.")}</p>
+const still_asked = items => card(t("Open for more than a minute"), html`<p class="soft">${t("These need no decision yet. payswitch keeps querying the provider, and most resolve automatically.")}</p>
   ${table([
     { name: t("Amount"), cell: item => money(item.amount, item.currency), kind: "n" },
-    { name: t("Order ID"), cell: item => html`${order(item)}<small class="aside less">${item.mch_id}, ${duration(item.age_s)}</small>` },
+    { name: t("Order ID"), cell: item => html`${order(item)}<small class="aside less">${merchant_label(item.mch_id)}, ${duration(item.age_s)}</small>` },
     { name: t("Merchant"), cell: item => merchant_link(item.mch_id), kind: "more" },
     { name: t("Channel"), cell: item => item.channel_name, kind: "more" },
-    { name: t("Why"), cell: item => sentence(`${item.out_refund_no ? `${kind_of(item)}: ` : ""}${item.why}`) },
+    { name: t("Why"), cell: item => html`${item.out_refund_no ? `${kind_of(item)}: ` : nothing}${why_waiting(item)}` },
     { name: t("For"), cell: item => duration(item.age_s), kind: "n more" },
   ], items.slice(0, SHOWN_MAX))}`);
 
@@ -134,20 +140,20 @@ const still_asked = items => card(t("Open for more than a minute"), html`<p clas
 export function open({ query: { mch, out_trade_no }, signal }) {
   /** @type {Watched<List>} */
   const list = watch(signal, () => get("/v1/cluster/in-doubt", { limit: LISTED_MAX }, signal), () => 2000);
+  const proposals = out_trade_no ? undefined : watch_proposals(signal, 3000);
   const listed = (/** @type {List} */ { items, more, silent }) => {
     const wanted = items.filter(item => !out_trade_no || (item.mch_id === mch && item.out_trade_no === out_trade_no));
     const waiting = wanted.filter(({ state }) => state === "MANUAL");
     const others = wanted.filter(({ state, age_s }) => state !== "MANUAL" && age_s >= USUAL_S);
-    const is_too_old = may_change() && site_now() > (session()?.decides_until_ms ?? 0);
-    return html`${silent_sites(silent, t("The list may lag, and lack other operators' choices."))}
-      ${is_too_old && waiting.length ? card(t("A decision needs a login of the last 30 minutes"), login_steps()) : nothing}
-      ${waiting.length ? waiting.slice(0, SHOWN_MAX).map(item => item_card(item, may_change() && !is_too_old && list.reload))
-        : html`<div class="card">${empty(out_trade_no ? t("Payment {out_trade_no} is not among those that wait", { out_trade_no }) : t("Nothing waits for a decision"),
-          t("A payment comes here when its provider stays silent for long, or contradicts itself."))}</div>`}
+    return html`${silent_sites(silent, t("The list may be outdated, and may omit other operators' choices."))}
+      ${waiting.length ? waiting.slice(0, SHOWN_MAX).map(item => item_card(item, may_change() && list.reload))
+        : proposals?.value?.items.length ? nothing : html`<div class="card">${empty(out_trade_no ? t("Payment {out_trade_no} is not in this list", { out_trade_no }) : t("Nothing needs a decision"),
+          t("Payments appear here if their provider gives no result or a conflicting one. So do proposed accounts."))}</div>`}
       ${others.length ? still_asked(others) : nothing}
       ${more || Math.max(waiting.length, others.length) > SHOWN_MAX ? html`<p class="soft">${rich("These are the oldest. {list} lists more, and {batch} takes many at once.", { list: copyable("payswitch admin in-doubt"), batch: html`<code>decide --file</code>` })}</p>` : nothing}`;
   };
   const view = () => html`${heading(t("To decide"), out_trade_no ? html`<a href=${address("decide")}>${t("Show all")}</a>` : nothing)}
-    <p class="lead">${t("Two operators look each of these up at the provider. It is decided when both choose the same.")}</p>${loaded(list, listed)}`;
+    <p class="lead">${t("Two operators check each item independently. It takes effect when both agree.")}</p>
+    ${proposals ? proposal_cards(proposals) : nothing}${loaded(list, listed)}`;
   return { title: t("To decide"), view };
 }

@@ -36,7 +36,21 @@ const create = mch => ask({
   },
 });
 
+/** @param {string} mch @param {string} [known] The link's ID. @param {() => void} [after] */
+export const close_link = (mch, known, after) => ask({
+  title: t("Close a payment link of {mch}", { mch: merchant_label(mch) }),
+  body: () => html`${field(t("Link ID"), "link", { value: known, required: true, max: 30 })}
+    <p>${t("Nobody can pay through it afterwards, and a payment in progress is cancelled.")} ${t("This cannot be undone.")}</p>`,
+  action: t("Close the link"),
+  is_grave: true,
+  run: async ({ link }) => {
+    await post("/v1/merchant/link/close", { mch, id: link });
+    return ["good", t("The link accepts no new payment. Search for its ID to see how an earlier one ended.")];
+  },
+  after,
+});
+
 /** @param {string} mch */
 export const links_card = mch => card(t("Payment links"),
   html`<p class="soft">${t("A link has a fixed amount and can be paid once.")} <a href=${address("changes", { mch })}>${t("Links that staff created")}</a></p>`,
-  change_button(t("New link"), () => create(mch)));
+  html`${change_button(t("New link"), () => create(mch))}${change_button(t("Close a link"), () => close_link(mch))}`);

@@ -1,7 +1,7 @@
 // The form that creates a merchant.
 
 import { html, nothing } from "./lit-html.js";
-import { ACCOUNT_HINTS, authorisation_field } from "./accounts.js";
+import { ACCOUNT_HINTS, authorisation_field, sharing_warning } from "./accounts.js";
 import { Failure, post } from "./api.js";
 import { ask } from "./dialog.js";
 import { rich, t } from "./language.js";
@@ -22,12 +22,13 @@ const form = values => html`${field(t("Name that payers see"), "name", { require
     ${WALLETS.map(service => html`${field(SERVICES[service], service, { hint: ACCOUNT_HINTS[service] })}${authorisation_field(service, values[service])}`)}</fieldset>`;
 
 /** @param {Query} values */
-function summary(values) {
+async function summary(values) {
   const { merchant: id, name } = values;
   if (!/^[\w-]+$/.test(id)) throw new Failure("input", t("A merchant ID has only Latin letters, digits, hyphens and underscores"));
+  const warnings = await Promise.all(WALLETS.map(service => sharing_warning({ mch: id, service, account: values[service] })));
   return html`${rich("“{name}” will be created as {id}. The ID cannot be changed later.", { id, name: written(name) })}
     ${WALLETS.every(service => values[service]) ? nothing
-      : t("At providers where it has no account, its funds go to the platform's default account, if there is one.")}`;
+      : t("At providers where it has no account, its funds go to the platform's default account, if there is one.")}${warnings}`;
 }
 
 /** @param {Query} values */
@@ -42,7 +43,7 @@ function request(values) {
 export const create_merchant = after => ask({
   title: t("New merchant"),
   body: form,
-  preview: async values => summary(values),
+  preview: summary,
   action: t("Create the merchant"),
   run: async values => {
     const created = await post("/v1/merchant/create", request(values));

@@ -1,8 +1,9 @@
 // The frame of the console: the bar, and the page that the address names.
 
 import { html, nothing, render } from "./lit-html.js";
+import { open_proposals, watch_proposals } from "./accounts.js";
 import { address, current, go, submitted } from "./address.js";
-import { log_out, log_out_everywhere, session, site_now, why_logged_out } from "./api.js";
+import { log_out, log_out_everywhere, may_change, session, site_now, why_logged_out } from "./api.js";
 import * as bill from "./bill.js";
 import * as bills from "./bills.js";
 import * as changes from "./changes.js";
@@ -38,6 +39,7 @@ import { verdict, verdict_in_short } from "./verdict.js";
  */
 const PAGES = new Map(Object.entries({
   "": { open: overview.open, text: t("Overview"), is_public: true },
+  overview: { open: overview.open, under: "", is_public: true },
   payments: { open: payments.open, text: t("Payments") },
   payment: { open: payment.open, under: "payments" },
   receipt: { open: receipt.open, under: "payments" },
@@ -62,6 +64,10 @@ const LOGIN = { title: t("Log in"), view: login_page };
 /** @type {Page} */
 const UNKNOWN = { title: t("No such page"), view: () => html`${heading(t("No such page"))}${empty(t("The console has no page at this address"), t("Choose one in the bar above."))}` };
 
+/** Where roles that do not operate the sites start. @type {Record<string, string | undefined>} */
+const HOMES = { support: "payments", finance: "bills" };
+const home = () => HOMES[session()?.role ?? ""] ?? "";
+
 let page = UNKNOWN, name = "", visit = new AbortController();
 /** The address of the open view. A login link that is opened in this tab comes back to it. */
 let last_address = "#/";
@@ -79,8 +85,10 @@ async function arrive() {
   last_address = location.hash || "#/";
   const now = current(), is_other = now.name !== name;
   if (now.name === "login" && session()) return location.replace("#/");
+  if (now.name === "" && home()) return location.replace(address(home()));
   visit.abort();
   [name, visit] = [now.name, new AbortController()];
+  if (may_change() && name !== "decide") watch_proposals(visit.signal, 30_000);
   const known = PAGES.get(name);
   page = !known && name !== "login" ? UNKNOWN : known && (known.is_public || session()) ? known.open({ query: now.query, signal: visit.signal }) : LOGIN;
   draw();
@@ -92,9 +100,9 @@ async function arrive() {
 }
 
 function pages() {
-  const waiting = live.to_decide();
+  const waiting = live.to_decide() + (may_change() ? open_proposals : 0);
   const here = PAGES.get(name)?.under ?? name;
-  return html`<nav aria-label=${t("Pages")}>${[...PAGES].map(([to, { text }]) => (text ? html`<a href=${address(to)} aria-current=${to === here ? "page" : nothing}>${text}
+  return html`<nav aria-label=${t("Pages")}>${[...PAGES].map(([to, { text }]) => (text ? html`<a href=${address(to || (home() && "overview"))} aria-current=${to === here ? "page" : nothing}>${text}
     ${to === "decide" && waiting ? html`<span class="badge wait">${waiting}</span>` : nothing}</a>` : nothing))}</nav>`;
 }
 
@@ -127,7 +135,7 @@ function draw() {
   if (site_now() >= (session()?.ends_ms ?? Infinity)) return log_out(t("Your session has ended"));
   const shown = live.refusal?.code === "login_required" && !session() ? LOGIN : page;
   document.title = `${verdict()?.mark ?? ""}${shown.title} · payswitch`;
-  render(html`${bar()}${name === "" ? nothing : verdict_in_short()}
+  render(html`${bar()}${["", "overview"].includes(name) ? nothing : verdict_in_short()}
     <main class="stack" tabindex="-1">${live.refusal?.status === 403 ? failed(live.refusal) : nothing}${shown === LOGIN ? nothing : logged_out()}${shown.view()}</main>
     <footer>${t("Times are those of this browser ({zone}).", { zone: ZONE })} <a href=${address("runbook")}>${t("Runbook")}</a> <a href="/licenses">${t("Licences")}</a></footer>`, document.body);
   shown.drawn?.();

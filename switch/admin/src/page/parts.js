@@ -42,7 +42,7 @@ export const aside = text => (text ? html`<small class="aside">${text}</small>` 
 /** A translation above the site's own English text, or else that text alone. @param {string} translation @param {string} english */
 export const translated = (translation, english) => (translation ? html`<span>${translation}<small class="aside" lang="en">${english}</small></span>` : english);
 /** @param {Failure} failure */
-export const explained = ({ code, message }) => translated(by_code(`error.${code}`), sentence(message));
+export const explained = ({ code, reason, message }) => translated(by_code(`reason.${reason}`) || by_code(`error.${code}`), sentence(message));
 /** The outcome of a change, in the site's words. @param {string} done @returns {[Tone, unknown]} */
 export const succeeded = done => ["good", translated(by_code("done"), sentence(done))];
 /** @param {number} share From 0 to 1. @param {Tone} tone */
@@ -81,11 +81,11 @@ export function table(columns, rows, total) {
 }
 
 /** A failure, and what to do. @param {Failure} failure @param {() => void} [retry] */
-export function failed({ code, message, status }, retry) {
+export function failed({ code, reason, message, status }, retry) {
   const may_pass = retry && (status === 0 || status >= 429);
   // The site's own words for a time-out speak of a command, and a view only reads.
   const text = code === "no_answer" ? t("The site is too busy to respond in time.") : status === 400 ? ended(message) : sentence(message);
-  return notice("bad", html`<span>${translated(code === "no_answer" ? "" : by_code(`error.${code}`), text)} ${ADVICE[code]}</span>
+  return notice("bad", html`<span>${translated(code === "no_answer" ? "" : by_code(`reason.${reason}`) || by_code(`error.${code}`), text)} ${ADVICE[code]}</span>
     ${may_pass ? html`<button @click=${retry}>${t("Retry")}</button>` : nothing}`);
 }
 

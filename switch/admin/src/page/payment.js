@@ -1,8 +1,10 @@
 // The story of one payment.
 
 import { html, nothing } from "./lit-html.js";
+import { action_buttons } from "./actions.js";
 import { address, payment_address } from "./address.js";
 import { get, may_change, may_support, watch } from "./api.js";
+import { why_waiting } from "./evidence.js";
 import { money } from "./format.js";
 import { IS_CHINESE, by_code, t } from "./language.js";
 import { card, copyable, empty, facts, heading, items, loaded, merchant_link, notice, silent_sites, state, state_of, time, written } from "./parts.js";
@@ -10,7 +12,7 @@ import { refundable, shared_sum, start_refund } from "./refund.js";
 import { record_returned } from "./returned.js";
 import { led_to } from "./search.js";
 import { timeline } from "./timeline.js";
-import { delivery_table, retry_button } from "./webhook.js";
+import { delivery_table, resend_button, retry_button } from "./webhook.js";
 import { FOLLOW_UPS, METHODS, ORIGINS, REASONS, SCENES, follow_up_id, is_sharing, word } from "./words.js";
 
 /** @import { Page, Visit } from "./address.js" */
@@ -28,7 +30,7 @@ import { FOLLOW_UPS, METHODS, ORIGINS, REASONS, SCENES, follow_up_id, is_sharing
  *   beginning_gone: boolean, excerpt: boolean, texts?: { kind: string, of: string, text: string }[],
  *   records: { at_ms: number, text: string, sentence: string }[], answers?: { at_ms: number, channel: string, text: string }[],
  *   attempts: Attempt[], refunds: Refund[], events: Event[], waits: import("./decide.js").InDoubt[],
- *   authorised?: boolean, silent: { site: number }[] }} Story
+ *   authorised?: boolean, sharing?: boolean, link_id?: string, silent: { site: number }[] }} Story
  */
 
 /** Whether more is about to happen. A settled story is not asked for again: the site reads its log for it. @param {Story} story */
@@ -38,12 +40,12 @@ const goes_on = ({ finished_at_ms, shut_until_ms, refunds, events }) => !shut_un
 /** @param {string | undefined} text */
 const number_of = text => text && copyable(text);
 
-/** @param {Story} story @param {string | undefined} name The merchant's. */
-function details(story, name) {
+/** @param {Story} story */
+function details(story) {
   const { currency, moved, refunded, reserved, finished_at_ms, expires_at_ms } = story;
   const shared = shared_sum(story);
   return facts([
-    [t("Merchant"), html`${merchant_link(story.mch_id)} ${name && written(name)}`],
+    [t("Merchant"), merchant_link(story.mch_id)],
     [t("Order ID"), copyable(story.out_trade_no)],
     [t("Transaction ID"), copyable(story.transaction_id)],
     [t("Order amount"), money(story.amount, currency)],
@@ -66,7 +68,7 @@ function texts({ texts = [], tags_known, mch_id }) {
   const same = (/** @type {string} */ tag, /** @type {string} */ tag_value) =>
     (tag_value ? html`<a href=${address("payments", { mch: mch_id, tag, tag_value })}>${written(tag_value)}</a>` : t("(empty)"));
   return html`${card(t("Tags"), tags.length ? facts(tags.map(({ of, text }) => [written(of), same(of, text)]))
-      : html`<p class="soft">${tags_known ? t("The merchant sent none.") : t("This site no longer knows them.")}</p>`)}
+      : html`<p class="soft">${tags_known ? t("The merchant sent none.") : t("This site no longer stores them.")}</p>`)}
     ${notes.length ? card(t("Operators' notes"), facts(notes.map(({ of, text }) => [of, written(text)]))) : nothing}`;
 }
 
@@ -110,10 +112,11 @@ function follow_up_cards(story) {
     card(title, items(story.refunds.filter(step => title_of(step) === title).map(step => follow_up_item(story, step)))));
 }
 
-/** @param {Event} event @param {() => void} after */
-const event_item = ({ event_id, out_refund_no: id, delivery, sentence, next_retry_ms, attempts = [] }, after) => html`<li><div class="heading">
+/** @param {Story} story @param {Event} event @param {() => void} after */
+const event_item = ({ mch_id: mch, out_trade_no }, { event_id, out_refund_no: id, delivery, sentence, next_retry_ms, attempts = [] }, after) => html`<li><div class="heading">
   <span class="number">${by_code(id ? "event.refund" : "event.payment", { id }) || sentence}</span>
-  <div class="actions">${state(delivery)}${event_id && ["given_up", "waiting"].includes(delivery) ? retry_button({ event_id }, after) : nothing}</div></div>
+  <div class="actions">${state(delivery)}${event_id && ["given_up", "waiting"].includes(delivery) ? retry_button({ event_id }, after)
+    : resend_button({ mch, out_trade_no, out_refund_no: id, allow_new_id: !event_id }, after)}</div></div>
   ${facts([[t("Next retry"), next_retry_ms && time(next_retry_ms)]])}${delivery_table(attempts)}</li>`;
 
 /** The payment's state in words. @param {Story} story @param {string} code */
@@ -124,21 +127,22 @@ function summary({ sentence, amount, moved, refunded, reserved, currency, attemp
   return [part(code, moved || amount), refunded && part("refunded", refunded), reserved && part("reserved", reserved), ...owed].filter(Boolean).join("") || sentence;
 }
 
-/** @param {Story} story @param {string | undefined} name The merchant's. @param {() => void} after */
-function told(story, name, after) {
+/** @param {Story} story @param {() => void} after */
+function told(story, after) {
   const { mch_id: mch, out_trade_no, finished_at_ms, events } = story, code = story.authorised ? "AUTHORISED" : story.state;
   const silent = silent_sites(story.silent, t("The newest records may be missing."));
   if (story.shut_until_ms) return html`${heading(out_trade_no)}<p class="lead">${by_code("payment.shut") || story.sentence}</p>${silent}`;
-  return html`${heading(html`${money(story.moved || story.amount, story.currency)} ${state(code)}`, html`${finished_at_ms ? receipt_link(story, finished_at_ms) : nothing}
+  return html`${heading(html`${money(story.moved || story.amount, story.currency)} ${state_of({ ...story, state: code })}`, html`${finished_at_ms ? receipt_link(story, finished_at_ms) : nothing}
+      ${action_buttons(story, after)}
       ${may_support() && refundable(story) > 0 ? html`<button @click=${() => start_refund(story, after)}>${t("Refund")}</button>` : nothing}
       ${may_change() && refundable(story) > 0 ? html`<button @click=${() => record_returned(story, after)}>${t("Record an external refund")}</button>` : nothing}`)}
     <p class="lead">${summary(story, code)}</p>${silent}
     ${story.waits.filter(wait => wait.state === "MANUAL").map(wait => notice("wait",
-      html`<span>${t("It waits for two operators: {why}.", { why: (IS_CHINESE && word(wait.reason ?? "", REASONS)) || wait.why })}</span>
+      html`<span>${t("Two operators must decide.")} ${why_waiting(wait)}</span>
         <a href=${address("decide", { mch, out_trade_no })}>${t("Go to the decision")}</a>`))}
-    <div class="split"><div class="stack">${card(t("Details"), details(story, name))}${texts(story)}</div>
+    <div class="split"><div class="stack">${card(t("Details"), details(story))}${texts(story)}</div>
       <div class="stack">${card(t("Attempts at providers"), items(story.attempts.map(attempt => attempt_item(story, attempt))))}${follow_up_cards(story)}
-        ${card(t("Events to the merchant"), events.length ? items(events.map(event => event_item(event, after)))
+        ${card(t("Events to the merchant"), events.length ? items(events.map(event => event_item(story, event, after)))
           : html`<p class="soft">${finished_at_ms ? t("None. The merchant learns the outcome from the response, or by a query.") : t("None yet.")}</p>`,
           events.some(({ delivery }) => delivery !== "delivered") ? html`<a href=${address("merchant", { mch })}>${t("Check the webhook")}</a>` : nothing)}
         ${card(t("Timeline"), timeline(story))}</div></div>`;
@@ -148,12 +152,10 @@ function told(story, name, after) {
 export function open({ query: { mch = "", out_trade_no = "" }, signal }) {
   /** @type {Watched<Story>} */
   const watched = watch(signal, () => get("/v1/story", { mch, out_trade_no }, signal), story => (goes_on(story) ? 2000 : 0));
-  /** @type {Watched<{ name?: string }>} */
-  const merchant = watch(signal, () => get("/v1/merchant", { mch }, signal));
   const understood = led_to.address === payment_address({ mch_id: mch, out_trade_no }) && led_to.understood;
   const missing = () => html`${heading(t("Payment"))}<div class="card">${empty(t("Merchant {mch} has no payment {out_trade_no}", { mch, out_trade_no }),
     html`<a href=${address("search", { q: out_trade_no })}>${t("Search among all merchants")}</a>`)}</div>`;
   const view = () => html`${understood ? notice("info", understood) : nothing}
-    ${watched.failure?.code === "not_found" ? missing() : loaded(watched, story => told(story, merchant.value?.name, watched.reload))}`;
+    ${watched.failure?.code === "not_found" ? missing() : loaded(watched, story => told(story, watched.reload))}`;
   return { title: t("Payment {out_trade_no}", { out_trade_no }), view };
 }

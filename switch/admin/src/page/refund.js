@@ -5,6 +5,7 @@ import { Failure, may_change, post, session } from "./api.js";
 import { ask } from "./dialog.js";
 import { decimal, money, parse_amount } from "./format.js";
 import { t } from "./language.js";
+import { merchant_label } from "./names.js";
 import { facts, field, notice } from "./parts.js";
 
 /** @import { Query } from "./address.js" */
@@ -48,14 +49,13 @@ export function start_refund(story, after) {
   ask({
     title: t("Refund this payment"),
     body: () => html`${facts([
-      [t("Merchant"), mch], [t("Order ID"), out_trade_no], [t("Charged"), money(story.moved, currency)],
+      [t("Merchant"), merchant_label(mch)], [t("Order ID"), out_trade_no], [t("Charged"), money(story.moved, currency)],
       [t("Earlier refunds"), seen_refunded && money(seen_refunded, currency)],
     ])}${sharing_notice(story)}${field(t("Amount in {currency}", { currency }), "amount", { value: decimal(refundable(story), currency), required: true, mode: "decimal" })}
       ${field(t("Reason, which the payer may see (optional)"), "reason")}`,
-    preview: async values => t("{amount} goes back to the payer. That cannot be undone.", { amount: money(checked_amount(story, values), currency) }),
+    preview: async values => t("{amount} will be refunded to the payer. This cannot be undone.", { amount: money(checked_amount(story, values), currency) }),
     action: t("Confirm the refund"),
     is_grave: true,
-    needs_fresh_login: true,
     run: async values => {
       try {
         await post("/v1/refund", { mch, out_trade_no, out_refund_no, currency, seen_refunded, amount: checked_amount(story, values), reason: values.reason });

@@ -55,7 +55,7 @@ function drain(site, drained) {
     is_grave: drained,
     preview: async () => {
       const { text, refused } = await get("/v1/drain", { site, drained });
-      if (refused) throw new Failure("refused", refused);
+      if (refused) throw new Failure("refused", refused, 409, "last_site");
       return translated(by_code(drained ? "site.drain" : "site.undrain", { site }), sentence(text));
     },
     run: async () => {

@@ -82,5 +82,5 @@ export function verdict_in_full() {
 export function verdict_in_short() {
   const now = verdict();
   if (!now || now.tone === "good") return nothing;
-  return html`<div class="banner ${now.tone}" role="status"><p>${now.text} <a href="#/">${t("What to do")}</a></p></div>`;
+  return html`<div class="banner ${now.tone}" role="status"><p>${now.text} <a href="#/overview">${t("What to do")}</a></p></div>`;
 }

@@ -6,7 +6,8 @@ import { get, may_support, post, watch } from "./api.js";
 import { ask } from "./dialog.js";
 import { ms, number } from "./format.js";
 import { t } from "./language.js";
-import { aside, badge, card, change_button, facts, field, loaded, succeeded, table, time, written } from "./parts.js";
+import { merchant_label } from "./names.js";
+import { aside, badge, card, change_button, facts, field, loaded, notice, succeeded, table, time, written } from "./parts.js";
 import { secrets } from "./tokens.js";
 import { word } from "./words.js";
 
@@ -48,15 +49,38 @@ export function retry_button(which, after) {
     title: "mch" in which ? t("Retry all undelivered events?") : t("Retry this event?"),
     body: () => html`<p>${t("Each event keeps its ID. No money moves.")}</p>`,
     action: t("Retry now"),
-    run: async () => succeeded((await post("/v1/events/resend", which)).done.replace(/^shard \d+: /, "")),
+    run: async () => {
+      await post("/v1/events/resend", which);
+      return ["good", "mch" in which ? t("Any undelivered events are queued for delivery.") : t("The event is queued for delivery.")];
+    },
     after,
   });
   return may_support() ? html`<button @click=${retry}>${t("Retry now")}</button>` : nothing;
 }
 
+/**
+ * For an event that no longer waits. After a restore, its ID is unknown.
+ * @param {{ mch: string, out_trade_no: string, out_refund_no?: string, allow_new_id: boolean }} request @param {() => void} after
+ */
+export function resend_button(request, after) {
+  const resend = () => ask({
+    title: t("Resend this event?"),
+    body: () => (request.allow_new_id
+      ? notice("wait", t("Because of an earlier restore, the event gets a new ID. Ask the merchant first: their system may process it a second time."))
+      : html`<p>${t("The event keeps its ID, so a merchant who has processed it can ignore it. No money moves.")}</p>`),
+    action: t("Resend"),
+    run: async () => {
+      await post("/v1/payment/resend", request);
+      return ["good", t("The event is queued for delivery.")];
+    },
+    after,
+  });
+  return may_support() ? html`<button @click=${resend}>${t("Resend")}</button>` : nothing;
+}
+
 /** @param {string} mch @param {string | undefined} url @param {() => void} after */
 const set_url = (mch, url, after) => ask({
-  title: t("Webhook of {mch}", { mch }),
+  title: t("Webhook of {mch}", { mch: merchant_label(mch) }),
   body: () => field(t("URL"), "url", { value: url, type: "url", hint: "https://", required: true }),
   action: t("Save"),
   run: async ({ url }) => {
@@ -68,7 +92,7 @@ const set_url = (mch, url, after) => ask({
 
 /** @param {string} mch @param {() => void} after */
 const rotate = (mch, after) => ask({
-  title: t("Replace the webhook secret of {mch}?", { mch }),
+  title: t("Replace the webhook secret of {mch}?", { mch: merchant_label(mch) }),
   body: () => html`<p>${t("Both secrets sign for 24 hours. The merchant must switch within that time.")}</p>`,
   action: t("Replace secret"),
   run: async () => ["good", t("The secret is replaced."), secrets(await post("/v1/merchant/webhook/rotate", { mch }))],
@@ -77,7 +101,7 @@ const rotate = (mch, after) => ask({
 
 /** @param {string} mch @param {() => void} after */
 const remove = (mch, after) => ask({
-  title: t("Remove the webhook of {mch}?", { mch }),
+  title: t("Remove the webhook of {mch}?", { mch: merchant_label(mch) }),
   body: () => html`<p>${t("This URL gets no further events, and its secret is discarded.")}</p>`,
   action: t("Remove"),
   is_grave: true,

@@ -41,7 +41,7 @@ export const REASONS = {
   PAYER_INVALID: t("Payer not accepted"),
   CHANNEL_DECLINED: t("Declined by the provider"),
   NOT_SENT: t("Provider unreachable"),
-  CANCELLED: t("Cancelled by the merchant"),
+  CANCELLED: t("Cancelled on request"),
   EXPIRED: t("Expired"),
   OPERATOR: t("Decided by operators"),
   INTEGRITY: t("Mismatch in the provider's response"),

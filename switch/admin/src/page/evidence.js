@@ -1,0 +1,31 @@
+// The evidence about a payment in doubt. The site writes it in English, and its codes give the translation.
+
+import { decimal, money, sentence } from "./format.js";
+import { by_code } from "./language.js";
+import { translated } from "./parts.js";
+import { FOLLOW_UPS, word } from "./words.js";
+
+/** @import { InDoubt } from "./decide.js" */
+
+/** @param {InDoubt} item */
+export function why_waiting({ cause, why, channel_down }) {
+  const text = by_code(`doubt.${cause}`);
+  // This cause comes with advice that depends on the provider.
+  if (!text || cause === "NEEDS_ACTION") return translated(text, sentence(why));
+  return channel_down ? text + by_code("doubt.channel_down") : text;
+}
+
+/** Sites of earlier versions send no `cause`, and do not mark authorisations. @param {InDoubt} item */
+export function what_was_asked({ cause, kind, authorisation, channel_name: channel, amount, currency, asked }) {
+  const code = kind === "FINISH" ? "finish" : kind ? "follow_up" : authorisation ? "authorise" : "charge";
+  return (cause && by_code(`asked.${code}`, { channel, amount: money(amount, currency), what: word(kind ?? "", FOLLOW_UPS) })) || asked;
+}
+
+/** @param {InDoubt} item */
+export function what_was_said({ cause, kind, authorisation, said, channel_name: channel, currency, answered }) {
+  const is_uncaptured = authorisation && !kind && said?.statement === "INTEGRITY";
+  const code = is_uncaptured ? "uncaptured" : cause === "REVERSAL_DECLINED" ? cause : said?.statement ?? "nothing";
+  const text = cause && by_code(`said.${code}`, { channel });
+  // The provider may have reported another currency, which the log does not keep.
+  return text ? text + (said?.moved ? by_code("said.amount", { amount: decimal(said.moved, currency) }) : "") : answered;
+}
