@@ -38,8 +38,7 @@ use std::process::ExitCode;
 #[derive(Parser, Debug)]
 #[command(name = "payswitch", version, about, propagate_version = true)]
 pub struct Cli {
-    /// The site's configuration. Without it PAYSWITCH_CONFIG names it, else it is
-    /// /etc/payswitch/site.toml.
+    /// The site's configuration file. Default: $PAYSWITCH_CONFIG, or /etc/payswitch/site.toml.
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(subcommand)]
@@ -48,10 +47,9 @@ pub struct Cli {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Write configuration, development certificates and demo merchants, or the files of a
-    /// production site.
+    /// Generate a development deployment with demo merchants, or a production site's files.
     Init(Box<init::InitArgs>),
-    /// Make a certificate and its key.
+    /// Issue a certificate and its private key.
     Certificate(init::CertificateArgs),
     /// Create a new CA.
     Ca {
@@ -62,17 +60,17 @@ enum Command {
     Format,
     /// Run a site.
     Serve,
-    /// Take payments over HTTP and pass them on to the sites.
+    /// Run a standalone HTTP API server, which forwards requests to the sites.
     Http,
     /// Validate a configuration, its keys, certificates and merchants; start nothing.
     Check,
     /// Test an account at its provider. It moves no money without --pay.
     Try(Box<trial::TryArgs>),
-    /// Ask or command a running site.
+    /// Inspect or manage a running site.
     Admin(Box<admin::AdminArgs>),
     /// List, add up, export or verify finished payments and refunds.
     Books(Box<books::BooksArgs>),
-    /// Make or verify the signed receipt of a payment or refund.
+    /// Create or verify the signed receipt of a payment or refund.
     #[command(subcommand)]
     Receipt(receipt::ReceiptCommand),
     /// Reconcile a provider's bill with the books, and list every difference.
@@ -83,14 +81,13 @@ enum Command {
     Backup(backup::BackupArgs),
     /// Build a new cluster from a backup, after all sites were lost.
     Restore(Box<restore::RestoreArgs>),
-    /// Let this site go on although a part of the log is lost, with acknowledged payments in it.
-    /// The site itself must not run.
+    /// Recover a stopped site, accepting the loss of acknowledged payments.
     #[command(group = clap::ArgGroup::new("loss").required(true))]
     Recover {
-        /// A majority of the sites is lost for good: go on alone.
+        /// Continue with this site alone, because a majority of the sites is permanently lost.
         #[arg(long, group = "loss")]
         force_quorum: bool,
-        /// After putting back a copy of a single site's data_dir, prevent the reuse of lost IDs.
+        /// After restoring a copy of a single site's data_dir, prevent the reuse of lost IDs.
         #[arg(long, group = "loss")]
         restored: bool,
         /// Move no money until `admin restore resume`, and ask the providers about unknown orders.
@@ -226,8 +223,8 @@ fn config_file(named: Option<PathBuf>, variable: Option<OsString>) -> Result<Pat
             false => Err(Failure::new(
                 Exit::Usage,
                 format_args!(
-                    "there is no {CONFIG_FILE}: name the site's configuration with --config FILE \
-                     or in {CONFIG_VARIABLE}"
+                    "{CONFIG_FILE} does not exist: specify the site's configuration with --config \
+                     FILE or {CONFIG_VARIABLE}"
                 ),
             )),
         };

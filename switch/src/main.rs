@@ -39,7 +39,7 @@ fn serve(path: &Path, signals: io::Result<Signals>) -> Result<(), Failure> {
 
 fn run(config: Result<Config, ConfigError>, signals: io::Result<Signals>) -> Result<(), Failure> {
     let signals = signals.map_err(|error| {
-        Failure::new(Exit::Environment, format_args!("cannot listen to signals: {error}"))
+        Failure::new(Exit::Environment, format_args!("cannot install signal handlers: {error}"))
     })?;
     serve::serve(config?, signals).map_err(|error| {
         let exit = match error {

@@ -105,12 +105,12 @@ impl NoticeServer {
             runtime.block_on(async {
                 match Port::new(listener, port_tls, BOUNDS) {
                     Ok(port) => port.only_from(peers).serve(app, stopped).await,
-                    Err(error) => warn!("notices of payment services are not heard: {error}"),
+                    Err(error) => warn!("callback listener failed: {error}"),
                 }
             });
         };
         std::thread::Builder::new().name("notices".into()).spawn(serve).map_err(environment)?;
-        info!("notices of payment services are heard on {address}");
+        info!("listening for provider callbacks on {address}");
         Ok(Self { address, tls, stop })
     }
 
@@ -135,13 +135,14 @@ impl NoticeServer {
 /// Why a notice is not acknowledged.
 struct Refusal(StatusCode, &'static str);
 
-const NO_SUCH_ADDRESS: Refusal = Refusal(StatusCode::NOT_FOUND, "no notice is expected here");
-const NOT_POSTED: Refusal = Refusal(StatusCode::METHOD_NOT_ALLOWED, "notices are posted");
-const SLOW: Refusal = Refusal(StatusCode::REQUEST_TIMEOUT, "it did not arrive in time");
-const UNREAD: Refusal = Refusal(StatusCode::PAYLOAD_TOO_LARGE, "it is too long, or broke off");
-const UNPROVEN: Refusal = Refusal(StatusCode::UNAUTHORIZED, "its signature proves nothing");
-const FOREIGN: Refusal = Refusal(StatusCode::FORBIDDEN, "it is about another payment");
-const NOT_YET: Refusal = Refusal(StatusCode::SERVICE_UNAVAILABLE, "not on record yet");
+const NO_SUCH_ADDRESS: Refusal = Refusal(StatusCode::NOT_FOUND, "unknown callback URL");
+const NOT_POSTED: Refusal = Refusal(StatusCode::METHOD_NOT_ALLOWED, "callbacks must use POST");
+const SLOW: Refusal = Refusal(StatusCode::REQUEST_TIMEOUT, "timed out reading the body");
+const UNREAD: Refusal =
+    Refusal(StatusCode::PAYLOAD_TOO_LARGE, "the body is too large or incomplete");
+const UNPROVEN: Refusal = Refusal(StatusCode::UNAUTHORIZED, "signature verification failed");
+const FOREIGN: Refusal = Refusal(StatusCode::FORBIDDEN, "the callback is for another payment");
+const NOT_YET: Refusal = Refusal(StatusCode::SERVICE_UNAVAILABLE, "not recorded yet; retry later");
 
 async fn answer(State(receiver): State<Arc<Receiver>>, request: Request) -> Response {
     let Some((service, charge)) = receiver.addressed(request.uri().path()) else {

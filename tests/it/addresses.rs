@@ -95,7 +95,7 @@ fn without_the_key_a_gateway_is_judged_by_its_own_address_and_check_warns() {
     deployment.edit(KEY, "");
     deployment.edit("# proxies = ", "proxies = ");
     let checked = done(&deployment.check(1));
-    assert!(checked.contains("judge the HTTP front http, not its callers"), "{checked}");
+    assert!(checked.contains("the HTTP API server http, not to its clients"), "{checked}");
     let _channel = deployment.channel(&[]);
     let _switch = deployment.serve();
     is_refused(&proxied(&Caller::new(&deployment), SHOP, "PUT", "o-1", &order(100)));

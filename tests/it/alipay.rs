@@ -368,7 +368,7 @@ fn a_new_certificate_is_downloaded_and_a_mini_program_is_paid_by_a_callback_in_g
     // A reload of changed files forgets the downloaded certificate.
     world.append("channels/alipay.toml", "# changed\n");
     switch.signal("HUP");
-    switch.says("channel alipay-order: uses the keys read now");
+    switch.says("channel alipay-order: now using the reloaded keys");
     world.replan("--platform-certificate=2\n--older-forms=100%\n--payers=3s\n");
     let mini = world.payment(MERCHANTS[1], "mini");
     let tags = json!({ "page": "miniprogram", "subject": "茶" });
@@ -415,7 +415,7 @@ fn a_bad_file_takes_one_account_out_and_a_reload_needs_alipays_word() {
 
     std::fs::write(file(1, "certificate"), certificate).unwrap();
     switch.signal("HUP");
-    switch.says("channel alipay-code: uses the keys read now");
+    switch.says("channel alipay-code: now using the reloaded keys");
     world.name_account(1);
     is_paid(1, "mended");
 
@@ -423,11 +423,11 @@ fn a_bad_file_takes_one_account_out_and_a_reload_needs_alipays_word() {
     std::fs::write(file(0, "key"), std::fs::read(file(1, "key")).unwrap()).unwrap();
     switch.signal("HUP");
     switch.says("isv.invalid-signature");
-    switch.says("the keys in use stay");
+    switch.says("keeping the current keys");
     is_paid(0, "with-the-old-key");
 
     // Neither bad account holds up a new subject or the revocation of a token.
-    let reloads = || switch.printed().matches("alipay-code: uses the keys read now").count();
+    let reloads = || switch.printed().matches("alipay-code: now using the reloaded keys").count();
     wait_until("the last reload has ended", || reloads() == 2);
     std::fs::write(file(1, "certificate"), "lost").unwrap();
     let keys = world.read("channels/alipay.toml").replace("Order {", "Reloaded {");

@@ -262,7 +262,9 @@ fn a_start_without_a_good_one_shuts_only_what_it_is_for() {
         wait_until("the site answers queries", || for_queries().starts_with("200 "));
         assert!(admin_works(&deployment));
         assert!(served(&deployment).is_ok());
-        wait_until("the link says why", || switch.printed().contains("for want of a certificate"));
+        wait_until("the link says why", || {
+            switch.printed().contains("has no valid certificate for")
+        });
         assert!(!deployment.channel_is_up());
     });
 }

@@ -110,12 +110,14 @@ fn a_site_with_swapped_channels_charges_nobody_twice_and_payments_go_on() {
         let asked = text(&cluster.deployment.check(2));
         let uncounted = |text: &str| -> Vec<String> {
             text.lines()
-                .filter_map(|line| line.split("Open there").next())
+                .filter_map(|line| line.split("Open operations").next())
                 .map(Into::into)
                 .collect()
         };
         assert_eq!(uncounted(&asked), uncounted(&told));
-        wait_until("all are counted", || text(&cluster.deployment.check(2)).contains("there: 12"));
+        wait_until("all are counted", || {
+            text(&cluster.deployment.check(2)).contains("Open operations: 12")
+        });
         cluster.kill(1);
         wait_until("the site that fits leads all", || cluster.leads(3)[3] == 12);
         std::fs::write(&plan, "").unwrap();

@@ -360,5 +360,6 @@ fn a_payment_whose_answer_has_a_new_key_of_the_service_is_paid() {
     world.service.signal("HUP");
     world.service.says("plan taken over");
     assert_eq!(charge(deployment, "new", b"134567890123456780"), (Code::Ok, OrderState::Paid));
-    switch.says("proves nothing");
+    switch.says("a response to ");
+    switch.says("failed verification");
 }

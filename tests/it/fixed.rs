@@ -149,7 +149,7 @@ fn a_site_with_another_key_encryption_key_is_not_ready_and_says_so() {
     let right = fs::read_to_string(&kek).unwrap();
     fs::write(&kek, "ab".repeat(32)).unwrap();
     let check = text(&deployment.check(1));
-    assert!(check.contains("kek.key is not the key that the running site has"), "{check}");
+    assert!(check.contains("kek.key is not the key that the running site uses"), "{check}");
     assert!(switch.stop().success());
     let check = text(&deployment.check(1));
     assert!(check.contains("20 of 20 merchants have no key that"), "{check}");
@@ -165,10 +165,10 @@ fn a_site_with_another_key_encryption_key_is_not_ready_and_says_so() {
     wait_until("check says so", || text(&deployment.check(1)).contains("have no key that"));
     fs::write(&kek, &right).unwrap();
     let check = text(&deployment.check(1));
-    assert!(check.contains("replaces a key that locks merchants out"), "{check}");
+    assert!(check.contains("differs from the running site's key"), "{check}");
     fs::write(&kek, "ab".repeat(32)).unwrap();
-    switch.says("cannot be unwrapped");
-    let told = switch.printed().matches("cannot be unwrapped").count();
+    switch.says("others cannot be decrypted");
+    let told = switch.printed().matches("others cannot be decrypted").count();
     assert!((1..20).contains(&told), "one message for many merchants: {told}");
     // Where the key is lost for good, the merchants are put anew.
     let merchants = deployment.file("merchants.toml");

@@ -143,7 +143,7 @@ fn a_site_that_is_killed_while_it_folds_still_knows_every_order_id() {
 
     let switch = deployment.serve();
     wait_until("the fold ends", || deployment.metric("history_cold_keys") > 400_000);
-    assert!(check().contains("keys are cold"));
+    assert!(check().contains("keys have no filter"));
     assert!(ask(&deployment, &old).replayed);
     let explained = done(&deployment.admin(&["explain", &m.id.to_string(), "h-2"]));
     assert!(explained.contains("PAID"), "{explained}");
@@ -187,7 +187,7 @@ fn a_store_that_is_gone_or_damaged_is_told() {
     fs::rename(&store, &aside).unwrap();
     refused(&deployment, "settled payments");
     let forced = tests::text(&deployment.configured(1, "recover", &["--force-quorum"]));
-    assert!(forced.contains("its history lacks settled payments"), "{forced}");
+    assert!(forced.contains("its history lacks final payments"), "{forced}");
     let data = deployment.file("data/site-1");
     let copied = deployment.configured(1, "history", &["copy", data.to_str().unwrap()]);
     assert!(tests::text(&copied).contains("it contains a log"));

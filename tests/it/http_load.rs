@@ -106,10 +106,10 @@ fn a_front_raises_its_limit_on_files_and_stays_below_it() {
 #[test]
 fn check_compares_the_front_s_needs_with_the_site_s_limits() {
     let deployment = with_threads(2);
-    assert!(!done(&deployment.check(1)).contains("the HTTP front needs"));
+    assert!(!done(&deployment.check(1)).contains("the HTTP API server needs"));
     deployment.edit("[gateway]", "[gateway]\nconnections_per_identity_max = 2\nin_flight_max = 9");
     let said = done(&deployment.check(1));
-    for part in ["identity_max is 2, and the HTTP front needs 5", "in_flight_max is 9"] {
+    for part in ["identity_max is 2, but the HTTP API server needs 5", "in_flight_max is 9"] {
         assert!(said.contains(part), "{said}");
     }
     for (from, to, refusal) in [

@@ -103,17 +103,17 @@ fn the_key_encryption_key_is_rotated_under_payments_and_each_backup_restores() {
     reload(cluster.process(1), RELOADED);
     assert_rejected(&cluster.deployment, &rewrap, "give all sites the same keys.kek");
     reload_all(&mut cluster);
-    assert!(run(&cluster, &format!("{remove}\npayswitch check")).contains("put that key back"));
+    assert!(run(&cluster, &format!("{remove}\npayswitch check")).contains("restore that key"));
     assert_eq!(reload_all(&mut cluster).matches("which 1601 secrets").count(), 3);
     run(&cluster, "cp both.key kek.key; payswitch backup during");
 
     while_paying(&cluster.deployment, &rewrap);
     wait_until("the old key is unused", || run(&cluster, &show).matches("unused").count() == 3);
     run(&cluster, &format!("{remove}\ncp kek.key new.key"));
-    assert!(!reload_all(&mut cluster).contains("reload refused"));
+    assert!(!reload_all(&mut cluster).contains("reload failed"));
     cluster.stop(1);
     cluster.bring_up(1);
-    assert!(!cluster.process(1).printed().contains("cannot be unwrapped"));
+    assert!(!cluster.process(1).printed().contains("others cannot be decrypted"));
     paid(&cluster.deployment, "after");
     run(&cluster, "payswitch backup after");
     cluster.sites().for_each(|site| cluster.kill(site));
@@ -149,12 +149,12 @@ fn a_reload_with_the_missing_key_ends_a_lockout() {
     assert!(site.stop().success());
     done(&shell(&deployment, "cp kek.key old.key; printf '%064d\\n' 1 > kek.key"));
     let site = deployment.start_switch();
-    site.says("cannot be unwrapped");
+    site.says("others cannot be decrypted");
     wait_until("the site leads", || {
         deployment.status().is_ok_and(|status| status["shards"][0]["leader"] == 1)
     });
     done(&shell(&deployment, "cat old.key >> kek.key"));
-    assert!(!reload(&site, RELOADED).contains("reload refused"));
+    assert!(!reload(&site, RELOADED).contains("reload failed"));
     let _site = deployment.ready(site);
     paid(&deployment, "again");
 }

@@ -152,7 +152,7 @@ fn a_disk_that_fills_up_is_said_before_it_is_full() {
 #[test]
 fn check_warns_of_a_disk_that_the_log_alone_would_fill() {
     let deployment = Deployment::init(1);
-    let warns = || tests::done(&deployment.check(1)).contains("the log alone takes");
+    let warns = || tests::done(&deployment.check(1)).contains("the log alone needs");
     assert!(!warns());
     deployment.edit("keep_mib = 1024", "keep_mib = 16000000");
     assert!(warns());

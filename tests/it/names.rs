@@ -56,7 +56,7 @@ fn a_site_that_moves_is_found_by_its_name() {
     cluster.start_site(1);
     cluster.start_site(2);
     wait_until("site 1 has looked for it", || {
-        cluster.process(1).printed().contains("peer site 2: it does not answer")
+        cluster.process(1).printed().contains("peer site 2: it does not respond")
     });
     assert_eq!(cluster.status(1)["ready"], false);
     cluster.deployment.names(&[("site-2.test", "127.0.0.1")]);

@@ -125,6 +125,6 @@ fn a_check_that_may_not_take_the_service_s_rights_says_what_it_did_not_judge_as_
         .output()
         .expect("setpriv runs");
     let told = done(&checked);
-    assert!(told.contains("root may not take the rights of 54321"), "{told}");
+    assert!(told.contains("cannot switch to user 54321"), "{told}");
     assert!(told.ends_with("valid\n"), "{told}");
 }

@@ -113,11 +113,11 @@ fn a_broken_certificate_is_refused_and_the_old_one_stays_in_use() {
     ];
     for (round, (what, bytes)) in broken.into_iter().enumerate() {
         std::fs::write(&cert, bytes).unwrap();
-        let said = reload(&switch, "in use stay, and the routes, tokens and webhooks\n");
+        let said = reload(&switch, "current certificates, keys, routes, tokens and webhooks\n");
         let lines: Vec<_> = said.lines().filter(|line| line.contains("reload")).collect();
         assert_eq!(lines.len(), 1, "{what}: {said}");
         assert!(
-            lines[0].contains(" ERROR reload refused: ") && lines[0].contains("site-1.pem"),
+            lines[0].contains(" ERROR reload failed: ") && lines[0].contains("site-1.pem"),
             "{said}"
         );
         assert_eq!(served(&deployment), Ok(old.clone()), "{what}");
@@ -132,7 +132,7 @@ fn a_broken_certificate_is_refused_and_the_old_one_stays_in_use() {
         std::fs::set_permissions(&key, mode).unwrap();
     };
     mode(0o644);
-    let said = reload(&switch, "in use stay, and the routes, tokens and webhooks\n");
+    let said = reload(&switch, "current certificates, keys, routes, tokens and webhooks\n");
     assert!(said.contains("readable by others"), "{said}");
     // Of this process's own group, as Kubernetes mounts secrets.
     mode(0o440);

@@ -63,7 +63,7 @@ fn replace(cluster: &mut Cluster, front: &Process, files: &[String; 3]) {
 
     let [key, aside] = ["certs/site-2.key", "aside"].map(|name| cluster.deployment.file(name));
     fs::rename(&key, &aside).unwrap();
-    for (site, outcome) in [(1, "keys read now"), (2, "reload refused")] {
+    for (site, outcome) in [(1, "reloaded certificates and keys"), (2, "reload failed")] {
         fs::write(cluster.deployment.site_file(site), &files[usize::from(site) - 1]).unwrap();
         let log = reload(cluster.process(site), outcome);
         assert!(log.contains("4 [[sites]] are in use") && !log.contains("restart"), "{log}");

@@ -280,7 +280,7 @@ fn a_damaged_archive_is_named_and_repaired_from_another_site() {
     assert!(!verified.status.success() && text(&verified).contains("01.wal.zst"), "{verified:?}");
     std::fs::remove_file(archive).unwrap();
     let repaired = done(&deployment.payswitch(&["log", "repair", own, "--from", other]));
-    assert!(repaired.contains("blocks are back"), "{repaired}");
+    assert!(repaired.contains("blocks recovered"), "{repaired}");
     assert!(begun() >= before);
 }
 

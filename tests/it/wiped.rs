@@ -111,7 +111,7 @@ fn a_site_whose_disk_went_back_ends_and_does_not_start_again() {
     cluster.kill(3);
     fs::remove_dir_all(&data).expect("its disk is exchanged");
     fs::rename(&old, &data).expect("for what it was once");
-    for said in ["but this site had acknowledged", "it was found before"] {
+    for said in ["but this site had acknowledged", "this log has lost data"] {
         cluster.start_site(3);
         let ended = cluster.process(3).wait(Duration::from_secs(60));
         let printed = cluster.process(3).printed();

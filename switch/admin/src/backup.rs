@@ -66,5 +66,8 @@ async fn rows(State(site): Site, query: Query) -> Routed {
 }
 
 fn number<T: FromStr>(query: &Query, key: &str) -> Result<T, Refusal> {
-    query.required(key)?.parse().map_err(|_| Refusal::bad_request(format!("{key}: a number")))
+    query
+        .required(key)?
+        .parse()
+        .map_err(|_| Refusal::bad_request(format!("{key}: expected a number")))
 }

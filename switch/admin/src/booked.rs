@@ -43,7 +43,7 @@ pub(super) async fn search(site: &Context, filter: &str, until: Instant) -> Resu
             break;
         }
     }
-    Err(why.unwrap_or_else(|| "no site that is there keeps any".to_owned()))
+    Err(why.unwrap_or_else(|| "no reachable site keeps books".to_owned()))
 }
 
 /// Searches the books of another site, or of this one. The error is `None` where there are none.

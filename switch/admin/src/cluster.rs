@@ -88,7 +88,7 @@ pub(super) fn silent(site: u16, error: &ClientError) -> SilentLeader {
         _ if earlier_version => "it has an earlier version".to_owned(),
         // Its own text gives advice for the command line.
         ClientError::Unreachable { address, source } => format!("cannot reach {address}: {source}"),
-        ClientError::Timeout { address, .. } => format!("no answer from {address}"),
+        ClientError::Timeout { address, .. } => format!("no response from {address}"),
         error => error.to_string(),
     };
     SilentLeader { site, why, earlier_version }

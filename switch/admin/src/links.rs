@@ -31,7 +31,7 @@ pub(super) async fn create(
     let created =
         execute(&site, operator, AdminCommand::CreateLink(Box::new(link.clone()))).await?;
     let path = created.parse().ok().and_then(|created_ms| key.path(&link, created_ms));
-    let url = format!("{}{}", origin.0, path.ok_or_else(|| internal("cannot seal the link"))?);
+    let url = format!("{}{}", origin.0, path.ok_or_else(|| internal("cannot encrypt the link"))?);
     let svg = switch_base::qr::for_screen(&url).ok_or_else(|| internal("the URL is too long"))?;
     Ok(json(&LinkCreated { id: link.id.to_string(), url, svg, expires_ms: link.expire_ms }))
 }
@@ -45,7 +45,8 @@ fn parse(request: &CreateLinkRequest) -> Result<StaffLink, Refusal> {
         return Err(Refusal::bad_request("valid_ms: from 1 ms to 24 hours"));
     }
     let mut random = [0; 15];
-    aws_lc_rs::rand::fill(&mut random).map_err(|_| internal("no random numbers"))?;
+    aws_lc_rs::rand::fill(&mut random)
+        .map_err(|_| internal("the random number generator failed"))?;
     Ok(StaffLink {
         mch_id: mch_id(&request.mch)?,
         id: out_trade_no(&format!("L{}", BASE32_NOPAD.encode(&random)))?,

@@ -65,11 +65,12 @@ pub(super) async fn show(
 pub(super) async fn list(State(site): Site, query: Query) -> Routed {
     let given = |key| Ok::<_, Refusal>(query.optional(key)?.filter(|text| !text.is_empty()));
     let status = given("status")?.map(|name| serde_json::from_value(name.into())).transpose();
-    let status = status
-        .map_err(|_| Refusal::bad_request("status: active, limited, suspended or dormant"))?;
+    let status = status.map_err(|_| {
+        Refusal::bad_request("status: expected active, limited, suspended or dormant")
+    })?;
     let limit = query.limit().ok().filter(|limit| *limit <= MERCHANTS_MAX);
-    let limit =
-        limit.ok_or_else(|| Refusal::bad_request(format!("limit: 1 to {MERCHANTS_MAX}")))?;
+    let limit = limit
+        .ok_or_else(|| Refusal::bad_request(format!("limit: expected 1 to {MERCHANTS_MAX}")))?;
     let text = given("q")?.unwrap_or_default().trim().to_owned();
     let exact = query.flag("exact")?.unwrap_or(false);
     let after = given("after")?.as_deref().map(mch_id).transpose()?;

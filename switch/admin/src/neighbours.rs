@@ -115,7 +115,7 @@ impl Neighbour {
         let (sample, why) = match timeout(ANSWER_MAX, self.get(path)).await {
             Ok(Ok(sample)) => (Some(sample), None),
             Ok(Err(error)) => (None, Some(error.to_string())),
-            Err(_) => (None, Some("no answer".to_owned())),
+            Err(_) => (None, Some("no response".to_owned())),
         };
         Other { site: self.site, machine: self.endpoint.address.host(), sample, why }
     }

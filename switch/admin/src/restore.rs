@@ -56,7 +56,7 @@ fn entry(row: &LostRow) -> Result<LostEntry, Refusal> {
     let is_refund = match &*row.kind {
         "charge" => false,
         "refund" => true,
-        _ => return Err(Refusal::bad_request("kind: charge or refund")),
+        _ => return Err(Refusal::bad_request("kind: expected charge or refund")),
     };
     // An acquirer's list has card numbers in its other columns.
     let is_ours = crate::engine::parse_digest(row.id.as_bytes()).is_some();
@@ -77,7 +77,8 @@ fn entry(row: &LostRow) -> Result<LostEntry, Refusal> {
         amount: row.amount,
         currency: currency(&row.currency)?,
         account: row.account.as_str().into(),
-        reference: reference.ok_or_else(|| Refusal::bad_request("reference: printable ASCII"))?,
+        reference: reference
+            .ok_or_else(|| Refusal::bad_request("reference: expected printable ASCII"))?,
         is_imported: true,
     })
 }

@@ -58,6 +58,6 @@ async fn rules(State(site): Site) -> Routed {
 }
 
 fn no_books() -> Refusal {
-    let message = "this site applies no risk rules: its file has no [books]";
+    let message = "this site applies no risk rules: its configuration has no [books]";
     Refusal::new(StatusCode::NOT_FOUND, "no_books", message)
 }

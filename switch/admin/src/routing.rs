@@ -46,8 +46,10 @@ impl RouteQuestion {
             time_expire_ms: 0,
             method: named("method", &request.method, Method::ALL, |it| it.name())?,
             scene: named("scene", &request.scene, Scene::ALL, |it| it.name())?,
-            currency: currency.ok_or_else(|| bad("currency: a code of ISO 4217"))?,
-            amount: Amount::new(request.amount).ok_or_else(|| bad("amount: 1 to 10^15"))?.minor(),
+            currency: currency.ok_or_else(|| bad("currency: expected an ISO 4217 code"))?,
+            amount: Amount::new(request.amount)
+                .ok_or_else(|| bad("amount: expected 1 to 10^15 minor units"))?
+                .minor(),
             payer: None,
         };
         let client_ip = request.client_ip.map_or([0; 16], |address| match address {
@@ -83,7 +85,7 @@ fn named<T: Copy>(
 ) -> Result<T, Refusal> {
     all.iter().find(|it| name(it) == text).copied().ok_or_else(|| {
         let names: Vec<_> = all.iter().map(name).collect();
-        Refusal::bad_request(format!("{key}: one of {}", names.join(", ")))
+        Refusal::bad_request(format!("{key}: expected one of {}", names.join(", ")))
     })
 }
 

@@ -11,10 +11,10 @@ use crate::worker::{CopyError, copy_history};
 
 #[derive(Subcommand, Debug)]
 pub(super) enum HistoryCommand {
-    /// Make a copy of the history from the log, or bring one up to date, and verify it. The site
-    /// may serve meanwhile, and its own history may be damaged or gone.
+    /// Create or update a copy of the history from the log, and verify it. This works while the
+    /// site runs, and even if its own history is damaged or missing.
     Copy {
-        /// Where the copy lies, best on another disk.
+        /// The directory of the copy, preferably on another disk.
         dir: PathBuf,
     },
 }
@@ -29,14 +29,14 @@ pub(super) fn run(
     let payments = copy_history(&config, &dir, warn).map_err(|error| {
         let (exit, state) = match &error {
             CopyError::Checkpoint(_) | CopyError::Directory(_) | CopyError::History(_) => {
-                (Exit::Environment, "brought up to date")
+                (Exit::Environment, "up to date")
             }
-            CopyError::Damaged(_) => (Exit::Usage, "a sound copy"),
-            _ => (Exit::Usage, "brought up to date"),
+            CopyError::Damaged(_) => (Exit::Usage, "a valid copy"),
+            _ => (Exit::Usage, "up to date"),
         };
         Failure::new(exit, format_args!("{} is not {state}: {error}", dir.display()))
     })?;
     let dir = dir.display();
-    writeln!(out, "{dir} has {payments} settled payments; newer ones are in the site's log")
+    writeln!(out, "{dir} has {payments} final payments; newer ones are in the site's log")
         .map_err(|error| Failure::new(Exit::Environment, error))
 }

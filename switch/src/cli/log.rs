@@ -26,8 +26,8 @@ const ROUNDS_MAX: u32 = 5;
 
 #[derive(Subcommand, Debug)]
 pub(super) enum LogCommand {
-    /// Check every checksum, position and hash chain, the checkpoints, whether the log
-    /// leads to them, and the archives. Exit code 2: damaged; the message names file and offset.
+    /// Verify the log's checksums and hash chains, its checkpoints and its archives. On damage,
+    /// print the file and offset and exit with code 2.
     Verify {
         /// A site's data directory, or one worker's log in it.
         dir: PathBuf,
@@ -46,12 +46,12 @@ pub(super) enum LogCommand {
         #[arg(long)]
         frames: bool,
     },
-    /// Get the records of lost archives back from another site. Move a damaged archive away
-    /// first. Both sites may serve meanwhile.
+    /// Recover the records of lost archives from another site. Move a damaged archive out of the
+    /// directory first. Both sites can keep running.
     Repair {
         /// This site's data directory.
         dir: PathBuf,
-        /// The other site's, mounted or copied here.
+        /// The other site's data directory, mounted or copied to this machine.
         #[arg(long, value_name = "DIR")]
         from: PathBuf,
     },
@@ -129,7 +129,8 @@ fn check(dir: &Path) -> Result<Checked, Failure> {
             return Ok(Checked { report, records, start, refused });
         }
     }
-    let text = format_args!("the checkpoints in {} change too fast", dir.display());
+    let text =
+        format_args!("the checkpoints in {} kept changing while being read: retry", dir.display());
     Err(Failure::new(Exit::Environment, text))
 }
 
@@ -176,7 +177,7 @@ fn verify(out: &mut impl Write, dir: &Path) -> Result<(), Failure> {
     print_end(out, &report)?;
     verify_archives(out, dir)?;
     for unsound in &start.unsound {
-        print(out, format_args!("not sound: {unsound}; a start passes over it\n"))?;
+        print(out, format_args!("damaged: {unsound}; it is skipped at startup\n"))?;
     }
     match refused.or(start.unsound.into_iter().next()) {
         Some(text) => Err(Failure::new(Exit::Usage, format_args!("{}: {text}", dir.display()))),
@@ -208,11 +209,11 @@ fn repair(out: &mut impl Write, dir: &Path, from: &Path) -> Result<(), Failure> 
     for gap in log.read(1..=u64::MAX, &mut |_| ControlFlow::Continue(()))?.gaps {
         let segments = format!("segments {} to {}", gap.start(), gap.end());
         match log.fill(gap.clone(), &mut other) {
-            Ok(blocks) => print(out, format_args!("{segments}: {blocks} blocks are back\n"))?,
+            Ok(blocks) => print(out, format_args!("{segments}: {blocks} blocks recovered\n"))?,
             Err(FillError::Log(error)) => return Err(error.into()),
             // The oldest segments are deleted on purpose.
             Err(_) if *gap.start() == 1 => print(out, format_args!("{}\n", gone(&gap)))?,
-            Err(why) => left.push(format!("{segments} stay lost: {why}")),
+            Err(why) => left.push(format!("{segments} cannot be recovered: {why}")),
         }
     }
     match left.is_empty() {
@@ -225,8 +226,8 @@ fn repair(out: &mut impl Write, dir: &Path, from: &Path) -> Result<(), Failure> 
 fn gone(gap: &RangeInclusive<u64>) -> String {
     let (first, last) = (gap.start(), gap.end());
     let why = match first {
-        1 => "log.keep_mib, log.archive_mib",
-        _ => "older ones are there: see `payswitch log repair`",
+        1 => "retention: log.keep_mib, log.archive_mib",
+        _ => "a gap between archives: see `payswitch log repair`",
     };
     format!("segments {first} to {last} are gone ({why})")
 }
@@ -234,14 +235,15 @@ fn gone(gap: &RangeInclusive<u64>) -> String {
 /// Prints whether the log is sealed and whether it has a torn tail.
 fn print_end(out: &mut impl Write, report: &VerifyReport) -> Result<(), Failure> {
     let end = match report.sealed {
-        true => "sealed: a damaged last batch would be noticed",
-        false => "not sealed: a damaged last batch would look torn",
+        true => "sealed: damage to the last batch would be detected",
+        false => "not sealed: damage to the last batch would look like an interrupted write",
     };
     print(out, format_args!("end {end}\n"))?;
     let Some(torn) = &report.torn else { return Ok(()) };
     let (file, offset, bytes) = (torn.file.display(), torn.offset, torn.bytes);
     let text = format_args!(
-        "torn tail: {bytes} bytes in {file} at offset {offset}, never acknowledged; cut at the next start\n"
+        "torn tail: {bytes} bytes in {file} at offset {offset}, never acknowledged; truncated at \
+         the next start\n"
     );
     print(out, text)
 }
@@ -540,7 +542,7 @@ mod tests {
         append_hard_state(&mut log, 3);
         log.close().unwrap();
         let failure = run_log(LogCommand::Verify { dir: dir.clone() }).unwrap_err();
-        let text = "shard 5 does not lead to its checkpoint of block 300";
+        let text = "shard 5 does not match its checkpoint of block 300";
         assert!(failure.message.contains(text), "{}", failure.message);
 
         let file = checkpoint_file(&dir, 5);

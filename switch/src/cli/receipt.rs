@@ -17,7 +17,7 @@ pub(super) enum ReceiptCommand {
     Make(Box<MakeArgs>),
     /// Print the public keys that verify receipts, as a JWK set.
     Keys(SourceArgs),
-    /// Check a receipt's signature, and show what it states. This needs no site.
+    /// Verify a receipt's signature, and show its contents. This works offline.
     Verify {
         /// The receipt.
         file: PathBuf,
@@ -108,19 +108,19 @@ fn sign(
     receipt.ok_or_else(|| {
         let searched = match days.first().zip(days.last()) {
             Some((first, last)) => format!("the UTC days {first} to {last} were searched"),
-            None => "they have no days".into(),
+            None => "they are empty".into(),
         };
-        Failure::new(Exit::Missed, format_args!("the books have no such line; {searched}"))
+        Failure::new(Exit::Missed, format_args!("the books have no such record; {searched}"))
     })
 }
 
 fn verify(file: &Path, keys: &Path) -> Result<Receipt, Failure> {
     source::read_keys(keys)?.verify_receipt(&source::read_short(file)?).map_err(|error| {
         let advice = match error {
-            JwsError::UnknownKey(_) => "; if they are old, fetch them again",
+            JwsError::UnknownKey(_) => "; if the keys are outdated, fetch them again",
             _ => "",
         };
-        let text = format!("{} is no valid receipt: {error}{advice}", file.display());
+        let text = format!("{} is not a valid receipt: {error}{advice}", file.display());
         Failure::new(Exit::Missed, text)
     })
 }

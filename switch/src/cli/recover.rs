@@ -69,7 +69,7 @@ pub(super) fn run(
     print(
         out,
         format_args!(
-            "{forced} of {} shards forced, the others were so already\n{}",
+            "{forced} of {} shards forced; any others needed no change\n{}",
             config.shards,
             next_steps(&config)
         ),
@@ -97,9 +97,10 @@ pub(super) fn restored(out: &mut impl Write, config: &Path, hold: bool) -> Resul
     print(
         out,
         format_args!(
-            "the log ends at {end}: payments, refunds and changes of later times are lost\n\
-             later payments and events get ids that no lost one has had\n{}\
-             next: payswitch serve --config {}\n{retries}",
+            "the log ends at {end}: later payments, refunds and changes are lost\n\
+             new payments and events will not reuse the IDs of lost ones\n\
+             {}next: payswitch serve --config {}\n\
+             {retries}",
             ids.warning(),
             config.path.display()
         ),
@@ -228,7 +229,7 @@ fn newest(
         let why = match checkpoints.read(shard, index, &mut |_| {}) {
             Ok((of, note)) => match Base::of(of, note, &config.first_voters()) {
                 Some(base) => return Ok(Some(base)),
-                None => "its note cannot be read".to_owned(),
+                None => "its metadata cannot be read".to_owned(),
             },
             Err(error) => error.to_string(),
         };
@@ -268,15 +269,16 @@ impl Replay for ReadBack {
 }
 
 fn take(shards: &mut [Recovering], frame: &Frame<'_>) -> Result<(), String> {
-    let shard =
-        shards.get_mut(usize::from(frame.shard)).ok_or("a shard that is not served here")?;
+    let shard = shards
+        .get_mut(usize::from(frame.shard))
+        .ok_or("the shard is not configured at this site")?;
     let taken = match frame.kind {
         FrameKind::Block => {
             shard.block(frame.index, frame.term, frame.chain, frame.payload).map(drop)
         }
         FrameKind::HardState => shard.hard_state(frame.payload),
         FrameKind::Base => shard.rebased(frame.index, frame.term, frame.chain),
-        other => return Err(format!("a frame of kind {other:?}")),
+        other => return Err(format!("unexpected frame kind {other:?}")),
     };
     taken.map_err(|error| error.to_string())?;
     while shard.next_committed().is_some() {}
@@ -307,15 +309,15 @@ fn tell(out: &mut impl Write, config: &Config, shards: &[Recovering]) -> Result<
     print(
         out,
         format_args!(
-            "\n\
-             What may be missing: every block that the lost sites made durable among themselves \n\
-             and that has not reached this site. Payments in it were acknowledged; this site will \n\
-             not know them, and a gateway that sends one again may have it charged again. Compare \n\
-             with the channels' bills before you trust the result.\n\
-             The {beyond_all} blocks beyond the known commit are kept and count from now on.\n\
-             The lost sites must never run again with the logs they had: together they would still \n\
-             be a majority by their own account. Destroy those logs, or make sure that they \n\
-             cannot start, before you go on.\n\n"
+            "\nAny block that the lost sites committed but did not replicate to this site is \
+             lost.\n\
+             Its payments were acknowledged, but this site does not know them, so a retry may\n\
+             charge the payer again. Reconcile with the providers' bills before you trust the \
+             result.\n\
+             The {beyond_all} blocks beyond the known commit are kept, and become committed.\n\
+             The lost sites must never run again with their old logs: together they would form\n\
+             a second majority. Before you continue, destroy those logs or make sure that those\n\
+             sites cannot start.\n\n"
         ),
     )
 }
@@ -327,7 +329,7 @@ pub(super) fn confirm(
     otherwise: &str,
 ) -> Result<(), Failure> {
     let phrase = format!("lose acknowledged payments of {:016x}", config.cluster);
-    print(out, format_args!("To go on, type: {phrase}\n"))?;
+    print(out, format_args!("To continue, type: {phrase}\n"))?;
     finish(out)?;
     let mut typed = String::new();
     let read = input.take(PHRASE_MAX).read_line(&mut typed);
@@ -387,10 +389,11 @@ fn flush(log: &mut Log, notify: &Notify) -> Result<(), Failure> {
 fn next_steps(config: &Config) -> String {
     format!(
         "next: payswitch serve --config {}\n\
-         It leads alone, without a copy of its log anywhere. To have others again, give each new \n\
-         site a [[sites]] entry with a new id, voter = false and an empty data_dir, in every \n\
-         configuration, restart, and run `payswitch admin member add SITE`. The numbers of the \n\
-         lost sites are used up: what they send is not heard any more.\n",
+         This site now runs alone, and its log is not replicated. To add a site, give it an \
+         empty\n\
+         data_dir, add a [[sites]] entry with a new ID and voter = false to every configuration,\n\
+         restart, and run `payswitch admin member add SITE`. The lost sites' IDs cannot be\n\
+         reused, and their messages are ignored.\n",
         config.path.display()
     )
 }
@@ -434,7 +437,7 @@ mod tests {
         let (_dir, config) = one_of_three(3, true);
         open(&config).0.close().unwrap();
         let (result, text) = recover(&config, "");
-        assert!(text.contains("shard 0: last block 0") && !text.contains("To go on"), "{text}");
+        assert!(text.contains("shard 0: last block 0") && !text.contains("To continue"), "{text}");
         assert_eq!(result.unwrap_err().exit, Exit::Usage);
     }
 

@@ -29,7 +29,8 @@ struct Source {
     /// The number of an older backup; default: the newest.
     #[arg(long, value_name = "NUMBER")]
     manifest: Option<u64>,
-    /// Stop at the first tail that reaches this time (RFC 3339), and lose the later ones.
+    /// Stop at the first continuous-backup file that reaches this time (RFC 3339). Later changes
+    /// are lost.
     #[arg(long, value_name = "TIME")]
     until: Option<jiff::Timestamp>,
 }
@@ -126,7 +127,8 @@ pub(super) fn verify(out: &mut impl Write, path: &Path, args: &VerifyArgs) -> Re
 fn rebuild(backup: &Backup, config: &Config) -> Result<(u64, NewIds), Failure> {
     let now_us = clock::now().wall_us;
     if now_us / 1000 < backup.time_ms() {
-        let text = "this host's clock is earlier than the backup, and new IDs depend on it: set it";
+        let text = "this host's clock is earlier than the backup, and new IDs depend on it: \
+                    correct the clock";
         return Err(Failure::new(Exit::Environment, text));
     }
     let restored = backup.load(config)?;

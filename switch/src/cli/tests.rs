@@ -172,7 +172,7 @@ fn the_configuration_has_a_place_when_no_option_names_it() {
             Ok(path) => assert!(path == Path::new(CONFIG_FILE) && path.exists()),
             Err(failure) => {
                 assert_eq!(failure.exit, Exit::Usage);
-                assert!(failure.message.contains("--config FILE or in PAYSWITCH_CONFIG"));
+                assert!(failure.message.contains("--config FILE or PAYSWITCH_CONFIG"));
             }
         }
     }

@@ -231,7 +231,7 @@ fn currency(channel: &ChannelSection, given: Option<&str>) -> Result<Currency, F
 }
 
 fn random() -> Result<[u8; 16], String> {
-    nonce().ok_or_else(|| "the system gives no random numbers".to_owned())
+    nonce().ok_or_else(|| "the random number generator failed".to_owned())
 }
 
 fn usage(message: impl Display) -> Failure {

@@ -121,10 +121,12 @@ impl Clocks {
             let signed_ms = (host.mono_us / 1_000).wrapping_add_signed(signer_ahead_ms);
             let ahead_ms = (host.wall_us / 1_000).wrapping_sub(signed_ms) as i64;
             if ahead_ms.unsigned_abs() > self.window_ms {
-                let other = site.map_or("what it was".to_owned(), |site| format!("site {site}'s"));
+                let other =
+                    site.map_or("its earlier setting".to_owned(), |site| format!("site {site}'s"));
                 let distance = distance(ahead_ms);
                 return Some(format!(
-                    "signed requests are refused as stale: the host's clock is {distance} {other}. Set it"
+                    "signed requests are rejected as stale: the host's clock is {distance} \
+                     {other}. Correct the clock"
                 ));
             }
         }
@@ -132,8 +134,9 @@ impl Clocks {
         let expired = self.expired.get().filter(|expired| self.counts(expired.refusal));
         expired.filter(|expired| expired.left_ms <= ahead_ms).map(|_| {
             format!(
-                "payments are refused as expired: this site's time is {} s ahead of the host's clock, \
-                 which was set back, and follows it by 1 s in 10 s. Restart the site",
+                "payments are rejected as expired: this site's time is {} s ahead of the host's \
+                 clock, which was set back. The gap closes by only 1 s every 10 s. Restart the \
+                 site",
                 ahead_ms / 1_000
             )
         })
@@ -163,16 +166,16 @@ impl Clocks {
 fn say(site: Option<u8>, ahead_ms: i64, is_off: bool) {
     match (site, is_off) {
         (None, true) => warn!(
-            "clock: the host's clock is {} this site's time, so it was set: requests are judged by it \
-             from now on; expiry, limits and records follow it by 1 s in 10 s",
+            "clock: the host's clock jumped, and is {} this site's time. Request timestamps are \
+             checked against it at once; expiry, limits and records adjust by 1 s every 10 s",
             distance(-ahead_ms)
         ),
-        (None, false) => info!("clock: this site's time follows the host's clock again"),
+        (None, false) => info!("clock: this site's time matches the host's clock again"),
         (Some(site), true) => warn!(
             "clock: the clock of site {site} is {} that of this site's host: one of them is wrong",
             distance(ahead_ms)
         ),
-        (Some(site), false) => info!("clock: the clock of site {site} agrees again"),
+        (Some(site), false) => info!("clock: the clock of site {site} is in sync again"),
     }
 }
 

@@ -150,7 +150,7 @@ impl Connection {
             // The stream's write side has ended, so discard its output.
             stream.buffer.take();
         } else if stream.buffer.borrow().len() > UNREAD_MAX + stream.event_bytes.get() {
-            self.close(CloseCode::SlowPeer, "answers are not read");
+            self.close(CloseCode::SlowPeer, "the gateway is not reading responses");
         }
     }
 
@@ -403,10 +403,10 @@ impl Front {
             return Err((CloseCode::TooManyConnections, "too many connections"));
         }
         if same >= self.config.gateway.connections_per_identity_max as usize {
-            return Err((CloseCode::TooManyConnections, "too many connections of this gateway"));
+            return Err((CloseCode::TooManyConnections, "too many connections from this gateway"));
         }
         if self.load.draining.get() {
-            return Err((CloseCode::Draining, "the site stops"));
+            return Err((CloseCode::Draining, "the site is stopping"));
         }
         let peer = Peer {
             name: ShortText::new(identity.name.as_bytes()).unwrap_or_default(),
@@ -502,7 +502,7 @@ impl Front {
                     let piece = chunk.split_to(chunk.len().min(left));
                     left -= piece.len();
                     if let Err(error) = self.take(connection, stream, &mut splitter, &piece) {
-                        connection.close(error.close_code(), "not a frame of this protocol");
+                        connection.close(error.close_code(), "invalid frame");
                         return;
                     }
                 }
@@ -624,9 +624,11 @@ impl Front {
             self.load.publish(&self.metrics);
             for connection in self.connections.all() {
                 if connection.streams.is_stalled(now, frame_us) {
-                    connection.close(CloseCode::SlowPeer, "a frame was left unfinished");
+                    connection
+                        .close(CloseCode::SlowPeer, "timed out waiting for the rest of a frame");
                 } else if connection.is_overstayed(now) {
-                    connection.close(CloseCode::Draining, "the connection was told to go");
+                    connection
+                        .close(CloseCode::Draining, "the connection's drain period has ended");
                 } else if now.saturating_sub(connection.opened_us) > age_us {
                     connection.go_away();
                 }

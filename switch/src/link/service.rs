@@ -259,5 +259,8 @@ impl ServiceLink {
 }
 
 fn say_broken(channel: &str, account: &str, error: &FileError) {
-    error!("channel {channel}: {account} takes no charge: {error}; replace it and send SIGHUP");
+    error!(
+        "channel {channel}: {account} is disabled for new charges: {error}; replace it and send \
+         SIGHUP"
+    );
 }

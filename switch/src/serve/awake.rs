@@ -46,7 +46,12 @@ pub(super) async fn keep(device: &Path, from_rate: u32, metrics: Arc<Metrics>) {
             let file = File::options().write(true).open(device);
             match file.and_then(|mut file| file.write_all(&0_i32.to_ne_bytes()).map(|()| file)) {
                 Ok(file) => held = Some(file),
-                Err(error) => return info!("idle cores sleep: {}: {error}", device.display()),
+                Err(error) => {
+                    return info!(
+                        "cannot keep idle CPU cores awake, which may add latency: {}: {error}",
+                        device.display()
+                    );
+                }
             }
         }
         metrics.cores_awake.set(held.is_some().into());

@@ -83,7 +83,11 @@ impl Dispatcher {
         let mut left_out = newest.filter(|merchant| directory.put(merchant) > 0);
         if let Some(Merchant { mch_id, .. }) = left_out.next() {
             let others = left_out.count();
-            error!(%mch_id, others, "keys of merchant {mch_id} and {others} others cannot be unwrapped");
+            error!(
+                %mch_id,
+                others,
+                "keys of merchant {mch_id} and {others} others cannot be decrypted: check keys.kek"
+            );
         }
     }
 

@@ -25,10 +25,10 @@ pub(super) fn refuse(data_dir: &Path, site: u16) -> Result<(), ServeError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(environment(&path, &error)),
         Ok(_) => Err(ServeError::Damaged(format!(
-            "{}: it was found before that this log lacks what it had confirmed (the file says \
-             what). This site must not take part any more: at a site that serves, `payswitch \
-             admin member remove {site}`, then bring this one up with an empty data_dir under a \
-             new number with `member add` (docs/operate/sites.md#replace-a-site)",
+            "{}: this log has lost data that it had acknowledged (see that file), so the site \
+             must not rejoin. Run `payswitch admin member remove {site}` at a running site, then \
+             add this one with an empty data_dir under a new ID with `member add` \
+             (docs/operate/sites.md#replace-a-site)",
             path.display()
         ))),
     }
@@ -39,7 +39,8 @@ pub(super) fn found(data_dir: &Path, error: &WorkerError) -> ServeError {
     match mark(data_dir, &error.to_string()) {
         Ok(()) => ServeError::Damaged(error.to_string()),
         Err(failed) => ServeError::Damaged(format!(
-            "{error}. It could not be written down in {} ({failed}): a start would not be refused",
+            "{error}. Cannot write the marker {} ({failed}), so nothing prevents a restart: do \
+             not start this site again",
             data_dir.join(FILE).display()
         )),
     }
@@ -82,6 +83,6 @@ mod tests {
         fs::create_dir(dir.path().join(FILE)).unwrap();
         let said = found(dir.path(), &LOST);
         let ServeError::Damaged(text) = &said else { panic!("{said}") };
-        assert!(text.contains("block 9") && text.contains("could not be written down"), "{text}");
+        assert!(text.contains("block 9") && text.contains("Cannot write the marker"), "{text}");
     }
 }

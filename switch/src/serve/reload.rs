@@ -96,16 +96,17 @@ impl Reload {
                 self.replace(fresh);
                 if let Err(error) = self.reload_kek().await {
                     metrics.tls_reloads_refused.add(1);
-                    error!("reload refused for keys.kek: {error}; the keys in use stay");
+                    error!("reload failed for keys.kek: {error}; keeping the current keys");
                 }
                 self.reload_provider_keys().await;
                 metrics.tls_reloads.add(1);
-                info!("reload: new connections use the certificates and keys read now");
+                info!("reload: new connections use the reloaded certificates and keys");
             }
             Err(error) => {
                 metrics.tls_reloads_refused.add(1);
                 error!(
-                    "reload refused: {error}; the certificates and keys in use stay, and the routes, tokens and webhooks"
+                    "reload failed: {error}; keeping the current certificates, keys, routes, \
+                     tokens and webhooks"
                 );
             }
         }
@@ -135,7 +136,7 @@ impl Reload {
             {
                 self.metrics.tls_reloads_refused.add(1);
                 error!(
-                    "reload refused for channel {}: {error}; the keys in use stay",
+                    "reload failed for channel {}: {error}; keeping the current keys",
                     channel.name
                 );
             }
@@ -178,9 +179,9 @@ impl Reload {
 
     fn replace_routes(&self, routed: &Config, wait_for_restart: Vec<String>) {
         self.inbox.push_for_all(Item::Input(Input::Routes(Arc::new(routed.routing()))));
-        info!("reload: new payments take the routes {}", routed.routes_digest());
+        info!("reload: new payments use the routing rules with digest {}", routed.routes_digest());
         if !wait_for_restart.is_empty() {
-            warn!("reload: these keys wait for a restart: {}", wait_for_restart.join(", "));
+            warn!("reload: these settings need a restart: {}", wait_for_restart.join(", "));
         }
         self.control.use_routes(routed, wait_for_restart);
     }
@@ -191,7 +192,8 @@ impl Reload {
             && risk.send(rules).is_err()
         {
             error!(
-                "reload: the risk rules stay, because their thread has failed: restart the site"
+                "reload: cannot update the risk rules, because their thread has failed: restart \
+                 the site"
             );
         }
         self.control.certificates.replace(fresh.certificates());
@@ -225,6 +227,6 @@ impl Reload {
 /// Logs each port or link that stays closed for lack of a valid certificate.
 pub fn say_refused(certificates: &Certificates) {
     for certificate in certificates.refused() {
-        error!("shut: {certificate}; replace it and send SIGHUP");
+        error!("port or link disabled: {certificate}; replace it and send SIGHUP");
     }
 }

@@ -184,7 +184,7 @@ fn a_key_rotation_keeps_sellers_tokens_and_waits_for_their_offers() {
 
     use_keys(&world, &[&new, &old]);
     world.move_to(14 * HOUR_MS);
-    assert!(!use_keys(&world, &[&new]).contains("reload refused"));
+    assert!(!use_keys(&world, &[&new]).contains("reload failed"));
     (0..2).for_each(|merchant| _ = world.pay(ALIPAY, merchant));
 }
 

@@ -162,7 +162,7 @@ fn a_drain_holds_at_every_site(world: &World) {
          3  other-order   other        100.0\n"
     );
     assert_eq!(world.wallet("b").unwrap(), "other");
-    assert!(world.route(&["--wallets", "-other"]).ends_with("refused: CHANNEL_UNAVAILABLE\n"));
+    assert!(world.route(&["--wallets", "-other"]).ends_with("rejected: CHANNEL_UNAVAILABLE\n"));
     world.drain("drain", 3);
     assert_eq!(world.wallet("c"), Err(Code::ChannelUnavailable));
     assert_eq!(world.wallet("a").unwrap(), "wechatpay", "an offer that was shown stays");
@@ -191,5 +191,5 @@ fn a_reload_takes_all_routes_or_none(world: &mut World) {
     wait_until("site 2 has other routes", || world.routes(2)["digest"] != before["digest"]);
     assert_eq!(world.routes(2)["wait_for_restart"], json!(["channels[2].connections"]));
     assert_eq!((world.routes(1), world.wallet("e").unwrap()), (before, "other".into()));
-    assert!(world.route(&[]).contains("0.0  stands by\n"));
+    assert!(world.route(&[]).contains("0.0  standby\n"));
 }

@@ -76,7 +76,7 @@ fn a_damaged_file_takes_one_account_out_until_it_is_replaced() {
     wait_until("the alarm ends", || world.alarm("AccountOut").is_none());
     std::fs::write(&file, "damaged").unwrap();
     switch.signal("HUP");
-    switch.says("reload refused");
+    switch.says("reload failed");
 
     deployment.edit("[[gateways]]", OTHER_CHANNEL);
     let faults = text(&deployment.check(1));

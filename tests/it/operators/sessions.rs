@@ -253,7 +253,7 @@ fn a_change_waits_for_the_next_leader(cluster: &mut Cluster, merchant: &Merchant
     let request =
         json!({ "mch": merchant.id.to_string(), "pay_per_minute": 9, "for_ms": 3_600_000 });
     let warning = ok(&tab.post("/v1/limit", &request))["warning"].take();
-    assert!(warning.as_str().unwrap().contains("the rate of 9 a minute"), "{warning}");
+    assert!(warning.as_str().unwrap().contains("the limit of 9 a minute"), "{warning}");
     let now = ok(&tab.get(&format!("/v1/merchant?mch={}", merchant.id)));
     assert_eq!(now["limits"]["pay_per_minute"], 9);
     assert_ne!(now["later"][0]["limits"]["pay_per_minute"].as_u64().unwrap(), 9);

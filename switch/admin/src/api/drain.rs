@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 pub struct DrainPlan {
     /// Site.
     pub site: u16,
-    /// It would be drained, or undrained.
+    /// `true` for a drain, `false` for an undrain.
     pub drained: bool,
-    /// The shards that would get another leader. One that has not caught up is passed over.
+    /// The shards whose leader would change. Sites that have not caught up are skipped.
     pub moves: Vec<ShardMove>,
-    /// All of that as a sentence.
+    /// A summary, as text.
     pub text: String,
-    /// Why the request would be refused.
+    /// Why the request would be rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
 }
@@ -37,7 +37,7 @@ pub struct ShardMove {
 pub struct DrainDone {
     /// What the log has recorded, as text.
     pub done: String,
-    /// With `wait=true`; absent also where the site's version does not wait.
+    /// The result of waiting. Present only with `wait=true`, if the site's version supports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<DrainOutcome>,
 }
@@ -50,6 +50,6 @@ pub struct DrainOutcome {
     pub moves: Vec<ShardMove>,
     /// How many have not moved yet, or have no known leader.
     pub left: usize,
-    /// All of that as a sentence.
+    /// A summary, as text.
     pub text: String,
 }

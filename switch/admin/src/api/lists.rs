@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct ClusterList<T> {
     /// The entries.
     pub items: Vec<T>,
-    /// There are more than the limit.
+    /// Whether the list was truncated at `limit`.
     pub more: bool,
-    /// The leaders that did not answer.
+    /// The leaders that did not respond.
     pub silent: Vec<SilentLeader>,
 }
 
@@ -26,9 +26,9 @@ pub struct ClusterList<T> {
 pub struct SilentLeader {
     /// The site; 0 stands for shards that have no leader.
     pub site: u16,
-    /// Why, for people.
+    /// The cause, as text.
     pub why: String,
-    /// Its version does not answer other sites.
+    /// Whether the site's version is too old for this request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub earlier_version: bool,
 }

@@ -10,25 +10,25 @@ pub const HITS_MAX: usize = 50;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Lookup {
-    /// The number, without what was pasted around it.
+    /// The ID that was searched for, without any surrounding text.
     pub number: String,
-    /// The merchant that was named with it.
+    /// The merchant given in the query.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mch_id: Option<String>,
-    /// What kind of number it is, or that nothing has it, in a sentence.
+    /// What kind of ID it is, or that nothing matches, as text.
     pub understood: String,
-    /// The merchant whose id it is.
+    /// The merchant with this ID, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub merchant: Option<String>,
-    /// The payments that have it, newest first.
+    /// The matching payments, newest first.
     pub hits: Vec<Hit>,
-    /// More than [`HITS_MAX`] payments have it.
+    /// Whether more payments match than are listed.
     pub more: bool,
-    /// Where it was looked for, and where not, in sentences.
+    /// What was and was not searched, as text.
     pub searched: String,
-    /// Every place that could have the number was searched.
+    /// Whether every source that could contain the ID was searched.
     pub complete: bool,
-    /// The leaders that did not answer.
+    /// The leaders that did not respond.
     pub silent: Vec<SilentLeader>,
 }
 
@@ -40,13 +40,13 @@ pub struct Hit {
     pub mch_id: String,
     /// Its number.
     pub out_trade_no: String,
-    /// Our number.
+    /// Transaction ID.
     pub transaction_id: String,
     /// Shard.
     pub shard: u16,
     /// The payment's state.
     pub state: String,
-    /// Amount asked, minor units.
+    /// Requested amount, minor units.
     pub amount: i64,
     /// The amount paid, if it differs, as after a partial capture.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -55,9 +55,9 @@ pub struct Hit {
     pub currency: String,
     /// When it was accepted, Unix milliseconds.
     pub created_at_ms: u64,
-    /// Which of its numbers it is.
+    /// Which of the payment's IDs matched.
     pub by: NumberKind,
-    /// The refund that has the number.
+    /// The matching refund, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub out_refund_no: Option<String>,
 }
@@ -67,19 +67,19 @@ pub struct Hit {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum NumberKind {
-    /// The merchant's number of the payment.
+    /// The merchant's order ID.
     OutTradeNo,
-    /// The merchant's number of a refund.
+    /// The merchant's refund ID.
     OutRefundNo,
-    /// Ours.
+    /// payswitch's transaction ID.
     TransactionId,
-    /// The number under which a service was asked to charge.
+    /// The charge ID sent to the provider.
     ChargeNo,
-    /// The number under which a service was asked to refund.
+    /// The refund ID sent to the provider.
     RefundNo,
-    /// It begins like the payment's numbers at services, and is none of them.
+    /// The ID has the same prefix as those sent to the provider, but matches none of them.
     Digest,
-    /// The service's own number of a charge or refund.
+    /// The provider's ID of a charge or refund.
     ChannelRef,
 }
 

@@ -16,9 +16,9 @@ pub const MERCHANTS_MAX: usize = 1_000;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MerchantPage {
-    /// By id.
+    /// The merchants, ordered by ID.
     pub merchants: Vec<MerchantInUse>,
-    /// How many the search finds, on all pages.
+    /// The number of matches on all pages.
     pub total: u64,
     /// The `after` of the next page; absent on the last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -32,10 +32,10 @@ pub struct MerchantInUse {
     /// Its entry.
     #[serde(flatten)]
     pub merchant: MerchantView,
-    /// The accounts that its payments are charged to.
+    /// The accounts that receive its payments.
     #[serde(default)]
     pub accounts: Vec<AccountView>,
-    /// What it has taken today, by currency.
+    /// Today's usage of its daily cap, by currency.
     #[serde(default)]
     pub today: Vec<DayUse>,
     /// When its next day begins, Unix milliseconds.
@@ -47,11 +47,11 @@ pub struct MerchantInUse {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountView {
-    /// Kind of the service.
+    /// Kind of the provider.
     pub service: String,
     /// The account.
     pub account: String,
-    /// `false`: it is the account of all merchants that have none of their own.
+    /// `true` for the merchant's own account, `false` for the default account.
     pub own: bool,
 }
 
@@ -59,9 +59,9 @@ pub struct AccountView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DayUse {
-    /// Empty: a sum of format level 1, which counts for every currency.
+    /// ISO 4217 code. Empty for a sum from format level 1, which applies to every currency.
     pub currency: String,
-    /// Accepted today, and not ended unpaid.
+    /// The sum of today's payments, except those that ended unpaid.
     pub used: i64,
     /// 0: no cap.
     pub daily_cap: i64,
@@ -71,7 +71,7 @@ pub struct DayUse {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MerchantView {
-    /// Id.
+    /// Merchant ID.
     pub id: String,
     /// Its display name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -87,15 +87,15 @@ pub struct MerchantView {
     /// Its suspension, if an operator suspended it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspended: Option<SuspendedBy>,
-    /// Keys.
+    /// Signing keys.
     pub keys: Vec<KeyView>,
-    /// Gateways that may speak for it; empty: all.
+    /// Allowed gateways; empty: all.
     pub gateways: Vec<String>,
-    /// Ranges; empty: all.
+    /// Allowed IP address ranges; empty: all.
     pub addresses: Vec<String>,
     /// Limits in force.
     pub limits: LimitsSpec,
-    /// The limits that follow when temporary ones end, the next first; the last stays.
+    /// The limits that apply as temporary ones expire, in order. The last entry is permanent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub later: Vec<LaterLimits>,
 }
@@ -106,7 +106,7 @@ pub struct MerchantView {
 pub struct SuspendedBy {
     /// The operator.
     pub operator: String,
-    /// Why.
+    /// The reason for the suspension.
     pub note: String,
     /// Since when, Unix milliseconds.
     pub since_ms: u64,
@@ -126,7 +126,7 @@ pub struct LaterLimits {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct KeyView {
-    /// Id on the wire.
+    /// The key ID that signed requests carry.
     pub key_id: u32,
     /// Kind.
     pub kind: KindSpec,
@@ -181,7 +181,7 @@ pub struct EntryAnswer {
     /// The result, as text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub done: Option<String>,
-    /// Why the entry was refused.
+    /// Why the entry was rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<ErrorDetail>,
 }
@@ -193,9 +193,9 @@ pub struct EntryAnswer {
 pub struct SuspendRequest {
     /// Merchant.
     pub mch: String,
-    /// It shall make no new payments from now on, or may again.
+    /// `true` suspends the merchant's new payments; `false` resumes them.
     pub suspended: bool,
-    /// Why, at most 32 characters; may only be empty when the suspension ends.
+    /// The reason, at most 32 characters. Required when suspending.
     #[serde(default)]
     pub note: String,
 }
@@ -207,13 +207,13 @@ pub struct SuspendRequest {
 pub struct LimitRequest {
     /// Merchant.
     pub mch: String,
-    /// When the previous limits come back, Unix milliseconds; 0: never.
+    /// When to restore the previous limits, Unix milliseconds; 0: never.
     #[serde(default)]
     pub until_ms: u64,
-    /// In its place: after how many milliseconds, by the site's clock.
+    /// Instead of `until_ms`: how long the new limits apply, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_ms: Option<u64>,
-    /// Pays per minute.
+    /// Payments per minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pay_per_minute: Option<u32>,
     /// Queries per minute.
@@ -222,25 +222,25 @@ pub struct LimitRequest {
     /// Refunds per minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refund_per_minute: Option<u32>,
-    /// Operations at once.
+    /// Requests allowed in a burst before the rate limits apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub burst: Option<u32>,
-    /// Sum per day, minor units.
+    /// Maximum sum of payments per day, minor units.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub daily_cap: Option<i64>,
     /// Largest single payment, minor units.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub single_max: Option<i64>,
-    /// Second signature from this amount, minor units.
+    /// Payments of at least this amount need a second signature, minor units.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_signature_from: Option<i64>,
-    /// The currency that the three amounts are for; absent: each that has none of its own.
+    /// The currency of the three amounts. Default: every currency without limits of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub currency: Option<String>,
-    /// The currency first loses the amounts of its own.
+    /// First reset the amount limits of `currency` to the merchant's general ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forget: bool,
-    /// How far the merchant's clocks are ahead of UTC, as `+08:00`.
+    /// The merchant's time zone, such as `+08:00`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub utc_offset: Option<String>,
 }
@@ -262,7 +262,7 @@ impl LimitRequest {
     pub fn burst_warning(&self, known: &LimitsSpec) -> Option<String> {
         let burst = self.burst.unwrap_or(known.burst);
         let rates = [
-            ("pays", self.pay_per_minute, known.pay_per_minute),
+            ("payments", self.pay_per_minute, known.pay_per_minute),
             ("queries", self.query_per_minute, known.query_per_minute),
             ("refunds", self.refund_per_minute, known.refund_per_minute),
         ];
@@ -272,12 +272,12 @@ impl LimitRequest {
         // A rate of 0 forbids, whatever the burst.
         let (rate, what) = touched.filter(|(rate, _)| (1..burst).contains(rate)).min()?;
         Some(format!(
-            "burst is {burst}, so {burst} {what} pass at once before the rate of {rate} a minute \
-         bites; a burst of {rate} or less lets it bite within a minute"
+            "burst is {burst}, so {burst} {what} are allowed at once before the limit of {rate} a \
+             minute applies; set a burst of {rate} or less to enforce it within a minute"
         ))
     }
 
-    /// When the previous limits come back, Unix milliseconds; 0: never.
+    /// When to restore the previous limits, Unix milliseconds; 0: never.
     pub fn end_ms(&self, now_ms: u64) -> u64 {
         self.for_ms.map_or(self.until_ms, |for_ms| now_ms.saturating_add(for_ms))
     }
@@ -291,13 +291,16 @@ impl LimitRequest {
         let problem =
             |key: &str, message: &str| Problem { key: key.into(), message: message.into() };
         if self.burst == Some(0) {
-            problems.push(problem("burst", "0; allowed: from 1"));
+            problems.push(problem("burst", "must be at least 1"));
         }
         if self.for_ms.is_some_and(|for_ms| for_ms == 0 || self.until_ms != 0) {
-            problems.push(problem("for_ms", "from 1, and not with until_ms"));
+            problems.push(problem(
+                "for_ms",
+                "must be at least 1, and cannot be combined with until_ms",
+            ));
         }
         if self.forget && self.currency.is_none() {
-            problems.push(problem("forget", "only with currency"));
+            problems.push(problem("forget", "requires currency"));
         }
         let amounts = AmountsSpec {
             daily_cap: self.daily_cap,

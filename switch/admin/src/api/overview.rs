@@ -11,7 +11,7 @@ pub struct RoutesOverview {
     pub site: u16,
     /// Their digest, as in `GET /status`.
     pub digest: String,
-    /// The span of each channel's `recent`.
+    /// The period that each channel's `recent` covers, in seconds.
     pub seconds: u64,
     /// The rules in their order; the last is `default_route`.
     pub rules: Vec<RuleOverview>,
@@ -19,7 +19,7 @@ pub struct RoutesOverview {
     pub channels: Vec<ChannelOverview>,
     /// Sites that have other rules.
     pub other_routes: Vec<u16>,
-    /// Sites whose figures are missing.
+    /// Sites whose statistics are missing.
     pub silent: Vec<SilentSite>,
 }
 
@@ -55,7 +55,7 @@ pub struct RuleChannel {
     pub number: u16,
     /// Its weight; 0 also where the rule has none.
     pub weight: u16,
-    /// The part that it gets now of payments that all the rule's channels suit, from 0 to 1.
+    /// Its current share, from 0 to 1, of the payments that all the rule's channels can accept.
     pub share: f64,
 }
 
@@ -69,16 +69,16 @@ pub struct ChannelOverview {
     pub name: String,
     /// Whether the serving sites reach it.
     pub health: ChannelHealth,
-    /// Those that do not.
+    /// The sites that cannot reach the channel.
     pub down_at: Vec<u16>,
-    /// Set while operators keep new charges from it.
+    /// Present while the channel is drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drained: Option<DrainStatus>,
-    /// Attempts that finished there lately.
+    /// Attempts that finished in the last `seconds`.
     pub recent: ApprovalCount,
-    /// Those of the hour before.
+    /// Attempts that finished in the hour before `recent`.
     pub hour_before: ApprovalCount,
-    /// Its part of all channels' recent attempts, from 0 to 1.
+    /// Its share of all channels' recent attempts, from 0 to 1.
     pub share: f64,
     /// The indexes of the rules that have no other channel left.
     pub last_of: Vec<Option<usize>>,
@@ -89,11 +89,11 @@ pub struct ChannelOverview {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ChannelHealth {
-    /// All do.
+    /// All serving sites reach the channel.
     Up,
-    /// Some do.
+    /// Only some serving sites reach the channel.
     PartlyDown,
-    /// None does.
+    /// No serving site reaches the channel.
     Down,
 }
 
@@ -101,9 +101,9 @@ pub enum ChannelHealth {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ApprovalCount {
-    /// The approved ones.
+    /// The number of approved attempts.
     pub approved: u64,
-    /// All of them.
+    /// The number of finished attempts.
     pub finished: u64,
 }
 
@@ -113,6 +113,6 @@ pub struct ApprovalCount {
 pub struct SilentSite {
     /// Number.
     pub site: u16,
-    /// Why, for people.
+    /// The cause, as text.
     pub why: String,
 }

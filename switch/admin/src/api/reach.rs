@@ -32,6 +32,6 @@ pub struct LinkStatus {
     /// `cut`, `udp_blocked`, `tcp_blocked`, `packet_loss` or `rejected`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
-    /// All of that in a few words.
+    /// A summary, as text.
     pub text: String,
 }

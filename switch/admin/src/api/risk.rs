@@ -11,15 +11,15 @@ pub struct RiskReport {
     /// The payments up to this time are counted, Unix milliseconds; absent: unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<u64>,
-    /// Each rule's mode. A rule is `off` for a merchant that it excepts.
+    /// Each rule's mode. A rule is `off` for a merchant that is exempt from it.
     pub modes: BTreeMap<String, Mode>,
     /// The frozen merchants, newest first.
     pub frozen: Vec<Frozen>,
     /// Newest first.
     pub findings: Vec<RiskFinding>,
-    /// The limit has cut `findings`.
+    /// Whether `findings` was truncated at `limit`.
     pub more: bool,
-    /// The merchant's day beside its mean day; empty unless one was named.
+    /// The merchant's totals today and its daily averages; empty without `mch`.
     pub means: Vec<Means>,
 }
 

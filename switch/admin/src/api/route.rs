@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct ChannelDrainRequest {
     /// Its number.
     pub channel: u16,
-    /// It shall get no new charges from now on, or may again.
+    /// `true` stops new charges on the channel; `false` resumes them.
     pub drained: bool,
 }
 
@@ -34,7 +34,7 @@ pub struct RouteRequest {
     /// The tag `wallets`.
     #[serde(default)]
     pub wallets: String,
-    /// The payer's address.
+    /// The payer's IP address.
     #[serde(default)]
     pub client_ip: Option<std::net::IpAddr>,
 }
@@ -43,15 +43,15 @@ pub struct RouteRequest {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Route {
-    /// The site that leads the merchant's shard. Its routes count.
+    /// The site that leads the merchant's shard, and whose routing rules apply.
     pub site: u16,
     /// Index of the rule in `[[routes]]`, from 0; absent: `default_route`.
     pub rule: Option<usize>,
     /// The route's channels in their order.
     pub channels: Vec<RouteChannel>,
-    /// The code that the payment would be refused with.
+    /// The error code that the payment would be rejected with.
     pub refused: Option<String>,
-    /// The field at fault in that refusal.
+    /// The field that causes the rejection.
     pub field: Option<String>,
 }
 
@@ -63,13 +63,13 @@ pub struct RouteChannel {
     pub number: u16,
     /// Name.
     pub name: String,
-    /// Whose app the payer needs.
+    /// The wallet app that the payer needs.
     pub wallet: Option<String>,
-    /// The part of such payments that it gets, from 0 to 1.
+    /// The channel's share of such payments, from 0 to 1.
     pub share: f64,
-    /// What speaks against it, as `why` of `payswitch_route_passed_total`.
+    /// Why routing skips or avoids the channel, as in `why` of `payswitch_route_passed_total`.
     pub why: Option<String>,
-    /// The field that it cannot take.
+    /// The payment's field that the channel cannot accept.
     pub field: Option<String>,
 }
 
@@ -79,7 +79,7 @@ pub struct RouteChannel {
 pub struct RoutesStatus {
     /// 8 hex digits, equal at sites with equal `[[routes]]` and `default_route`.
     pub digest: String,
-    /// Keys that the last reload found changed, and that count only after a restart.
+    /// Changed configuration keys that the last reload could not apply. They need a restart.
     pub wait_for_restart: Vec<String>,
 }
 

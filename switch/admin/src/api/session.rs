@@ -56,16 +56,16 @@ pub struct LinkRequest {
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LoginLink {
-    /// At `admin.listen`.
+    /// The login link at `admin.listen`.
     pub url: String,
     /// For remote browsers, at `admin.console_urls` or `admin.console_listen`, with the same code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub console_url: Option<String>,
-    /// The code in both.
+    /// The one-time code in the links.
     pub code: String,
     /// Until when the code works, Unix milliseconds.
     pub code_ends_ms: u64,
-    /// The session behind it.
+    /// The session that the link opens.
     pub session: SessionView,
 }
 

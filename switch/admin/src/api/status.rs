@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 pub struct Status {
     /// This site.
     pub site: u16,
-    /// The cluster's id, 16 hex digits; absent: its version does not say.
+    /// Cluster ID, 16 hex digits. Absent in older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
-    /// The check values of its key-encryption keys, with commas; absent: its version does not say.
+    /// The check values of its key-encryption keys, comma-separated. Absent in older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kek_check: Option<String>,
     /// The namespace of its provider IDs, 32 hex digits; absent: its log has none.
@@ -22,11 +22,11 @@ pub struct Status {
     pub version: String,
     /// Seconds since start.
     pub uptime_s: u64,
-    /// Whether it serves.
+    /// Whether the site is ready for payments.
     pub ready: bool,
-    /// Why not; empty when it does.
+    /// Why the site is not ready; empty if it is.
     pub reason: String,
-    /// Raised alarms, the most urgent first; absent: its version does not say.
+    /// Active alarms, the most urgent first. Absent in older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alarms: Option<Vec<RaisedAlarm>>,
     /// Merchants that keep hitting a limit, in the shards that this site leads.
@@ -35,29 +35,29 @@ pub struct Status {
     /// Log lines that were dropped because their reader was too slow.
     #[serde(default)]
     pub messages_lost: u64,
-    /// Sites that shall not lead.
+    /// The IDs of drained sites.
     #[serde(default)]
     pub drained: Vec<u16>,
     /// Every site of the configuration, as this one sees it.
     #[serde(default)]
     pub sites: Vec<SiteStatus>,
-    /// Who reaches whom: one entry for each member that has reported recently.
+    /// Connectivity, with one entry for each member that has reported recently.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reach: Vec<ReachStatus>,
     /// Every shard.
     pub shards: Vec<ShardStatus>,
     /// Every channel.
     pub channels: Vec<ChannelStatus>,
-    /// Its routes; absent: its version does not say.
+    /// The state of its routing rules. Absent in older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub routes: Option<RoutesStatus>,
-    /// The digest of its `[[tokens]]`; absent: it serves no HTTP API, or its version does not say.
+    /// The digest of its `[[tokens]]`. Absent without an HTTP API, and in older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tokens_digest: Option<String>,
-    /// The digest of its passkey settings; absent: its version does not say.
+    /// The digest of its passkey settings. Absent in older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub passkeys_digest: Option<String>,
-    /// The certificates that it shows.
+    /// The certificates that the site presents.
     #[serde(default)]
     pub certificates: Vec<CertificateStatus>,
     /// The log.
@@ -76,7 +76,7 @@ pub struct Status {
     pub level: LevelStatus,
     /// Gateway connections.
     pub connections: u64,
-    /// Unanswered requests.
+    /// Requests in progress.
     pub in_flight: u64,
 }
 
@@ -103,11 +103,11 @@ pub struct BooksStatus {
     pub as_of: Option<u64>,
     /// The age of `as_of`, or else the time since the start, milliseconds.
     pub lag_ms: u64,
-    /// Shards whose old lines are being filled in.
+    /// Shards whose older records are being backfilled.
     pub filling: u64,
-    /// Lines booked since the start.
+    /// Records added to the books since the site started.
     pub lines: u64,
-    /// Why they have stopped; empty: they have not.
+    /// Why the books have stopped updating; otherwise empty.
     pub problem: String,
 }
 
@@ -115,7 +115,7 @@ pub struct BooksStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RaisedAlarm {
-    /// Its name, as in the alert rules behind `Payswitch`.
+    /// The alarm's name. Its Prometheus alert has the prefix `Payswitch`.
     pub name: String,
     /// `page`: a person must look at once; `ticket`: on the next working day.
     pub severity: String,
@@ -141,8 +141,8 @@ pub struct SiteStatus {
     pub site: u16,
     /// Its state.
     pub state: SiteState,
-    /// Since when it is away, Unix milliseconds; absent: it is not, or was not seen since
-    /// the asked site started.
+    /// When the site became unreachable, Unix milliseconds. Absent if it is reachable, or has not
+    /// been seen since the responding site started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away_since_ms: Option<u64>,
     /// Shards that it leads.
@@ -157,15 +157,15 @@ pub struct SiteStatus {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum SiteState {
-    /// It leads shards, or may.
+    /// The site can lead shards.
     Serves,
-    /// It is there and shall not lead.
+    /// The site is reachable, but drained.
     Drained,
     /// It only votes.
     Witness,
-    /// The asked site does not reach it.
+    /// The responding site cannot reach it.
     Away,
-    /// It holds no shard.
+    /// The site is not a member of any shard.
     NoMember,
 }
 
@@ -175,8 +175,7 @@ pub enum SiteState {
 pub struct ShardStatus {
     /// Number.
     pub shard: u16,
-    /// `leader`, `follower`, `candidate`, `learner`, or `none`: this site is no
-    /// member.
+    /// `leader`, `follower`, `candidate`, `learner`, or `none` if this site is not a member.
     pub role: String,
     /// Leading site; 0: none known.
     pub leader: u16,
@@ -201,21 +200,21 @@ pub struct ShardStatus {
     /// Last block in its newest checkpoint; 0: none.
     #[serde(default)]
     pub checkpoint: u64,
-    /// Payments held.
+    /// Payments in memory.
     pub orders: u64,
     /// Payments without a final state.
     pub open: u64,
     /// Payments in doubt.
     pub in_doubt: u64,
-    /// Payments in front of an operator.
+    /// Payments that need a manual decision.
     pub manual: u64,
-    /// Events that no gateway has taken over yet.
+    /// Events that no gateway has acknowledged yet.
     #[serde(default)]
     pub events: u64,
-    /// Seconds since the oldest of them waits.
+    /// The age of the oldest unacknowledged event, in seconds.
     #[serde(default)]
     pub events_age_s: u64,
-    /// Events that were given up, and not sent again since.
+    /// Abandoned events that have not been resent.
     #[serde(default)]
     pub events_given_up: u64,
 }
@@ -224,15 +223,15 @@ pub struct ShardStatus {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LevelStatus {
-    /// The one in force.
+    /// The current format level.
     pub in_force: u16,
-    /// The highest one that all members can read.
+    /// The highest level that all members support.
     pub possible: u16,
-    /// When it rises by itself, seconds from now; absent: it does not.
+    /// Seconds until the level is raised automatically; absent if that is not scheduled.
     pub rises_in_s: Option<u64>,
-    /// Members that have not said of late that they can read the newest one.
+    /// Members that have not recently reported support for the newest level.
     pub held_up_by: Vec<u16>,
-    /// All of that as a sentence.
+    /// A summary, as text.
     pub text: String,
 }
 
@@ -246,18 +245,18 @@ pub struct ChannelStatus {
     pub name: String,
     /// Whether it can take requests.
     pub up: bool,
-    /// Operations without answer.
+    /// Requests that await a response.
     pub in_flight: u64,
     /// Requests sent since start.
     pub sent: u64,
-    /// Answers since start.
+    /// Responses received since start.
     pub answered: u64,
     /// Operations lost or timed out since start.
     pub unanswered: u64,
-    /// Why nothing goes over it, when the log means another service by its number.
+    /// Why the channel is disabled, if the log records a different provider under its ID.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub misfit: String,
-    /// Set while operators keep new charges from it.
+    /// Present while the channel is drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drained: Option<DrainStatus>,
 }
@@ -270,10 +269,9 @@ pub struct CertificateStatus {
     pub shown_to: String,
     /// Its file.
     pub file: String,
-    /// When it ends, Unix milliseconds.
+    /// When the certificate expires, Unix milliseconds.
     pub ends_at_ms: Option<i64>,
-    /// When the next of the authorities ends by which the other side is judged, Unix
-    /// milliseconds.
+    /// The next expiry of a trusted CA, Unix milliseconds.
     pub authority_ends_at_ms: Option<i64>,
     /// Why the site does not use it and keeps its endpoint closed; empty: it is in use.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -295,8 +293,8 @@ pub struct LogStatus {
     /// Whether only the reserve is left: no new payment is admitted.
     #[serde(default)]
     pub disk_full: bool,
-    /// Median of write and fdatasync, microseconds; absent before the first.
+    /// Median latency of a write with fdatasync, microseconds; absent before the first write.
     pub fsync_us_p50: Option<u64>,
-    /// 99th percentile.
+    /// The 99th percentile of that latency, microseconds.
     pub fsync_us_p99: Option<u64>,
 }

@@ -15,7 +15,7 @@ pub(super) struct ConsoleArgs {
     /// How long the session lasts. Most changes are allowed only in its first 30 minutes.
     #[arg(long, default_value_t = 8, value_parser = value_parser!(u8).range(1..=i64::from(HOURS_MAX)))]
     hours: u8,
-    /// The session only reads.
+    /// Create a read-only session.
     #[arg(long)]
     viewer: bool,
 }

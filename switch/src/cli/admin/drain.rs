@@ -11,9 +11,9 @@ use std::time::Instant;
 
 #[derive(Args, Debug)]
 pub(super) struct DrainArgs {
-    /// Site.
+    /// Site ID.
     site: u16,
-    /// Only say what would happen.
+    /// Show what would happen, without changing anything.
     #[arg(long)]
     dry_run: bool,
 }

@@ -28,7 +28,8 @@ pub(super) fn raise<W: Write>(screen: &mut Screen<'_, W>, client: &Client) -> Re
         }
         if started.elapsed() > FOLLOW_MAX {
             let text = format!(
-                "{}; shards {} have not followed yet: they do as soon as they are led",
+                "{}; shards {} are still at the old level, and will be raised once they have a \
+                 leader",
                 done.done,
                 behind.join(", ")
             );

@@ -12,31 +12,31 @@ use std::io::Write;
 #[derive(Args, Debug)]
 #[group(id = "limit", required = true, multiple = true)]
 struct Limits {
-    /// Pays per minute; 0 forbids.
+    /// Payments per minute; 0 blocks all.
     #[arg(long, value_name = "N")]
     pay_per_minute: Option<u32>,
-    /// Queries per minute; 0 forbids.
+    /// Queries per minute; 0 blocks all.
     #[arg(long, value_name = "N")]
     query_per_minute: Option<u32>,
-    /// Refunds, closes and reverses per minute; 0 forbids.
+    /// Refunds, closes and reversals per minute; 0 blocks all.
     #[arg(long, value_name = "N")]
     refund_per_minute: Option<u32>,
-    /// Operations at once before a rate bites.
+    /// Requests allowed in a burst before the rate limits apply.
     #[arg(long, value_name = "N")]
     burst: Option<u32>,
-    /// Sum of pays per day, in each currency by itself, minor units; 0: no cap.
+    /// Maximum sum of payments per day and currency, in minor units; 0: no limit.
     #[arg(long, value_name = "AMOUNT", value_parser = minor_units)]
     daily_cap: Option<i64>,
-    /// Largest single payment, minor units; 0: no bound.
+    /// Largest single payment, in minor units; 0: no limit.
     #[arg(long, value_name = "AMOUNT", value_parser = minor_units)]
     single_max: Option<i64>,
-    /// A second signature is demanded from this amount on; 0: never.
+    /// Require a second signature for payments of at least this amount; 0: never.
     #[arg(long, value_name = "AMOUNT", value_parser = minor_units)]
     second_signature_from: Option<i64>,
-    /// The currency first loses the amounts of its own: those for all apply again.
+    /// First reset the amount limits of --currency to the merchant's general ones.
     #[arg(long, requires = "currency")]
     forget: bool,
-    /// How far the merchant's clocks are ahead of UTC, for example +08:00: its day begins by them.
+    /// The merchant's time zone, such as +08:00. Daily limits reset at its midnight.
     #[arg(long, value_name = "HH:MM", allow_hyphen_values = true)]
     utc_offset: Option<String>,
 }
@@ -47,14 +47,13 @@ pub(super) struct LimitArgs {
     mch: String,
     #[command(flatten)]
     limits: Limits,
-    /// The currency that the amounts are for; without it they apply to each that has none of its
-    /// own.
+    /// The currency that the amounts apply to. Default: every currency without limits of its own.
     #[arg(long, value_name = "CODE")]
     currency: Option<String>,
-    /// The previous limits come back at this moment, Unix milliseconds.
+    /// Restore the previous limits at this time, in Unix milliseconds.
     #[arg(long, default_value_t = 0, value_name = "MS")]
     until_ms: u64,
-    /// The previous limits come back after this time, for example 90m, 2h or 3d.
+    /// Restore the previous limits after this duration, such as 90m, 2h or 3d.
     #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms)]
     #[arg(conflicts_with = "until_ms")]
     for_ms: Option<u64>,
@@ -147,9 +146,12 @@ mod tests {
     fn a_burst_above_a_minute_of_a_new_rate_is_warned_of() {
         let known = LimitsSpec { refund_per_minute: 50, burst: 1_000, ..LimitsSpec::default() };
         let cases = [
-            ("--pay-per-minute 60", Some("1000 pays pass at once before the rate of 60")),
+            (
+                "--pay-per-minute 60",
+                Some("1000 payments are allowed at once before the limit of 60"),
+            ),
             ("--pay-per-minute 60 --query-per-minute 9", Some("a burst of 9 or less")),
-            ("--burst 51", Some("51 refunds pass")),
+            ("--burst 51", Some("51 refunds are allowed")),
             ("--pay-per-minute 60 --burst 50", None),
             ("--pay-per-minute 1000", None),
             ("--pay-per-minute 0", None),

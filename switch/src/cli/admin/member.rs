@@ -25,7 +25,7 @@ pub(super) fn change<W: Write>(
     let _: Done = client.post("/v1/member", &MemberRequest { site, member })?;
     let status: Status = client.get("/status")?;
     let mut open: BTreeMap<u16, String> =
-        status.shards.iter().map(|shard| (shard.shard, "not begun".to_owned())).collect();
+        status.shards.iter().map(|shard| (shard.shard, "not started".to_owned())).collect();
     let all = open.len();
     let mut moved = Instant::now();
     while !open.is_empty() {
@@ -53,8 +53,8 @@ pub(super) fn change<W: Write>(
             std::thread::sleep(POLL);
         }
     }
-    let what = if member { "a member" } else { "no member any more" };
-    screen.done(&Done { done: format!("site {site} is {what} of all {all} shards") })
+    let what = if member { "a member of" } else { "removed from" };
+    screen.done(&Done { done: format!("site {site} is {what} all {all} shards") })
 }
 
 /// Takes one shard's next step. A transient error is reported as unfinished progress.
@@ -100,7 +100,7 @@ fn say<W: Write>(screen: &mut Screen<'_, W>, progress: &MemberProgress) -> Resul
 fn stuck(open: &BTreeMap<u16, String>, all: usize) -> Failure {
     let left: Vec<_> = open.iter().map(|(shard, said)| format!("shard {shard}: {said}")).collect();
     let text = format!(
-        "{} of {all} shards are not done and nothing moves; repeat the command to go on\n  {}",
+        "{} of {all} shards are making no progress; rerun the command to continue\n  {}",
         open.len(),
         left.join("\n  ")
     );

@@ -61,27 +61,27 @@ pub(super) enum MerchantCommand {
     },
     /// Search the merchants, a page at a time.
     List(list::ListArgs),
-    /// Show a merchant: its limits beside what it has taken today.
+    /// Show a merchant, its limits and today's usage.
     Show {
         /// Merchant.
         mch: String,
     },
-    /// Create or replace the merchants of a file (form of merchants.toml). An entry that would take
-    /// a merchant's keys or limits away by leaving them out is rejected.
+    /// Create or replace merchants from a file in the format of merchants.toml. An entry that omits
+    /// a merchant's existing keys or limits is rejected.
     Put {
         /// The file.
         file: PathBuf,
-        /// Keep merchants that exist.
+        /// Skip merchants that already exist.
         #[arg(long, conflicts_with = "replace")]
         only_if_absent: bool,
-        /// Replace merchants as a whole: what an entry leaves out has its default again.
+        /// Replace merchants entirely: omitted fields are reset to their defaults.
         #[arg(long)]
         replace: bool,
     },
     /// Manage a merchant's stored webhook.
     #[command(subcommand)]
     Webhook(webhook::WebhookCommand),
-    /// Reject a merchant's new payments; queries, refunds and closes go on.
+    /// Reject a merchant's new payments. Queries, refunds and closes still work.
     Suspend {
         /// Merchant.
         mch: String,
@@ -89,7 +89,7 @@ pub(super) enum MerchantCommand {
         #[arg(long)]
         note: String,
     },
-    /// Let a suspended merchant pay again.
+    /// Accept a suspended merchant's payments again.
     Resume {
         /// Merchant.
         mch: String,
@@ -179,14 +179,14 @@ fn text(MerchantInUse { merchant, accounts, today, day_ends_ms }: &MerchantInUse
         rows.push(("events".to_owned(), "also for external refunds".to_owned()));
     }
     rows.extend(accounts.iter().map(|it| {
-        let whose = if it.own { "" } else { " (of all merchants without their own)" };
+        let whose = if it.own { "" } else { " (default account)" };
         (format!("account {}", it.service), format!("{}{whose}", it.account))
     }));
     // A site of an earlier version does not tell.
     if *day_ends_ms > 0 {
         let sums: Vec<_> = today.iter().map(list::day_use).collect();
         let value = format!("{}; the day ends {}", list(&sums, "nothing"), time(*day_ends_ms));
-        rows.push(("taken today".to_owned(), value));
+        rows.push(("used today".to_owned(), value));
     }
     let mut before = limits(&merchant.limits);
     rows.extend(before.rows());

@@ -29,7 +29,7 @@ struct List {
 
 #[derive(Subcommand, Debug)]
 pub(super) enum RestoreCommand {
-    /// Accept requests that move money again. First repeat the lost revocations.
+    /// Resume payments and refunds. First redo any revocations made since the backup.
     Resume,
     /// Add a provider's charges and refunds since the backup to the list of lost ones.
     Import {
@@ -38,7 +38,8 @@ pub(super) enum RestoreCommand {
         /// CSV from `reconcile --lost`, or in its format (docs/reference/restore-window.md).
         file: PathBuf,
     },
-    /// Declare a channel's list complete. This frees the channel and ends its probes.
+    /// Declare a channel's list complete. This releases the channel, and stops querying the
+    /// provider for unknown orders.
     Finish {
         /// Channel ID.
         channel: u16,

@@ -10,9 +10,9 @@ use std::io::Write;
 
 #[derive(Args, Debug)]
 pub(super) struct RiskArgs {
-    /// Only this merchant, with its mean day.
+    /// Only this merchant, with its daily average.
     mch: Option<String>,
-    /// Most findings.
+    /// Maximum number of findings.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     limit: u16,
 }
@@ -38,17 +38,21 @@ fn text(report: &RiskReport) -> String {
     let mut text = format!("rules: {}\n", modes.collect::<Vec<_>>().join(", "));
     text += &match report.as_of {
         Some(ms) => format!("payments are counted up to {}\n", time(ms)),
-        None => "payments are not all counted: see the books in `payswitch admin status`\n".into(),
+        None => {
+            "some payments are not counted yet: check the state of the books in `payswitch admin \
+             status`\n"
+                .into()
+        }
     };
     text += &section(&["frozen", "since", "note"], &report.frozen, frozen);
-    let head = ["currency", "today", "payments", "mean day", "payments", "days"];
+    let head = ["currency", "today", "payments", "daily average", "payments", "days"];
     text += &section(&head, &report.means, means);
     let head = ["found", "merchant", "rule", "figures", "outcome"];
     text += &section(&head, &report.findings, finding);
     if report.findings.is_empty() {
-        text += "\nno finding since the site started\n";
+        text += "\nno findings since the site started\n";
     } else if report.more {
-        text += "there are more: raise --limit\n";
+        text += "there are more findings: raise --limit\n";
     }
     text
 }

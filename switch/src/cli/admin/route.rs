@@ -32,7 +32,7 @@ pub(super) struct RouteArgs {
     /// The payment's tag `wallets`, for example alipay,unionpay or -wechatpay.
     #[arg(long, value_name = "NAMES", allow_hyphen_values = true)]
     wallets: Option<String>,
-    /// The payer's address.
+    /// The payer's IP address.
     #[arg(long, value_name = "ADDRESS")]
     client_ip: Option<IpAddr>,
 }
@@ -61,8 +61,8 @@ fn text(route: &Route) -> String {
     let channels = table(&["channel", "name", "wallet", "percent", "why"], &rows);
     let refused = match (&route.refused, &route.field) {
         (None, _) => String::new(),
-        (Some(code), None) => format!("refused: {code}\n"),
-        (Some(code), Some(field)) => format!("refused: {code}, field {field}\n"),
+        (Some(code), None) => format!("rejected: {code}\n"),
+        (Some(code), Some(field)) => format!("rejected: {code}, field {field}\n"),
     };
     format!("{rule} of site {}\n{channels}{refused}", route.site)
 }
@@ -71,7 +71,7 @@ fn row(channel: &RouteChannel) -> Vec<String> {
     let why = match (&channel.why, &channel.field) {
         (Some(why), Some(field)) => format!("{why}: {field}"),
         (Some(why), None) => why.clone(),
-        (None, _) if channel.share == 0.0 => "stands by".to_owned(),
+        (None, _) if channel.share == 0.0 => "standby".to_owned(),
         (None, _) => String::new(),
     };
     let wallet = channel.wallet.clone().unwrap_or_else(|| "-".to_owned());

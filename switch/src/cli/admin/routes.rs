@@ -14,8 +14,12 @@ pub(super) fn text(all: &RoutesOverview) -> String {
         all.seconds / 60,
         table(&["channel", "name", "state", "finished", "approved", "percent of all"], &channels)
     );
-    text.extend(all.other_routes.iter().map(|site| format!("site {site} has other routes\n")));
-    text.extend(all.silent.iter().map(|it| format!("without site {}: {}\n", it.site, it.why)));
+    text.extend(
+        all.other_routes.iter().map(|site| format!("site {site} has different routing rules\n")),
+    );
+    text.extend(
+        all.silent.iter().map(|it| format!("site {} is not included: {}\n", it.site, it.why)),
+    );
     text
 }
 

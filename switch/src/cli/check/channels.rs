@@ -95,16 +95,16 @@ fn key_warning(config: &Config, kek: &Kek, status: &Status) -> Option<String> {
     match (*running == kek.check_value(), is_locked_out) {
         (true, false) => None,
         (true, true) => Some(format!(
-            "merchants have no key that {file} unwraps: `payswitch admin status` counts them"
+            "some merchants have no key that {file} can decrypt: see `payswitch admin status`"
         )),
         (false, false) if is_safe_rotation(config, running, &kek.check_value()) => None,
         (false, false) => Some(format!(
-            "{file} is not the key that the running site has: put that key back, or a restart \
-             refuses the merchants' signed requests"
+            "{file} is not the key that the running site uses: restore that key, or merchants' \
+             signed requests will be rejected after a restart"
         )),
         (false, true) => Some(format!(
-            "{file} replaces a key that locks merchants out. Stop the site and check again, to \
-             compare it with the log"
+            "{file} differs from the running site's key, which cannot decrypt some merchants' \
+             keys. Stop the site and check again, to test the new key against the log"
         )),
     }
 }
@@ -119,15 +119,15 @@ fn compare(config: &Config, known: &[KnownChannel]) -> Vec<String> {
                 Misfit::Service(number) => open_at(known, number),
             };
             let what = misfit.describe(channel.number, &channel.name);
-            warnings.push(format!("{what}. Open there: {open}"));
+            warnings.push(format!("{what}. Open operations: {open}"));
         }
     }
     let is_gone = |of: &&KnownChannel| usize::from(of.channel) > config.channels.len();
     for KnownChannel { channel, name, open } in known.iter().filter(is_gone) {
         warnings.push(format!(
-            "channel {channel} {name} is not in this configuration: what is open there ({open}) goes \
-             to operators, and its payments cannot be refunded. To take it out of use, leave its \
-             table and take it off the routes"
+            "channel {channel} {name} is not in this configuration: its open operations ({open}) \
+             will need manual decisions, and its payments cannot be refunded. To retire it, keep \
+             its [[channels]] entry and remove it from the routes"
         ));
     }
     warnings

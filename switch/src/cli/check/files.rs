@@ -96,8 +96,8 @@ fn as_service<T: Send>(
         Err(error) => {
             let name = &service.name;
             let warning = format!(
-                "root may not take the rights of {name} here ({error}): whether {name}, who runs \
-                 the site, may read these files was not judged"
+                "cannot switch to user {name} ({error}), so file permissions were not checked. \
+                 Make sure that {name} can read these files"
             );
             Ok((read()?, Some(warning)))
         }
@@ -112,7 +112,7 @@ impl Refused {
         match self.denied().filter(|_| is_service) {
             // If the folder is not searchable, even the file's metadata cannot be read.
             Some(path) if path.metadata().is_err() => {
-                format!("{self}. The site runs as {name}, which may not look into the folder")
+                format!("{self}. The site runs as {name}, which cannot access the directory")
             }
             Some(path) => {
                 format!("{self}. The site runs as {name}: chown {name} {}", path.display())

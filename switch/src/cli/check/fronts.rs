@@ -15,8 +15,9 @@ pub(super) fn judged_for_their_callers(config: &Config) -> Vec<String> {
     let fronts = config.gateways.iter().filter(|gateway| is_front(&gateway.name));
     let warning = |name: &str| {
         format!(
-            "merchants' addresses judge the HTTP front {name}, not its callers: all of them pass, or \
-             none. Add trust_caller_address = true to its entry in [[gateways]] at every site"
+            "merchants' IP allowlists apply to the HTTP API server {name}, not to its clients, so \
+             they admit all clients or none. Add trust_caller_address = true to its entry in \
+             [[gateways]] at every site"
         )
     };
     fronts.filter(|front| !front.trust_caller_address).map(|front| warning(&front.name)).collect()
@@ -33,8 +34,8 @@ pub(super) fn short_of_room(config: &Config) -> Vec<String> {
     let short = limits.into_iter().filter(|(_, is, needed)| (*is as usize) < *needed);
     let warning = |(key, is, needed)| {
         format!(
-            "gateway.{key} is {is}, and the HTTP front needs {needed} for {callers} waiting \
-             callers. Raise it, or lower http.connections_max"
+            "gateway.{key} is {is}, but the HTTP API server needs {needed} for {callers} \
+             concurrent clients. Raise it, or lower http.connections_max"
         )
     };
     short.map(warning).collect()

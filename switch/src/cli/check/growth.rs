@@ -29,10 +29,10 @@ pub(super) fn growth(config: &Config) -> Result<Option<String>, VerifyError> {
         0 => format!("{} minutes", (last_us - first_us) / (HOUR_US / 60)),
         hours => format!("{hours} hours"),
     };
-    let mut text = format!("grows by {} a day, as in the last {took}", gigabytes(a_day));
+    let mut text = format!("grows by {} a day, based on the last {took}", gigabytes(a_day));
     let oldest_us = stamp_from(&mut log, 1)?.unwrap_or(first_us);
     if let Some(a_day) = self::a_day(log.archive_bytes()?, oldest_us, first_us) {
-        text += &format!("; compressed by {}", gigabytes(a_day));
+        text += &format!("; compressed archives grow by {}", gigabytes(a_day));
         if let Some(max) = config.log.archive_mib.filter(|max| *max > 0) {
             let days = (f64::from(max) * f64::from(1 << 20)) / a_day.max(1) as f64;
             text += &format!(", so that archive_mib = {max} holds {days:.1} days");
@@ -49,9 +49,9 @@ pub(super) fn without_copy(config: &Config) -> Option<String> {
     }
     let why = match log.archives_kept_from().ok()? {
         None if stamp_path(config).metadata().is_ok_and(|stamp| stamp.len() > 0) => return None,
-        None => return Some("the history has no copy: see docs/operate/backup.md".to_owned()),
+        None => return Some("the history has no backup: see docs/operate/backup.md".to_owned()),
         Some(kept) if !log.segments().ok()?.contains(&kept) => {
-            "the log does not reach back to the copy of the history"
+            "the history's copy is too old to be updated from the log"
         }
         Some(_) => return None,
     };
@@ -78,8 +78,8 @@ pub(super) fn disk_too_small(config: &Config) -> Option<String> {
         (u64::from(log.keep_mib) + u64::from(log.reserve_mib) + segments, bytes >> 20);
     (has < needed).then(|| {
         format!(
-            "the disk of data_dir has {has} MiB, and the log alone takes {needed}: give it a \
-             larger one, or lower log.keep_mib"
+            "the disk of data_dir has {has} MiB, but the log alone needs {needed}: use a larger \
+             disk, or lower log.keep_mib"
         )
     })
 }

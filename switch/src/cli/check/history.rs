@@ -17,6 +17,8 @@ pub(super) fn filters(config: &Config) -> String {
             let millions = (u64::from(mib) * KEYS_PER_FILTER_MIB) as f64 / 1e6;
             format!("{limit}; beyond {millions:.1} million payments, each new one reads the disk")
         }
-        _ => format!("{limit}; {cold} keys are cold, so each new payment reads the disk"),
+        _ => format!(
+            "{limit}; {cold} keys have no filter in memory, so each new payment reads the disk"
+        ),
     }
 }

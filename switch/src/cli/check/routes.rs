@@ -25,8 +25,8 @@ fn without_scene(rules: &[RouteRule], agreements: &[u16]) -> Vec<String> {
     };
     let warning = |(at, _)| {
         format!(
-            "routes[{at}] also takes payments that no agreement can pay: add scenes = \
-             [\"RECURRING\"]"
+            "routes[{at}] has only channels for recurring payments, but also matches other \
+             payments: add scenes = [\"RECURRING\"]"
         )
     };
     rules.iter().enumerate().filter(|(_, rule)| is_too_wide(rule)).map(warning).collect()
@@ -85,7 +85,7 @@ mod tests {
         let recurring = RouteRule { scenes: vec![Scene::Recurring], ..wide.clone() };
         let mixed = RouteRule { channels: vec![3, 2], ..wide.clone() };
         let [warning] = &without_scene(&[recurring, mixed, wide], &[3])[..] else { panic!() };
-        assert!(warning.starts_with("routes[2] also takes"), "{warning}");
+        assert!(warning.starts_with("routes[2] has only channels for recurring"), "{warning}");
     }
 
     #[test]

@@ -72,7 +72,7 @@ impl Shard {
         if let Some(behind) = late {
             let first = behind + 1;
             return Some(format!(
-                "the log of shard {number} begins with block {first}, but its newest whole \
+                "the log of shard {number} begins with block {first}, but its newest intact \
                  checkpoint is of block {base}"
             ));
         }
@@ -88,7 +88,7 @@ impl Shard {
             ));
         }
         (!(self.meets && self.follows)).then(|| {
-            format!("the log of shard {number} does not lead to its checkpoint of block {base}")
+            format!("the log of shard {number} does not match its checkpoint of block {base}")
         })
     }
 }
@@ -109,7 +109,7 @@ impl Start {
                         shards.entry(shard).or_insert_with(|| Shard::new(base));
                     }
                     None => unsound.push(format!(
-                        "checkpoint of shard {shard} at block {index}: its note cannot be read"
+                        "checkpoint of shard {shard} at block {index}: its metadata cannot be read"
                     )),
                 },
                 // An older one, removed by the running site.

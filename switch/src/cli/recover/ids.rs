@@ -59,7 +59,8 @@ impl NewIds {
     ) -> Result<Self, Failure> {
         let used = engines.clone().map(|engine| engine.next_id()).max().unwrap_or_default();
         let Some(first) = first_id(at_us / 1000).filter(|first| *first > used) else {
-            let text = "new ids follow this host's clock, which is wrong: set it, and try again";
+            let text =
+                "this host's clock is wrong, and new IDs depend on it: correct it, and try again";
             return Err(Failure::new(Exit::Environment, text));
         };
         let mut held = config.engine(0).channels;
@@ -128,8 +129,9 @@ impl NewIds {
             );
         }
         if self.has_sequential_refunds() && self.windows.is_none() {
-            text += "A lost payment that is sent again gets another form of refund numbers. \
-                Do not send \nits lost refunds again: the service would pay them twice.\n";
+            text += "If a lost payment is retried, its refunds get different IDs at the \
+                     provider.\n\
+                     Do not retry its lost refunds: the provider would pay them twice.\n";
         }
         if self.levels.iter().any(|level| level.has_settings()) {
             text += "API tokens that were revoked and staff who were disabled in the lost log work \
@@ -138,7 +140,8 @@ impl NewIds {
         }
         for ChannelConfig { number, name, .. } in &self.held {
             text += &format!(
-                "channel {number} ({name}) is held: it would repeat lost payments and refunds.\n"
+                "channel {number} ({name}) is held: retries of lost payments and refunds would \
+                 move money twice.\n"
             );
             match &self.new_cluster {
                 None if self.windows.is_none() => {
@@ -166,8 +169,8 @@ impl NewIds {
         let frames =
             (0..).zip(shards).map(|(number, shard)| shard.commit_alone(self.blocks(number)));
         frames.collect::<Option<_>>().ok_or_else(|| {
-            let text = "other sites vote, too, so this copy must not run: replace the site, or \
-                        force a quorum if most sites are lost \
+            let text = "the cluster has other voting sites, so this copy must not run: replace \
+                        the site, or force a quorum if most sites are lost \
                         (docs/operate/sites.md#lost-majority)";
             Failure::new(Exit::Usage, text)
         })

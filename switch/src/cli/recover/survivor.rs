@@ -22,12 +22,12 @@ pub(super) fn whole_history(config: &Config, log: &Recovering) -> Result<DiskHis
     let opened = opening.finish(config.cluster, config.history.generation_keys);
     let why = match opened.and_then(|history| history.with_checked_keys(digest_of)) {
         Ok(history) if log.has_whole(&history) => return Ok(history),
-        Ok(_) => "its history lacks settled payments".to_owned(),
+        Ok(_) => "its history lacks final payments".to_owned(),
         Err(error) => error.to_string(),
     };
-    let next =
-        "Start it beside a survivor that has them until it has copied them, or take that one";
-    Err(Failure::new(Exit::Usage, format_args!("this site cannot go on alone: {why}. {next}")))
+    let next = "Recover a surviving site with a complete history instead, or run both until this \
+                one has copied it";
+    Err(Failure::new(Exit::Usage, format_args!("this site cannot continue alone: {why}. {next}")))
 }
 
 /// Takes the payments that the log does not know out of the history.

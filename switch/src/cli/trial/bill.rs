@@ -67,9 +67,9 @@ fn read(
         NoTicket::Refused(format!("it is rejected{line}; `payswitch reconcile` shows why"))
     })?;
     match sha1 {
-        Some(sha1) if unpacked_sha1(&file).map_err(io_error)? != sha1 => {
-            Err(NoTicket::Refused("it does not have the announced SHA-1".to_owned()))
-        }
+        Some(sha1) if unpacked_sha1(&file).map_err(io_error)? != sha1 => Err(NoTicket::Refused(
+            "its SHA-1 differs from the one that the provider announced".to_owned(),
+        )),
         _ => Ok(()),
     }
 }

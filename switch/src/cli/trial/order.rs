@@ -85,7 +85,7 @@ impl Order<'_> {
             "PARAMERROR" => "it rejects a field, such as the keys file's `appid`".to_owned(),
             _ => "check that the account may take QR code payments".to_owned(),
         };
-        Err(format!("the provider gives no offer; {hint}"))
+        Err(format!("the provider returned no offer; {hint}"))
     }
 
     fn find_unpaid(&self, transcript: &mut Transcript<'_>) -> Result<(), String> {
@@ -121,7 +121,8 @@ impl Order<'_> {
         let (adapter, call, nonce) =
             (&self.provider.adapter, self.call(operation, kind), random()?);
         let Call::Send(request) = adapter.request(&call, host_time(), &nonce).map_err(text)? else {
-            return Err("the adapter responds by itself, which proves nothing".to_owned());
+            return Err("the adapter sends no request for this operation, so it cannot be tested"
+                .to_owned());
         };
         let response = self.provider.send(self.access, &request)?;
         let mut reply = response.answer.heard(|it| adapter.answer(&call, it, host_time(), &nonce));
@@ -140,7 +141,9 @@ impl Order<'_> {
             (Some(field), _) => {
                 Err(format!("the response's field `{field}` is missing or invalid"))
             }
-            (None, Some(why)) if !reply.slow => Err(format!("the response proves nothing: {why}")),
+            (None, Some(why)) if !reply.slow => {
+                Err(format!("the response failed verification: {why}"))
+            }
             _ if reply.slow || reply.failed => {
                 Err("the provider is unavailable or overloaded".to_owned())
             }

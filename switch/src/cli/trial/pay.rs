@@ -117,7 +117,8 @@ impl<'a> Payment<'a> {
             transcript.skip("route", "the payment is resumed");
             self.front.send("GET", &path, String::new())
         } else {
-            let request = transcript.report("route", self.route(), "it leads to this account")?;
+            let request =
+                transcript.report("route", self.route(), "routing selects this account")?;
             transcript.line(&format!("Order ID {id}. If interrupted, repeat with --number {id}"));
             self.front.send("PUT", &path, body(&request))
         };

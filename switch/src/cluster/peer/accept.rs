@@ -73,7 +73,7 @@ impl Core {
             Err(_) if was_probe(&quic) => None,
             Err((code, reason)) => {
                 self.was_closed(site, &quic);
-                self.say(Whose::Theirs, site, format!("refused: {reason}"));
+                self.say(Whose::Theirs, site, format!("rejected: {reason}"));
                 quic.close(code.into(), reason.as_bytes());
                 None
             }
@@ -82,7 +82,7 @@ impl Core {
 
     /// Refuses a caller whose certificate is ours but no site's. Does not log repeats.
     fn turn_away<T>(&self, quic: &quinn::Connection, code: CloseCode, reason: &str) -> Option<T> {
-        let what = format!("{} is refused: {reason}", quic.remote_address().ip());
+        let what = format!("{} is rejected: {reason}", quic.remote_address().ip());
         let mut said = self.stranger.borrow_mut();
         if *said != what {
             warn!(from = %quic.remote_address(), "peer port: {what}");
@@ -117,7 +117,7 @@ impl Core {
             let mut stream = quic.accept_uni().await.map_err(|error| error.to_string())?;
             let (kind, of) = self.greeted(site, &mut stream, &missing).await?;
             if of != log {
-                return Err("its streams speak for different logs".into());
+                return Err("its streams report different log IDs".into());
             }
             missing.retain(|traffic| *traffic != kind);
             streams.push((kind, stream));
@@ -204,7 +204,7 @@ fn overlong(
     match read {
         Ok(()) => (CloseCode::ProtocolError, ended(quic)),
         Err(super::packets::TooLong(bytes)) => {
-            (CloseCode::FrameTooLarge, format!("a packet of {bytes} bytes"))
+            (CloseCode::FrameTooLarge, format!("oversized packet of {bytes} bytes"))
         }
     }
 }

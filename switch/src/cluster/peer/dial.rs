@@ -49,7 +49,7 @@ const WRITE_MAX: usize = 1 << 20;
 /// Why an attempt to connect failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
-    #[error("it does not answer")]
+    #[error("it does not respond")]
     Silent,
     /// There is no usable address.
     #[error("{0}")]
@@ -152,7 +152,7 @@ impl Core {
         address: SocketAddr,
     ) -> Result<quinn::Connection, Failure> {
         let client = self.client.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let shut = "shut for want of a certificate that it would believe";
+        let shut = "disabled: this site has no valid certificate for the link";
         let client = client.ok_or_else(|| Failure::Rejected(shut.into()))?;
         let name = &self.entry(site).server_name;
         let connecting = endpoint
@@ -181,7 +181,7 @@ impl Core {
         match self.identify(&quic) {
             Ok(number) if number == site => {}
             Ok(number) => {
-                let reason = format!("site {number} answers there");
+                let reason = format!("the address belongs to site {number}");
                 return Err((CloseCode::WrongSite.wire(), reason));
             }
             Err(error) => return Err((CloseCode::NotAuthorised.wire(), error)),
@@ -257,17 +257,17 @@ impl Core {
             read = self.read(site, 0, Traffic::Answers, answers) => match read {
                 Ok(()) => ended(&quic),
                 Err(_) => {
-                    quic.close(CloseCode::FrameTooLarge.wire().into(), b"an overlong packet");
-                    "it sent an overlong packet".into()
+                    quic.close(CloseCode::FrameTooLarge.wire().into(), b"oversized packet");
+                    "it sent an oversized packet".into()
                 }
             },
             () = self.write_tunnel(site, route, &quic), if via.is_none() => ended(&quic),
             () = self.measure_loss(site, &quic) => ended(&quic),
-            () = obsolete => "changing back to the direct link".into(),
-            () = self.watch(site, &quic) => "nothing came for too long".into(),
+            () = obsolete => "switching back to the direct link".into(),
+            () = self.watch(site, &quic) => "timed out waiting for data".into(),
         };
         // Does nothing to a connection that has ended.
-        quic.close(CloseCode::Normal.wire().into(), b"dialling anew");
+        quic.close(CloseCode::Normal.wire().into(), b"reconnecting");
         route.set_up(false);
         self.shared.peer_inbox.wake();
         if let Some(metrics) = self.metrics(site) {
@@ -362,9 +362,9 @@ impl Core {
             let Settings { round_trip_max_us, hello, .. } = &self.settings;
             error!(
                 peer = site,
-                "peer site {site}: TOO FAR for the configured time-outs: its round trip is \
-                 {:.1} ms, an election time-out of {} ms allows {:.1} ms: payments and \
-                 failovers are slower; repair the link, or raise replication.round_trip_ms",
+                "peer site {site}: TOO FAR for the configured timeouts: its round trip is {:.1} \
+                 ms, but an election timeout of {} ms allows {:.1} ms. Payments and failovers are \
+                 slower; repair the link, or raise replication.round_trip_ms",
                 round_trip_us as f64 / 1e3,
                 hello.election_us / 1_000,
                 *round_trip_max_us as f64 / 1e3

@@ -41,21 +41,21 @@ pub struct Hello {
 pub enum HelloError {
     #[error("it does not speak the peer protocol")]
     Magic,
-    #[error("it speaks version {0} of the peer protocol, this site {VERSION}")]
+    #[error("it uses version {0} of the peer protocol, but this site uses {VERSION}")]
     Version(u16),
     #[error("it belongs to cluster {0:x}")]
     Cluster(u64),
-    #[error("it has {0} shards")]
+    #[error("it has {0} shards: `shards` must be the same at every site")]
     Shards(u16),
-    #[error("its [[sites]] say otherwise which of them the cluster was made of (voter)")]
+    #[error("its [[sites]] list different initial voters: `voter` must be the same at every site")]
     Voters,
     #[error(
-        "its election time-out is {} ms: [replication] must say the same at every site; from \
-         format level 8 on, time-outs of up to 1600 ms may differ by a factor of two",
+        "its election timeout is {} ms: [replication] must be the same at every site; from format \
+         level 8 on, timeouts of up to 1600 ms may differ by a factor of two",
         .0 / 1_000
     )]
     Timing(u32),
-    #[error("it claims to be site {0}, which its certificate does not say")]
+    #[error("it claims to be site {0}, which does not match its certificate")]
     Site(u8),
     #[error("a stream of kind {0} is not expected")]
     Traffic(u8),

@@ -52,7 +52,7 @@ pub fn met(config: &Config) -> Result<u64, ServeError> {
         _ => "another site".to_owned(),
     };
     Err(ServeError::Damaged(format!(
-        "site = {site} in this configuration, and {} holds the data of {owner}, which has met site \
+        "site = {site} in this configuration, but {} holds the data of {owner}, a peer of site \
          {site}: give each site its own data_dir",
         config.data_dir.display()
     )))
@@ -62,12 +62,12 @@ pub fn met(config: &Config) -> Result<u64, ServeError> {
 pub(super) enum LogError {
     #[error(
         "its log {found:016x} is not the one that site {site} had ({known:016x}): its disk was \
-         wiped or exchanged, and with it its votes and blocks are gone. A number is never used \
-         again: `payswitch admin member remove {site}` where it is a member, then bring the site \
-         up under a fresh number with `member add` (docs/operate/sites.md#replace-a-site)"
+         wiped or replaced, so its votes and blocks are lost. A site ID cannot be reused: run \
+         `payswitch admin member remove {site}` if it is still a member, then add it under a new \
+         ID with `member add` (docs/operate/sites.md#replace-a-site)"
     )]
     Other { site: u8, known: u64, found: u64 },
-    #[error("its log cannot be written down in {}: {error}", path.display())]
+    #[error("cannot save its log ID in {}: {error}", path.display())]
     Write { path: PathBuf, error: io::Error },
 }
 
@@ -126,8 +126,8 @@ impl KnownLogs {
     }
 }
 
-const DAMAGED: &str = "damaged. It holds which log each other site has; restore it, or delete it to \
-    learn that anew from the sites that run";
+const DAMAGED: &str = "damaged. It records the other sites' log IDs; restore it, or delete it to \
+                       fetch them again from the running sites";
 
 fn render(logs: &BTreeMap<u8, u64>, cluster: u64) -> String {
     let mut text = format!("payswitch-peers 1 cluster {cluster:016x}\n");

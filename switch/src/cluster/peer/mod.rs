@@ -135,7 +135,7 @@ impl Peers {
         let thread = thread::Builder::new()
             .name(if config.worker.peer_thread { "peer" } else { "worker-0" }.into())
             .spawn(move || start.run(&started))
-            .map_err(|error| ServeError::Environment(format!("no thread: {error}")))?;
+            .map_err(|error| ServeError::Environment(format!("cannot start a thread: {error}")))?;
         match outcome.recv() {
             Ok(Ok(endpoints)) => {
                 let threads = Mutex::new(vec![thread, watching]);
@@ -378,10 +378,10 @@ impl Core {
         self.say_goodbye();
         if self.relayed.open_connections() > 0 {
             // Their goodbye needs the direct connections.
-            self.relayed.close(CloseCode::Draining.wire().into(), b"the site stops");
+            self.relayed.close(CloseCode::Draining.wire().into(), b"the site is stopping");
             drop(tokio::time::timeout(GOODBYE_MAX, self.relayed.wait_idle()).await);
         }
-        self.endpoint.close(CloseCode::Draining.wire().into(), b"the site stops");
+        self.endpoint.close(CloseCode::Draining.wire().into(), b"the site is stopping");
         let heard = tokio::time::timeout(GOODBYE_MAX, self.endpoint.wait_idle()).await;
         drop(heard);
     }
@@ -442,7 +442,9 @@ impl Core {
         if *said != what && !*self.stopped.borrow() {
             match whose {
                 Whose::Ours => warn!(peer = site, "peer site {site}: {what}"),
-                Whose::Theirs => warn!(peer = site, "peer site {site}: its connection: {what}"),
+                Whose::Theirs => {
+                    warn!(peer = site, "peer site {site}: incoming connection: {what}")
+                }
             }
             *said = what;
         }

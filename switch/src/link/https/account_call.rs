@@ -18,7 +18,7 @@ impl Link {
 
     async fn send_account_call(&self, account: &str, call: AccountCall) -> Result<String, String> {
         let (adapter, copy) = (self.adapter(), call.clone());
-        let nonce = nonce().ok_or("the system gives no random bytes")?;
+        let nonce = nonce().ok_or("the random number generator failed")?;
         let sign = move |it: &dyn Adapter, account: &str| {
             copy.request(it, account, host_time(), &nonce, encrypt)
         };

@@ -75,7 +75,8 @@ fn load_from(
         now_s: (clock::now().wall_us / 1_000_000) as i64,
         files,
     };
-    let service = product.service().ok_or_else(|| file.invalid("is no file of accounts"))?;
+    let service =
+        product.service().ok_or_else(|| file.invalid("this product does not use a keys file"))?;
     (service.load)(product, &file)
 }
 

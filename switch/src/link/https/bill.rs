@@ -32,13 +32,13 @@ pub fn download(
     let own: Vec<_> = channel.access.iter().filter_map(|url| Access::parse(url)).collect();
     let ask = |request: &HttpRequest| {
         ask_any(client, &own, request).map_err(|why| {
-            refused(format_args!("channel {} does not reach its service: {why}", channel.name))
+            refused(format_args!("channel {} cannot reach its provider: {why}", channel.name))
         })
     };
-    let nonce = || nonce().ok_or_else(|| refused("the system gives no random numbers"));
+    let nonce = || nonce().ok_or_else(|| refused("the random number generator failed"));
     let renewed = current_keys(&ask, adapter, crate::engine::signer(signer).as_str(), &nonce()?)?;
     let bills = renewed.as_deref().unwrap_or(adapter).bills();
-    let bills = bills.ok_or_else(|| refused("this service has no bills"))?;
+    let bills = bills.ok_or_else(|| refused("this provider has no bills"))?;
     let request = bills.ask(signer, grant, day, host_time(), &nonce()?).map_err(refused)?;
     match bills.delivery() {
         Delivery::Ticket(tickets) => {
@@ -103,7 +103,7 @@ fn ask_any(client: &Client, addresses: &[Access], request: &HttpRequest) -> Resu
 fn destination<'a>(ticket: &'a Ticket, own: &[Access]) -> Result<(Access, &'a str), String> {
     let rest = ["https://", "http://"].iter().find_map(|scheme| ticket.url.strip_prefix(scheme));
     let parts = rest.and_then(|rest| Some(rest.split_at(rest.find('/')?)));
-    let (authority, path) = parts.ok_or("the bill's address is no URL")?;
+    let (authority, path) = parts.ok_or("the bill's download URL is invalid")?;
     let named = Access::parse(&format!("https://{authority}"));
     let is_in_domain =
         |it: &Access| it.port == 443 && ticket.domains.iter().any(|end| it.host.ends_with(end));
@@ -111,7 +111,7 @@ fn destination<'a>(ticket: &'a Ticket, own: &[Access]) -> Result<(Access, &'a st
     match listed.cloned().or(named.filter(is_in_domain)) {
         Some(access) => Ok((access, path)),
         None => Err(format!(
-            "the bill lies at {}, which is not in the channel's access",
+            "the bill is hosted at {}, which is not in the channel's `access` list",
             shown(authority.as_bytes())
         )),
     }

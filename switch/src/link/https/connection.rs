@@ -132,7 +132,7 @@ impl Connection {
         (bytes_max, patience): (u64, Duration),
         sink: &mut dyn std::io::Write,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        let request = self.request(request).ok_or("its address is no URL")?;
+        let request = self.request(request).ok_or("its address is not a valid URL")?;
         self.deadline.set(Deadline::None);
         let response = timeout(patience, self.sender.send_request(request)).await??;
         if response.status() != StatusCode::OK {

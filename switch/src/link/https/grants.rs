@@ -7,7 +7,7 @@ use crate::engine::settings::{Kind, Setting};
 use crate::secret::Kek;
 use protocol::id::MchId;
 
-pub(crate) const WRONG_KEK: &str = "keys.kek does not unwrap the seller's token";
+pub(crate) const WRONG_KEK: &str = "keys.kek cannot decrypt the seller's token";
 
 /// Lends a stored token to `work`. It unwraps only for the merchant and account that it was
 /// verified for.

@@ -395,7 +395,7 @@ impl Link {
             Err(Unsent::NoKeys) => return Some(Evidence::NotSent),
             Err(unsent) => {
                 let (name, account) = (&self.settings.name, asked.account);
-                warn!("channel {name}: a request for {account} is not sent: {unsent}");
+                warn!("channel {name}: a request for {account} was not sent: {unsent}");
                 return Some(Evidence::NotSent);
             }
         };
@@ -489,7 +489,7 @@ impl Link {
         // WeChat Pay declines some payments under status 500.
         let has_erred = status >= 500 && reply.status != ChannelStatus::Declined;
         match has_erred || reply.failed && !is_our_fault {
-            true => self.judge(at, Err(&format!("a failure under HTTP status {status}"))),
+            true => self.judge(at, Err(&format!("the request failed with HTTP status {status}"))),
             false => self.judge(at, Ok(())),
         }
         // Keys have their own verdicts, and another site would be throttled too.
@@ -576,7 +576,7 @@ impl Link {
             self.unknown_key.notify_one();
         }
         if let Some(why) = said.unverified {
-            warn!("channel {name}: an answer to {} proves nothing: {why}", asked.account);
+            warn!("channel {name}: a response to {} failed verification: {why}", asked.account);
         }
         self.watch_clock(said.unverified);
     }

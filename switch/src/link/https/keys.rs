@@ -118,9 +118,9 @@ impl Link {
                 }
             };
             match verdict {
-                Ok(()) if is_new => info!("channel {name}: {account} takes charges again"),
+                Ok(()) if is_new => info!("channel {name}: {account} is enabled for charges again"),
                 Err(why) if tells || is_new => {
-                    warn!("channel {name}: {account} takes no new charge: {why}")
+                    warn!("channel {name}: {account} is disabled for new charges: {why}")
                 }
                 _ => {}
             }
@@ -200,7 +200,10 @@ impl Link {
         }
         let verdict = self.proves(&service, account, answer).await;
         let is_served = !matches!(verdict, Err(Unproven::Unasked | Unproven::Foreign(_)));
-        self.judge(at, is_served.then_some(()).ok_or("a probe's answer is not the service's"));
+        self.judge(
+            at,
+            is_served.then_some(()).ok_or("the response to a probe did not come from the provider"),
+        );
         match verdict {
             Err(Unproven::Unasked) => Err(Unproven::Unasked),
             Err(Unproven::Foreign(why)) => Err(Unproven::Refused(why)),
@@ -302,7 +305,7 @@ impl Link {
         let (name, accounts) = (&self.settings.name, self.service.borrow().accounts());
         for (account, verdict) in self.prove_all(&self.service, accounts).await {
             if let Err(why) = verdict {
-                warn!("channel {name}: {account}: the service's keys: {why}");
+                warn!("channel {name}: {account}: cannot refresh the provider's keys: {why}");
                 self.suspects.borrow_mut().insert(signer(&account));
                 self.suspected.notify_one();
             }

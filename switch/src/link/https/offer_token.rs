@@ -31,7 +31,7 @@ pub(crate) fn reveal(kek: &Kek, body: &mut ReplyBody) {
     match original(kek, &stored.text) {
         Some(text) => body.offer = Some(Arc::new(Offer { text, ..*stored })),
         None => {
-            error!("an offer is withheld: {WRONG_KEK}");
+            error!("cannot return a payment's offer: {WRONG_KEK}");
             body.wallet = None;
         }
     }

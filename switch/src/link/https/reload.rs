@@ -30,7 +30,10 @@ impl Link {
         let verdicts = self.prove_all(&keys.adapter, accounts).await;
         if verdicts.iter().any(|(_, verdict)| *verdict == Err(Unproven::Unasked)) {
             if warns {
-                warn!("channel {name}: the keys read at SIGHUP wait: {}", Unproven::Unasked);
+                warn!(
+                    "channel {name}: the reloaded keys are not in use yet: {}",
+                    Unproven::Unasked
+                );
             }
             return Some(keys);
         }
@@ -78,7 +81,7 @@ impl Link {
 
     fn reject(&self, account: &str, why: &str) {
         let name = &self.settings.name;
-        warn!("reload refused for channel {name}: {account}: {why}; the keys in use stay");
+        warn!("reload failed for channel {name}: {account}: {why}; keeping the current keys");
         self.tell(LinkEvent::KeysRefused);
     }
 
@@ -97,6 +100,6 @@ impl Link {
         self.service.replace(adapter);
         state.use_files(&broken, &certificates);
         self.proven.replace(proven);
-        info!("channel {}: uses the keys read now", self.settings.name);
+        info!("channel {}: now using the reloaded keys", self.settings.name);
     }
 }

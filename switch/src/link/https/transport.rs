@@ -113,9 +113,11 @@ impl Link {
                     line.close();
                     continue;
                 }
-                Ok(Exchange::NotWritten) => (Sent::Never, "a new connection took no request"),
-                Ok(Exchange::Lost) => (Sent::Lost, "the connection ended without an answer"),
-                Err(_) => (Sent::Silence, "no answer in time"),
+                Ok(Exchange::NotWritten) => {
+                    (Sent::Never, "cannot send the request on a new connection")
+                }
+                Ok(Exchange::Lost) => (Sent::Lost, "the connection ended without a response"),
+                Err(_) => (Sent::Silence, "no response in time"),
             };
             line.leave(at);
             self.judge(at, Err(why));
@@ -161,9 +163,9 @@ impl Link {
         }
         let (name, access) = (&self.settings.name, &self.settings.access[at]);
         match (is_away, why.is_empty()) {
-            (true, _) => warn!("channel {name}: no address works; last: {why}"),
-            (false, true) => info!("channel {name}: answers again, at {access}"),
-            (false, false) => warn!("channel {name}: changes to {access}; last failure: {why}"),
+            (true, _) => warn!("channel {name}: all addresses are failing; last error: {why}"),
+            (false, true) => info!("channel {name}: reachable again at {access}"),
+            (false, false) => warn!("channel {name}: switching to {access}; last failure: {why}"),
         }
         if is_away != was_away {
             self.report_health(addresses.is_down());

@@ -39,7 +39,9 @@ impl CardTls {
     pub(super) fn valid(self, in_use: &[AccountCertificate]) -> Result<Self, FileError> {
         let now_s = (clock::now().wall_us / 1_000_000) as i64;
         match self.certificates.iter().find(|it| it.ends_s < now_s && !in_use.contains(it)) {
-            Some(it) => Err(FileError::new(&it.path, format!("ended on {}", tls::date(it.ends_s)))),
+            Some(it) => {
+                Err(FileError::new(&it.path, format!("expired on {}", tls::date(it.ends_s))))
+            }
             None => Ok(self),
         }
     }

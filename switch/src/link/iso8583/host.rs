@@ -244,7 +244,7 @@ impl Link {
                     }
                 }
                 Err(why) => {
-                    self.warn(format!("no sign-on at {}: {why}", access[at]));
+                    self.warn(format!("sign-on failed at {}: {why}", access[at]));
                     self.tell(Event::Up(false));
                 }
             }
@@ -328,14 +328,17 @@ impl Link {
             Err(Unprepared::Unfit(why)) => why,
         };
         self.remark(&send, &why);
-        self.warn(format!("a {} is not sent: {why}", noun(&send)));
+        self.warn(format!("a {} was not sent: {why}", noun(&send)));
         self.tell(Event::Evidence(send.operation, Evidence::NotSent));
     }
 
     async fn prepare(&self, send: &Send, until: SendBy) -> Result<(MatchKey, Wire), Unprepared> {
         let keyed = Call::of(send).and_then(|call| Some((call, self.acquirer.key(&call)?)));
-        let (call, key) = keyed
-            .ok_or_else(|| Unprepared::Unfit("it has no trace number or no message".into()))?;
+        let (call, key) = keyed.ok_or_else(|| {
+            Unprepared::Unfit(
+                "it has no trace number (STAN), or the profile defines no message for it".into(),
+            )
+        })?;
         let mut card = None;
         if self.acquirer.needs_card(&call) {
             let tls = Arc::clone(&self.tls.borrow().vault);

@@ -113,7 +113,8 @@ impl Session {
                     Some(Job::Request { send, key, .. })
                         if self.link.outstanding.borrow().is_taken(&key, &send) =>
                     {
-                        self.link.warn("a request is not sent: its match_fields are in use".into());
+                        let why = "a request was not sent: a pending one has the same match_fields";
+                        self.link.warn(why.into());
                         self.link.tell(Event::Evidence(send.operation, Evidence::NotSent));
                     }
                     Some(Job::Request { send, key, frame, .. }) => {
@@ -137,7 +138,7 @@ impl Session {
 
     async fn time_out(&mut self) -> Result<(), String> {
         if self.frame_due.is_some_and(|due| due <= Instant::now()) {
-            return Err("a frame is cut short".into());
+            return Err("received a truncated frame".into());
         }
         match self.check.take_if(|(at, _)| *at <= Instant::now()) {
             Some((_, Check::Echo)) => {
@@ -156,7 +157,7 @@ impl Session {
             return Ok(());
         }
         if self.echoes == ECHOES_MAX {
-            return Err(format!("{ECHOES_MAX} echoes have failed"));
+            return Err(format!("{ECHOES_MAX} echo tests failed"));
         }
         (self.echoes, self.echo_due) = (self.echoes + 1, self.deadline());
         self.write_network(Function::Echo).await
@@ -167,9 +168,9 @@ impl Session {
         self.write_network(function).await?;
         let until = self.deadline();
         while self.network.1.is_none() && self.read_before(until).await? {}
-        match self.network.1.ok_or("no answer in time")?.as_str() {
+        match self.network.1.ok_or("no response in time")?.as_str() {
             code if self.link.acquirer.profile.accepts(code) => Ok(()),
-            code => Err(format!("the host answers with code {code:?}")),
+            code => Err(format!("the acquirer responded with code {code:?}")),
         }
     }
 
@@ -185,7 +186,7 @@ impl Session {
             self.stream.write_all(frame).await?;
             self.stream.flush().await
         });
-        written.await.ok_or("the host takes no data")?.map_err(|error| error.to_string())
+        written.await.ok_or("timed out writing to the acquirer")?.map_err(|error| error.to_string())
     }
 
     /// Reads once; `false` if nothing came in time.
@@ -199,8 +200,8 @@ impl Session {
     /// Handles the frames that a read has completed.
     async fn take(&mut self, read: std::io::Result<usize>) -> Result<(), String> {
         match read.map_err(|error| error.to_string())? {
-            0 if self.filled > 0 => return Err("a frame is cut short".into()),
-            0 => return Err("the host has closed it".into()),
+            0 if self.filled > 0 => return Err("received a truncated frame".into()),
+            0 => return Err("the acquirer closed the connection".into()),
             count => self.filled += count,
         }
         let mut used = 0;
@@ -211,7 +212,7 @@ impl Session {
             match hear(&self.link, &frame) {
                 Ok(heard) => self.follow(heard).await?,
                 Err(why) => {
-                    self.link.warn(format!("a frame is dropped: {why}"));
+                    self.link.warn(format!("dropped a frame: {why}"));
                     self.link.tell(Event::Dropped);
                 }
             }
@@ -240,7 +241,7 @@ impl Session {
             Heard::Request(function, frame) => {
                 self.write(&frame).await?;
                 if function == Some(Function::SignOff) {
-                    return Err("the host has signed off".into());
+                    return Err("the acquirer has signed off".into());
                 }
             }
         }

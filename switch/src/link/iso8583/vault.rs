@@ -131,7 +131,7 @@ impl Vault {
         let exchanged =
             timeout_at(until.timer(), self.exchange(request, (&mut way, kept), tls, until)).await;
         let (answer, connection) =
-            match exchanged.unwrap_or_else(|_| Err("no answer in time".to_owned())) {
+            match exchanged.unwrap_or_else(|_| Err("no response in time".to_owned())) {
                 Ok((answer, connection)) => (Ok(answer), Some(connection)),
                 Err(why) => {
                     way.pass_over();
@@ -169,7 +169,7 @@ impl Vault {
             match connection.exchange(request, until).await {
                 Exchange::Answered(answer) => return Ok((answer, connection)),
                 Exchange::NotWritten if is_old => {}
-                _ => return Err("the connection ended without an answer".to_owned()),
+                _ => return Err("the connection ended without a response".to_owned()),
             }
         }
     }

@@ -220,7 +220,8 @@ impl Link {
         target: &mut Target,
     ) -> Result<(quinn::Connection, Vec<BiStream>), String> {
         let client = self.client.borrow().clone();
-        let client = client.ok_or("shut for want of a certificate that it would believe")?;
+        let client =
+            client.ok_or("disabled: this site has no valid certificate for the channel")?;
         dial(endpoint, client, target, &self.settings.server_name).await
     }
 
@@ -291,8 +292,8 @@ impl Link {
             }
         }
         let (number, name) = (self.number, &self.settings.name);
-        warn!(channel = number, "channel {name}: does not read what it is sent");
-        quic.close(CloseCode::SlowPeer.wire().into(), b"requests are not read");
+        warn!(channel = number, "channel {name}: the provider is not reading requests");
+        quic.close(CloseCode::SlowPeer.wire().into(), b"the provider is not reading requests");
         outgoing.buffer.borrow_mut().clear();
     }
 
@@ -305,7 +306,7 @@ impl Link {
                     self.answer(header.kind, header.correlation, body);
                 });
                 if let Err(error) = split {
-                    quic.close(error.close_code().wire().into(), b"not a frame of this protocol");
+                    quic.close(error.close_code().wire().into(), b"invalid frame");
                     return;
                 }
             }
@@ -320,7 +321,7 @@ impl Link {
     fn stream_ended(&self, quic: &quinn::Connection) {
         if quic.close_reason().is_none() {
             let (number, name) = (self.number, &self.settings.name);
-            warn!(channel = number, "channel {name}: has ended a stream");
+            warn!(channel = number, "channel {name}: the provider closed a stream");
             quic.close(CloseCode::ProtocolError.wire().into(), b"a stream has ended");
         }
     }
@@ -361,7 +362,7 @@ async fn dial(
         .map_err(|error| format!("{target}: {error}"))?;
     let quic = tokio::time::timeout(CONNECT_MAX, connecting)
         .await
-        .map_err(|_| format!("{target}: no answer to the handshake"))?
+        .map_err(|_| format!("{target}: no response to the handshake"))?
         .map_err(|error| format!("{target}: {error}"))?;
     if !tls::peer_identity(&quic).is_ok_and(|identity| identity.role == Role::Channel) {
         return Err("the peer's certificate is not a channel's".to_string());

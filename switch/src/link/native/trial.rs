@@ -62,7 +62,7 @@ async fn exchange(
                 reply = Some(ChannelReply::decode(header.kind, body).ok());
             }
         });
-        split.map_err(|_| "the response is not a frame of this protocol")?;
+        split.map_err(|_| "the response is not a valid frame")?;
     }
     let reply = reply.flatten().filter(|it| it.charge_no == query.charge_no);
     Ok(reply.ok_or("the response is malformed, or about another charge")?.status)

@@ -24,7 +24,7 @@ pub(super) fn missing_links(table: &Table, members: &Members, site: u8) -> Optio
     let missing: Vec<_> = voters
         .filter(|(_, row)| row.link(site).path == Path::Down)
         .map(|(voter, row)| match row.links.len() < usize::from(site) {
-            true => format!("site {voter} needs its [[sites]] entry and SIGHUP"),
+            true => format!("site {voter} needs a [[sites]] entry for the new site, then SIGHUP"),
             false => format!("site {voter} has no link to it"),
         })
         .collect();
@@ -47,7 +47,7 @@ mod tests {
         };
         assert_eq!(missing(&[1, 2, 3], row(4, Path::Via(1))), "");
         assert_eq!(missing(&[1, 2, 3], row(4, Path::Down)), "waiting: site 2 has no link to it");
-        assert!(missing(&[1, 2, 3], row(3, Path::Direct)).contains("site 2 needs its [[sites]]"));
+        assert!(missing(&[1, 2, 3], row(3, Path::Direct)).contains("site 2 needs a [[sites]]"));
         assert_eq!(missing(&[1, 2, 4], row(4, Path::Down)), "", "it has joined");
     }
 }

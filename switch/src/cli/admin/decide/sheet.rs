@@ -42,7 +42,9 @@ pub(super) fn read(bytes: &[u8], note: Option<&str>) -> Result<Vec<DecideRequest
                 if seen.insert((mch, number, request.out_refund_no.clone())) {
                     requests.push(request);
                 } else {
-                    problems.push(format!("line {line}: decided twice"));
+                    problems.push(format!(
+                        "line {line}: duplicate decision for the same payment or refund"
+                    ));
                 }
             }
             Err(what) => problems.push(format!("line {line}: {what}")),
@@ -50,10 +52,13 @@ pub(super) fn read(bytes: &[u8], note: Option<&str>) -> Result<Vec<DecideRequest
     }
     match (problems.len(), requests.is_empty()) {
         (0, false) => Ok(requests),
-        (0, true) => Err("there is no decision in it".into()),
+        (0, true) => Err("the file contains no decisions".into()),
         (all, _) => {
             problems.truncate(PROBLEMS_MAX);
-            Err(format!("{all} lines are wrong, nothing is sent:\n  {}", problems.join("\n  ")))
+            Err(format!(
+                "{all} lines are invalid, so nothing was sent:\n  {}",
+                problems.join("\n  ")
+            ))
         }
     }
 }
@@ -75,7 +80,7 @@ fn text(bytes: &[u8]) -> Result<String, String> {
     let wide = |read: fn([u8; 2]) -> u16| {
         let (units, rest) = bytes[2..].as_chunks::<2>();
         let text = String::from_utf16(&units.iter().map(|unit| read(*unit)).collect::<Vec<_>>());
-        text.ok().filter(|_| rest.is_empty()).ok_or_else(|| "is not whole UTF-16 text".to_owned())
+        text.ok().filter(|_| rest.is_empty()).ok_or_else(|| "is not valid UTF-16 text".to_owned())
     };
     match bytes {
         [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
@@ -94,7 +99,7 @@ fn columns(head: &csv::StringRecord) -> Result<Vec<&'static str>, String> {
     let known = |name: &str| names().find(|known| name.eq_ignore_ascii_case(known));
     let columns: Result<Vec<_>, _> = head.iter().map(|name| known(name).ok_or(name)).collect();
     let allowed = COLUMNS.join(", ");
-    let columns = columns.map_err(|name| format!("column {name:?}; allowed: {allowed}"))?;
+    let columns = columns.map_err(|name| format!("unknown column {name:?}; allowed: {allowed}"))?;
     for (at, name) in COLUMNS.iter().enumerate() {
         match columns.iter().filter(|column| *column == name).count() {
             0 if at < 3 => return Err(format!("there is no column {name} in the first line")),
@@ -112,7 +117,8 @@ fn decision<'a>(
     let id = |name: &str, is_valid: fn(&[u8]) -> bool| {
         let text = cell(name).unwrap_or_default();
         let valid = is_valid(text.as_bytes()).then(|| text.to_owned());
-        valid.ok_or_else(|| format!("{name} {text:?} cannot be one; is the cell saved as text?"))
+        valid
+            .ok_or_else(|| format!("{name} {text:?} is not a valid ID; is the cell saved as text?"))
     };
     let word = cell("decision").unwrap_or_default().to_ascii_lowercase();
     let (success, give_back) = match word.trim_start_matches('-') {
@@ -128,14 +134,15 @@ fn decision<'a>(
     let note = cell("note").or(note).unwrap_or_default();
     if note.is_empty() {
         return Err(
-            "no note: name a ticket in the column note, or for all lines with --note".into()
+            "no note: enter a ticket number in the column note, or pass --note for all lines"
+                .into(),
         );
     }
     if Note::parse(note).is_none() {
         return Err(format!("note {note:?}; allowed: {}", Note::ALLOWED));
     }
     if !success && amount.is_some() {
-        return Err("money that did not move has no amount".into());
+        return Err("a not-moved decision must not have an amount".into());
     }
     let refund = cell("refund").map(|_| id("refund", |text| OutRefundNo::parse(text).is_ok()));
     Ok(DecideRequest {
@@ -197,9 +204,9 @@ mod tests {
             ("M1,1,yes,,n", "line 2: decision \"yes\""),
             ("M1,2.02512E+17,moved,,n", "saved as text"),
             ("M1,1,moved,12.34,n", "1234 for 12.34"),
-            ("M1,1,not-moved,5,n", "has no amount"),
+            ("M1,1,not-moved,5,n", "must not have an amount"),
             ("M1,1,moved,,", "no note: "),
-            ("M1,1,moved,,n\nM1,1,not-moved,,n", "line 3: decided twice"),
+            ("M1,1,moved,,n\nM1,1,not-moved,,n", "line 3: duplicate decision"),
             ("M1,1,moved", "fields"),
             (",,,,", "no decision"),
         ];

@@ -17,7 +17,7 @@ pub(in crate::cli::admin) enum CodeCommand {
     Create {
         /// Merchant.
         mch: String,
-        /// The store's label, which payers and reports show.
+        /// The store's name, shown to payers and in reports.
         #[arg(long, default_value = "", hide_default_value = true)]
         store: String,
         /// A fixed amount, minor units. Without it the payer enters one.
@@ -32,7 +32,7 @@ pub(in crate::cli::admin) enum CodeCommand {
         /// A tag for its payments; up to six.
         #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = tag)]
         tags: Vec<(String, String)>,
-        /// End the code after this time, such as 30d.
+        /// Expire the code after this duration, such as 30d.
         #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms)]
         for_ms: Option<u64>,
         /// Also write a printable page to this file.
@@ -54,7 +54,7 @@ pub(in crate::cli::admin) enum CodeCommand {
         #[arg(long, value_name = "FILE")]
         svg: PathBuf,
     },
-    /// Create a successor. Both codes work during the grace period.
+    /// Replace a code with a new one. Both work during the grace period.
     Reset {
         /// Merchant.
         mch: String,

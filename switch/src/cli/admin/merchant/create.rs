@@ -15,7 +15,7 @@ pub(in crate::cli::admin) struct CreateArgs {
     /// The name that staff and payers see.
     #[arg(long)]
     name: Option<String>,
-    /// Where its events go.
+    /// The URL that receives its webhook events.
     #[arg(long, value_name = "URL")]
     webhook: Option<String>,
     /// A receiving account, such as wechatpay=MCHID/SUB_MCHID; once for each provider.

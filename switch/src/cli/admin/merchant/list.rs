@@ -10,12 +10,12 @@ use std::io::Write;
 
 #[derive(Args, Debug)]
 pub(in crate::cli::admin) struct ListArgs {
-    /// Only merchants whose id, name or own account contains this, in any case.
+    /// Only merchants whose ID, name or own account contains this text, ignoring case.
     text: Option<String>,
     /// Only merchants with this status.
     #[arg(long, value_parser = ["active", "limited", "suspended", "dormant"])]
     status: Option<String>,
-    /// Begin after this merchant: the last one of the page before.
+    /// Start after this merchant ID, the last one on the previous page.
     #[arg(long, value_name = "MCH", allow_hyphen_values = true)]
     after: Option<String>,
     /// Maximum records.
@@ -34,10 +34,9 @@ pub(super) fn run<W: Write>(
         path.extend(value.map(|value| format!("&{name}={}", percent_encode(&value))));
     }
     match client.get::<MerchantPage>(&path) {
-        Err(error) if is_earlier_version(&error) => Err(Failure::new(
-            Exit::Missed,
-            "this site has an earlier version, which lists no merchants",
-        )),
+        Err(error) if is_earlier_version(&error) => {
+            Err(Failure::new(Exit::Missed, "this site's version cannot list merchants: upgrade it"))
+        }
         page => screen.show(&page?, text),
     }
 }
@@ -46,7 +45,7 @@ fn text(MerchantPage { merchants, total, next }: &MerchantPage) -> String {
     if merchants.is_empty() {
         return if *total == 0 { "no such merchant\n" } else { "no more merchants\n" }.to_owned();
     }
-    let head = ["merchant", "status", "pays a minute", "taken today", "own accounts", "name"];
+    let head = ["merchant", "status", "payments/min", "used today", "own accounts", "name"];
     let row = |it: &MerchantInUse| {
         let own = it.accounts.iter().filter(|account| account.own);
         let own: Vec<_> = own.map(|it| format!("{} {}", it.service, it.account)).collect();

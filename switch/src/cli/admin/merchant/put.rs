@@ -42,7 +42,8 @@ pub(super) fn run<W: Write>(
             moved = Instant::now();
         } else if moved.elapsed() > STUCK_MAX {
             outcome.refused.push(format!(
-                "{} entries have no leader that takes them: repeat the command to go on",
+                "{} entries were not confirmed by their shard's leader: rerun the command to \
+                 continue",
                 open.len()
             ));
             return outcome.tell(screen);
@@ -148,7 +149,7 @@ impl Outcome {
         if all > LINES_MAX {
             self.refused.push(format!("and {} more", all - LINES_MAX));
         }
-        let text = format_args!("{all} entries were refused:\n  {}", self.refused.join("\n  "));
+        let text = format_args!("{all} entries were rejected:\n  {}", self.refused.join("\n  "));
         Err(Failure::new(Exit::Missed, text))
     }
 }

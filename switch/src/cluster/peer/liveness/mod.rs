@@ -60,8 +60,8 @@ impl Liveness {
             let has_own = own.is_ok();
             if let Err(error) = own {
                 warn!(
-                    "no descriptor table for the liveness thread ({error}): the others will \
-                     see the death of this process only after its memory is freed"
+                    "cannot give the liveness thread its own descriptor table ({error}): other \
+                     sites will take longer to detect a crash of this process"
                 );
             }
             match Watch::new(self, theirs) {

@@ -154,7 +154,7 @@ impl Watch {
                 Ok(true) => {}
                 Ok(false) => return,
                 Err(error) => {
-                    error!("the deaths of other sites are seen later: poll: {error}");
+                    error!("crashes of other sites will take longer to detect: poll: {error}");
                     return;
                 }
             }
