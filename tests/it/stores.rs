@@ -200,7 +200,7 @@ fn the_page_chimes_once_for_each_payment_and_warns_when_it_is_stale() {
     page.shows("#sound", "Sound is on");
     sell(&caller, STORE, 100_000);
     refund(&caller, 1_250, 250);
-    page.shows("#summary", "¥1,012.50 2 payments · Refunded ¥2.50 · Net ¥1,010.00");
+    page.shows("#summary", "¥1,012.50 2 payments · Refunded ¥2.50 · Net of refunds ¥1,010.00");
     page.shows("#latest", "¥1,000.00");
     reaches(page, "complete", 1);
 

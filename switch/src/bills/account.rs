@@ -169,11 +169,11 @@ impl Accounts {
         }
         if let Some((partner, _)) = text.split_once('/') {
             return Err(format!(
-                "one bill covers all merchants of a partner: name {partner} alone"
+                "one bill covers all of a partner's sub-merchants: specify only {partner}"
             ));
         }
         if !(1..=32).contains(&text.len()) || !text.bytes().all(|it| it.is_ascii_alphanumeric()) {
-            return Err(format!("{text:?} is no account: expected up to 32 digits and letters"));
+            return Err(format!("invalid account {text:?}: expected up to 32 digits and letters"));
         }
         let names = [Some(text), alipay::bill::seller_id(text)];
         let is_named = |account: &&Account| {

@@ -52,7 +52,7 @@ pub(super) fn active(
 ) -> Result<BTreeMap<String, Activity>, String> {
     let layout = provider.layout;
     if ledger.as_of()? < layout.end_ms(day) + SLACK_MS {
-        return Err("the books do not reach the end of this day yet".to_owned());
+        return Err("the books of this day are not complete yet".to_owned());
     }
     let mut sellers = BTreeMap::<String, Activity>::new();
     let mut note = |account: &str, mch: &str, first: Day| {

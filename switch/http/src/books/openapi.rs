@@ -213,9 +213,9 @@ fn group() -> Value {
         always("failed_count", whole(), "The number of FAILED payments."),
         always("closed_count", whole(), "The number of CLOSED payments."),
         always("refund_count", whole(), "The number of refunds and reversals included in `refunded`."),
-        always("paid", whole(), "The amount paid."),
+        always("paid", whole(), "Gross: the amount paid."),
         always("refunded", whole(), "The amount refunded from PAID payments."),
-        always("net", whole(), "`paid` minus `refunded`."),
+        always("net", whole(), "Net of refunds: `paid` minus `refunded`."),
         always("returned", whole(), "The amount that was charged and then refunded without ever counting as paid."),
         maybe("shared", whole(), "Paid to receivers of shares, and not deducted from `net`. Absent: 0."),
     ])

@@ -41,9 +41,9 @@ impl Cause {
     pub fn text(self) -> &'static str {
         match self {
             Self::BookedOnAnotherDay => "in the books of another day",
-            Self::BilledOnAnotherDay => "left to the bill of another day",
+            Self::BilledOnAnotherDay => "in the bill of another day",
             Self::Reversed => "charged and reversed",
-            Self::FailedRefunds => "refunds that failed",
+            Self::FailedRefunds => "failed refunds",
             Self::ExternalRefunds => "external refunds recorded on another day",
             Self::Foreign => "made by another system",
             Self::Open => "not final yet",

@@ -17,13 +17,13 @@ pub(super) struct FilterArgs {
     /// days, or all days when an ID is given.
     #[arg(long, value_name = "WHEN")]
     from: Option<String>,
-    /// The last day, or the first time that is too late.
+    /// The last day (inclusive) or time (exclusive).
     #[arg(long, value_name = "WHEN")]
     to: Option<String>,
     /// One day or one month: today, 2026-12-17, 2026-12.
     #[arg(long, conflicts_with_all = ["from", "to"])]
     day: Option<String>,
-    /// Where days begin, such as +08:00. Default: the merchant's, else books.utc_offset; UTC with
+    /// The time zone, such as +08:00. Default: the merchant's, else books.utc_offset; UTC with
     /// --dir.
     #[arg(long, value_name = "OFFSET", allow_hyphen_values = true)]
     utc_offset: Option<String>,
@@ -36,16 +36,16 @@ pub(super) struct FilterArgs {
     /// Such as CNY.
     #[arg(long)]
     currency: Option<String>,
-    /// The least amount requested or authorised, in minor units: 1250 is 12.50 CNY.
+    /// The minimum amount requested or authorised, in minor units: 1250 is 12.50 CNY.
     #[arg(long, value_name = "MINOR")]
     amount_min: Option<String>,
-    /// The greatest amount requested or authorised, in minor units.
+    /// The maximum amount requested or authorised, in minor units.
     #[arg(long, value_name = "MINOR")]
     amount_max: Option<String>,
-    /// The least amount paid, captured or refunded, in minor units.
+    /// The minimum amount paid, captured or refunded, in minor units.
     #[arg(long, value_name = "MINOR")]
     moved_min: Option<String>,
-    /// The greatest amount paid, captured or refunded, in minor units.
+    /// The maximum amount paid, captured or refunded, in minor units.
     #[arg(long, value_name = "MINOR")]
     moved_max: Option<String>,
     /// Channel ID.
@@ -63,7 +63,7 @@ pub(super) struct FilterArgs {
     /// Refund ID.
     #[arg(long, value_name = "NUMBER")]
     out_refund_no: Option<String>,
-    /// The switch's transaction ID.
+    /// payswitch's transaction ID.
     #[arg(long, value_name = "NUMBER")]
     transaction_id: Option<String>,
     /// The provider's transaction ID, or the ID sent to the provider.

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct SourceArgs {
-    /// Read this copy of a site's books, and ask no site.
+    /// Read this copy of a site's books instead of querying a site.
     #[arg(long, global = true, conflicts_with = "cert")]
     pub(in crate::cli) dir: Option<PathBuf>,
     /// The operator's or viewer's certificate chain, PEM; default: admin.admin_cert.
@@ -108,7 +108,7 @@ fn download(site: &Client, path: &str, pairs: &Pairs, sink: &mut dyn Write) -> R
 
 pub(in crate::cli) fn open_dir(dir: &Path) -> Result<Books, Failure> {
     Books::open(dir).map_err(|error| {
-        let text = format!("no books: {error}; name the directory that holds lines/");
+        let text = format!("no books: {error}; specify the directory that contains lines/");
         Failure::new(Exit::Usage, text)
     })
 }
@@ -136,14 +136,14 @@ pub(in crate::cli) fn read_short(path: &Path) -> Result<String, Failure> {
         .and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes))
         .map_err(|error| refuse(&error))?;
     if bytes.len() as u64 > BYTES_MAX {
-        return Err(refuse(&"it has more than 1 MiB"));
+        return Err(refuse(&"larger than 1 MiB"));
     }
-    String::from_utf8(bytes).map_err(|_| refuse(&"it is no text in UTF-8"))
+    String::from_utf8(bytes).map_err(|_| refuse(&"not valid UTF-8"))
 }
 
 fn view(books: &Books, filter: &Filter) -> Result<View, Failure> {
     match filter.wants_open() {
-        true => Err(refusal("state: files hold only what is final; ask a site, without --dir")),
+        true => Err(refusal("state: files contain only final records; omit --dir to query a site")),
         false => Ok(books.view(Live::default())),
     }
 }

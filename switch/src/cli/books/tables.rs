@@ -9,7 +9,7 @@ use jiff::tz::{Offset, TimeZone};
 use std::collections::BTreeMap;
 
 pub(super) const TAGS_MISSING: &str =
-    "Some lines were filled in without their tags. No filter on tags finds those.";
+    "Some records were backfilled without their tags. Tag filters skip them.";
 
 pub(super) fn page(page: &Page) -> String {
     let head = [
@@ -28,16 +28,16 @@ pub(super) fn page(page: &Page) -> String {
     let since = page.from.map(|from| format!(" since {}", time(from))).unwrap_or_default();
     let mut text = match (page.lines.len(), page.days) {
         (0, Some(days)) if page.from.is_none() => {
-            format!("No lines. The UTC days {} to {} were searched.\n", days.first, days.last)
+            format!("No records. The UTC days {} to {} were searched.\n", days.first, days.last)
         }
-        (0, _) => format!("No lines{since}.\n"),
+        (0, _) => format!("No records{since}.\n"),
         (count, _) => {
             let rows: Vec<_> = page.lines.iter().map(row).collect();
             let end = match page.next {
                 Some(next) => format!(". For older ones add --after {next}"),
                 None => format!("{since}."),
             };
-            format!("{}{}{end}\n", table(&head, &rows), counted(count as u64, "line"))
+            format!("{}{}{end}\n", table(&head, &rows), counted(count as u64, "record"))
         }
     };
     text.extend(notes(page.as_of, page.tags_missing));
@@ -67,7 +67,7 @@ fn row(line: &Line) -> Vec<String> {
 pub(super) fn totals(totals: &Totals) -> String {
     let by = totals.by.as_ref().map(|by| Harmless(&by.to_string()).to_string());
     let mut head = vec!["day", "currency", "payments", "failed", "closed", "refunds"];
-    head.extend(["paid", "refunded", "net", "returned"]);
+    head.extend(["gross", "refunded", "net_of_refunds", "returned"]);
     let has_shares = totals.groups.iter().any(|group| group.shared != 0);
     head.extend(has_shares.then_some("shared"));
     let place = if matches!(totals.by, Some(By::Tag(_))) { head.len() } else { 2 };
@@ -91,7 +91,7 @@ pub(super) fn totals(totals: &Totals) -> String {
     if overall.len() < rows.len() {
         rows.extend(overall.iter().map(|sums| row("all".into(), sums, String::new())));
     }
-    let mut text = if rows.is_empty() { "No lines.\n".into() } else { table(&head, &rows) };
+    let mut text = if rows.is_empty() { "No records.\n".into() } else { table(&head, &rows) };
     let since =
         totals.from.map(|from| format!(" Counted since {}.", time_in(from, start_zone(totals))));
     let zone = totals.time_zone.as_ref().unwrap_or(&totals.utc_offset);
@@ -136,7 +136,7 @@ fn by_currency(groups: &[Group]) -> Vec<Group> {
 fn notes(as_of: Option<u64>, tags_missing: bool) -> impl Iterator<Item = String> {
     let complete = match as_of {
         Some(as_of) => format!("Complete up to {}.\n", time(as_of)),
-        None => "It is not known up to when these books are complete.\n".into(),
+        None => "These books may lack recent records.\n".into(),
     };
     std::iter::once(complete).chain(tags_missing.then(|| format!("{TAGS_MISSING}\n")))
 }

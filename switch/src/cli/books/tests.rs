@@ -76,17 +76,17 @@ fn lists_follow_pages_and_totals_follow_the_local_day() {
 
     let totals = copy.run("books totals --dir @/copy --day 2026-12 --utc-offset +08:00").unwrap();
     let expected = "\
-day         currency  payments  failed  closed  refunds      paid  refunded       net  returned
-2026-12-17  CNY           1000       0       0        0  12500.00      0.00  12500.00      0.00
-2026-12-18  CNY            200       0       0        0   2500.00      0.00   2500.00      0.00
-all         CNY           1200       0       0        0  15000.00      0.00  15000.00      0.00
+day         currency  payments  failed  closed  refunds     gross  refunded  net_of_refunds  returned
+2026-12-17  CNY           1000       0       0        0  12500.00      0.00        12500.00      0.00
+2026-12-18  CNY            200       0       0        0   2500.00      0.00         2500.00      0.00
+all         CNY           1200       0       0        0  15000.00      0.00        15000.00      0.00
 Days begin at 00:00 +08:00. Counted since 2026-12-01 00:00:00 +08:00.";
     assert!(totals.starts_with(expected), "{totals}");
     let named =
         copy.run("books totals --dir @/copy --day 2026-10 --utc-offset Europe/Berlin").unwrap();
     assert!(named.contains("Berlin. Counted since 2026-10-01 00:00:00 +02:00."), "{named}");
     let none = copy.run("books list --dir @/copy --number 4200").unwrap();
-    assert!(none.starts_with("No lines. The UTC days 2026-12-17 to 2026-12-17 were searched."));
+    assert!(none.starts_with("No records. The UTC days 2026-12-17 to 2026-12-17 were searched."));
 }
 
 #[test]
@@ -131,9 +131,9 @@ fn a_refusal_names_the_option_and_the_cause() {
         ("list --dir @/copy --from 17.12.2026", "--from: \"17.12.2026\": write the year first"),
         ("totals --dir @/copy --amount-min 1.5", "--amount-min: \"1.5\": expected a whole number"),
         ("list --dir @/copy --tag a=1 --tag a=2", "--tag a: appears more than once"),
-        ("list --dir @/copy --state open", "--state: files hold only what is final"),
+        ("list --dir @/copy --state open", "--state: files contain only final records"),
         ("export --dir @/copy --out @/x.parquet --excel", "--excel: requires the format csv"),
-        ("export --dir @/copy --out @/x.xlsx", "--out: no workbooks"),
+        ("export --dir @/copy --out @/x.xlsx", "--out: workbooks are not"),
         ("totals --dir @/copy/lines", "no books: "),
     ] {
         let failure = copy.run(&format!("books {command}")).unwrap_err();
