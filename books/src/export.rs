@@ -136,6 +136,23 @@ fn field<'a>(cell: Cell<'a>, column: Column, excel: bool, zone: &Zone) -> Cow<'a
     }
 }
 
+/// A quoted CSV cell that a spreadsheet keeps as text. Unlike the export, whose form is released,
+/// it also protects texts like `MAR1`, `3月1日` and `TRUE`.
+pub fn spreadsheet_cell(text: &str) -> String {
+    const MONTHS: [&str; 12] =
+        ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
+    let (cell, lower) = (defused(text), text.trim().to_lowercase());
+    let is_unit = |word: &str| {
+        MONTHS.iter().any(|month| word.starts_with(month))
+            || ["", "am", "pm", "年", "月", "日", "时", "分", "秒"].contains(&word)
+    };
+    let is_converted = matches!(&*lower, "true" | "false")
+        || lower.contains(char::is_numeric)
+            && lower.split(|it: char| !it.is_alphabetic()).all(is_unit);
+    let mark = if is_converted && !cell.starts_with('\'') { "'" } else { "" };
+    format!("\"{mark}{}\"", cell.replace('"', "\"\""))
+}
+
 /// The text with an apostrophe wherever a spreadsheet needs one. One that expects semicolons or
 /// tabs overlooks our quotes, and begins a cell in the middle of a text.
 fn defused(text: &str) -> String {

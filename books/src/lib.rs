@@ -36,7 +36,7 @@ mod zone;
 pub use books::{Books, Listed, write_atomically};
 pub use calendar::{Day, rfc3339};
 pub use error::{Error, GROUPS_MAX};
-pub use export::Export;
+pub use export::{Export, spreadsheet_cell};
 pub use filter::{Filter, States};
 pub use growing::{FILE_LINES, Growing};
 pub use jws::{JwsError, KeyError, KeySet, ReceiptKey};

@@ -75,7 +75,7 @@ enum Command {
     Receipt(receipt::ReceiptCommand),
     /// Reconcile a provider's bill with the books, and list every difference.
     Reconcile(Box<reconcile::ReconcileArgs>),
-    /// Show a merchant's payments, refunds and fees, from the reconciled bills.
+    /// Show a merchant's statement with fees, or export those of all merchants as CSV.
     Statement(statement::StatementArgs),
     /// Back up the running site, or verify a backup.
     Backup(backup::BackupArgs),

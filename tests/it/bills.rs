@@ -4,6 +4,7 @@
 //! clock, which the test moves on.
 
 mod external;
+mod finance;
 mod namespace;
 mod platform;
 

@@ -189,6 +189,12 @@ def bills(api: Api) -> None:
     api.post("/v1/bills/accept", {"id": day["id"], "fingerprint": day["fingerprint"], "note": "T-3"})
     for path in ("statement", "statement/part"):
         api.get(f"/v1/{path}", SHOP | {"from": day["id"]["day"], "to": day["id"]["day"]})
+    api.post("/v1/bills/file", day["id"])
+    api.get("/v1/statements", {"from": day["id"]["day"], "to": day["id"]["day"]})
+    api.get("/v1/statements/part", {"days": day["id"]["day"]})
+    api.get("/v1/statements/export", {"from": "2020-01-01", "to": "2020-01-31", "lang": "zh"})
+    api.post("/v1/bills/reconcile", {"bills": [day["id"]]})
+    api.get("/v1/bills/progress", {"site": day["id"]["site"]})
 
 
 def cluster(api: Api) -> None:

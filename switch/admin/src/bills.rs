@@ -1,24 +1,32 @@
 //! Reconciliation results. They are files at whichever site runs `payswitch reconcile`.
 
+pub mod acceptances;
+
 use super::access::{Access, Table};
 use super::api::{
-    AcceptBillRequest, BillDetails, BillId, BillList, Done, HolderPart, SiteState, percent_encode,
+    AcceptBillRequest, BillDetails, BillId, BillList, HolderPart, HolderSums, ReconcileRequest,
+    ReconcileRun, SiteState, percent_encode,
 };
 use super::client::ClientError;
 use super::cluster::silent;
 use super::control::ControlError;
 use super::request::{Json, Query, Refusal, Routed, json};
-use super::routes::{Context, Operator, Site};
-use super::statement::StatementQuery;
-use axum::extract::{Extension, State};
+use super::routes::{Context, Site};
+use super::statement::{StatementQuery, SumsQuery};
+use crate::engine::Rejection;
+use axum::extract::State;
 use axum::http::StatusCode;
+use axum::response::IntoResponse;
 use books::Day;
+use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{JoinSet, spawn_blocking};
 
 /// Another site may have to read thousands of files.
 pub(super) const SITE_TIMEOUT: Duration = Duration::from_secs(6);
+/// The most bills in one request to reconcile.
+const RUN_BILLS_MAX: usize = 500;
 
 /// Selects days.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +50,10 @@ pub enum BillError {
     Changed,
     /// The request is invalid, or there is nothing to accept.
     #[error("{0}")]
-    Rejected(String),
+    Rejected(#[from] Rejection),
+    /// An earlier request to reconcile has not finished.
+    #[error("this site is already reconciling: retry when it has finished")]
+    Running,
     /// The files are locked or unreadable.
     #[error("{0}")]
     Unavailable(String),
@@ -65,7 +76,28 @@ pub trait BillStore: Send + Sync {
     /// A file is unreadable.
     fn statement(&self, query: &StatementQuery) -> Result<Vec<HolderPart>, BillError>;
 
-    /// Accepts a day, durably.
+    /// This site's part of the statement of all merchants.
+    ///
+    /// # Errors
+    /// A file is unreadable.
+    fn sums(&self, query: &SumsQuery) -> Result<Vec<HolderSums>, BillError>;
+
+    /// The provider's file of a day.
+    ///
+    /// # Errors
+    /// It is unknown, unreadable or too large.
+    fn file(&self, id: &BillId) -> Result<Vec<u8>, BillError>;
+
+    /// Starts reconciling bills in the background.
+    ///
+    /// # Errors
+    /// A bill is invalid, or another run is in progress.
+    fn reconcile(&self, bills: Vec<BillId>) -> Result<ReconcileRun, BillError>;
+
+    /// The progress of the latest [`Self::reconcile`].
+    fn progress(&self) -> ReconcileRun;
+
+    /// Accepts a day in this site's files only, as format levels below 9 require.
     ///
     /// # Errors
     /// See [`BillError`].
@@ -77,7 +109,8 @@ impl From<BillError> for Refusal {
         let (status, code) = match error {
             BillError::NotFound => (StatusCode::NOT_FOUND, "not_found"),
             BillError::Changed => (StatusCode::CONFLICT, "bill_changed"),
-            BillError::Rejected(_) => (StatusCode::CONFLICT, "refused"),
+            BillError::Running => (StatusCode::CONFLICT, "reconciling"),
+            BillError::Rejected(rejection) => return rejection.into(),
             BillError::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "bills_unavailable"),
         };
         Self::new(status, code, error.to_string())
@@ -89,7 +122,11 @@ pub(super) fn routes(table: Table) -> Table {
         .get("/v1/bills", Access::Read, list)
         .get("/v1/bills/part", Access::Lists, part)
         .get("/v1/bills/report", Access::Lists, report)
-        .post("/v1/bills/accept", Access::Reconcile, accept)
+        .get("/v1/bills/acceptances", Access::Read, acceptances::list)
+        .post("/v1/bills/accept", Access::Reconcile, acceptances::accept)
+        .post("/v1/bills/file", Access::Reconcile, file)
+        .post("/v1/bills/reconcile", Access::Reconcile, reconcile)
+        .get("/v1/bills/progress", Access::Lists, progress)
 }
 
 /// Keeps the disk off the server's only thread.
@@ -144,49 +181,79 @@ async fn part_of(site: Arc<Context>, other: u16, path: String) -> BillList {
     }
 }
 
+fn site_id(query: &Query) -> Result<u16, Refusal> {
+    query.required("site")?.parse().map_err(|_| Refusal::bad_request("site: expected a site ID"))
+}
+
 async fn report(State(site): Site, query: Query) -> Routed {
-    let holder = query.required("site")?.parse::<u16>();
-    let holder = holder.map_err(|_| Refusal::bad_request("site: a site's ID"))?;
     let (service, account) = (query.required("service")?, query.required("account")?);
-    let id = BillId { site: holder, service, account, day: query.required("day")? };
-    if is_here(&site, &id)? {
-        return Ok(json(&with_store(&site, move |store| store.details(&id)).await?));
-    }
-    let [service, account, day] = [id.service, id.account, id.day].map(|it| percent_encode(&it));
-    let path =
-        format!("/v1/bills/report?site={holder}&service={service}&account={account}&day={day}");
-    match site.neighbours.get::<BillDetails>(holder, &path, SITE_TIMEOUT).await {
-        Ok(details) => Ok(json(&details)),
-        Err(ClientError::Refused { code, .. }) if code == "not_found" => {
-            Err(BillError::NotFound.into())
-        }
-        Err(error) => {
-            let why = silent(holder, &error).why;
-            Err(BillError::Unavailable(format!("site {holder} has this report: {why}")).into())
-        }
+    let id = BillId { site: site_id(&query)?, service, account, day: query.required("day")? };
+    Ok(json(&details(&site, id).await?))
+}
+
+async fn details(site: &Context, id: BillId) -> Result<BillDetails, Refusal> {
+    match is_here(site, id.site)? {
+        true => Ok(with_store(site, move |store| store.details(&id)).await?),
+        false => Ok(fetch(site, id.site, &id.report_path()).await?),
     }
 }
 
-async fn accept(
+/// Bills name payers, so viewers cannot read them. Only a POST can be restricted and relayed.
+async fn file(State(site): Site, Json(id): Json<BillId>) -> Routed {
+    require_here(&site, id.site)?;
+    Ok(with_store(&site, move |store| store.file(&id)).await?.into_response())
+}
+
+async fn reconcile(
     State(site): Site,
-    Extension(operator): Operator,
-    Json(request): Json<AcceptBillRequest>,
+    Json(ReconcileRequest { bills }): Json<ReconcileRequest, { 256 * RUN_BILLS_MAX }>,
 ) -> Routed {
-    if !is_here(&site, &request.id)? {
-        // Sessions are relayed, and certificates redirected, as they are to a leader.
-        return Err(ControlError::NotLeader { leader: request.id.site }.into());
+    if !(1..=RUN_BILLS_MAX).contains(&bills.len())
+        || bills.iter().any(|it| it.site != bills[0].site)
+    {
+        let message = format!("bills: expected 1 to {RUN_BILLS_MAX} bills of the same site");
+        return Err(Refusal::bad_request(message));
     }
-    let BillId { service, account, day, .. } = &request.id;
-    let done = format!("accepted {day} of {service} account {account}");
-    with_store(&site, move |store| store.accept(&request, operator.as_str())).await?;
-    site.live.note(&done);
-    Ok(json(&Done { done }))
+    require_here(&site, bills[0].site)?;
+    site.control.books().ok_or_else(super::books::no_books)?;
+    Ok(json(&with_store(&site, move |store| store.reconcile(bills)).await?))
 }
 
-fn is_here(site: &Context, id: &BillId) -> Result<bool, Refusal> {
+async fn progress(State(site): Site, query: Query) -> Routed {
+    let holder = site_id(&query)?;
+    let run = match is_here(&site, holder)? {
+        true => with_store(&site, |store| Ok(store.progress())).await?,
+        false => fetch(&site, holder, &format!("/v1/bills/progress?site={holder}")).await?,
+    };
+    Ok(json(&run))
+}
+
+async fn fetch<T: DeserializeOwned>(
+    site: &Context,
+    holder: u16,
+    path: &str,
+) -> Result<T, BillError> {
+    site.neighbours.get(holder, path, SITE_TIMEOUT).await.map_err(|error| match error {
+        ClientError::Refused { code, .. } if code == "not_found" => BillError::NotFound,
+        error => {
+            let why = silent(holder, &error).why;
+            BillError::Unavailable(format!("cannot read the results of site {holder}: {why}"))
+        }
+    })
+}
+
+/// Sessions are relayed, and certificates redirected, as they are to a leader.
+fn require_here(site: &Context, holder: u16) -> Result<(), Refusal> {
+    match is_here(site, holder)? {
+        true => Ok(()),
+        false => Err(ControlError::NotLeader { leader: holder }.into()),
+    }
+}
+
+fn is_here(site: &Context, holder: u16) -> Result<bool, Refusal> {
     let status = site.control.status();
-    match status.site == id.site || status.sites.iter().any(|it| it.site == id.site) {
-        true => Ok(status.site == id.site),
+    match status.site == holder || status.sites.iter().any(|it| it.site == holder) {
+        true => Ok(status.site == holder),
         false => Err(Refusal::bad_request("site: no such site")),
     }
 }

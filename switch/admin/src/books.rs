@@ -4,6 +4,7 @@ pub(super) mod asker;
 mod parameters;
 
 use super::access::{Access, Caller, Table};
+use super::api::BooksStart;
 use super::control::Control;
 use super::request::{Json, Refusal, Routed, json};
 use super::routes::{Context, Site};
@@ -17,7 +18,7 @@ use axum::extract::{Extension, State};
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::http::{StatusCode, Version};
 use axum::response::{AppendHeaders, IntoResponse};
-use books::{LIMIT_DEFAULT, LIMIT_MAX, Page, Totals, Wanted};
+use books::{Filter, LIMIT_DEFAULT, LIMIT_MAX, Page, Totals, Wanted};
 use parameters::Named;
 use serde::Serialize;
 use std::io;
@@ -26,7 +27,7 @@ use switch_base::merchants::store::{QUERIES_MAX, TALLIES_PATH, TallyRequest};
 use tracing::warn;
 
 /// A question ends before the port would close its connection without a word.
-const ANSWER_MAX: Duration = Duration::from_secs(50);
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(50);
 
 /// The site's books, if it keeps any, and the gateways that may ask them.
 pub(super) struct Books {
@@ -47,8 +48,8 @@ impl Books {
     }
 }
 
-fn no_books() -> Refusal {
-    let message = "this site keeps no books: its file has no [books]";
+pub(super) fn no_books() -> Refusal {
+    let message = "this site keeps no books: its configuration has no [books]";
     Refusal::new(StatusCode::NOT_FOUND, "no_books", message)
 }
 
@@ -61,6 +62,7 @@ pub(super) fn routes(table: Table) -> Table {
         .get("/v1/books/refunds", Read, refunds::<Operator>)
         .get("/v1/books/receipt", Read, receipt::<Operator>)
         .get("/v1/books/changes", Read, list_changes)
+        .get("/v1/books/start", Lists, show_start)
         .get("/v1/books/merchants/{mch_id}/lines", Gateways, lines::<Merchant>)
         .get("/v1/books/merchants/{mch_id}/totals", Gateways, totals::<Merchant>)
         .get("/v1/books/merchants/{mch_id}/export", Gateways, export::<Merchant>)
@@ -79,6 +81,30 @@ pub(super) async fn page(site: &Context, query: &str) -> Result<Page, Refusal> {
 pub(super) async fn sums(site: &Context, query: &str) -> Result<Totals, Refusal> {
     let parameters = parameters::decode(query)?;
     answer(site.books.questions()?.totals(Asker::Operator, parameters, Totals::clone)).await
+}
+
+/// A new cluster records its channels and merchants before any payment.
+pub(super) async fn start(site: &Context) -> Result<BooksStart, Refusal> {
+    let read = site.books.questions()?.ask(Asker::Operator, |view| {
+        if view.as_of().is_none() || view.is_filling() {
+            return Ok(None);
+        }
+        let oldest = changes::oldest_ms(view.dir()).map_err(QuestionError::Changes)?;
+        let (files, live) = view.live(None)?;
+        let first_day = files.days()?.into_iter().min();
+        for earlier in files.view(live).scan(&Filter { to: oldest, ..Filter::default() }) {
+            if !earlier?.is_empty() {
+                // Backfilled books lack the early changes. A payment may be billed a day earlier.
+                return Ok(first_day.map(|day| day.plus(-1).start_ms()));
+            }
+        }
+        Ok(oldest)
+    });
+    Ok(BooksStart { start_ms: answer(read).await? })
+}
+
+async fn show_start(State(site): Site) -> Routed {
+    Ok(json(&start(&site).await?))
 }
 
 async fn lines<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
@@ -110,7 +136,7 @@ async fn send(mut part: Option<Vec<u8>>, mut export: Export, writer: Writer) -> 
     while let Some(bytes) = part {
         writer.write(bytes.into()).await.ok()?;
         let next = answer(export.next()).await;
-        part = next.inspect_err(|why| warn!("books: an export broke off: {}", why.message)).ok()?;
+        part = next.inspect_err(|why| warn!("books: export aborted: {}", why.message)).ok()?;
     }
     // Its place is free before its reader can ask again.
     drop(export);
@@ -133,10 +159,10 @@ async fn receipt<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
     match answer(site.books.questions()?.receipt(asker, wanted)).await? {
         Receipt::Signed(jws) => Ok(([(CONTENT_TYPE, "application/jose")], jws).into_response()),
         Receipt::NotBooked => {
-            Err(Refusal::new(StatusCode::CONFLICT, "not_booked", "it is not booked yet: ask again"))
+            Err(Refusal::new(StatusCode::CONFLICT, "not_booked", "not in the books yet: retry"))
         }
         Receipt::NotFound => {
-            let message = "the books have no such line: it is not final, or its day is not kept";
+            let message = "record not found: it is not final, or its day is no longer retained";
             Err(Refusal::new(StatusCode::NOT_FOUND, "not_found", message))
         }
     }
@@ -198,7 +224,7 @@ async fn list_changes(State(site): Site, asked: Asked<Operator>) -> Routed {
 async fn answer<T>(asked: impl Future<Output = Result<T, QuestionError>>) -> Result<T, Refusal> {
     let Ok(answer) = tokio::time::timeout(ANSWER_MAX, asked).await else {
         let message = format!(
-            "no answer within {} s: ask for fewer days, or ask a copy of the books with --dir",
+            "timed out after {} s: request fewer days, or query a copy of the books with --dir",
             ANSWER_MAX.as_secs()
         );
         return Err(Refusal::new(StatusCode::GATEWAY_TIMEOUT, "too_long", message));

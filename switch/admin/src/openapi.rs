@@ -37,6 +37,7 @@ struct Operation {
 enum Content {
     Json(SchemaOf),
     Text,
+    Csv,
     Bytes,
     /// The response and the query parameters of this path in the payment API.
     Like(&'static str),
@@ -70,6 +71,7 @@ impl Operation {
         let content = match self.response {
             Content::Json(schema) => json!({ JSON: { "schema": schema(schemas) } }),
             Content::Text => json!({ "text/plain": { "schema": { "type": "string" } } }),
+            Content::Csv => json!({ "text/csv": { "schema": { "type": "string" } } }),
             Content::Bytes => {
                 let schema = json!({ "type": "string", "format": "binary" });
                 json!({ "application/octet-stream": { "schema": schema } })

@@ -79,6 +79,8 @@ pub(super) const FILES: &[(&str, &str, &str)] = &[
     script!("sites"),
     script!("staff"),
     script!("statement"),
+    script!("month"),
+    script!("reconcile"),
     script!("stores"),
     script!("sums"),
     script!("tabs"),

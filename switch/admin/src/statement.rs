@@ -1,23 +1,29 @@
 //! A merchant's statement. Any site may have reconciled a bill, so all are asked.
 
+pub mod csv;
+mod platform;
 #[cfg(test)]
 mod tests;
 mod used;
 
+pub use platform::SumsQuery;
+
 use super::access::{Access, Table};
 use super::api::{
-    ExactSums, HolderDay, HolderPart, MerchantStatement, SiteState, StatementGap, StatementRow,
-    StatementSums, percent_encode,
+    ExactSums, GapCause, HolderDay, HolderPart, MerchantStatement, SiteState, StatementGap,
+    StatementRow, StatementSums, percent_encode,
 };
 use super::bills::{SITE_TIMEOUT, with_store};
 use super::request::{Query, Refusal, Routed, json, mch_id, wait};
-use super::routes::Site;
+use super::routes::{Context, Site};
 use crate::channel::bill::{CURRENCY, Layout, rounded_fen};
 use crate::engine::signer;
 use axum::extract::State;
 use books::Day;
+use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::task::JoinSet;
 
 const DAYS_MAX: i32 = 366;
@@ -30,7 +36,7 @@ pub(super) type ChannelKinds = BTreeMap<u16, String>;
 /// Selects a statement.
 #[derive(Clone, Debug)]
 pub struct StatementQuery {
-    /// The merchant.
+    /// The merchant; empty: all.
     pub mch: String,
     /// The first day of bills.
     pub from: Day,
@@ -47,25 +53,31 @@ pub fn covers(holder: &HolderPart, (service, account): &(String, String)) -> boo
 }
 
 pub(super) fn routes(table: Table) -> Table {
-    table.get("/v1/statement", Access::Read, statement).get(
-        "/v1/statement/part",
-        Access::Lists,
-        part,
-    )
+    table
+        .get("/v1/statement", Access::Read, statement)
+        .get("/v1/statement/part", Access::Lists, part)
+        .get("/v1/statements", Access::Read, platform::show)
+        .get("/v1/statements/export", Access::Read, platform::export)
+        .get("/v1/statements/part", Access::Lists, platform::part)
+}
+
+fn parse_day(key: &str, text: &str) -> Result<Day, Refusal> {
+    text.parse().map_err(|why| Refusal::bad_request(format!("{key}: {why}")))
+}
+
+/// The first and the last day.
+fn period(query: &Query, days_max: i32) -> Result<(Day, Day), Refusal> {
+    let day = |key: &str| parse_day(key, &query.required(key)?);
+    let (from, to) = (day("from")?, day("to")?);
+    match (0..days_max).contains(&(to.0 - from.0)) {
+        true => Ok((from, to)),
+        false => Err(Refusal::bad_request(format!("from, to: expected 1 to {days_max} days"))),
+    }
 }
 
 impl StatementQuery {
     fn parse(query: &Query) -> Result<Self, Refusal> {
-        let day = |key: &str| -> Result<Day, Refusal> {
-            query
-                .required(key)?
-                .parse()
-                .map_err(|why| Refusal::bad_request(format!("{key}: {why}")))
-        };
-        let (mch, from, to) = (mch_id(&query.required("mch")?)?, day("from")?, day("to")?);
-        if !(0..DAYS_MAX).contains(&(to.0 - from.0)) {
-            return Err(Refusal::bad_request(format!("from, to: a span of 1 to {DAYS_MAX} days")));
-        }
+        let (mch, (from, to)) = (mch_id(&query.required("mch")?)?, period(query, DAYS_MAX)?);
         let accounts = query.optional("accounts")?.unwrap_or_default();
         let pairs = accounts.split(',').filter_map(|it| it.split_once(':'));
         let accounts = pairs.map(|(service, account)| (service.into(), account.into())).collect();
@@ -86,46 +98,93 @@ async fn part(State(site): Site, query: Query) -> Routed {
 }
 
 async fn statement(State(site): Site, query: Query) -> Routed {
-    let (mut query, status) = (StatementQuery::parse(&query)?, site.control.status());
+    let (mut query, (here, others)) = (StatementQuery::parse(&query)?, sites(&site));
     let name_merchant = |error: Refusal| match error.code {
-        "not_found" => Refusal::new(error.status, error.code, "there is no such merchant"),
+        "not_found" => Refusal::new(error.status, error.code, "no such merchant"),
         _ => error,
     };
     let merchant = wait(site.control.merchant_in_use(mch_id(&query.mch)?)).await;
     let mut accounts = merchant.map_err(name_merchant)?.accounts;
     accounts.retain(|it| Layout::of(&it.service).is_some());
     query.accounts = accounts.into_iter().map(|it| (it.service, it.account)).collect();
-    let mut others = Vec::from_iter(
-        status.sites.iter().filter(|it| it.state != SiteState::NoMember).map(|it| it.site),
-    );
-    others.retain(|other| *other != status.site);
-    let used = used::accounts(&site, &others, &query).await;
-    let books_error = used.map(|used| query.accounts.extend(used)).err();
-    let mut requests = JoinSet::new();
-    for other in others {
-        let (site, path) = (Arc::clone(&site), query.part_path());
+    let usage = used::usage(&site, &others, &query).await;
+    let books_error = usage.map(|usage| query.accounts.extend(usage.accounts)).err();
+    let (mut found, silent) =
+        gather::<HolderPart>(&site, &others, &query.part_path(), SITE_TIMEOUT).await;
+    let own = query.clone();
+    let own = with_store(&site, move |store| store.statement(&own)).await?;
+    found.extend(own.into_iter().map(|part| (here, part)));
+    let parts = Vec::from_iter(found.into_iter().map(|(site, part)| located(site, part)));
+    let bills = latest(&query, &parts, used::first_day(&site, &others).await);
+    Ok(json(&assemble(&query, bills, silent, books_error)))
+}
+
+/// This site, and the other members.
+fn sites(site: &Context) -> (u16, Vec<u16>) {
+    let status = site.control.status();
+    let members = status.sites.iter().filter(|it| it.state != SiteState::NoMember);
+    (status.site, members.map(|it| it.site).filter(|other| *other != status.site).collect())
+}
+
+/// The other sites' parts, each after its site, and the sites that did not respond.
+async fn gather<T: DeserializeOwned + Send + 'static>(
+    site: &Arc<Context>,
+    others: &[u16],
+    path: &str,
+    patience: Duration,
+) -> (Vec<(u16, T)>, Vec<u16>) {
+    let (mut requests, mut parts, mut silent) = (JoinSet::new(), Vec::new(), Vec::new());
+    for &other in others {
+        let (site, path) = (Arc::clone(site), path.to_owned());
         requests.spawn(async move {
-            let parts = site.neighbours.get::<Vec<HolderPart>>(other, &path, SITE_TIMEOUT);
-            parts.await.map_err(|_| other)
+            (other, site.neighbours.get::<Vec<T>>(other, &path, patience).await.ok())
         });
     }
-    let (own, mut silent) = (query.clone(), Vec::new());
-    let mut parts = with_store(&site, move |store| store.statement(&own)).await?;
-    for response in requests.join_all().await {
+    for (other, response) in requests.join_all().await {
         match response {
-            Ok(theirs) => parts.extend(theirs),
-            Err(other) => silent.push(other),
+            Some(theirs) => parts.extend(theirs.into_iter().map(|part| (other, part))),
+            None => silent.push(other),
         }
     }
     silent.sort_unstable();
-    Ok(json(&assemble(&query, &parts, silent, books_error)))
+    (parts, silent)
+}
+
+fn located(site: u16, mut part: HolderPart) -> HolderPart {
+    part.days.values_mut().filter(|day| day.compared_ms > 0).for_each(|day| day.site = Some(site));
+    part
+}
+
+/// Finds holders by account. A platform has thousands of both.
+struct BySigner<'a>(BTreeMap<&'a str, Vec<&'a HolderPart>>);
+
+impl<'a> BySigner<'a> {
+    fn new(parts: impl IntoIterator<Item = &'a HolderPart>) -> Self {
+        let mut index = BTreeMap::<_, Vec<_>>::new();
+        for part in parts {
+            part.signers.iter().for_each(|it| index.entry(it.as_str()).or_default().push(part));
+        }
+        Self(index)
+    }
+
+    fn get(&self, signer: &str) -> &[&'a HolderPart] {
+        self.0.get(signer).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    fn covering(&self, account: &(String, String)) -> Vec<&'a HolderPart> {
+        let mut parts = [self.get(&account.1), self.get(signer(&account.1).as_str())].concat();
+        parts.retain(|part| covers(part, account));
+        parts
+    }
 }
 
 /// A bill's day, provider and holder.
 type BillKey = (String, String, String);
+type Bills = BTreeMap<BillKey, HolderDay>;
 
-/// Each bill's latest reconciliation at any site.
-fn latest(query: &StatementQuery, parts: &[HolderPart]) -> BTreeMap<BillKey, HolderDay> {
+/// Each bill's latest reconciliation at any site. Days before the cluster's first need none.
+fn latest(query: &StatementQuery, parts: &[HolderPart], first_day: Day) -> Bills {
+    let holders = BySigner::new(parts);
     let mut bills = BTreeMap::new();
     for part in parts {
         for (day, found) in &part.days {
@@ -135,13 +194,16 @@ fn latest(query: &StatementQuery, parts: &[HolderPart]) -> BTreeMap<BillKey, Hol
             }
         }
     }
-    for account in query.accounts.iter().filter(|it| !parts.iter().any(|part| covers(part, it))) {
+    for account in query.accounts.iter().filter(|it| holders.covering(it).is_empty()) {
         for day in (query.from.0..=query.to.0).map(|day| Day(day).to_string()) {
             bills.insert((day, account.0.clone(), account.1.clone()), HolderDay::MISSING);
         }
     }
-    let duplicates = renamed(parts, &bills);
-    bills.retain(|bill, _| !duplicates.contains(bill));
+    let duplicates = renamed(parts, &holders, &bills);
+    let first_day = first_day.to_string();
+    bills.retain(|bill, day| {
+        !duplicates.contains(bill) && (day.compared_ms > 0 || bill.0 >= first_day)
+    });
     bills
 }
 
@@ -151,13 +213,12 @@ fn key(day: &str, part: &HolderPart) -> BillKey {
 
 /// An Alipay application that has got a `seller_id` has its bills under two names. Returns the
 /// redundant one of each day.
-fn renamed(parts: &[HolderPart], bills: &BTreeMap<BillKey, HolderDay>) -> BTreeSet<BillKey> {
+fn renamed(parts: &[HolderPart], holders: &BySigner<'_>, bills: &Bills) -> BTreeSet<BillKey> {
     let is_compared = |bill: &BillKey| bills.get(bill).is_some_and(|it| it.compared_ms > 0);
     let mut redundant = BTreeSet::new();
     for old in parts {
-        let others =
-            parts.iter().filter(|it| it.service == old.service && it.account != old.account);
-        for new in others.filter(|it| it.signers.contains(&old.account)) {
+        let others = holders.get(&old.account).iter();
+        for new in others.filter(|it| it.service == old.service && it.account != old.account) {
             for (old, new) in old.days.keys().map(|day| (key(day, old), key(day, new))) {
                 redundant.insert(if is_compared(&old) && !is_compared(&new) { new } else { old });
             }
@@ -166,21 +227,39 @@ fn renamed(parts: &[HolderPart], bills: &BTreeMap<BillKey, HolderDay>) -> BTreeS
     redundant
 }
 
+fn gaps(bills: &Bills) -> Vec<StatementGap> {
+    let gap = |(bill, state): (&BillKey, &HolderDay)| {
+        let (why, (day, service, account)) = (state.gap?, bill.clone());
+        Some(StatementGap { day, service, account, site: state.site, why })
+    };
+    bills.iter().filter_map(gap).collect()
+}
+
+/// Why a statement is incomplete, one cause each.
+pub fn problems(gaps: &[StatementGap], silent: &[u16], books_error: Option<&str>) -> Vec<String> {
+    let bills = gaps.iter().map(|StatementGap { day, service, account, why, .. }| {
+        let why = match why {
+            GapCause::Missing => "is missing",
+            GapCause::Differs => "has differences",
+            GapCause::Unfinished => "must be reconciled again",
+        };
+        format!("the bill of {day} for {service} {account} {why}")
+    });
+    let sites = silent.iter().map(|site| format!("site {site} did not respond"));
+    let books = books_error.map(|why| format!("cannot check the books: {why}"));
+    sites.chain(books).chain(bills).collect()
+}
+
 fn assemble(
     query: &StatementQuery,
-    parts: &[HolderPart],
+    bills: Bills,
     silent_sites: Vec<u16>,
     books_error: Option<String>,
 ) -> MerchantStatement {
-    let (mut rows, mut gaps, mut exact) = (Vec::new(), Vec::new(), Vec::new());
-    for (bill, HolderDay { sums, gap, .. }) in latest(query, parts) {
-        if let Some(why) = gap {
-            let (day, service, account) = bill.clone();
-            gaps.push(StatementGap { day, service, account, why });
-        }
+    let (mut rows, gaps, mut exact) = (Vec::new(), gaps(&bills), Vec::new());
+    for ((day, service, account), HolderDay { sums, site, .. }) in bills {
         if let Some(sums) = sums {
-            let (day, service, account) = bill;
-            rows.push(StatementRow { day, service, account, sums: rounded(&[sums]) });
+            rows.push(StatementRow { day, service, account, site, sums: rounded(&[sums]) });
             exact.push(sums);
         }
     }

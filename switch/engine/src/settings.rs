@@ -18,6 +18,8 @@ use std::sync::Arc;
 
 /// The most bytes of one owner's settings. They must fit into a checkpoint's chunk.
 const BYTES_MAX: usize = 128 << 10;
+/// The cluster's acceptances have this much in addition, so that they never crowd out staff.
+pub const ACCEPTANCE_BYTES_MAX: usize = 96 << 10;
 
 /// Whose settings they are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -71,6 +73,8 @@ pub enum Kind {
     ReceiverRequest = 8,
     /// A store with a shopkeeper's page. From level 9.
     Store = 9,
+    /// An accepted day of reconciliation. From level 9.
+    Acceptance = 13,
     /// A receiving account that waits for a second operator. From level 9.
     AccountProposal = 14,
 }
@@ -90,6 +94,7 @@ impl Kind {
             7 => Self::Policy,
             8 => Self::ReceiverRequest,
             9 => Self::Store,
+            13 => Self::Acceptance,
             14 => Self::AccountProposal,
             _ => return None,
         })
@@ -107,6 +112,7 @@ impl Kind {
             Self::Policy => "policy",
             Self::ReceiverRequest => "receiver_request",
             Self::Store => "store",
+            Self::Acceptance => "acceptance",
             Self::AccountProposal => "account_proposal",
         }
     }
@@ -126,6 +132,11 @@ pub struct Setting<'a> {
 }
 
 impl<'a> Setting<'a> {
+    /// Its encoded size.
+    pub fn bytes(&self) -> usize {
+        6 + self.name.len() + self.value.len() + self.secret.len()
+    }
+
     fn write(&self, b: &mut Vec<u8>) {
         b.push(self.kind as u8);
         put_text(b, self.name.as_bytes());
@@ -220,7 +231,12 @@ impl Settings {
 
     /// How many bytes may be added.
     pub fn room(&self) -> usize {
-        BYTES_MAX.saturating_sub(self.0.len())
+        BYTES_MAX.saturating_sub(self.0.len() - self.acceptance_bytes())
+    }
+
+    /// What counts towards [`ACCEPTANCE_BYTES_MAX`].
+    pub fn acceptance_bytes(&self) -> usize {
+        self.of(Kind::Acceptance).map(|it| it.bytes()).sum()
     }
 
     /// All settings.

@@ -3,13 +3,14 @@
 //!
 //! `payswitch reconcile` does that in a process of its own, and only reads the books. The site
 //! knows nothing of it but the files of [`results`], from which [`watch`] raises its alarms,
-//! and the [`saved`] reports that the console shows.
+//! and the [`saved`] reports that the console shows. The [`runner`] starts the command for staff.
 
 mod account;
 pub mod compare;
 mod files;
 pub mod results;
 mod run;
+pub mod runner;
 pub mod saved;
 mod sellers;
 mod shelf;
@@ -33,6 +34,11 @@ const DAYS_BACK: i32 = 92;
 /// Where a site keeps bills and results.
 pub fn folder(data_dir: &Path) -> PathBuf {
     data_dir.join("bills")
+}
+
+/// The provider's file of a day, if it is stored below `bills`.
+pub fn stored_bill(bills: &Path, scope: &compare::Scope, day: Day) -> Option<PathBuf> {
+    shelf::kept(&bills.join(file_name(scope.layout, &scope.name)), day)
 }
 
 /// From when services have a day's bill: 10:00 on the next day.

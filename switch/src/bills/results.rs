@@ -2,15 +2,13 @@
 
 use super::compare::Scope;
 use super::{DAYS_BACK, days, file_name, files, last_due, last_overdue};
+use crate::admin::api::AcceptedDay;
 use books::Day;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-
-/// Longest note, bytes.
-const NOTE_MAX: usize = 1_000;
 
 /// How the days of one account stand.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,24 +52,15 @@ pub struct Outcome {
 pub struct Acceptance {
     /// Unix milliseconds.
     pub at: u64,
-    /// An operator, or the user of the machine.
+    /// A member of staff, or the user of the machine.
     pub by: String,
     /// The reason.
     pub note: String,
 }
 
-impl Acceptance {
-    /// Validates and trims a note.
-    ///
-    /// # Errors
-    /// Why it is invalid.
-    pub fn parse_note(text: &str) -> Result<String, String> {
-        match text.trim() {
-            "" => Err("it is empty".to_owned()),
-            text if text.len() > NOTE_MAX => Err(format!("it is longer than {NOTE_MAX} bytes")),
-            text if text.contains(char::is_control) => Err("it has a control character".to_owned()),
-            text => Ok(text.to_owned()),
-        }
+impl From<&AcceptedDay> for Acceptance {
+    fn from(AcceptedDay { accepted, .. }: &AcceptedDay) -> Self {
+        Self { at: accepted.at_ms, by: accepted.by.clone(), note: accepted.note.clone() }
     }
 }
 
@@ -142,6 +131,22 @@ impl Results {
                 self.days.insert(day, outcome);
             }
         }
+    }
+
+    /// The day that a replicated acceptance applies to, unless these results have it already.
+    pub(super) fn lacks(&self, logged: &AcceptedDay, now_ms: u64) -> Option<Day> {
+        let day: Day = logged.day.parse().ok()?;
+        let outcome = self.days.get(&day).cloned().unwrap_or_default();
+        if (&self.service, &self.account, &outcome.fingerprint)
+            != (&logged.service, &logged.account, &logged.fingerprint)
+        {
+            return None;
+        }
+        let is_new = match outcome.accepted {
+            Some(known) => known != Acceptance::from(logged),
+            None => outcome.differences > 0 || self.overdue(now_ms).any(|it| it == day),
+        };
+        is_new.then_some(day)
     }
 
     /// The days with differences that nobody has accepted.

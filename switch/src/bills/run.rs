@@ -6,8 +6,8 @@ use super::sellers::{self, Activity};
 use super::shelf::{Bill, Shelf};
 use super::sums::{Folder, Header, Holder};
 use super::{Account, Accounts, due_ms, file_name, files, last_due, last_overdue, saved};
-use crate::admin::api::{ExactSums, GapCause};
-use crate::channel::bill::{Totals, UTC_OFFSET_MIN};
+use crate::admin::api::{AcceptedDay, ExactSums, GapCause};
+use crate::channel::bill::{Layout, Totals, UTC_OFFSET_MIN};
 use books::Day;
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -141,6 +141,14 @@ impl Desk {
         &self.account.scope
     }
 
+    /// Keeps the first [`Self::pending`] from expecting a bill that is older than the cluster.
+    pub fn skip_days_before(&mut self, start_ms: u64) {
+        if !self.account.is_seller() {
+            let first = self.scope().layout.day_of(start_ms.min(self.now_ms));
+            self.results.expected_from.get_or_insert(first.max(last_due(self.now_ms)));
+        }
+    }
+
     /// The days that are missing, unfinished or different. From its first call on, the site
     /// expects every day's bill of this account.
     ///
@@ -214,6 +222,7 @@ impl Desk {
             sums.update_holder(&self.folder, |holder| {
                 change(holder);
                 holder.signers.extend(self.scope().signers.iter().cloned());
+                holder.channels.clone_from(&self.scope().channels);
                 holder.active.take_if(|_| !self.account.is_seller());
             })
         })
@@ -250,7 +259,7 @@ impl Desk {
                     report
                         .totals
                         .remarks
-                        .push("The download failed: this is the kept bill.".into());
+                        .push("The download failed: using the stored bill.".into());
                     return Ok(report);
                 }
                 bill => bill?,
@@ -273,7 +282,7 @@ impl Desk {
             None => {
                 let command = self.scope().command(day);
                 return Err(Trouble::NotReady(format!(
-                    "no channel can download this bill. Name its file: {command} --bill FILE"
+                    "no channel can download this bill. Specify its file: {command} --bill FILE"
                 )));
             }
         };
@@ -302,7 +311,7 @@ impl Desk {
         if as_of < if is_over { end_ms } else { comparison.last_entry_ms() } {
             let reach = books::rfc3339(as_of, UTC_OFFSET_MIN);
             return Err(Trouble::NotReady(format!(
-                "the books reach only to {reach}: `payswitch admin status` shows how they stand"
+                "the books are complete only up to {reach}: see `payswitch admin status`"
             )));
         }
         comparison.run(ledger, (as_of, is_over), &mut self.shelf()).map_err(Trouble::NotReady)?;
@@ -310,7 +319,7 @@ impl Desk {
         // Alipay says the same of a day without trade as of a bill that is late.
         let may_come = bill.is_none() && day > last_overdue(self.now_ms);
         if may_come && comparison.differences() > 0 {
-            let late = format!("{} has no bill yet, and the books have lines for it", layout.title);
+            let late = format!("{} has no bill yet, but the books have records", layout.title);
             return Err(Trouble::NotReady(late));
         }
         let overdue_from = comparison.missing_bill().map(|missing| self.overdue_from(missing));
@@ -324,7 +333,12 @@ impl Desk {
                 Outcome { differences, fingerprint, unfinished, overdue_from, accepted: None };
             // The sums go first: the timer does not repeat a day whose results are clean.
             let mut results = self.results.clone();
-            let outcome = results.record(day, outcome);
+            if results.record(day, outcome).accepted.is_none() && (differences > 0 || is_overdue) {
+                let logged = ledger.acceptances().map_err(Trouble::NotReady)?;
+                let found = logged.iter().find(|it| results.lacks(it, self.now_ms) == Some(day));
+                results.days.entry(day).or_default().accepted = found.map(Acceptance::from);
+            }
+            let outcome = &results.days[&day];
             accepted.clone_from(&outcome.accepted);
             self.save_sums(day, gap(outcome, bill.is_some()), comparison.sums())?;
             self.results = results;
@@ -377,11 +391,32 @@ impl Desk {
         if !is_overdue && !self.results.days.get(&day).is_some_and(Outcome::differs) {
             let command = self.scope().command(day);
             return Err(Trouble::Refused(format!(
-                "{day} is not overdue, and has no differences that wait. To compare it: {command}"
+                "{day} is not overdue and has no unaccepted differences. To reconcile it: {command}"
             )));
         }
+        self.record_acceptance(day, Acceptance { at: self.now_ms, by, note })
+    }
+
+    /// Copies a replicated acceptance into the results below `bills`, if it applies to them.
+    ///
+    /// # Errors
+    /// The account is being reconciled, or its files cannot be written.
+    pub fn copy_acceptance(bills: &Path, logged: &AcceptedDay, now_ms: u64) -> Result<(), Trouble> {
+        let Some(layout) = Layout::of(&logged.service) else { return Ok(()) };
+        let Ok(account) = Accounts::default().named(layout, &logged.account) else { return Ok(()) };
+        // Opening a desk would create the account's folder at every site.
+        let results = Results::read(&Results::path_of(bills, &account.scope));
+        if !results.is_ok_and(|it| it.lacks(logged, now_ms).is_some()) {
+            return Ok(());
+        }
+        let mut desk = Self::try_open(bills, account, now_ms)?;
+        let Some(day) = desk.results.lacks(logged, now_ms) else { return Ok(()) };
+        desk.record_acceptance(day, logged.into()).map(drop)
+    }
+
+    fn record_acceptance(&mut self, day: Day, acceptance: Acceptance) -> Result<u64, Trouble> {
         let outcome = self.results.days.entry(day).or_default();
-        outcome.accepted = Some(Acceptance { at: self.now_ms, by, note });
+        outcome.accepted = Some(acceptance);
         let (outcome, path) = (outcome.clone(), self.folder.join("accepted.jsonl"));
         self.append(&path, day, &outcome).map_err(|error| Trouble::of_file(&path, &error))?;
         self.with_sums(|sums| sums.accept_day(&self.folder, day))?;
@@ -422,6 +457,6 @@ pub(super) fn gap(outcome: &Outcome, has_bill: bool) -> Option<GapCause> {
 
 fn unbilled(title: &str) -> Totals {
     let mut totals = Totals::default();
-    totals.remarks.push(format!("{title} has no bill of this day."));
+    totals.remarks.push(format!("{title} has no bill for this day."));
     totals
 }

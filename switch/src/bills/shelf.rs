@@ -36,7 +36,7 @@ type Each<'a> = &'a mut dyn FnMut(&Entry<'_>);
 
 impl Shelf<'_> {
     pub(super) fn kept(&self, day: Day) -> Option<PathBuf> {
-        FORMS.iter().map(|(_, ending)| self.path(day, ending)).find(|path| path.exists())
+        kept(self.folder, day)
     }
 
     fn path(&self, day: Day, ending: &str) -> PathBuf {
@@ -64,12 +64,12 @@ impl Shelf<'_> {
         let unreadable = |error| Trouble::Refused(format!("{}: {error}", path.display()));
         let mut file = File::open(path).map_err(unreadable)?;
         if file.metadata().map_err(unreadable)?.is_dir() {
-            return Err(unreadable(io::Error::other("it is a folder: name the bill's file in it")));
+            return Err(unreadable(io::Error::other("is a directory: specify the bill's file")));
         }
         let (mut draft, most) = (self.draft()?, crate::link::https::bill::BYTES_MAX);
         let copied = io::copy(&mut (&mut file).take(most + 1), draft.as_file_mut());
         if copied.map_err(|error| self.failed(&error))? > most {
-            return Err(unreadable(io::Error::other(format!("it has more than {most} bytes"))));
+            return Err(unreadable(io::Error::other(format!("larger than {most} bytes"))));
         }
         let totals = self.parse(draft.as_file_mut(), &path.display(), (day, false), each)?;
         self.keep(draft, day)?;
@@ -80,12 +80,12 @@ impl Shelf<'_> {
     pub(super) fn download(&self, day: Day, each: Each<'_>) -> Result<Option<Bill>, Trouble> {
         let (mut draft, title) = (self.draft()?, self.account.scope.layout.title);
         let is_due = self.now_ms >= due_ms(day);
-        let early = format!("{title} has the bill from 10:00 on {} in Beijing", day.plus(1));
+        let early = format!("{title} provides the bill from 10:00 Beijing time on {}", day.plus(1));
         let sha1 = match self.account.download(day, draft.as_file_mut()) {
             Ok(sha1) => sha1,
             Err(NoTicket::Absent) if is_due => return Ok(None),
             Err(NoTicket::Unfinished) if is_due => {
-                return Err(Trouble::NotReady(format!("{title} is still writing the bill")));
+                return Err(Trouble::NotReady(format!("{title} is still generating the bill")));
             }
             Err(NoTicket::Absent | NoTicket::Unfinished) => return Err(Trouble::NotReady(early)),
             Err(NoTicket::Refused(why)) => {
@@ -98,7 +98,7 @@ impl Shelf<'_> {
         if let Some(sha1) = sha1
             && unpacked_sha1(draft.as_file()).map_err(|error| self.failed(&error))? != sha1
         {
-            return Err(Trouble::Refused(format!("{name} does not have the SHA-1 that was named")));
+            return Err(Trouble::Refused(format!("{name} does not match its announced SHA-1")));
         }
         Ok(Some(Bill { totals, path: self.keep(draft, day)? }))
     }
@@ -155,6 +155,10 @@ impl OtherBills for Shelf<'_> {
             None => false,
         }
     }
+}
+
+pub(super) fn kept(folder: &Path, day: Day) -> Option<PathBuf> {
+    FORMS.iter().map(|(_, ending)| folder.join(format!("{day}.{ending}"))).find(|it| it.exists())
 }
 
 fn ending(file: &File) -> &'static str {

@@ -6,8 +6,8 @@
 use super::results::Results;
 use super::sellers::Grant;
 use super::{days, files};
-use crate::admin::api::{ExactSums, GapCause, HolderDay, HolderPart};
-use crate::admin::statement::{StatementQuery, covers};
+use crate::admin::api::{ExactSums, GapCause, HolderDay, HolderPart, HolderSums};
+use crate::admin::statement::{StatementQuery, SumsQuery, covers};
 use books::Day;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +24,9 @@ pub(super) struct Holder {
     pub(super) signers: BTreeSet<String>,
     /// The merchants that have ever used it.
     pub(super) merchants: BTreeSet<String>,
+    /// The channels without accounts that its bills cover.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) channels: Vec<u16>,
     pub(super) grants: BTreeSet<Grant>,
     /// The days on which a seller has traded. `None`: every day needs a bill.
     pub(super) active: Option<BTreeSet<Day>>,
@@ -109,7 +112,26 @@ impl Folder {
                 break;
             }
         }
-        Ok(Some(HolderDay { compared_ms, sums, gap }))
+        Ok(Some(HolderDay { compared_ms, sums, gap, site: None }))
+    }
+
+    /// As [`Self::read_day`], but adds every merchant's sums to `all`.
+    fn add_day(
+        &self,
+        day: Day,
+        all: &mut BTreeMap<String, ExactSums>,
+    ) -> io::Result<Option<HolderDay>> {
+        let Some(text) = found(fs::read_to_string(self.day_path(day)))? else { return Ok(None) };
+        let mut lines = text.lines();
+        let Header { compared_ms, mut gap } =
+            serde_json::from_str(lines.next().unwrap_or_default())?;
+        for line in lines {
+            let (mch, sums): (String, ExactSums) = serde_json::from_str(line)?;
+            // Version 0.3.0 stored no discounts, so its net of fees would be too high.
+            gap = gap.or(sums.discounts.is_none().then_some(GapCause::Unfinished));
+            all.entry(mch).and_modify(|known| known.include(&sums)).or_insert(sums);
+        }
+        Ok(Some(HolderDay { compared_ms, sums: None, gap, site: None }))
     }
 }
 
@@ -118,11 +140,45 @@ impl Folder {
 /// # Errors
 /// A file is unreadable. The text names its folder.
 pub fn part(bills: &Path, query: &StatementQuery) -> Result<Vec<HolderPart>, String> {
+    each_holder(bills, |name| holder_part(bills, name, query))
+}
+
+/// This site's part of the statement of all merchants.
+///
+/// # Errors
+/// As [`part`].
+pub fn of_all(bills: &Path, query: &SumsQuery) -> Result<Vec<HolderSums>, String> {
+    each_holder(bills, |name| match &query.holder {
+        Some(only) if only != name => Ok(None),
+        _ => holder_sums(bills, name, &query.days),
+    })
+}
+
+fn holder_sums(bills: &Path, name: &str, days: &BTreeSet<Day>) -> io::Result<Option<HolderSums>> {
+    let Some((service, account)) = name.split_once('-') else { return Ok(None) };
+    let (folder, mut merchants) = (Folder::new(bills, name), BTreeMap::new());
+    let Holder { signers, channels, active, .. } = folder.holder()?;
+    let (service, account) = (service.to_owned(), account.to_owned());
+    let mut holder = HolderPart { service, account, signers, days: BTreeMap::new() };
+    for day in days {
+        let is_needed = active.as_ref().is_none_or(|days| days.contains(day));
+        let state =
+            folder.add_day(*day, &mut merchants)?.or(is_needed.then_some(HolderDay::MISSING));
+        holder.days.extend(state.map(|it| (day.to_string(), it)));
+    }
+    let closed = !Results::path(bills, name).try_exists()?;
+    Ok(Some(HolderSums { holder, closed, channels: channels.into_iter().collect(), merchants }))
+}
+
+fn each_holder<T>(
+    bills: &Path,
+    read: impl Fn(&str) -> io::Result<Option<T>>,
+) -> Result<Vec<T>, String> {
     let (folder, mut parts) = (bills.join(SUMS), Vec::new());
     let failed = |error: io::Error| format!("{}: {error}", folder.display());
     for entry in found(fs::read_dir(&folder)).map_err(failed)?.into_iter().flatten() {
         let name = entry.map_err(failed)?.file_name().to_string_lossy().into_owned();
-        parts.extend(holder_part(bills, &name, query).map_err(|error| format!("{name}: {error}"))?);
+        parts.extend(read(&name).map_err(|error| format!("{name}: {error}"))?);
     }
     Ok(parts)
 }

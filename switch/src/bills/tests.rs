@@ -113,6 +113,15 @@ fn bills_become_overdue_when_the_timer_stops() {
 }
 
 #[test]
+fn the_timer_expects_no_bill_from_before_the_cluster() {
+    let office = Office::new();
+    let mut desk = office.desk(hours(36));
+    desk.skip_days_before(hours(30));
+    assert_eq!(desk.pending(), Ok(Vec::new()));
+    assert_eq!(office.alarms(hours(72))[1], "alipay S 2026-12-18");
+}
+
+#[test]
 fn results_that_cannot_be_read_raise_an_alarm_and_are_not_replaced() {
     let mut office = Office::new();
     office.compare(hours(36)).unwrap();
@@ -128,7 +137,7 @@ fn nothing_is_recorded_from_books_that_lag_or_from_a_bill_that_is_refused_or_ear
     let mut office = Office::new();
     office.books.as_of = hours(24);
     assert!(
-        matches!(office.compare(hours(36)), Err(Trouble::NotReady(why)) if why.contains("reach only"))
+        matches!(office.compare(hours(36)), Err(Trouble::NotReady(why)) if why.contains("only up to"))
     );
     let mut office = Office::new();
     assert!(!office.compare(hours(24) - 1).unwrap().is_over);

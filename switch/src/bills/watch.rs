@@ -2,8 +2,11 @@
 //!
 //! A thread of its own does that, so a slow disk holds up nobody.
 
+use super::Desk;
 use super::results::Results;
+use crate::admin::bills::acceptances;
 use crate::clock;
+use crate::engine::settings::Settings;
 use crate::metrics::Metrics;
 use crate::metrics::bills::Days;
 use books::Day;
@@ -16,16 +19,28 @@ use std::time::{Duration, SystemTime};
 
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// Watches the results below `bills` for as long as the metrics live.
+/// Watches the results below `bills` for as long as the metrics live, and copies the acceptances in
+/// the cluster's `settings` into them.
 ///
 /// # Errors
 /// The system cannot create the thread.
-pub fn start(bills: PathBuf, metrics: &Arc<Metrics>) -> io::Result<()> {
+pub fn start(
+    bills: PathBuf,
+    metrics: &Arc<Metrics>,
+    settings: impl Fn() -> Option<Settings> + Send + 'static,
+) -> io::Result<()> {
     let (metrics, mut watch) = (Arc::downgrade(metrics), Watch::default());
     let run = move || {
-        let mut seen = None;
+        let (mut seen, mut copied) = (None, None);
         while let Some(metrics) = metrics.upgrade() {
             let now_ms = clock::now().wall_us / 1_000;
+            let inputs = (version(&bills, now_ms), settings().unwrap_or_default());
+            if copied.as_ref() != Some(&inputs) {
+                let logged = acceptances::all(&inputs.1);
+                let failed =
+                    logged.iter().filter(|it| Desk::copy_acceptance(&bills, it, now_ms).is_err());
+                copied = (failed.count() == 0).then_some(inputs);
+            }
             let current = version(&bills, now_ms);
             if seen.replace(current) != Some(current) {
                 let (differing, overdue) = watch.look(&bills, now_ms);

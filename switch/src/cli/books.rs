@@ -7,6 +7,8 @@ mod tables;
 #[cfg(test)]
 mod tests;
 
+pub(super) use export::to_file;
+
 use super::admin::show::Screen;
 use super::{Exit, Failure};
 use books::{Books, Days, LIMIT_MAX, Page};
@@ -35,7 +37,7 @@ enum BooksCommand {
         /// Maximum records.
         #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=100_000))]
         limit: u32,
-        /// Go on where an earlier list ended.
+        /// Continue an earlier list from this cursor.
         #[arg(long, value_name = "NEXT")]
         after: Option<String>,
         #[command(flatten)]
@@ -43,7 +45,7 @@ enum BooksCommand {
     },
     /// Sums by day and currency.
     Totals {
-        /// Also divide them by mch, channel, account, method, receiver or tag.NAME.
+        /// Also group by mch, channel, account, method, receiver or tag.NAME.
         #[arg(long, value_name = "WHAT")]
         by: Option<String>,
         #[command(flatten)]
@@ -51,7 +53,7 @@ enum BooksCommand {
     },
     /// Payments and refunds as a file.
     Export(export::ExportArgs),
-    /// Compare every file with its seal.
+    /// Verify every file against its seal.
     Verify {
         /// The books' directory; default: books.dir.
         #[arg(value_name = "DIR")]
@@ -164,7 +166,7 @@ fn verify(
         true => Ok(()),
         false => Err(Failure::new(
             Exit::Missed,
-            "the books are not whole: replace each such day's directory with another site's",
+            "the books are corrupt: replace each affected day's directory with another site's",
         )),
     }
 }

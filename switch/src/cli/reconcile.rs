@@ -1,11 +1,13 @@
 //! `payswitch reconcile`: holds bills against the books, one day or all that are pending.
 
 mod ledger;
+mod remote;
 mod show;
 
 use super::{Exit, Failure, print, tell};
+use crate::admin::bills::acceptances::parse_note;
 use crate::bills::compare::{Ledger, Scope};
-use crate::bills::results::{Acceptance, Results};
+use crate::bills::results::Results;
 use crate::bills::{self, Account, Accounts, Desk, Report, Trouble};
 use crate::channel::bill::{LAYOUTS, Layout, UTC_OFFSET_MIN};
 use crate::clock;
@@ -18,13 +20,13 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 #[derive(Args, Debug)]
-#[command(after_help = "Exit codes: 0 no difference, 1 differences, 2 a bad bill or wrong usage, \
+#[command(after_help = "Exit codes: 0 no differences, 1 differences, 2 invalid bill or usage, \
                         3 the bill or the books are not ready.")]
 pub(super) struct ReconcileArgs {
     /// The provider.
     #[arg(long, value_parser = service())]
     service: Option<&'static Layout>,
-    /// The merchant ID at the provider; at Alipay an app_id or the seller's id.
+    /// The merchant ID at the provider; at Alipay an app_id or the seller ID.
     #[arg(long, requires = "service")]
     account: Option<String>,
     /// The bill's day in Beijing: 2026-12-17, or yesterday. Without it, every day of every account
@@ -45,12 +47,16 @@ pub(super) struct ReconcileArgs {
     /// Keep bills and results here; default: bills in the site's data_dir, with --dir nowhere.
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
-    /// End the alarm for the differences that the day's last run has listed, or for its missing
-    /// bill.
+    /// Have this site reconcile or accept the day, from any host. Needs the role finance or
+    /// operator.
+    #[arg(long, requires = "day", conflicts_with_all = ["bill", "channel", "dir", "keep", "lost"], value_name = "ID")]
+    site: Option<u16>,
+    /// Accept the differences of the day's last run, or its missing bill, and clear the alarm.
+    /// Needs the role finance or operator.
     #[arg(long, requires_all = ["day", "note"], conflicts_with_all = ["bill", "channel"])]
     accept: bool,
-    /// Why, for the record.
-    #[arg(long, requires = "accept", value_parser = Acceptance::parse_note)]
+    /// The reason for accepting.
+    #[arg(long, requires = "accept", value_parser = parse_note)]
     note: Option<String>,
     /// A viewer's or an operator's certificate chain, PEM; default: admin.admin_cert.
     #[arg(long, requires = "key", value_name = "FILE")]
@@ -69,7 +75,7 @@ pub(super) struct ReconcileArgs {
 
 fn service() -> impl TypedValueParser<Value = &'static Layout> {
     let kinds = PossibleValuesParser::new(LAYOUTS.map(|layout| layout.kind));
-    kinds.try_map(|kind| Layout::of(&kind).ok_or("no such service"))
+    kinds.try_map(|kind| Layout::of(&kind).ok_or("unknown provider"))
 }
 
 pub(super) fn day(text: &str) -> Result<Day, &'static str> {
@@ -98,6 +104,9 @@ pub(super) fn run(
     config: Result<PathBuf, Failure>,
     args: &ReconcileArgs,
 ) -> Result<(), Failure> {
+    if args.site.is_some() || args.accept && args.dir.is_none() && args.keep.is_none() {
+        return remote::run(out, &config?, args);
+    }
     let config = match config {
         Err(_) if args.dir.is_some() => None,
         path => Some(load(&path?, args)?),
@@ -179,7 +188,7 @@ impl Job<'_> {
             if self.args.bill.is_some() {
                 return Err(Failure::new(
                     Exit::Usage,
-                    "--bill: name the account as APP_ID/SELLER_ID",
+                    "--bill: specify the account as APP_ID/SELLER_ID",
                 ));
             }
             let sellers = desk.find_sellers(day, self.accounts, &mut *ledger)?;
@@ -201,7 +210,7 @@ impl Job<'_> {
         day: Day,
     ) -> Result<(), Failure> {
         if sellers.is_empty() && !self.args.json {
-            print(out, format_args!("No seller has traded on {day}.\n"))?;
+            print(out, format_args!("No seller had transactions on {day}.\n"))?;
         }
         let mut exits = Vec::new();
         for seller in sellers {
@@ -215,6 +224,7 @@ impl Job<'_> {
         most_urgent(exits)
     }
 
+    /// Only for results that belong to no site.
     fn accept(
         &self,
         out: &mut impl Write,
@@ -239,10 +249,14 @@ impl Job<'_> {
         };
         // The site expects the bills even if its certificate is wrong.
         let mut ledger = self.ledger();
+        let start_ms = ledger.as_mut().ok().and_then(|ledger| ledger.start_ms());
         let mut queue: BTreeMap<_, _> = accounts.into_iter().map(queued).collect();
         while let Some((_, account)) = queue.pop_first() {
             let opened = Desk::open(self.folder, account, now_ms());
-            let pending = opened.and_then(|mut desk| Ok((desk.pending()?, desk)));
+            let pending = opened.and_then(|mut desk| {
+                desk.skip_days_before(start_ms.unwrap_or(0));
+                Ok((desk.pending()?, desk))
+            });
             let Ok((days, mut desk)) = pending.map_err(|it| exits.push(told(it.into()))) else {
                 continue;
             };
@@ -268,7 +282,7 @@ impl Job<'_> {
         }
         ledger?;
         if exits.is_empty() && !self.args.json {
-            print(out, format_args!("Every bill that is due has been compared.\n"))?;
+            print(out, format_args!("All due bills are reconciled.\n"))?;
         }
         most_urgent(exits)
     }
@@ -282,14 +296,14 @@ impl Job<'_> {
         let mut all: Vec<_> = self.accounts.all().cloned().collect();
         for path in Results::files(self.folder).map_err(|error| at(self.folder, &error))? {
             let account = Results::read(&path).map_err(|error| error.to_string()).and_then(|it| {
-                self.accounts.named(Layout::of(&it.service).ok_or("unknown service")?, &it.account)
+                self.accounts.named(Layout::of(&it.service).ok_or("unknown provider")?, &it.account)
             });
             all.extend(account.map_err(|why| exits.push(told(at(&path, &why)))).ok());
         }
         all.retain(|account| self.is_chosen(account.scope.layout.kind));
         if all.is_empty() && exits.is_empty() {
             let why =
-                "no channel of this site has bills: name --service, --account, --day and --bill";
+                "no configured channel has bills: specify --service, --account, --day and --bill";
             return Err(Failure::new(Exit::Usage, why));
         }
         Ok(all)

@@ -2,30 +2,59 @@
 
 use super::reconcile::day;
 use super::{Exit, Failure, print, written};
-use crate::admin::api::{GapCause, MerchantStatement, StatementSums, percent_encode};
+use crate::admin::api::{
+    GapCause, MerchantStatement, PlatformStatement, StatementGap, StatementSums, percent_encode,
+};
 use crate::admin::client::Client;
+use crate::admin::statement::csv::{self, Language};
+use crate::admin::statement::problems;
 use crate::channel::bill::yuan;
 use crate::config::AdminView;
 use books::Day;
 use clap::Args;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Longer than the site's own limit, whose error says what to do.
+const RESPONSE_MAX: Duration = Duration::from_secs(70);
 
 #[derive(Args, Debug)]
 #[command(after_help = "Exit codes: 0 complete, 1 a bill has differences, 3 otherwise incomplete.")]
 pub(super) struct StatementArgs {
-    /// The merchant.
+    /// The merchant. Without it, export all merchants as CSV, which fails unless it is complete.
     #[arg(long)]
-    mch: String,
+    mch: Option<String>,
+    /// A whole month, such as 2026-12.
+    #[arg(long, value_parser = month, required_unless_present = "from", conflicts_with_all = ["from", "to"])]
+    month: Option<(Day, Day)>,
     /// The first bill's day in Beijing: 2026-12-01, or yesterday.
-    #[arg(long, value_name = "DAY", value_parser = day)]
-    from: Day,
+    #[arg(long, value_name = "DAY", value_parser = day, requires = "to")]
+    from: Option<Day>,
     /// The last bill's day.
-    #[arg(long, value_name = "DAY", value_parser = day)]
-    to: Day,
+    #[arg(long, value_name = "DAY", value_parser = day, requires = "from")]
+    to: Option<Day>,
+    /// Write the CSV to this file instead of standard output.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["mch", "json"])]
+    out: Option<PathBuf>,
+    /// The language of the CSV: en or zh.
+    #[arg(long, default_value = "en", conflicts_with_all = ["mch", "json"])]
+    lang: Language,
+    /// Your certificate chain, PEM; default: admin.admin_cert.
+    #[arg(long, requires = "key", value_name = "FILE")]
+    cert: Option<PathBuf>,
+    /// Its private key, PEM; default: admin.admin_key.
+    #[arg(long, requires = "cert", value_name = "FILE")]
+    key: Option<PathBuf>,
     /// Print JSON, with amounts in minor units.
     #[arg(long)]
     json: bool,
+}
+
+/// The first and the last day.
+fn month(text: &str) -> Result<(Day, Day), &'static str> {
+    let day = |number: u8| format!("{text}-{number:02}").parse::<Day>().ok();
+    day(1).zip((28..=31).rev().find_map(day)).ok_or("expected a month like 2026-12")
 }
 
 pub(super) fn run(
@@ -33,19 +62,48 @@ pub(super) fn run(
     config: &Path,
     args: &StatementArgs,
 ) -> Result<(), Failure> {
-    let StatementArgs { mch, from, to, json } = args;
+    let (from, to) = args.month.or(args.from.zip(args.to)).expect("the options require a period");
+    let mut view = AdminView::load(config)?;
+    if args.cert.is_some() {
+        (view.admin.admin_cert, view.admin.admin_key) = (args.cert.clone(), args.key.clone());
+    }
+    let client = Client::of_view(&view)?.with_timeout(RESPONSE_MAX);
+    let Some(mch) = &args.mch else {
+        return export(out, &client.get(&format!("/v1/statements?from={from}&to={to}"))?, args);
+    };
     let path = format!("/v1/statement?mch={}&from={from}&to={to}", percent_encode(mch));
-    let statement: MerchantStatement = Client::of_view(&AdminView::load(config)?)?.get(&path)?;
-    match json {
-        true => written(serde_json::to_writer(&mut *out, &statement).map_err(Into::into))?,
-        false => print(out, format_args!("{}", lines(&statement).join("\n")))?,
+    let statement: MerchantStatement = client.get(&path)?;
+    match args.json {
+        true => print_json(out, &statement)?,
+        false => print(out, format_args!("{}\n", lines(&statement).join("\n")))?,
     }
-    print(out, format_args!("\n"))?;
-    match statement.gaps.iter().any(|gap| gap.why == GapCause::Differs) {
-        _ if statement.complete => Ok(()),
-        true => Err(Failure::new(Exit::Missed, "")),
-        false => Err(Failure::new(Exit::Environment, "")),
+    if statement.complete { Ok(()) } else { Err(incomplete(&statement.gaps, "")) }
+}
+
+fn export(
+    out: &mut impl Write,
+    statement: &PlatformStatement,
+    args: &StatementArgs,
+) -> Result<(), Failure> {
+    if args.json {
+        print_json(out, statement)?;
+        return if statement.complete { Ok(()) } else { Err(incomplete(&statement.gaps, "")) };
     }
+    let file = csv::write(statement, args.lang).map_err(|why| incomplete(&statement.gaps, &why))?;
+    match &args.out {
+        Some(path) => super::books::to_file(path, |to| Ok(to.write_all(file.as_bytes()))),
+        None => written(out.write_all(file.as_bytes())),
+    }
+}
+
+fn print_json(out: &mut impl Write, value: &impl serde::Serialize) -> Result<(), Failure> {
+    written(serde_json::to_writer(&mut *out, value).map_err(Into::into))?;
+    print(out, format_args!("\n"))
+}
+
+fn incomplete(gaps: &[StatementGap], message: &str) -> Failure {
+    let differs = gaps.iter().any(|gap| gap.why == GapCause::Differs);
+    Failure::new(if differs { Exit::Missed } else { Exit::Environment }, message)
 }
 
 fn lines(statement: &MerchantStatement) -> Vec<String> {
@@ -54,7 +112,7 @@ fn lines(statement: &MerchantStatement) -> Vec<String> {
     if !rows.is_empty() {
         lines.push(row(
             "",
-            ["paid", "refunded", "discounts", "fees", "expected", "net"].map(String::from),
+            ["gross", "refunded", "discounts", "fees", "expected", "net_of_fees"].map(String::from),
         ));
         for it in rows {
             lines
@@ -68,18 +126,8 @@ fn lines(statement: &MerchantStatement) -> Vec<String> {
     } else if statement.complete {
         lines.push("No bill has a payment or refund of this merchant.".to_owned());
     }
-    lines.extend(gaps.iter().map(|gap| {
-        let why = match gap.why {
-            GapCause::Missing => "is missing",
-            GapCause::Differs => "has differences",
-            GapCause::Unfinished => "must be reconciled again",
-        };
-        format!("Incomplete: the bill of {} for {} {} {why}.", gap.day, gap.service, gap.account)
-    }));
-    let silent = statement.silent_sites.iter();
-    lines.extend(silent.map(|site| format!("Incomplete: site {site} did not respond.")));
-    let unchecked = statement.books_error.iter();
-    lines.extend(unchecked.map(|why| format!("Incomplete: the books were not checked: {why}.")));
+    let problems = problems(gaps, &statement.silent_sites, statement.books_error.as_deref());
+    lines.extend(problems.iter().map(|problem| format!("Incomplete: {problem}.")));
     lines
 }
 

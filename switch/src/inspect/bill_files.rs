@@ -3,19 +3,26 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use books::Day;
 
 use crate::admin::api::{
     AcceptBillRequest, BillAcceptance, BillDay, BillDetails, BillId, BillList, BillReport,
-    BillState, HolderPart, SilentLeader,
+    BillState, HolderPart, HolderSums, ReconcileRun, SilentLeader,
 };
-use crate::admin::bills::{BillError, BillSearch, BillStore};
-use crate::admin::statement::StatementQuery;
+use crate::admin::bills::{BillError, BillSearch, BillStore, acceptances};
+use crate::admin::statement::{StatementQuery, SumsQuery};
 use crate::bills::results::{Acceptance, Results};
-use crate::bills::{Account, Accounts, Desk, Trouble, saved, sums};
+use crate::bills::runner::Runner;
+use crate::bills::{Account, Accounts, Desk, Trouble, saved, stored_bill, sums};
 use crate::channel::bill::Layout;
 use crate::clock;
+use crate::engine::Ground;
+use crate::engine::settings::Settings;
+
+/// A download is held in memory, and must fit a response that another site relays.
+const FILE_BYTES_MAX: u64 = 48 << 20;
 
 /// A site's folder of bills.
 pub struct BillFiles {
@@ -23,6 +30,10 @@ pub struct BillFiles {
     pub site: u16,
     /// The folder.
     pub folder: PathBuf,
+    /// The cluster's settings, which have the acceptances.
+    pub settings: Settings,
+    /// Reconciles on request.
+    pub runner: Arc<Runner>,
 }
 
 impl BillFiles {
@@ -79,6 +90,30 @@ impl BillStore for BillFiles {
         sums::part(&self.folder, query).map_err(BillError::Unavailable)
     }
 
+    fn sums(&self, query: &SumsQuery) -> Result<Vec<HolderSums>, BillError> {
+        sums::of_all(&self.folder, query).map_err(BillError::Unavailable)
+    }
+
+    fn file(&self, id: &BillId) -> Result<Vec<u8>, BillError> {
+        let (account, day, _) = self.find(id)?;
+        let path = stored_bill(&self.folder, &account.scope, day).ok_or(BillError::NotFound)?;
+        let failed = |error| file_error(&path, &error);
+        if path.metadata().map_err(failed)?.len() > FILE_BYTES_MAX {
+            let (path, site) = (path.display(), self.site);
+            let why = format!("the bill is too large to download: copy {path} from site {site}");
+            return Err(Ground::BillTooLarge.because(why).into());
+        }
+        std::fs::read(&path).map_err(failed)
+    }
+
+    fn reconcile(&self, bills: Vec<BillId>) -> Result<ReconcileRun, BillError> {
+        self.runner.start(bills, now_ms())
+    }
+
+    fn progress(&self) -> ReconcileRun {
+        self.runner.progress()
+    }
+
     fn list(&self, search: &BillSearch) -> BillList {
         let mut list = BillList::default();
         let paths = Results::files(&self.folder).unwrap_or_else(|error| {
@@ -101,6 +136,11 @@ impl BillStore for BillFiles {
     }
 
     fn details(&self, id: &BillId) -> Result<BillDetails, BillError> {
+        let logged = acceptances::all(&self.settings);
+        for logged in logged.iter().filter(|it| it.account == id.account && it.day == id.day) {
+            // This only saves waiting for the watcher, which retries until it succeeds.
+            drop(Desk::copy_acceptance(&self.folder, logged, now_ms()));
+        }
         let (account, day, result) = self.find(id)?;
         let path = saved::path(&self.folder, &account.scope, day);
         let report = match read_report(&path) {
@@ -109,18 +149,18 @@ impl BillStore for BillFiles {
         };
         // Another run's findings must not be shown under this fingerprint, and then accepted.
         let report = report.filter(|report| report.fingerprint == result.fingerprint);
-        Ok(BillDetails { result, report })
+        let file = stored_bill(&self.folder, &account.scope, day);
+        let file = file.and_then(|path| Some(path.file_name()?.to_str()?.to_owned()));
+        Ok(BillDetails { result, report, file })
     }
 
     fn accept(&self, request: &AcceptBillRequest, operator: &str) -> Result<(), BillError> {
-        let note = Acceptance::parse_note(&request.note);
-        let note = note.map_err(|why| BillError::Rejected(format!("note: {why}")))?;
         let (account, day, _) = self.find(&request.id)?;
         let mut desk = Desk::try_open(&self.folder, account, now_ms()).map_err(desk_error)?;
         if desk.fingerprint(day) != request.fingerprint {
             return Err(BillError::Changed);
         }
-        desk.accept(day, operator.to_owned(), note).map(drop).map_err(desk_error)
+        desk.accept(day, operator.to_owned(), request.note.clone()).map(drop).map_err(desk_error)
     }
 }
 
@@ -137,7 +177,7 @@ fn file_error(path: &Path, error: &io::Error) -> BillError {
 
 fn desk_error(trouble: Trouble) -> BillError {
     match trouble {
-        Trouble::Refused(why) => BillError::Rejected(why),
+        Trouble::Refused(why) => Ground::BillResolved.because(why).into(),
         Trouble::NotReady(why) => BillError::Unavailable(why),
     }
 }

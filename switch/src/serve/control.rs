@@ -37,6 +37,7 @@ use crate::admin::bills::BillStore;
 use crate::admin::control::{Answer, Control, ControlError, MerchantSearch, Work};
 use crate::admin::{RouteQuestion, Sought};
 use crate::backup::RowQuery;
+use crate::bills::runner::Runner;
 use crate::bookkeeper::View;
 use crate::clock;
 use crate::config::{Config, RouteSection, SiteConfig};
@@ -72,6 +73,7 @@ pub struct NodeControl {
     shards: u16,
     log_dir: PathBuf,
     bills_dir: PathBuf,
+    bill_runner: Arc<Runner>,
     segment_bytes: u64,
     orders_max: u64,
     routes: Mutex<RoutesInUse>,
@@ -120,6 +122,7 @@ impl NodeControl {
             shards: config.shards,
             log_dir: config.data_dir.join("worker-0"),
             bills_dir: crate::bills::folder(&config.data_dir),
+            bill_runner: Arc::new(Runner::new(config)),
             segment_bytes: u64::from(config.log.segment_mib) << 20,
             orders_max: config.engine.orders_max_per_shard,
             routes: Mutex::new(RoutesInUse::of(config, Vec::new())),
@@ -470,7 +473,9 @@ impl Control for NodeControl {
     }
 
     fn bill_store(&self) -> Option<Arc<dyn BillStore>> {
-        Some(Arc::new(BillFiles { site: self.site, folder: self.bills_dir.clone() }))
+        let (folder, runner) = (self.bills_dir.clone(), Arc::clone(&self.bill_runner));
+        let settings = self.cluster_settings().unwrap_or_default().0;
+        Some(Arc::new(BillFiles { site: self.site, folder, settings, runner }))
     }
 
     fn books(&self) -> Option<View> {

@@ -113,8 +113,6 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     let batches = config.worker.inbox_batches as usize;
     let exchange = Arc::new(Exchange::new(batches, notify.clone(), Arc::clone(&net_wake)));
     let metrics = Arc::new(Metrics::new(&config));
-    bills::watch::start(bills::folder(&config.data_dir), &metrics)
-        .map_err(|error| ServeError::Environment(error.to_string()))?;
     let books = View::of(&config, &metrics).map_err(|error| config_error(&error))?;
     let shared = Arc::new(Shared {
         exchange: Arc::clone(&exchange),
@@ -130,6 +128,10 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
         log_is_empty: Arc::default(),
         report: Mutex::new(Report::default()),
     });
+    let watched = Arc::downgrade(&shared);
+    let settings = move || watched.upgrade()?.report.lock().ok()?.settings.clone();
+    bills::watch::start(bills::folder(&config.data_dir), &metrics, settings)
+        .map_err(|error| ServeError::Environment(error.to_string()))?;
 
     info!("site {} starts and reads its log in {}", config.site, config.data_dir.display());
     let (mut worker, recovery, history) = recover(&config, met, notify, &shared)?;

@@ -317,6 +317,6 @@ fn one_sellers_rejected_token_hides_no_difference_of_another(world: &World) {
     world.plant(ALIPAY, "missing");
     // The plan no longer revokes the first token, so the renewed one is rejected.
     let output = world.reconcile(ALIPAY, world.day, &[]);
-    assert!(text(&output).contains("this is the kept bill"), "{}", text(&output));
+    assert!(text(&output).contains("using the stored bill"), "{}", text(&output));
     assert!(output.status.code() == Some(1) && text(&output).contains("only_here"));
 }

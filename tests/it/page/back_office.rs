@@ -287,19 +287,26 @@ fn a_day_of_another_site_is_accepted(desk: &mut Desk) {
     desk.page.shows("tbody", &format!("Alipay {SELLER} Differs"));
     desk.page.click("17 Dec 2026");
     desk.page.shows("[aria-label=Findings]", "Only in the bill");
+    desk.page.click("Reconcile again");
+    desk.page.shows("main", "Reconciliation has finished.");
     desk.page.click("Accept");
     desk.page.fill("note", MARKUP);
     desk.confirm("Accept", "Accepted");
     desk.page.shows("main", "admin-2 accepted it");
     desk.has_no_markup();
     assert!(reconcile(desk).contains("Accepted by admin-2"));
+    wait_until("the changes show the acceptance", || {
+        desk.visit("changes");
+        desk.page.text("tbody").contains("Accepted the reconciliation of 17 Dec 2026")
+    });
+    desk.has_no_markup();
 }
 
 fn the_pages_fit_a_phone_in_both_languages(desk: &mut Desk) {
     let (story, receipt) = (story_of(ORDER), story_of(ORDER).replace("payment", "receipt"));
     let bill = format!("bill?site=2&service=alipay&account={SELLER}&day={BILL_DAY}");
     let (captured, statement) = (story_of(CAPTURED), "statement?mch=M000001");
-    let views = [captured.as_str(), &receipt, &bill, SHOP, "bills", statement, "staff"];
+    let views = [captured.as_str(), &receipt, &bill, SHOP, "bills", statement, "month", "staff"];
     // `work` checks these in English.
     let others = ["", "payments", "totals", "decide", "merchants", "routes", "sites", "changes"];
     desk.page.resize(390);

@@ -63,7 +63,7 @@ fn a_code_works_once(desk: &mut Desk) -> Tab {
 
 fn a_payment_is_found_by_each_of_its_numbers(desk: &mut Desk) {
     // The service's numbers are found once they are in the books.
-    desk.page.shows("[aria-label=\"Today's takings\"]", "CNY");
+    desk.page.shows("[aria-label=\"Today's totals\"]", "CNY");
     wait_until("the refund is in the books", || {
         desk.visit("payments");
         desk.page.text("main").contains(REFUND)
@@ -222,12 +222,12 @@ fn a_drain_under_load_fails_no_request(desk: &mut Desk) {
 fn every_page_fits_a_telephone_and_a_keyboard(desk: &mut Desk) {
     let (story, in_doubt) = (story_of(ORDER), story_of(IN_DOUBT));
     let views = [
-        ("", "Today's takings"),
+        ("", "Today's totals"),
         ("payments?mch=M000001&tag=till&tag_value=%3D1%2B1%3B%3D2", ORDER),
         (&story, "Timeline"),
         (&in_doubt, "Go to the decision"),
         ("search?q=M000001", "View payments"),
-        ("totals", "Takings in CNY"),
+        ("totals", "Totals in CNY"),
         ("totals?by=tag.store", MARKUP),
         ("merchants?part=M00000", "M000009"),
         ("merchant?mch=M000002", "Limits"),

@@ -13,6 +13,9 @@ const ANY_AGE: &[&str] = &[
     "/v1/channel/drain",
     "/v1/drain",
     "/v1/transfer",
+    // These only read the providers' bills.
+    "/v1/bills/file",
+    "/v1/bills/reconcile",
     // Events go only to the webhook that the merchant already has.
     "/v1/events/resend",
     "/v1/payment/resend",

@@ -1,6 +1,6 @@
 //! Reconciliation results. Amounts are in fen, and days are written like `2026-12-17`.
 
-use super::SilentLeader;
+use super::{SilentLeader, percent_encode};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -38,6 +38,15 @@ pub struct BillId {
     pub account: String,
     /// The provider's day.
     pub day: String,
+}
+
+impl BillId {
+    /// The path and query of its [`BillDetails`].
+    pub fn report_path(&self) -> String {
+        let [service, account, day] =
+            [&self.service, &self.account, &self.day].map(|it| percent_encode(it));
+        format!("/v1/bills/report?site={}&service={service}&account={account}&day={day}", self.site)
+    }
 }
 
 /// The result of one day.
@@ -88,10 +97,59 @@ pub enum BillState {
 pub struct BillAcceptance {
     /// Unix milliseconds.
     pub at_ms: u64,
-    /// An operator, or a user of the site's machine.
+    /// A member of staff, or a user of the site's machine.
     pub by: String,
     /// The reason.
     pub note: String,
+}
+
+/// An acceptance in the replicated log. It applies wherever a run finds the same differences.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct AcceptedDay {
+    /// The provider.
+    pub service: String,
+    /// The account at the provider.
+    pub account: String,
+    /// The provider's day.
+    pub day: String,
+    /// Identifies the differences.
+    pub fingerprint: String,
+    /// Who accepted them.
+    pub accepted: BillAcceptance,
+}
+
+/// `POST /v1/bills/reconcile`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ReconcileRequest {
+    /// 1 to 500 bills of the same site, which must have books.
+    pub bills: Vec<BillId>,
+}
+
+/// A site's latest run of `POST /v1/bills/reconcile` since it started.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ReconcileRun {
+    /// When it began, Unix milliseconds; 0: there was none.
+    pub started_ms: u64,
+    /// The number of bills.
+    pub total: usize,
+    /// How many are finished, including failures.
+    pub finished: usize,
+    /// The bills that could not be reconciled.
+    pub failures: Vec<ReconcileFailure>,
+}
+
+/// A bill that could not be reconciled.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ReconcileFailure {
+    /// The bill.
+    pub id: BillId,
+    /// The cause.
+    pub message: String,
 }
 
 /// `GET /v1/bills/report`.
@@ -103,6 +161,9 @@ pub struct BillDetails {
     /// Absent if no report was saved for this result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<BillReport>,
+    /// The name of the provider's file, if the site has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
 }
 
 /// What a run of `payswitch reconcile` found.
@@ -173,6 +234,9 @@ pub struct BillFinding {
     pub booked: Option<i64>,
     /// The payment, if the books have it.
     pub transaction_id: Option<String>,
+    /// For `fee`: the IDs sent to the provider of the first deviating charges.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub examples: Vec<String>,
     /// The finding in words.
     pub text: String,
 }

@@ -1,4 +1,4 @@
-//! A merchant's statement, from the providers' bills.
+//! Statements, from the providers' bills.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +29,93 @@ pub struct MerchantStatement {
     pub books_error: Option<String>,
 }
 
+/// `GET /v1/statements`: all merchants, for closing a month.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct PlatformStatement {
+    /// The first day of bills.
+    pub from: String,
+    /// The last.
+    pub to: String,
+    /// The currency of `total` and `rows`.
+    pub currency: String,
+    /// Whether it has no gaps, no silent sites and no `books_error`.
+    pub complete: bool,
+    /// The sum of `rows`. Missing days are not in it.
+    pub total: StatementSums,
+    /// By merchant, provider and account.
+    pub rows: Vec<MerchantRow>,
+    /// The books' sums for channels that have no bills, such as cards.
+    pub unbilled: Vec<UnbilledRow>,
+    /// The merchants' names, by ID.
+    pub names: BTreeMap<String, String>,
+    /// The bills that are missing or in question, by day.
+    pub gaps: Vec<StatementGap>,
+    /// The sites that did not respond, and may have more bills.
+    pub silent_sites: Vec<u16>,
+    /// Why the books could not be read.
+    pub books_error: Option<String>,
+}
+
+/// A merchant's share of one account's bills.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct MerchantRow {
+    /// The merchant; empty: billed entries that belong to none.
+    pub mch: String,
+    /// The provider.
+    pub service: String,
+    /// The bills' holder.
+    pub account: String,
+    /// The amounts.
+    #[serde(flatten)]
+    pub sums: StatementSums,
+}
+
+/// A merchant's sums on a channel without bills, in minor units. The fees are unknown.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct UnbilledRow {
+    /// The merchant.
+    pub mch: String,
+    /// The channel's ID.
+    pub channel: u16,
+    /// Its name, or its ID if it is no longer configured.
+    pub channel_name: String,
+    /// ISO 4217.
+    pub currency: String,
+    /// The number of paid payments.
+    pub payments: u64,
+    /// Their gross amount.
+    pub paid: i64,
+    /// The number of refunds and reversals.
+    pub refunds: u64,
+    /// Their amount.
+    pub refunded: i64,
+}
+
+/// What one site knows of all merchants in one holder's bills.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct HolderSums {
+    /// The holder and the state of its days, without sums.
+    pub holder: HolderPart,
+    /// Whether the site no longer expects its bills.
+    pub closed: bool,
+    /// The channels without accounts that its bills cover.
+    pub channels: BTreeSet<u16>,
+    /// The sums of those days, by merchant.
+    pub merchants: BTreeMap<String, ExactSums>,
+}
+
+/// `GET /v1/books/start`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct BooksStart {
+    /// The cluster has no payment from before this time, Unix milliseconds; null: unknown.
+    pub start_ms: Option<u64>,
+}
+
 /// Amounts in minor units.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -48,7 +135,7 @@ pub struct StatementSums {
     pub fees: i64,
     /// The same by the configured rates; null if a charge has no rate.
     pub expected_fees: Option<i64>,
-    /// Paid, less refunded, fees and the known discounts.
+    /// Net of fees: `paid`, less `refunded`, `fees` and the known discounts.
     pub net: i64,
 }
 
@@ -62,6 +149,9 @@ pub struct StatementRow {
     pub service: String,
     /// The bill's holder.
     pub account: String,
+    /// The site that reconciled it, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<u16>,
     /// The amounts.
     #[serde(flatten)]
     pub sums: StatementSums,
@@ -77,6 +167,9 @@ pub struct StatementGap {
     pub service: String,
     /// The bill's holder.
     pub account: String,
+    /// The site that reconciled it, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<u16>,
     /// The cause.
     pub why: GapCause,
 }
@@ -118,11 +211,15 @@ pub struct HolderDay {
     pub sums: Option<ExactSums>,
     /// Why it is not final.
     pub gap: Option<GapCause>,
+    /// The site that reconciled it. The receiver fills it in.
+    #[serde(skip)]
+    pub site: Option<u16>,
 }
 
 impl HolderDay {
     /// A day that has not been reconciled.
-    pub const MISSING: Self = Self { compared_ms: 0, sums: None, gap: Some(GapCause::Missing) };
+    pub const MISSING: Self =
+        Self { compared_ms: 0, sums: None, gap: Some(GapCause::Missing), site: None };
 }
 
 /// Sums whose fees are not rounded yet. Reconciliation also stores them in this form.
@@ -145,4 +242,18 @@ pub struct ExactSums {
     pub expected_parts: i64,
     /// The number of charges without a rate.
     pub unchecked: u64,
+}
+
+impl ExactSums {
+    /// Adds another bill's sums.
+    pub fn include(&mut self, other: &Self) {
+        self.payments += other.payments;
+        self.paid += other.paid;
+        self.refunds += other.refunds;
+        self.refunded += other.refunded;
+        self.discounts = self.discounts.zip(other.discounts).map(|(a, b)| a.saturating_add(b));
+        self.fee_parts = self.fee_parts.saturating_add(other.fee_parts);
+        self.expected_parts = self.expected_parts.saturating_add(other.expected_parts);
+        self.unchecked += other.unchecked;
+    }
 }

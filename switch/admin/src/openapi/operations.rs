@@ -1,6 +1,6 @@
 //! The summary, parameters and bodies of every route.
 
-use super::Content::{Bytes, Like, Text};
+use super::Content::{Bytes, Csv, Like, Text};
 use super::shapes::ShopResponse;
 use super::{Operation, get, post};
 use crate::api::*;
@@ -209,6 +209,21 @@ fn bills() -> Vec<Operation> {
         get::<BillDetails>("/v1/bills/report", "Get a day's findings")
             .query("site:integer service account day"),
         post::<AcceptBillRequest, Done>("/v1/bills/accept", "Accept a day's differences"),
+        get::<Vec<AcceptedDay>>("/v1/bills/acceptances", "List the replicated acceptances"),
+        Operation {
+            response: Bytes,
+            ..post::<BillId, Done>("/v1/bills/file", "Download a provider's bill")
+        },
+        post::<ReconcileRequest, ReconcileRun>("/v1/bills/reconcile", "Start reconciling bills"),
+        get::<ReconcileRun>("/v1/bills/progress", "Get the progress of reconciling")
+            .query("site:integer"),
+        get::<BooksStart>("/v1/books/start", "Get the time from which bills are needed"),
+        get::<PlatformStatement>("/v1/statements", "Get the statement of all merchants")
+            .query("from to"),
+        Operation::new("/v1/statements/export", "Export it, if it is complete", Csv)
+            .query("from to lang?"),
+        get::<Vec<HolderSums>>("/v1/statements/part", "Get this site's sums by merchant")
+            .query("days holder?"),
         get::<MerchantStatement>("/v1/statement", "Get a merchant's statement")
             .query("mch from to"),
         get::<Vec<HolderPart>>("/v1/statement/part", "Get this site's part of a statement")

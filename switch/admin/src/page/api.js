@@ -170,8 +170,8 @@ export async function propose(path, body) {
   return { ...await json(response), pending: response.status === 202 };
 }
 
-/** A whole file. One that breaks off is an error. @param {string} path @param {Parameters} parameters */
-export const file = async (path, parameters) => (await request(with_query(path, parameters), {})).blob().catch(unreachable);
+/** A whole file. One that breaks off is an error. @param {string} path @param {Parameters} parameters @param {object} [body] */
+export const file = async (path, parameters, body) => (await request(with_query(path, parameters), { body })).blob().catch(unreachable);
 
 /**
  * Loads something for a view, and again after each pause while somebody looks. A failure keeps the

@@ -2,12 +2,13 @@
 
 import { html, nothing } from "./lit-html.js";
 import { address } from "./address.js";
-import { get, post, watch } from "./api.js";
+import { file, get, may_reconcile, post, watch } from "./api.js";
 import { bill_state } from "./bills.js";
 import { ask } from "./dialog.js";
 import { count, day_text, decimal, moment, money, number } from "./format.js";
 import { rich, t } from "./language.js";
-import { aside, badge, card, change_button, copyable, empty, facts, field, heading, items, loaded, notice, succeeded, table, time, written } from "./parts.js";
+import { Download, aside, badge, card, copyable, empty, facts, field, heading, items, loaded, notice, succeeded, table, time, written } from "./parts.js";
+import { Reconciler } from "./reconcile.js";
 import { SERVICES, word } from "./words.js";
 
 /** @import { Page, Visit } from "./address.js" */
@@ -16,10 +17,10 @@ import { SERVICES, word } from "./words.js";
 /** @import { Tone } from "./words.js" */
 /**
  * @typedef {{ payments: number, paid: number, refunds: number, refunded: number, fees?: number, remarks?: string[] }} Sums
- * @typedef {{ finding: string, number: string, line?: number, billed?: number, booked?: number, transaction_id?: string, text: string }} Finding
+ * @typedef {{ finding: string, number: string, line?: number, billed?: number, booked?: number, transaction_id?: string, examples?: string[], text: string }} Finding
  * @typedef {{ at_ms: number, bill: Sums, books: Sums, bridge: { cause: string, paid: number, refunded: number }[],
  *   counts: Record<string, number>, findings: Finding[] }} Report
- * @typedef {{ result: BillDay, report?: Report }} Details
+ * @typedef {{ result: BillDay, report?: Report, file?: string }} Details
  */
 
 /** Of every provider that has bills. */
@@ -56,21 +57,25 @@ function totals({ at_ms, bill, books, bridge }) {
   const steps = bridge.map(({ cause, paid, refunded }) => [word(cause, CAUSES), ...[paid, refunded].map(fen => `${fen > 0 ? "+" : ""}${decimal(fen, CURRENCY)}`)]);
   return html`${table([
     { name: CURRENCY, cell: row => row[0] },
-    { name: t("Paid in"), cell: row => row[1], kind: "n" },
+    { name: t("Gross"), cell: row => row[1], kind: "n" },
     { name: t("Refunded"), cell: row => row[2], kind: "n" },
   ], [side(t("Provider's bill"), bill), ...steps], side(t("Our books"), books))}
     ${facts([[t("Fees"), money(bill.fees ?? 0, CURRENCY)], [t("Reconciled"), time(at_ms)]])}${bill.remarks?.map(aside)}`;
 }
 
 /** @param {Finding} found */
-function finding_item({ finding, number: id, line, billed, booked, transaction_id, text }) {
+function finding_item({ finding, number: id, line, billed, booked, transaction_id, examples = [], text }) {
   const figures = [
     billed != null && t("Billed: {amount}", { amount: money(billed, CURRENCY) }),
     booked != null && t("Expected: {amount}", { amount: money(booked, CURRENCY) }),
-    line && t("Line {line}", { line }),
+    line && t("Line {line} of the bill", { line }),
   ];
-  return html`<li><div class="heading">${transaction_id ? html`<a class="number" href=${address("search", { q: transaction_id })}>${id}</a>` : written(id)}
-    ${badge(...(FINDINGS[finding] ?? [word(finding), "bad"]))}</div><p>${figures.filter(Boolean).join(" · ")}${aside(text)}</p></li>`;
+  const link = (/** @type {string} */ q, /** @type {string} */ label) => html`<a class="button" href=${address("search", { q })}>${label}</a>`;
+  const links = finding === "fee" ? examples.map((it, at) => link(it, t("View payment {number}", { number: at + 1 })))
+    : transaction_id ? link(transaction_id, t("View payment")) : finding !== "foreign" && link(id, t("Search for this ID"));
+  return html`<li><div class="heading"><span class="number">${written(id)}</span>
+    ${badge(...(FINDINGS[finding] ?? [word(finding), "bad"]))}</div><p>${figures.filter(Boolean).join(" · ")}${aside(text)}</p>
+    ${links ? html`<div class="actions">${links}</div>` : nothing}</li>`;
 }
 
 /** @param {Report} report @param {unknown} command */
@@ -84,29 +89,43 @@ function finding_list({ findings, counts }, command) {
 /** The fingerprint limits the acceptance to what is shown. @param {BillDay} result @param {() => void} after */
 const accept = ({ id, fingerprint, differences }, after) => ask({
   title: differences ? t("Accept {differences}?", { differences: count(differences, "difference") }) : t("Accept this day without the missing bill?"),
-  body: () => html`<p>${t("This ends the alarm, and changes no payment. New differences raise it again.")}</p>
-    ${field(t("Why, such as a ticket's number"), "note", { required: true, max: 300 })}`,
+  body: () => html`<p>${t("This clears the alarm and is recorded in Changes. It changes no payment. New differences raise the alarm again.")}</p>
+    ${field(t("Reason, such as a ticket number"), "note", { required: true, max: 300 })}`,
   action: t("Accept"),
   run: async ({ note }) => succeeded((await post("/v1/bills/accept", { id, fingerprint, note })).done),
   after,
 });
 
-/** @param {Details} details @param {() => void} after */
-function shown({ result, report }, after) {
+/** Unpacks gzip, which desktops often cannot open. @param {Download} download @param {Details} details */
+function download_button(download, { result: { id }, file: name }) {
+  if (!name || !may_reconcile()) return nothing;
+  return download.button(t("Download the bill"), `${id.service}_${id.account}_${name.replace(/gz$/, "csv")}`, async () => {
+    const stored = await file("/v1/bills/file", {}, id);
+    const content = name.endsWith(".gz") ? await new Response(stored.stream().pipeThrough(new DecompressionStream("gzip"))).blob() : stored;
+    return new Blob([content], { type: "application/octet-stream" });
+  });
+}
+
+/** @param {Details} details @param {Reconciler} reconciler @param {Download} download */
+function shown(details, reconciler, download) {
+  const { result, report } = details;
   const { id: { site, service, account, day }, accepted } = result;
   const command = copyable(`payswitch reconcile --service ${service} --account ${account} --day ${day}`);
   const can_accept = result.state === "overdue" || (result.state === "differs" && report);
-  return html`${heading(html`${day_text(day)} ${bill_state(result.state)}`, can_accept ? change_button(t("Accept"), () => accept(result, after)) : nothing)}
-    <p class="lead">${word(service, SERVICES)} · ${account} · ${t("Site {site}", { site })}</p>
+  const actions = html`${download_button(download, details)}${reconciler.button(t("Reconcile again"), [result.id])}
+    ${can_accept && may_reconcile() ? html`<button class="main" @click=${() => accept(result, reconciler.after)}>${t("Accept")}</button>` : nothing}`;
+  return html`${heading(html`${day_text(day)} ${bill_state(result.state)}`, actions)}
+    <p class="lead">${word(service, SERVICES)} · ${account} · ${t("Site {site}", { site })}</p>${download.notice()}${reconciler.notice()}
     ${accepted ? notice("info", html`<span>${rich("{name} accepted it on {time}, with the note “{note}”.",
       { name: accepted.by, time: moment(accepted.at_ms), note: written(accepted.note) })}</span>`) : nothing}
     ${report ? html`<div class="split">${card(t("Totals"), totals(report))}${card(t("Findings"), finding_list(report, command))}</div>`
-      : html`<div class="card">${empty(t("This day has no saved report"), rich("At site {site}, run {command}", { site, command }))}</div>`}`;
+      : html`<div class="card">${empty(t("This day has no saved report"), t("Finance staff or an operator can reconcile it again."))}</div>`}`;
 }
 
 /** @param {Visit} visit @returns {Page} */
 export function open({ query, signal }) {
   /** @type {Watched<Details>} */
   const watched = watch(signal, () => get("/v1/bills/report", query, signal));
-  return { title: t("Reconciliation"), view: () => loaded(watched, details => shown(details, watched.reload)) };
+  const reconciler = new Reconciler(signal, watched.reload), download = new Download();
+  return { title: t("Reconciliation"), view: () => loaded(watched, details => shown(details, reconciler, download)) };
 }

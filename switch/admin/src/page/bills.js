@@ -4,7 +4,7 @@ import { html, nothing } from "./lit-html.js";
 import { address, go, submitted } from "./address.js";
 import { get, watch } from "./api.js";
 import { count, day_text } from "./format.js";
-import { rich, t } from "./language.js";
+import { t } from "./language.js";
 import { aside, badge, empty, field, heading, loaded, notice, table, tabs, written } from "./parts.js";
 import { SERVICES, word } from "./words.js";
 
@@ -36,9 +36,12 @@ export const account_cell = ({ service, account }) => html`<span class="number">
 export const missing_site = (site, why) =>
   notice("bad", html`<span>${t("Results of site {site} are missing, so this page is incomplete.", { site })}${aside(why)}</span>`);
 
-/** @param {"bills" | "statement"} page @param {unknown} actions */
-export const reconciliation_heading = (page, actions) => html`${heading(page === "bills" ? t("Reconciliation") : t("Statement"), actions)}${tabs(t("Reconciliation"),
-  [[t("Providers' bills"), address("bills"), page === "bills"], [t("Merchants' statements"), address("statement"), page === "statement"]])}`;
+/** Each page's heading and tab. */
+const PAGES = { bills: [t("Reconciliation"), t("Providers' bills")], statement: [t("Statement"), t("Merchants' statements")], month: [t("Month end"), t("Month end")] };
+
+/** @param {keyof typeof PAGES} page @param {unknown} actions */
+export const reconciliation_heading = (page, actions) =>
+  html`${heading(PAGES[page][0], actions)}${tabs(t("Reconciliation"), Object.entries(PAGES).map(([name, [, tab]]) => [tab, address(name), name === page]))}`;
 
 /** @param {BillDay[]} days */
 const day_table = days => table([
@@ -52,7 +55,7 @@ const day_table = days => table([
 /** @param {List} list */
 const listed = ({ days, more, silent }) => html`${silent.map(({ site, why }) => missing_site(site, why))}
   <section class="card" aria-label=${t("Providers' bills")}>${days.length ? day_table(days) : empty(t("No results found"),
-    rich("A day appears here once {command} has run for it.", { command: html`<code>payswitch reconcile</code>` }))}
+    t("A day appears here once it is reconciled. Month end lists the missing days."))}
     ${more ? html`<small>${t("There are more. Days that need attention come first; filter to see the others.")}</small>` : nothing}</section>`;
 
 /** @param {Visit} visit @returns {Page} */

@@ -3,11 +3,12 @@
 import { html, nothing } from "./lit-html.js";
 import { address, go, payment_address, submitted } from "./address.js";
 import { paged } from "./books.js";
-import { clock, minute, moment, money, number, offset_text } from "./format.js";
+import { clock, day_text, minute, moment, money, number, offset_text } from "./format.js";
 import { rich, t } from "./language.js";
 import { channel_name } from "./live.js";
 import { limit_text } from "./merchant.js";
-import { aside, empty, field, heading, loaded, merchant_link, state, table, time, written } from "./parts.js";
+import { merchant_field, merchant_label } from "./names.js";
+import { aside, empty, heading, loaded, merchant_link, state, table, time, written } from "./parts.js";
 import { AMOUNTS, ORIGINS, RATES, ROLES, SERVICES, word } from "./words.js";
 
 /** @import { Page, Visit } from "./address.js" */
@@ -102,16 +103,18 @@ const SENTENCES = {
   resumed: ({ mch_id }) => rich("Resumed merchant {merchant}", { merchant: merchant_link(mch_id) }),
   account: record => html`${record.mch_id === "*" ? t("Changed a default account")
     : rich("Changed an account of {merchant}", { merchant: merchant_link(record.mch_id) })}${settings({ ...record, accounts: [record] })}`,
+  acceptance: ({ day, service, account }) => html`${rich("Accepted the reconciliation of {day}",
+    { day: html`<a href=${address("bills", { day, account })}>${day_text(day)}</a>` })}${aside(`${word(service, SERVICES)}: ${account}`)}`,
   site: ({ site, drained }) => (drained ? t("Drained site {site}", { site }) : t("Undrained site {site}", { site })),
   member: ({ site, member }) => (member ? t("Asked to add site {site}", { site }) : t("Asked to remove site {site}", { site })),
-  members: ({ forced, changes }) => html`${forced ? t("Forced the sites that vote") : t("Changed the sites that vote")}
+  members: ({ forced, changes }) => html`${forced ? t("Forced a new set of voting sites") : t("Changed the voting sites")}
     ${aside(changes.map((/** @type {Change} */ { site, becomes }) => `${t("Site {site}", { site })}: ${word(becomes, MEMBERS)}`).join(" · "))}`,
   channel: ({ channel, name, renames }) => (renames ? t("Renamed channel {channel} “{name}”", { channel, name }) : t("Named channel {channel} “{name}”", { channel, name })),
   channel_drain: ({ channel, drained }) => (drained ? t("Drained channel {name}", { name: channel_name(channel) }) : t("Undrained channel {name}", { name: channel_name(channel) })),
   sent_again: ({ event_id }) => t("Retried event {event_id}", { event_id }),
   level: ({ level }) => t("Raised the log's format to level {level}", { level }),
   restore: ({ step, channel }) => t("Restore step: {step}", { step: ["imported", "finish"].includes(step) ? `${step} (${channel_name(channel)})` : step }),
-  ids: ({ first_id }) => t("Let new ids count from {first}, after a recovery", { first: number(first_id) }),
+  ids: ({ first_id }) => t("Restarted IDs at {first} after a recovery", { first: number(first_id) }),
 };
 
 /** The records, without those that only repeat a command for another shard. @param {Change[]} records */
@@ -128,6 +131,14 @@ function commands(records) {
   });
 }
 
+/** An acceptance as a record of its own. Further settings in it only drop old acceptances. @param {Change} record @returns {Change} */
+function with_acceptance(record) {
+  const { kind, name, value } = record.settings?.[0] ?? {};
+  if (kind !== "acceptance") return record;
+  const [day, service, account] = name.split(" ");
+  return { ...record, kind, day, service, account, note: JSON.parse(value).note };
+}
+
 /** @param {Change} record */
 const who = ({ operator, second }) => (operator ? [operator, second].filter(Boolean).join(t(" and ")) : t("payswitch itself"));
 /** @param {Change} record */
@@ -140,7 +151,7 @@ const change_table = records => table([
   { name: t("What"), cell: record => html`${SENTENCES[record.kind]?.(record) ?? word(record.kind)}
     <small class="aside less">${who(record)}, ${moment(record.at_us / 1000)}</small>` },
   { name: t("Note"), cell: notes },
-], commands(records));
+], commands(records).map(with_acceptance));
 
 /** @param {Visit} visit @returns {Page} */
 export function open({ query: { mch }, signal }) {
@@ -148,9 +159,9 @@ export function open({ query: { mch }, signal }) {
   const { watched, more } = paged(signal, "changes", () => ({ mch }));
   const view = () => html`${heading(t("Changes"), html`<button @click=${() => go(location.hash)}>${t("Refresh")}</button>`)}
     <form class="inline" aria-label=${t("Filters")} @submit=${submitted(values => go(address("changes", values)))}>
-      ${field(t("Merchant"), "mch", { value: mch, hint: t("Any") })}<button>${t("Apply")}</button></form>
+      ${merchant_field(mch)}<button>${t("Apply")}</button></form>
     ${loaded(watched, ({ rows, as_of }) => html`<section class="card" aria-label=${t("Changes")}>
-      ${rows.length ? change_table(rows) : empty(mch ? t("The books have no change of {mch}", { mch }) : t("The books have no change"), t("Decisions, limits, suspensions and drains appear here with their notes."))}
+      ${rows.length ? change_table(rows) : empty(mch ? t("No changes for {mch}", { mch: merchant_label(mch) }) : t("No changes"), t("Decisions, limits, suspensions and drains appear here with their notes."))}
       <div class="foot"><small>${as_of ? t("Newest first, as of {time}.", { time: clock(as_of) }) : nothing}</small>${more()}</div></section>`)}`;
   return { title: t("Changes"), view };
 }

@@ -21,16 +21,16 @@ const SOON_DAYS = 14;
 
 /** @param {Totals} totals */
 function takings({ groups }) {
-  if (!groups.length) return empty(t("No payment has finished today"), t("Takings appear here within seconds of the first one."));
+  if (!groups.length) return empty(t("No payment has finished today"), t("Totals appear here within seconds of the first one."));
   return html`${by_currency(groups, group => group.group ?? "").map(({ currency, rows, total }) => html`<div class="takings">
-    <div><p class="figure">${decimal(total.net, currency)} <small>${currency}</small></p>
+    <div><p class="figure">${decimal(total.net, currency)} <small>${currency} · ${t("Net of refunds")}</small></p>
       <p class="soft">${t("{paid} paid, {failed} failed, {refunds}", { paid: count(total.paid_count, "payment"), failed: number(total.failed_count), refunds: count(total.refund_count, "refund") })}</p></div>
     ${table([
       { name: t("Channel"), cell: row => (row.key ? channel_name(row.key) : t("No channel")) },
       { name: t("Share"), cell: row => meter(Number(row.paid) / Number(total.paid || 1n)), kind: "more fill" },
       { name: t("Paid payments"), cell: row => number(row.paid_count), kind: "n" },
       { name: t("Refunded"), cell: row => decimal(row.refunded, currency), kind: "n more" },
-      { name: t("Net"), cell: row => decimal(row.net, currency), kind: "n" },
+      { name: t("Net of refunds"), cell: row => decimal(row.net, currency), kind: "n" },
     ], rows)}</div>`)}`;
 }
 
@@ -101,7 +101,7 @@ export function open({ signal }) {
   const totals = session() && watch(signal, load, () => 5000);
   const all_totals = () => html`<a href=${address("totals", { from: today(), to: today(), by: "channel" })}>${t("See totals")}</a>`;
   const view = () => html`${verdict_in_full()}<div class="stack ${silent_ms ? "old" : ""}">
-    ${totals && totals.failure?.code !== "no_books" ? card(t("Today's takings"), loaded(totals, takings), all_totals()) : nothing}
+    ${totals && totals.failure?.code !== "no_books" ? card(t("Today's totals"), loaded(totals, takings), all_totals()) : nothing}
     ${answer ? figures() : nothing}</div>`;
   return { title: t("Overview"), view, drawn: draw };
 }

@@ -15,6 +15,7 @@ import * as live from "./live.js";
 import { enter, forget_problem, login_page, login_problem } from "./login.js";
 import * as merchant from "./merchant.js";
 import * as merchants from "./merchants.js";
+import * as month from "./month.js";
 import * as overview from "./overview.js";
 import { empty, failed, heading, notice } from "./parts.js";
 import * as payment from "./payment.js";
@@ -47,6 +48,7 @@ const PAGES = new Map(Object.entries({
   totals: { open: totals.open, text: t("Totals") },
   bills: { open: bills.open, text: t("Reconciliation") },
   bill: { open: bill.open, under: "bills" },
+  month: { open: month.open, under: "bills" },
   statement: { open: statement.open, under: "bills" },
   decide: { open: decide.open, text: t("To decide") },
   merchants: { open: merchants.open, text: t("Merchants") },

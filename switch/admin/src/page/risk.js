@@ -36,7 +36,7 @@ const rule_list = modes =>
 
 /** @param {Means[]} means */
 const mean_table = means => table([
-  { name: t("Paid today"), cell: day => html`${money(day.sum, day.currency)}${aside(count(day.count, "payment"))}` },
+  { name: t("Gross today"), cell: day => html`${money(day.sum, day.currency)}${aside(count(day.count, "payment"))}` },
   { name: t("Daily average"), cell: ({ days, mean_sum, mean_count, currency }) =>
     (days ? html`${money(mean_sum, currency)}${aside(t("{payments}, over {days}", { payments: count(mean_count, "payment"), days: count(days, "day") }))}` : t("None yet")) },
 ], means);

@@ -4,9 +4,11 @@ import { html, nothing } from "./lit-html.js";
 import { address, go, submitted } from "./address.js";
 import { get, site_now, watch } from "./api.js";
 import { as_of_text, file_name, filters, gaps, offset_of, parameters, require_applied, span, span_text } from "./books.js";
+import { csv_file, text_cell } from "./csv.js";
 import { count, day_text, decimal, money, number, short_day } from "./format.js";
 import { t } from "./language.js";
 import { channel_name } from "./live.js";
+import { merchant_label, merchant_names } from "./names.js";
 import { Download, card, empty, heading, loaded, table, tabs, written } from "./parts.js";
 import { by_currency } from "./sums.js";
 import { METHODS, word } from "./words.js";
@@ -30,7 +32,7 @@ const VALUE = "=", UNKNOWN = "?";
 /** @type {Record<string, Grouping>} */
 const GROUPINGS = {
   "": { name: t("Day"), text: day_text, filter: day => ({ from: day, to: day }) },
-  mch: { name: t("Merchant"), text: id => id, filter: mch => ({ mch }) },
+  mch: { name: t("Merchant"), text: merchant_label, filter: mch => ({ mch }) },
   channel: { name: t("Channel"), text: channel_name, filter: channel => ({ channel }) },
   method: { name: t("Method"), text: code => word(code, METHODS), filter: method => ({ method }) },
 };
@@ -41,11 +43,13 @@ const FIGURES = [
   ["closed_count", t("Closed"), false, "n more"],
   ["refund_count", t("Refunds"), false, "n more"],
   ["returned", t("Reversed unpaid"), true, "n more"],
-  ["paid", t("Paid in"), true, "n more"],
+  ["paid", t("Gross"), true, "n more"],
   ["refunded", t("Refunded"), true, "n more"],
-  ["net", t("Net"), true, "n strong"],
+  ["net", t("Net of refunds"), true, "n strong"],
   ["shared", t("Shared"), true, "n more"],
 ];
+/** Users' spreadsheets refer to these. @type {Partial<Record<Figure, string>>} */
+const RELEASED_HEADINGS = { paid: t("Paid in"), net: t("Net") };
 
 /** @param {string} by @returns {Grouping} */
 function grouping(by) {
@@ -65,18 +69,18 @@ function blocks(by, groups) {
 }
 
 /** A file for spreadsheets, with the rows of the tables. @param {Query} query @param {Block[]} all */
-function csv(query, all) {
+async function csv(query, all) {
   const by = query.by ?? "", { from, to } = span(query);
-  // A spreadsheet runs a formula, also behind a semicolon, and makes a number of "007".
-  const changed = /(?<=^|[;\t\r\n])(?=[\s"]*[=+\-@＝＋－＠])|^(?=['\t\r\n]|\s*\d[\d\s.,:/%eE+-]*$)/g;
-  const text = (/** @type {string} */ cell) => `"${cell.replace(changed, "'").replaceAll('"', '""')}"`;
   const figures = FIGURES.filter(([figure]) => figure !== "shared" || all.some(({ total }) => total.shared));
-  const head = [t("First day"), t("Last day"), t("Days in"), ...(by ? [grouping(by).name.replace(/[“”]/g, "")] : []), t("Currency"), ...figures.map(([, name]) => name)];
+  const names = by === "mch" && await merchant_names(all.flatMap(({ rows }) => rows.map(({ key }) => key.slice(1))));
+  const head = [t("First day"), t("Last day"), t("Days in"), ...(by ? [grouping(by).name.replace(/[“”]/g, "")] : []), t("Currency"),
+    ...figures.map(([figure, name]) => RELEASED_HEADINGS[figure] ?? name), ...(names ? [t("Merchant name")] : [])];
   const lines = all.flatMap(({ currency, rows }) => rows.map(row => [
-    ...(by ? [from, to] : [row.key.slice(1), row.key.slice(1)]), `UTC${offset_of(query)}`, ...(by ? [text(label(by, row))] : []), currency,
+    ...(by ? [from, to] : [row.key.slice(1), row.key.slice(1)]), `UTC${offset_of(query)}`, ...(by ? [text_cell(names ? row.key.slice(1) : label(by, row))] : []), currency,
     ...figures.map(([figure, , is_amount]) => (is_amount ? decimal(row[figure], currency, String) : `${row[figure]}`)),
+    ...(names ? [text_cell(names.get(row.key.slice(1)))] : []),
   ]));
-  return new Blob(["\ufeff", ...[head.map(text), ...lines].map(cells => `${cells.join(",")}\r\n`)], { type: "text/csv" });
+  return csv_file([head.map(text_cell), ...lines]);
 }
 
 /** A column for each day, also for those without payments. @param {Query} query @param {Block} block */
@@ -91,7 +95,7 @@ function day_chart(query, { currency, rows }) {
     const net = Number(nets.get(day) ?? 0), place = `height: ${share(Math.abs(net))}; bottom: ${share(Math.min(net, 0) - bottom)}`;
     return html`<div title="${day_text(day)}: ${money(nets.get(day) ?? 0, currency)}"><span class=${net < 0 ? "bad" : ""} .style=${place}></span></div>`;
   };
-  return html`<figure role="img" aria-label=${t("Net by day. The table has the figures.")}><small>${money(BigInt(top), currency)}</small>
+  return html`<figure role="img" aria-label=${t("Net of refunds by day. The table has the figures.")}><small>${money(BigInt(top), currency)}</small>
     <div class="columns">${days.map(column)}</div>
     ${days.length <= NAMED_DAYS_MAX ? html`<div class="days">${days.map(day => html`<small>${short_day(day)}</small>`)}</div>`
       : html`<div class="foot"><small>${day_text(from)}</small><small>${day_text(to)}</small></div>`}</figure>`;
@@ -102,7 +106,7 @@ function group_chart(by, { currency, rows }) {
   const shown = rows.slice(0, BARS_MAX), most = Math.max(1, ...shown.map(({ net }) => Math.abs(Number(net))));
   const bar = (/** @type {Sum} */ row) => html`<span>${written(label(by, row))}</span>
     <div><span class=${row.net < 0 ? "bad" : ""} .style=${`width: ${100 * Math.abs(Number(row.net)) / most}%`}></span></div><span>${decimal(row.net, currency)}</span>`;
-  return rows.length < 2 ? nothing : html`<figure class="bars" role="img" aria-label=${t("Net of the largest groups. The table has the figures.")}>${shown.map(bar)}</figure>`;
+  return rows.length < 2 ? nothing : html`<figure class="bars" role="img" aria-label=${t("Net of refunds for the largest groups. The table has the figures.")}>${shown.map(bar)}</figure>`;
 }
 
 /** @param {Query} query @param {Block} block */
@@ -113,10 +117,10 @@ function block_card({ by = "", ...query }, block) {
   /** @type {Column<Sum>[]} */
   const columns = FIGURES.filter(([figure]) => !["returned", "shared"].includes(figure) || total[figure])
     .map(([figure, name, is_amount, kind]) => ({ name, kind, cell: row => (is_amount ? decimal(row[figure], currency) : number(row[figure])) }));
-  return card(t("Takings in {currency}", { currency }), html`<p class="figure">${decimal(total.net, currency)} <small>${t("{currency} net", { currency })}</small></p>
+  return card(t("Totals in {currency}", { currency }), html`<p class="figure">${decimal(total.net, currency)} <small>${currency} · ${t("Net of refunds")}</small></p>
     ${by ? group_chart(by, block) : day_chart(query, block)}${table([{ name, cell: first }, ...columns], rows.slice(0, ROWS_MAX), total)}
     ${rows.length > ROWS_MAX ? html`<p class="soft">${t("These are the largest {shown} of {rows}. The total and the CSV file have all.", { shown: ROWS_MAX, rows: count(rows.length, "row") })}</p>` : nothing}
-    ${total.returned ? html`<small>${t("“Reversed unpaid” was charged for payments that never counted as paid, and returned. It is no part of the net.")}</small>` : nothing}`);
+    ${total.returned ? html`<small>${t("“Reversed unpaid” was charged for payments that never counted as paid, and returned. It is not included in gross.")}</small>` : nothing}`);
 }
 
 /** @param {Query} query @param {string[]} tags Those of the newest payments. */
@@ -151,6 +155,6 @@ export function open({ query, signal }) {
     ${loaded(totals, answer => html`${gaps(answer, asked_ms)}
       ${answer.all.length ? answer.all.map(block => block_card(query, block))
         : html`<div class="card">${empty(t("No payment that finished {span} matches", { span: span_text(query) }), t("Choose other days, or clear the filters."))}</div>`}
-      <small>${t("Payments and refunds that finished {span} (UTC{offset}){as_of}. Net is what was paid in, less what was refunded.", { span: span_text(query), offset: answer.utc_offset, as_of: as_of_text(answer.as_of) })}</small>`)}`;
+      <small>${t("Payments and refunds that finished {span} (UTC{offset}){as_of}. Net of refunds is gross less refunds, before fees.", { span: span_text(query), offset: answer.utc_offset, as_of: as_of_text(answer.as_of) })}</small>`)}`;
   return { title: t("Totals"), view };
 }

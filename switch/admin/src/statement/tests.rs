@@ -8,7 +8,7 @@ const FIRST: Day = Day(20_800);
 fn holder(name: &str, days: [Option<(u64, i64)>; 2]) -> HolderPart {
     let compared = |(compared_ms, paid)| {
         let sums = ExactSums { paid, fee_parts: 400, ..ExactSums::default() };
-        HolderDay { compared_ms, sums: Some(sums), gap: None }
+        HolderDay { compared_ms, sums: Some(sums), gap: None, site: None }
     };
     let days = days.map(|day| day.map_or(HolderDay::MISSING, compared));
     HolderPart {
@@ -22,7 +22,7 @@ fn holder(name: &str, days: [Option<(u64, i64)>; 2]) -> HolderPart {
 fn of(parts: &[HolderPart], silent_sites: &[u16]) -> MerchantStatement {
     let accounts = vec![("alipay".into(), "2021".into())];
     let query = StatementQuery { mch: "M1".into(), from: FIRST, to: FIRST.plus(1), accounts };
-    assemble(&query, parts, silent_sites.to_vec(), None)
+    assemble(&query, latest(&query, parts, FIRST), silent_sites.to_vec(), None)
 }
 
 #[test]
@@ -51,10 +51,33 @@ fn a_removed_channel_needs_its_bills_and_unreadable_books_leave_a_doubt() {
     let is_complete = |account: &str, books_error: Option<String>| {
         let accounts = vec![(UNKNOWN_PROVIDER.into(), account.into())];
         let query = StatementQuery { mch: "M1".into(), from: FIRST, to: FIRST.plus(1), accounts };
-        assemble(&query, &[holder("2021", [Some((1, 1)); 2])], Vec::new(), books_error).complete
+        let bills = latest(&query, &[holder("2021", [Some((1, 1)); 2])], FIRST);
+        assemble(&query, bills, Vec::new(), books_error).complete
     };
     assert!(is_complete("2021", None));
     assert!(!is_complete("2022", None) && !is_complete("2021", Some("damaged".into())));
+}
+
+#[test]
+fn a_month_needs_the_bills_of_open_or_used_accounts_from_the_clusters_first_day() {
+    let missing = |closed, used: &[&str], first_day| {
+        let accounts = used.iter().map(|it| ("alipay".to_owned(), (*it).to_owned())).collect();
+        let query = StatementQuery { mch: String::new(), from: FIRST, to: FIRST.plus(1), accounts };
+        let (holder, channels) = (holder("2021", [None; 2]), BTreeSet::new());
+        let sums = crate::api::HolderSums { holder, closed, channels, merchants: BTreeMap::new() };
+        gaps(&platform::needed_bills(query, &[(1, sums)], first_day)).len()
+    };
+    assert_eq!([0, 1, 2].map(|later| missing(false, &[], FIRST.plus(later))), [2, 1, 0]);
+    assert_eq!([missing(true, &[], FIRST), missing(true, &["2021"], FIRST)], [0, 2]);
+    assert_eq!(missing(true, &["19/1", "19/2"], FIRST), 2);
+}
+
+#[test]
+fn names_and_ids_stay_text_in_a_spreadsheet() {
+    for text in ["=1+1", "007", "2088000000000001", "MAR1", "3月1日", "True", "¥5", "1e5"] {
+        assert_eq!(books::spreadsheet_cell(text), format!("\"'{text}\""));
+    }
+    assert_eq!(books::spreadsheet_cell("1号店,\"M1\";=2"), "\"1号店,\"\"M1\"\";'=2\"");
 }
 
 #[test]

@@ -2,29 +2,50 @@
 //! miss the bills of an account that was replaced before it was reconciled.
 
 use super::{StatementQuery, UNKNOWN_PROVIDER};
+use crate::api::{BooksStart, UnbilledRow};
 use crate::bills::SITE_TIMEOUT;
 use crate::channel::bill::{CURRENCY, Layout, UTC_OFFSET_MIN};
 use crate::routes::Context;
-use books::{TOTALS_DAYS_MAX, Totals};
-use std::collections::BTreeSet;
+use books::{Day, Group, TOTALS_DAYS_MAX, Totals};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 const HOUR_MS: u64 = 3_600_000;
-const SPAN_MAX_MS: u64 = TOTALS_DAYS_MAX * 24 * HOUR_MS;
+const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// Providers and accounts.
 type Accounts = BTreeSet<(String, String)>;
 
+/// What the books show of a period.
+#[derive(Default)]
+pub(super) struct Usage {
+    pub(super) accounts: Accounts,
+    /// Only for all merchants.
+    pub(super) unbilled: Vec<UnbilledRow>,
+}
+
+/// The first day whose bills can have the cluster's payments. If no site knows, every day can.
+pub(super) async fn first_day(site: &Context, others: &[u16]) -> Day {
+    let mut start_ms = crate::books::start(site).await.ok().and_then(|it| it.start_ms);
+    for other in others {
+        if start_ms.is_none() {
+            let start = site.neighbours.get::<BooksStart>(*other, "/v1/books/start", SITE_TIMEOUT);
+            start_ms = start.await.ok().and_then(|it| it.start_ms);
+        }
+    }
+    Day::local(start_ms.unwrap_or(0), UTC_OFFSET_MIN)
+}
+
 /// Asks this site's books, or else those of the `others`. The error is this site's.
-pub(super) async fn accounts(
+pub(super) async fn usage(
     site: &Context,
     others: &[u16],
     query: &StatementQuery,
-) -> Result<Accounts, String> {
-    let mut found = Source { site, other: None, query }.accounts().await;
+) -> Result<Usage, String> {
+    let mut found = Source { site, other: None, query }.usage().await;
     for other in others {
         if found.is_err() {
-            found = Source { site, other: Some(*other), query }.accounts().await.or(found);
+            found = Source { site, other: Some(*other), query }.usage().await.or(found);
         }
     }
     found
@@ -37,10 +58,63 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
+    async fn usage(&self) -> Result<Usage, String> {
+        let accounts = self.accounts().await?;
+        let unbilled = if self.query.mch.is_empty() { self.unbilled().await? } else { Vec::new() };
+        Ok(Usage { accounts, unbilled })
+    }
+
+    async fn unbilled(&self) -> Result<Vec<UnbilledRow>, String> {
+        let mut rows = BTreeMap::<_, UnbilledRow>::new();
+        for day in self.query.from.0..=self.query.to.0 {
+            for (channel, group) in self.unbilled_on(Day(day)).await? {
+                let key = (group.group.unwrap_or_default(), channel, group.currency);
+                let row = rows.entry(key).or_default();
+                let add = |sum: i64, more: i128| {
+                    i64::try_from(i128::from(sum) + more).map_err(|_| "a sum is too large")
+                };
+                row.payments += group.paid_count;
+                row.refunds += group.refund_count;
+                (row.paid, row.refunded) =
+                    (add(row.paid, group.paid)?, add(row.refunded, group.refunded)?);
+            }
+        }
+        let named = rows.into_iter().map(|((mch, channel, currency), sums)| {
+            let known = self.site.control.metrics().channel(channel);
+            let channel_name = known.map_or_else(|| channel.to_string(), |it| it.name.clone());
+            UnbilledRow { mch, channel, channel_name, currency, ..sums }
+        });
+        Ok(named.collect())
+    }
+
+    /// The merchants' sums that [`Self::accounts`] demands no bill for, each after its channel.
+    async fn unbilled_on(&self, day: Day) -> Result<Vec<(u16, Group)>, String> {
+        let (span, mut found) = (format!("from={day}&to={day}&utc_offset=%2B08:00"), Vec::new());
+        for Group { group, currency, .. } in self.moved(&format!("{span}&by=channel")).await? {
+            let channel = group.unwrap_or_default();
+            let id =
+                channel.parse::<u16>().map_err(|_| format!("a payment of {day} has no channel"))?;
+            let part = format!("{span}&channel={id}");
+            let is_billed = match self.billing_provider(&channel).filter(|_| currency == CURRENCY) {
+                Some(UNKNOWN_PROVIDER) => {
+                    !self.groups(&format!("{part}&by=account")).await?.is_empty()
+                }
+                provider => provider.is_some(),
+            };
+            if !is_billed {
+                let groups = self.moved(&format!("{part}&currency={currency}&by=mch")).await?;
+                found.extend(groups.into_iter().map(|group| (id, group)));
+            }
+        }
+        Ok(found)
+    }
+
     async fn accounts(&self) -> Result<Accounts, String> {
         let (mut accounts, span) = (Accounts::new(), self.span());
-        for from in span.clone().step_by(SPAN_MAX_MS as usize) {
-            let part = format!("from={from}&to={}", span.end.min(from + SPAN_MAX_MS));
+        // Totals have a group for each day and account, and the number of groups is limited.
+        let step_ms = if self.query.mch.is_empty() { DAY_MS } else { TOTALS_DAYS_MAX * DAY_MS };
+        for from in span.clone().step_by(step_ms as usize) {
+            let part = format!("from={from}&to={}", span.end.min(from + step_ms));
             for channel in self.groups(&format!("{part}&by=channel")).await? {
                 let Some(service) = self.billing_provider(&channel) else { continue };
                 for account in self.groups(&format!("{part}&channel={channel}&by=account")).await? {
@@ -67,7 +141,15 @@ impl Source<'_> {
 
     /// The groups of these totals in which money moved.
     async fn groups(&self, parameters: &str) -> Result<BTreeSet<String>, String> {
-        let query = format!("mch={}&currency={CURRENCY}&{parameters}", self.query.mch);
+        let moved = self.moved(&format!("currency={CURRENCY}&{parameters}")).await?;
+        Ok(moved.into_iter().filter_map(|it| it.group).collect())
+    }
+
+    async fn moved(&self, parameters: &str) -> Result<Vec<Group>, String> {
+        let query = match self.query.mch.as_str() {
+            "" => parameters.to_owned(),
+            mch => format!("mch={mch}&{parameters}"),
+        };
         let totals: Totals = match self.other {
             None => crate::books::sums(self.site, &query).await.map_err(|it| it.message)?,
             Some(other) => {
@@ -77,9 +159,9 @@ impl Source<'_> {
             }
         };
         if totals.as_of < Some(self.query.to.plus(1).local_start_ms(UTC_OFFSET_MIN)) {
-            return Err(format!("they do not reach the end of {} yet", self.query.to));
+            return Err(format!("{} is not complete yet", self.query.to));
         }
         let moved = totals.groups.into_iter().filter(|it| it.paid + it.refunded + it.returned > 0);
-        Ok(moved.filter_map(|it| it.group).collect())
+        Ok(moved.collect())
     }
 }

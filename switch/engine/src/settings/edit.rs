@@ -71,7 +71,9 @@ impl Edit {
         {
             return Err(Ground::SettingsFull.into());
         }
-        if self.seen.with(&self.changes).0.len() > BYTES_MAX {
+        let after = self.seen.with(&self.changes);
+        let exempt = after.acceptance_bytes().min(super::ACCEPTANCE_BYTES_MAX);
+        if after.0.len() - exempt > BYTES_MAX {
             return Err(Ground::SettingsFull.because(format!(
                 "the settings would exceed {} KiB: remove some",
                 BYTES_MAX >> 10

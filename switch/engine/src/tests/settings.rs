@@ -53,6 +53,18 @@ fn restored(world: &World) -> Engine {
 }
 
 #[test]
+fn acceptances_leave_the_other_settings_their_space_and_fit_a_checkpoint() {
+    let (mut world, value) = (World::new(), "x".repeat(1_015));
+    let mut add = |kind, at: usize| {
+        commit(&mut world, Owner::CLUSTER, Change::set(kind, &format!("{at:03}"), &value, b""))
+    };
+    (0..96).for_each(|at| add(Kind::Acceptance, at).unwrap());
+    (0..128).for_each(|at| add(Kind::Policy, at).unwrap());
+    assert!(add(Kind::Acceptance, 200).is_err() && add(Kind::Policy, 200).is_err());
+    assert_eq!(restored(&world).settings(Owner::CLUSTER), world.engine.settings(Owner::CLUSTER));
+}
+
+#[test]
 fn one_record_creates_a_merchant_with_its_accounts_and_settings() {
     let mut world = World::new();
     world.out.merchants.clear();
@@ -142,7 +154,7 @@ fn settings_need_level_8() {
 
 #[test]
 fn receiver_requests_and_stores_need_level_9() {
-    for kind in [Kind::ReceiverRequest, Kind::AccountProposal, Kind::Store] {
+    for kind in [Kind::ReceiverRequest, Kind::AccountProposal, Kind::Acceptance, Kind::Store] {
         let mut world = World::at_level(Level::known(8).unwrap(), config(vec![channel(1)]), None);
         let (owner, change) = (Owner::Merchant(mch()), Change::set(kind, "", "a", b""));
         assert!(commit(&mut world, owner, change.clone()).unwrap_err().contains("level 9"));

@@ -1,6 +1,6 @@
 //! Checks a bill's fees against the configured rates, and sums the bill by merchant.
 
-use super::number::Digest;
+use super::number::{Digest, Tail, spell};
 use super::{Class, Finding, Scope};
 use crate::admin::api::ExactSums;
 use crate::channel::bill::{CURRENCY, Entry, Fee, Kind, PARTS, Rate, rounded_fen, yuan};
@@ -29,6 +29,7 @@ pub(super) struct FeeLines {
 
 struct FeeLine {
     payment: Digest,
+    charge: Tail,
     fen: i64,
     fee: Fee,
     line: u32,
@@ -56,12 +57,12 @@ pub(super) struct Fees {
 }
 
 impl FeeLines {
-    pub(super) fn add(&mut self, entry: &Entry<'_>, payment: Option<Digest>) {
+    pub(super) fn add(&mut self, entry: &Entry<'_>, payment: Option<(Digest, Tail)>) {
         let &Entry { line, kind, fen, fee, .. } = entry;
         // The bill's totals include a failed refund, but no merchant has lost that money.
         match payment.filter(|_| kind != Kind::RefundFailed) {
-            Some(payment) => {
-                self.lines.push(FeeLine { payment, fen, fee, line, party: NO_PARTY, kind })
+            Some((payment, charge)) => {
+                self.lines.push(FeeLine { payment, charge, fen, fee, line, party: NO_PARTY, kind })
             }
             None => self.unmatched.add(kind, fen, fee, None),
         }
@@ -207,14 +208,21 @@ impl Row {
 struct Wrong {
     total: Row,
     examples: Vec<String>,
+    /// The examples' IDs.
+    ids: Vec<String>,
 }
 
 impl Wrong {
-    fn add(&mut self, &FeeLine { fen, fee, line, kind, .. }: &FeeLine, expected: i128) {
+    fn add(
+        &mut self,
+        &FeeLine { payment, charge, fen, fee, line, kind, .. }: &FeeLine,
+        expected: i128,
+    ) {
         self.total.add(kind, fen, fee, Some(expected));
         if self.examples.len() < EXAMPLES_MAX {
             let [billed, base] = [fee.parts, fee.base].map(|parts| yuan(rounded_fen(parts.into())));
             let stated = fee.rate.map(|rate| format!(" at {rate}")).unwrap_or_default();
+            self.ids.push(spell(payment, charge));
             self.examples.push(format!("line {line} has {billed} on {base}{stated}"));
         }
     }
@@ -232,6 +240,7 @@ impl Wrong {
             booked: Some(expected),
             transaction_id: None,
             order: None,
+            examples: self.ids.clone(),
             text: format!(
                 "The bill deviates from {} in {count} {noun}, with fees of {} instead of {} {CURRENCY}: {}.",
                 rate.percent,

@@ -93,6 +93,9 @@ pub struct Finding {
     /// The order ID or subject, if the bill has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order: Option<String>,
+    /// The IDs of the first charges whose fees deviate.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub examples: Vec<String>,
     /// What was found.
     pub text: String,
     /// The command to give next.
@@ -110,8 +113,9 @@ impl Finding {
             booked: None,
             transaction_id: None,
             order: None,
+            examples: Vec::new(),
             text: format!(
-                "The bill has {}, which the switch did not make.",
+                "The bill has {}, which payswitch did not create.",
                 entry_words(kind, fen)
             ),
             next: None,
@@ -141,6 +145,7 @@ impl Finding {
             booked: line.filter(|line| is_same && line.state.is_final()).map(|line| line.moved),
             transaction_id,
             order: entry.and_then(|it| sides.labels.get(it.payment)).map(str::to_owned),
+            examples: Vec::new(),
             text: text(verdict.why, (entry, line), sides, day),
             next: Some(next),
         }
@@ -161,12 +166,12 @@ fn text(
     let Some(entry) = entry else {
         return match why {
             Why::Lacks(lacking) if lacking == day => {
-                format!("The books have {here}. The bill has not yet.")
+                format!("The books have {here}. It is not billed yet.")
             }
             Why::Lacks(lacking) => {
-                format!("The books have {here}. The bill of {lacking} may have it, and is missing.")
+                format!("The books have {here}. It may be in the missing bill of {lacking}.")
             }
-            Why::UndoneThere => format!("The books have {here}. A bill says that it has failed."),
+            Why::UndoneThere => format!("The books have {here}. A bill reports it as failed."),
             _ => format!("The books have {here}. No bill has it."),
         };
     };
@@ -185,15 +190,15 @@ fn text(
         (Why::RefundUnknown, Some(_)) => {
             format!("The bill has {there}. The books have {here}, and no such refund.")
         }
-        (Why::Excess, _) => format!("The bill has {there}. That gives back more than was charged."),
-        (Why::Twice, _) => format!("The bill has {there}. An earlier line or bill has it too."),
+        (Why::Excess, _) => format!("The bill has {there}. Refunds exceed the charge."),
+        (Why::Twice, _) => format!("The bill has {there}. It duplicates an earlier entry."),
         (Why::Account, Some(line)) => {
             let (theirs, ours) = (sides.name(entry.owner), sides.name(line.owner));
             format!("The bill has {there} for {theirs}. The books have it for {ours}.")
         }
         (Why::Lacks(lacking), _) => format!(
-            "The bill has {there}. The books have {here}. The bill of {lacking} would tell, and is \
-             missing."
+            "The bill has {there}. The books have {here}. Deciding requires the missing bill of \
+             {lacking}."
         ),
         _ => format!("The bill has {there}. The books have {here}."),
     }
@@ -205,7 +210,7 @@ fn entry_words(kind: Kind, fen: i64) -> String {
         Kind::Refund | Kind::RefundAccepted => "a refund",
         Kind::RefundFailed => "a failed refund",
         Kind::Reversal => return "the reversal of a charge".to_owned(),
-        Kind::Other => "other business",
+        Kind::Other => "another transaction",
     };
     format!("{what} of {} {CURRENCY}", yuan(fen))
 }

@@ -57,6 +57,19 @@ pub trait Ledger {
     /// It cannot be read.
     fn namespace(&mut self) -> Result<Namespace, String>;
 
+    /// The cluster's acceptances.
+    ///
+    /// # Errors
+    /// They cannot be read.
+    fn acceptances(&mut self) -> Result<Vec<crate::admin::api::AcceptedDay>, String> {
+        Ok(Vec::new())
+    }
+
+    /// A time before the cluster's first payment, if known, Unix milliseconds.
+    fn start_ms(&mut self) -> Option<u64> {
+        None
+    }
+
     /// Hands out every line that matches, in any order.
     ///
     /// # Errors
@@ -187,7 +200,7 @@ impl Comparison {
     pub fn add(&mut self, entry: &Entry<'_>) {
         self.last_second = self.last_second.max(entry.second);
         let billed = self.sides.of_entry(&self.scope, self.day, entry);
-        self.sides.fees.add(entry, billed.map(|it| it.payment));
+        self.sides.fees.add(entry, billed.map(|it| (it.payment, it.charge)));
         if let Some(billed) = billed {
             self.sides.labels.add(billed.payment, entry.order);
             if entry.kind == Kind::Charge {
@@ -491,7 +504,7 @@ impl Comparison {
     pub fn remark(&self) -> Option<String> {
         (self.unsought > 0 && self.counts.contains_key(&Class::OnlyThere)).then(|| {
             format!(
-                "Too many payments are unknown: {} of them were not looked for in earlier days. \
+                "Too many unknown payments: {} of them were not searched for in earlier days. \
                  Run a finding's next command before you act on it.",
                 self.unsought
             )

@@ -14,7 +14,7 @@ pub(super) struct ExportArgs {
     /// The file to write; default: the standard output.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Default: as the file's name ends, else csv.
+    /// Default: the file's extension, or csv.
     #[arg(long, value_parser = FORMATS)]
     format: Option<String>,
     /// CSV for a spreadsheet: with a byte order mark, and an apostrophe before text that it would
@@ -36,7 +36,7 @@ pub(super) fn run(
     let ending = args.out.as_deref().and_then(Path::extension).unwrap_or_default();
     let named = FORMATS.into_iter().find(|format| ending.eq_ignore_ascii_case(format));
     if args.format.is_none() && ["xlsx", "xls"].iter().any(|it| ending.eq_ignore_ascii_case(it)) {
-        let text = "--out: no workbooks are written; name a .csv file, and add --excel";
+        let text = "--out: workbooks are not supported; specify a .csv file and add --excel";
         return Err(Failure::new(Exit::Usage, text));
     }
     let format = args.format.or_else(|| json.then_some("jsonl").or(named).map(String::from));
@@ -45,7 +45,7 @@ pub(super) fn run(
     pairs.extend(format.map(|format| ("format".into(), format)));
     pairs.extend(args.excel.then(|| ("excel".into(), "true".into())));
     match args.out {
-        Some(path) => to_file(source, &pairs, &path),
+        Some(path) => to_file(&path, |to| copy(source, &pairs, to)),
         // An export holds merchants' text as it is, which could command a terminal.
         None if io::stdout().is_terminal() => {
             let text = "an export is not shown in a terminal: add --out FILE, or use `books list`";
@@ -64,24 +64,28 @@ fn warn_of_unknown_tags(source: &Source, filter: &Pairs) {
             Ok(totals) if totals.tags_missing => tell(format_args!("payswitch: {TAGS_MISSING}")),
             Ok(_) => {}
             Err(Failure { message, .. }) => tell(format_args!(
-                "payswitch: exported, but not checked for lines with unknown tags: {message}"
+                "payswitch: exported, but not checked for records with unknown tags: {message}"
             )),
         }
     }
 }
 
-fn to_file(source: &Source, pairs: &Pairs, path: &Path) -> Result<(), Failure> {
+/// Creates a file only if `write` succeeds. Its errors are those of [`copy`].
+pub(in crate::cli) fn to_file(
+    path: &Path,
+    write: impl FnOnce(&mut dyn Write) -> Result<io::Result<()>, Failure>,
+) -> Result<(), Failure> {
     let failed = |error: io::Error| {
         Failure::new(Exit::Environment, format_args!("cannot write {}: {error}", path.display()))
     };
     // A pipe, a device or a link must be written to, and not replaced.
     if fs::symlink_metadata(path).is_ok_and(|there| !there.is_file()) {
-        return copy(source, pairs, &mut File::create(path).map_err(failed)?)?.map_err(failed);
+        return write(&mut File::create(path).map_err(failed)?)?.map_err(failed);
     }
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     let mut draft =
         tempfile::NamedTempFile::new_in(dir.unwrap_or(Path::new("."))).map_err(failed)?;
-    copy(source, pairs, &mut draft)?.and_then(|()| draft.as_file().sync_all()).map_err(failed)?;
+    write(&mut draft)?.and_then(|()| draft.as_file().sync_all()).map_err(failed)?;
     draft.persist(path).map(drop).map_err(|error| failed(error.error))
 }
 

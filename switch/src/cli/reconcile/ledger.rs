@@ -1,7 +1,7 @@
 //! Where a comparison gets the books' lines: from a site, or from a copy of its directory.
 
-use crate::admin::api::Status;
-use crate::admin::client::Client;
+use crate::admin::api::{AcceptedDay, BooksStart, Status};
+use crate::admin::client::{Client, ClientError};
 use crate::bills::compare::{Ledger, namespace_of};
 use crate::cli::{Exit, Failure};
 use crate::config::Config;
@@ -11,7 +11,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 pub(super) const DIRECTORY_REMARK: &str =
-    "A directory lacks what is open or not yet written. Such lines count as only_there.";
+    "A copy of the books lacks open and recent records. They appear as only_there.";
 
 pub(super) struct Directory {
     view: View,
@@ -64,9 +64,20 @@ impl Site {
 }
 
 impl Ledger for Site {
+    fn acceptances(&mut self) -> Result<Vec<AcceptedDay>, String> {
+        match self.0.get("/v1/bills/acceptances") {
+            // The site still runs an earlier version.
+            Err(ClientError::Refused { code, .. }) if code == "no_such_path" => Ok(Vec::new()),
+            response => response.map_err(|error| error.to_string()),
+        }
+    }
+
+    fn start_ms(&mut self) -> Option<u64> {
+        self.0.get::<BooksStart>("/v1/books/start").ok()?.start_ms
+    }
+
     fn as_of(&mut self) -> Result<u64, String> {
-        let behind =
-            "the site's books have not caught up: `payswitch admin status` shows how they stand";
+        let behind = "the site's books have not caught up: see `payswitch admin status`";
         self.page("state=open&limit=1")?.as_of.ok_or_else(|| behind.to_owned())
     }
 
@@ -82,7 +93,7 @@ impl Ledger for Site {
             let mut lines = JsonLines { rest: Vec::new(), each };
             let path = format!("/v1/books/export?format=jsonl{query}");
             self.0.download(&path, &mut lines).map_err(|error| error.to_string())?;
-            return if lines.rest.is_empty() { Ok(()) } else { Err("the export is cut".into()) };
+            return if lines.rest.is_empty() { Ok(()) } else { Err("truncated export".into()) };
         }
         let mut after = String::new();
         loop {

@@ -17,7 +17,7 @@ pub(super) fn title(scope: &Scope, day: Day) -> String {
     format!("{}, account {}, {day}", scope.layout.title, scope.name)
 }
 
-fn counted(count: u64, what: &str) -> String {
+pub(super) fn counted(count: u64, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
@@ -53,7 +53,7 @@ pub(super) fn text(out: &mut impl Write, scope: &Scope, report: &Report) -> Resu
         } else if *count == LISTED_MAX + 1 {
             let (name, more) =
                 (finding.class.name(), comparison.counts()[&finding.class] - LISTED_MAX);
-            print(out, format_args!("\n{name:<10}  {more} more, which --json lists\n"))?;
+            print(out, format_args!("\n{name:<10}  {more} more; use --json to list all\n"))?;
         }
     }
     print(out, format_args!("\n{}\n", verdict(report)))
@@ -72,7 +72,7 @@ fn verdict(Report { comparison, is_over, is_overdue, accepted, .. }: &Report) ->
     let mut said = match differences {
         0 if missing.is_some() => "Undecided.".to_owned(),
         0 if *is_over => "No differences.".to_owned(),
-        0 => "Nothing differs so far.".to_owned(),
+        0 => "No difference so far.".to_owned(),
         _ => format!("{}.", counted(differences, "difference")),
     };
     if let Some(day) = missing {
@@ -80,24 +80,30 @@ fn verdict(Report { comparison, is_over, is_overdue, accepted, .. }: &Report) ->
         said += &format!(" The bill of {day} is needed, and is {state}.");
     }
     match accepted {
-        _ if !is_over => said += " The day is not over: compare its whole bill tomorrow.",
+        _ if !is_over => said += " The day is not over: reconcile it again tomorrow.",
         Some(Acceptance { by, note, .. }) => said += &format!(" Accepted by {by}: {note}"),
         None => {}
     }
     let others = comparison.counts().iter().filter(|(class, _)| !class.is_difference());
     let others: Vec<_> = others.map(|(class, count)| format!("{count} {}", class.name())).collect();
     if !others.is_empty() {
-        said += &format!("\nListed, but no difference: {}.", others.join(", "));
+        said += &format!("\nNot counted as differences: {}.", others.join(", "));
     }
     if *is_over && comparison.is_unfinished() {
-        said += " Compare this day again later; the timer does so.";
+        said += " Reconcile this day again later, or let the timer do it.";
     }
     said
 }
 
 /// Says how the site's alarm ends.
 pub(super) fn hint(out: &mut impl Write, scope: &Scope, day: Day) -> Result<(), Failure> {
-    print(out, format_args!("When all is explained: {} --accept --note TEXT\n", scope.command(day)))
+    print(
+        out,
+        format_args!(
+            "To accept this day after review: {} --accept --note TEXT\n",
+            scope.command(day)
+        ),
+    )
 }
 
 #[derive(Serialize)]

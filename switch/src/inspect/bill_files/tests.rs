@@ -8,7 +8,8 @@ use crate::bills::tests::{Office, hours};
 fn reconciled() -> (Office, BillFiles, AcceptBillRequest) {
     let mut office = Office::new();
     office.compare(hours(36)).unwrap();
-    let files = BillFiles { site: 2, folder: folder(office.dir.path()) };
+    let (settings, runner) = Default::default();
+    let files = BillFiles { site: 2, folder: folder(office.dir.path()), settings, runner };
     let BillDay { id, fingerprint, .. } = files.list(&search(10)).days.remove(0);
     (office, files, AcceptBillRequest { id, fingerprint, note: "工单 7".into() })
 }
@@ -20,7 +21,7 @@ fn search(limit: usize) -> BillSearch {
 #[test]
 fn only_the_differences_that_were_shown_are_accepted() {
     let (mut office, files, mut request) = reconciled();
-    let BillDetails { result, report } = files.details(&request.id).unwrap();
+    let BillDetails { result, report, .. } = files.details(&request.id).unwrap();
     let report = report.unwrap();
     assert_eq!((result.state, result.differences), (BillState::Differs, 2));
     assert_eq!((report.bill.payments, report.books.payments), (3, 1));
@@ -53,6 +54,39 @@ fn the_report_of_another_run_is_not_shown() {
     office.compare(hours(36)).unwrap();
     fs::write(path, earlier).unwrap();
     assert_eq!(files.details(&request.id).unwrap().report, None);
+}
+
+#[test]
+fn a_replicated_acceptance_applies_only_to_its_differences_and_waits_for_a_run() {
+    let (office, files, AcceptBillRequest { id, fingerprint, note }) = reconciled();
+    let accepted = BillAcceptance { at_ms: 1, by: "anna".into(), note };
+    let copy = |fingerprint: &str| {
+        let BillId { service, account, day, .. } = id.clone();
+        let (fingerprint, accepted) = (fingerprint.to_owned(), accepted.clone());
+        let logged =
+            crate::admin::api::AcceptedDay { service, account, day, fingerprint, accepted };
+        Desk::copy_acceptance(&files.folder, &logged, hours(36))?;
+        Ok::<_, Trouble>(files.details(&id).unwrap().result.accepted)
+    };
+    assert_eq!([copy(""), copy("0123")], [Ok(None), Ok(None)]);
+    let running = office.desk(hours(36));
+    assert!(copy(&fingerprint).is_err());
+    drop(running);
+    assert_eq!(copy(&fingerprint), Ok(Some(accepted.clone())));
+}
+
+#[test]
+fn an_invalid_bill_starts_no_process() {
+    let (_office, files, AcceptBillRequest { id, .. }) = reconciled();
+    for bill in [
+        BillId { service: "unknown".into(), ..id.clone() },
+        BillId { account: "--json".into(), ..id.clone() },
+        BillId { day: "yesterday".into(), ..id.clone() },
+        BillId { day: "2999-01-01".into(), ..id },
+    ] {
+        assert!(matches!(files.reconcile(vec![bill]), Err(BillError::Rejected(_))));
+    }
+    assert_eq!(files.progress().total, 0);
 }
 
 #[test]

@@ -253,6 +253,18 @@ pub fn read(
     Ok(Page { changes: changes.collect::<Result<_, _>>()?, next })
 }
 
+/// The time of the oldest change, Unix milliseconds.
+///
+/// # Errors
+/// Its file cannot be read.
+pub fn oldest_ms(books: &Path) -> io::Result<Option<u64>> {
+    let Some(path) = months(&books.join(DIR))?.pop() else { return Ok(None) };
+    let bytes = fs::read(path)?;
+    let positions: Result<Vec<Position>, _> =
+        whole_lines(&bytes).map(serde_json::from_slice).collect();
+    Ok(positions?.iter().map(|it| it.at_us / 1000).min())
+}
+
 /// The files, newest first.
 fn months(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = match fs::read_dir(dir) {

@@ -19,6 +19,8 @@ fn an_old_session_passes_only_the_routes_that_cannot_move_money() {
         passed.sort_unstable();
         let harmless = [
             "/v1/ask",
+            "/v1/bills/file",
+            "/v1/bills/reconcile",
             "/v1/channel/drain",
             "/v1/drain",
             "/v1/events/resend",

@@ -94,7 +94,12 @@ fn a_rejection_names_the_roles_that_would_pass() {
 fn each_role_passes_exactly_its_routes() {
     for (name, role, reads, changes) in [
         ("admin-2", "support", 200, &["/v1/events/resend", "/v1/payment/resend", "/v1/refund"][..]),
-        ("admin-2", "finance", 200, &["/v1/bills/accept"][..]),
+        (
+            "admin-2",
+            "finance",
+            200,
+            &["/v1/bills/accept", "/v1/bills/file", "/v1/bills/reconcile"][..],
+        ),
         ("admin-2", "onboarding", 403, &["/v1/merchant/create"][..]),
         ("admin-2", "viewer", 200, &[][..]),
         // The list never raises a certificate's role.

@@ -1,0 +1,212 @@
+//! The statement of all merchants. Sites add up their own days, because a row for each merchant and
+//! day would be too large to send.
+
+use super::csv::{self, Language};
+use super::{
+    Bills, BySigner, StatementQuery, gaps, gather, key, latest, located, parse_day, period,
+    rounded, sites, used,
+};
+use crate::api::{
+    ExactSums, HolderPart, HolderSums, MerchantRow, PlatformStatement, StatementSums,
+};
+use crate::bills::{BillError, with_store};
+use crate::books::ANSWER_MAX;
+use crate::channel::bill::CURRENCY;
+use crate::engine::signer;
+use crate::request::{Query, Refusal, Routed, json, mch_id};
+use crate::routes::{Context, Site};
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::response::IntoResponse;
+use books::Day;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+const DAYS_MAX: i32 = 31;
+/// A site reads a file for each account and day.
+const SITE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Selects a site's sums.
+#[derive(Clone, Debug)]
+pub struct SumsQuery {
+    /// The days of bills.
+    pub days: BTreeSet<Day>,
+    /// Only this holder, as `SERVICE-ACCOUNT`.
+    pub holder: Option<String>,
+}
+
+impl SumsQuery {
+    fn path(&self) -> String {
+        let days = Vec::from_iter(self.days.iter().map(Day::to_string)).join(",");
+        let holder = self.holder.as_ref().map(|it| format!("&holder={it}")).unwrap_or_default();
+        format!("/v1/statements/part?days={days}{holder}")
+    }
+}
+
+pub(super) async fn part(State(site): Site, query: Query) -> Routed {
+    let days = query.required("days")?;
+    let days =
+        days.split(',').map(|day| parse_day("days", day)).collect::<Result<BTreeSet<_>, _>>()?;
+    if days.len() > DAYS_MAX as usize {
+        return Err(Refusal::bad_request(format!("days: at most {DAYS_MAX}")));
+    }
+    let query = SumsQuery { days, holder: query.optional("holder")? };
+    Ok(json(&with_store(&site, move |store| store.sums(&query)).await?))
+}
+
+pub(super) async fn show(State(site): Site, query: Query) -> Routed {
+    Ok(json(&statement(&site, &query).await?))
+}
+
+pub(super) async fn export(State(site): Site, query: Query) -> Routed {
+    let language = query.optional("lang")?.as_deref().unwrap_or("en").parse::<Language>();
+    let language = language.map_err(|why| Refusal::bad_request(format!("lang: {why}")))?;
+    let statement = statement(&site, &query).await?;
+    let file = csv::write(&statement, language)
+        .map_err(|why| Refusal::new(StatusCode::CONFLICT, "statement_incomplete", why))?;
+    let name =
+        format!("attachment; filename=\"statements_{}_{}.csv\"", statement.from, statement.to);
+    let headers =
+        [(CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()), (CONTENT_DISPOSITION, name)];
+    Ok((headers, file).into_response())
+}
+
+async fn statement(site: &Arc<Context>, query: &Query) -> Result<PlatformStatement, Refusal> {
+    let (from, to) = period(query, DAYS_MAX)?;
+    let mut statement =
+        tokio::time::timeout(ANSWER_MAX, collect(site, from, to)).await.map_err(|_| {
+            let message = format!("timed out after {} s: request fewer days", ANSWER_MAX.as_secs());
+            Refusal::new(StatusCode::GATEWAY_TIMEOUT, "too_long", message)
+        })??;
+    let mut ids = BTreeSet::from_iter(statement.rows.iter().filter_map(|it| mch_id(&it.mch).ok()));
+    ids.extend(statement.unbilled.iter().filter_map(|it| mch_id(&it.mch).ok()));
+    let names = crate::names::of(site, Vec::from_iter(ids)).await?;
+    statement.names = names.into_iter().map(|(id, name)| (id.to_string(), name)).collect();
+    Ok(statement)
+}
+
+async fn collect(site: &Arc<Context>, from: Day, to: Day) -> Result<PlatformStatement, Refusal> {
+    let (here, others) = sites(site);
+    let mut query = StatementQuery { mch: String::new(), from, to, accounts: Vec::new() };
+    let usage = used::usage(site, &others, &query).await;
+    let books_error = usage.as_ref().err().cloned();
+    let used::Usage { accounts, mut unbilled } = usage.unwrap_or_default();
+    query.accounts.extend(accounts);
+    let days = SumsQuery { days: (from.0..=to.0).map(Day).collect(), holder: None };
+    let (mut found, silent_sites) =
+        gather::<HolderSums>(site, &others, &days.path(), SITE_TIMEOUT).await;
+    let own = with_store(site, move |store| store.sums(&days)).await?;
+    found.extend(own.into_iter().map(|sums| (here, sums)));
+    for (_, sums) in found.iter_mut().filter(|(_, it)| !it.channels.is_empty()) {
+        // These payments are in its bills, which are then needed even if it is closed.
+        let before = unbilled.len();
+        unbilled.retain(|row| row.currency != CURRENCY || !sums.channels.contains(&row.channel));
+        sums.closed &= unbilled.len() == before;
+    }
+    let bills = needed_bills(query, &found, used::first_day(site, &others).await);
+    let mut counted = Vec::new();
+    for (at, sums) in found {
+        counted.extend(without_superseded(site, (at, at == here), sums, &bills).await?);
+    }
+    let (rows, gaps) = (rows(counted), gaps(&bills));
+    Ok(PlatformStatement {
+        from: from.to_string(),
+        to: to.to_string(),
+        currency: CURRENCY.to_owned(),
+        complete: gaps.is_empty() && silent_sites.is_empty() && books_error.is_none(),
+        total: total(&rows),
+        rows,
+        unbilled,
+        names: BTreeMap::new(),
+        gaps,
+        silent_sites,
+        books_error,
+    })
+}
+
+pub(super) fn needed_bills(
+    mut query: StatementQuery,
+    found: &[(u16, HolderSums)],
+    first_day: Day,
+) -> Bills {
+    let holders = BySigner::new(found.iter().map(|(_, it)| &it.holder));
+    let used = query.accounts.iter().flat_map(|account| holders.covering(account));
+    let used = BTreeSet::from_iter(used.map(|it| (&it.service, &it.account)));
+    let part = |(site, sums): &(u16, HolderSums)| {
+        let mut part = located(*site, sums.holder.clone());
+        if sums.closed && !used.contains(&(&part.service, &part.account)) {
+            part.days.retain(|_, day| day.compared_ms > 0);
+        }
+        part
+    };
+    let parts = Vec::from_iter(found.iter().map(part));
+    // A partner that was never reconciled lacks one bill a day, not one for each sub-merchant.
+    for account in query.accounts.iter_mut().filter(|it| holders.covering(it).is_empty()) {
+        account.1 = signer(&account.1).to_string();
+    }
+    query.accounts.dedup();
+    latest(&query, &parts, first_day)
+}
+
+/// Reads a holder's sums again if some of its days were reconciled later at another site, or under
+/// another name. Those days would count twice.
+async fn without_superseded(
+    site: &Context,
+    (at, is_here): (u16, bool),
+    sums: HolderSums,
+    bills: &Bills,
+) -> Result<Option<HolderSums>, BillError> {
+    let mut days = sums.holder.days.clone();
+    days.retain(|_, state| state.compared_ms > 0);
+    let compared = days.len();
+    days.retain(|day, _| bills.get(&key(day, &sums.holder)).is_some_and(|it| it.site == Some(at)));
+    if days.is_empty() || days.len() == compared {
+        return Ok((!days.is_empty()).then_some(sums));
+    }
+    let holder = Some(format!("{}-{}", sums.holder.service, sums.holder.account));
+    let query =
+        SumsQuery { days: days.keys().filter_map(|day| day.parse().ok()).collect(), holder };
+    let mut again = if is_here {
+        with_store(site, move |store| store.sums(&query)).await?
+    } else {
+        let response =
+            site.neighbours.get::<Vec<HolderSums>>(at, &query.path(), SITE_TIMEOUT).await;
+        response.map_err(|error| BillError::Unavailable(format!("site {at}: {error}")))?
+    };
+    let changed = || BillError::Unavailable("a day was reconciled meanwhile: retry".to_owned());
+    again.pop().filter(|it| it.holder.days == days).map(Some).ok_or_else(changed)
+}
+
+fn rows(counted: Vec<HolderSums>) -> Vec<MerchantRow> {
+    let mut all = BTreeMap::<_, Vec<ExactSums>>::new();
+    for HolderSums { holder: HolderPart { service, account, .. }, merchants, .. } in counted {
+        for (mch, sums) in merchants {
+            all.entry((mch, service.clone(), account.clone())).or_default().push(sums);
+        }
+    }
+    let rows = all.into_iter().map(|((mch, service, account), sums)| MerchantRow {
+        mch,
+        service,
+        account,
+        sums: rounded(&sums),
+    });
+    // Every bill has a row without a merchant, which is usually empty.
+    rows.filter(|it| [it.sums.paid, it.sums.refunded, it.sums.fees] != [0; 3]).collect()
+}
+
+/// Adds the rounded rows, as a spreadsheet would.
+fn total(rows: &[MerchantRow]) -> StatementSums {
+    let all = || rows.iter().map(|row| &row.sums);
+    StatementSums {
+        payments: all().map(|it| it.payments).sum(),
+        paid: all().map(|it| it.paid).sum(),
+        refunds: all().map(|it| it.refunds).sum(),
+        refunded: all().map(|it| it.refunded).sum(),
+        discounts: all().map(|it| it.discounts).sum(),
+        fees: all().map(|it| it.fees).sum(),
+        expected_fees: all().map(|it| it.expected_fees).sum(),
+        net: all().map(|it| it.net).sum(),
+    }
+}

@@ -1,0 +1,117 @@
+//! Runs `payswitch reconcile` for staff who have no shell at the site. It stays a process of its
+//! own, because a bill is outside input and can take gigabytes of memory.
+
+use super::Accounts;
+use crate::admin::api::{BillId, ReconcileFailure, ReconcileRun};
+use crate::admin::bills::BillError;
+use crate::channel::bill::Layout;
+use crate::config::Config;
+use crate::engine::Ground;
+use books::Day;
+use std::io::{self, Read};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+const MESSAGE_BYTES_MAX: u64 = 2_000;
+const LOWEST_PRIORITY: i32 = 19;
+
+/// Reconciles one list of bills at a time.
+#[derive(Default)]
+pub struct Runner {
+    config: PathBuf,
+    run: Mutex<ReconcileRun>,
+}
+
+impl Runner {
+    /// The runner of a site.
+    pub fn new(config: &Config) -> Self {
+        Self { config: config.path.clone(), run: Mutex::default() }
+    }
+
+    /// The state of the latest run.
+    pub fn progress(&self) -> ReconcileRun {
+        self.locked().clone()
+    }
+
+    /// Starts a run, and returns its first state.
+    ///
+    /// # Errors
+    /// A bill is invalid, another run is in progress, or there is no thread.
+    pub fn start(
+        self: &Arc<Self>,
+        mut bills: Vec<BillId>,
+        now_ms: u64,
+    ) -> Result<ReconcileRun, BillError> {
+        bills
+            .iter_mut()
+            .try_for_each(|bill| validate(bill, now_ms))
+            .map_err(|why| Ground::BillInvalid.because(why))?;
+        bills.dedup();
+        let mut run = self.locked();
+        if run.finished < run.total {
+            return Err(BillError::Running);
+        }
+        let (runner, total) = (Arc::clone(self), bills.len());
+        let thread = std::thread::Builder::new().name("bills-run".to_owned());
+        thread
+            .spawn(move || runner.work(bills))
+            .map_err(|it| BillError::Unavailable(it.to_string()))?;
+        *run = ReconcileRun { started_ms: now_ms, total, ..ReconcileRun::default() };
+        Ok(run.clone())
+    }
+
+    fn work(&self, bills: Vec<BillId>) {
+        // The processes inherit this thread's priority. Lowering it needs no privilege.
+        let _ =
+            rustix::process::setpriority_process(Some(rustix::thread::gettid()), LOWEST_PRIORITY);
+        for id in bills {
+            let message = self.reconcile(&id).err().map(|error| error.to_string());
+            let mut run = self.locked();
+            run.failures.extend(message.map(|message| ReconcileFailure { id, message }));
+            run.finished += 1;
+        }
+    }
+
+    /// The command limits each of its waits, so it needs no deadline here.
+    fn reconcile(&self, BillId { service, account, day, .. }: &BillId) -> io::Result<()> {
+        // This stays the site's version after a package upgrade has replaced the file.
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0("payswitch").args(["reconcile", "--config"]).arg(&self.config);
+        command.args(["--service", service, "--account", account, "--day", day]);
+        let mut child =
+            command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
+        // If memory runs out, the kernel must choose it and not the site. It may have ended already.
+        let _ = std::fs::write(format!("/proc/{}/oom_score_adj", child.id()), "1000");
+        let errors = child.stderr.take().map(read_start).transpose();
+        let (status, errors) = (child.wait()?, errors?.unwrap_or_default());
+        match (status.code(), errors.trim().trim_start_matches("payswitch: ")) {
+            // Differences and overdue days are results, and print no error.
+            (Some(0), _) | (Some(1 | 3), "") => Ok(()),
+            (_, "") => Err(io::Error::other(format!("the command failed ({status})"))),
+            (_, message) => Err(io::Error::other(message.to_owned())),
+        }
+    }
+
+    fn locked(&self) -> MutexGuard<'_, ReconcileRun> {
+        self.run.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Checks everything that becomes an argument. A partner's run covers its sub-merchants or sellers.
+fn validate(bill: &mut BillId, now_ms: u64) -> Result<(), String> {
+    let layout = Layout::of(&bill.service).ok_or("service: this provider has no bills")?;
+    bill.account.truncate(bill.account.find('/').unwrap_or(usize::MAX));
+    Accounts::default().named(layout, &bill.account)?;
+    let day: Day = bill.day.parse().map_err(|why| format!("day: {why}"))?;
+    if layout.end_ms(day) <= now_ms { Ok(()) } else { Err(format!("day: {day} is not over")) }
+}
+
+/// Reads to the end, so that the process never blocks, and keeps the beginning.
+fn read_start(mut pipe: impl Read) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    (&mut pipe).take(MESSAGE_BYTES_MAX).read_to_end(&mut bytes)?;
+    io::copy(&mut pipe, &mut io::sink())?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}

@@ -1,0 +1,174 @@
+//! The work of finance staff: reconciling, accepting, and closing a month.
+
+use std::fs;
+
+use tests::cluster::Cluster;
+
+use super::*;
+
+const NAME: &str = "=茶,\"1\"";
+const NOTE: &str = "工单-7";
+const SELLER: &str = "20880000000000010156";
+const SAMPLE: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../switch/channel/src/bill/samples/made-alipay.zip");
+
+/// Runs a command line at a site, with somebody's certificate.
+fn run_as(deployment: &Deployment, site: u8, who: &str, line: &str) -> Output {
+    let [cert, key] = ["pem", "key"].map(|it| deployment.file(&format!("certs/{who}.{it}")));
+    let line = format!("{line} --cert {} --key {}", cert.display(), key.display());
+    let words = Vec::from_iter(line.split(' '));
+    deployment.configured(site, words[0], &words[1..])
+}
+
+fn sample_day(options: &str) -> String {
+    format!("reconcile --service alipay --account {SELLER} --day 2026-12-17 {options}")
+}
+
+fn reconcile_sample(deployment: &Deployment, site: u8) -> Output {
+    let run = || run_as(deployment, site, "viewer", &sample_day(&format!("--bill {SAMPLE}")));
+    let mut output = None;
+    wait_until("the books are ready", || output.insert(run()).status.code() != Some(3));
+    output.unwrap()
+}
+
+fn changes_have_the_acceptance(deployment: &Deployment, site: u8) {
+    let folder = deployment.file(&format!("data/site-{site}/books/changes"));
+    wait_until("the changes have the acceptance", || {
+        let mut files = fs::read_dir(&folder).into_iter().flatten();
+        files.any(|it| fs::read_to_string(it.unwrap().path()).unwrap().contains(NOTE))
+    });
+}
+
+#[test]
+fn an_acceptance_survives_a_restore() {
+    let (deployment, _channel, site) = Deployment::serving(2);
+    fails(&reconcile_sample(&deployment, 1), 1, "only_there");
+    done(&run_as(&deployment, 1, "admin-2", &sample_day(&format!("--accept --note {NOTE}"))));
+    let backups = deployment.file("backups");
+    done(&deployment.configured(1, "backup", &[backups.to_str().unwrap()]));
+    site.kill();
+    fs::remove_dir_all(deployment.file("data/site-1")).unwrap();
+
+    let (typed, old) = (deployment.file("typed"), deployment.config());
+    let cluster = old["cluster"].as_str().unwrap();
+    fs::write(&typed, format!("lose acknowledged payments of {cluster}\n")).unwrap();
+    let mut restore = Command::new(binaries().join("payswitch"));
+    restore.args("restore backups --like site-1.toml --dir new --data-dir data/site-1".split(' '));
+    restore.current_dir(deployment.file("")).stdin(fs::File::open(typed).unwrap());
+    done(&restore.output().unwrap());
+    let new: toml::Table =
+        fs::read_to_string(deployment.file("new/site.toml")).unwrap().parse().unwrap();
+    deployment.edit(cluster, new["cluster"].as_str().unwrap());
+    let _site = deployment.serve();
+    let report = done(&reconcile_sample(&deployment, 1));
+    assert!(report.contains(&format!("Accepted by admin-2: {NOTE}")), "{report}");
+}
+
+#[test]
+fn an_acceptance_applies_at_every_site_and_a_bill_counts_once() {
+    let mut cluster = Cluster::init(3, 40);
+    cluster.start();
+    let deployment = &cluster.deployment;
+    (2..=3).for_each(|site| fails(&reconcile_sample(deployment, site), 1, "only_there"));
+    let accept =
+        |site, who| run_as(deployment, site, who, &sample_day(&format!("--accept --note {NOTE}")));
+    done(&accept(2, "admin-2"));
+    cluster.sites().for_each(|site| changes_have_the_acceptance(deployment, site));
+    fails(&accept(3, "viewer"), 2, "wrong_role");
+    // Site 3 has the latest run, and only its watcher can have copied the acceptance.
+    let export = "statement --from 2026-12-17 --to 2026-12-17";
+    wait_until("the day is closed", || run_as(deployment, 1, "viewer", export).status.success());
+    fails(&accept(3, "admin"), 2, "admin-2 has already accepted");
+    assert!(done(&reconcile_sample(deployment, 1)).contains("Accepted by admin-2"));
+    let file = done(&run_as(deployment, 2, "viewer", export));
+    assert!(file.lines().count() == 2 && file.contains("\"CNY\",3,1,"), "{file}");
+
+    cluster.kill(3);
+    fails(&run_as(&cluster.deployment, 1, "viewer", export), 3, "site 3 did not respond");
+}
+
+#[test]
+fn before_level_9_there_is_no_finance_role_and_acceptances_stay_local() {
+    let deployment = Deployment::init(2);
+    deployment.edit("\nfirst_level = ", "\nfirst_level = 8 # ");
+    let _site = deployment.serve();
+    let run = |line: &str| run_as(&deployment, 1, "admin", line);
+    fails(&run("admin staff set admin-2 --role finance"), 1, "level 9");
+    fails(&reconcile_sample(&deployment, 1), 1, "only_there");
+    done(&run(&sample_day("--accept --note local")));
+    assert!(done(&reconcile_sample(&deployment, 1)).contains("Accepted by admin: local"));
+    done(&run("admin level raise"));
+    done(&run(&sample_day(&format!("--accept --note {NOTE}"))));
+    changes_have_the_acceptance(&deployment, 1);
+}
+
+#[test]
+fn finance_closes_the_month_in_which_the_cluster_began() {
+    let mut world = World::new();
+    (0..2).for_each(|service| world.trade(service));
+    done(&world.run("admin", &["merchant", "rename", "M000001", NAME]));
+    world.move_to(59 * HOUR_MS);
+    let period = format!("--from {} --to {}", world.day.plus(-20), world.day);
+    let line = format!("--mch M000001 {period} --json");
+    let early = world.run("statement", &Vec::from_iter(line.split(' ')));
+    let early: Value = serde_json::from_slice(&early.stdout).unwrap();
+    assert_eq!(early["gaps"].as_array().unwrap().len(), 2, "only the first day's bills");
+
+    done(&world.run("admin", &["staff", "set", "admin-2", "--role", "finance"]));
+    let finance = |line: &str| run_as(&world.deployment, 1, "admin-2", line);
+    let reconcile = |service: usize, more: &str| {
+        let (kind, account, day) = (SERVICES[service].0, &world.accounts[service], world.day);
+        finance(&format!(
+            "reconcile --site 1 --service {kind} --account {account} --day {day}{more}"
+        ))
+    };
+    let export = || finance(&format!("statement {period} --out {}", world.path("month.csv")));
+    fails(&finance("admin level raise"), 1, "wrong_role");
+    fails(&export(), 3, "is missing");
+    world.plant(0, "hash");
+    fails(&reconcile(0, ""), 3, "SHA-1");
+    world.plant(0, "fee,foreign");
+    let details: Value = serde_json::from_slice(&reconcile(0, " --json").stdout).unwrap();
+    let example = details["report"]["findings"][0]["examples"][0].as_str().unwrap();
+    assert!(done(&finance(&format!("admin explain {example}"))).contains("wechatpay-"));
+    done(&reconcile(1, ""));
+    fails(&export(), 1, "has differences");
+    assert!(!world.deployment.file("month.csv").exists());
+    done(&reconcile(0, " --accept --note credited"));
+    done(&export());
+    the_file_adds_up_to_the_bills(&world);
+    a_day_under_two_names_counts_once(&world);
+}
+
+fn the_file_adds_up_to_the_bills(world: &World) {
+    let file = world.read("month.csv");
+    assert!(file.starts_with("\u{feff}First day,") && file.ends_with("\r\n"));
+    let row = format!(r#""M000001","'=茶,""1""","Alipay","'{}","Bill""#, world.accounts[1]);
+    assert!(file.contains(&row) && file.lines().count() == 6, "{file}");
+    let bills = [0, 1].map(|service| world.report(service, world.day, 0)["bill"].take());
+    for (key, from_end) in [("paid", 6), ("refunded", 5), ("fees", 2)] {
+        let cells = file.lines().skip(1).map(|line| line.rsplit(',').nth(from_end).unwrap());
+        let sum: i64 = cells.map(|it| it.replace('.', "").parse::<i64>().unwrap()).sum();
+        assert_eq!(sum, bills.iter().map(|it| it[key].as_i64().unwrap()).sum::<i64>(), "{key}");
+    }
+}
+
+/// The application's first day is reconciled again under a seller's name, and its second is not.
+fn a_day_under_two_names_counts_once(world: &World) {
+    let sums = world.deployment.file("data/site-1/bills/sums");
+    let [old, new] =
+        [world.accounts[1].as_str(), SELLER].map(|it| sums.join(format!("alipay-{it}")));
+    let [first, second] = [0, 1].map(|later| world.day.plus(later).to_string());
+    (0..2).for_each(|service| world.plant(service, ""));
+    (0..2).for_each(|service| drop(world.report(service, world.day.plus(1), 0)));
+    let total = || {
+        let text = done(&world.run("statement", &["--from", &first, "--to", &second, "--json"]));
+        serde_json::from_str::<Value>(&text).unwrap()["total"].take()
+    };
+    let before = total();
+    fs::create_dir(&new).unwrap();
+    for name in ["holder.json".to_owned(), format!("{first}.jsonl")] {
+        fs::copy(old.join(&name), new.join(&name)).unwrap();
+    }
+    assert_eq!(total(), before);
+}
