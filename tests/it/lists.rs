@@ -46,7 +46,7 @@ fn a_site_with_the_most_shards_answers_for_all_of_them() {
     let _switch = deployment.serve();
     leave_in_doubt(&deployment, 1);
     assert_eq!(listed(&deployment, 1_000), (PAYMENTS, false));
-    assert!(done(&deployment.admin(&["ask", "--channel", "1"])).contains("is asked about"));
+    assert!(done(&deployment.admin(&["ask", "--channel", "1"])).contains("querying channel 1"));
     done(&deployment.admin(&["level", "raise"]));
     assert_eq!(shards(&deployment.status().unwrap(), "level"), [u64::from(newest); 900]);
 }

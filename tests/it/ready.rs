@@ -106,7 +106,7 @@ fn a_site_with_a_full_disk_lets_others_lead_and_is_ready() {
     let drain = |site| cluster.deployment.configured(1, "admin", &["drain", site]);
     assert!(drain("2").status.success());
     let last = drain("3");
-    assert!(last.status.code() == Some(1) && text(&last).contains("has room"), "{}", text(&last));
+    assert!(last.status.code() == Some(1) && text(&last).contains("free disk"), "{}", text(&last));
     assert_eq!(answers(&cluster.deployment, &m, "later"), (Code::Ok, OrderState::Paid));
     faults.disk_capacity(None).unwrap();
 }

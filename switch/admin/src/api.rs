@@ -78,29 +78,29 @@ pub fn percent_encode(text: &str) -> String {
     })
 }
 
-/// A payment in doubt or in front of an operator.
+/// A payment that is in doubt or needs a manual decision.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct InDoubt {
     /// Merchant.
     pub mch_id: String,
-    /// Its number.
+    /// Order ID.
     pub out_trade_no: String,
-    /// Our number.
+    /// Transaction ID.
     pub transaction_id: String,
     /// Shard.
     pub shard: u16,
     /// State of the attempt or refund.
     pub state: String,
-    /// Channel's number.
+    /// Channel ID.
     pub channel: String,
-    /// Amount asked of the charge or refund, minor units.
+    /// Requested amount of the charge or refund, minor units.
     pub amount: i64,
     /// Currency.
     pub currency: String,
     /// Seconds since it began.
     pub age_s: u64,
-    /// The refund that it is about; absent: the payment itself.
+    /// Refund ID; absent if the payment itself is in doubt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub out_refund_no: Option<String>,
     /// With `out_refund_no`: what it is, such as `MERCHANT`, `CAPTURE` or `SHARE`.
@@ -109,13 +109,13 @@ pub struct InDoubt {
     /// The reason code of the attempt or refund.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The last statement about the money.
+    /// The latest evidence of whether money moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub said: Option<Said>,
     /// The channel's name in the log or in the site's configuration.
     #[serde(default)]
     pub channel_name: String,
-    /// Why it waits.
+    /// Why it is unresolved.
     #[serde(default)]
     pub why: String,
     /// `why` as a code, such as `MISMATCH` or `TIMEOUT`. Later versions may add codes.
@@ -133,19 +133,19 @@ pub struct InDoubt {
     /// An operator's proposal; only the site that leads the shard knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proposed: Option<Proposed>,
-    /// Our number of the charge or refund at the channel.
+    /// The charge or refund ID sent to the provider.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub number: String,
-    /// The account there.
+    /// The account at the provider.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub account: String,
-    /// What the channel was asked, in a sentence.
+    /// The request to the provider, as text.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub asked: String,
-    /// What it said, in a sentence.
+    /// The provider's response, as text.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub answered: String,
-    /// What to look up there, in a sentence.
+    /// What to look up at the provider, as text.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub look_up: String,
 }
@@ -161,63 +161,62 @@ pub struct Proposed {
     pub word: String,
     /// Their evidence.
     pub note: String,
-    /// Until when another operator can agree, Unix milliseconds.
+    /// Deadline for a second operator's confirmation, Unix milliseconds.
     pub until_ms: u64,
-    /// Operators who have chosen otherwise.
+    /// Operators who chose a different decision.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disputed_by: Vec<String>,
 }
 
-/// The last statement that counted about a charge or a refund.
+/// The latest accepted evidence about a charge or refund.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Said {
-    /// The statement, as the record in the log names its class; `OPERATORS`: theirs.
+    /// The class of evidence, as recorded in the log; `OPERATORS` for a manual decision.
     pub statement: String,
-    /// How much moved by it, minor units; absent: nothing, or the log does not know.
+    /// The amount reported as moved, minor units; absent if none or unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved: Option<i64>,
-    /// The channel's own number; may be empty.
+    /// The provider's transaction ID; may be empty.
     #[serde(default)]
     pub channel_ref: String,
 }
 
-/// An outcome event that was given up.
+/// An event whose delivery was abandoned.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct GivenUpEvent {
-    /// Its id: a text, because JavaScript's numbers do not hold it.
+    /// Event ID. It is a string because it is too large for a JavaScript number.
     pub event_id: String,
     /// Merchant.
     pub mch_id: String,
-    /// The merchant's number of the payment.
+    /// Order ID.
     pub out_trade_no: String,
-    /// The number of the refund that it tells of; empty: it tells of the payment.
+    /// Refund ID; empty for a payment event.
     pub out_refund_no: String,
-    /// Our number.
+    /// Transaction ID.
     pub transaction_id: String,
     /// Shard.
     pub shard: u16,
-    /// Its number within the payment, from 1.
+    /// The event's sequence number within the payment, from 1.
     pub sequence: u32,
     /// State of the payment.
     pub state: String,
-    /// State of the refund; `NONE`: it tells of the payment.
+    /// State of the refund; `NONE` for a payment event.
     pub refund_state: String,
-    /// Why it is so.
+    /// The reason code for the state.
     pub reason: String,
     /// Amount of the payment or refund, minor units.
     pub amount: i64,
     /// Currency.
     pub currency: String,
-    /// When the payment or refund ended, Unix milliseconds.
+    /// When the payment or refund became final, Unix milliseconds.
     pub at_ms: u64,
-    /// When the event was given up, Unix milliseconds.
+    /// When delivery was abandoned, Unix milliseconds.
     pub given_up_at_ms: u64,
 }
 
-/// `POST /v1/events/resend`: which events that were given up are sent again. Exactly one
-/// field says it.
+/// `POST /v1/events/resend`: selects the events to resend. Set exactly one field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -233,66 +232,65 @@ pub struct ResendRequest {
     pub shard: Option<u16>,
 }
 
-/// A payment's time line.
+/// A payment's timeline.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Explain {
     /// Merchant.
     pub mch_id: String,
-    /// Its number.
+    /// Order ID.
     pub out_trade_no: String,
-    /// Our number.
+    /// Transaction ID.
     pub transaction_id: String,
     /// Shard.
     pub shard: u16,
     /// State.
     pub state: String,
-    /// Why it is so.
+    /// The reason code for the state.
     pub reason: String,
-    /// Amount asked, minor units.
+    /// Requested amount, minor units.
     pub amount: i64,
     /// Currency.
     pub currency: String,
-    /// Given back, minor units.
+    /// Amount refunded, minor units.
     pub refunded: i64,
-    /// Reserved by refunds under way, minor units.
+    /// Amount reserved by pending refunds, minor units.
     pub reserved: i64,
-    /// The last statement about the newest attempt's money.
+    /// The latest evidence of whether the newest attempt moved money.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub said: Option<Said>,
-    /// There is no payment: the number was cancelled before its pay came. A pay that was signed
-    /// before the cancel is answered CLOSED until then, Unix milliseconds.
+    /// Set if the order was closed before its payment request arrived. Until this time (Unix
+    /// milliseconds), a request that was signed before the close gets CLOSED.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shut_until_ms: Option<u64>,
-    /// What people wrote: tags, refunds' reasons and operators' notes.
+    /// Free text: tags, refund reasons and operators' notes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub texts: Vec<ExplainText>,
     /// Records of the payment, in log order.
     pub records: Vec<ExplainRecord>,
-    /// The log no longer reaches back to the payment's beginning: records are
-    /// missing, the state is not.
+    /// The payment's earliest records are no longer in the log. Its state is still complete.
     #[serde(default)]
     pub beginning_gone: bool,
-    /// The log is long: only records from around the payment's own times are here.
+    /// Only the parts of the log around the payment's timestamps were searched for records.
     #[serde(default)]
     pub excerpt: bool,
-    /// What payment services have lately answered this site about it, oldest first.
+    /// Recent provider responses that this site received for the payment, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub answers: Vec<ServiceAnswer>,
-    /// The same and more in sentences.
+    /// The payment's attempts, refunds and events, with explanations.
     #[serde(flatten)]
     pub story: Story,
 }
 
-/// An answer in a payment service's own words.
+/// A provider's response, with its original code and message.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ServiceAnswer {
-    /// When it came, Unix milliseconds.
+    /// When the response arrived, Unix milliseconds.
     pub at_ms: u64,
     /// The channel's name.
     pub channel: String,
-    /// The call, the HTTP status, and the service's code, message and id of the request.
+    /// The call, the HTTP status, and the provider's code, message and request ID.
     pub text: String,
 }
 
@@ -302,19 +300,19 @@ pub struct ServiceAnswer {
 pub struct ExplainText {
     /// `tag`, `reason` or `note`.
     pub kind: String,
-    /// The tag's name, the refund's number, or the operator.
+    /// The tag's name, the refund ID, or the operator.
     pub of: String,
     /// As it was written, control characters included.
     pub text: String,
 }
 
-/// One record of a time line.
+/// One record of a timeline.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ExplainRecord {
     /// Log index of its block.
     pub index: u64,
-    /// Term.
+    /// Raft term.
     pub term: u64,
     /// Unix milliseconds, as the leader stamped it.
     pub at_ms: u64,
@@ -322,7 +320,7 @@ pub struct ExplainRecord {
     pub kind: String,
     /// Its content, as text.
     pub text: String,
-    /// What it says, in a sentence.
+    /// An explanation of the record.
     #[serde(default)]
     pub sentence: String,
 }
@@ -352,40 +350,40 @@ pub struct RaiseRequest {}
 pub struct DecideRequest {
     /// Merchant.
     pub mch: String,
-    /// Payment.
+    /// Order ID.
     pub out_trade_no: String,
     /// Refund, when the decision is about one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub out_refund_no: Option<String>,
     /// Whether the money moved.
     pub success: bool,
-    /// How much moved, minor units; absent: as much as the channel said, or else as
-    /// was asked.
+    /// The amount that moved, minor units. Default: the amount that the provider reported, or else
+    /// the requested amount.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub amount: Option<i64>,
-    /// It goes back to the payer, and the payment is closed.
+    /// Return the money to the payer, and close the payment.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub give_back: bool,
     /// Evidence, at most 32 characters (a ticket or file number).
     pub note: String,
 }
 
-/// `POST /v1/account` and `/v1/account/propose`: the account that a payment service charges.
+/// `POST /v1/account` and `/v1/account/propose`: the provider account that receives payments.
 #[derive(Clone, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AccountRequest {
-    /// For this merchant's payments.
+    /// Set the account of this merchant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mch: Option<String>,
-    /// For those of all merchants of this shard that have no account of their own.
+    /// Set the default account for this shard's merchants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<u16>,
-    /// Kind of the service.
+    /// Kind of the provider.
     pub service: String,
     /// The account; empty: none.
     pub account: String,
-    /// The request is rejected unless this is the present own account; empty: none.
+    /// The request is rejected unless this is the account being replaced; empty: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old: Option<String>,
     /// The seller's authorisation, for an Alipay account `APP_ID/SELLER_ID`.
@@ -403,16 +401,16 @@ pub struct AccountRequest {
 pub struct DrainRequest {
     /// Site.
     pub site: u16,
-    /// It shall not lead any shard from now on, or may again.
+    /// `true` drains the site, so that it leads no shards; `false` undrains it.
     pub drained: bool,
 }
 
-/// `POST /v1/ask`: ask a channel about everything that is open there.
+/// `POST /v1/ask`: queries all open payments and refunds of a channel.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AskRequest {
-    /// Number of the channel.
+    /// Channel ID.
     pub channel: u16,
 }
 
@@ -421,21 +419,21 @@ pub struct AskRequest {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ChannelRequest {
-    /// Its number.
+    /// Channel ID.
     pub channel: u16,
-    /// The name that its service has from now on.
+    /// The channel's new name.
     pub name: String,
 }
 
-/// `GET /v1/channel`: a number that the log knows, whether this site has it or not.
+/// `GET /v1/channel`: a channel recorded in the log, even if this site's configuration lacks it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct KnownChannel {
-    /// Number.
+    /// Channel ID.
     pub channel: u16,
     /// Name in the log, or in this site's configuration where the log has none.
     pub name: String,
-    /// Payments and refunds at it that have no final state.
+    /// The number of its payments and refunds that are not final.
     pub open: u64,
 }
 
@@ -446,7 +444,7 @@ pub struct KnownChannel {
 pub struct TransferRequest {
     /// Shard.
     pub shard: u16,
-    /// The site that is to lead it.
+    /// The new leader's site ID.
     pub site: u16,
 }
 
@@ -458,11 +456,11 @@ pub struct TransferRequest {
 pub struct MemberRequest {
     /// Site.
     pub site: u16,
-    /// It shall be a member that votes, or none at all.
+    /// `true` adds the site as a voting member; `false` removes it.
     pub member: bool,
 }
 
-/// `POST /v1/member/step`: to be repeated until the answer says `done`.
+/// `POST /v1/member/step`: repeat it until the response has `done`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -471,23 +469,23 @@ pub struct MemberStep {
     pub shard: u16,
     /// Site.
     pub site: u16,
-    /// It shall be a member that votes, or none at all.
+    /// `true` adds the site as a voting member; `false` removes it.
     pub member: bool,
 }
 
-/// The answer to a step.
+/// The progress of one shard's membership change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MemberProgress {
     /// Shard.
     pub shard: u16,
-    /// It is so, and the change has ended.
+    /// Whether the membership change is complete.
     pub done: bool,
-    /// How far it is.
+    /// The progress, as text.
     pub text: String,
 }
 
-/// The answer to a command.
+/// The response to a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Done {
@@ -495,7 +493,7 @@ pub struct Done {
     pub done: String,
 }
 
-/// Every answer that is not a success.
+/// The body of every error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ErrorBody {
@@ -503,7 +501,7 @@ pub struct ErrorBody {
     pub error: ErrorDetail,
 }
 
-/// Code to branch on, text to read.
+/// An error's machine-readable code and human-readable message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ErrorDetail {

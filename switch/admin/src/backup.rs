@@ -13,7 +13,7 @@ use switch_worker::backup::{Position, RowQuery};
 pub const POSITIONS: &str = "/v1/backup/positions";
 const ROWS: &str = "/v1/backup/rows";
 
-/// How far a site's shards are.
+/// The log positions of a site's shards.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Positions {
@@ -28,7 +28,7 @@ pub struct Positions {
     pub shards: Vec<ShardPosition>,
 }
 
-/// How far one shard is.
+/// The log position of one shard.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ShardPosition {

@@ -36,7 +36,11 @@ const GRACE_MAX_MS: u64 = 366 * 86_400_000;
 fn random_bits() -> Result<[u8; 16], Refusal> {
     let mut bits = [0; 16];
     aws_lc_rs::rand::fill(&mut bits).map_err(|_| {
-        Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", "no random numbers")
+        Refusal::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "internal",
+            "the random number generator failed",
+        )
     })?;
     Ok(bits)
 }
@@ -56,7 +60,7 @@ pub(super) fn find(settings: &Settings, id: &str) -> Result<Code, Refusal> {
 fn find_valid(settings: &Settings, id: &str) -> Result<Code, Refusal> {
     let code = find(settings, id)?;
     match code.terms.has_ended(now_ms()) {
-        true => Err(conflict(Ground::CodeEnded, "the code has ended: create a new one")),
+        true => Err(conflict(Ground::CodeEnded, "the code has expired: create a new one")),
         false => Ok(code),
     }
 }
@@ -220,7 +224,9 @@ fn terms(request: &CreateCodeRequest) -> Result<CodeTerms, Refusal> {
     let currency = letters.and_then(Currency::new).filter(|it| it.exponent().is_some());
     let currency = currency.ok_or_else(|| Refusal::bad_request("currency: not in ISO 4217"))?;
     let (min, max) = match (request.amount, request.max_amount) {
-        (Some(_), Some(_)) => return Err(Refusal::bad_request("amount: not with max_amount")),
+        (Some(_), Some(_)) => {
+            return Err(Refusal::bad_request("amount: cannot be combined with max_amount"));
+        }
         (Some(amount), None) => (amount, amount),
         (None, max) => (1, max.unwrap_or(MAX_AMOUNT_DEFAULT)),
     };
@@ -229,7 +235,7 @@ fn terms(request: &CreateCodeRequest) -> Result<CodeTerms, Refusal> {
     }
     let created_ms = now_ms();
     if request.ends_ms.is_some_and(|ends_ms| ends_ms <= created_ms) {
-        return Err(Refusal::bad_request("ends_ms: a future time, Unix milliseconds"));
+        return Err(Refusal::bad_request("ends_ms: expected a future time in Unix milliseconds"));
     }
     Ok(CodeTerms { currency, min, max, created_ms, ends_ms: request.ends_ms.unwrap_or(0), store })
 }

@@ -36,7 +36,7 @@ pub(super) fn routes(table: Table) -> Table {
 
 async fn show_plan(State(site): Site, query: Query) -> Routed {
     let number = query.required("site")?.parse();
-    let number = number.map_err(|_| Refusal::bad_request("site: the number of a site"))?;
+    let number = number.map_err(|_| Refusal::bad_request("site: expected a site ID"))?;
     let request = DrainRequest { site: number, drained: query.flag("drained")?.unwrap_or(true) };
     Ok(json(&Before::ask(&site).await.plan(&request)))
 }
@@ -130,8 +130,8 @@ impl<'a> Before<'a> {
         let with_room = serving.clone().map(|of| of.site).filter(|it| !self.full.contains(it));
         (drained && serving.count() > 1 && with_room.eq([site])).then(|| {
             format!(
-                "site {site} is the last one that serves and has room on its disk: new payments \
-                 would be refused. First free some space at another site, or undrain one"
+                "site {site} is the last available one with free disk space: new payments would \
+                 be rejected. First free some space at another site, or undrain one"
             )
         })
     }
@@ -226,7 +226,8 @@ pub fn outcome(plan: &DrainPlan, before: &Status, now: &Status) -> DrainOutcome 
         (true, 0, true) => "leads no shard".to_owned(),
         (true, 0, false) => format!("handed {}", spread(&moves, true)),
         (true, ..) => format!(
-            "still leads {}: no other site has caught up with it; they follow as soon as one has",
+            "still leads {}: no other site has caught up with it; leadership moves as soon as one \
+             has",
             shards(left)
         ),
         (false, 0, true) => "took no shard".to_owned(),

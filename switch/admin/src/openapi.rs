@@ -141,7 +141,10 @@ fn admitted(access: Access, path: &str) -> String {
     let roles = Vec::from_iter(staff.chain(access.machine().map(|role| role.label()))).join(", ");
     match access {
         Access::Login => "Needs no session.".to_owned(),
-        Access::Local => "Any certificate or session; neither at `admin.listen`.".to_owned(),
+        Access::Local => {
+            "Accepts any certificate or session. At `admin.listen`, needs no authentication."
+                .to_owned()
+        }
         _ if access.needs_recent_login(path) => {
             format!("Roles: {roles}. A session must be younger than 30 minutes.")
         }

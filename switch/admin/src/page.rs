@@ -147,7 +147,7 @@ async fn index(headers: HeaderMap) -> Response {
     (headers, content).into_response()
 }
 
-/// All sites, as seen from the site that answers.
+/// All sites, as seen from the responding site.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct Live {
@@ -155,18 +155,18 @@ pub(super) struct Live {
     others: Vec<Other>,
 }
 
-/// Another site's answer.
+/// Another site's response.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct Other {
     pub(super) site: u16,
     /// The site's host name or IP address.
     pub(super) machine: String,
-    /// The site's answer to `GET /v1/sample`.
+    /// The site's response to `GET /v1/sample`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Option<Sample>"))]
     pub(super) sample: Option<Value>,
-    /// Why there is no answer.
+    /// Why the site did not respond.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) why: Option<String>,
 }

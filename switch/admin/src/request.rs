@@ -129,9 +129,9 @@ pub(super) fn out_trade_no(text: &str) -> Result<OutTradeNo, Refusal> {
 }
 
 pub(super) fn text(key: &str, text: &str) -> Result<ShortText, Refusal> {
-    ShortText::new(text.as_bytes())
-        .filter(|text| !text.is_empty())
-        .ok_or_else(|| Refusal::bad_request(format!("{key}: 1 to 32 printable ASCII characters")))
+    ShortText::new(text.as_bytes()).filter(|text| !text.is_empty()).ok_or_else(|| {
+        Refusal::bad_request(format!("{key}: expected 1 to 32 printable ASCII characters"))
+    })
 }
 
 pub(super) fn note(text: &str) -> Result<Note, Refusal> {
@@ -168,7 +168,11 @@ impl<T: DeserializeOwned, S: Sync, const BYTES_MAX: usize> FromRequest<S> for Js
 pub(super) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Refusal> {
     let read =
         tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await.map_err(|_| {
-            Refusal::new(StatusCode::REQUEST_TIMEOUT, "body_timeout", "the body took too long")
+            Refusal::new(
+                StatusCode::REQUEST_TIMEOUT,
+                "body_timeout",
+                "timed out reading the request body",
+            )
         })?;
     read.map_err(|error| match error.into_inner().is::<LengthLimitError>() {
         true => Refusal::new(
@@ -236,27 +240,29 @@ impl Query {
             None => Ok(None),
             Some("false") => Ok(Some(false)),
             Some("true") => Ok(Some(true)),
-            Some(_) => Err(Refusal::bad_request(format!("{key}: true or false"))),
+            Some(_) => Err(Refusal::bad_request(format!("{key}: expected true or false"))),
         }
     }
 
     /// The `since` parameter in Unix seconds, or 0 if it is absent.
     pub(super) fn since(&self) -> Result<u64, Refusal> {
         let since = self.optional("since")?.map_or(Ok(0), |since| since.parse());
-        since.map_err(|_| Refusal::bad_request("since: Unix seconds"))
+        since.map_err(|_| Refusal::bad_request("since: expected Unix seconds"))
     }
 
     /// The `shards` parameter: numbers, separated by commas.
     pub(super) fn shards(&self) -> Result<Option<BTreeSet<u16>>, Refusal> {
         let Some(text) = self.optional("shards")? else { return Ok(None) };
         let shards = text.split(',').map(str::parse).collect::<Result<_, _>>();
-        shards.map(Some).map_err(|_| Refusal::bad_request("shards: numbers, separated by commas"))
+        shards
+            .map(Some)
+            .map_err(|_| Refusal::bad_request("shards: expected comma-separated shard IDs"))
     }
 
     pub(super) fn limit(&self) -> Result<usize, Refusal> {
         let Some(text) = self.optional("limit")? else { return Ok(LINES_DEFAULT) };
         let limit = text.parse().ok().filter(|limit| (1..=LINES_MAX).contains(limit));
-        limit.ok_or_else(|| Refusal::bad_request(format!("limit: 1 to {LINES_MAX}")))
+        limit.ok_or_else(|| Refusal::bad_request(format!("limit: expected 1 to {LINES_MAX}")))
     }
 
     pub(super) fn required(&self, key: &str) -> Result<String, Refusal> {

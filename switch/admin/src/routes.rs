@@ -126,7 +126,7 @@ pub(super) fn app(context: Arc<Context>) -> Router {
     table()
         .into_router()
         .method_not_allowed_fallback(async |method: Method, uri: Uri| {
-            let message = format!("{} does not take {method}", uri.path());
+            let message = format!("{} does not support {method}", uri.path());
             Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message)
         })
         .fallback(async || Refusal::new(StatusCode::NOT_FOUND, "no_such_path", "no such path"))
@@ -143,7 +143,7 @@ async fn ready(State(site): Site, query: Query) -> Routed {
         None | Some("payments") => Work::Payments,
         Some("queries") => Work::Queries,
         Some("liveness") => Work::Liveness,
-        Some(_) => return Err(Refusal::bad_request("for: payments, queries or liveness")),
+        Some(_) => return Err(Refusal::bad_request("for: expected payments, queries or liveness")),
     };
     let (status, text) = match site.control.ready(work) {
         Ok(()) => (StatusCode::OK, "ready\n".to_owned()),
@@ -323,7 +323,9 @@ impl Command for ResendRequest {
     fn command(self) -> Result<AdminCommand, Refusal> {
         let which = match self {
             ResendRequest { event_id: Some(id), mch: None, shard: None } => {
-                let id = id.parse().map_err(|_| Refusal::bad_request("event_id: no event id"))?;
+                let id = id
+                    .parse()
+                    .map_err(|_| Refusal::bad_request("event_id: not a valid event ID"))?;
                 GivenUpEvents::One(id)
             }
             ResendRequest { event_id: None, mch: Some(mch), shard: None } => {
@@ -332,7 +334,9 @@ impl Command for ResendRequest {
             ResendRequest { event_id: None, mch: None, shard: Some(shard) } => {
                 GivenUpEvents::All(shard)
             }
-            _ => return Err(Refusal::bad_request("exactly one of event_id, mch and shard")),
+            _ => {
+                return Err(Refusal::bad_request("specify exactly one of event_id, mch and shard"));
+            }
         };
         Ok(AdminCommand::SendEventsAgain(which))
     }

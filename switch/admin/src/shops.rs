@@ -179,9 +179,10 @@ fn create_code(seen: &Settings, request_id: &str, terms: &CreateCodeRequest) -> 
     let code = Code { request: request_id.to_owned(), ..codes::generate(terms)? };
     match created_by(seen, request_id)? {
         Some(known) if codes::are_alike(&known, &code) => Ok((known, Vec::new())),
-        Some(known) => {
-            Err(reused(&format!("code {} has this request_id, and other terms", known.id())))
-        }
+        Some(known) => Err(reused(&format!(
+            "code {} was created with this request_id and different parameters",
+            known.id()
+        ))),
         None => codes::add(&code, seen).map(|changes| (code, changes)),
     }
 }

@@ -73,7 +73,11 @@ fn new_page(
 ) -> Result<(StorePage, [u8; 32]), Refusal> {
     let (mch, name) = (mch_id(&request.mch)?, request.name.trim().to_owned());
     let secret = StoreSecret::generate().ok_or_else(|| {
-        Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", "no random numbers")
+        Refusal::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "internal",
+            "the random number generator failed",
+        )
     })?;
     let url = site.checkout_url.as_ref().map(|origin| secret.url(&origin.0, mch.as_str()));
     let svg = url.as_deref().and_then(card);

@@ -64,20 +64,20 @@ pub(super) struct AdminArgs {
 
 #[derive(Subcommand, Debug)]
 enum AdminCommand {
-    /// The sites, what waits for people, and the figures of the asked site.
+    /// Show the state of the sites, active alarms, and this site's statistics.
     Status,
     /// Print a link that logs a browser in to the console.
     Console(console::ConsoleArgs),
-    /// Payments in doubt or waiting for an operator, why they wait, and what is proposed.
+    /// List payments that are in doubt or need a manual decision, with causes and proposals.
     InDoubt {
         /// Maximum records.
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=10_000))]
         limit: u16,
     },
-    /// Outcome events whose delivery was abandoned: list or retry them.
+    /// List or retry webhook events whose delivery was abandoned.
     Events(events::EventsArgs),
-    /// Ask a channel at once about everything that is open there, also about what waits for an
-    /// operator: after it was down, or was repaired.
+    /// Query all of a channel's open payments and refunds now, including those that need a manual
+    /// decision. Use it after an outage.
     Ask {
         /// Channel ID.
         #[arg(long)]
@@ -85,56 +85,56 @@ enum AdminCommand {
     },
     /// Find a payment by any of its IDs, and show its timeline.
     Explain(explain::ExplainArgs),
-    /// Merchants.
+    /// Create, inspect and change merchants.
     #[command(subcommand)]
     Merchant(MerchantCommand),
-    /// Limits of a merchant.
+    /// Change a merchant's limits.
     #[command(subcommand)]
     Limit(LimitCommand),
-    /// What the risk rules have found, and the merchants that they have frozen.
+    /// Show the risk rules' findings, and the merchants that they have frozen.
     Risk(risk::RiskArgs),
-    /// Name the account that a provider charges for a merchant.
+    /// Set the provider account that receives a merchant's payments.
     Account(AccountArgs),
     /// List the accounts that wait for a second operator.
     AccountProposals,
-    /// Receivers of a merchant's shares at WeChat Pay.
+    /// Manage a merchant's profit-sharing receivers at WeChat Pay.
     #[command(subcommand)]
     Receiver(receiver::ReceiverCommand),
     /// Rotate the key-encryption key (docs/operate/keys.md).
     #[command(subcommand)]
     Kek(kek::KekCommand),
-    /// Rules for operators.
+    /// Choose which changes need a second operator's approval.
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
-    /// Channels.
+    /// Drain, undrain, release or rename channels.
     #[command(subcommand)]
     Channel(ChannelCommand),
-    /// The rules in use, the channels' health, and where payments went lately.
+    /// Show the routing rules, the channels' health, and their recent traffic.
     Routes,
-    /// Where a payment would go now, and why. No payment is made.
+    /// Preview how a payment would be routed, without making it.
     Route(route::RouteArgs),
-    /// Move all shards away from a site and keep them away.
+    /// Move leadership of all shards to other sites, until this site is undrained.
     Drain(drain::DrainArgs),
-    /// Let a drained site lead again.
+    /// Let a drained site lead shards again.
     Undrain {
         #[command(flatten)]
         args: drain::DrainArgs,
-        /// Wait until its shards are back.
+        /// Wait until the site leads its shards again.
         #[arg(long, conflicts_with = "dry_run")]
         wait: bool,
     },
-    /// Format levels: what is written to disk, which all sites must be able to read.
+    /// Manage the format level, the version of the on-disk format that all sites must support.
     #[command(subcommand)]
     Level(LevelCommand),
-    /// Hand a shard to a site; it goes home by itself when its preferred site
+    /// Transfer a shard's leadership to a site. It moves back automatically when its preferred site
     /// is healthy and not drained.
     Transfer {
-        /// Shard.
+        /// Shard ID.
         shard: u16,
-        /// Site.
+        /// Site ID.
         site: u16,
     },
-    /// Sites that hold the shards.
+    /// Add a site to the cluster, or remove one.
     #[command(subcommand)]
     Member(MemberCommand),
     /// Decide a payment that waits for an operator. Two operators must send
@@ -148,22 +148,23 @@ enum AdminCommand {
     /// After a restore: resume payments, then import and finish each channel.
     #[command(subcommand)]
     Restore(restore::RestoreCommand),
-    /// Record a refund made at the provider, or a chargeback. Two operators must send the same.
+    /// Record a refund made at the provider, or a chargeback. Two operators must run the same
+    /// command.
     Returned(returned::ReturnedArgs),
-    /// Staff: roles, passkeys, and who is disabled.
+    /// Manage staff, their roles and their passkeys.
     #[command(subcommand)]
     Staff(staff::StaffCommand),
 }
 
 #[derive(Subcommand, Debug)]
 enum ChannelCommand {
-    /// Keep new charges from a channel at every site. Queries, reversals, refunds and callbacks go
-    /// on.
+    /// Stop sending new charges to a channel, at every site. Queries, reversals, refunds and
+    /// callbacks continue.
     Drain {
         /// Channel ID.
         number: u16,
     },
-    /// Let a drained channel take new charges again, or release one that is held since a restore.
+    /// Send new charges to a drained channel again, or release one that a restore put on hold.
     Undrain {
         /// Channel ID.
         number: u16,
@@ -175,40 +176,40 @@ enum ChannelCommand {
         #[arg(long)]
         keep_held: bool,
     },
-    /// Confirm that a channel is the same provider under another name. Sites whose configuration
-    /// has another name under this ID send nothing over it.
+    /// Confirm that a renamed channel is still the same provider. Sites that have a different name
+    /// for this channel ID do not use the channel.
     Rename {
         /// Channel ID.
         number: u16,
-        /// Its new name, with which this site runs already.
+        /// The new name. This site must already be running with it.
         name: String,
     },
 }
 
 #[derive(Subcommand, Debug)]
 enum MemberCommand {
-    /// Make a site a member of every shard: it gets the log, and votes once it
-    /// has caught up. Every site's configuration has to know it.
+    /// Add a site to every shard. It replicates the log, and votes once it has caught up. First add
+    /// it to [[sites]] in every site's configuration.
     Add {
-        /// Site.
+        /// Site ID.
         site: u16,
     },
-    /// Take a site out of every shard; its ID is never used again.
+    /// Remove a site from every shard. Its ID can never be reused.
     Remove {
-        /// Site.
+        /// Site ID.
         site: u16,
     },
 }
 
 #[derive(Subcommand, Debug)]
 enum LimitCommand {
-    /// Change limits; what is not named stays.
+    /// Change the given limits, and keep the others.
     Set(limit::LimitArgs),
 }
 
 #[derive(Subcommand, Debug)]
 enum LevelCommand {
-    /// Raise the level now, for good: earlier versions cannot be put back after that.
+    /// Raise the format level now. After that, you cannot downgrade to an earlier version.
     Raise,
 }
 
@@ -315,8 +316,8 @@ fn is_used(status: &Status, number: u16, name: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let text = format!(
-        "site {} runs with {found} under number {number}: first write {name} into its \
-         configuration and restart it",
+        "site {} has {found} configured for channel ID {number}: set the name to {name} in its \
+         configuration and restart it first",
         status.site
     );
     Err(Failure::new(Exit::Missed, text))

@@ -412,16 +412,16 @@ fn progress(
     stage: Result<Stage, ChangeError>,
 ) -> Result<MemberProgress, ControlError> {
     let (done, text) = match stage {
-        Ok(Stage::Done) if member => (true, "it is a member".into()),
-        Ok(Stage::Done) => (true, "it is no member".into()),
-        Ok(Stage::Changing) => (false, "the change is under way".into()),
+        Ok(Stage::Done) if member => (true, "the site is a member".into()),
+        Ok(Stage::Done) => (true, "the site is not a member".into()),
+        Ok(Stage::Changing) => (false, "the change is in progress".into()),
         Ok(Stage::CannotRead) => {
-            let text = "it has not said that it can read the shard's format level: start a later \
-                        version there";
+            let text = "the site has not reported support for the shard's format level: run a \
+                        newer version there";
             (false, text.into())
         }
         Ok(Stage::Behind(blocks)) => (false, format!("catching up, {blocks} blocks behind")),
-        Ok(Stage::TransfersLeadership) => (false, "handing over before it leaves".into()),
+        Ok(Stage::TransfersLeadership) => (false, "transferring leadership before removal".into()),
         Err(ChangeError::NotLeader) => return Err(ControlError::NoLeader),
         Err(ChangeError::Busy) => return Err(ControlError::Busy),
         Err(error) => return Err(ControlError::Refused(error.to_string())),
@@ -658,10 +658,12 @@ impl Control for NodeControl {
                     Err(_) => return,
                 }
             }
-            let mut done = format!("channel {channel} is asked about {asked} payments and refunds");
+            let mut done = format!("querying channel {channel} about {asked} payments and refunds");
             if !elsewhere.is_empty() {
-                done +=
-                    &format!("; {} shards are led by other sites: ask there, too", elsewhere.len());
+                done += &format!(
+                    "; {} shards are led by other sites: run the command there too",
+                    elsewhere.len()
+                );
             }
             drop(sender.send(Ok(done)));
         });
@@ -680,7 +682,8 @@ impl Control for NodeControl {
         }
         if site == 0 || site > u16::from(self.cluster_view().sites()) {
             let text = format!(
-                "site {} knows of no site {site}: append it to [[sites]] there and send SIGHUP",
+                "site {} has no entry for site {site}: append it to [[sites]] there and send \
+                 SIGHUP",
                 self.site
             );
             return refused(Ground::NoSite.because(text).into());

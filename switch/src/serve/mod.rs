@@ -133,16 +133,16 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     bills::watch::start(bills::folder(&config.data_dir), &metrics, settings)
         .map_err(|error| ServeError::Environment(error.to_string()))?;
 
-    info!("site {} starts and reads its log in {}", config.site, config.data_dir.display());
+    info!("site {} is starting and reading its log in {}", config.site, config.data_dir.display());
     let (mut worker, recovery, history) = recover(&config, met, notify, &shared)?;
     if let Some(view) = &books {
         worker.feed_books(Arc::clone(view.queue()));
     }
     report_recovery(&recovery, started);
     let backup = backup::RowReader::start(&config, &history, &metrics)
-        .map_err(|error| ServeError::Environment(format!("no thread: {error}")))?;
+        .map_err(|error| ServeError::Environment(format!("cannot start a thread: {error}")))?;
     let bookkeeper = Bookkeeper::start(&config, books.as_ref(), history)
-        .map_err(|error| ServeError::Environment(format!("no thread: {error}")))?;
+        .map_err(|error| ServeError::Environment(format!("cannot start a thread: {error}")))?;
 
     let sites = tls.sites.take().and_then(Shown::fit);
     let peering =
@@ -183,7 +183,7 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
     let (site, version) = (config.site, env!("CARGO_PKG_VERSION"));
     info!(site, version, "payswitch site {site} {front}, admin on {}", config.admin.listen);
     if let Err(error) = supervisor::started() {
-        warn!("systemd does not hear that the site serves: {error}");
+        warn!("cannot notify systemd that the site has started: {error}");
     }
     let outcome = wait_for_end(&config, &inbox, &shared);
     drop(admin);
@@ -248,8 +248,8 @@ fn wait_for_end(
             Err(mpsc::RecvTimeoutError::Timeout) => {
                 let seconds = patience.as_secs();
                 return Err(ServeError::Log(format!(
-                    "stopped without sealing the log, which the disk did not take for {seconds} s: \
-                     what is not in it was not answered either"
+                    "stopped without sealing the log, because the disk stalled for {seconds} s; \
+                     no unwritten change was acknowledged"
                 )));
             }
             Ok(Event::Drained) => {
@@ -267,7 +267,7 @@ fn wait_for_end(
             Ok(Event::NetEnded(error)) => return Err(error),
             Ok(Event::Disowned(by)) => return Err(disowned(config.site, by)),
             Err(mpsc::RecvTimeoutError::Disconnected) => {
-                return Err(ServeError::Log("a thread of the node panicked".into()));
+                return Err(ServeError::Log("a thread of the site panicked".into()));
             }
         }
     }
@@ -276,11 +276,10 @@ fn wait_for_end(
 /// The log is empty, and another site knows one that was not.
 fn disowned(site: u16, by: u8) -> ServeError {
     ServeError::Damaged(format!(
-        "site {by} knows another log of site {site}: this one is empty, so the disk was wiped or \
-         exchanged, and with it went votes and blocks that others count on. Under this number \
-         the site must not take part any more: where it is a member, `payswitch admin member \
-         remove {site}` at a site that serves; then bring this one up under a fresh number with \
-         `member add` (docs/operate/sites.md#replace-a-site)"
+        "site {by} knows another log of site {site}, and this one is empty: the disk was wiped or \
+         replaced, so its votes and blocks are lost. The site must not rejoin under this ID. If \
+         it is still a member, run `payswitch admin member remove {site}` at a running site; then \
+         add this one under a new ID with `member add` (docs/operate/sites.md#replace-a-site)"
     ))
 }
 
@@ -299,7 +298,7 @@ fn spawn_worker(
         .name("worker-0".into())
         .spawn(move || report(worker.run()))
         .map(drop)
-        .map_err(|error| ServeError::Environment(format!("no thread: {error}")))
+        .map_err(|error| ServeError::Environment(format!("cannot start a thread: {error}")))
 }
 
 fn recover(
@@ -332,11 +331,11 @@ fn recover(
     let history = store::open(opening, config, &recovering, &shared.metrics)?;
     empty_volume::revoke_permit(config);
     damaged_checkpoints::start(log.checkpoints(), &shared.metrics)
-        .map_err(|error| ServeError::Environment(format!("no thread: {error}")))?;
+        .map_err(|error| ServeError::Environment(format!("cannot start a thread: {error}")))?;
     shared.log_is_empty.store(recovery.frames == 0, Ordering::Release);
     Worker::new(recovering, log, &history, Arc::clone(shared), settings)
         .map(|worker| (worker, recovery, history))
-        .map_err(|error| ServeError::Environment(format!("no thread: {error}")))
+        .map_err(|error| ServeError::Environment(format!("cannot start a thread: {error}")))
 }
 
 fn log_error(error: &storage::LogError) -> ServeError {
@@ -352,12 +351,13 @@ fn report_recovery(recovery: &Recovery, started: Instant) {
     let Recovery { frames, batches, disk, .. } = recovery;
     match &recovery.cut {
         Some(cut) => info!(
-            "log: a torn tail of {} bytes in {} at offset {} was cut (never acknowledged)",
+            "log: a torn tail of {} bytes in {} at offset {} was truncated (an interrupted write, \
+             never acknowledged)",
             cut.bytes,
             cut.file.display(),
             cut.offset
         ),
-        None => info!("log: the end is clean"),
+        None => info!("log: no interrupted write found"),
     }
     let ms = started.elapsed().as_millis();
     info!(frames, batches, "log: {frames} frames read, ready {ms} ms after the start");
@@ -415,7 +415,7 @@ fn spawn_net(
         .name("net".into())
         .spawn(run)
         .map(drop)
-        .map_err(|error| ServeError::Environment(format!("no thread: {error}")))
+        .map_err(|error| ServeError::Environment(format!("cannot start a thread: {error}")))
 }
 
 #[expect(clippy::too_many_arguments, reason = "the parts of one node, handed over once")]
@@ -472,7 +472,7 @@ async fn net_main(
         http: http.clone(),
         notices: notices.clone(),
         risk: risk::start(&control)
-            .map_err(|error| ServeError::Environment(format!("no thread: {error}")))?,
+            .map_err(|error| ServeError::Environment(format!("cannot start a thread: {error}")))?,
     };
     reload.start(signals.clone());
     tokio::task::spawn_local(Rc::clone(&front).run_sweeper());
@@ -603,7 +603,7 @@ async fn drain(front: &Front, links: &Links, control: &NodeControl) {
     // One more turn for the answers to be written.
     tokio::time::sleep(Duration::from_millis(50)).await;
     for connection in front.connections.all() {
-        connection.close(protocol::code::CloseCode::Draining, "the site stops");
+        connection.close(protocol::code::CloseCode::Draining, "the site is stopping");
     }
     while control.cluster_view().is_forwarding() && stopping.elapsed() < FORWARDING_MAX {
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 pub struct BillList {
     /// Days that need attention come first, then the newest.
     pub days: Vec<BillDay>,
-    /// The limit has cut the list.
+    /// Whether the list was truncated at `limit`.
     pub more: bool,
     /// The sites whose results are missing, in whole or in part.
     pub silent: Vec<SilentLeader>,

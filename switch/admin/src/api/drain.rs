@@ -31,7 +31,7 @@ pub struct ShardMove {
     pub to: u16,
 }
 
-/// The answer to `POST /v1/drain`.
+/// The response to `POST /v1/drain`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DrainDone {
@@ -42,7 +42,7 @@ pub struct DrainDone {
     pub outcome: Option<DrainOutcome>,
 }
 
-/// What a drain or its end has done to the shards.
+/// The leadership changes caused by a drain or undrain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DrainOutcome {

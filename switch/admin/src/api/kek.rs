@@ -37,7 +37,7 @@ pub struct RewrapRequest {
     pub from: usize,
 }
 
-/// The response to a [`RewrapRequest`].
+/// The response to `POST /v1/kek/rewrap`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RewrapProgress {

@@ -19,8 +19,8 @@ pub struct ClusterList<T> {
     pub silent: Vec<SilentLeader>,
 }
 
-/// A leader that did not answer. The asked site has used its own copy of that leader's shards,
-/// which may lag and lacks what only a leader knows.
+/// A leader that did not respond. The responding site used its own replica of those shards, which
+/// may lag and lacks what only a leader knows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SilentLeader {

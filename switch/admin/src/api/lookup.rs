@@ -32,13 +32,13 @@ pub struct Lookup {
     pub silent: Vec<SilentLeader>,
 }
 
-/// A payment that has a number.
+/// A payment that matches the ID.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Hit {
     /// Merchant.
     pub mch_id: String,
-    /// Its number.
+    /// Order ID.
     pub out_trade_no: String,
     /// Transaction ID.
     pub transaction_id: String,
@@ -62,7 +62,7 @@ pub struct Hit {
     pub out_refund_no: Option<String>,
 }
 
-/// The kinds of numbers that lead to a payment.
+/// The kinds of ID by which a payment can be found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]

@@ -25,7 +25,7 @@ pub struct MerchantPage {
     pub next: Option<String>,
 }
 
-/// `GET /v1/merchant`. A site of an earlier version tells only the entry.
+/// `GET /v1/merchant`. Older versions return only the merchant's entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MerchantInUse {
@@ -43,7 +43,7 @@ pub struct MerchantInUse {
     pub day_ends_ms: u64,
 }
 
-/// An account at a payment service.
+/// An account at a provider.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountView {
@@ -55,7 +55,7 @@ pub struct AccountView {
     pub own: bool,
 }
 
-/// A day's sum beside its cap, minor units.
+/// Today's total and the daily cap, minor units.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DayUse {
@@ -112,7 +112,7 @@ pub struct SuspendedBy {
     pub since_ms: u64,
 }
 
-/// Limits that hold from a moment on.
+/// Limits that take effect at a given time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LaterLimits {
@@ -245,7 +245,7 @@ pub struct LimitRequest {
     pub utc_offset: Option<String>,
 }
 
-/// The answer to `POST /v1/limit`.
+/// The response to `POST /v1/limit`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LimitDone {

@@ -51,7 +51,7 @@ pub struct RuleOverview {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RuleChannel {
-    /// Number.
+    /// Channel ID.
     pub number: u16,
     /// Its weight; 0 also where the rule has none.
     pub weight: u16,
@@ -63,7 +63,7 @@ pub struct RuleChannel {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ChannelOverview {
-    /// Number.
+    /// Channel ID.
     pub number: u16,
     /// Name.
     pub name: String,
@@ -107,11 +107,11 @@ pub struct ApprovalCount {
     pub finished: u64,
 }
 
-/// A site that did not answer.
+/// A site that did not respond.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SilentSite {
-    /// Number.
+    /// Site ID.
     pub site: u16,
     /// The cause, as text.
     pub why: String,

@@ -23,7 +23,7 @@ pub struct RiskReport {
     pub means: Vec<Means>,
 }
 
-/// A finding, with its words for people.
+/// A risk finding, with a readable description.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RiskFinding {

@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ChannelDrainRequest {
-    /// Its number.
+    /// Channel ID.
     pub channel: u16,
     /// `true` stops new charges on the channel; `false` resumes them.
     pub drained: bool,
 }
 
-/// `POST /v1/route`: a payment that is not made. It is a body, because addresses get logged.
+/// `POST /v1/route`: a hypothetical payment. POST keeps its data out of logged URLs.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -55,11 +55,11 @@ pub struct Route {
     pub field: Option<String>,
 }
 
-/// A channel of a route, as one payment finds it.
+/// How routing treats one channel for this payment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RouteChannel {
-    /// Number.
+    /// Channel ID.
     pub number: u16,
     /// Name.
     pub name: String,

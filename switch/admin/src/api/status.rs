@@ -92,7 +92,7 @@ pub struct LimitedMerchant {
     pub at_ms: u64,
 }
 
-/// How a site's books stand.
+/// The state of a site's books.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BooksStatus {
@@ -137,7 +137,7 @@ pub struct RaisedAlarm {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SiteStatus {
-    /// Number.
+    /// Site ID.
     pub site: u16,
     /// Its state.
     pub state: SiteState,
@@ -173,7 +173,7 @@ pub enum SiteState {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ShardStatus {
-    /// Number.
+    /// Shard ID.
     pub shard: u16,
     /// `leader`, `follower`, `candidate`, `learner`, or `none` if this site is not a member.
     pub role: String,
@@ -239,7 +239,7 @@ pub struct LevelStatus {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ChannelStatus {
-    /// Number.
+    /// Channel ID.
     pub number: u16,
     /// Name.
     pub name: String,
@@ -261,7 +261,7 @@ pub struct ChannelStatus {
     pub drained: Option<DrainStatus>,
 }
 
-/// A certificate that a site shows.
+/// A certificate that a site presents.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct CertificateStatus {

@@ -40,9 +40,9 @@ pub struct Story {
     pub refunds: Vec<StoryRefund>,
     /// Outcome events, oldest first.
     pub events: Vec<StoryEvent>,
-    /// What of it is in doubt or waits for operators.
+    /// The attempts and refunds that are in doubt or need a manual decision.
     pub waits: Vec<InDoubt>,
-    /// The shard's leader, if it did not answer.
+    /// The shard's leader, if it did not respond.
     pub silent: Vec<SilentLeader>,
 }
 
@@ -50,24 +50,24 @@ pub struct Story {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct StoryAttempt {
-    /// From 1.
+    /// The attempt's sequence number, from 1.
     pub ordinal: u8,
-    /// The channel's number.
+    /// Channel ID.
     pub channel: u16,
     /// The channel's name.
     pub channel_name: String,
-    /// The account that it charges; empty: the channel has none.
+    /// The receiving account; empty if the channel has none.
     pub account: String,
     /// State.
     pub state: String,
-    /// Why it is so.
+    /// The reason code for the state.
     pub reason: String,
-    /// Our number at the channel.
+    /// The ID sent to the provider.
     pub charge_no: String,
     /// What identifies it at a card acquirer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub card: Option<CardIds>,
-    /// The channel's own number; may be empty.
+    /// The provider's transaction ID; may be empty.
     pub channel_ref: String,
     /// What it charged, minor units.
     pub moved: i64,
@@ -106,11 +106,11 @@ impl std::fmt::Display for CardIds {
     }
 }
 
-/// Money that goes back to the payer.
+/// A refund, reversal or other follow-up operation on a payment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct StoryRefund {
-    /// The merchant's number, or ours.
+    /// Refund ID, chosen by the merchant or by payswitch.
     pub out_refund_no: String,
     /// Such as `MERCHANT`, `REVERSAL`, `ORPHAN` or `EXTERNAL`.
     pub kind: String,
@@ -119,20 +119,20 @@ pub struct StoryRefund {
     pub origin: Option<String>,
     /// State.
     pub state: String,
-    /// Why it is so.
+    /// The reason code for the state.
     pub reason: String,
     /// Minor units.
     pub amount: i64,
-    /// The attempt whose money goes back.
+    /// The attempt that is refunded.
     pub attempt: u8,
     /// The name of that attempt's channel.
     pub channel_name: String,
-    /// Our number at the channel.
+    /// The ID sent to the provider.
     pub refund_no: String,
     /// What identifies it at a card acquirer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub card: Option<CardIds>,
-    /// The channel's own number; may be empty.
+    /// The provider's transaction ID; may be empty.
     pub channel_ref: String,
     /// The merchant's reason, as it was written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -152,15 +152,15 @@ pub struct StoryRefund {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct StoryEvent {
-    /// Its id; absent after a restore, once the event no longer waits.
+    /// Event ID. After a restore, it is absent once the event is no longer pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event_id: Option<String>,
-    /// Its number within the payment, from 1.
+    /// The event's sequence number within the payment, from 1.
     pub sequence: u32,
-    /// The refund that it tells of; absent: the payment.
+    /// Refund ID; absent for a payment event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub out_refund_no: Option<String>,
-    /// What became of it.
+    /// The delivery status.
     pub delivery: Delivery,
     /// Recent requests to the stored webhook, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -172,7 +172,7 @@ pub struct StoryEvent {
     pub sentence: String,
 }
 
-/// What became of an event.
+/// An event's delivery status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -181,10 +181,10 @@ pub enum Delivery {
     Waiting,
     /// A gateway has acknowledged it.
     Delivered,
-    /// It was given up, and can be sent again.
+    /// Delivery was abandoned. The event can be resent.
     GivenUp,
-    /// It was given up, and is no longer kept.
+    /// Delivery was abandoned, and the event is no longer stored.
     Dropped,
-    /// It no longer waits, and the records that were read do not say how it ended.
+    /// The event is no longer pending, but the available records do not show its outcome.
     Unknown,
 }

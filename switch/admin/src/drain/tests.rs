@@ -62,8 +62,8 @@ fn a_plan_says_why_it_would_be_refused() {
     let cases: [(_, &[u16], _, _); 6] = [
         ([Serves; 3], &[], 4, "there is no site 4"),
         ([Serves, Drained, Witness], &[], 1, "the last one that may lead"),
-        ([Serves; 3], &[2, 3], 1, "has room on its disk"),
-        ([Serves, Serves, Away], &[2], 1, "has room on its disk"),
+        ([Serves; 3], &[2, 3], 1, "with free disk space"),
+        ([Serves, Serves, Away], &[2], 1, "with free disk space"),
         ([Serves; 3], &[2], 1, ""),
         ([Serves; 3], &[1, 2, 3], 1, ""),
     ];

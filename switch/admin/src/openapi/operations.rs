@@ -34,9 +34,9 @@ fn health() -> Vec<Operation> {
         Operation::new("/metrics", "Get Prometheus metrics", Text),
         get::<Status>("/status", "Get this site's status"),
         get::<Vec<RaisedAlarm>>("/alarms", "List the alarms of all sites"),
-        get::<crate::page::Live>("/v1/live", "Get all sites' figures since a Unix second")
+        get::<crate::page::Live>("/v1/live", "Get all sites' statistics since a given time")
             .query("since:integer?"),
-        get::<crate::live::Sample>("/v1/sample", "Get this site's figures since a Unix second")
+        get::<crate::live::Sample>("/v1/sample", "Get this site's statistics since a given time")
             .query("since:integer?"),
     ]
 }
@@ -68,9 +68,12 @@ fn merchants() -> Vec<Operation> {
             .query(LIMIT),
         post::<NamesRequest, MerchantNames>("/v1/merchants/names", "Get merchants' names"),
         post::<CreateRequest, MerchantCreated>("/v1/merchant/create", "Onboard a merchant"),
-        post::<MerchantSpec, Done>("/v1/merchant", "Create or replace an entry").query(put),
-        post::<MerchantsRequest, Vec<EntryAnswer>>("/v1/merchants", "Create or replace entries")
-            .query(put),
+        post::<MerchantSpec, Done>("/v1/merchant", "Create or replace a merchant").query(put),
+        post::<MerchantsRequest, Vec<EntryAnswer>>(
+            "/v1/merchants",
+            "Create or replace several merchants",
+        )
+        .query(put),
         post::<NameRequest, Done>("/v1/merchant/name", "Rename a merchant"),
         post::<H5Request, Done>("/v1/merchant/h5", "Turn the checkout's H5 payments on or off"),
         post::<MerchantEventsRequest, Done>("/v1/merchant/events", "Choose optional events"),
@@ -240,7 +243,7 @@ fn cluster() -> Vec<Operation> {
         post::<ChannelDrainRequest, Done>("/v1/channel/drain", "Drain or undrain a channel"),
         post::<ReleaseRequest, Done>("/v1/channel/release", "Release channels after a restore"),
         post::<RestoreResumeRequest, Done>("/v1/restore/resume", "End the hold after a restore"),
-        post::<RestoreImportRequest, Done>("/v1/restore/import", "List lost charges and refunds"),
+        post::<RestoreImportRequest, Done>("/v1/restore/import", "Import lost charges and refunds"),
         post::<RestoreFinishRequest, Done>("/v1/restore/finish", "End a channel's restore window"),
         get::<RoutesOverview>("/v1/routes", "Get routing rules and channel statistics"),
         post::<RouteRequest, Route>("/v1/route", "Preview a payment's routing"),

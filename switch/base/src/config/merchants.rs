@@ -51,9 +51,9 @@ pub enum StatusSpec {
     Active,
     /// Pays within the limited profile.
     Limited,
-    /// No pay; refunds stay possible.
+    /// New payments are rejected; refunds are still allowed.
     Suspended,
-    /// No pay until woken.
+    /// New payments are rejected until the merchant is reactivated.
     Dormant,
 }
 

@@ -85,7 +85,7 @@ pub enum TallyState {
     Incomplete,
     /// No store has this secret.
     Unknown,
-    /// The site has no room for another tally.
+    /// The site is already tracking its maximum number of stores.
     Busy,
 }
 

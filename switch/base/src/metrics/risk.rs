@@ -78,7 +78,7 @@ mod tests {
         ] {
             let (mode, outcome) = (Mode::Alarm, Outcome::Alarmed);
             metrics.count(&Finding { at_ms: 1, mch_id, mode, figures, outcome });
-            assert_eq!(metrics.alarmed_last(Rule::Takings), "M1, 210% of its mean day");
+            assert_eq!(metrics.alarmed_last(Rule::Takings), "M1, 210% of its daily average");
         }
     }
 }

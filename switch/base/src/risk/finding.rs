@@ -31,7 +31,7 @@ impl Finding {
     pub fn headline(&self) -> String {
         match self.figures {
             Figures::Sum { percent, .. } | Figures::Count { percent, .. } => {
-                format!("{}, {percent}% of its mean day", self.mch_id.0)
+                format!("{}, {percent}% of its daily average", self.mch_id.0)
             }
             _ => self.to_string(),
         }
@@ -170,7 +170,7 @@ pub enum Outcome {
     Capped,
     /// It became too old.
     Late,
-    /// The watcher has missed blocks within a day, and with them perhaps a release.
+    /// Part of the last day's log was not read, so an operator may have resumed the merchant.
     Filled,
 }
 

@@ -52,7 +52,7 @@ pub(super) fn run<W: Write>(
     }
     let of = args.mch.map_or_else(String::new, |mch| format!("mch={}", percent_encode(&mch)));
     if !(1..=LINES_MAX).contains(&args.limit) {
-        return Err(Failure::new(Exit::Missed, format!("limit: 1 to {LINES_MAX}")));
+        return Err(Failure::new(Exit::Missed, format!("limit: expected 1 to {LINES_MAX}")));
     }
     let ClusterList { items: list, more, silent } =
         lists::fetch(client, ("events", &of), args.limit)?;
