@@ -277,6 +277,15 @@ mod tests {
     }
 
     #[test]
+    fn the_largest_index_is_rejected() {
+        for kind in [FrameKind::Base, FrameKind::Block] {
+            let frame = Frame { kind, ..block(u64::MAX, &CHAIN_START, b"") };
+            assert_eq!(Chains::default().check(&frame), Err(ChainFault::Gap));
+            assert!(!Chains::default().spans().admit(&frame));
+        }
+    }
+
+    #[test]
     fn a_base_starts_the_chain_anywhere() {
         let mut chains = Chains::default();
         let base =

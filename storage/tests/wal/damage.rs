@@ -6,6 +6,22 @@ use storage::{BLOCK_BYTES, DamageCause, FrameKind, Position, Settings};
 use crate::Record;
 use crate::node::{BLOCK, Node, Placed, SEGMENT, for_each_seed};
 
+#[test]
+fn the_largest_epoch_does_not_wrap() {
+    let mut node = Node::new(1);
+    drop(node.recover());
+    let last = *node.batches().last().unwrap();
+    node.disk.edit(last.segment, |bytes| {
+        let header = &mut bytes[last.offset as usize..];
+        header[16..24].fill(0xff);
+        let crc = crc32c::crc32c(&header[..124]);
+        header[124..128].copy_from_slice(&crc.to_le_bytes());
+    });
+    for _ in 0..2 {
+        drop(node.recover());
+    }
+}
+
 /// Damages one batch that a later batch or a seal proves durable, and expects
 /// that very place to be named.
 fn damaged(kind: &str, harm: impl Fn(&Node, &Placed)) {

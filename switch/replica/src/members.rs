@@ -425,6 +425,26 @@ mod tests {
     }
 
     #[test]
+    fn only_the_encoding_that_sites_write_is_parsed() {
+        let operator = ShortText::new(&[b'x'; ShortText::MAX]).unwrap();
+        let by = By { operator, at_us: u64::MAX, forced: true };
+        let largest = Members::new(&[1]).change_to(bit(2), !0b111, by).unwrap();
+        assert_eq!(largest.get_changes().len(), SITES_MAX);
+        assert_eq!(parse(&data(&largest)), Some(largest));
+        for (name, bytes) in [
+            ("unknown groups", [0x23_u8, 0x24].repeat(100_000)),
+            ("nested groups", vec![0x23; 100_000]),
+            ("a group in a step", vec![0x12, 4, 0x10, 1, 0x23, 0x24]),
+            ("a repeated field", [0x08, 1].repeat(100_000)),
+            ("an explicit default", vec![0x08, 0]),
+            ("too many steps", [0x12, 2, 0x10, 1].repeat(SITES_MAX + 1)),
+            ("a context of 8 MiB", vec![0x1a, 0x80, 0x80, 0x80, 4]),
+        ] {
+            assert_eq!(parse(&bytes), None, "{name}");
+        }
+    }
+
+    #[test]
     fn the_end_of_a_change_is_an_empty_entry() {
         let leave = ConfChangeV2::default();
         assert!(data(&leave).is_empty());

@@ -51,6 +51,28 @@ fn left_behind() -> (Cluster, Sending) {
 }
 
 #[test]
+fn a_late_rejection_does_not_make_a_current_follower_wait_for_a_snapshot() {
+    let mut cluster = Cluster::led(3);
+    for number in 0..3 {
+        cluster.commit(1, &[number]);
+    }
+    let leader = cluster.site(1);
+    let base = leader.write_down();
+    leader.replica.released(base.index);
+    assert_eq!(leader.replica.matched(3), Some(base.index));
+    leader.replica.unreachable(3);
+    // Sent while the follower still lacked two blocks, and overtaken by their acknowledgement.
+    let mut late = message(MessageType::MsgAppendResponse, 3, 1, base.term);
+    (late.reject, late.index) = (true, base.index);
+    (late.reject_hint, late.log_term) = (base.index - 2, base.term);
+    leader.replica.receive(late);
+    cluster.commit(1, &[3]);
+    cluster.ticks(10);
+    assert!(cluster.site(1).out.sendings.is_empty());
+    assert_eq!(cluster.blocks(3), [[0], [1], [2], [3]]);
+}
+
+#[test]
 fn a_site_beyond_the_log_goes_on_from_a_state_and_answers_once_its_log_says_so() {
     let (mut cluster, sending) = left_behind();
     let site = cluster.site(3);

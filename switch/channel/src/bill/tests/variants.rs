@@ -32,6 +32,20 @@ fn variants_of_real_bills_give_their_totals_and_keep_their_ids() {
 }
 
 #[test]
+fn an_oversized_fee_or_settled_amount_is_rejected() {
+    let cause = "fee or settled amount is too large";
+    ALIPAY.refuses(ALIPAY.with(",-0.08,", ",-90000000000000.00,"), cause);
+    ALIPAY.refuses(ALIPAY.with(",12.50,12.50,", ",12.50,1000000000.01,"), cause);
+}
+
+#[test]
+fn an_oversized_number_of_line_breaks_in_a_row_is_rejected() {
+    let with_breaks = |count| ALIPAY.with("咖啡", &format!("\"a{}b\"", "\n".repeat(count)));
+    ALIPAY.reads_the_same(with_breaks(1_000));
+    ALIPAY.refuses(with_breaks(1_001), "it has 4 of 25 cells");
+}
+
+#[test]
 fn the_name_of_a_unionpay_file_proves_its_day() {
     // The test system's day ends near noon of the next day, and its names have another
     // merchant than its lines.
