@@ -9,7 +9,7 @@
 //! of its time.
 
 use bytes::Bytes;
-use protobuf::Message as _;
+use protobuf::{Message as _, ProtobufEnum as _};
 use protocol::id::ShortText;
 use raft::eraftpb::{
     ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState,
@@ -228,15 +228,42 @@ impl By {
 }
 
 /// `None`: no replica makes such a change.
-pub(super) fn parse(data: &[u8]) -> Option<ConfChangeV2> {
-    let mut change = ConfChangeV2::default();
-    change.merge_from_bytes(data).ok()?;
+pub(super) fn parse(bytes: &[u8]) -> Option<ConfChangeV2> {
+    let change = read(bytes)?;
     let legal = |step: &ConfChangeSingle| (1..u64::from(SITES_END)).contains(&step.node_id);
-    let whole = change.get_changes().len() <= SITES_MAX
+    let whole = data(&change)[..] == *bytes
         && change.get_changes().iter().all(legal)
         && By::decode(&change.context).is_some();
     // Every site must store the same change, so it must survive the log's encoding.
     (whole && of_block(&block(&change)).as_ref() == Some(&change)).then_some(change)
+}
+
+/// Reads what [`data`] writes: fields in order, no defaults, and every number in one byte. A peer's
+/// bytes must not reach protobuf's own parser, which allocates without a bound.
+fn read(mut bytes: &[u8]) -> Option<ConfChangeV2> {
+    let mut change = ConfChangeV2::default();
+    change.set_transition(ConfChangeTransition::from_i32(number_field(1, &mut bytes).into())?);
+    for mut step in std::iter::from_fn(|| bytes_field(2, &mut bytes)).take(SITES_MAX) {
+        let kind = ConfChangeType::from_i32(number_field(1, &mut step).into())?;
+        change.mut_changes().push(single(number_field(2, &mut step).into(), kind));
+    }
+    change.context = Bytes::copy_from_slice(bytes_field(3, &mut bytes).unwrap_or_default());
+    Some(change)
+}
+
+/// Takes a field of wire type 0. An absent one is zero.
+fn number_field(field: u8, bytes: &mut &[u8]) -> u8 {
+    let Some([value, rest @ ..]) = bytes.strip_prefix(&[field << 3]) else { return 0 };
+    *bytes = rest;
+    *value
+}
+
+/// Takes a field of wire type 2.
+fn bytes_field<'a>(field: u8, bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (length, rest) = bytes.strip_prefix(&[(field << 3) | 2])?.split_first()?;
+    let (value, rest) = rest.split_at_checked(usize::from(*length))?;
+    *bytes = rest;
+    Some(value)
 }
 
 pub(super) fn data(change: &ConfChangeV2) -> Bytes {
