@@ -407,6 +407,9 @@ impl Replica {
             return;
         }
         self.health.heard(message.from, self.tick);
+        if self.is_stale_rejection(&message) {
+            return;
+        }
         if message.get_msg_type() == MessageType::MsgAppend {
             self.heard_commit = self.heard_commit.max(message.commit);
         }
@@ -437,6 +440,16 @@ impl Replica {
         let raft = &self.node.raft;
         self.lease.received(&head, self.config.site, raft.leader_id, raft.term);
         self.after_input();
+    }
+
+    /// Whether a follower rejects an index that it has since acknowledged. While probing, raft 0.7.0
+    /// would go back before that index, and after a compaction wait for a needless snapshot.
+    /// Unreleased fix: <https://github.com/tikv/raft-rs/pull/557>.
+    fn is_stale_rejection(&self, message: &Message) -> bool {
+        message.reject
+            && message.get_msg_type() == MessageType::MsgAppendResponse
+            && message.term == self.term()
+            && self.matched(message.from).is_some_and(|matched| message.index <= matched)
     }
 
     /// The library answers every heartbeat response with the entries that the follower lacks, even
