@@ -206,6 +206,9 @@ impl Tally<'_> {
         if let Some(length) = ids.iter().map(|id| id.len()).find(|length| *length > ID_MAX) {
             return Err(format!("it has an ID of {length} bytes; the limit is {ID_MAX}"));
         }
+        if entry.fee.parts.abs().max(entry.fee.base.abs()) > value::FEN_MAX * PARTS {
+            return Err("its fee or settled amount is too large for a payment".to_owned());
+        }
         totals.lines += 1;
         match entry.kind {
             Kind::Other => {}

@@ -9,6 +9,8 @@ use std::ops::Range;
 
 /// Most lines that may stand above a header.
 pub(crate) const PREFACE_MAX: u32 = 50;
+/// Most line breaks inside a row's quotes. The whole row is split again after each.
+const BREAKS_MAX: u32 = 1_000;
 
 /// The names of the columns, and the byte between them.
 pub(crate) struct Header {
@@ -79,7 +81,10 @@ impl Header {
             while !split_quoted(lines.line(), self.separator, cells) {
                 // A service may leave a quote as the merchant wrote it.
                 split_plain(lines.line(), self.separator, cells);
-                if cells.len() >= width || !lines.append()? {
+                if cells.len() >= width
+                    || lines.number() - number >= BREAKS_MAX
+                    || !lines.append()?
+                {
                     break;
                 }
             }
