@@ -152,6 +152,8 @@ impl Chains {
     pub(crate) fn check(&mut self, frame: &Frame<'_>) -> Result<(), ChainFault> {
         match frame.kind {
             FrameKind::HardState | FrameKind::Note => Ok(()),
+            // Ranges of blocks end at the next index, which must exist.
+            _ if frame.index == u64::MAX => Err(ChainFault::Gap),
             FrameKind::Base => {
                 let shard = self.shard(frame.shard);
                 shard.anchor = None;
@@ -231,6 +233,7 @@ impl Spans {
         let span = &mut self.shards[at];
         match frame.kind {
             FrameKind::HardState | FrameKind::Note => true,
+            _ if frame.index == u64::MAX => false,
             FrameKind::Base => {
                 *span = Some(Span { first: frame.index, last: frame.index });
                 true

@@ -250,7 +250,7 @@ impl<D: Disk> Log<D> {
             disk,
             settings,
             identity,
-            epoch: verified.epoch + 1,
+            epoch: verified.epoch.saturating_add(1),
             open,
             open_end: BODY_START,
             open_frames: 0,
