@@ -144,6 +144,7 @@ fn the_console_shows_why_a_merchant_is_frozen_and_releases_it() {
     page.resize(390);
     page.value("location.hash = '#/merchant?mch=M000001'");
     page.shows("main", "A risk rule froze it on");
+    page.shows(".banner a", "M000001");
     for text in [FIGURES, "Frozen", "Gross today", "Addresses Freeze"] {
         page.shows("[aria-label='Risk rules']", text);
     }

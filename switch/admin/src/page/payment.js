@@ -7,6 +7,7 @@ import { get, may_change, may_support, watch } from "./api.js";
 import { why_waiting } from "./evidence.js";
 import { money } from "./format.js";
 import { IS_CHINESE, by_code, t } from "./language.js";
+import { merchant_label } from "./names.js";
 import { card, copyable, empty, facts, heading, items, loaded, merchant_link, notice, silent_sites, state, state_of, time, written } from "./parts.js";
 import { refundable, shared_sum, start_refund } from "./refund.js";
 import { record_returned } from "./returned.js";
@@ -153,7 +154,7 @@ export function open({ query: { mch = "", out_trade_no = "" }, signal }) {
   /** @type {Watched<Story>} */
   const watched = watch(signal, () => get("/v1/story", { mch, out_trade_no }, signal), story => (goes_on(story) ? 2000 : 0));
   const understood = led_to.address === payment_address({ mch_id: mch, out_trade_no }) && led_to.understood;
-  const missing = () => html`${heading(t("Payment"))}<div class="card">${empty(t("Merchant {mch} has no payment {out_trade_no}", { mch, out_trade_no }),
+  const missing = () => html`${heading(t("Payment"))}<div class="card">${empty(t("Merchant {mch} has no payment {out_trade_no}", { mch: merchant_label(mch), out_trade_no }),
     html`<a href=${address("search", { q: out_trade_no })}>${t("Search among all merchants")}</a>`)}</div>`;
   const view = () => html`${understood ? notice("info", understood) : nothing}
     ${watched.failure?.code === "not_found" ? missing() : loaded(watched, story => told(story, watched.reload))}`;

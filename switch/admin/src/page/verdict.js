@@ -5,18 +5,21 @@ import { address } from "./address.js";
 import { capital, clock } from "./format.js";
 import { by_code, rich, t } from "./language.js";
 import { alarms, answer, answered_ms, is_fresh, samples, silent_ms } from "./live.js";
-import { aside, copyable } from "./parts.js";
+import { aside, copyable, merchant_link } from "./parts.js";
 
 /** @typedef {ReturnType<typeof alarms>[0]} Alarm */
 
 /** Alarms that mean that payments fail, whatever else works. */
 const FAILING = ["ShardWithoutLeader", "NotSent"];
+/** Alarms whose detail begins with a merchant ID. */
+const OF_MERCHANT = ["MerchantFrozen", "RiskFound"];
 
 /** @param {Alarm} alarm */
-function trouble({ name, text, since_ms, also }) {
+function trouble({ name, text, since_ms, also, detail = "" }) {
+  const mch = OF_MERCHANT.includes(name) && /^[\w-]+/.exec(detail)?.[0];
   const translation = by_code(`alarm.${name}`);
   const what = t("{alarm} (since {time}).", { alarm: translation || capital(text), time: clock(since_ms) });
-  return html`${what}${also.length ? ` ${t("Also at site {sites}.", { sites: also.join(", ") })}` : nothing}${aside(translation && capital(text))}`;
+  return html`${what}${mch ? html` ${merchant_link(mch)}` : nothing}${also.length ? ` ${t("Also at site {sites}.", { sites: also.join(", ") })}` : nothing}${aside(translation && capital(text))}`;
 }
 
 /** Where its command is to be run. @param {Alarm} alarm */
