@@ -19,9 +19,10 @@ import { FOLLOW_UPS, METHODS, ORIGINS, REASONS, SCENES, follow_up_id, is_sharing
 /** @import { Page, Visit } from "./address.js" */
 /** @import { Watched } from "./api.js" */
 /**
- * @typedef {{ ordinal: number, channel_name: string, account: string, state: string, charge_no: string, channel_ref: string,
+ * @typedef {{ stan: string, rrn: string, transmission_time: string }} CardIds
+ * @typedef {{ ordinal: number, channel_name: string, account: string, state: string, charge_no: string, card?: CardIds, channel_ref: string,
  *   reason: string, sentence: string }} Attempt
- * @typedef {{ out_refund_no?: string, kind: string, state: string, amount: number, refund_no: string, channel_ref: string,
+ * @typedef {{ out_refund_no?: string, kind: string, state: string, amount: number, refund_no: string, card?: CardIds, channel_ref: string,
  *   reason: string, receiver?: string, origin?: string, refund_reason?: string, created_at_ms: number, finished_at_ms: number, sentence: string }} Refund
  * @typedef {{ event_id?: string, out_refund_no?: string, delivery: string, sentence: string, next_retry_ms?: number,
  *   attempts?: import("./webhook.js").Delivery[] }} Event
@@ -40,6 +41,11 @@ const goes_on = ({ finished_at_ms, shut_until_ms, refunds, events }) => !shut_un
 
 /** @param {string | undefined} text */
 const number_of = text => text && copyable(text);
+
+/** An acquirer knows only the ISO 8583 values. @param {string} id @param {CardIds} [ids] @returns {[string, unknown][]} */
+const sent_ids = (id, ids) => (ids
+  ? [["STAN", copyable(ids.stan)], ["RRN", copyable(ids.rrn)], [t("Transmission time (UTC)"), ids.transmission_time]]
+  : [[t("Our ID at the provider"), number_of(id)]]);
 
 /** @param {Story} story */
 function details(story) {
@@ -83,7 +89,7 @@ const attempt_state = ({ authorised, refunds }, { state }) =>
 /** @param {Story} story @param {Attempt} attempt */
 const attempt_item = (story, attempt) => html`<li><div class="heading"><h3>${attempt.ordinal}. ${attempt.channel_name}</h3>${state(attempt_state(story, attempt))}</div>
   ${outcome(attempt)}
-  ${facts([[t("Our ID at the provider"), number_of(attempt.charge_no)],
+  ${facts([...sent_ids(attempt.charge_no, attempt.card),
     [attempt.state === "DECLINED" ? t("The provider's code") : t("Provider's transaction ID"), number_of(attempt.channel_ref)], [t("Account"), attempt.account]])}</li>`;
 
 /** @param {Story} story @param {number} at @param {string} [out_refund_no] */
@@ -100,7 +106,7 @@ function follow_up_item(story, step) {
     ${outcome(step)}${facts([
       [follow_up_id(kind), kind !== "CAPTURE" && number_of(out_refund_no)],
       [t("Receiver"), step.receiver],
-      [t("Our ID at the provider"), number_of(step.refund_no)],
+      ...sent_ids(step.refund_no, step.card),
       [step.state === "FAILED" && step.reason !== "OPERATOR" ? t("The provider's code") : t("Provider's transaction ID"), number_of(step.channel_ref)],
       [is_sharing(kind) ? t("Description") : t("Reason"), step.refund_reason && written(step.refund_reason)],
     ])}</li>`;

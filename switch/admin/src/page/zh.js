@@ -562,6 +562,7 @@ export const TEXTS = {
   "This site no longer stores them.": "本站点已不再保留这些标签。",
   "Operators' notes": "管理员备注",
   "Our ID at the provider": "渠道请求单号",
+  "Transmission time (UTC)": "交易传输时间（UTC）",
   "The provider's code": "支付机构返回码",
   "Receipt": "电子回单",
   "Receiver": "分账接收方",
