@@ -44,7 +44,7 @@ services:
       - site-3:/var/lib/payswitch
       - backups:/var/backups/payswitch
 
-  # Runs `init` and `restore`. Only root can read the keys of the CA and the operator.
+  # Runs `init` and `restore`. It writes people's keys and the CA to config/staff, which no site mounts.
   setup: &tool
     <<: *image
     profiles: [tools]
@@ -58,7 +58,7 @@ services:
       - site-${SITE:-1}:/var/lib/payswitch
       - backups:/var/backups/payswitch
 
-  # Runs `admin` and `try --pay`, which connect to their site on loopback.
+  # Runs `admin` and `try --pay` with the site's read-only certificate, on its loopback.
   operator:
     <<: *tool
     network_mode: container:${COMPOSE_PROJECT_NAME}-site-${SITE:-1}-1

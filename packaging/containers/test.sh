@@ -14,7 +14,7 @@ expiry=$(($(date +%s) + 3600))000
 
 step() { printf '\n== %s\n' "$*"; }
 fail() { echo "FAILED: $*" >&2; exit 1; }
-admin() { docker compose run --rm operator admin "$@"; }
+admin() { docker compose run --rm operator admin --config staff/alice/admin.toml "$@"; }
 
 # Podman 4.3 reports success for every `run --rm`, so such containers are removed afterwards.
 docker() {

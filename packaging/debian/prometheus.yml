@@ -1,5 +1,5 @@
-# For prometheus.yml. The certificate comes from
-#   payswitch certificate prometheus.viewer.payswitch --ca CERTS
+# For prometheus.yml. `payswitch init --staff ...,prometheus=viewer` creates the certificate.
+# To add it later: /usr/share/doc/payswitch/back-office/staff.md
 rule_files: [/usr/share/payswitch/alerts.yml]
 scrape_configs:
   - job_name: payswitch

@@ -3,9 +3,11 @@
 //! A machine is a directory with its own loopback address, and absolute paths become relative to
 //! it. The public URL leads to machine 2. The test does what the guide leaves to an editor.
 
+mod staff;
+
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, Output};
 
 use serde_json::{Value, json};
 use tests::gateway::now_ms;
@@ -18,7 +20,7 @@ const MACHINES: [u8; 3] = [1, 2, 3];
 const WALLETS: [(&str, &str); 2] = [("wechatpay", "wechat"), ("alipay", "alipay")];
 /// Stand-ins for the commands that need real machines or the service's user.
 const SHELL: &str = r#"set -euo pipefail
-ssh() { (cd "../$1"; shift; "$@"); }
+ssh() { (cd "../${1#root@}"; shift; eval "$*"); }
 chown() { test -f "$2"; }
 install() { shift 2; command install "$@"; }
 systemctl() {
@@ -77,7 +79,17 @@ impl World {
         fs::write(&path, change(fs::read_to_string(&path).unwrap())).unwrap();
     }
 
-    fn run(&self, commands: &str) {
+    fn run(&self, commands: &str) -> String {
+        let output = self.attempt(commands);
+        assert!(output.status.success(), "{}", self.logs());
+        text(&output)
+    }
+
+    /// Runs commands on the computer that their first line names, or else on the first machine.
+    fn attempt(&self, commands: &str) -> Output {
+        let computer = commands.lines().next().and_then(|line| line.strip_prefix("# On "));
+        let dir = computer.map_or_else(|| self.path(1, ""), |name| self.deployment.file(name));
+        fs::create_dir_all(&dir).unwrap();
         let (ports, data) = (self.deployment.port_base(), "../../var/lib/payswitch");
         let commands = commands
             .replace(" /etc/", " etc/")
@@ -91,12 +103,12 @@ impl World {
             .replace("2021013962408547", &self.credential("alipay", "app_id"));
         let path = format!("{}:{}", binaries().display(), std::env::var("PATH").unwrap());
         let mut bash = Command::new("bash");
-        bash.args(["-c", &format!("{SHELL}{commands}")]).current_dir(self.path(1, ""));
+        bash.args(["-c", &format!("{SHELL}{commands}")]).current_dir(dir);
         bash.env_clear().env("PATH", path).env("PAYSWITCH_CONFIG", SITE);
         bash.env("UNITS", concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/debian"));
         let output = bash.output().unwrap();
         println!("{commands}\n{}", text(&output));
-        assert!(output.status.success(), "{}", self.logs());
+        output
     }
 
     fn logs(&self) -> String {
@@ -190,6 +202,7 @@ fn the_guide_leads_to_three_sites_that_take_payments_and_raise_no_alarm() {
     let (guide, mut world) = (page("docs/operate/deploy.md"), World::new());
     let mut steps = blocks(&guide).into_iter().map(|(_, commands)| commands);
     world.run(steps.next().unwrap());
+    staff::issue_an_unlisted_certificate(&world);
     world.fill_in();
     let mut token = String::new();
     for commands in steps {
@@ -224,4 +237,5 @@ fn the_guide_leads_to_three_sites_that_take_payments_and_raise_no_alarm() {
     world.wait_healthy();
     MACHINES.into_iter().for_each(|machine| world.assert_no_alarm_is_pending(machine));
     assert!(!world.logs().contains("alert="), "{}", world.logs());
+    staff::two_approvals_need_two_people(&mut world);
 }

@@ -21,7 +21,7 @@ fn steps(heading: &str) -> Vec<String> {
 }
 
 /// Runs commands in the deployment's directory. The caller does their reloads.
-fn shell(deployment: &Deployment, commands: &str) -> Output {
+pub(crate) fn shell(deployment: &Deployment, commands: &str) -> Output {
     let path = format!("{}:{}", binaries().display(), std::env::var("PATH").unwrap());
     let mut bash = Command::new("bash");
     bash.args(["-ec", &format!("systemctl() {{ :; }}\n{commands}")]);
@@ -30,7 +30,7 @@ fn shell(deployment: &Deployment, commands: &str) -> Output {
 }
 
 #[track_caller]
-fn assert_rejected(deployment: &Deployment, commands: &str, why: &str) {
+pub(crate) fn assert_rejected(deployment: &Deployment, commands: &str, why: &str) {
     let output = shell(deployment, commands);
     assert!(!output.status.success() && text(&output).contains(why), "{}", text(&output));
 }
@@ -55,13 +55,25 @@ fn the_ca_is_replaced_at_a_running_site() {
     let site = deployment.serve();
     assert_rejected(&deployment, "payswitch ca certs", "has a CA already");
     for step in steps("Replace the CA") {
-        done(&shell(&deployment, &step.replace("site http alice", "site-1 http admin gw-1")));
+        done(&shell(&deployment, &step.replace("site http local", "site-1 http admin gw-1")));
         reload(&site, RELOADED);
         assert_eq!(served(&deployment), Ok(certificate(&deployment.file("certs/site-1.pem"))));
         assert!(admin_works(&deployment), "{step}");
         let old = "payswitch admin in-doubt --cert certs/admin-2.pem --key certs/admin-2.key";
-        assert_eq!(shell(&deployment, old).status.success(), !step.contains(" > certs/ca.pem"));
+        if step.contains(" > certs/ca.pem") {
+            assert_rejected(&deployment, old, "the site does not trust the CA");
+        } else {
+            done(&shell(&deployment, old));
+        }
     }
+}
+
+#[test]
+fn a_client_that_trusts_only_another_ca_is_told_so() {
+    let deployment = Deployment::init(1);
+    let _site = deployment.serve();
+    let commands = "payswitch ca other; cp other/ca.pem certs; payswitch admin status";
+    assert_rejected(&deployment, commands, "this client does not trust the CA");
 }
 
 fn reload_all(cluster: &mut Cluster) -> String {

@@ -41,6 +41,7 @@ mod http_load;
 mod http_monitoring;
 mod http_refusals;
 mod http_waits;
+mod identity;
 mod keys;
 mod limits;
 mod lists;

@@ -48,6 +48,8 @@ pub(super) enum Access {
     Sites,
     /// Gateways only.
     Gateways,
+    /// Recovery certificates only.
+    Recovery,
     /// Operators: it changes something.
     Change,
     /// Operators: it decides about money.
@@ -113,7 +115,7 @@ impl Access {
             Self::Public | Self::Login | Self::Local | Self::Lists | Self::Read => {
                 &[Operator, Support, Finance, Viewer]
             }
-            Self::Sites | Self::Gateways => &[],
+            Self::Sites | Self::Gateways | Self::Recovery => &[],
             Self::Change | Self::Decide | Self::Merchants => &[Operator],
             Self::Onboard => &[Operator, Onboarding],
             Self::Reconcile => &[Operator, Finance],
@@ -126,6 +128,7 @@ impl Access {
         match self {
             Self::Lists | Self::Sites => Some(Role::Site),
             Self::Gateways => Some(Role::Gateway),
+            Self::Recovery => Some(Role::Recovery),
             _ => None,
         }
     }
@@ -247,10 +250,10 @@ fn sees_merchants(site: &Context, listener: Listener, request: &Request) -> Resu
     if listener == Listener::Loopback && request.extensions().get::<clients::Direct>().is_some() {
         return Ok(true);
     }
-    let Some((settings, _)) = site.control.cluster_settings() else { return Ok(false) };
+    let Some((settings, _)) = staff::current(site) else { return Ok(false) };
     let identity = request.extensions().get::<Peer>().and_then(|peer| peer.identity.clone()?.ok());
     let caller = match identity {
-        Some(identity) => Some(Caller::new(identity, None, &settings)?),
+        Some(identity) => Some(Caller::new(site, identity, None, &settings)?),
         // Probes and Prometheus send whatever headers they like, so a wrong token is no error.
         None => caller(site, listener, request, &settings).ok(),
     };
@@ -267,10 +270,12 @@ async fn figures(site: &Context, listener: Listener, request: Request, next: Nex
 
 impl Caller {
     fn new(
+        site: &Context,
         identity: Identity,
         session: Option<Session>,
         settings: &Settings,
     ) -> Result<Self, Refusal> {
+        site.staff.seen.note(&identity, settings);
         Ok(Self { rights: rights(&identity, session.as_ref(), settings)?, identity, session })
     }
 }
@@ -288,6 +293,10 @@ pub(super) fn rights(
     if person.disabled {
         let message = format!("{name} is disabled");
         return Err(Refusal::new(StatusCode::UNAUTHORIZED, "staff_disabled", message));
+    }
+    if person.highest_role().is_none() {
+        let message = format!("{name} is not on the staff list: two operators must add this name");
+        return Err(Refusal::new(StatusCode::UNAUTHORIZED, "staff_unlisted", message));
     }
     if session.is_some_and(|session| session.begins_ms <= person.disabled_ms) {
         return Err(Invalid::Ended.into());
@@ -307,7 +316,7 @@ fn caller(
         (Listener::Certificates, Some(Ok(other)), Some(token)) if other.role == Role::Site => token,
         (Listener::Certificates, Some(identity), _) => {
             let identity = identity.clone().map_err(|error| wrong_role(error.to_string()))?;
-            return Caller::new(identity, None, settings);
+            return Caller::new(site, identity, None, settings);
         }
         (Listener::Loopback | Listener::Console, _, Some(token)) => {
             site.logins.check_names(request.headers())?;
@@ -320,7 +329,7 @@ fn caller(
         _ => return Err(certificate_required()),
     };
     let session = site.logins.session(token, peer.address.ip(), settings)?;
-    Caller::new(session.identity.clone(), Some(session), settings)
+    Caller::new(site, session.identity.clone(), Some(session), settings)
 }
 
 fn bearer(request: &Request) -> Option<&str> {
@@ -336,8 +345,14 @@ fn admit(access: Access, caller: &Caller) -> Result<(), Refusal> {
         let staff = access.staff().iter().map(|role| role.name());
         let needed: Vec<_> = staff.chain(access.machine().map(Role::label)).collect();
         let needed = needed.join(" or ");
+        let only_reads = *role == Role::Viewer && caller.session.is_none() && access.changes();
+        let hint = if only_reads {
+            ": use your own profile (docs/back-office/staff.md#profiles)"
+        } else {
+            ""
+        };
         return Err(wrong_role(format!(
-            "the {what} of {name} has the role {has}, but this needs {needed}"
+            "the {what} of {name} has the role {has}, but this needs {needed}{hint}"
         )));
     }
     Ok(())

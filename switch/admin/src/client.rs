@@ -1,6 +1,7 @@
 //! The command line's client of the admin API. It sends one HTTPS request at a time, with the
 //! operator's certificate.
 
+mod cause;
 mod download;
 
 use super::api::{ErrorBody, ErrorDetail};
@@ -8,21 +9,24 @@ use crate::config::{Address, AdminView, Config};
 use crate::tls::{self, Audience, Certificate, Credentials, TlsError, Unfit};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use hyper::http::request::{Builder, Parts};
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use switch_base::lookup::look_up;
+use tokio::task::JoinHandle;
 use tokio_rustls::TlsConnector;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+const CONNECT_MAX: Duration = Duration::from_secs(2);
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// Why a request has no usable answer.
@@ -120,6 +124,11 @@ impl Endpoint {
             .map_err(|_| ClientError::NotConfigured("sites.server_name"))?;
         Ok(Self { address, server_name })
     }
+
+    fn accepts_connections(&self) -> bool {
+        let mut addresses = self.address.to_string().to_socket_addrs().into_iter().flatten();
+        addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT_MAX).is_ok())
+    }
 }
 
 impl Client {
@@ -131,22 +140,28 @@ impl Client {
         Self::of_view(&config.into())
     }
 
-    /// As [`Self::new`], without the rest of the configuration.
+    /// As [`Self::new`], without the rest of the configuration. A profile uses the first site that
+    /// accepts connections.
     ///
     /// # Errors
     /// As [`Self::new`].
     pub fn of_view(config: &AdminView) -> Result<Self, ClientError> {
-        let address =
-            config.admin.tls_listen.ok_or(ClientError::NotConfigured("admin.tls_listen"))?;
-        let credentials = Self::credentials(config)?;
-        let mut client =
-            Self::with_credentials(address, &config.this_site.server_name, &credentials)?;
+        let mut sites = Vec::new();
         for site in &config.sites {
             if let Some(address) = &site.admin {
-                client.sites.push((site.id, Endpoint::new(address.clone(), &site.server_name)?));
+                sites.push((site.id, Endpoint::new(address.clone(), &site.server_name)?));
             }
         }
-        Ok(client)
+        let site = if let Some(own) = &config.this_site {
+            let address =
+                own.admin.clone().ok_or(ClientError::NotConfigured("admin.tls_listen"))?;
+            Endpoint::new(address, &own.server_name)?
+        } else {
+            let found = sites.iter().find(|(_, site)| site.accepts_connections()).or(sites.first());
+            found.ok_or(ClientError::NotConfigured("sites.admin"))?.1.clone()
+        };
+        let tls = Arc::new(Self::credentials(config)?.client(tls::ALPN_ADMIN)?);
+        Ok(Self { site, sites, tls, timeout: REQUEST_TIMEOUT })
     }
 
     /// The operator's certificate and key, if they are valid now.
@@ -310,6 +325,7 @@ pub(super) fn read<T: DeserializeOwned>(
 pub(super) struct Line {
     address: Address,
     sender: http1::SendRequest<Full<Bytes>>,
+    connection: Option<JoinHandle<hyper::Result<()>>>,
 }
 
 impl Line {
@@ -325,13 +341,33 @@ impl Line {
         // With Nagle's algorithm, each handshake step would wait for the previous step's ACK.
         stream.set_nodelay(true).map_err(unreachable)?;
         let stream = TlsConnector::from(tls).connect(site.server_name.clone(), stream).await;
-        let stream = stream.map_err(|error| broken(error.to_string()))?;
+        let stream = stream.map_err(|error| broken(cause::describe(&error)))?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|error| broken(error.to_string()))?;
-        // The connection's own error also ends the request, with a better text.
-        tokio::spawn(connection);
-        Ok(Self { address: address(), sender })
+        Ok(Self { address: address(), sender, connection: Some(tokio::spawn(connection)) })
+    }
+
+    /// Sends a request, and returns the head of its response.
+    async fn begin(&mut self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, String> {
+        let sent = async {
+            self.sender.ready().await?;
+            self.sender.send_request(request).await
+        };
+        let mut error = match sent.await {
+            Ok(response) => return Ok(response),
+            Err(error) => error,
+        };
+        // In TLS 1.3, a certificate is rejected after the client's handshake has ended. If that
+        // precedes the request, only the connection knows why.
+        if (error.is_closed() || error.is_canceled())
+            && let Some(connection) = self.connection.take()
+            && let Ok(Ok(Err(own))) = tokio::time::timeout(CONNECT_MAX, connection).await
+            && !own.is_shutdown()
+        {
+            error = own;
+        }
+        Err(cause::describe(&error))
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -376,9 +412,7 @@ impl Line {
             .header(CONTENT_TYPE, "application/json")
             .body(Full::new(body))
             .map_err(|error| broken(error.to_string()))?;
-        self.sender.ready().await.map_err(|error| broken(error.to_string()))?;
-        let response =
-            self.sender.send_request(request).await.map_err(|error| broken(error.to_string()))?;
+        let response = self.begin(request).await.map_err(broken)?;
         let status = response.status();
         let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
         let body = body.map_err(|error| broken(error.to_string()))?;

@@ -145,7 +145,7 @@ fn admitted(access: Access, path: &str) -> String {
             "Accepts any certificate or session. At `admin.listen`, needs no authentication."
                 .to_owned()
         }
-        _ if access.needs_recent_login(path) => {
+        _ if access.needs_recent_login(path) && !access.staff().is_empty() => {
             format!("Roles: {roles}. A session must be younger than 30 minutes.")
         }
         _ => format!("Roles: {roles}."),

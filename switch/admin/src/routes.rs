@@ -40,7 +40,7 @@ pub(super) struct Context {
     pub(super) neighbours: Neighbours,
     pub(super) logins: Logins,
     pub(super) returned_approvals: super::returned::ReturnedApprovals,
-    pub(super) staff_approvals: staff::StaffApprovals,
+    pub(super) staff: staff::Staff,
     /// The sites that never lead.
     pub(super) witnesses: Vec<u64>,
     pub(super) channel_kinds: super::statement::ChannelKinds,

@@ -137,7 +137,7 @@ impl AdminServer {
             neighbours,
             logins,
             returned_approvals: Default::default(),
-            staff_approvals: Default::default(),
+            staff: super::staff::Staff::new(&config.admin),
             witnesses,
             channel_kinds: config.channels.iter().map(|it| (it.number, it.kind.clone())).collect(),
             checkout_url: config.checkout_url().cloned(),
@@ -166,6 +166,7 @@ impl AdminServer {
         let serve = move || {
             runtime.block_on(async {
                 tokio::spawn(watching);
+                tokio::spawn(super::staff::record_first(Arc::clone(&context)));
                 tokio::spawn(super::drift::watch(context));
                 for (port, app) in ports {
                     tokio::spawn(port.serve(app, stopped.clone()));

@@ -1,19 +1,26 @@
 //! The staff list in shard 0: roles, passkeys, and who is disabled (docs/back-office/staff.md).
 
+mod enforce;
+mod first;
 mod person;
+mod recover;
+mod unlisted;
 
+pub(super) use first::{current, record_first};
 pub(super) use person::{Person, Rights};
 
 use super::access::{Access, Table};
-use super::api::{DisableRequest, Done, StaffList, StaffProposal, StaffRequest, StaffRole};
+use super::api::{
+    DisableRequest, Done, StaffList, StaffProposal, StaffRequest, StaffRole, Unlisted,
+};
 use super::approvals::{Approvals, Moment, in_effect, pending};
 use super::control::ControlError;
 use super::request::{Json, Refusal, Routed, json};
 use super::routes::{Context, Operator, Site};
 use super::session::now_ms;
 use super::settings;
-use crate::engine::settings::{Kind, Owner, Settings};
-use crate::tls::Role;
+use crate::config::AdminConfig;
+use crate::engine::settings::{Change, Kind, LISTED_STAFF, Owner, Settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use protocol::id::ShortText;
@@ -27,23 +34,44 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 const CATCH_UP_POLL: Duration = Duration::from_millis(20);
 /// Less than the settings can hold, so that a full list does not prevent disabling somebody.
 const LIST_BYTES_MAX: usize = 112 << 10;
+const NOT_LISTED: &str = ". This name was not listed: check its spelling";
 
-/// By name: the entry before and after.
-pub(super) type StaffApprovals = Approvals<String, [Person; 2]>;
+/// What a site knows about staff, apart from the log.
+#[derive(Default)]
+pub(super) struct Staff {
+    /// By name: the entry before and after.
+    approvals: Approvals<String, [Person; 2]>,
+    /// The list that the first operator has agreed to enforce.
+    enforcement: Approvals<(), Vec<Change>>,
+    /// What `admin.first_staff` adds to a log that lists nobody.
+    first: Vec<Change>,
+    pub(super) seen: unlisted::Seen,
+}
+
+impl Staff {
+    pub(super) fn new(admin: &AdminConfig) -> Self {
+        Self {
+            first: admin.first_staff.as_ref().map(first::changes).unwrap_or_default(),
+            ..Self::default()
+        }
+    }
+}
 
 pub(super) fn routes(table: Table) -> Table {
-    table.get("/v1/staff", Access::Read, list).post("/v1/staff", Access::Decide, set).post(
-        "/v1/staff/disable",
-        Access::Change,
-        disable,
-    )
+    table
+        .get("/v1/staff", Access::Read, list)
+        .get(unlisted::PATH, Access::Lists, unlisted::at_this_site)
+        .post("/v1/staff", Access::Decide, set)
+        .post("/v1/staff/disable", Access::Change, disable)
+        .post("/v1/staff/enforce", Access::Decide, enforce::enforce)
+        .post("/v1/staff/recover", Access::Recovery, recover::recover)
 }
 
 /// This site's copy of the cluster's settings, which is at most `age_max` behind.
 pub(super) async fn settings(site: &Context, age_max: Duration) -> Result<Settings, Refusal> {
     let until = Instant::now() + CATCH_UP_MAX;
     loop {
-        match site.control.cluster_settings() {
+        match current(site) {
             Some((settings, age)) if age <= age_max => return Ok(settings),
             _ if Instant::now() >= until => break,
             _ => sleep(CATCH_UP_POLL).await,
@@ -60,7 +88,18 @@ pub(super) async fn settings(site: &Context, age_max: Duration) -> Result<Settin
 
 /// Whether somebody who was admitted as an operator still is one.
 pub(super) fn is_operator(settings: &Settings, name: ShortText) -> bool {
-    Person::named(name.as_str(), settings).rights(Role::Admin).role == Some(StaffRole::Operator)
+    Person::named(name.as_str(), settings).is_operator()
+}
+
+/// Whether unlisted names are rejected.
+fn is_enforced(settings: &Settings) -> bool {
+    settings.get(Kind::Policy, LISTED_STAFF).is_some()
+}
+
+/// The enabled operators on the list.
+fn listed_operators(settings: &Settings) -> Vec<&str> {
+    let counts = |it: &Person| it.is_listed() && it.is_operator();
+    Person::all(settings).filter(|(_, person)| counts(person)).map(|(name, _)| name).collect()
 }
 
 /// A name as certificates have it. Other spellings would make two people of one, or imitate the
@@ -74,13 +113,14 @@ pub(super) fn name(text: &str) -> Result<String, Refusal> {
 }
 
 async fn list(State(site): Site) -> Routed {
-    let settings = settings::read_at_leader(&site, Owner::CLUSTER).await?;
-    let open = site.staff_approvals.list(|_| true, &Moment::at(&site)).into_iter();
+    let settings = first::read_at_leader(&site).await?;
+    let unlisted = unlisted::at_all_sites(&site, &settings).await;
+    let open = site.staff.approvals.list(|_| true, &Moment::at(&site)).into_iter();
     let mut proposals: Vec<_> =
         open.map(|(name, it)| StaffProposal { name, operator: it.operator.to_string() }).collect();
     proposals.sort_by(|a, b| a.name.cmp(&b.name));
     let people = Person::all(&settings).map(|(name, person)| person.view(name)).collect();
-    Ok(json(&StaffList { people, proposals }))
+    Ok(json(&StaffList { people, enforced: is_enforced(&settings), unlisted, proposals }))
 }
 
 async fn set(
@@ -89,7 +129,7 @@ async fn set(
     Json(request): Json<StaffRequest>,
 ) -> Routed {
     let name = name(&request.name)?;
-    let seen = settings::read_at_leader(&site, Owner::CLUSTER).await?;
+    let seen = first::read_at_leader(&site).await?;
     let before = Person::named(&name, &seen);
     let after = before.with(&request)?;
     let (done, mut operators) = (after.describe(&name), [operator, ShortText::EMPTY]);
@@ -99,20 +139,25 @@ async fn set(
     check_fits(&seen, &name, &after)?;
     if after.exceeds(&before) {
         let proposal = (name.clone(), [before.clone(), after.clone()]);
-        match site.staff_approvals.submit(proposal, operator, &Moment::at(&site))? {
+        match site.staff.approvals.submit(proposal, operator, &Moment::at(&site))? {
             Some(first) => operators = [first, operator],
             None => return Ok(pending(&done)),
         }
     }
+    let unlisted = successors(&site, &seen, &name, operator).await;
     let change = |now: &Settings| {
         check_operators(now, operators)?;
         if Person::named(&name, now) != before {
             return Err(rejected(format!("the entry of {name} was changed meanwhile")));
         }
-        Ok(vec![after.store(&name)])
+        let changes = vec![after.store(&name)];
+        check_one_remains(&now.with(&changes), operator, &unlisted).map(|()| changes)
     };
     settings::update(&site, operators, Owner::CLUSTER, change).await?;
-    Ok(in_effect(done))
+    // A misspelt name leaves the real one an operator.
+    let is_unchecked = !is_enforced(&seen) && !before.is_listed() && after.keys.is_empty();
+    let hint = if is_unchecked { NOT_LISTED } else { shortage(&seen.with(&[after.store(&name)])) };
+    Ok(in_effect(done + hint))
 }
 
 async fn disable(
@@ -121,16 +166,65 @@ async fn disable(
     Json(request): Json<DisableRequest>,
 ) -> Routed {
     let (name, operators) = (name(&request.name)?, [operator, ShortText::EMPTY]);
-    let mut was_listed = false;
+    let seen = first::read_at_leader(&site).await?;
+    let unlisted = successors(&site, &seen, &name, operator).await;
+    let mut hint = "";
     let change = |now: &Settings| {
-        was_listed = now.get(Kind::Staff, &name).is_some();
-        let change = Person::named(&name, now).disable(now_ms()).store(&name);
-        check_operators(now, operators).map(|()| vec![change])
+        check_operators(now, operators)?;
+        let was_listed = check_known(now, &name)?;
+        let changes = vec![Person::named(&name, now).disable(now_ms()).store(&name)];
+        let after = now.with(&changes);
+        hint = if was_listed { shortage(&after) } else { NOT_LISTED };
+        check_one_remains(&after, operator, &unlisted).map(|()| changes)
     };
     settings::update(&site, operators, Owner::CLUSTER, change).await?;
-    let hint = if was_listed { "" } else { ". This name was not listed: check its spelling" };
     let done = format!("{name} is disabled, with all certificates and sessions{hint}");
     Ok(json(&Done { done }))
+}
+
+/// Whether a name has an entry. Where all names need one, a typo must not pass for a success.
+fn check_known(settings: &Settings, name: &str) -> Result<bool, Refusal> {
+    let is_known = settings.get(Kind::Staff, name).is_some();
+    if !is_known && is_enforced(settings) {
+        let message = format!("{name} is not on the staff list: check its spelling");
+        return Err(Refusal::new(StatusCode::NOT_FOUND, "not_found", message));
+    }
+    Ok(is_known)
+}
+
+/// The unlisted people who could take over. Only a change of one's own entry waits for other sites.
+async fn successors(site: &Context, seen: &Settings, name: &str, caller: ShortText) -> Unlisted {
+    if name == caller.as_str() { unlisted::at_all_sites(site, seen).await } else { Unlisted::new() }
+}
+
+fn check_one_remains(
+    after: &Settings,
+    caller: ShortText,
+    unlisted: &Unlisted,
+) -> Result<(), Refusal> {
+    let remains = |(name, role): (&String, &StaffRole)| {
+        *role == StaffRole::Operator && Person::named(name, after).is_operator()
+    };
+    if is_operator(after, caller)
+        || !listed_operators(after).is_empty()
+        || unlisted.iter().any(remains)
+    {
+        return Ok(());
+    }
+    let message = format!(
+        "{caller} is the last operator that the sites know. Ask another operator to do this, or \
+         use the CA's key (docs/back-office/staff.md#recover-access)"
+    );
+    Err(Refusal::new(StatusCode::CONFLICT, "last_operator", message))
+}
+
+/// A sentence for the response, if nothing can be approved any more.
+fn shortage(after: &Settings) -> &'static str {
+    if !is_enforced(after) || listed_operators(after).len() >= 2 {
+        return "";
+    }
+    ". Only one operator remains, and approvals still need two \
+     (docs/back-office/staff.md#recover-access)"
 }
 
 /// The edit commits only on these settings, so this check is atomic with it.

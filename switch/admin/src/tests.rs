@@ -505,6 +505,11 @@ fn other_roles_and_other_authorities_are_refused() {
     let foreign = Client::with_credentials(address, "site-1.site.payswitch", &credentials).unwrap();
     let answer = foreign.get::<Status>("/status");
     assert!(matches!(answer, Err(ClientError::Broken { .. })), "{answer:?}");
+    // The rejection can arrive before or after the request is sent.
+    for _ in 0..20 {
+        let error = foreign.get::<Status>("/status").unwrap_err().to_string();
+        assert!(error.contains("the site does not trust the CA"), "{error}");
+    }
     assert!(site.operator().get::<Status>("/status").is_ok());
 }
 

@@ -14,6 +14,7 @@ mod production;
 mod providers;
 mod restored;
 mod site_file;
+mod staff;
 pub mod testing;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,7 @@ pub use like::{Derived, init_like};
 pub use production::{NewCluster, SiteOptions, init_cluster};
 pub use providers::Providers;
 pub use restored::RestoredFiles;
+pub use staff::{NewStaff, parse_staff, profile};
 
 use crate::config::ConfigError;
 use crate::engine::Cell;
@@ -128,6 +130,9 @@ pub enum InitError {
         /// The file.
         path: String,
     },
+    /// People's keys would stay with the site.
+    #[error("--staff-dir must be outside --dir, because a site must not keep people's keys")]
+    StaffDir,
     /// The authority's key matches none of its certificates.
     #[error("no certificate in {} belongs to the ca.key beside it", path.display())]
     NoAuthority {

@@ -21,6 +21,10 @@ const BYTES_MAX: usize = 128 << 10;
 /// The cluster's acceptances have this much in addition, so that they never crowd out staff.
 pub const ACCEPTANCE_BYTES_MAX: usize = 96 << 10;
 
+/// The cluster's policy that rejects unlisted staff names. From level 9, because earlier
+/// versions would admit them.
+pub const LISTED_STAFF: &str = "listed_staff";
+
 /// Whose settings they are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Owner {
@@ -202,6 +206,10 @@ impl Change {
     /// Versions before level 9 treat a person with this role as disabled.
     fn grants_finance(&self) -> bool {
         self.kind == Kind::Staff && self.value.contains(r#""role":"finance""#)
+    }
+
+    fn enforces_staff(&self) -> bool {
+        self.kind == Kind::Policy && &*self.name == LISTED_STAFF
     }
 
     pub(crate) fn write(&self, b: &mut Vec<u8>) {

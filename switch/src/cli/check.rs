@@ -7,6 +7,7 @@ mod growth;
 mod history;
 mod placeholders;
 mod routes;
+mod staff;
 
 pub(super) use placeholders::require_filled;
 
@@ -56,7 +57,10 @@ pub(super) fn check(out: &mut impl std::io::Write, path: &Path) -> Result<(), Fa
     warnings.extend(crate::link::iso8583::warnings(&config));
     warnings.extend(absent_operator);
     warnings.extend(unjudged);
-    print(out, format_args!("{}", summary(&config, merchants.len(), &certificates, &warnings)))
+    let staff = staff::review(&config);
+    warnings.extend(staff.warnings);
+    let text = summary(&config, merchants.len(), &certificates, &staff.notes, &warnings);
+    print(out, format_args!("{text}"))
 }
 
 /// Validates the files of a site that will run on another machine, whose data and users are not here.
@@ -210,6 +214,7 @@ fn summary(
     config: &Config,
     merchants: usize,
     certificates: &[Certificate],
+    staff: &[String],
     warnings: &[String],
 ) -> String {
     let mut text = Lines::default();
@@ -296,6 +301,9 @@ fn summary(
         text.line("warning", format_args!("without a meaning in this version: {keys}"));
     }
     text.certificates(certificates);
+    for note in staff {
+        text.line("staff", format_args!("{note}"));
+    }
     for warning in warnings {
         text.line("warning", format_args!("{warning}"));
     }

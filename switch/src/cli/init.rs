@@ -5,9 +5,10 @@ mod production;
 mod tests;
 
 use super::{Exit, Failure, print};
+use crate::config::AdminView;
 use crate::engine::Cell;
 use crate::init::{
-    InitError, InitOptions, SiteOptions, certificate, certificate_owner, init, new_ca,
+    InitError, InitOptions, SiteOptions, certificate, certificate_owner, init, new_ca, profile,
 };
 use crate::tls::{Identity, Role};
 use clap::Args;
@@ -49,7 +50,8 @@ pub(super) struct InitArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct CertificateArgs {
-    /// Its owner: NAME.ROLE.payswitch with the role gateway, admin, viewer, site or channel.
+    /// Its owner: NAME.ROLE.payswitch with the role gateway, admin, viewer, site, channel or
+    /// recovery.
     #[arg(value_parser = identity, required_unless_present = "renew")]
     name: Option<Identity>,
     /// Renew PATH.pem and PATH.key for the same owner.
@@ -65,6 +67,10 @@ pub(super) struct CertificateArgs {
     /// of the certificate that it renews.
     #[arg(long, value_parser = host)]
     host: Vec<String>,
+    /// Write a profile for the owner's computer into the directory PATH. FILE names the sites:
+    /// another profile's admin.toml, or a site.toml.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["renew", "host"])]
+    profile: Option<PathBuf>,
     /// Replace files that are there.
     #[arg(long)]
     force: bool,
@@ -127,6 +133,10 @@ pub(super) fn run_ca(out: &mut impl Write, dir: &Path) -> Result<(), Failure> {
 
 pub(super) fn run_certificate(out: &mut impl Write, args: &CertificateArgs) -> Result<(), Failure> {
     let (owner, path) = args.target().map_err(|why| Failure::new(Exit::Usage, why))?;
+    if let Some(like) = &args.profile {
+        profile(&owner, &args.ca, path, &AdminView::load(like)?, args.force)?;
+        return print(out, format_args!("{path}/admin.toml is the profile of {owner}\n"));
+    }
     certificate(&owner, &args.ca, path, &args.host, args.force || args.renew.is_some())?;
     print(out, format_args!("{path}.pem and {path}.key\n"))
 }

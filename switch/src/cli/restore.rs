@@ -217,7 +217,7 @@ fn next_steps(config: &Config, dir: &Path, payments: u64) -> String {
          Next, with {} (docs/operate/backup.md#restore):\n\
          1. Run `payswitch check`, start the site, and restart gateways and HTTP API servers.\n\
          2. Create each other site with `payswitch init --production --site N --like {} \
-         --dir site-N`, start it, and run `payswitch admin member add N`.\n\
+         --ca CA_DIR --dir site-N`, start it, and run `payswitch admin member add N`.\n\
          3. Repeat lost suspensions, revocations, and staff and account changes.\n\
          4. Run `payswitch admin restore resume`, then import and finish each channel.\n\
          5. Save this configuration, and resume backups in an empty directory.\n",

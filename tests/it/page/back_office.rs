@@ -73,6 +73,7 @@ fn a_clerk_is_enrolled(desk: &mut Desk, operators: &[Tab; 2], (name, site): (&st
         desk.confirm("Submit", outcome);
     }
     desk.page.shows("main", &format!("{name} Support"));
+    desk.page.shows("main", "admin-2 Operator Not listed");
     desk.page.turn_to(&tab);
     // The clerk's site may learn of the passkey a moment after the leader.
     wait_until("the passkey logs in", || {

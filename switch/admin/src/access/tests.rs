@@ -1,5 +1,6 @@
 //! The guard as callers meet it, over the whole table of routes.
 
+mod listed;
 mod proxies;
 mod recent;
 mod staff;
@@ -171,8 +172,8 @@ fn only_operators_pass_a_route_that_changes_something() {
     ];
     // By method, not by what a row says of itself.
     for (method, path) in rows(|it, path, _| it != Method::GET && !HARMLESS_POSTS.contains(&path)) {
-        if path == "/v1/shops/mch_id" {
-            // Only an HTTP API server may send it, and `gw-1` is another kind of gateway.
+        if ["/v1/shops/mch_id", "/v1/staff/recover"].contains(&path.as_str()) {
+            // These need an HTTP API server, which `gw-1` is not, or a recovery certificate.
             for user in others.iter().chain(&operators) {
                 assert_eq!(user.send(&method, &path, "no JSON").status, 403, "{:?}", user.port);
             }

@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 /// The most that may be refunded of one payment, in minor units by currency.
 pub type RefundLimits = BTreeMap<String, i64>;
 
+/// The roles of certificates that have access without being listed, by name.
+pub type Unlisted = BTreeMap<String, StaffRole>;
+
 /// What a member of staff may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -44,8 +47,14 @@ impl StaffRole {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct StaffList {
-    /// Ordered by name. Unlisted certificates keep their own role.
+    /// Ordered by name.
     pub people: Vec<StaffMember>,
+    /// Whether all other names are rejected. Otherwise their certificates keep their own role.
+    #[serde(default)]
+    pub enforced: bool,
+    /// The roles of such certificates, if they have used a reachable site since it started.
+    #[serde(default)]
+    pub unlisted: Unlisted,
     /// Changes that wait for a second operator. Only the leader of shard 0 knows them.
     pub proposals: Vec<StaffProposal>,
 }
@@ -56,7 +65,7 @@ pub struct StaffList {
 pub struct StaffMember {
     /// A certificate and a passkey of one name are one person.
     pub name: String,
-    /// Absent: the role of the certificate.
+    /// Absent: the certificate's role, or none if the list is enforced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<StaffRole>,
     /// Their certificates and sessions are rejected.
@@ -106,8 +115,26 @@ pub struct StaffRequest {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DisableRequest {
-    /// The person, who need not be listed.
+    /// The person, who need not be listed until the list is enforced.
     pub name: String,
+}
+
+/// `POST /v1/staff/enforce`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct EnforceRequest {}
+
+/// `POST /v1/staff/recover`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RecoverRequest {
+    /// The names that become enabled operators.
+    pub operators: Vec<String>,
+    /// The names that are disabled in the same step.
+    #[serde(default)]
+    pub disable: Vec<String>,
 }
 
 /// `POST /v1/refund`.

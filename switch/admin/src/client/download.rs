@@ -36,7 +36,7 @@ impl Client {
             waited: REQUEST_TIMEOUT,
         };
         let mut line = opened.await.map_err(silent)??;
-        let response = self.patiently(line.sender.send_request(request)).await?;
+        let response = self.patiently(line.begin(request)).await?;
         let (status, mut body) = (response.status(), response.into_body());
         if !status.is_success() {
             let refusal = self.patiently(Limited::new(body, ANSWER_BYTES_MAX).collect()).await?;

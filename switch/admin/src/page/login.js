@@ -16,6 +16,7 @@ const PROBLEMS = {
   wrong_code: t("This login link does not work. A link is valid once, for two minutes, and only at the site that issued it."),
   unknown_passkey: t("This passkey is not registered for this name. Two operators must add it first."),
   no_passkeys_here: t("Passkeys are not enabled at this address. Use an address from admin.console_urls, or ask an operator to add this one."),
+  staff_unlisted: t("This name is not on the staff list. Two operators must add it."),
   staff_disabled: t("An operator has disabled this person."),
   bad_request: t("A name has 1 to 32 Latin letters, digits, hyphens or underscores."),
 };

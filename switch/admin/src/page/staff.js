@@ -5,14 +5,14 @@ import { get, post, watch } from "./api.js";
 import { approval, ask } from "./dialog.js";
 import { decimal, money, parse_amount } from "./format.js";
 import { t } from "./language.js";
-import { aside, badge, change_button, empty, facts, field, heading, items, loaded, notice, select, succeeded } from "./parts.js";
+import { aside, badge, change_button, facts, field, heading, items, loaded, notice, select, succeeded } from "./parts.js";
 import { ROLES, word } from "./words.js";
 
 /** @import { Page, Query, Visit } from "./address.js" */
 /** @import { Watched } from "./api.js" */
 /**
- * @typedef {{ name: string, role?: string, disabled: boolean, refund_limits: Record<string, number>, keys: string[] }} Person
- * @typedef {{ people: Person[], proposals: { name: string, operator: string }[] }} List
+ * @typedef {{ name: string, role?: string, disabled: boolean, refund_limits: Record<string, number>, keys: string[], is_unlisted?: boolean }} Person
+ * @typedef {{ people: Person[], enforced?: boolean, unlisted?: Record<string, string>, proposals: { name: string, operator: string }[] }} List
  */
 
 /** @type {Record<string, string>} */
@@ -49,7 +49,6 @@ function edit({ name, role: old_role = "viewer", refund_limits = {} }, after) {
       <div>${field(t("Public key of a new passkey (optional)"), "key", { hint: "pk1." })}
         ${aside(t("Get it from its owner, never from the other operator. They create it on the login page."))}</div>`,
     action: t("Submit"),
-    needs_fresh_login: true,
     run: async values => approval(await post("/v1/staff",
       { name: name ?? values.person.toLowerCase(), role: values.role, refund_limits: limits_of(values), add_key: values.key || undefined })),
     after,
@@ -69,12 +68,13 @@ const disable = (name, after) => ask({
 
 /** @param {Person} person @param {() => void} after */
 function person_item(person, after) {
-  const { name, role, disabled, refund_limits, keys } = person;
+  const { name, role, disabled, refund_limits, keys, is_unlisted } = person;
   const button = (/** @type {string} */ action, /** @type {string} */ title, /** @type {{ enable?: true, remove_key?: string }} */ change) => change_button(action,
-    () => ask({ title, action, needs_fresh_login: true, run: async () => approval(await post("/v1/staff", { name, ...change })), after }), change.remove_key ?? name);
+    () => ask({ title, action, run: async () => approval(await post("/v1/staff", { name, ...change })), after }), change.remove_key ?? name);
   const key = (/** @type {string} */ id) => html`<div class="inline"><code>${id}</code>
     ${button(t("Remove"), t("Remove passkey {id} of {name}?", { id, name }), { remove_key: id })}</div>`;
-  return html`<li><div class="heading"><h3>${name} ${role ? badge(word(role, ROLES), "info") : nothing} ${disabled ? badge(t("Disabled"), "bad") : nothing}</h3>
+  return html`<li><div class="heading"><h3>${name} ${role ? badge(word(role, ROLES), "info") : nothing} ${disabled ? badge(t("Disabled"), "bad") : nothing}
+    ${is_unlisted ? badge(t("Not listed"), "wait") : nothing}</h3>
     <div class="actions">${change_button(t("Change"), () => edit(person, after), name)}
       ${disabled ? button(t("Enable"), t("Enable {name}?", { name }), { enable: true }) : change_button(t("Disable"), () => disable(name, after), name)}</div></div>
     ${facts([
@@ -83,16 +83,33 @@ function person_item(person, after) {
     ])}</li>`;
 }
 
+/** The listed people, and the unlisted certificates in use. @param {List} list @returns {Person[]} */
+function everybody({ people, unlisted = {} }) {
+  const others = Object.entries(unlisted).map(([name, role]) => ({ name, role, disabled: false, refund_limits: {}, keys: [], is_unlisted: true }));
+  return [...others, ...people.filter(({ name }) => !Object.hasOwn(unlisted, name))];
+}
+
+/** @param {List} list */
+function warning({ people, enforced }) {
+  const advice = (/** @type {string} */ text, /** @type {string} */ command) => notice("wait", html`<span>${text} <code>${command}</code></span>`);
+  if (!enforced) {
+    return advice(t("Unlisted certificates also have access, and appear here only if used since a site started. To reject them, list everybody and let two operators run:"),
+      "payswitch admin staff enforce");
+  }
+  if (people.filter(({ role, disabled }) => role === "operator" && !disabled).length >= 2) return nothing;
+  return advice(t("Only one operator remains, so nothing can be approved. The holder of the CA key can appoint more:"), "payswitch admin staff recover");
+}
+
 /** @param {Visit} visit @returns {Page} */
 export function open({ signal }) {
   /** @type {Watched<List>} */
   const list = watch(signal, () => get("/v1/staff", {}, signal), () => 3000);
-  const listed = (/** @type {List} */ { people, proposals }) => html`
-    ${proposals.map(proposal => notice("wait", t("{operator} has proposed a change for {name}. A second operator must enter the same.", proposal)))}
-    <section class="card" aria-label=${t("Staff")}>${people.length ? items(people.map(person => person_item(person, list.reload)))
-      : empty(t("Nobody is listed yet"), t("Add a person to let them log in with a passkey."))}</section>`;
-  const view = () => html`${heading(t("Staff"), html`${change_button(t("Disable by name"), () => disable(undefined, list.reload))}
+  const listed = (/** @type {List} */ staff) => html`${warning(staff)}
+    ${staff.proposals.map(proposal => notice("wait", t("{operator} has proposed a change for {name}. A second operator must enter the same.", proposal)))}
+    <section class="card" aria-label=${t("Staff")}>${items(everybody(staff).map(person => person_item(person, list.reload)))}</section>`;
+  const view = () => html`${heading(t("Staff"), html`${list.value?.enforced ? nothing : change_button(t("Disable by name"), () => disable(undefined, list.reload))}
       ${change_button(t("Add a person"), () => edit({}, list.reload))}`)}
-    <p class="lead">${t("Granting access takes two operators, and removing it takes one. Unlisted certificates keep their own role.")}</p>${loaded(list, listed)}`;
+    <p class="lead">${t("Granting access takes two operators, and removing it takes one.")}
+      ${list.value?.enforced ? t("Only the names below have access.") : nothing}</p>${loaded(list, listed)}`;
   return { title: t("Staff"), view };
 }

@@ -1,5 +1,6 @@
 //! An entry of the staff list, and the rights that follow from it. The caller passes the time.
 
+use super::is_enforced;
 use crate::api::{RefundLimits, StaffMember, StaffRequest, StaffRole};
 use crate::engine::settings::{Change, Kind, Settings};
 use crate::passkey::PublicKey;
@@ -16,13 +17,16 @@ const CURRENCIES_MAX: usize = 16;
 /// unlisted person.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Person {
-    /// `None`: the certificate's. Whoever has a key has a role.
+    /// `None`: unlisted. Whoever has a key has a role.
     role: Option<StaffRole>,
     refund_limits: RefundLimits,
     pub(crate) keys: Vec<PublicKey>,
     pub(crate) disabled: bool,
     /// When they were last disabled. Enabling does not revive earlier sessions.
     pub(crate) disabled_ms: u64,
+    /// The list is enforced, so an unlisted name has no rights instead of its certificate's.
+    #[serde(skip)]
+    needs_role: bool,
 }
 
 /// What a caller may do as a member of staff.
@@ -35,11 +39,15 @@ pub(crate) struct Rights {
 
 impl Person {
     pub(crate) fn named(name: &str, settings: &Settings) -> Self {
-        settings.get(Kind::Staff, name).map(|it| Self::decode(it.value)).unwrap_or_default()
+        let stored = settings.get(Kind::Staff, name).map(|it| Self::decode(it.value));
+        Self { needs_role: is_enforced(settings), ..stored.unwrap_or_default() }
     }
 
     pub(super) fn all(settings: &Settings) -> impl Iterator<Item = (&str, Self)> {
-        settings.of(Kind::Staff).map(|it| (it.name, Self::decode(it.value)))
+        let needs_role = is_enforced(settings);
+        settings
+            .of(Kind::Staff)
+            .map(move |it| (it.name, Self { needs_role, ..Self::decode(it.value) }))
     }
 
     /// An unreadable entry must not pass for an unlisted person.
@@ -56,16 +64,30 @@ impl Person {
     pub(crate) fn rights(&self, credential: Role) -> Rights {
         let role = match (credential, self.highest_role()) {
             _ if self.disabled => None,
-            (Role::Admin, role) => Some(role),
-            (Role::Viewer, role) if role != StaffRole::Onboarding => Some(StaffRole::Viewer),
+            (Role::Admin, role) => role,
+            (Role::Viewer, Some(role)) if role != StaffRole::Onboarding => Some(StaffRole::Viewer),
             _ => None,
         };
         let limits = (role == Some(StaffRole::Support)).then(|| self.refund_limits.clone());
         Rights { role, refund_limits: limits.unwrap_or_default() }
     }
 
-    fn highest_role(&self) -> StaffRole {
-        self.role.unwrap_or(StaffRole::Operator)
+    /// `None`: no credential of this name has access.
+    pub(crate) fn highest_role(&self) -> Option<StaffRole> {
+        self.role.or((!self.needs_role).then_some(StaffRole::Operator))
+    }
+
+    pub(super) fn is_operator(&self) -> bool {
+        self.rights(Role::Admin).role == Some(StaffRole::Operator)
+    }
+
+    pub(super) fn is_listed(&self) -> bool {
+        self.role.is_some()
+    }
+
+    /// Enabled, and with this role.
+    pub(super) fn appoint(self, role: StaffRole) -> Self {
+        Self { role: Some(role), refund_limits: RefundLimits::new(), disabled: false, ..self }
     }
 
     pub(super) fn disable(self, now_ms: u64) -> Self {
@@ -79,6 +101,7 @@ impl Person {
         if request.role.is_some() {
             (next.role, next.refund_limits) = (request.role, request.refund_limits.clone());
         }
+        next.highest_role().ok_or_else(|| Refusal::bad_request("role: required for a new name"))?;
         if let Some(id) = &request.remove_key {
             let at = next.keys.iter().position(|key| key.id() == *id);
             next.keys.remove(at.ok_or_else(|| Refusal::bad_request("remove_key: no such key"))?);
@@ -110,8 +133,8 @@ impl Person {
     pub(super) fn exceeds(&self, earlier: &Self) -> bool {
         let mut limits = self.refund_limits.iter();
         let raises = match (earlier.highest_role(), self.highest_role()) {
-            (StaffRole::Operator, _)
-            | (StaffRole::Support | StaffRole::Finance, StaffRole::Viewer) => false,
+            (Some(StaffRole::Operator), _)
+            | (Some(StaffRole::Support | StaffRole::Finance), Some(StaffRole::Viewer)) => false,
             (before, after) if before != after => true,
             _ => limits.any(|(code, limit)| Some(limit) > earlier.refund_limits.get(code)),
         };

@@ -152,6 +152,9 @@ pub struct AdminConfig {
     /// Private key `payswitch admin` uses, PEM.
     #[serde(default)]
     pub admin_key: Option<PathBuf>,
+    /// The staff of a log that lists nobody yet.
+    #[serde(default)]
+    pub first_staff: Option<super::FirstStaff>,
     /// HTTPS without client certificates: the console, for browsers on other machines.
     #[serde(default, deserialize_with = "address_option")]
     pub console_listen: Option<SocketAddr>,

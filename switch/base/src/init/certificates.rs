@@ -15,8 +15,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 const DAY: Duration = Duration::from_secs(86_400);
-const CA_DAYS: u32 = 3_650;
-const CERTIFICATE_DAYS: u32 = 730;
+const CA_LIFE: Duration = DAY.saturating_mul(3_650);
+const CERTIFICATE_LIFE: Duration = DAY.saturating_mul(730);
+/// A forgotten copy must not keep the power of the CA's key.
+const RECOVERY_LIFE: Duration = Duration::from_secs(3_600);
 
 /// A certificate authority.
 pub(super) type Authority = Issuer<'static, KeyPair>;
@@ -44,7 +46,7 @@ pub(super) fn make(sites: u16) -> Result<Vec<NewFile>, InitError> {
 
 /// A new authority, `certs/ca`.
 pub(super) fn authority(name: &str) -> Result<(Authority, [NewFile; 2]), InitError> {
-    let mut params = named(name, CA_DAYS);
+    let mut params = named(name, CA_LIFE);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
@@ -80,7 +82,8 @@ pub(super) fn party(
         return Err(InitError::Name { name });
     }
     let names = std::iter::once(name.as_str()).chain(hosts.iter().copied());
-    let dated = named(&name, CERTIFICATE_DAYS);
+    let life = if owner.role == Role::Recovery { RECOVERY_LIFE } else { CERTIFICATE_LIFE };
+    let dated = named(&name, life);
     let mut params = CertificateParams::new(names.map(str::to_owned).collect::<Vec<_>>())?;
     params.distinguished_name = dated.distinguished_name;
     (params.not_before, params.not_after) = (dated.not_before, dated.not_after);
@@ -127,19 +130,19 @@ fn usages(role: Role) -> Vec<ExtendedKeyUsagePurpose> {
     use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
     match role {
         Role::Site => vec![ServerAuth, ClientAuth],
-        Role::Gateway | Role::Admin | Role::Viewer => vec![ClientAuth],
+        Role::Gateway | Role::Admin | Role::Viewer | Role::Recovery => vec![ClientAuth],
         Role::Channel => vec![ServerAuth],
     }
 }
 
 /// Name and dates: valid from yesterday, so that a clock slightly behind ours
 /// accepts it.
-fn named(name: &str, days: u32) -> CertificateParams {
+fn named(name: &str, life: Duration) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let epoch = date_time_ymd(1970, 1, 1);
     params.not_before = epoch + now.saturating_sub(DAY);
-    params.not_after = epoch + now + DAY * days;
+    params.not_after = epoch + now + life;
     params
 }

@@ -58,7 +58,9 @@ pub(super) fn new_register(config: &Config) -> NewFile {
 /// Whether `new`, which is being derived from `like`, may have had a log before.
 pub(super) fn may_have_run(like: &Config, new: &Config) -> bool {
     let register = fs::read_to_string(like.path.with_file_name(REGISTER)).unwrap_or_default();
-    let is_same = |old: AdminView| (old.cluster, old.this_site.id) == (new.cluster, new.site);
+    let is_same = |old: AdminView| {
+        old.cluster.zip(old.this_site.map(|it| it.id)) == Some((new.cluster, new.site))
+    };
     let has_run_in_place = is_used(new) && AdminView::load(&new.path).is_ok_and(is_same);
     // Only the register that began with the cluster knows which founders are still to come.
     let is_untracked = new.this_site().voter && !register.contains(&heading(like));

@@ -28,20 +28,21 @@ pub struct Derived {
 }
 
 /// Writes the files of another site of `like`'s cluster. `credentials` are the files that its keys
-/// files name.
+/// files name, and `ca` is the CA's directory.
 ///
 /// # Errors
 /// [`InitError`]; nothing is written unless the configuration is valid.
 pub fn init_like(
     options: &SiteOptions,
     like: &Config,
+    ca: &Path,
     credentials: Vec<PathBuf>,
 ) -> Result<Derived, InitError> {
     let text = renumbered(&read(&like.path)?, options.site);
     let config = Config::parse(&options.dir.join(SITE), &text)?;
     let certs = like.path.with_file_name("certs");
-    let authority = certificates::load(&certs)?;
-    let mut new = SiteFiles::with_certificates(&config, &authority)?;
+    let authority = certificates::load(ca)?;
+    let mut new = SiteFiles::with_certificates(&config, &authority, local_role(like))?;
     new.operator.push(NewFile::public("certs/ca.pem", read(&certs.join("ca.pem"))?));
     new.service.push(NewFile { path: SITE.into(), content: text, private: is_private(&like.path) });
     new.service.push(key(KEK, &like.keys.kek)?);
@@ -76,6 +77,15 @@ pub fn init_like(
         ));
     }
     Ok(Derived { config, warnings })
+}
+
+/// The role of `admin.admin_cert`. A new site gets an operator's key only where `like` expects one.
+fn local_role(like: &Config) -> Role {
+    let existing =
+        like.admin.admin_cert.as_ref().and_then(|it| CertificateDer::from_pem_file(it).ok());
+    let is_viewer =
+        existing.is_some_and(|it| identity(&it).is_ok_and(|it| it.role == Role::Viewer));
+    if is_viewer || like.admin.first_staff.is_some() { Role::Viewer } else { Role::Admin }
 }
 
 fn renumbered(text: &str, site: u16) -> String {
@@ -145,7 +155,7 @@ fn relative(like: &Config, path: &Path) -> Option<PathBuf> {
 }
 
 /// An absolute path without `..`. Symbolic links keep their names, which the copies must have too.
-fn normalised(path: &Path) -> Option<PathBuf> {
+pub(super) fn normalised(path: &Path) -> Option<PathBuf> {
     let mut normal = PathBuf::new();
     for component in std::path::absolute(path).ok()?.components() {
         match component {

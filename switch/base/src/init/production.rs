@@ -6,6 +6,7 @@
 use super::certificates::{self, Authority};
 use super::first_start::{self, FirstStart};
 use super::site_file::{NOTICES_PORT, site_toml};
+use super::staff::{BILLS, NewStaff};
 use super::{
     InitError, NewFile, Providers, files, new_cluster_id, random_hex, range, receipt_key,
     refuse_data, refuse_existing, write,
@@ -56,7 +57,9 @@ pub struct NewCluster {
     pub plain_from: Vec<String>,
     /// Names of the gateways.
     pub gateways: Vec<String>,
-    /// Name of the first operator.
+    /// Everybody who has access. Their keys and the CA's are kept apart from the site's.
+    pub staff: Option<NewStaff>,
+    /// Without `staff`: the operator whose key every site gets.
     pub operator: String,
     /// Where sites keep their data.
     pub data_dir: PathBuf,
@@ -87,10 +90,19 @@ pub fn init_cluster(options: &SiteOptions, cluster: &NewCluster) -> Result<Confi
     let token = (has_http && !cluster.no_token).then(random_hex::<32>).transpose()?;
     let text = site_toml(options.site, number, cluster, token.as_deref());
     let config = Config::parse(&options.dir.join(SITE), &text)?;
-    let (authority, ca) = certificates::authority(&format!("payswitch CA {number:016x}"))?;
-    let mut new = SiteFiles::with_certificates(&config, &authority)?;
-    new.operator.extend(ca);
+    let (authority, [ca, ca_key]) =
+        certificates::authority(&format!("payswitch CA {number:016x}"))?;
+    let role = if cluster.staff.is_some() { Role::Viewer } else { Role::Admin };
+    let mut new = SiteFiles::with_certificates(&config, &authority, role)?;
+    if let Some(staff) = &cluster.staff {
+        new.staff = (staff.dir.clone(), staff.files(&config, &authority, &ca, ca_key)?);
+        let (path, bills) = (format!("certs/{BILLS}"), Role::Viewer.of(BILLS));
+        new.service.extend(certificates::party(&authority, &path, &bills, &[])?);
+    } else {
+        new.operator.push(ca_key);
+    }
     new.operator.extend([
+        ca,
         NewFile::private("merchants.toml", format!("{MERCHANTS}{}", files::MERCHANT_KEYS)),
         first_start::new_register(&config),
     ]);
@@ -116,23 +128,27 @@ pub(super) struct SiteFiles {
     pub(super) service: Vec<NewFile>,
     /// The service must not be able to change these, or read the private ones.
     pub(super) operator: Vec<NewFile>,
+    /// A directory outside the site's, and its files.
+    staff: (PathBuf, Vec<NewFile>),
 }
 
 impl SiteFiles {
-    /// Starts with the certificates of the site and its operator.
+    /// Starts with the site's certificate, and `admin.admin_cert` in this role.
     pub(super) fn with_certificates(
         config: &Config,
         authority: &Authority,
+        role: Role,
     ) -> Result<Self, InitError> {
         let site = Role::Site.of(&format!("site-{}", config.site));
         // HTTPS clients reach the site by its address, so the certificate must name that too.
         let host = config.this_site().gateway.host();
         let [cert, key] = certificates::party(authority, "certs/site", &site, &[&host])?;
-        let mut new = Self { service: vec![key], operator: vec![cert] };
+        let mut new = Self { service: vec![key], operator: vec![cert], staff: Default::default() };
         let operator = config.admin.admin_cert.as_ref().and_then(|cert| cert.file_stem()?.to_str());
         if let Some(name) = operator {
             let path = format!("certs/{name}");
-            new.operator.extend(certificates::party(authority, &path, &Role::Admin.of(name), &[])?);
+            let files = if role == Role::Admin { &mut new.operator } else { &mut new.service };
+            files.extend(certificates::party(authority, &path, &role.of(name), &[])?);
         }
         Ok(new)
     }
@@ -150,7 +166,10 @@ impl SiteFiles {
         }
         refuse_existing(dir, *force, &self.operator)?;
         refuse_existing(dir, *force, &self.service)?;
+        let (staff_dir, staff) = &self.staff;
+        refuse_existing(staff_dir, *force, staff)?;
         make_dir(dir).map_err(|source| InitError::Write { path: dir.clone(), source })?;
+        staff.iter().try_for_each(|file| write(staff_dir, file).map(drop))?;
         self.operator.iter().try_for_each(|file| write(dir, file).map(drop))?;
         self.service.iter().try_for_each(|file| give_to_service(write(dir, file)?))
     }

@@ -1,6 +1,7 @@
 //! The text of a production site's `site.toml`.
 
 use super::files::{self, BOOKS};
+use super::staff::{LOCAL, NewStaff};
 use super::{NewCluster, Ports, http};
 use crate::config::http::FRONT_NAME;
 use crate::engine::Level;
@@ -54,8 +55,9 @@ server_name = "site-{id}.site.payswitch"
         );
     }
     let any = any_address(cluster);
-    let operator = [".pem", ".key"].map(|end| quoted(&format!("certs/{}{end}", cluster.operator)));
-    let [admin_cert, admin_key] = operator;
+    let name = if cluster.staff.is_some() { LOCAL } else { cluster.operator.as_str() };
+    let [admin_cert, admin_key] = ["pem", "key"].map(|end| quoted(&format!("certs/{name}.{end}")));
+    let first_staff = cluster.staff.as_ref().map(NewStaff::toml).unwrap_or_default();
     let native = cluster.native.as_ref().map(|(name, address)| native_channel(name, address));
     let providers = cluster.providers.tables(1 + u16::from(native.is_some()));
     let channels = native.unwrap_or_default() + &providers;
@@ -77,9 +79,9 @@ tls_listen = "{any}:{admin_tls}"         # for operators and monitoring, with a 
 cert = "certs/site.pem"
 key = "certs/site.key"
 ca = "certs/ca.pem"
-admin_cert = {admin_cert}           # what `payswitch admin` shows
+admin_cert = {admin_cert}           # the identity of commands on this machine
 admin_key = {admin_key}
-
+{first_staff}
 [log]
 create = false                      # never start on an empty volume, except for the first time
 first_level = {first_level}                     # format level of a new log
@@ -103,7 +105,7 @@ kek = "kek.key"                     # wraps merchants' secrets; the same at all 
     text
 }
 
-fn quoted(text: &str) -> String {
+pub(super) fn quoted(text: &str) -> String {
     toml::Value::from(text).to_string()
 }
 

@@ -17,6 +17,8 @@ pub enum Role {
     Viewer,
     /// A payment service, or our client certificate towards one.
     Channel,
+    /// The holder of the CA's key, who can only appoint and disable operators.
+    Recovery,
 }
 
 impl Role {
@@ -28,6 +30,7 @@ impl Role {
             Self::Admin => "admin",
             Self::Viewer => "viewer",
             Self::Channel => "channel",
+            Self::Recovery => "recovery",
         }
     }
 
@@ -37,7 +40,7 @@ impl Role {
     }
 
     fn from_label(label: &str) -> Option<Self> {
-        [Self::Site, Self::Gateway, Self::Admin, Self::Viewer, Self::Channel]
+        [Self::Site, Self::Gateway, Self::Admin, Self::Viewer, Self::Channel, Self::Recovery]
             .into_iter()
             .find(|role| role.label() == label)
     }

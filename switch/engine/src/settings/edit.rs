@@ -118,7 +118,7 @@ impl Engine {
         if edit.changes.iter().any(|it| it.is_h5() || super::codes::needs_level_9(it)) {
             self.level.require(9)?;
         }
-        if edit.changes.iter().any(Change::grants_finance) {
+        if edit.changes.iter().any(|it| it.grants_finance() || it.enforces_staff()) {
             self.level.require(9)?;
         }
         edit.check_sizes()?;

@@ -165,6 +165,15 @@ fn receiver_requests_and_stores_need_level_9() {
 }
 
 #[test]
+fn enforcing_the_staff_list_needs_level_9() {
+    let mut world = World::at_level(Level::known(8).unwrap(), config(vec![channel(1)]), None);
+    let change = Change::set(Kind::Policy, crate::settings::LISTED_STAFF, "on", b"");
+    assert!(commit(&mut world, Owner::CLUSTER, change.clone()).unwrap_err().contains("level 9"));
+    world.raise(Level::NEWEST);
+    commit(&mut world, Owner::CLUSTER, change).unwrap();
+}
+
+#[test]
 fn a_rewrap_needs_level_9_and_never_brings_back_a_replaced_key() {
     let keys = |byte| vec![MerchantKey { key_id: 1, kind: KeyKind::Ed25519, material: vec![byte] }];
     let rewrap = |seen, new| Edit {

@@ -1,7 +1,7 @@
 //! `payswitch admin console`: signs a session, and prints the link that takes it into a browser.
 
 use super::show::{Screen, time};
-use crate::admin::api::{LinkRequest, LoginLink, SessionRole};
+use crate::admin::api::{LinkRequest, LoginLink, SessionRole, Status};
 use crate::admin::client::{Client, ClientError};
 use crate::admin::session::{HOURS_MAX, Statement, now_ms};
 use crate::cli::{Exit, Failure, tell};
@@ -26,7 +26,7 @@ pub(super) fn run<W: Write>(
     config: &AdminView,
     args: &ConsoleArgs,
 ) -> Result<(), Failure> {
-    let request = LinkRequest { token: token(config, args)? };
+    let request = LinkRequest { token: token(client, config, args)? };
     let link: LoginLink = match client.post("/v1/session/link", &request) {
         Err(ClientError::Refused { code, .. }) if code == "no_such_path" => {
             let text = "the site runs a version without the console: upgrade and restart it";
@@ -47,12 +47,22 @@ pub(super) fn run<W: Write>(
     Ok(())
 }
 
-fn token(config: &AdminView, args: &ConsoleArgs) -> Result<String, Failure> {
+/// The cluster ID, for a profile.
+fn cluster_of(client: &Client) -> Result<u64, Failure> {
+    let status: Status = client.get("/status")?;
+    let cluster = status.cluster.and_then(|hex| u64::from_str_radix(&hex, 16).ok());
+    cluster.ok_or_else(|| {
+        Failure::new(Exit::Environment, "the site reports no cluster ID: upgrade it")
+    })
+}
+
+fn token(client: &Client, config: &AdminView, args: &ConsoleArgs) -> Result<String, Failure> {
     let credentials = Client::credentials(config)?;
     let owner = identity(credentials.certificate());
     let owner = owner.map_err(|error| Failure::new(Exit::Usage, error))?;
     let is_operator = owner.role == Role::Admin && !args.viewer;
     let role = if is_operator { SessionRole::Operator } else { SessionRole::Viewer };
-    let statement = Statement::new((&owner.name, role), config.cluster, now_ms(), args.hours);
+    let cluster = config.cluster.map_or_else(|| cluster_of(client), Ok)?;
+    let statement = Statement::new((&owner.name, role), cluster, now_ms(), args.hours);
     Ok(statement.and_then(|it| it.sign(&credentials)).map_err(ClientError::Tls)?)
 }

@@ -3,7 +3,8 @@
 use super::Failure;
 use super::show::{Screen, amount, table};
 use crate::admin::api::{
-    Approval, DisableRequest, StaffList, StaffMember, StaffRequest, StaffRole,
+    Approval, DisableRequest, EnforceRequest, RecoverRequest, StaffList, StaffMember, StaffRequest,
+    StaffRole,
 };
 use crate::admin::client::Client;
 use clap::{Args, Subcommand};
@@ -20,6 +21,17 @@ pub(super) enum StaffCommand {
     Disable {
         /// The name of their passkey or certificate.
         name: String,
+    },
+    /// Reject all names that are not listed, permanently. Two listed operators must run this.
+    Enforce,
+    /// Appoint operators when too few remain. Needs a certificate for NAME.recovery.payswitch.
+    Recover {
+        /// The names that become enabled operators.
+        #[arg(required = true)]
+        operators: Vec<String>,
+        /// Disable this person at the same moment; may be repeated.
+        #[arg(long, value_name = "NAME")]
+        disable: Vec<String>,
     },
 }
 
@@ -58,6 +70,13 @@ pub(super) fn run<W: Write>(
             let response: Approval = client.post("/v1/staff", &request)?;
             screen.show(&response, |response| format!("{}\n", response.done))
         }
+        StaffCommand::Enforce => {
+            let response: Approval = client.post("/v1/staff/enforce", &EnforceRequest {})?;
+            screen.show(&response, |response| format!("{}\n", response.done))
+        }
+        StaffCommand::Recover { operators, disable } => {
+            screen.done(&client.post("/v1/staff/recover", &RecoverRequest { operators, disable })?)
+        }
         StaffCommand::Disable { name } => {
             screen.done(&client.post("/v1/staff/disable", &DisableRequest { name })?)
         }
@@ -76,11 +95,16 @@ fn limit(text: &str) -> Result<(String, i64), &'static str> {
 }
 
 fn text(list: &StaffList) -> String {
-    let rows: Vec<_> = list.people.iter().map(row).collect();
-    let mut text = match rows.is_empty() {
-        true => "nobody is listed: every certificate has its own role\n".to_owned(),
-        false => table(&["name", "role", "status", "refund limit", "passkeys"], &rows),
-    };
+    let unlisted = list.unlisted.iter().map(|(name, role)| {
+        [name.as_str(), role.name(), "not listed", "", ""].map(str::to_owned).to_vec()
+    });
+    let listed = list.people.iter().filter(|it| !list.unlisted.contains_key(&it.name));
+    let rows: Vec<_> = listed.map(row).chain(unlisted).collect();
+    let mut text = table(&["name", "role", "status", "refund limit", "passkeys"], &rows);
+    if !list.enforced {
+        text += "Any other certificate of the CA also has access \
+                 (docs/back-office/staff.md#enforce-the-list)\n";
+    }
     for proposal in &list.proposals {
         text += &format!("{} has proposed a change to {}\n", proposal.operator, proposal.name);
     }
@@ -92,7 +116,7 @@ fn row(person: &StaffMember) -> Vec<String> {
     let limits = limits.map(|(code, minor)| format!("{} {code}", amount(*minor, code)));
     vec![
         person.name.clone(),
-        person.role.map_or("by certificate", StaffRole::name).to_owned(),
+        person.role.map_or("-", StaffRole::name).to_owned(),
         if person.disabled { "disabled" } else { "enabled" }.to_owned(),
         Vec::from_iter(limits).join(", "),
         person.keys.join(" "),

@@ -2,10 +2,12 @@
 
 use crate::cli::check::{check_files, require_filled};
 use crate::cli::{Exit, Failure, finish, print};
-use crate::config::Config;
 use crate::config::http::FRONT_NAME;
+use crate::config::{Config, FirstStaff};
 use crate::engine::Cell;
-use crate::init::{Derived, NewCluster, Providers, SiteOptions, init_cluster, init_like};
+use crate::init::{
+    Derived, NewCluster, NewStaff, Providers, SiteOptions, init_cluster, init_like, parse_staff,
+};
 use crate::link::https::accounts::credential_files;
 use crate::tls::Role;
 use clap::Args;
@@ -43,7 +45,15 @@ pub(super) struct SiteArgs {
     /// Names of the QUIC gateways. Optional with --provider.
     #[arg(long, requires = "production", value_name = "NAME,NAME")]
     gateways: Option<String>,
-    /// Your name as an operator.
+    /// Everybody who has access: at least two operators, and programs as NAME=ROLE, such as
+    /// alice,bob,signup=onboarding. Other names are rejected, and sites get no person's key.
+    #[arg(long, requires = "production", value_name = "NAME,NAME", value_parser = parse_staff,
+          conflicts_with_all = ["operator", "like"])]
+    staff: Option<FirstStaff>,
+    /// Where their profiles and the CA are written, outside --dir.
+    #[arg(long, requires = "staff", value_name = "DIR", default_value = "staff")]
+    staff_dir: PathBuf,
+    /// One operator, whose key every site gets. Prefer --staff.
     #[arg(long, requires = "production", value_name = "NAME")]
     operator: Option<String>,
     /// Where a site keeps its data.
@@ -54,6 +64,9 @@ pub(super) struct SiteArgs {
           conflicts_with_all = ["hosts", "provider", "public", "plain_from", "channel",
                                 "gateways", "operator", "data_dir"])]
     like: Option<PathBuf>,
+    /// With --like: the directory with ca.pem and ca.key; default: that site's certs.
+    #[arg(long, requires = "like", value_name = "DIR")]
+    ca: Option<PathBuf>,
 }
 
 pub(super) fn run(
@@ -65,13 +78,14 @@ pub(super) fn run(
     cell: Cell,
 ) -> Result<(), Failure> {
     if let Some(like) = &args.like {
-        return derive(out, options, &like.join("site.toml"));
+        let ca = args.ca.clone().unwrap_or_else(|| like.join("certs"));
+        return derive(out, options, &like.join("site.toml"), &ca);
     }
     let cluster = NewCluster { cell, port_base, ..choices(out, input, args)? };
     let config = init_cluster(options, &cluster)?;
     let (site, dir) = (config.site, options.dir.display().to_string());
     print(out, format_args!("site {site} is in {dir}. Next (docs/operate/deploy.md):\n"))?;
-    let mut steps = (1..).zip(next_steps(&dir, &config));
+    let mut steps = (1..).zip(next_steps(&dir, &config, cluster.staff.as_ref()));
     steps.try_for_each(|(number, step)| print(out, format_args!("{number}. {step}\n")))?;
     hosts_warning(&cluster.hosts).map_or(Ok(()), |it| print(out, format_args!("warning: {it}\n")))
 }
@@ -85,7 +99,7 @@ fn hosts_warning(hosts: &[String]) -> Option<String> {
 }
 
 /// Names the manual steps that must precede `--like`.
-fn require_prepared(like: &Config, site: u16) -> Result<(), Failure> {
+fn require_prepared(like: &Config, site: u16, ca: &Path) -> Result<(), Failure> {
     if like.sites.iter().all(|entry| entry.id != site) {
         return Err(usage(format!(
             "--site {site}: expected the id of one of the {} [[sites]] in {}. Append a new site's \
@@ -94,23 +108,28 @@ fn require_prepared(like: &Config, site: u16) -> Result<(), Failure> {
             like.path.display()
         )));
     }
-    let key = like.path.with_file_name("certs").join("ca.key");
+    let key = ca.join("ca.key");
     if matches!(key.try_exists(), Ok(false)) {
         return Err(usage(format!(
             "{} is missing, and must sign the new site's certificates. Copy it from your secret \
-             store, and delete it again afterwards",
+             store, name its directory with --ca, and delete it again afterwards",
             key.display()
         )));
     }
     Ok(())
 }
 
-fn derive(out: &mut impl Write, options: &SiteOptions, like: &Path) -> Result<(), Failure> {
+fn derive(
+    out: &mut impl Write,
+    options: &SiteOptions,
+    like: &Path,
+    ca: &Path,
+) -> Result<(), Failure> {
     require_filled(like)?;
     let like = Config::load(like)?;
-    require_prepared(&like, options.site)?;
+    require_prepared(&like, options.site, ca)?;
     let Derived { config, mut warnings } =
-        init_like(options, &like, credential_files(&like.channels))?;
+        init_like(options, &like, ca, credential_files(&like.channels))?;
     // Not an error: a script may supply the remaining files afterwards.
     match check_files(&config.path) {
         Ok(()) => print(out, format_args!("checked: its configuration and keys are valid\n"))?,
@@ -157,8 +176,14 @@ fn choices(
         }
         gateways = Some(ask("gateways", gateways, "Names of the gateways, with commas")?);
     }
+    let staff = args.staff.map(|roles| NewStaff { roles, dir: args.staff_dir });
+    let operator = match staff {
+        Some(_) => String::new(),
+        None => ask("operator", args.operator, "Your name as an operator")?,
+    };
     Ok(NewCluster {
-        operator: ask("operator", args.operator, "Your name as an operator")?,
+        staff,
+        operator,
         hosts: list(&hosts),
         native: channel.as_deref().map(native).transpose()?,
         providers,
@@ -210,7 +235,8 @@ fn ask(
     }
 }
 
-fn next_steps(dir: &str, config: &Config) -> Vec<String> {
+fn next_steps(dir: &str, config: &Config, staff: Option<&NewStaff>) -> Vec<String> {
+    let ca = staff.map_or_else(|| format!("{dir}/certs"), |it| it.ca().display().to_string());
     let native = config.channels.iter().find(|channel| channel.service().is_none());
     let provider = config.channels.iter().find(|channel| channel.service().is_some());
     let mut steps = vec![format!("export PAYSWITCH_CONFIG={dir}/site.toml")];
@@ -225,18 +251,17 @@ fn next_steps(dir: &str, config: &Config) -> Vec<String> {
         steps.push(format!("payswitch try {} --account ACCOUNT, for each channel.", channel.name));
     }
     for id in config.sites.iter().map(|site| site.id).filter(|id| *id != config.site) {
-        steps.push(format!("payswitch init --production --site {id} --like {dir} --dir site-{id}"));
+        steps.push(format!(
+            "payswitch init --production --site {id} --like {dir} --dir site-{id} --ca {ca}"
+        ));
     }
     let others = config.gateways.iter().filter(|it| config.http.is_none() || it.name != FRONT_NAME);
     let gateways = others.map(|gateway| Role::Gateway.of(&gateway.name));
     for owner in gateways.chain(native.map(|channel| Role::Channel.of(&channel.name))) {
-        steps.push(format!("payswitch certificate {owner} --ca {dir}/certs"));
+        steps.push(format!("payswitch certificate {owner} --ca {ca}"));
     }
     steps.extend([
-        format!(
-            "payswitch certificate NAME.admin.payswitch --ca {dir}/certs, for a second operator: \
-             decisions about money need two."
-        ),
+        operators_step(&ca, staff),
         "payswitch check, and start the sites.".into(),
         "payswitch admin merchant create MERCHANT --account KIND=ACCOUNT, which prints its API \
          token. For signing keys, use merchants.toml instead."
@@ -246,7 +271,21 @@ fn next_steps(dir: &str, config: &Config) -> Vec<String> {
     steps.extend(token.map(|_| format!("Protect {dir}/http.token: it covers all merchants.")));
     steps.push(format!(
         "Save a copy of {dir} off this machine: merchants' keys are unreadable without kek.key. \
-         Then delete certs/ca.key here, because it can create operators."
+         Move {ca}/ca.key to offline storage, because it can act as any operator."
     ));
     steps
+}
+
+fn operators_step(ca: &str, staff: Option<&NewStaff>) -> String {
+    match staff {
+        Some(staff) => format!(
+            "Move each profile in {} to its owner's computer. Operators make changes from there, \
+             with PAYSWITCH_CONFIG=NAME/admin.toml.",
+            staff.dir.display()
+        ),
+        None => format!(
+            "payswitch certificate NAME.admin.payswitch --ca {ca}, for a second operator. Without \
+             --staff, every site has the first one's key, so one person can give both approvals."
+        ),
+    }
 }

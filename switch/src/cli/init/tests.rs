@@ -255,3 +255,25 @@ fn a_certificates_host_has_no_port_and_is_no_identity() {
     let hosts = ["pay-1", "::1", "pay-1:7403", "al.admin.payswitch"];
     assert_eq!(hosts.map(|text| host(text).is_ok()), [true, true, false, false]);
 }
+
+#[test]
+fn staff_needs_two_operators_and_a_directory_of_its_own() {
+    for list in
+        ["al", "al,AL", "al,bo=viewer", "al,bo,x=boss", "al,local", "al,ca", "al,../bo", "al,"]
+    {
+        assert!(crate::init::parse_staff(list).is_err(), "{list}");
+    }
+    let root = Root::new();
+    let first =
+        |dir: &str| root.first(&format!("{} --staff al,bo --staff-dir {dir}", Root::NATIVE), "");
+    assert!(first("@/x/../1/staff").unwrap_err().contains("outside --dir"));
+    assert!(!root.path("1").exists());
+    assert!(first("@/staff").unwrap().contains("staff/ca/ca.key"));
+    for key in ["staff/ca/ca.key", "staff/al/al.key"] {
+        assert_eq!(fs::metadata(root.path(key)).unwrap().permissions().mode() & 0o777, 0o600);
+    }
+    assert!(root.init("@/2 --site 2 --like @/1", "").unwrap_err().contains("--ca"));
+    // Another cluster must not replace this one's CA.
+    fs::remove_dir_all(root.path("1")).unwrap();
+    assert!(first("@/staff").unwrap_err().contains("exists"));
+}

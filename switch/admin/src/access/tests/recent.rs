@@ -7,7 +7,7 @@ fn an_old_session_passes_only_the_routes_that_cannot_move_money() {
     let site = site();
     let token = token(&site, "admin", Operator, now_ms() - 2 * 3_600_000);
     let changes = rows(|method, path, access| {
-        method != Method::GET && access != Access::Gateways && !HARMLESS_POSTS.contains(&path)
+        method != Method::GET && !access.staff().is_empty() && !HARMLESS_POSTS.contains(&path)
     });
     // The last is a leader, to which another site has forwarded the request.
     for port in [Port::Loopback, Port::Console, Port::Certificate("site-1")] {

@@ -1,0 +1,81 @@
+//! Who counts as an operator in a cluster that was created without `--staff`.
+
+use tests::{Deployment, done, text, wait_until};
+
+use crate::code_payments::released_cluster;
+use crate::documents::{blocks, page};
+use crate::keys::{assert_rejected, shell};
+
+const SECOND: &str = "payswitch admin --cert certs/admin-2.pem --key certs/admin-2.key";
+
+/// The blocks of commands below a heading of the page about staff.
+pub(crate) fn steps(heading: &str) -> Vec<String> {
+    let page = page("docs/back-office/staff.md");
+    let section = page.split("\n## ").find(|it| it.starts_with(heading)).unwrap();
+    blocks(section).into_iter().map(|(_, commands)| commands.to_owned()).collect()
+}
+
+#[test]
+fn the_last_operator_cannot_leave() {
+    let deployment = Deployment::init(1);
+    let _site = deployment.serve();
+    done(&shell(&deployment, &format!("payswitch admin status; {SECOND} staff disable admin-2")));
+    for command in ["disable admin", "set admin --role viewer"] {
+        assert_rejected(&deployment, &format!("payswitch admin staff {command}"), "last_operator");
+    }
+}
+
+#[test]
+fn the_list_shows_unlisted_operators() {
+    let deployment = Deployment::init(1);
+    let _site = deployment.serve();
+    let list = done(&shell(&deployment, &format!("{SECOND} in-doubt; payswitch admin staff list")));
+    assert!(list.lines().any(|it| it.starts_with("admin-2") && it.contains("operator")), "{list}");
+}
+
+#[test]
+#[ignore = "slow: .ci/run tests"]
+fn an_upgraded_cluster_enforces_its_list_as_the_manual_says() {
+    let mut cluster = released_cluster();
+    cluster.sites().for_each(|site| cluster.deployment.small_segments_of(site));
+    cluster.start();
+    let until = |deployment: &Deployment, commands: &str, output: &str| {
+        wait_until(output, || text(&shell(deployment, commands)).contains(output));
+    };
+    for site in cluster.sites() {
+        cluster.upgrade(site);
+        until(&cluster.deployment, "payswitch admin staff list", "also has access");
+    }
+    let deployment = &cluster.deployment;
+    let check = done(&deployment.check(1));
+    for advice in ["admin staff enforce", "admin.key can act as admin", "ca.key can act as any"] {
+        assert!(check.contains(advice), "{check}");
+    }
+    until(deployment, "payswitch admin level raise && echo raised", "raised\n");
+    crate::cluster::wait_spread(&cluster, 1);
+    let [list, replace, enforce]: [String; 3] = steps("Enforce the list").try_into().unwrap();
+    let adapted = |commands: &str| {
+        let commands = commands
+            .replace("chown payswitch", "test -f")
+            .replace("/etc/payswitch/", "")
+            .replace("site.toml", "site-1.toml");
+        commands.replace("certs/alice", "certs/admin").replace("disable alice", "disable admin")
+    };
+    let prepare = format!("mkdir ca; cp certs/ca.pem ca; mv certs/ca.key ca\n{list}\n{replace}");
+    done(&shell(deployment, &adapted(&prepare)));
+
+    // Only a follower has seen this certificate.
+    done(&shell(deployment, &format!("{SECOND} --config site-3.toml merchant list")));
+    assert_rejected(deployment, &adapted(&enforce), "in use: admin-2");
+    done(&shell(deployment, &format!("{SECOND} staff set admin-2 --role onboarding")));
+    done(&shell(deployment, &adapted(&enforce)));
+    assert!(done(&deployment.check(1)).contains("only listed names have access"));
+    for site in cluster.sites() {
+        let viewer = "--cert certs/viewer.pem --key certs/viewer.key";
+        until(
+            deployment,
+            &format!("payswitch admin --config site-{site}.toml {viewer} status"),
+            "staff_unlisted",
+        );
+    }
+}
