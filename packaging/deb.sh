@@ -53,10 +53,10 @@ install -Dm644 -t "$root/usr/share/payswitch" $files/prometheus.yml packaging/{a
 packaging/manual.sh "$root/usr/share/doc/payswitch"
 install -D -t "$root/DEBIAN" $files/{postinst,prerm,postrm}
 pack payswitch payswitch ", ca-certificates, tzdata, systemd-standalone-sysusers | systemd-sysusers" \
-  "payment switch between gateways and payment services" \
+  "payment switch between gateways and payment providers" \
   "Writes each payment to a log before it charges, on one site or on several."
 
 program loadgen "$work/payswitch-tools"
 pack payswitch-tools loadgen "" "load generator, drills and audit for payswitch" \
-  "Plays gateways and payment services, breaks sites, and checks every payment."
+  "Simulates gateways and providers, injects faults, and audits every payment."
 ls "$output"/*_"${version}"_*.deb

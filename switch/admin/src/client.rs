@@ -43,8 +43,8 @@ pub enum ClientError {
     Unfit(Box<Certificate>),
     /// The site cannot be reached.
     #[error(
-        "cannot reach {address}: {source}; is the site running? If there are other sites, give \
-         the same command at one of them"
+        "cannot reach {address}: {source}; is the site running? If there are other sites, run the \
+         same command at one of them"
     )]
     Unreachable {
         /// Its admin address.
@@ -61,7 +61,7 @@ pub enum ClientError {
         message: String,
     },
     /// No answer in time.
-    #[error("no answer from {address} within {waited:?}")]
+    #[error("no response from {address} within {waited:?}")]
     Timeout {
         /// Its admin address.
         address: Address,
@@ -81,7 +81,7 @@ pub enum ClientError {
         leader: Option<u16>,
     },
     /// The answer does not have the format that this version expects.
-    #[error("the answer cannot be read: {0}")]
+    #[error("cannot parse the response: {0}")]
     Answer(#[from] serde_json::Error),
 }
 

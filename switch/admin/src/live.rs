@@ -69,7 +69,7 @@ struct Step {
     seconds: u64,
     answers: u64,
     refusals: u64,
-    /// Latency histogram, as pairs of an upper bound in microseconds and a count of pays.
+    /// Latency histogram, as pairs of an upper bound in microseconds and a count of payments.
     times: Vec<u64>,
 }
 

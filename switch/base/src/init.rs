@@ -69,7 +69,7 @@ impl InitOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
     /// A number is out of its range.
-    #[error("--{option} {value}: allowed are {min} to {max}")]
+    #[error("--{option} {value}: expected {min} to {max}")]
     Range {
         /// Name of the option.
         option: &'static str,
@@ -84,7 +84,7 @@ pub enum InitError {
     #[error("--hosts: name {0} hosts, one for each [[sites]] entry")]
     HostCount(usize),
     /// A witness beside too few sites.
-    #[error("--witness: needs --sites 3 or more, the witness among them")]
+    #[error("--witness: needs --sites 3 or more, including the witness")]
     Witness,
     /// A file is there already.
     #[error("{} exists: choose another directory, or pass --force to replace it", path.display())]
@@ -119,7 +119,7 @@ pub enum InitError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// No certificate can have this name.
-    #[error("{name:?} cannot be the name of a certificate: allowed are a-z, 0-9 and -")]
+    #[error("{name:?} is not a valid certificate name: use only a-z, 0-9 and -")]
     Name {
         /// The name.
         name: String,
@@ -148,10 +148,10 @@ pub enum InitError {
         source: std::io::Error,
     },
     /// A certificate cannot be made.
-    #[error("cannot make a certificate: {0}")]
+    #[error("cannot create a certificate: {0}")]
     Certificate(#[from] rcgen::Error),
     /// The system gives no random bytes.
-    #[error("the system gives no random bytes")]
+    #[error("the random number generator failed")]
     Random,
 }
 

@@ -110,12 +110,15 @@ impl Lines {
 
     fn payments(&mut self, http: &HttpSection, callers: usize) {
         let scheme = if http.cert.is_some() { "HTTPS" } else { "HTTP" };
-        self.line("payments", format_args!("{} ({scheme}), {callers} callers", http.listen));
+        self.line(
+            "payments",
+            format_args!("{} ({scheme}), {callers} configured clients", http.listen),
+        );
         let (threads, most, clients) = (http.threads, http.connections_max, http.clients_max());
         self.line(
             "front",
             format_args!(
-                "{threads} threads, up to {most} connections of callers and {clients} to each site"
+                "{threads} threads, up to {most} client connections and {clients} to each site"
             ),
         );
         if !http.proxies.is_empty() {
@@ -156,8 +159,8 @@ fn unknown_gateways(config: &Config, merchants: &[Merchant]) -> Option<String> {
     let mut refused = merchants.iter().filter_map(|merchant| Some((merchant, unknown(merchant)?)));
     let (first, name) = refused.next()?;
     Some(format!(
-        "there is no gateway {name} in [[gateways]], which merchant {} names. It and {} others with \
-         such a name are refused unless the log has them",
+        "gateway {name} is not in [[gateways]], but merchant {} refers to it. This merchant and \
+         {} others with unknown gateways will be rejected, unless they already exist",
         first.mch_id,
         refused.count()
     ))
@@ -237,7 +240,7 @@ fn summary(
     text.line("history", format_args!("{}", history::filters(config)));
     if let Some(books) = &config.books {
         let days = books.keep_days.map_or_else(|| "all".to_owned(), |days| days.to_string());
-        text.line("books", format_args!("{}, {days} days stay", books.dir.display()));
+        text.line("books", format_args!("{}, {days} days are kept", books.dir.display()));
     }
     if config.sites.len() > 1 {
         let timing = config.timing();
@@ -272,7 +275,7 @@ fn summary(
     if let Some(notices) = &config.notices {
         text.line(
             "notices",
-            format_args!("{}, told to services as {}", notices.listen, notices.public.0),
+            format_args!("{}, public callback URL {}", notices.listen, notices.public.0),
         );
     }
     for channel in &config.channels {
@@ -292,13 +295,17 @@ fn summary(
     text.line("routes", format_args!("{rules} rules, then {otherwise}; digest {digest}"));
     for caller in &config.gateways {
         let trust = if caller.trust_certificate { ", unsigned requests accepted" } else { "" };
-        let names = if caller.trust_caller_address { ", names its callers" } else { "" };
+        let names = if caller.trust_caller_address {
+            ", trusted to report client IP addresses"
+        } else {
+            ""
+        };
         text.line("caller", format_args!("{} {}{trust}{names}", caller.number, caller.name));
     }
     text.line("merchants", format_args!("{merchants} to bootstrap"));
     if !config.retired.is_empty() {
         let keys = config.retired.join(", ");
-        text.line("warning", format_args!("without a meaning in this version: {keys}"));
+        text.line("warning", format_args!("ignored by this version: {keys}"));
     }
     text.certificates(certificates);
     for note in staff {

@@ -22,10 +22,10 @@ pub(super) struct InitArgs {
     /// Directory of the deployment.
     #[arg(long)]
     dir: PathBuf,
-    /// Sites, 1 to 9.
+    /// Number of sites, 1 to 9.
     #[arg(long, default_value_t = 1)]
     sites: u16,
-    /// Demo merchants M000001 and on.
+    /// Number of demo merchants, starting with M000001.
     #[arg(long, default_value_t = 1_000)]
     merchants: u32,
     /// First of the ports on 127.0.0.1; with --production, at each site.
@@ -34,7 +34,7 @@ pub(super) struct InitArgs {
     /// The last site is a witness: it votes and keeps the log, and never leads.
     #[arg(long)]
     witness: bool,
-    /// Cell ID of this cluster among those of one platform, 0 to 55. It keeps their ids apart.
+    /// Cell ID, 0 to 55. Give each cluster of a platform its own, so that their IDs never collide.
     #[arg(long, default_value = "0", value_parser = cell, conflicts_with = "like")]
     cell: Cell,
     /// Replace an existing deployment's files (never its data).
@@ -60,7 +60,7 @@ pub(super) struct CertificateArgs {
     /// Directory with ca.pem and ca.key.
     #[arg(long, value_name = "DIR")]
     ca: PathBuf,
-    /// Path of the certificate without its ending; default: NAME, in this directory.
+    /// Output path without the file extension; default: NAME, in the current directory.
     #[arg(long, value_name = "PATH")]
     out: Option<String>,
     /// An IP address or name at which HTTPS clients reach its owner; may be repeated. Default: those
@@ -71,13 +71,13 @@ pub(super) struct CertificateArgs {
     /// another profile's admin.toml, or a site.toml.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["renew", "host"])]
     profile: Option<PathBuf>,
-    /// Replace files that are there.
+    /// Overwrite existing files.
     #[arg(long)]
     force: bool,
 }
 
 fn cell(text: &str) -> Result<Cell, String> {
-    text.parse().ok().and_then(Cell::new).ok_or_else(|| format!("allowed are 0 to {}", Cell::MAX))
+    text.parse().ok().and_then(Cell::new).ok_or_else(|| format!("expected 0 to {}", Cell::MAX))
 }
 
 fn identity(text: &str) -> Result<Identity, &'static str> {
@@ -162,7 +162,7 @@ fn demo(out: &mut impl Write, options: &InitOptions) -> Result<(), Failure> {
         out,
         format_args!(
             "{files} files for {sites} site(s) and {merchants} merchants in {dir}\n\
-             next: loadgen channel --config {dir}/channel.toml &   # a simulated payment service\n"
+             next: loadgen channel --config {dir}/channel.toml &   # a simulated provider\n"
         ),
     )?;
     for site in 1..=sites {

@@ -59,7 +59,7 @@ fn check_judges_what_the_file_refers_to() {
     std::fs::write(&merchants, "[[merchants]]\nid = \"M\"\ngateways = [\"gw-77\"]").unwrap();
     let warned = run(&["check", "--config", &config]).unwrap();
     assert!(
-        warned.contains("no gateway gw-77 in [[gateways]], which merchant M names"),
+        warned.contains("gateway gw-77 is not in [[gateways]], but merchant M refers"),
         "{warned}"
     );
     std::fs::write(&merchants, good).unwrap();
@@ -100,7 +100,7 @@ fn check_knows_the_file_of_an_http_front() {
     std::fs::write(file, format!("{text}\n{hook}")).unwrap();
     let told = run(&["check", "--config", file]).unwrap();
     let webhook = "webhook      shop at shop.example for all merchants\n";
-    let payments = "127.0.0.1:7406 (HTTP), 1 callers";
+    let payments = "127.0.0.1:7406 (HTTP), 1 configured clients";
     for part in [payments, webhook, "the sites of the HTTP front", "valid\n"] {
         assert!(told.contains(part), "{part}: {told}");
     }

@@ -10,35 +10,35 @@ pub(super) const DEMO_LIMITS: &str = "{ pay_per_minute = 100_000_000, query_per_
      refund_per_minute = 100_000_000, burst = 10_000_000 }";
 
 pub(super) const MERCHANTS_HEAD: &str = "\
-# Merchants put into the log at the first start (bootstrap.merchants). Later
-# changes are made with `payswitch admin merchant put` and live in the log;
-# entries that are there already are not touched.
+# Merchants that are created at the first start (bootstrap.merchants).
+# Editing this file does not change a merchant that already exists:
+# use `payswitch admin merchant put` for that.
 #
 ";
 
 pub(super) const MERCHANT_KEYS: &str = "\
 # id         1 to 32 of 0-9 A-Z a-z _ -
 # status     active (default), limited, suspended, dormant
-# keys       one or two live keys: key_id (from 1), kind
+# keys       one or two signing keys: key_id (from 1), kind
 #              hmac-sha256  secret: 32 to 128 hex digits
 #              ed25519      public_key: 64 hex digits
-# gateways   names of the gateways that may speak for it; empty: all
-# addresses  ranges its gateways may come from, 10.0.0.0/8; empty: all
+# gateways   names of the allowed gateways; empty: all
+# addresses  allowed IP address ranges, such as 10.0.0.0/8; empty: all
 # limits     pay_per_minute 100, query_per_minute 300, refund_per_minute 50,
 #            burst 20; daily_cap, single_max, second_signature_from in minor
-#            units of each currency, 0: none; utc_offset \"+00:00\": its day;
+#            units of each currency, 0: none; utc_offset \"+00:00\": time zone;
 #            currency.KWD = { single_max = 5000 }: for one currency
 ";
 
 pub(super) const GATEWAY_MERCHANTS_HEAD: &str = "\
-# What the demo gateway signs with, for `loadgen`; the switch never reads it.
+# The demo merchants' signing keys, for `loadgen`. payswitch never reads this file.
 # secret: the shared secret (hmac-sha256) or the private seed (ed25519), hex.
 ";
 
 pub(super) const BOOKS: &str = r#"# Lists, totals and receipts (docs/back-office/reports.md).
 [books]
 receipt_key = "receipt.key"         # signs receipts; the same at all sites
-utc_offset = "+00:00"               # when the day of totals begins
+utc_offset = "+00:00"               # time zone of daily totals
 "#;
 
 /// The number of sites. Those numbered above `serving` are witnesses.
@@ -50,10 +50,12 @@ pub(super) struct Sites {
 
 /// The lines that name a cluster.
 pub(super) fn identity(cluster: u64) -> String {
-    let id = format!("cluster = \"{cluster:016x}\"        # a log of another cluster is refused");
+    let id = format!(
+        "cluster = \"{cluster:016x}\"        # cluster ID; must match the data in data_dir"
+    );
     match Cell::of_cluster(cluster).number() {
         0 => id,
-        cell => format!("{id}\ncell = {cell:<29}# fixed when the cluster is made"),
+        cell => format!("{id}\ncell = {cell:<29}# cannot change after the first start"),
     }
 }
 
@@ -62,12 +64,12 @@ pub(super) fn site(site: u16, sites: Sites, cluster: u64, ports: Ports) -> Strin
     let identity = identity(cluster);
     let mut text = format!(
         r#"# payswitch, site {site}. Paths are relative to this file.
-# docs/reference/configuration.md has the other keys; `payswitch check` names whatever is wrong.
+# docs/reference/configuration.md has the other keys; `payswitch check` validates them.
 {identity}
 site = {site}
 data_dir = "data/site-{site}"
-shards = 12                         # fixed when the cluster is made
-default_route = [1]                 # numbers of channels, in order of preference
+shards = 12                         # cannot change after the first start
+default_route = [1]                 # channel IDs, in order of preference
 "#
     );
     for other in 1..=sites.all {
@@ -108,13 +110,13 @@ tls_listen = "127.0.0.1:{admin_tls}"       # for operators with a certificate
 cert = "certs/site-{site}.pem"
 key = "certs/site-{site}.key"
 ca = "certs/ca.pem"
-admin_cert = "certs/admin.pem"      # what `payswitch admin` shows
+admin_cert = "certs/admin.pem"      # client certificate of `payswitch admin`
 admin_key = "certs/admin.key"
 
 [log]
 first_level = {first_level}                     # format level of a new log
-keep_mib = 1024                     # log for restarts and other sites; older log is compressed
-archive_mib = 16384                 # compressed log. The oldest goes first; 0: all of it stays
+keep_mib = 1024                     # uncompressed log, for restarts and lagging sites
+archive_mib = 16384                 # compressed log; the oldest is deleted first. 0: keep all
 [history]
 filter_mib = 4096                   # memory for used order IDs; older ones are looked up on disk
 [replication]
@@ -123,7 +125,7 @@ filter_mib = 4096                   # memory for used order IDs; older ones are 
 [messages]
 
 [[channels]]
-number = 1                          # stands in the log: never use it for another service
+number = 1                          # channel ID: never reuse it for another provider
 name = "native-1"
 kind = "native"
 address = "127.0.0.1:{channel}"
@@ -131,11 +133,11 @@ server_name = "native-1.channel.payswitch"
 cert = "certs/site-{site}.pem"
 key = "certs/site-{site}.key"
 ca = "certs/ca.pem"
-idempotent_pay = true               # a repeated charge number does not charge twice
+idempotent_pay = true               # a retry with the same charge ID never charges twice
 queryable = true                    # charges can be queried
-reversible = true                   # charges can be undone
-fence_on_cancel = true              # an undone number can never be charged
-hashed_refund_numbers = true        # it takes refund numbers of 32 characters, safe after a restore
+reversible = true                   # charges can be reversed
+fence_on_cancel = true              # a reversed charge ID can never be charged later
+hashed_refund_numbers = true        # 32-character refund IDs, safe after a restore
 reply_timeout_ms = 1000
 first_query_after_ms = 100
 query_plan_ms = [200, 400, 800, 1500, 3000, 6000, 15000, 60000]
@@ -143,20 +145,20 @@ resolver_per_second = 5000
 
 [[gateways]]
 number = 1
-name = "gw-1"                       # its certificate holds gw-1.gateway.payswitch
+name = "gw-1"                       # its certificate is issued to gw-1.gateway.payswitch
 trust_certificate = false           # true: merchants' signatures are not needed
 [[gateways]]
 number = 2
-name = "http"                       # the HTTP front, which judges its callers itself
+name = "http"                       # the HTTP API server, which authenticates its own clients
 trust_certificate = true
-trust_caller_address = true         # merchants' addresses judge its callers, not the front
+trust_caller_address = true         # apply IP allowlists to HTTP clients
 front = true                        # it delivers the merchants' stored webhooks
 
 {BOOKS}
 [keys]
-kek = "kek.key"                     # wraps merchants' secrets; the same at all sites
+kek = "kek.key"                     # encrypts merchants' secrets; the same at all sites
 [bootstrap]
-merchants = "merchants.toml"        # put into the log at the first start
+merchants = "merchants.toml"        # created at the first start
 "#
     );
     text
@@ -165,14 +167,14 @@ merchants = "merchants.toml"        # put into the log at the first start
 /// `gateway.toml`, for `loadgen run`.
 pub(super) fn gateway(sites: u16, ports: Ports) -> String {
     let mut text = String::from(
-        r#"# A gateway, as `loadgen run` plays it. Paths are relative to this file.
+        r#"# The gateway that `loadgen run` simulates. Paths are relative to this file.
 name = "gw-1"
 cert = "certs/gw-1.pem"
 key = "certs/gw-1.key"
 ca = "certs/ca.pem"
-# As at the sites.
+# Must match the sites' configuration.
 shards = 12
-# What it signs merchants' requests with.
+# The merchants' signing keys.
 merchants = "gateway-merchants.toml"
 # Where the simulated channel keeps its ledger, for the audit.
 channel_ledger_dir = "data/channel"
@@ -210,9 +212,9 @@ name = "native-1"
 listen = "127.0.0.1:{port}"
 cert = "certs/native-1.pem"
 key = "certs/native-1.key"
-# Authorities of the switch's certificates.
+# The CAs that issue the sites' certificates.
 ca = "certs/ca.pem"
-# Its book of charges and refunds; survives its restart.
+# The ledger of charges and refunds, which survives restarts.
 ledger_dir = "data/channel"
 "#
     )

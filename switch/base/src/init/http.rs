@@ -13,7 +13,7 @@ pub(super) fn of_site(ports: Ports, token: &str) -> String {
         r#"
 # Payments over HTTP (docs/operate/http-server.md).
 {listen}
-# What the front shows to the sites: it is a gateway.
+# The HTTP API server connects to the sites as a gateway, with this certificate.
 gateway_cert = "certs/http.pem"
 gateway_key = "certs/http.key"
 {}"#,
@@ -34,11 +34,11 @@ pub(super) fn alone(sites: u16, ports: Ports, token: &str) -> String {
 # Run any number of `payswitch http --config http.toml`. Paths are relative to this file.
 
 {listen}
-# Lists, totals and receipts come from the first of these sites that answers.
+# Lists, totals and receipts come from the first of these sites that responds.
 books = [
 {books}]
 
-# What the front shows to the sites: it is a gateway.
+# The HTTP API server connects to the sites as a gateway, with this certificate.
 [gateway]
 cert = "certs/http.pem"
 key = "certs/http.key"
@@ -54,15 +54,15 @@ fn listen(ports: Ports) -> String {
     let threads = threads();
     format!(
         r#"[http]
-# Without a certificate a loopback address: it is plain HTTP.
+# Without cert and key this is plain HTTP, so use a loopback address.
 listen = "127.0.0.1:{port}"
 threads = {threads}                         # each keeps a connection to every site
-# connections_max = 16384           # of callers; one more is closed
+# connections_max = 16384           # client connections; further ones are closed
 # cert = "certs/public.pem"
 # key = "certs/public.key"
-# ca = "certs/callers.pem"          # callers may show a certificate in place of a token
-# proxies = ["127.0.0.1"]           # their X-Forwarded-For names the caller
-# deadline_ms = 30000               # then the answer is OUTCOME_UNKNOWN"#
+# ca = "certs/callers.pem"          # clients may present a certificate instead of a token
+# proxies = ["127.0.0.1"]           # trust X-Forwarded-For from these addresses
+# deadline_ms = 30000               # after this time, respond with OUTCOME_UNKNOWN"#
     )
 }
 
@@ -75,17 +75,17 @@ pub(super) fn callers(token: &str) -> String {
     let hash = hex::encode(digest::digest(&digest::SHA256, token.as_bytes()).as_ref());
     format!(
         r#"
-# Who may ask without a merchant's signature, and for which merchants ("*": all).
+# API tokens, and the merchants that each may act for ("*": all).
 [[tokens]]
 name = "first"
 sha256 = "{hash}"
 merchants = ["*"]
 
-# Who is told of outcomes (docs/integrate/webhooks.md).
+# Webhooks that receive payment and refund results (docs/integrate/webhooks.md).
 # [[webhooks]]
 # name = "shop"
 # url = "https://shop.example/payswitch"
-# secret = "..."                    # docs/integrate/webhooks.md makes one
+# secret = "..."                    # docs/integrate/webhooks.md shows how to generate one
 # merchants = ["*"]
 "#
     )

@@ -28,7 +28,7 @@ pub(super) const KEK: &str = "kek.key";
 const SERVICE: &str = "payswitch";
 const MERCHANTS: &str = "\
 # Your merchants, for `payswitch admin merchant put`. Delete this file afterwards: it holds
-# secrets in clear.
+# unencrypted secrets.
 #
 # [[merchants]]
 # id = \"M000001\"

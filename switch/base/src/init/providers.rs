@@ -114,7 +114,7 @@ fn channel(number: u16, product: &Product) -> String {
     format!(
         r#"
 [[channels]]
-number = {number:<27}# recorded in the log: never reuse it
+number = {number:<27}# channel ID: never reuse it for another provider
 name = "{kind}-{name}"
 kind = "{kind}"
 product = "{name}"

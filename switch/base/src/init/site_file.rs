@@ -23,12 +23,12 @@ pub(super) fn site_toml(
     let identity = files::identity(number);
     let data_dir = quoted(&cluster.data_dir.to_string_lossy());
     let mut text = format!(
-        r#"# payswitch. The same at all sites but for `site`. Paths are relative to this file.
+        r#"# payswitch. The same at all sites, except for `site`. Paths are relative to this file.
 # docs/reference/configuration.md has the other keys; `payswitch check` validates them.
 {identity}
 site = {site}
 data_dir = {data_dir}
-shards = 12                         # fixed when the cluster is made
+shards = 12                         # cannot change after the first start
 "#
     );
     if cluster.native.is_some() {
@@ -86,8 +86,8 @@ admin_key = {admin_key}
 create = false                      # never start on an empty volume, except for the first time
 first_level = {first_level}                     # format level of a new log
 namespace = true                    # a new log gets provider IDs that no other deployment has
-keep_mib = 1024                     # log for restarts and other sites; older log is compressed
-archive_mib = 16384                 # compressed log. The oldest goes first; 0: all of it stays
+keep_mib = 1024                     # uncompressed log, for restarts and lagging sites
+archive_mib = 16384                 # compressed log; the oldest is deleted first. 0: keep all
 [history]
 filter_mib = 4096                   # memory for used order IDs; older ones are looked up on disk
 [replication]
@@ -95,7 +95,7 @@ round_trip_ms = 10                  # between the two sites farthest apart, roun
 {channels}
 {BOOKS}
 [keys]
-kek = "kek.key"                     # wraps merchants' secrets; the same at all sites
+kek = "kek.key"                     # encrypts merchants' secrets; the same at all sites
 "#
     );
     let has_http = !cluster.providers.is_empty();
@@ -120,7 +120,7 @@ fn native_channel(name: &str, address: &str) -> String {
     format!(
         r#"
 [[channels]]
-number = 1                          # stands in the log: never use it for another service
+number = 1                          # channel ID: never reuse it for another provider
 name = {name}
 kind = "native"
 address = {address}
@@ -128,13 +128,13 @@ server_name = {server_name}
 cert = "certs/site.pem"
 key = "certs/site.key"
 ca = "certs/ca.pem"
-# Say true only to what the service's operator confirms in writing: a wrong one charges twice.
-idempotent_pay = false              # a repeated charge number does not charge twice
+# Enable only guarantees that the provider confirms in writing: a wrong one can charge twice.
+idempotent_pay = false              # a retry with the same charge ID never charges twice
 queryable = false                   # charges can be queried
-reversible = false                  # charges can be undone
-fence_on_cancel = false             # an undone number can never be charged
-# Say false if the service takes only numbers of 29 characters.
-hashed_refund_numbers = true        # refund numbers of 32 characters, safe after a restore
+reversible = false                  # charges can be reversed
+fence_on_cancel = false             # a reversed charge ID can never be charged later
+# Set this to false if the provider accepts only 29-character IDs.
+hashed_refund_numbers = true        # 32-character refund IDs, safe after a restore
 "#
     )
 }
@@ -146,7 +146,7 @@ fn gateways(names: &[String], has_front: bool) -> String {
     for (number, name) in (1..).zip(names.iter().map(String::as_str).chain(front)) {
         let _ = write!(text, "\n[[gateways]]\nnumber = {number}\nname = {}\n", quoted(name));
         if name == FRONT_NAME {
-            text += "trust_caller_address = true         # allowlists apply to its callers\n";
+            text += "trust_caller_address = true         # apply IP allowlists to HTTP clients\n";
         }
         if name == FRONT_NAME && has_front {
             text += "trust_certificate = true            # its key can pay for every merchant\n";
@@ -187,7 +187,7 @@ fn front(cluster: &NewCluster, token: Option<&str>) -> String {
 # The HTTP API (docs/operate/http-server.md).
 [http]
 {listener}
-# proxies = ["10.0.0.9"]            # their X-Forwarded-For names the caller
+# proxies = ["10.0.0.9"]            # trust X-Forwarded-For from these addresses
 threads = {threads}
 gateway_cert = "certs/http.pem"
 gateway_key = "certs/http.key"

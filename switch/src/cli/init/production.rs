@@ -137,9 +137,9 @@ fn derive(
     }
     let (site, dir) = (config.site, options.dir.display());
     let text = format_args!(
-        "site {site} is in {dir}. As root, carry it to its machine, where payswitch is \
-         installed, and delete it here:\n    \
-         tar -C {dir} -c . | ssh MACHINE tar -C /etc/payswitch -xp\n"
+        "site {site} is in {dir}. Install payswitch on its machine, copy the directory there as \
+         root, and delete it here:\n    tar -C {dir} -c . | ssh MACHINE tar -C /etc/payswitch \
+         -xp\n"
     );
     print(out, text)?;
     warnings.iter().try_for_each(|warning| print(out, format_args!("warning: {warning}\n")))
@@ -154,8 +154,11 @@ fn choices(
     let SiteArgs { mut channel, mut public, mut gateways, .. } = args;
     let mut providers = args.provider.unwrap_or_default();
     let mut ask = |option, given, question| ask(out, input, option, given, question);
-    let hosts =
-        ask("hosts", args.hosts, "IP addresses or names of all sites, by number, with commas")?;
+    let hosts = ask(
+        "hosts",
+        args.hosts,
+        "IP addresses or names of all sites, comma-separated, in order of site ID",
+    )?;
     if providers.is_empty() && channel.is_none() {
         let question = "Providers, such as wechatpay,alipay; or a native channel, NAME=HOST:PORT";
         let answer = ask("provider or --channel", None, question)?;
@@ -174,7 +177,7 @@ fn choices(
         if public.is_some() || !args.plain_from.is_empty() {
             return Err(usage("--public and --plain-from need --provider"));
         }
-        gateways = Some(ask("gateways", gateways, "Names of the gateways, with commas")?);
+        gateways = Some(ask("gateways", gateways, "Names of the gateways, comma-separated")?);
     }
     let staff = args.staff.map(|roles| NewStaff { roles, dir: args.staff_dir });
     let operator = match staff {
@@ -230,7 +233,10 @@ fn ask(
     let read = input.take(ANSWER_MAX).read_line(&mut line);
     read.map_err(|error| Failure::new(Exit::Environment, error))?;
     match line.trim() {
-        "" => Err(Failure::new(Exit::Usage, format_args!("no answer, and no --{option}"))),
+        "" => Err(Failure::new(
+            Exit::Usage,
+            format_args!("missing value: answer the prompt, or pass --{option}"),
+        )),
         answer => Ok(answer.to_owned()),
     }
 }

@@ -27,7 +27,7 @@ fn a_production_site_asks_for_what_no_option_says_and_the_others_are_made_like_i
     let data_dir = path("data");
     let given = [&first, "--site", "1", "--data-dir", &data_dir, "--hosts", "10.0.0.1,pay-2"];
     let missing = asked(&given, "bank=10.0.9.1:7490\n").unwrap_err();
-    assert_eq!(missing.message, "no answer, and no --gateways");
+    assert_eq!(missing.message, "missing value: answer the prompt, or pass --gateways");
     assert!(!dir.path().join("1").exists());
     let wrong = asked(&given, "bank=10.0.9.1\nshop\nalice\n").unwrap_err();
     assert!(wrong.message.contains("expected IP:PORT"), "{}", wrong.message);
