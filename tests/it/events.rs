@@ -47,8 +47,8 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
         for number in 0..4 {
             assert!(given_up().contains(&format!("\"away-{number}\"")), "{}", given_up());
         }
-        assert!(events(&deployment, &["--limit", "3"]).contains("there are more"));
-        assert!(!events(&deployment, &["--limit", "4"]).contains("there are more"));
+        assert!(events(&deployment, &["--limit", "3"]).contains("use --limit for more"));
+        assert!(!events(&deployment, &["--limit", "4"]).contains("use --limit for more"));
         assert!(events(&deployment, &["--mch", "M000002"]).contains("no abandoned events"));
         let status = deployment.status().unwrap();
         let shards = status["shards"].as_array().unwrap();

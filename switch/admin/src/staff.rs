@@ -20,6 +20,7 @@ use super::routes::{Context, Operator, Site};
 use super::session::now_ms;
 use super::settings;
 use crate::config::AdminConfig;
+use crate::engine::Ground;
 use crate::engine::settings::{Change, Kind, LISTED_STAFF, Owner, Settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
@@ -148,7 +149,9 @@ async fn set(
     let change = |now: &Settings| {
         check_operators(now, operators)?;
         if Person::named(&name, now) != before {
-            return Err(rejected(format!("the entry of {name} was changed meanwhile")));
+            return Err(Ground::StaffChanged
+                .because(format!("the entry of {name} was changed meanwhile"))
+                .into());
         }
         let changes = vec![after.store(&name)];
         check_one_remains(&now.with(&changes), operator, &unlisted).map(|()| changes)
@@ -230,7 +233,9 @@ fn shortage(after: &Settings) -> &'static str {
 /// The edit commits only on these settings, so this check is atomic with it.
 fn check_operators(settings: &Settings, operators: [ShortText; 2]) -> Result<(), Refusal> {
     match operators.into_iter().find(|name| !name.is_empty() && !is_operator(settings, *name)) {
-        Some(name) => Err(rejected(format!("{name} is no longer an operator"))),
+        Some(name) => {
+            Err(Ground::StaffChanged.because(format!("{name} is no longer an operator")).into())
+        }
         None => Ok(()),
     }
 }
@@ -240,15 +245,15 @@ fn check_fits(settings: &Settings, name: &str, person: &Person) -> Result<(), Re
         settings.of(Kind::Staff).map(|it| it.name.len() + it.value.len()).sum()
     };
     if bytes(&settings.with(&[person.store(name)])) > LIST_BYTES_MAX.max(bytes(settings)) {
-        return Err(rejected("the staff list is full: remove the keys of former staff".to_owned()));
+        return Err(Ground::SettingsFull
+            .because("the staff list is full: remove the keys of former staff")
+            .into());
     }
     let mut others = Person::all(settings).filter(|(other, _)| *other != name);
     match others.find(|(_, other)| other.keys.iter().any(|key| person.keys.contains(key))) {
-        Some((owner, _)) => Err(rejected(format!("this passkey belongs to {owner}"))),
+        Some((owner, _)) => {
+            Err(Ground::PasskeyTaken.because(format!("this passkey belongs to {owner}")).into())
+        }
         None => Ok(()),
     }
-}
-
-fn rejected(why: String) -> Refusal {
-    ControlError::Refused(why).into()
 }

@@ -59,7 +59,7 @@ impl Engines {
     ) -> Result<T, ControlError> {
         let why = "the payment cannot be read from this site's history: ask another site";
         let seen = self.send(shard, |look| Item::InspectPayment(wanted, look), look).await;
-        seen.ok_or_else(|| ControlError::Refused(why.into()))
+        seen.ok_or_else(|| crate::engine::Ground::History.because(why).into())
     }
 
     async fn send<T: Send + 'static>(

@@ -2,9 +2,10 @@
 //!
 //! It takes two operators, which proves that two can still log in afterwards.
 
-use super::{Person, check_operators, first, is_enforced, listed_operators, rejected, unlisted};
+use super::{Person, check_operators, first, is_enforced, listed_operators, unlisted};
 use crate::api::EnforceRequest;
 use crate::approvals::{Moment, in_effect, pending};
+use crate::engine::Ground;
 use crate::engine::settings::{Change, Kind, LISTED_STAFF, Owner, Settings};
 use crate::request::{Json, Refusal, Routed};
 use crate::routes::{Operator, Site};
@@ -39,7 +40,7 @@ pub(super) async fn enforce(
     };
     let change = |now: &Settings| {
         if entries(now) != entries(&seen) {
-            return Err(rejected("the staff list was changed meanwhile".to_owned()));
+            return Err(Ground::StaffChanged.into());
         }
         check_operators(&now.with(&[policy()]), [author, operator]).map(|()| vec![policy()])
     };

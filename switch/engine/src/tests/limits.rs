@@ -172,7 +172,7 @@ fn ends_of_temporary_limits_are_bounded_and_not_in_the_past() {
     let now_ms = world.now.wall_us / 1000;
     assert!(world.refused_limits(single_max(1), now_ms).contains("has passed"));
     let offset = LimitsChange { utc_offset_min: Some(60), ..LimitsChange::default() };
-    assert!(world.refused_limits(offset, now_ms + 1000).contains("for a time"));
+    assert!(world.refused_limits(offset, now_ms + 1000).contains("temporarily"));
     for minute in 1..=TEMPORARY_MAX as u64 {
         world.change_limits(single_max(1), now_ms + minute * 60_000).expect("room");
     }

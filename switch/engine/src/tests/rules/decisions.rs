@@ -447,7 +447,7 @@ fn c16_every_other_expired_payment_gives_back_what_moved() {
         (expired(before, orders(1)), Word::GiveBack(None), Reason::Expired),
     ] {
         let told = say(&mut world, None, word).expect("decided");
-        assert!(told.contains("go back"), "{told}");
+        assert!(told.contains("is refunded"), "{told}");
         let refund = world.sent(Operation::Refund);
         world.answer(&refund, ChannelStatus::Success);
         assert_eq!(ended(&world.view("a")), (OrderState::Closed, reason, 100));
