@@ -116,6 +116,16 @@ fn ask_all(deployment: &Deployment, all: impl IntoIterator<Item = Vec<u8>>) -> V
         for bytes in all {
             replies.push(gateway.order(&bytes).await);
         }
+        gateway.close().await;
         replies
     })
+}
+
+#[test]
+fn requests_of_tests_do_not_use_up_a_gateways_connections() {
+    let mut cluster = tests::cluster::Cluster::init(1, 1);
+    cluster.start();
+    for _ in 0..20 {
+        ask_all(&cluster.deployment, []);
+    }
 }

@@ -224,6 +224,18 @@ impl Gateway {
         Self { hello: Hello::decode(&body).expect("HELLO"), quic, send, recv }
     }
 
+    /// Returns once the site has been sent the close. If the runtime ended before that, the
+    /// connection would count towards `connections_per_identity_max` until its idle timeout.
+    pub async fn close(self) {
+        let sent = || self.quic.stats().udp_tx.datagrams;
+        let before = sent();
+        self.quic.close(0_u8.into(), b"");
+        // Bounded, because nothing is sent if the site has closed it first.
+        for _ in (0..100).take_while(|_| sent() == before) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
     pub async fn write(&mut self, bytes: &[u8]) {
         self.send.write_all(bytes).await.expect("written");
     }
