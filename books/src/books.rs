@@ -294,6 +294,7 @@ pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
         let mut file = File::create(&aside)?;
         // One large flush would hold up the log, which may share the disk.
         for part in bytes.chunks(SYNC_BYTES) {
+            storage::pace::pause_point();
             file.write_all(part)?;
             file.sync_data()?;
         }

@@ -305,7 +305,7 @@ impl DiskHistory {
                 self.ask(|store| store.entries(kind, epoch, |entry| entries.push(entry)))?;
                 self.generations.seal(kind, epoch, entries)?;
             }
-            Some(Step::Merge(runs)) => self.generations.merge(&runs)?,
+            Some(Step::Merge(runs)) => self.generations.merge(runs)?,
             None => return Ok(false),
         }
         Ok(true)

@@ -227,8 +227,11 @@ impl Generations {
         self.commit(writer.finish(kind, epoch..epoch + 1)?)
     }
 
-    pub(crate) fn merge(&self, runs: &[Arc<Run>]) -> Result<(), HistoryError> {
-        self.commit(Run::merge(&self.dir, runs)?)
+    pub(crate) fn merge(&self, runs: Vec<Arc<Run>>) -> Result<(), HistoryError> {
+        let merged = Run::merge(&self.dir, &runs)?;
+        // Only closed files can be deleted gradually.
+        drop(runs);
+        self.commit(merged)
     }
 
     fn views(&self) -> [View; 2] {
@@ -243,7 +246,9 @@ impl Generations {
     /// Writes one part of the cold run. `false`: no fold is due.
     pub(crate) fn fold_step(&self) -> Result<bool, HistoryError> {
         let Some(fold) = self.next_fold() else { return Ok(false) };
-        self.commit(fold.write(&self.dir)?)?;
+        let part = fold.write(&self.dir)?;
+        drop(fold);
+        self.commit(part)?;
         Ok(true)
     }
 

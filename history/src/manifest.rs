@@ -158,7 +158,7 @@ impl Manifest {
         for entry in fs::read_dir(dir)? {
             let Ok(name) = entry?.file_name().into_string() else { continue };
             if name == UNFINISHED || is_run(&name) && !listed.contains(&name) {
-                fs::remove_file(dir.join(name))?;
+                storage::disk::remove_gradually(dir, &name)?;
                 crash_point();
             }
         }

@@ -24,6 +24,7 @@ mod format;
 mod frame;
 mod log;
 mod notify;
+pub mod pace;
 mod patch;
 mod places;
 mod reader;

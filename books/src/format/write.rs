@@ -14,6 +14,7 @@ use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPrope
 use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
 use std::collections::HashMap;
 use std::sync::Arc;
+use storage::pace::pause_point;
 
 /// A whole file. Equal lines give equal bytes, in whatever order they come.
 pub(crate) fn encode(name: FileName, chunks: &[Arc<Chunk>]) -> Vec<u8> {
@@ -47,13 +48,17 @@ pub(crate) fn encode_in_groups(
 /// By merchant, then by position. Lines arrive almost in order of time, so little is compared.
 fn sorted(chunks: &[Arc<Chunk>]) -> Vec<Row<'_>> {
     let mut merchants: HashMap<&[u8], Vec<(Position, Row<'_>)>> = HashMap::new();
-    for row in chunk::rows(chunks) {
+    for (at, row) in chunk::rows(chunks).enumerate() {
+        if at % PAGE_LINES == 0 {
+            pause_point();
+        }
         merchants.entry(row.mch_id()).or_default().push((row.position(), row));
     }
     let mut merchants = Vec::from_iter(merchants);
     merchants.sort_unstable_by_key(|(mch_id, _)| *mch_id);
     let mut all = Vec::with_capacity(chunks.iter().map(|chunk| chunk.len()).sum());
     for (_, mut rows) in merchants {
+        pause_point();
         rows.sort_by_key(|(position, _)| position.at);
         for simultaneous in rows.chunk_by_mut(|a, b| a.0.at == b.0.at) {
             simultaneous.sort_by_key(|(position, _)| *position);
@@ -97,6 +102,7 @@ impl Stream {
             // Sorted rows lie all over the memory. In a short loop their cache misses overlap.
             page.iter().for_each(|row| row.warm());
             for buffer in &mut buffers {
+                pause_point();
                 match buffer {
                     Buffer::Integers(integers) => integers.add(page),
                     Buffer::Texts(texts) => texts.add_page(page, &mut space)?,
@@ -105,6 +111,7 @@ impl Stream {
         }
         let mut group = self.0.next_row_group()?;
         for buffer in buffers {
+            pause_point();
             match buffer {
                 Buffer::Integers(integers) => {
                     integers.write(group.next_column()?.expect("the schema has every column"))?;

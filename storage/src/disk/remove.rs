@@ -16,7 +16,7 @@ const STEP_BYTES: u64 = 1 << 20;
 const PAUSE: Duration = Duration::from_millis(3);
 
 /// As [`fs::remove_file`]: other links and open handles keep the whole content.
-pub(super) fn remove_gradually(dir: &Path, name: &str) -> io::Result<()> {
+pub fn remove_gradually(dir: &Path, name: &str) -> io::Result<()> {
     let path = dir.join(name);
     let is_large = fs::symlink_metadata(&path)?.len() > 2 * STEP_BYTES;
     let file = is_large.then(|| OpenOptions::new().write(true).open(&path));

@@ -28,6 +28,7 @@ const WATCH_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// Added to the nice value of the thread that merges. It must keep up with the checkpoints' thread.
 const MERGE_NICE: i32 = 5;
+const MERGE_PACE_MAX: Duration = Duration::from_secs(15);
 /// The remedy for a single site with a damaged or incomplete history.
 const RESTORE: &str = "`payswitch history copy DIR` makes one from the log: see \
     docs/reference/older-recovery.md#restore-the-history";
@@ -89,7 +90,11 @@ fn start_threads(history: &Arc<DiskHistory>, mib_s: u32, metrics: &Arc<Metrics>)
 fn merge(history: &Weak<DiskHistory>, metrics: &Metrics, scrub_now: &SyncSender<()>) {
     // Best effort: the lower priority only helps other threads.
     let _ = rustix::process::nice(MERGE_NICE);
-    let step = |history: Arc<DiskHistory>| (history.merge_step(), history.is_converting());
+    let step = |history: Arc<DiskHistory>| {
+        let is_behind = history.status().is_ok_and(|status| status.unsealed_epochs > 2);
+        let limit = if is_behind { Duration::ZERO } else { MERGE_PACE_MAX };
+        (storage::pace::paced(limit, || history.merge_step()), history.is_converting())
+    };
     let mut was_converting = false;
     while let Some((stepped, is_converting)) = history.upgrade().map(step) {
         match (std::mem::replace(&mut was_converting, is_converting), is_converting) {

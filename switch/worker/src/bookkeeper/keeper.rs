@@ -21,6 +21,8 @@ const WRITE_US: u64 = 600_000_000;
 const LOOK_US: u64 = 1_000_000;
 /// A day's files are sealed so long after its end, in case a leader's clock is late, milliseconds.
 const AFTER_MIDNIGHT_MS: u64 = 60_000;
+/// How long a write is paced. The books and the risk rules lag meanwhile.
+const PACE_MAX: Duration = Duration::from_millis(1200);
 
 const DIVERGED: &str = "the log differs from the blocks already recorded in the books";
 
@@ -219,7 +221,7 @@ impl Keeper {
                     .is_some_and(|since_us| since_us < before_us || needs_archives);
             drop(ledger);
             if is_due {
-                return shard.write(&self.site).map(|()| true);
+                return storage::pace::paced(PACE_MAX, || shard.write(&self.site)).map(|()| true);
             }
         }
         Ok(fill::step(&self.site, &mut self.shards, booked.map_or(0, |booked| booked.mono_us))?
