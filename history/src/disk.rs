@@ -223,7 +223,10 @@ impl DiskHistory {
             }
             Some(sealed) if retired.keys != Some(sealed) => {
                 let is_converted = generations.index(Kind::Keys).view().is_converted();
+                let tables =
+                    self.ask(|store| Ok(crate::tables::hold(&store.epochs(Kind::Keys).keyspace)))?;
                 self.ask(|store| store.retire(sealed, is_converted))?;
+                tables.into_iter().for_each(storage::disk::LargeFile::free_if_deleted);
                 retired.keys = Some(sealed);
             }
             Some(_) => return self.write_file(&mut retired).inspect_err(|error| self.note(error)),

@@ -18,6 +18,7 @@ use crate::error::{Damage, HistoryError};
 use crate::packing::Packed;
 use crate::progress;
 use crate::sections::take;
+use crate::tables::EarlySync;
 use crate::volume::Volume;
 
 /// The end row's key, followed by the shard. It sorts after the key of any row.
@@ -351,11 +352,12 @@ type Sink<'a> = Box<dyn FnMut(Option<(&[u8], &[u8])>) -> fjall::Result<()> + 'a>
 /// A closure, because the type of the library's ingestion has no name outside of it. It starts
 /// with the first row: one without rows leaves a file behind.
 pub(crate) fn sink(keyspace: &Keyspace) -> Sink<'_> {
-    let mut ingestion = None;
+    let (mut ingestion, mut sync) = (None, EarlySync::default());
     Box::new(move |row| match (row, ingestion.take()) {
         (Some((key, value)), started) => {
             let started = started.map_or_else(|| keyspace.start_ingestion(), Ok)?;
-            ingestion.insert(started).write(key, value)
+            ingestion.insert(started).write(key, value)?;
+            Ok(sync.wrote(keyspace, key.len() + value.len())?)
         }
         (None, Some(started)) => started.finish(),
         (None, None) => Ok(()),

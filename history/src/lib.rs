@@ -32,6 +32,7 @@ mod scrub;
 mod sections;
 mod sizes;
 mod store;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod volume;

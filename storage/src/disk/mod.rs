@@ -29,7 +29,7 @@ pub use directory::{Directory, make_dir};
 pub use file::FileDisk;
 pub use files::{DirFiles, Files};
 pub use pages::{FilePages, PageFault, Pages};
-pub use remove::remove_gradually;
+pub use remove::{LargeFile, remove_gradually};
 pub use sim::{Fault, SimDisk, Tear};
 pub use sys::{available_bytes, become_background};
 

@@ -6,7 +6,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::sys;
@@ -18,21 +18,43 @@ const PAUSE: Duration = Duration::from_millis(3);
 /// As [`fs::remove_file`]: other links and open handles keep the whole content.
 pub fn remove_gradually(dir: &Path, name: &str) -> io::Result<()> {
     let path = dir.join(name);
-    let is_large = fs::symlink_metadata(&path)?.len() > 2 * STEP_BYTES;
-    let file = is_large.then(|| OpenOptions::new().write(true).open(&path));
+    let file = LargeFile::hold(&path);
     fs::remove_file(&path)?;
-    if let Some(Ok(file)) = file {
-        // After a failure, closing the file frees the rest at once.
-        let _ = shrink(dir, &file);
+    if let Some(file) = file {
+        file.free_if_deleted();
     }
     Ok(())
 }
 
+/// Keeps the space of a file that is about to be deleted or replaced.
+pub struct LargeFile {
+    dir: PathBuf,
+    file: File,
+}
+
+impl LargeFile {
+    /// `None`: it is small, or cannot be opened.
+    pub fn hold(path: &Path) -> Option<Self> {
+        fs::symlink_metadata(path).ok().filter(|metadata| metadata.len() > 2 * STEP_BYTES)?;
+        let file = OpenOptions::new().write(true).open(path).ok()?;
+        Some(Self { dir: path.parent()?.to_owned(), file })
+    }
+
+    /// Frees the space in steps, unless the file still has a name or another handle.
+    pub fn free_if_deleted(self) {
+        // After a failure, closing the file frees the rest at once.
+        let _ = shrink(&self.dir, &self.file);
+    }
+}
+
 fn shrink(dir: &Path, file: &File) -> io::Result<()> {
+    let metadata = file.metadata()?;
+    if metadata.nlink() > 0 {
+        return Ok(());
+    }
     // Otherwise a crash could bring the name back with part of the content.
     File::open(dir)?.sync_all()?;
-    let metadata = file.metadata()?;
-    if metadata.nlink() > 0 || !sys::is_only_handle(file) {
+    if !sys::is_only_handle(file) {
         return Ok(());
     }
     for step in (0..metadata.len().div_ceil(STEP_BYTES)).rev() {

@@ -1,0 +1,64 @@
+//! Keeps the library's table files from stalling the log, which shares the disk. The library syncs
+//! a table only at its end and deletes it at once, and log writes wait 20 ms behind either.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::PathBuf;
+
+use fjall::Keyspace;
+use storage::disk::LargeFile;
+
+const SYNC_BYTES: usize = 512 << 10;
+/// Bounds the open files.
+const HELD_MAX: usize = 64;
+
+/// Numbers and paths. Both callers only smooth the load, so they can do without.
+fn list(keyspace: &Keyspace) -> impl Iterator<Item = (u64, PathBuf)> {
+    let entries = fs::read_dir(keyspace.path().join("tables")).into_iter().flatten().flatten();
+    entries.filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry.path())))
+}
+
+/// The tables whose space can be freed gradually after the library has deleted them.
+pub(crate) fn hold(keyspace: &Keyspace) -> Vec<LargeFile> {
+    list(keyspace).filter_map(|(_, path)| LargeFile::hold(&path)).take(HELD_MAX).collect()
+}
+
+/// Syncs the table that is being written, in small steps.
+#[derive(Default)]
+pub(crate) struct EarlySync {
+    unsynced: usize,
+}
+
+impl EarlySync {
+    pub(crate) fn wrote(&mut self, keyspace: &Keyspace, bytes: usize) -> io::Result<()> {
+        self.unsynced += bytes;
+        if self.unsynced < SYNC_BYTES {
+            return Ok(());
+        }
+        self.unsynced = 0;
+        // The library does not name the file. It is the newest, unless a merge has just begun.
+        let newest = list(keyspace).max().and_then(|(_, path)| File::open(path).ok());
+        newest.map_or(Ok(()), |file| file.sync_data())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{epochs::sink, manifest::Kind, sizes::Sizes, store::Store};
+
+    #[test]
+    fn the_newest_file_is_the_table_being_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path(), Sizes::new(1000)).unwrap();
+        let keyspace = &store.epochs(Kind::Keys).keyspace;
+        let mut rows = sink(keyspace);
+        rows(Some((b"a", b"first table"))).unwrap();
+        rows(None).unwrap();
+        rows(Some((b"b", b"second table"))).unwrap();
+        let newest = File::open(list(keyspace).max().unwrap().1).unwrap();
+        let before = newest.metadata().unwrap().len();
+        rows(None).unwrap();
+        assert!(newest.metadata().unwrap().len() > before);
+    }
+}
