@@ -185,7 +185,7 @@ fn a_store_that_is_gone_or_damaged_is_told() {
     let (deployment, ..) = with_old_payment();
     let (store, aside) = (deployment.file("data/site-1/history"), deployment.file("aside"));
     fs::rename(&store, &aside).unwrap();
-    refused(&deployment, "settled payments");
+    refused(&deployment, "final payments");
     let forced = tests::text(&deployment.configured(1, "recover", &["--force-quorum"]));
     assert!(forced.contains("its history lacks final payments"), "{forced}");
     let data = deployment.file("data/site-1");

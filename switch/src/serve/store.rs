@@ -30,8 +30,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(60);
 const MERGE_NICE: i32 = 5;
 const MERGE_PACE_MAX: Duration = Duration::from_secs(15);
 /// The remedy for a single site with a damaged or incomplete history.
-const RESTORE: &str = "`payswitch history copy DIR` makes one from the log: see \
-    docs/reference/older-recovery.md#restore-the-history";
+const RESTORE: &str = "`payswitch history copy DIR` rebuilds the history from the log: see \
+                       docs/reference/older-recovery.md#restore-the-history";
 
 /// Loads the history's filters while the caller reads the log.
 pub(super) fn start_opening(config: &Config) -> Opening {
@@ -54,21 +54,26 @@ pub(super) fn open(
     };
     let dir = dir.display();
     let history = Arc::new(opened.map_err(|error| match error {
-        HistoryError::Foreign(_) => ServeError::Damaged(format!("{dir}: {error}: move it away")),
+        HistoryError::Foreign(_) => {
+            ServeError::Damaged(format!("{dir}: {error}: move this directory elsewhere"))
+        }
         _ if error.is_damage() => ServeError::Damaged(format!("{dir}: {error}. {RESTORE}")),
         _ => ServeError::Environment(format!("{dir}: {error}")),
     })?);
     info!("history: opened in {} ms", began.elapsed().as_millis());
     if !recovering.has_whole(&*history) {
-        let lacks = format!("{dir} lacks settled payments");
+        let lacks = format!("{dir} lacks final payments");
         if alone {
             let why = "it was removed, or is an older copy";
             return Err(ServeError::Damaged(format!("{lacks}: {why}. {RESTORE}")));
         }
-        warn!("{lacks}: this site copies them from the others, which lead meanwhile");
+        warn!(
+            "{lacks}: this site is copying them from the other sites, and leads no shards until \
+             then"
+        );
     }
     let started = start_threads(&history, config.history.scrub_mib_s, metrics);
-    started.map_err(|error| ServeError::Environment(format!("no thread: {error}")))?;
+    started.map_err(|error| ServeError::Environment(format!("cannot start a thread: {error}")))?;
     Ok(history)
 }
 
@@ -106,7 +111,10 @@ fn merge(history: &Weak<DiskHistory>, metrics: &Metrics, scrub_now: &SyncSender<
             Ok(true) => {}
             Ok(false) => thread::sleep(WATCH_PAUSE),
             Err(error) => {
-                error!("keys cannot be merged: {error}: see docs/RUNBOOK.md#checkpoint-fails");
+                error!(
+                    "history: cannot merge index files: {error}: see \
+                     docs/RUNBOOK.md#checkpoint-fails"
+                );
                 metrics.history_merge_failures.add(1);
                 if error.is_damage() {
                     // A table's error names no file.
@@ -159,7 +167,10 @@ fn begin_anew(
 ) -> Result<DiskHistory, HistoryError> {
     let aside = dir.with_extension(format!("damaged-{}", clock::now().wall_us / 1_000_000));
     fs::rename(dir, &aside)?;
-    error!("{error}. It is moved to {}: delete that once this site leads again", aside.display());
+    error!(
+        "{error}. It was moved to {}: delete that once this site leads shards again",
+        aside.display()
+    );
     Opening::start(dir)
         .with_filter_mib(config.history.filter_mib)
         .finish(config.cluster, config.history.generation_keys)

@@ -116,7 +116,7 @@ fn a_released_history_with_older_keys_is_damaged() {
         ["data/site-1/history", "whole", "empty"].map(|dir| deployment.file(dir));
     // A start without a history leaves an empty one.
     fs::rename(&history, &whole).unwrap();
-    refused(&deployment, "lacks settled payments");
+    refused(&deployment, "lacks final payments");
     fs::rename(&history, &empty).unwrap();
     fs::rename(whole, &history).unwrap();
     let keys = history.join("store/keyspaces/3");
