@@ -31,7 +31,10 @@ pub(super) fn run(
     // Only a site's host has the keys files, which map an app_id to its seller.
     let accounts = Config::load(config).map(|it| Accounts::of(&it)).unwrap_or_default();
     let scope = accounts.named(layout, name).map_err(|why| Failure::new(Exit::Usage, why))?.scope;
-    let (site, account) = (args.site.unwrap_or(view.this_site.id), scope.name.clone());
+    let site = args.site.or(view.this_site.map(|own| own.id)).ok_or_else(|| {
+        Failure::new(Exit::Usage, "with a profile, --site must name the site that reconciles")
+    })?;
+    let account = scope.name.clone();
     let id = BillId { site, service: layout.kind.to_owned(), account, day: day.to_string() };
     let Some(note) = args.note.clone() else {
         reconcile(&client, &id)?;
