@@ -31,7 +31,6 @@ impl Output {
     }
 
     pub(crate) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        storage::pace::pause_point();
         self.buffer.extend_from_slice(bytes);
         if self.buffer.len() < SYNC_BYTES { Ok(()) } else { self.sync().map(drop) }
     }

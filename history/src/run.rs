@@ -318,6 +318,7 @@ impl RunWriter {
         if let Some(filter) = &self.filter {
             self.block.iter().for_each(|entry| filter.insert(digest(entry)));
         }
+        storage::pace::pause_point();
         self.blocks += 1;
         self.block.clear();
         Ok(())

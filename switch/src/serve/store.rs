@@ -28,6 +28,7 @@ const WATCH_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// Added to the nice value of the thread that merges. It must keep up with the checkpoints' thread.
 const MERGE_NICE: i32 = 5;
+/// A backlog that lasts longer is worked off at full speed.
 const MERGE_PACE_MAX: Duration = Duration::from_secs(15);
 /// The remedy for a single site with a damaged or incomplete history.
 const RESTORE: &str = "`payswitch history copy DIR` rebuilds the history from the log: see \
@@ -95,13 +96,12 @@ fn start_threads(history: &Arc<DiskHistory>, mib_s: u32, metrics: &Arc<Metrics>)
 fn merge(history: &Weak<DiskHistory>, metrics: &Metrics, scrub_now: &SyncSender<()>) {
     // Best effort: the lower priority only helps other threads.
     let _ = rustix::process::nice(MERGE_NICE);
-    let step = |history: Arc<DiskHistory>| {
-        let is_behind = history.status().is_ok_and(|status| status.unsealed_epochs > 2);
-        let limit = if is_behind { Duration::ZERO } else { MERGE_PACE_MAX };
-        (storage::pace::paced(limit, || history.merge_step()), history.is_converting())
-    };
-    let mut was_converting = false;
-    while let Some((stepped, is_converting)) = history.upgrade().map(step) {
+    let (mut was_converting, mut busy_since) = (false, Instant::now());
+    while let Some(history) = history.upgrade() {
+        let limit = MERGE_PACE_MAX.saturating_sub(busy_since.elapsed());
+        let stepped = storage::pace::paced(limit, || history.merge_step());
+        let is_converting = history.is_converting();
+        drop(history);
         match (std::mem::replace(&mut was_converting, is_converting), is_converting) {
             (false, true) => info!("history: converting to generations"),
             (true, false) => info!("history: converted to generations"),
@@ -109,7 +109,10 @@ fn merge(history: &Weak<DiskHistory>, metrics: &Metrics, scrub_now: &SyncSender<
         }
         match stepped {
             Ok(true) => {}
-            Ok(false) => thread::sleep(WATCH_PAUSE),
+            Ok(false) => {
+                thread::sleep(WATCH_PAUSE);
+                busy_since = Instant::now();
+            }
             Err(error) => {
                 error!(
                     "history: cannot merge index files: {error}: see \
