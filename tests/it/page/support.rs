@@ -197,6 +197,8 @@ fn the_export_is_readable(desk: &mut Desk, before_refund: &str) {
     ] {
         assert!(file.contains(expected), "{expected}\n{file}");
     }
+    let name = call(desk, "export", "(await it.payments_file({})).name");
+    assert!(name.as_str().unwrap().contains("_as-of_20"), "{name}");
     let texts = r#"['=1', '007', '1E5', 'MAR1', '3月4日', 'true', '7号店', 'a"b']"#;
     let cells = call(desk, "csv", &format!("{texts}.map(it.text_cell).join()"));
     assert_eq!(cells, r#""'=1","'007","'1E5","'MAR1","'3月4日","'true","7号店","a""b""#);
@@ -223,4 +225,10 @@ fn an_incomplete_export_fails(desk: &mut Desk) {
     }
     desk.visit("payments");
     desk.page.shows("tbody", "Paid Refunds unknown");
+
+    desk.page.value(
+        r"void (window.fetch = async (path, options) => !path.includes('/export') ? real_fetch(path, options)
+            : new Response(new ReadableStream({ pull: it => it.enqueue(new TextEncoder().encode('{}\n'.repeat(9999))) })))",
+    );
+    assert!(export(desk, "{}").starts_with("error: More than 500,000"), "an endless download");
 }

@@ -174,6 +174,27 @@ export async function propose(path, body) {
 export const file = async (path, parameters, body) => (await request(with_query(path, parameters), { body })).blob().catch(unreachable);
 
 /**
+ * Streams JSON lines, and returns the response's headers. If `take` throws, the download is cancelled.
+ * @param {string} path @param {Parameters} parameters @param {(record: any) => void} take
+ */
+export async function each_record(path, parameters, take) {
+  const stop = new AbortController(), { body, headers } = await request(with_query(path, parameters), { signal: stop.signal });
+  const reader = (body ?? unreachable()).pipeThrough(new TextDecoderStream()).getReader();
+  try {
+    for (let rest = ""; ;) {
+      const part = await reader.read().catch(() => undefined);
+      if (!part || (part.done && rest)) throw new Failure("incomplete", t("The download was interrupted"));
+      if (part.done) return headers;
+      const lines = (rest + part.value).split("\n");
+      rest = lines.pop() ?? "";
+      for (const line of lines) take(JSON.parse(line));
+    }
+  } finally {
+    stop.abort();
+  }
+}
+
+/**
  * Loads something for a view, and again after each pause while somebody looks. A failure keeps the
  * last value, and one that may pass is tried again.
  * @template T

@@ -1,7 +1,7 @@
 // The payment list as a spreadsheet. A file cannot say what it lacks, so any gap is an error.
 
-import { Failure, file, get } from "./api.js";
-import { parameters } from "./books.js";
+import { Failure, each_record, get } from "./api.js";
+import { file_name, parameters } from "./books.js";
 import { csv_file, text_cell } from "./csv.js";
 import { ZONE, decimal, number } from "./format.js";
 import { t } from "./language.js";
@@ -16,21 +16,13 @@ import { KINDS, METHODS, ORIGINS, REASONS, record_state, word } from "./words.js
 const RECORDS_MAX = 500_000;
 /** Beyond this many payments, scanning the later refunds is cheaper than reading each payment. */
 const LOOKUPS_MAX = 1000;
+/** The scan gives up after this many refunds per exported payment. */
+const SCANNED_MAX = 10;
 /** A refund may have been stamped by a slower clock than its payment. */
 const CLOCK_MARGIN_MS = 86_400_000;
 
 /** The site rejects an export while its books are behind, and aborts one that fails. @param {Parameters} filter @param {(line: Line) => void} take */
-async function scan(filter, take) {
-  const blob = await file("/v1/books/export", { ...filter, format: "jsonl" });
-  const reader = blob.stream().pipeThrough(new TextDecoderStream()).getReader();
-  let rest = "";
-  for (let part = await reader.read(); !part.done; part = await reader.read()) {
-    const lines = (rest + part.value).split("\n");
-    rest = lines.pop() ?? "";
-    for (const line of lines) take(JSON.parse(line));
-  }
-  if (rest) throw new Failure("incomplete", t("The download was interrupted"));
-}
+const scan = (filter, take) => each_record("/v1/books/export", { ...filter, format: "jsonl" }, take);
 
 /** A tag filter skips records whose tags are unknown, which only the list reports. @param {Parameters} filter */
 async function require_tags(filter) {
@@ -45,7 +37,9 @@ async function require_tags(filter) {
 /** Adds up the refunds until now, whatever days and amounts the list is limited to. @param {Line[]} paid Oldest first. @param {Parameters} filter */
 export async function scan_refunds(paid, { mch, currency, method }) {
   const amounts = new Map(paid.map(line => [line.transaction_id, 0]));
+  let budget = SCANNED_MAX * paid.length;
   await scan({ mch, currency, method, state: "SUCCESS", from: time_of(paid[0]) - CLOCK_MARGIN_MS }, ({ transaction_id, net }) => {
+    if (--budget < 0) throw new Failure("over_budget", "");
     const before = amounts.get(transaction_id);
     if (before !== undefined) amounts.set(transaction_id, before - net);
   });
@@ -56,7 +50,7 @@ export async function scan_refunds(paid, { mch, currency, method }) {
 async function add_refunds(paid, filter) {
   const look_up = () => refunded_amounts(paid.map(line => line.transaction_id));
   const amounts = await (paid.length <= LOOKUPS_MAX ? look_up()
-    : scan_refunds(paid, filter).catch(error => (error.code === "not_kept" ? look_up() : Promise.reject(error))));
+    : scan_refunds(paid, filter).catch(error => (["not_kept", "over_budget"].includes(error.code) ? look_up() : Promise.reject(error))));
   for (const line of paid) {
     line.refunded = amounts.get(line.transaction_id);
     if (line.refunded === undefined) throw new Failure("incomplete", t("The refunds of order {id} are unknown. Try another site", { id: line.out_trade_no }));
@@ -112,7 +106,7 @@ function columns(zone, merchants, channels) {
 /** Every record that matches a view's filters, oldest first. @param {Query} query */
 export async function payments_file(query) {
   const filter = parameters(query), lines = /** @type {Line[]} */ ([]);
-  await scan(filter, line => {
+  const headers = await scan(filter, line => {
     if (lines.push(line) > RECORDS_MAX) throw new Failure("input", t("More than {most} records match. Choose fewer days", { most: number(RECORDS_MAX) }));
   });
   if (query.tag) await require_tags(filter);
@@ -120,7 +114,9 @@ export async function payments_file(query) {
   await add_refunds(lines.filter(line => line.state === "PAID"), filter);
   /** @type {[Map<string, string>, { channel: number, name: string }[]]} */
   const [merchants, channels] = await Promise.all([merchant_names(lines.map(line => line.mch_id)), get("/v1/channel")]);
-  const all = columns(query.utc_offset || ZONE, merchants, new Map(channels.map(({ channel, name }) => [channel, name])));
+  const zone = query.utc_offset || ZONE, all = columns(zone, merchants, new Map(channels.map(({ channel, name }) => [channel, name])));
   // Joining each row at once frees its cells.
-  return csv_file([all.map(([heading]) => text_cell(heading)), ...lines.map(line => [all.map(([, cell]) => cell(line)).join(",")])]);
+  const csv = csv_file([all.map(([heading]) => text_cell(heading)), ...lines.map(line => [all.map(([, cell]) => cell(line)).join(",")])]);
+  const as_of = time_format(zone)(Number(headers.get("payswitch-as-of"))).replace(" ", "_").replaceAll(":", "");
+  return new File([csv], file_name("payments", query).replace(/\.csv$/, `_as-of_${as_of}.csv`), { type: csv.type });
 }

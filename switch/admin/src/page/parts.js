@@ -158,8 +158,8 @@ export class Download {
     Object.assign(this, { is_busy: true, failure: undefined });
     redraw();
     try {
-      const href = URL.createObjectURL(await content());
-      Object.assign(document.createElement("a"), { href, download: name }).click();
+      const blob = await content(), href = URL.createObjectURL(blob);
+      Object.assign(document.createElement("a"), { href, download: blob instanceof File ? blob.name : name }).click();
       // The browser reads it after the click has returned.
       setTimeout(() => URL.revokeObjectURL(href), 60_000);
     } catch (error) {

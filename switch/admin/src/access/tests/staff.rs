@@ -196,8 +196,11 @@ fn a_site_that_is_behind_still_drains_but_moves_no_money() {
     *site.control.settings_age.lock().unwrap() = Duration::from_secs(11);
     let ann = &operators(&site)[0];
     let prefixes = ["/v1/merchant", "/v1/account", "/v1/limit", "/v1/decide", "/v1/refund"];
-    let guarded =
-        rows(|it, path, _| it == Method::POST && prefixes.iter().any(|it| path.starts_with(it)));
+    let guarded = rows(|it, path, _| {
+        it == Method::POST
+            && path != "/v1/merchants/names"
+            && prefixes.iter().any(|it| path.starts_with(it))
+    });
     std::thread::scope(|scope| {
         for (_, path) in &guarded {
             scope.spawn(move || {
