@@ -14,7 +14,7 @@ expiry=$(($(date +%s) + 3600))000
 
 step() { printf '\n== %s\n' "$*"; }
 fail() { echo "FAILED: $*" >&2; exit 1; }
-admin() { docker compose run --rm operator admin --config staff/alice/admin.toml "$@"; }
+admin() { docker compose run --rm operator admin --config "staff/${who:-alice}/admin.toml" "$@"; }
 
 # Podman 4.3 reports success for every `run --rm`, so such containers are removed afterwards.
 docker() {
@@ -149,7 +149,10 @@ test_sites() {
   [ "$(podman exec "$(container site-1)" grep -cP '^(Uid:\t999\t.*|CapBnd:\t0+|Seccomp:\t2)$' /proc/1/status)" = 3 ] ||
     fail "the site is privileged"
   eventually admin merchant put site-1/merchants.toml
-  eventually admin account shop wechatpay "$(grep -m1 -oP '^mchid = "\K\d+' wallet/channels/wechat.toml)"
+  local who
+  for who in alice bob; do
+    eventually admin account shop wechatpay "$(grep -m1 -oP '^mchid = "\K\d+' wallet/channels/wechat.toml)" --propose
+  done
   pay 1 1
 
   step "a site is killed, and returns in a new container"

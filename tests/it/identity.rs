@@ -53,23 +53,28 @@ fn an_upgraded_cluster_enforces_its_list_as_the_manual_says() {
     }
     until(deployment, "payswitch admin level raise && echo raised", "raised\n");
     crate::cluster::wait_spread(&cluster, 1);
-    let [list, replace, enforce]: [String; 3] = steps("Enforce the list").try_into().unwrap();
+    let [issue, replace, list, enforce]: [String; 4] =
+        steps("Enforce the list").try_into().unwrap();
     let adapted = |commands: &str| {
         let commands = commands
-            .replace("chown payswitch", "test -f")
+            .replace(" -o payswitch", "")
             .replace("/etc/payswitch/", "")
             .replace("site.toml", "site-1.toml");
         commands.replace("certs/alice", "certs/admin").replace("disable alice", "disable admin")
     };
-    let prepare = format!("mkdir ca; cp certs/ca.pem ca; mv certs/ca.key ca\n{list}\n{replace}");
+    let prepare =
+        format!("mkdir ca; cp certs/ca.pem ca; mv certs/ca.key ca\n{issue}\n{replace}\n{list}");
     done(&shell(deployment, &adapted(&prepare)));
 
     // Only a follower has seen this certificate.
     done(&shell(deployment, &format!("{SECOND} --config site-3.toml merchant list")));
-    assert_rejected(deployment, &adapted(&enforce), "in use: admin-2");
+    until(deployment, &enforce, "in use: admin-2");
     done(&shell(deployment, &format!("{SECOND} staff set admin-2 --role onboarding")));
-    done(&shell(deployment, &adapted(&enforce)));
-    assert!(done(&deployment.check(1)).contains("only listed names have access"));
+    cluster.stop(3);
+    until(&cluster.deployment, &enforce, "site 3 did not report");
+    cluster.bring_up(3);
+    let deployment = &cluster.deployment;
+    until(deployment, &format!("{enforce}\npayswitch check"), "only listed names have access");
     for site in cluster.sites() {
         let viewer = "--cert certs/viewer.pem --key certs/viewer.key";
         until(

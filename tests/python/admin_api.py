@@ -125,7 +125,7 @@ def staff(api: Api) -> None:
     api.post("/v1/staff", {"name": "mei", "role": "support", "refund_limits": {"CNY": 5}})
     api.post("/v1/staff/disable", {"name": "mei"})
     api.post("/v1/staff", {"name": "mei", "enable": True}, status=202)
-    api.post("/v1/staff/enforce", {}, status=409)
+    api.post("/v1/staff/enforce", {"operators": ["admin", "admin-2"]}, status=409)
     api.post("/v1/staff/recover", {"operators": ["mei"]}, status=403)
     api.post("/v1/policy", {"account_approval": True})
     api.post("/v1/policy", {"account_approval": False}, status=202)

@@ -20,7 +20,7 @@ use protocol::id::{MchId, ShortText};
 use std::sync::Mutex;
 
 /// The name of the policy's setting, which exists while it is on.
-const APPROVAL: &str = "account_approval";
+pub(super) const APPROVAL: &str = "account_approval";
 
 /// A kind of provider, and an account there; empty: none.
 type Account = (ShortText, Box<str>);

@@ -18,7 +18,7 @@ use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use switch_base::lookup::look_up;
@@ -26,7 +26,8 @@ use tokio::task::JoinHandle;
 use tokio_rustls::TlsConnector;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+const PROBE_MAX: Duration = Duration::from_secs(2);
+const CLOSE_MAX: Duration = Duration::from_secs(1);
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// Why a request has no usable answer.
@@ -124,11 +125,6 @@ impl Endpoint {
             .map_err(|_| ClientError::NotConfigured("sites.server_name"))?;
         Ok(Self { address, server_name })
     }
-
-    fn accepts_connections(&self) -> bool {
-        let mut addresses = self.address.to_string().to_socket_addrs().into_iter().flatten();
-        addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT_MAX).is_ok())
-    }
 }
 
 impl Client {
@@ -141,7 +137,7 @@ impl Client {
     }
 
     /// As [`Self::new`], without the rest of the configuration. A profile uses the first site that
-    /// accepts connections.
+    /// is ready.
     ///
     /// # Errors
     /// As [`Self::new`].
@@ -157,11 +153,28 @@ impl Client {
                 own.admin.clone().ok_or(ClientError::NotConfigured("admin.tls_listen"))?;
             Endpoint::new(address, &own.server_name)?
         } else {
-            let found = sites.iter().find(|(_, site)| site.accepts_connections()).or(sites.first());
-            found.ok_or(ClientError::NotConfigured("sites.admin"))?.1.clone()
+            sites.first().ok_or(ClientError::NotConfigured("sites.admin"))?.1.clone()
         };
         let tls = Arc::new(Self::credentials(config)?.client(tls::ALPN_ADMIN)?);
-        Ok(Self { site, sites, tls, timeout: REQUEST_TIMEOUT })
+        let mut client = Self { site, sites, tls, timeout: PROBE_MAX };
+        if config.this_site.is_none() {
+            client.site = client.best_site().clone();
+        }
+        Ok(client.with_timeout(REQUEST_TIMEOUT))
+    }
+
+    /// The first site that is ready, or else the one that can best explain the failure.
+    fn best_site(&self) -> &Endpoint {
+        let (mut unready, mut broken) = (None, None);
+        for (_, site) in &self.sites {
+            match self.response(site, Method::GET, "/ready?for=queries", Bytes::new()) {
+                Ok((status, _)) if !status.is_server_error() => return site,
+                Ok(_) => unready = unready.or(Some(site)),
+                Err(ClientError::Broken { .. }) => broken = broken.or(Some(site)),
+                Err(_) => {}
+            }
+        }
+        unready.or(broken).unwrap_or(&self.site)
     }
 
     /// The operator's certificate and key, if they are valid now.
@@ -283,6 +296,16 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<T, ClientError> {
+        self.response(site, method, path, body).and_then(read)
+    }
+
+    fn response(
+        &self,
+        site: &Endpoint,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<(StatusCode, Bytes), ClientError> {
         let address = || site.address.clone();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -295,7 +318,7 @@ impl Client {
         });
         // Do not wait for a name server that is down.
         runtime.shutdown_background();
-        answered.and_then(read)
+        answered
     }
 
     async fn exchange(
@@ -362,7 +385,7 @@ impl Line {
         // precedes the request, only the connection knows why.
         if (error.is_closed() || error.is_canceled())
             && let Some(connection) = self.connection.take()
-            && let Ok(Ok(Err(own))) = tokio::time::timeout(CONNECT_MAX, connection).await
+            && let Ok(Ok(Err(own))) = tokio::time::timeout(CLOSE_MAX, connection).await
             && !own.is_shutdown()
         {
             error = own;

@@ -35,6 +35,8 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 const CATCH_UP_POLL: Duration = Duration::from_millis(20);
 /// Less than the settings can hold, so that a full list does not prevent disabling somebody.
 const LIST_BYTES_MAX: usize = 112 << 10;
+const LOCAL_DISABLED: &str =
+    ". Commands on the sites use this name, and fail until two operators enable it";
 const NOT_LISTED: &str = ". This name was not listed: check its spelling";
 
 /// What a site knows about staff, apart from the log.
@@ -46,6 +48,8 @@ pub(super) struct Staff {
     enforcement: Approvals<(), Vec<Change>>,
     /// What `admin.first_staff` adds to a log that lists nobody.
     first: Vec<Change>,
+    /// The person whose key this site holds.
+    default_identity: Option<String>,
     pub(super) seen: unlisted::Seen,
 }
 
@@ -53,6 +57,7 @@ impl Staff {
     pub(super) fn new(admin: &AdminConfig) -> Self {
         Self {
             first: admin.first_staff.as_ref().map(first::changes).unwrap_or_default(),
+            default_identity: unlisted::default_identity(admin),
             ..Self::default()
         }
     }
@@ -181,7 +186,8 @@ async fn disable(
         check_one_remains(&after, operator, &unlisted).map(|()| changes)
     };
     settings::update(&site, operators, Owner::CLUSTER, change).await?;
-    let done = format!("{name} is disabled, with all certificates and sessions{hint}");
+    let local = if name == crate::init::LOCAL { LOCAL_DISABLED } else { "" };
+    let done = format!("{name} is disabled, with all certificates and sessions{hint}{local}");
     Ok(json(&Done { done }))
 }
 

@@ -25,7 +25,7 @@ pub use like::{Derived, init_like};
 pub use production::{NewCluster, SiteOptions, init_cluster};
 pub use providers::Providers;
 pub use restored::RestoredFiles;
-pub use staff::{NewStaff, parse_staff, profile};
+pub use staff::{LOCAL, NewStaff, parse_staff, profile};
 
 use crate::config::ConfigError;
 use crate::engine::Cell;

@@ -36,6 +36,7 @@ pub(super) fn two_approvals_need_two_people(world: &mut World) {
     world.run(&format!("payswitch admin merchant list {bills}"));
 
     let account = "account tea-shop wechatpay 1900000109/1900005678 --propose";
+    expect(world, BOB, account.trim_end_matches(" --propose"), "approval_required");
     expect(world, BOB, account, "proposed");
     expect(world, "payswitch admin", account, "has the role viewer");
     expect(world, UNLISTED, account, "staff_unlisted");
@@ -71,7 +72,7 @@ fn the_list_survives_a_restore(world: &mut World) {
     world.start_enabled();
     expect(world, BOB, "staff list", "staff_disabled");
     expect(world, UNLISTED, "staff list", "staff_unlisted");
-    expect(world, ALICE, "console", "logs alice in as operator");
+    expect(world, ALICE, "console", "open a tunnel to site 1");
     let add = "staff set signup --role onboarding";
     expect(world, ALICE, add, "proposed");
     assert!(world.run(&format!("{CAROL} {add}")).starts_with("signup has the role onboarding"));

@@ -123,7 +123,21 @@ pub struct DisableRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub struct EnforceRequest {}
+pub struct EnforceRequest {
+    /// Exactly the enabled operators on the list, so that nobody confirms one unseen.
+    pub operators: Vec<String>,
+}
+
+/// `GET /v1/staff/unlisted`: access that the list does not show.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SiteAccess {
+    /// The roles of the unlisted certificates that have used this site since it started.
+    pub unlisted: Unlisted,
+    /// The owner of `admin.admin_cert` at that start, if it is an admin certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_identity: Option<String>,
+}
 
 /// `POST /v1/staff/recover`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

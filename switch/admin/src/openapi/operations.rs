@@ -54,7 +54,10 @@ fn staff() -> Vec<Operation> {
         get::<StaffList>("/v1/staff", "List staff"),
         post::<StaffRequest, Approval>("/v1/staff", "Add or change a person").by_two_operators(),
         post::<DisableRequest, Done>("/v1/staff/disable", "Disable a person"),
-        get::<Unlisted>("/v1/staff/unlisted", "List the unlisted certificates that used this site"),
+        get::<SiteAccess>(
+            "/v1/staff/unlisted",
+            "List the unlisted certificates that used this site",
+        ),
         post::<EnforceRequest, Approval>("/v1/staff/enforce", "Reject unlisted names")
             .by_two_operators(),
         post::<RecoverRequest, Done>("/v1/staff/recover", "Appoint operators with the CA's key"),

@@ -1285,7 +1285,7 @@ export const CODES = {
   "error.site_behind": "本站点数据尚未同步，请稍后重试。",
   "error.site_unreachable": "无法连接负责处理的站点，未做任何更改。",
   "error.last_operator": "不能停用或降级最后一位管理员。",
-  "error.staff_incomplete": "仍有未登记的证书在使用，请先登记或停用。",
+  "error.staff_incomplete": "员工名单尚未就绪，暂不能强制执行。",
   "error.staff_unlisted": "该登录名未登记，需由两位管理员添加。",
   "error.staff_disabled": "您的账号已被停用。",
   "error.stopping": "站点正在停止。",

@@ -3,12 +3,12 @@
 //! It takes two operators, which proves that two can still log in afterwards.
 
 use super::{Person, check_operators, first, is_enforced, listed_operators, unlisted};
-use crate::api::EnforceRequest;
+use crate::api::{EnforceRequest, SiteState};
 use crate::approvals::{Moment, in_effect, pending};
 use crate::engine::Ground;
 use crate::engine::settings::{Change, Kind, LISTED_STAFF, Owner, Settings};
 use crate::request::{Json, Refusal, Routed};
-use crate::routes::{Operator, Site};
+use crate::routes::{Context, Operator, Site};
 use crate::settings;
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
@@ -20,7 +20,7 @@ pub(super) fn policy() -> Change {
 pub(super) async fn enforce(
     State(site): Site,
     Extension(operator): Operator,
-    Json(EnforceRequest {}): Json<EnforceRequest>,
+    Json(EnforceRequest { mut operators }): Json<EnforceRequest>,
 ) -> Routed {
     let seen = first::read_at_leader(&site).await?;
     let names = listed_operators(&seen).join(", ");
@@ -28,10 +28,10 @@ pub(super) async fn enforce(
     if is_enforced(&seen) {
         return Ok(in_effect(done));
     }
-    let in_use = Vec::from_iter(unlisted::at_all_sites(&site, &seen).await.into_keys()).join(", ");
-    if !in_use.is_empty() {
-        let message = format!("first list or disable these names, which are in use: {in_use}");
-        return Err(Refusal::new(StatusCode::CONFLICT, "staff_incomplete", message));
+    check_sites(&site, &seen).await?;
+    operators.sort_unstable();
+    if operators != listed_operators(&seen) {
+        return Err(not_ready(format!("name exactly the listed operators, who are {names}")));
     }
     let proposal = ((), entries(&seen));
     let Some(author) = site.staff.enforcement.submit(proposal, operator, &Moment::at(&site))?
@@ -46,6 +46,38 @@ pub(super) async fn enforce(
     };
     settings::update(&site, [author, operator], Owner::CLUSTER, change).await?;
     Ok(in_effect(done))
+}
+
+/// Nobody may be locked out by surprise, and no site may hold a key that still has access.
+async fn check_sites(site: &Context, settings: &Settings) -> Result<(), Refusal> {
+    let reports = unlisted::reports(site, settings).await;
+    for member in site.control.status().sites {
+        let id = member.site;
+        let Some(report) = reports.get(&id) else {
+            if matches!(member.state, SiteState::NoMember) {
+                continue;
+            }
+            return Err(not_ready(format!(
+                "site {id} did not report its users: start or upgrade it, and check `admin` in its \
+                 [[sites]] entry"
+            )));
+        };
+        if let Some(name) = &report.default_identity
+            && !Person::named(name, settings).disabled
+        {
+            return Err(not_ready(format!(
+                "the key of {name} was stored on site {id}: disable this name first"
+            )));
+        }
+    }
+    match Vec::from_iter(unlisted::merge(reports, settings).into_keys()).join(", ").as_str() {
+        "" => Ok(()),
+        names => Err(not_ready(format!("first list or disable the names in use: {names}"))),
+    }
+}
+
+fn not_ready(message: String) -> Refusal {
+    Refusal::new(StatusCode::CONFLICT, "staff_incomplete", message)
 }
 
 fn entries(settings: &Settings) -> Vec<Change> {

@@ -1,6 +1,7 @@
 //! Records `admin.first_staff`, once. After that, editing a site's file changes nobody's rights.
 
 use super::{Person, enforce};
+use crate::accounts::APPROVAL;
 use crate::api::StaffRole;
 use crate::config::FirstStaff;
 use crate::engine::settings::{Change, Kind, Owner, Settings};
@@ -20,7 +21,7 @@ pub(super) fn changes(staff: &FirstStaff) -> Vec<Change> {
         let role = StaffRole::ALL.into_iter().find(|it| it.name() == role)?;
         Some(Person::default().appoint(role).store(name))
     });
-    entries.chain([enforce::policy()]).collect()
+    entries.chain([enforce::policy(), Change::set(Kind::Policy, APPROVAL, "on", b"")]).collect()
 }
 
 /// What is still to be recorded. Entries are never removed, so this happens at most once.

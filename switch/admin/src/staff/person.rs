@@ -85,9 +85,10 @@ impl Person {
         self.role.is_some()
     }
 
-    /// Enabled, and with this role.
+    /// Enabled, and with this role. A disabled person loses their passkeys, which may be stolen.
     pub(super) fn appoint(self, role: StaffRole) -> Self {
-        Self { role: Some(role), refund_limits: RefundLimits::new(), disabled: false, ..self }
+        let keys = if self.disabled { Vec::new() } else { self.keys };
+        Self { role: Some(role), keys, refund_limits: RefundLimits::new(), disabled: false, ..self }
     }
 
     pub(super) fn disable(self, now_ms: u64) -> Self {

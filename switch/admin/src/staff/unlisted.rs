@@ -1,12 +1,15 @@
 //! Who has access without being listed. A site learns of a certificate only when it is used.
 
 use super::{Person, is_enforced, settings};
-use crate::api::{StaffRole, Unlisted};
+use crate::api::{SiteAccess, StaffRole, Unlisted};
+use crate::config::AdminConfig;
 use crate::engine::settings::Settings;
 use crate::request::{Routed, json};
 use crate::routes::{Context, Site};
-use crate::tls::{Identity, Role};
+use crate::tls::{Identity, Role, identity};
 use axum::extract::State;
+use rustls::pki_types::{CertificateDer, pem::PemObject};
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -46,25 +49,45 @@ fn add(all: &mut Unlisted, name: String, role: StaffRole) {
     }
 }
 
-fn still_unlisted(mut all: Unlisted, settings: &Settings) -> Unlisted {
-    all.retain(|name, _| has_unlisted_access(name, settings));
-    all
+pub(super) fn default_identity(admin: &AdminConfig) -> Option<String> {
+    let owner = identity(&CertificateDer::from_pem_file(admin.admin_cert.as_ref()?).ok()?).ok()?;
+    (owner.role == Role::Admin).then_some(owner.name)
+}
+
+fn own(site: &Context, settings: &Settings) -> SiteAccess {
+    let mut unlisted = site.staff.seen.lock().clone();
+    unlisted.retain(|name, _| has_unlisted_access(name, settings));
+    SiteAccess { unlisted, default_identity: site.staff.default_identity.clone() }
 }
 
 pub(super) async fn at_this_site(State(site): Site) -> Routed {
     let settings = settings(&site, Duration::MAX).await?;
-    let seen = site.staff.seen.lock().clone();
-    Ok(json(&still_unlisted(seen, &settings)))
+    Ok(json(&own(&site, &settings)))
 }
 
-/// Skips sites that are down or too old. It could not be complete anyway, and readers are told so.
+/// The report of each site that is up and new enough, by site ID.
+pub(super) async fn reports(site: &Context, settings: &Settings) -> BTreeMap<u16, SiteAccess> {
+    let others = site.neighbours.ask(PATH).await.into_iter();
+    let others = others
+        .filter_map(|it| Some((it.site, serde_json::from_value::<SiteAccess>(it.sample?).ok()?)));
+    others.chain([(site.control.status().site, own(site, settings))]).collect()
+}
+
+pub(super) fn merge(reports: BTreeMap<u16, SiteAccess>, settings: &Settings) -> Unlisted {
+    let mut all = Unlisted::new();
+    for SiteAccess { unlisted, default_identity } in reports.into_values() {
+        let names = unlisted.into_iter().chain(default_identity.zip(Some(StaffRole::Operator)));
+        names
+            .filter(|(name, _)| has_unlisted_access(name, settings))
+            .for_each(|(name, role)| add(&mut all, name, role));
+    }
+    all
+}
+
+/// Tolerates missing sites. It could not be complete anyway, and readers are told so.
 pub(super) async fn at_all_sites(site: &Context, settings: &Settings) -> Unlisted {
     if is_enforced(settings) {
         return Unlisted::new();
     }
-    let others = site.neighbours.ask(PATH).await.into_iter();
-    let others = others.filter_map(|it| serde_json::from_value::<Unlisted>(it.sample?).ok());
-    let mut all = site.staff.seen.lock().clone();
-    others.flatten().for_each(|(name, role)| add(&mut all, name, role));
-    still_unlisted(all, settings)
+    merge(reports(site, settings).await, settings)
 }

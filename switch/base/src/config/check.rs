@@ -207,6 +207,11 @@ impl Check<'_> {
         if let Some(tls) = admin.tls_listen.filter(|tls| *tls == admin.listen && tls.port() != 0) {
             self.refuse("admin.tls_listen", tls, "an address other than admin.listen");
         }
+        if admin.first_staff.is_some() && config.log.first_level < 9 {
+            let allowed = "only in a new cluster, whose log.first_level is at least 9; others run \
+                           `payswitch admin staff enforce`";
+            self.refuse("admin.first_staff", "present", allowed);
+        }
         if admin.admin_cert.is_some() != admin.admin_key.is_some() {
             self.refuse(
                 "admin.admin_cert",

@@ -217,6 +217,11 @@ fn every_bad_value_is_named_with_what_is_allowed() {
         ),
         ("admin_key =", "# admin_key =", "admin.admin_cert"),
         (
+            "[log]\nfirst_level",
+            "first_staff = { a = 'operator', b = 'operator' }\n[log]\n#",
+            "admin.first_staff",
+        ),
+        (
             "127.0.0.1:7403\"    ",
             "127.0.0.1:7402\"    ",
             "admin.tls_listen: 127.0.0.1:7402; allowed",

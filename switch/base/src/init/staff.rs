@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The viewer that commands on a site's machine use.
-pub(super) const LOCAL: &str = "local";
+pub const LOCAL: &str = "local";
 /// The viewer that the reconciliation timer uses.
 pub(super) const BILLS: &str = "bills";
 const SERVICES: [&str; 2] = [LOCAL, BILLS];

@@ -34,8 +34,10 @@ pub(super) fn run<W: Write>(
         }
         answer => answer?,
     };
+    let is_remote = config.this_site.is_none();
     screen.show(&link, |link| {
-        [&link.url].into_iter().chain(&link.console_url).map(|url| format!("{url}\n")).collect()
+        let local = Some(&link.url).filter(|_| !is_remote || link.console_url.is_none());
+        local.into_iter().chain(&link.console_url).map(|url| format!("{url}\n")).collect()
     })?;
     if !screen.json {
         let (name, until) = (&link.session.name, time(link.session.ends_ms));
@@ -43,8 +45,21 @@ pub(super) fn run<W: Write>(
         tell(format_args!(
             "The link works once, for two minutes. It logs {name} in as {role} until {until}."
         ));
+        if is_remote && link.console_url.is_none() {
+            explain_tunnel(&link);
+        }
     }
     Ok(())
+}
+
+/// The link leads to the site's loopback, which is on another computer.
+fn explain_tunnel(link: &LoginLink) {
+    let address = link.url.split('/').nth(2).unwrap_or_default();
+    let (site, port) = (link.session.site, address.rsplit(':').next().unwrap_or_default());
+    tell(format_args!(
+        "First open a tunnel to site {site}: `ssh -NL {port}:{address} HOST`. To avoid this, see \
+         docs/back-office/console.md#remote-access."
+    ));
 }
 
 /// The cluster ID, for a profile.

@@ -23,7 +23,11 @@ pub(super) enum StaffCommand {
         name: String,
     },
     /// Reject all names that are not listed, permanently. Two listed operators must run this.
-    Enforce,
+    Enforce {
+        /// All enabled operators on the list.
+        #[arg(required = true, num_args = 2..)]
+        operators: Vec<String>,
+    },
     /// Appoint operators when too few remain. Needs a certificate for NAME.recovery.payswitch.
     Recover {
         /// The names that become enabled operators.
@@ -70,8 +74,9 @@ pub(super) fn run<W: Write>(
             let response: Approval = client.post("/v1/staff", &request)?;
             screen.show(&response, |response| format!("{}\n", response.done))
         }
-        StaffCommand::Enforce => {
-            let response: Approval = client.post("/v1/staff/enforce", &EnforceRequest {})?;
+        StaffCommand::Enforce { operators } => {
+            let response: Approval =
+                client.post("/v1/staff/enforce", &EnforceRequest { operators })?;
             screen.show(&response, |response| format!("{}\n", response.done))
         }
         StaffCommand::Recover { operators, disable } => {

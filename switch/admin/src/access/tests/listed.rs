@@ -50,7 +50,6 @@ fn an_operator_who_disables_the_others_gains_nothing() {
     let site = new_cluster(0);
     let bob = User::at(&site, Port::Certificate("admin-2"));
     let disable = |name: &str| bob.post("/v1/staff/disable", &json!({ "name": name }));
-    assert_eq!(bob.post("/v1/policy", &json!({ "account_approval": true })).status, 200);
     assert_eq!([disable("admni").status, disable("admin").status], [404, 200]);
     assert_eq!(disable("admin-2").refusal(), refused(409, "last_operator"));
     let before = site.commands();
@@ -92,14 +91,35 @@ fn a_recovery_certificate_only_appoints_and_only_for_an_hour() {
 }
 
 #[test]
-fn both_operators_enforce_the_same_list() {
+fn enforcing_takes_two_operators_who_know_the_list_and_whose_keys_no_site_holds() {
     let site = site();
+    let [ann, lee] = ["ann", "lee"].map(|name| holder(&site, name, Role::Admin));
+    let list = |name: &str, role: &str| {
+        lee.post("/v1/staff", &json!({ "name": name, "role": role })).status
+    };
+    let disable = |name: &str| lee.post("/v1/staff/disable", &json!({ "name": name })).status;
+    let request = json!({ "operators": ["lee", "ann"] });
+    let enforce = |user: &User<'_>| user.post("/v1/staff/enforce", &request);
+    assert_eq!(["admin", "lee", "twin"].map(|name| list(name, "operator")), [200; 3]);
+    assert!(enforce(&ann).text.contains("the key of admin was stored on site 1"));
+    assert_eq!(disable("admin"), 200);
+    assert!(enforce(&ann).text.contains("in use: ann"));
+    assert_eq!(list("ann", "operator"), 200);
+    assert!(enforce(&ann).text.contains("who are ann, lee, twin"));
+    assert_eq!([disable("twin"), enforce(&ann).status, enforce(&ann).status], [200, 202, 202]);
+    assert_eq!([list("x", "support"), enforce(&lee).status, enforce(&ann).status], [200, 202, 200]);
+    assert_eq!(list("y", "viewer"), 202);
+}
+
+#[test]
+fn a_recovery_does_not_revive_passkeys() {
+    let site = new_cluster(0);
     let [ann, lee] = ["admin", "admin-2"].map(|name| User::at(&site, Port::Certificate(name)));
-    let list =
-        |name: &str| lee.post("/v1/staff", &json!({ "name": name, "role": "operator" })).status;
-    let enforce = |user: &User<'_>| user.post("/v1/staff/enforce", &json!({})).status;
-    assert_eq!([list("admin"), enforce(&ann)], [200, 409]);
-    assert_eq!([list("admin-2"), enforce(&ann), enforce(&ann)], [200, 202, 202]);
-    assert_eq!([list("twin"), enforce(&lee), enforce(&ann)], [200, 202, 200]);
-    assert_eq!(list("third"), 202);
+    let key = crate::passkey::tests::Device::new().public_key();
+    let add = json!({ "name": "admin", "role": "operator", "add_key": key });
+    assert_eq!([&ann, &lee].map(|it| it.post("/v1/staff", &add).status), [202, 200]);
+    lee.post("/v1/staff/disable", &json!({ "name": "admin" }));
+    let rescue = holder(&site, "rescue", Role::Recovery);
+    rescue.post("/v1/staff/recover", &json!({ "operators": ["admin"] }));
+    assert_eq!(ann.get("/v1/staff").json()["people"][0]["keys"], json!([]));
 }
