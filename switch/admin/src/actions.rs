@@ -73,6 +73,7 @@ async fn close_link(
 ) -> Routed {
     OutTradeNo::parse(id.as_bytes()).map_err(|_| Ground::NoLink)?;
     execute(&site, operator, act(&mch, &id, Action::CheckLink)?).await?;
+    let mut open = "any open one is being closed".to_owned();
     for ordinal in 1..=9 {
         let order = format!("{id}*{ordinal}");
         match execute(&site, operator, act(&mch, &order, Action::CloseLink)?).await {
@@ -80,12 +81,17 @@ async fn close_link(
             Err(refusal) if refusal.is(Ground::TryExists) => {}
             Err(refusal) => return Err(refusal),
         }
-        let closed = execute(&site, operator, act(&mch, &order, Action::Close)?).await;
-        closed.map_err(|mut refusal| {
-            refusal.message = format!("order {order}: {}", refusal.message);
-            refusal
-        })?;
+        match execute(&site, operator, act(&mch, &order, Action::Close)?).await {
+            Ok(_) => {}
+            Err(refusal) if refusal.is(Ground::NeedsDecision) => {
+                open = format!("two operators must decide order {order}")
+            }
+            Err(mut refusal) => {
+                refusal.message = format!("order {order}: {}", refusal.message);
+                return Err(refusal);
+            }
+        }
     }
-    let done = format!("link {id} accepts no new payment, and any open one is being closed");
+    let done = format!("link {id} accepts no new payment, and {open}");
     Ok(json(&Done { done }))
 }

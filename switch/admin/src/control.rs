@@ -115,6 +115,9 @@ pub trait Control: Send + Sync + 'static {
         limit: usize,
     ) -> Answer<Vec<MchId>>;
 
+    /// Identifies the newest restore or forced quorum; 0: there was none.
+    fn newest_restore(&self) -> Answer<u64>;
+
     /// The settings of every owner that may have a proposed account, as this site knows them.
     fn settings_with_proposals(&self) -> Answer<Vec<(Owner, Settings)>>;
 

@@ -166,6 +166,10 @@ impl Control for MadeUp {
         now(Ok(Vec::new()))
     }
 
+    fn newest_restore(&self) -> Answer<u64> {
+        now(Ok(0))
+    }
+
     fn settings_with_proposals(&self) -> Answer<Vec<(Owner, Settings)>> {
         now(Ok(vec![(Owner::CLUSTER, self.settings.lock().unwrap().clone())]))
     }

@@ -175,6 +175,10 @@ impl Engine {
         if self.cancel_is_durable(sequence) {
             return Ok(Step::Respond("the payment is being closed".into()));
         }
+        // One operator could otherwise turn the two operators' "moved" into a refund.
+        if state == OrderState::Manual {
+            return Err(Ground::NeedsDecision.into());
+        }
         self.take_refund_rate(merchant, now)?;
         // It comes first, because a block can be split and lose its end.
         self.propose(now, &Record::Staff(pending.record(sequence)), out);

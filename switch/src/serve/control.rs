@@ -542,6 +542,10 @@ impl Control for NodeControl {
         )
     }
 
+    fn newest_restore(&self) -> Answer<u64> {
+        self.look_at_owner(Owner::CLUSTER, |engine| Some(engine.newest_restore()))
+    }
+
     fn settings_with_proposals(&self) -> Answer<Vec<(Owner, Settings)>> {
         later(self.engines().gather(Engine::settings_with_proposals))
     }

@@ -34,9 +34,38 @@ struct Proposal {
     account: Box<str>,
     operator: String,
     until_ms: u64,
+    /// The newest restore at the time. A later one may have lost the proposal's rejection.
+    restore: u64,
+    /// The leader's term, if it is unlogged. It cannot be rejected at another leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    term: Option<u64>,
     /// The seller's wrapped token, which is the setting's secret; may be empty.
     #[serde(skip)]
     token: Vec<u8>,
+}
+
+/// What decides whether a proposal can still be approved.
+struct Present {
+    moment: Moment,
+    restore: u64,
+    /// By shard.
+    terms: Vec<u64>,
+}
+
+impl Present {
+    async fn at(site: &Context) -> Result<Self, Refusal> {
+        let restore = wait(site.control.newest_restore()).await?;
+        let terms = site.control.status().shards.iter().map(|shard| shard.term).collect();
+        Ok(Self { moment: Moment::at(site), restore, terms })
+    }
+
+    fn shard(&self, owner: Owner) -> u16 {
+        owner.shard(self.terms.len().max(1) as u16)
+    }
+
+    fn term(&self, owner: Owner) -> u64 {
+        self.terms.get(usize::from(self.shard(owner))).copied().unwrap_or(0)
+    }
 }
 
 pub(super) fn routes(table: Table) -> Table {
@@ -58,9 +87,13 @@ impl Proposal {
     }
 
     /// Its author, if it can still be approved.
-    fn valid_author(&self, at: &Moment) -> Option<ShortText> {
+    fn valid_author(&self, owner: Owner, now: &Present) -> Option<ShortText> {
+        if self.restore != now.restore || self.term.is_some_and(|term| term != now.term(owner)) {
+            return None;
+        }
         let left = Duration::from_millis(self.until_ms.checked_sub(now_ms())?);
-        ShortText::new(self.operator.as_bytes()).filter(|it| at.counts(*it, Instant::now() + left))
+        ShortText::new(self.operator.as_bytes())
+            .filter(|it| now.moment.counts(*it, Instant::now() + left))
     }
 
     /// Its token under today's key-encryption key: a rotation does not rewrap proposals.
@@ -102,6 +135,11 @@ impl<'a> Slot<'a> {
         Edit::new(self.owner, Settings::default(), changes)
     }
 
+    fn setting(&self, proposal: &Proposal) -> Result<Change, Refusal> {
+        let value = serde_json::to_string(proposal).map_err(|_| Ground::Internal)?;
+        Ok(Change::set(Kind::AccountProposal, self.service.as_str(), &value, &proposal.token))
+    }
+
     fn removal(&self) -> Change {
         Change::remove(Kind::AccountProposal, self.service.as_str())
     }
@@ -128,20 +166,27 @@ impl<'a> Slot<'a> {
     }
 
     /// Returns whether the proposal will survive a failover.
-    async fn put(&self, operator: ShortText, change: &AccountChange) -> Result<bool, Refusal> {
+    async fn put(
+        &self,
+        operator: ShortText,
+        change: &AccountChange,
+        now: &Present,
+    ) -> Result<bool, Refusal> {
         let proposal = Proposal {
             old: change.old.clone(),
             account: change.new.1.clone(),
             operator: operator.to_string(),
             until_ms: now_ms() + PROPOSAL_LIFE.as_millis() as u64,
+            restore: now.restore,
+            term: None,
             token: change.token.as_ref().map(|it| it.setting().secret.to_vec()).unwrap_or_default(),
         };
-        let value = serde_json::to_string(&proposal).map_err(|_| Ground::Internal)?;
-        let set =
-            Change::set(Kind::AccountProposal, self.service.as_str(), &value, &proposal.token);
-        match self.commit(operator, self.edit(vec![set.clone()])).await {
+        match self.commit(operator, self.edit(vec![self.setting(&proposal)?])).await {
             Ok(()) => self.change_unlogged(self.removal()).map(|()| true),
-            Err(refusal) if refusal.is(Ground::Level) => self.change_unlogged(set).map(|()| false),
+            Err(refusal) if refusal.is(Ground::Level) => {
+                let proposal = Proposal { term: Some(now.term(self.owner)), ..proposal };
+                self.change_unlogged(self.setting(&proposal)?).map(|()| false)
+            }
             Err(refusal) => Err(refusal),
         }
     }
@@ -157,28 +202,40 @@ impl<'a> Slot<'a> {
     }
 }
 
+/// With `approve`, it never makes a proposal, which could revive one that was just withdrawn.
 async fn propose(
     State(site): Site,
     Extension(operator): Operator,
-    Json(request): Json<AccountRequest>,
+    query: Query,
+    Json(mut request): Json<AccountRequest>,
 ) -> Routed {
+    let (only_approves, now) = (query.flag("approve")?.unwrap_or(false), Present::at(&site).await?);
+    let seen = request.old.take_if(|_| only_approves);
     let mut change = AccountChange::of(&site, &request).await?;
     let slot = Slot::read(&site, change.owner, change.new.0).await?;
     let token = requested_token(&site, change.owner, request).await?;
-    let author = slot.proposal().and_then(|it| it.valid_author(&Moment::at(&site)));
+    let author = slot.proposal().and_then(|it| it.valid_author(change.owner, &now));
     let open = slot.proposal().filter(|_| author.is_some());
     // Operators need not agree on the token: the provider has confirmed that it is the account's.
     let same = open.filter(|it| it.old == change.old && it.account == change.new.1);
+    let first = same.and(author).filter(|first| *first != operator);
+    if only_approves && (first.is_none() || seen.is_some_and(|old| old != *change.old)) {
+        // The retry of an approval finds its account in effect.
+        return match change.keeps_account() {
+            true => Ok(respond(change.describe(), false, change.shared_with)),
+            false => Err(Ground::ProposalGone.into()),
+        };
+    }
     change.token = match (same, token.as_deref()) {
         (Some(earlier), None) => earlier.fresh_token(&site, change.owner)?,
         (_, token) => token_change(&site, change.owner, &change.new, token).await?,
     };
     if change.keeps_account() {
         settings::commit(&site, operator, change.edit(ShortText::EMPTY)).await?;
-    } else if let Some(first) = same.and(author).filter(|first| *first != operator) {
+    } else if let Some(first) = first {
         slot.end(first, change.edit(operator)).await?;
     } else {
-        let mut done = pending_text(&change.describe(), slot.put(operator, &change).await?);
+        let mut done = pending_text(&change.describe(), slot.put(operator, &change, &now).await?);
         if let Some(it) = open.filter(|_| same.is_none()) {
             done += &format!(". This replaces {}'s proposal of {:?}", it.operator, it.account);
         }
@@ -211,53 +268,57 @@ async fn of_merchant(State(site): Site, query: Query) -> Routed {
     let owner = Owner::Merchant(mch_id(&query.required("mch")?)?);
     let with_expired = query.flag("expired")?.unwrap_or(false);
     site.control.check_leads(owner)?;
-    let shard = owner.shard(shard_count(&site));
-    let mut all = list(&site, Some([shard].into()), usize::MAX).await?;
-    let mch = owner.mch_id().map(|it| it.to_string());
-    all.retain(|it| it.mch == mch && (with_expired || !it.expired));
+    let mut all = list(&site, |of, _| of == owner, usize::MAX).await?;
+    all.retain(|it| with_expired || !it.expired);
     all.sort_by(|a, b| a.service.cmp(&b.service));
     Ok(json(&all))
 }
 
 async fn of_site(State(site): Site, query: Query) -> Routed {
-    Ok(json(&list(&site, query.shards()?, query.limit()?).await?))
+    let only = query.shards()?;
+    let is_wanted = |_, shard| only.as_ref().is_none_or(|it| it.contains(&shard));
+    Ok(json(&list(&site, is_wanted, query.limit()?).await?))
 }
 
 async fn of_cluster(State(site): Site, query: Query) -> Routed {
-    let own = |shards, limit| list(&site, Some(shards), limit);
+    let own =
+        |shards: BTreeSet<u16>, limit| list(&site, move |_, shard| shards.contains(&shard), limit);
     Ok(json(&collect(&site, (PART, None), query.limit()?, own).await?))
 }
 
-fn shard_count(site: &Context) -> u16 {
-    site.control.status().shards.len().max(1) as u16
-}
-
-/// The proposals of `only` these shards or of all, newest first.
+/// The proposals of the wanted owners and shards, newest first.
 async fn list(
     site: &Context,
-    only: Option<BTreeSet<u16>>,
+    is_wanted: impl Fn(Owner, u16) -> bool,
     limit: usize,
 ) -> Result<Vec<AccountProposal>, Refusal> {
+    let (now, mut found) = (Present::at(site).await?, Vec::new());
     let mut owners = wait(site.control.settings_with_proposals()).await?;
     owners.extend(unlogged(site).clone());
-    let (shards, at, mut all) = (shard_count(site), Moment::at(site), Vec::new());
-    owners.retain(|(owner, _)| only.as_ref().is_none_or(|it| it.contains(&owner.shard(shards))));
+    owners.retain(|(owner, _)| is_wanted(*owner, now.shard(*owner)));
     for (owner, settings) in owners {
-        all.extend(settings.of(Kind::AccountProposal).filter_map(|setting| {
-            let proposal = Proposal::read(setting)?;
-            Some(AccountProposal {
-                mch: owner.mch_id().map(|it| it.to_string()),
-                shard: owner.shard(shards),
-                service: setting.name.to_owned(),
-                expired: proposal.valid_author(&at).is_none(),
-                old: proposal.old.into(),
-                account: proposal.account.into(),
-                operator: proposal.operator,
-                until_ms: proposal.until_ms,
-            })
-        }));
+        let read = |it: Setting<'_>| {
+            Some((owner, ShortText::new(it.name.as_bytes())?, Proposal::read(it)?))
+        };
+        found.extend(settings.of(Kind::AccountProposal).filter_map(read));
     }
-    all.sort_by_key(|it| Reverse(it.until_ms));
-    all.truncate(limit);
+    found.sort_by_key(|(.., proposal)| Reverse(proposal.until_ms));
+    found.truncate(limit);
+    let mut all = Vec::new();
+    for (owner, service, proposal) in found {
+        let is_open = proposal.valid_author(owner, &now).is_some()
+            && wait(site.control.own_account(owner, service)).await? == *proposal.old;
+        all.push(AccountProposal {
+            mch: owner.mch_id().map(|it| it.to_string()),
+            shard: now.shard(owner),
+            service: service.to_string(),
+            old: proposal.old.into(),
+            account: proposal.account.into(),
+            operator: proposal.operator,
+            until_ms: proposal.until_ms,
+            expired: !is_open,
+            durable: proposal.term.is_none(),
+        });
+    }
     Ok(all)
 }

@@ -1,20 +1,40 @@
-//! Proposals whose time has passed. `tests/it/proposals.rs` has the rest.
+//! Which proposals can be approved. `tests/it/proposals.rs` has the rest.
 
 use crate::engine::settings::{Change, Kind};
+use crate::session::now_ms;
 use crate::testing::site;
 use serde_json::{Value, json};
 
 #[test]
-fn an_expired_proposal_stays_listed_and_approves_nothing() {
+fn an_outdated_proposal_stays_listed_and_is_not_revived_by_an_approval() {
     let site = site();
-    let stored = r#"{"old":"","account":"1900000109","operator":"admin-2","until_ms":1}"#;
-    let change = Change::set(Kind::AccountProposal, "wechatpay", stored, b"");
-    let settings = site.control.settings.lock().unwrap().with(&[change]);
-    *site.control.settings.lock().unwrap() = settings;
     let operator = site.operator();
-    let expired = || operator.get::<Value>("/v1/account-proposals").unwrap()[0]["expired"].clone();
-    assert_eq!(expired(), true);
     let same = json!({ "shard": 0, "service": "wechatpay", "account": "1900000109" });
-    assert_eq!(operator.post::<Value>("/v1/account/propose", &same).unwrap()["pending"], true);
-    assert_eq!(expired(), false);
+    for (field, value, is_open) in [
+        ("until_ms", json!(1), false),
+        ("restore", json!(7), false),
+        ("term", json!(7), false),
+        ("old", json!("1900000110"), false),
+        ("old", json!(""), true),
+    ] {
+        let mut stored = json!({
+            "old": "", "account": "1900000109", "operator": "admin-2", "restore": 0,
+            "until_ms": now_ms() + 600_000,
+        });
+        stored[field] = value;
+        let change = Change::set(Kind::AccountProposal, "wechatpay", &stored.to_string(), b"");
+        let settings = site.control.settings.lock().unwrap().with(&[change]);
+        *site.control.settings.lock().unwrap() = settings;
+        assert_eq!(operator.get::<Value>("/v1/account-proposals").unwrap()[0]["expired"], !is_open);
+        let approved = operator.post::<Value>("/v1/account/propose?approve=true", &same);
+        assert_eq!((approved.is_ok(), site.commands()), (is_open, usize::from(is_open)), "{field}");
+    }
+}
+
+#[test]
+fn the_retry_of_an_approval_finds_the_account_in_effect() {
+    let site = site();
+    let retry = json!({ "shard": 0, "service": "wechatpay", "old": "1900000109", "account": "" });
+    let response: Value = site.operator().post("/v1/account/propose?approve=true", &retry).unwrap();
+    assert_eq!((&response["pending"], site.commands()), (&json!(false), 0));
 }

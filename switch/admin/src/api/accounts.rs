@@ -39,8 +39,11 @@ pub struct AccountProposal {
     pub operator: String,
     /// The deadline for the second operator, Unix milliseconds.
     pub until_ms: u64,
-    /// It can only be rejected or replaced: the deadline has passed, or its author has lost access.
+    /// It can only be rejected or replaced. Its deadline has passed, its author has lost access, the
+    /// account has changed, or the cluster was restored.
     pub expired: bool,
+    /// Whether it survives a failover, as it does from format level 9.
+    pub durable: bool,
 }
 
 impl Listed for AccountProposal {

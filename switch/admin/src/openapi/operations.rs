@@ -110,6 +110,7 @@ fn merchants() -> Vec<Operation> {
             "/v1/account/propose",
             "Propose or confirm an account",
         )
+        .query("approve:boolean?")
         .by_two_operators(),
         get::<Vec<AccountProposal>>("/v1/account/proposals", "List a merchant's proposed accounts")
             .query("mch expired:boolean?"),

@@ -6,7 +6,7 @@ import { approval, ask } from "./dialog.js";
 import { minute } from "./format.js";
 import { t } from "./language.js";
 import { merchant_label, merchant_names } from "./names.js";
-import { aside, badge, card, change_button, facts, field, loaded, merchant_link, notice, select } from "./parts.js";
+import { aside, badge, card, change_button, facts, field, loaded, merchant_link, notice, select, silent_sites } from "./parts.js";
 import { SERVICES, word } from "./words.js";
 
 /** @import { Query } from "./address.js" */
@@ -14,8 +14,8 @@ import { SERVICES, word } from "./words.js";
 /** @import { Merchant } from "./merchant.js" */
 /**
  * @typedef {{ mch?: string, service: string, old: string, account: string }} AccountChange An empty account is the platform's default.
- * @typedef {AccountChange & { operator: string, shard?: number, until_ms?: number, expired?: boolean }} Proposal
- * @typedef {{ items: Proposal[][], more: boolean }} Proposals Each item has one proposal, or a default account's for each shard.
+ * @typedef {AccountChange & { operator: string, shard?: number, until_ms?: number, expired?: boolean, durable?: boolean }} Proposal
+ * @typedef {{ items: Proposal[][], more: boolean, silent: { site: number }[] }} Proposals Each item has one proposal, or a default account's for each shard.
  */
 
 const LISTED_MAX = 1000, SHOWN_MAX = 50;
@@ -77,7 +77,7 @@ const approve = (parts, after) => ask({
   is_grave: true,
   run: async () => {
     const responses = [];
-    for (const part of parts) responses.push(await post("/v1/account/propose", { ...target(part), old: part.old }));
+    for (const part of parts) responses.push(await post("/v1/account/propose?approve=true", { ...target(part), old: part.old }));
     return approval(responses.find(({ pending }) => pending) ?? responses[0]);
   },
   after,
@@ -97,11 +97,12 @@ const reject = (parts, action, after) => ask({
 
 /** @param {Proposal[]} parts @param {() => void} after */
 function proposal_notice(parts, after) {
-  const [{ operator, expired, until_ms }] = parts, is_own = operator === session()?.name;
+  const [{ operator, expired, until_ms, durable }] = parts, is_own = operator === session()?.name;
   const verb = expired ? t("Dismiss") : is_own ? t("Withdraw") : t("Reject");
   const deadline = expired ? t("This proposal has expired. To make the change, propose it again.")
     : until_ms && t("A second operator must approve it by {until}.", { until: minute(until_ms) });
-  return notice(expired ? "soft" : "wait", html`<span><b>${t("Proposed by {operator}:", { operator })}</b> ${describe(parts[0])}${aside(deadline)}</span>
+  return notice(expired ? "soft" : "wait", html`<span><b>${t("Proposed by {operator}:", { operator })}</b> ${describe(parts[0])}${aside(deadline)}
+    ${aside(!durable && t("Until the upgrade is finalised, a failover discards this proposal."))}</span>
     <div class="actions">${is_own || expired ? nothing : change_button(t("Approve"), () => approve(parts, after))}
       ${change_button(verb, () => reject(parts, verb, after))}</div>`);
 }
@@ -117,7 +118,7 @@ export const watch_proposals = (signal, pause_ms) => watch(signal, async () => {
   }
   const items = [...groups.values()];
   open_proposals = items.filter(([{ expired }]) => !expired).length;
-  return { items: items.slice(0, SHOWN_MAX), more: list.more || items.length > SHOWN_MAX };
+  return { silent: list.silent, items: items.slice(0, SHOWN_MAX), more: list.more || items.length > SHOWN_MAX };
 }, () => pause_ms);
 
 /** @param {Watched<Proposals>} proposals */
@@ -125,7 +126,8 @@ export function proposal_cards(proposals) {
   const proposal_card = (/** @type {Proposal[]} */ parts) => card(t("Proposed account"),
     html`${facts([[t("Merchant"), parts[0].mch ? merchant_link(parts[0].mch) : owner(parts[0])]])}${proposal_notice(parts, proposals.reload)}`,
     parts[0].expired ? badge(t("Expired"), "soft") : nothing);
-  return loaded(proposals, ({ items, more }) => html`${items.map(proposal_card)}
+  return loaded(proposals, ({ items, more, silent }) => html`${silent_sites(silent, t("Proposed accounts may be missing here. Check the merchant's page."))}
+    ${items.map(proposal_card)}
     ${more ? html`<p class="soft">${t("Only the newest proposals are shown.")}</p>` : nothing}`);
 }
 

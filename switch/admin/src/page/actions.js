@@ -70,7 +70,7 @@ export function action_buttons(story, after) {
   const has = (/** @type {string} */ kind) => refunds.some(it => it.kind === kind && it.state !== "FAILED");
   const link = state !== "PAID" && story.link_id;
   return html`${authorised ? change_button(t("Capture"), () => capture(story, after)) : nothing}
-    ${finished_at_ms || has("CAPTURE") ? nothing : change_button(authorised ? t("Void") : t("Close the payment"), () => close(story, after))}
+    ${finished_at_ms || state === "MANUAL" || has("CAPTURE") ? nothing : change_button(authorised ? t("Void") : t("Close the payment"), () => close(story, after))}
     ${link ? change_button(t("Close the link"), () => close_link(story.mch_id, link, after)) : nothing}
     ${sharing && state === "PAID" && !has("FINISH") ? change_button(t("Finish sharing"), () => finish(story, after)) : nothing}`;
 }

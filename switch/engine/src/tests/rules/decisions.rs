@@ -454,3 +454,9 @@ fn c16_every_other_expired_payment_gives_back_what_moved() {
         world.assert_follower_agrees();
     }
 }
+
+#[test]
+fn staff_cannot_close_a_payment_that_needs_a_decision() {
+    let (mut world, _) = took(60);
+    assert_eq!(world.act("a", crate::Action::Close), Err(crate::Ground::NeedsDecision));
+}
