@@ -191,6 +191,7 @@ def bills(api: Api) -> None:
     api.post("/v1/bills/accept", {"id": day["id"], "fingerprint": day["fingerprint"], "note": "T-3"})
     for path in ("statement", "statement/part"):
         api.get(f"/v1/{path}", SHOP | {"from": day["id"]["day"], "to": day["id"]["day"]})
+    api.get("/v1/bills/acceptances", {"day": day["id"]["day"]})
     api.post("/v1/bills/file", day["id"])
     api.get("/v1/statements", {"from": day["id"]["day"], "to": day["id"]["day"]})
     api.get("/v1/statements/part", {"days": day["id"]["day"]})

@@ -103,6 +103,18 @@ pub(super) async fn start(site: &Context) -> Result<BooksStart, Refusal> {
     Ok(BooksStart { start_ms: answer(read).await? })
 }
 
+/// See [`changes::containing`].
+pub(super) async fn changes_containing(
+    site: &Context,
+    since: books::Day,
+    text: String,
+) -> Result<Vec<serde_json::Value>, Refusal> {
+    let read = site.books.questions()?.ask(Asker::Operator, move |view| {
+        changes::containing(view.dir(), since, &text).map_err(QuestionError::Changes)
+    });
+    answer(read).await
+}
+
 async fn show_start(State(site): Site) -> Routed {
     Ok(json(&start(&site).await?))
 }

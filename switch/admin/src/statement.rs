@@ -61,7 +61,7 @@ pub(super) fn routes(table: Table) -> Table {
         .get("/v1/statements/part", Access::Lists, platform::part)
 }
 
-fn parse_day(key: &str, text: &str) -> Result<Day, Refusal> {
+pub(super) fn parse_day(key: &str, text: &str) -> Result<Day, Refusal> {
     text.parse().map_err(|why| Refusal::bad_request(format!("{key}: {why}")))
 }
 
@@ -107,8 +107,8 @@ async fn statement(State(site): Site, query: Query) -> Routed {
     let mut accounts = merchant.map_err(name_merchant)?.accounts;
     accounts.retain(|it| Layout::of(&it.service).is_some());
     query.accounts = accounts.into_iter().map(|it| (it.service, it.account)).collect();
-    let usage = used::usage(&site, &others, &query).await;
-    let books_error = usage.map(|usage| query.accounts.extend(usage.accounts)).err();
+    let used = used::accounts(&site, &others, &query).await;
+    let books_error = used.map(|used| query.accounts.extend(used.into_keys())).err();
     let (mut found, silent) =
         gather::<HolderPart>(&site, &others, &query.part_path(), SITE_TIMEOUT).await;
     let own = query.clone();

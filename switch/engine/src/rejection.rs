@@ -54,6 +54,7 @@ grounds! {
     BillInvalid "bill_invalid" "the provider, account, day or note is invalid",
     BillResolved "bill_resolved" "the day has no differences, or is already accepted",
     BillTooLarge "bill_too_large" "the bill is too large to download",
+    BillsKey "no_bills_key" "the site has no certificate for reconciling",
     Busy "busy" "another change is in progress; retry",
     Cancelling "cancelling" "the payment is reversed, or being reversed",
     CaptureDiffers "capture_differs" "a capture of another amount was already requested",

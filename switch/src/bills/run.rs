@@ -196,7 +196,7 @@ impl Desk {
             found.push(desk.account);
         }
         self.update_holder(|holder| holder.merchants.extend(merchants))?;
-        self.save_sums(day, None, &BTreeMap::new())?;
+        self.save_sums(day, None, 0, &BTreeMap::new())?;
         self.results.record(day, Outcome::default());
         self.save().map(|()| found)
     }
@@ -222,7 +222,6 @@ impl Desk {
             sums.update_holder(&self.folder, |holder| {
                 change(holder);
                 holder.signers.extend(self.scope().signers.iter().cloned());
-                holder.channels.clone_from(&self.scope().channels);
                 holder.active.take_if(|_| !self.account.is_seller());
             })
         })
@@ -232,10 +231,12 @@ impl Desk {
         &self,
         day: Day,
         gap: Option<GapCause>,
+        differences: u64,
         rows: &BTreeMap<String, ExactSums>,
     ) -> Result<(), Trouble> {
         self.update_holder(|holder| holder.merchants.extend(rows.keys().cloned()))?;
-        let header = Header { compared_ms: self.now_ms, gap };
+        let channels = self.scope().channels.clone();
+        let header = Header { compared_ms: self.now_ms, gap, differences, channels };
         self.with_sums(|sums| sums.write_day(&self.folder, day, &header, rows))
     }
 
@@ -334,13 +335,13 @@ impl Desk {
             // The sums go first: the timer does not repeat a day whose results are clean.
             let mut results = self.results.clone();
             if results.record(day, outcome).accepted.is_none() && (differences > 0 || is_overdue) {
-                let logged = ledger.acceptances().map_err(Trouble::NotReady)?;
+                let logged = ledger.acceptances(day).map_err(Trouble::NotReady)?;
                 let found = logged.iter().find(|it| results.lacks(it, self.now_ms) == Some(day));
                 results.days.entry(day).or_default().accepted = found.map(Acceptance::from);
             }
             let outcome = &results.days[&day];
             accepted.clone_from(&outcome.accepted);
-            self.save_sums(day, gap(outcome, bill.is_some()), comparison.sums())?;
+            self.save_sums(day, gap(outcome, bill.is_some()), differences, comparison.sums())?;
             self.results = results;
             self.save()?;
         }

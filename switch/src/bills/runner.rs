@@ -21,13 +21,20 @@ const LOWEST_PRIORITY: i32 = 19;
 #[derive(Default)]
 pub struct Runner {
     config: PathBuf,
+    /// Certificates with their keys. The default one may be a person's, which only root can read.
+    identities: Vec<[PathBuf; 2]>,
     run: Mutex<ReconcileRun>,
 }
 
 impl Runner {
     /// The runner of a site.
     pub fn new(config: &Config) -> Self {
-        Self { config: config.path.clone(), run: Mutex::default() }
+        let admin = &config.admin;
+        let mut identities = vec![["bills.pem", "bills.key"].map(|it| admin.ca.with_file_name(it))];
+        identities.extend(
+            admin.admin_cert.clone().zip(admin.admin_key.clone()).map(<[PathBuf; 2]>::from),
+        );
+        Self { config: config.path.clone(), identities, run: Mutex::default() }
     }
 
     /// The state of the latest run.
@@ -49,6 +56,7 @@ impl Runner {
             .try_for_each(|bill| validate(bill, now_ms))
             .map_err(|why| Ground::BillInvalid.because(why))?;
         bills.dedup();
+        let identity = self.identity()?;
         let mut run = self.locked();
         if run.finished < run.total {
             return Err(BillError::Running);
@@ -56,18 +64,25 @@ impl Runner {
         let (runner, total) = (Arc::clone(self), bills.len());
         let thread = std::thread::Builder::new().name("bills-run".to_owned());
         thread
-            .spawn(move || runner.work(bills))
+            .spawn(move || runner.work(&identity, bills))
             .map_err(|it| BillError::Unavailable(it.to_string()))?;
         *run = ReconcileRun { started_ms: now_ms, total, ..ReconcileRun::default() };
         Ok(run.clone())
     }
 
-    fn work(&self, bills: Vec<BillId>) {
+    fn identity(&self) -> Result<[PathBuf; 2], BillError> {
+        let found = self.identities.iter().find(|[_, key]| std::fs::File::open(key).is_ok());
+        let why = "the site can read neither certs/bills.key nor admin.admin_key: issue \
+                   bills.viewer.payswitch with `payswitch certificate`";
+        Ok(found.ok_or_else(|| Ground::BillsKey.because(why))?.clone())
+    }
+
+    fn work(&self, identity: &[PathBuf; 2], bills: Vec<BillId>) {
         // The processes inherit this thread's priority. Lowering it needs no privilege.
         let _ =
             rustix::process::setpriority_process(Some(rustix::thread::gettid()), LOWEST_PRIORITY);
         for id in bills {
-            let message = self.reconcile(&id).err().map(|error| error.to_string());
+            let message = self.reconcile(identity, &id).err().map(|error| error.to_string());
             let mut run = self.locked();
             run.failures.extend(message.map(|message| ReconcileFailure { id, message }));
             run.finished += 1;
@@ -75,10 +90,15 @@ impl Runner {
     }
 
     /// The command limits each of its waits, so it needs no deadline here.
-    fn reconcile(&self, BillId { service, account, day, .. }: &BillId) -> io::Result<()> {
+    fn reconcile(
+        &self,
+        [cert, key]: &[PathBuf; 2],
+        BillId { service, account, day, .. }: &BillId,
+    ) -> io::Result<()> {
         // This stays the site's version after a package upgrade has replaced the file.
         let mut command = Command::new("/proc/self/exe");
         command.arg0("payswitch").args(["reconcile", "--config"]).arg(&self.config);
+        command.arg("--cert").arg(cert).arg("--key").arg(key);
         command.args(["--service", service, "--account", account, "--day", day]);
         let mut child =
             command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;

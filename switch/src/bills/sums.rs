@@ -24,9 +24,6 @@ pub(super) struct Holder {
     pub(super) signers: BTreeSet<String>,
     /// The merchants that have ever used it.
     pub(super) merchants: BTreeSet<String>,
-    /// The channels without accounts that its bills cover.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) channels: Vec<u16>,
     pub(super) grants: BTreeSet<Grant>,
     /// The days on which a seller has traded. `None`: every day needs a bill.
     pub(super) active: Option<BTreeSet<Day>>,
@@ -37,6 +34,17 @@ pub(super) struct Holder {
 pub(super) struct Header {
     pub(super) compared_ms: u64,
     pub(super) gap: Option<GapCause>,
+    #[serde(default)]
+    pub(super) differences: u64,
+    /// The channels without accounts that the bill covers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) channels: Vec<u16>,
+}
+
+impl From<Header> for HolderDay {
+    fn from(Header { compared_ms, gap, differences, channels }: Header) -> Self {
+        Self { compared_ms, sums: None, gap, differences, channels, site: None }
+    }
 }
 
 /// The sums of one holder.
@@ -94,6 +102,11 @@ impl Folder {
         files::replace(drafts, &self.day_path(day), text.as_bytes())
     }
 
+    fn first_day(&self) -> io::Result<Option<Day>> {
+        let files = fs::read_dir(&self.0)?.collect::<io::Result<Vec<_>>>()?;
+        Ok(files.iter().filter_map(|it| it.path().file_stem()?.to_str()?.parse::<Day>().ok()).min())
+    }
+
     fn day_path(&self, day: Day) -> PathBuf {
         self.0.join(format!("{day}.jsonl"))
     }
@@ -103,7 +116,7 @@ impl Folder {
         let Some(file) = found(File::open(self.day_path(day)))? else { return Ok(None) };
         let mut lines = BufReader::new(file).lines();
         let header = lines.next().transpose()?.unwrap_or_default();
-        let Header { compared_ms, gap } = serde_json::from_str(&header)?;
+        let header: Header = serde_json::from_str(&header)?;
         let (start, mut sums) = (format!("[\"{mch}\","), None);
         for line in lines {
             let line = line?;
@@ -112,7 +125,7 @@ impl Folder {
                 break;
             }
         }
-        Ok(Some(HolderDay { compared_ms, sums, gap, site: None }))
+        Ok(Some(HolderDay { sums, ..header.into() }))
     }
 
     /// As [`Self::read_day`], but adds every merchant's sums to `all`.
@@ -123,15 +136,14 @@ impl Folder {
     ) -> io::Result<Option<HolderDay>> {
         let Some(text) = found(fs::read_to_string(self.day_path(day)))? else { return Ok(None) };
         let mut lines = text.lines();
-        let Header { compared_ms, mut gap } =
-            serde_json::from_str(lines.next().unwrap_or_default())?;
+        let mut header: Header = serde_json::from_str(lines.next().unwrap_or_default())?;
         for line in lines {
             let (mch, sums): (String, ExactSums) = serde_json::from_str(line)?;
             // Version 0.3.0 stored no discounts, so its net of fees would be too high.
-            gap = gap.or(sums.discounts.is_none().then_some(GapCause::Unfinished));
+            header.gap = header.gap.or(sums.discounts.is_none().then_some(GapCause::Unfinished));
             all.entry(mch).and_modify(|known| known.include(&sums)).or_insert(sums);
         }
-        Ok(Some(HolderDay { compared_ms, sums: None, gap, site: None }))
+        Ok(Some(header.into()))
     }
 }
 
@@ -157,7 +169,7 @@ pub fn of_all(bills: &Path, query: &SumsQuery) -> Result<Vec<HolderSums>, String
 fn holder_sums(bills: &Path, name: &str, days: &BTreeSet<Day>) -> io::Result<Option<HolderSums>> {
     let Some((service, account)) = name.split_once('-') else { return Ok(None) };
     let (folder, mut merchants) = (Folder::new(bills, name), BTreeMap::new());
-    let Holder { signers, channels, active, .. } = folder.holder()?;
+    let Holder { signers, active, .. } = folder.holder()?;
     let (service, account) = (service.to_owned(), account.to_owned());
     let mut holder = HolderPart { service, account, signers, days: BTreeMap::new() };
     for day in days {
@@ -166,8 +178,12 @@ fn holder_sums(bills: &Path, name: &str, days: &BTreeSet<Day>) -> io::Result<Opt
             folder.add_day(*day, &mut merchants)?.or(is_needed.then_some(HolderDay::MISSING));
         holder.days.extend(state.map(|it| (day.to_string(), it)));
     }
-    let closed = !Results::path(bills, name).try_exists()?;
-    Ok(Some(HolderSums { holder, closed, channels: channels.into_iter().collect(), merchants }))
+    let first = match active {
+        _ if !Results::path(bills, name).try_exists()? => None,
+        Some(days) => days.first().copied(),
+        None => folder.first_day()?,
+    };
+    Ok(Some(HolderSums { holder, expected_from: first.map(|day| day.to_string()), merchants }))
 }
 
 fn each_holder<T>(

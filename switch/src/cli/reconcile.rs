@@ -107,6 +107,14 @@ pub(super) fn run(
     if args.site.is_some() || args.accept && args.dir.is_none() && args.keep.is_none() {
         return remote::run(out, &config?, args);
     }
+    run_here(out, config, args)
+}
+
+fn run_here(
+    out: &mut impl Write,
+    config: Result<PathBuf, Failure>,
+    args: &ReconcileArgs,
+) -> Result<(), Failure> {
     let config = match config {
         Err(_) if args.dir.is_some() => None,
         path => Some(load(&path?, args)?),
@@ -224,7 +232,7 @@ impl Job<'_> {
         most_urgent(exits)
     }
 
-    /// Only for results that belong to no site.
+    /// Changes only this host's files.
     fn accept(
         &self,
         out: &mut impl Write,

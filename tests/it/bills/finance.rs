@@ -41,9 +41,77 @@ fn changes_have_the_acceptance(deployment: &Deployment, site: u8) {
 
 #[test]
 fn an_acceptance_survives_a_restore() {
+    accept_and_restore(|_| {});
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "slow: .ci/run long"]
+    fn a_channel_counts_from_the_books_on_days_when_no_bill_covers_it() {
+        let mut world = World::new();
+        let _channel = world.deployment.channel(&[]);
+        let order = json!({
+            "amount": 777, "currency": "CNY", "method": "CARD", "scene": "WEB", "payer_token": "tok_1",
+            "time_expire": now_ms() + world.ahead_ms + 10 * MINUTE_MS,
+        });
+        wait_until("it is paid", || world.ask("PUT", "M000001/native", &order)["state"] == "PAID");
+        world.move_to(107 * HOUR_MS);
+        let day = world.day.to_string();
+        let run = |more: &[&str]| {
+            world.run("statement", &[&["--from", &day, "--to", &day], more].concat())
+        };
+        done(&world.reconcile(0, world.day.plus(2), &["--channel", "1"]));
+        assert!(done(&run(&[])).ends_with("\"Books\",\"CNY\",1,0,7.77,0.00,7.77,,,,\r\n"));
+        fails(&world.reconcile(0, world.day, &["--channel", "1"]), 1, "only_here");
+        done(&world.reconcile(0, world.day.plus(2), &["--channel", "9"]));
+        fails(&run(&["--json"]), 3, "\"unbilled\":[]");
+    }
+
+    #[test]
+    #[ignore = "slow: .ci/run long"]
+    fn an_acceptance_that_the_settings_have_dropped_survives_a_restore() {
+        accept_and_restore(|deployment| {
+            let (day, note) = ("2026-12-18", "\"".repeat(1_000));
+            for account in (0..50).map(|it| format!("{it}")) {
+                let results = json!({ "service": "alipay", "account": account, "expected": [day], "days": {} });
+                let path = format!("data/site-1/bills/results/alipay-{account}.json");
+                fs::write(deployment.file(&path), results.to_string()).unwrap();
+                let bill = format!("--service alipay --account {account} --day {day}");
+                done(&run_as(
+                    deployment,
+                    1,
+                    "admin",
+                    &format!("reconcile {bill} --accept --note {note}"),
+                ));
+            }
+        });
+    }
+}
+
+#[test]
+fn a_site_without_a_persons_key_accepts_locally_and_reconciles_with_the_timers() {
+    let deployment = Deployment::init(2);
+    let _site = deployment.serve();
+    fails(&reconcile_sample(&deployment, 1), 1, "only_there");
+    let run = |who, options| run_as(&deployment, 1, who, &sample_day(options));
+    fails(&run("viewer", "--accept --note local"), 0, "accepted at this site only");
+    fs::remove_file(deployment.file("certs/admin.key")).unwrap();
+    fails(&run("admin-2", "--site 1"), 2, "bills.viewer.payswitch");
+    for kind in ["pem", "key"] {
+        let [from, to] =
+            ["viewer", "bills"].map(|it| deployment.file(&format!("certs/{it}.{kind}")));
+        fs::copy(from, to).unwrap();
+    }
+    fails(&run("admin-2", "--site 1"), 0, "Accepted.");
+}
+
+fn accept_and_restore(meanwhile: fn(&Deployment)) {
     let (deployment, _channel, site) = Deployment::serving(2);
     fails(&reconcile_sample(&deployment, 1), 1, "only_there");
     done(&run_as(&deployment, 1, "admin-2", &sample_day(&format!("--accept --note {NOTE}"))));
+    meanwhile(&deployment);
     let backups = deployment.file("backups");
     done(&deployment.configured(1, "backup", &[backups.to_str().unwrap()]));
     site.kill();
@@ -70,8 +138,9 @@ fn an_acceptance_applies_at_every_site_and_a_bill_counts_once() {
     cluster.start();
     let deployment = &cluster.deployment;
     (2..=3).for_each(|site| fails(&reconcile_sample(deployment, site), 1, "only_there"));
-    let accept =
-        |site, who| run_as(deployment, site, who, &sample_day(&format!("--accept --note {NOTE}")));
+    let accept = |site: u8, who: &str| {
+        run_as(deployment, site, who, &sample_day(&format!("--site {site} --accept --note {NOTE}")))
+    };
     done(&accept(2, "admin-2"));
     cluster.sites().for_each(|site| changes_have_the_acceptance(deployment, site));
     fails(&accept(3, "viewer"), 2, "wrong_role");
@@ -107,7 +176,8 @@ fn finance_closes_the_month_in_which_the_cluster_began() {
     let mut world = World::new();
     (0..2).for_each(|service| world.trade(service));
     done(&world.run("admin", &["merchant", "rename", "M000001", NAME]));
-    world.move_to(59 * HOUR_MS);
+    // By then, the bill of the idle second day can no longer arrive.
+    world.move_to(73 * HOUR_MS);
     let period = format!("--from {} --to {}", world.day.plus(-20), world.day);
     let line = format!("--mch M000001 {period} --json");
     let early = world.run("statement", &Vec::from_iter(line.split(' ')));
@@ -145,6 +215,7 @@ fn the_file_adds_up_to_the_bills(world: &World) {
     assert!(file.starts_with("\u{feff}First day,") && file.ends_with("\r\n"));
     let row = format!(r#""M000001","'=茶,""1""","Alipay","'{}","Bill""#, world.accounts[1]);
     assert!(file.contains(&row) && file.lines().count() == 6, "{file}");
+    assert_eq!(file.matches("Bill with accepted differences").count(), 3, "{file}");
     let bills = [0, 1].map(|service| world.report(service, world.day, 0)["bill"].take());
     for (key, from_end) in [("paid", 6), ("refunded", 5), ("fees", 2)] {
         let cells = file.lines().skip(1).map(|line| line.rsplit(',').nth(from_end).unwrap());

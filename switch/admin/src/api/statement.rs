@@ -67,6 +67,8 @@ pub struct MerchantRow {
     pub service: String,
     /// The bills' holder.
     pub account: String,
+    /// Whether these bills differ from the books, for any merchant. Accepted differences count.
+    pub differs: bool,
     /// The amounts.
     #[serde(flatten)]
     pub sums: StatementSums,
@@ -100,10 +102,8 @@ pub struct UnbilledRow {
 pub struct HolderSums {
     /// The holder and the state of its days, without sums.
     pub holder: HolderPart,
-    /// Whether the site no longer expects its bills.
-    pub closed: bool,
-    /// The channels without accounts that its bills cover.
-    pub channels: BTreeSet<u16>,
+    /// From this day on, its bills are needed even without payments; null: it is closed.
+    pub expected_from: Option<String>,
     /// The sums of those days, by merchant.
     pub merchants: BTreeMap<String, ExactSums>,
 }
@@ -211,6 +211,12 @@ pub struct HolderDay {
     pub sums: Option<ExactSums>,
     /// Why it is not final.
     pub gap: Option<GapCause>,
+    /// The number of its differences, accepted or not.
+    #[serde(default)]
+    pub differences: u64,
+    /// The channels without accounts that it covers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub channels: Vec<u16>,
     /// The site that reconciled it. The receiver fills it in.
     #[serde(skip)]
     pub site: Option<u16>,
@@ -218,8 +224,14 @@ pub struct HolderDay {
 
 impl HolderDay {
     /// A day that has not been reconciled.
-    pub const MISSING: Self =
-        Self { compared_ms: 0, sums: None, gap: Some(GapCause::Missing), site: None };
+    pub const MISSING: Self = Self {
+        compared_ms: 0,
+        sums: None,
+        gap: Some(GapCause::Missing),
+        differences: 0,
+        channels: Vec::new(),
+        site: None,
+    };
 }
 
 /// Sums whose fees are not rounded yet. Reconciliation also stores them in this form.

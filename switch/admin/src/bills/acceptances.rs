@@ -6,7 +6,7 @@ use crate::api::{AcceptBillRequest, AcceptedDay, BillAcceptance, BillId, BillSta
 use crate::engine::record::EDIT_ITEMS_MAX;
 use crate::engine::settings::{ACCEPTANCE_BYTES_MAX, Change, Kind, Owner, Setting, Settings};
 use crate::engine::{Ground, Rejection};
-use crate::request::{Json, Refusal, Routed, json};
+use crate::request::{Json, Query, Refusal, Routed, json};
 use crate::routes::{Context, Operator, Site};
 use crate::session::now_ms;
 use crate::settings;
@@ -74,8 +74,22 @@ fn changes(settings: &Settings, new: &AcceptedDay) -> Result<Vec<Change>, Reject
     Ok(changes)
 }
 
-pub(super) async fn list(State(site): Site) -> Routed {
-    Ok(json(&all(&settings::read(&site, Owner::CLUSTER).await?)))
+pub(super) async fn list(State(site): Site, query: Query) -> Routed {
+    let day = crate::statement::parse_day("day", &query.required("day")?)?;
+    let settings = settings::read(&site, Owner::CLUSTER).await?;
+    let mut found = all(&settings);
+    found.retain(|it| it.day == day.to_string());
+    // Full settings have dropped acceptances, which the audit trail still has.
+    if settings.acceptance_bytes() > ACCEPTANCE_BYTES_MAX / 2 {
+        let start = format!(r#""settings":[{{"kind":"acceptance","name":"{day} "#);
+        for change in crate::books::changes_containing(&site, day, start).await? {
+            let [name, value] =
+                ["name", "value"].map(|it| change["settings"][0][it].as_str().unwrap_or(""));
+            let dropped = decode(Setting { kind: Kind::Acceptance, name, value, secret: b"" });
+            found.extend(dropped.filter(|_| settings.get(Kind::Acceptance, name).is_none()));
+        }
+    }
+    Ok(json(&found))
 }
 
 pub(super) async fn accept(
@@ -88,7 +102,7 @@ pub(super) async fn accept(
     let request = AcceptBillRequest { note, ..request };
     let BillId { service, account, day, .. } = &request.id;
     let done = format!("accepted {day} of {service} account {account}");
-    if site.control.status().shards.iter().any(|shard| shard.level >= FIRST_LEVEL) {
+    if site.control.status().shards.iter().any(|it| it.shard == 0 && it.level >= FIRST_LEVEL) {
         commit(&site, person, request).await?;
     } else {
         require_here(&site, request.id.site)?;

@@ -220,7 +220,7 @@ fn bills() -> Vec<Operation> {
         get::<BillDetails>("/v1/bills/report", "Get a day's findings")
             .query("site:integer service account day"),
         post::<AcceptBillRequest, Done>("/v1/bills/accept", "Accept a day's differences"),
-        get::<Vec<AcceptedDay>>("/v1/bills/acceptances", "List the replicated acceptances"),
+        get::<Vec<AcceptedDay>>("/v1/bills/acceptances", "List a day's acceptances").query("day"),
         Operation {
             response: Bytes,
             ..post::<BillId, Done>("/v1/bills/file", "Download a provider's bill")

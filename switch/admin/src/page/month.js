@@ -14,7 +14,7 @@ import { gap_card, sum_table } from "./statement.js";
 /** @import { Watched } from "./api.js" */
 /** @import { Statement, Sums } from "./statement.js" */
 /**
- * @typedef {Omit<Statement, "mch" | "rows"> & { rows: ({ mch: string, service: string, account: string } & Sums)[], names: Record<string, string>,
+ * @typedef {Omit<Statement, "mch" | "rows"> & { rows: ({ mch: string, service: string, account: string, differs: boolean } & Sums)[], names: Record<string, string>,
  *   unbilled: { mch: string, channel_name: string, currency: string, paid: number, refunded: number }[] }} Month
  */
 
@@ -40,7 +40,8 @@ const cut = rows => (rows.length > ROWS_MAX ? aside(t("These are the first {show
 
 /** @param {Month} month */
 const billed = month => html`${sum_table(month, month.rows.slice(0, ROWS_MAX), t("Merchant"),
-  ({ mch }) => (mch ? merchant(month, "statement", { mch }) : html`${t("No merchant")}${aside(t("Only in the bill"))}`))}${cut(month.rows)}`;
+  ({ mch }) => (mch ? merchant(month, "statement", { mch }) : html`${t("No merchant")}${aside(t("Only in the bill"))}`))}${cut(month.rows)}
+  ${aside(month.rows.some(row => row.differs) && t("Some bills differ from the books. These sums follow the bills."))}`;
 
 /** @param {Month} month */
 const unbilled = month => card(t("Channels without bills"), html`<p class="soft">${t("These sums come from the books. They are not reconciled, and their fees are unknown.")}</p>${table([

@@ -14,6 +14,7 @@ const HEADINGS: [&str; 2] = [
      支付笔数,退款笔数,交易总额,已退款,退款后净额,商家优惠,手续费,按费率应收手续费,扣费后净额",
 ];
 const BILL: [&str; 2] = ["Bill", "渠道对账单"];
+const ACCEPTED: [&str; 2] = ["Bill with accepted differences", "渠道对账单（有已确认差异）"];
 const BOOKS: [&str; 2] = ["Books", "交易流水"];
 const NO_MERCHANT: [&str; 2] = ["No merchant", "无对应商户"];
 const PROBLEMS_LISTED: usize = 5;
@@ -74,14 +75,18 @@ fn require_complete(statement: &PlatformStatement) -> Result<(), String> {
     Err(format!("the statement is incomplete: {}", all.join("; ")))
 }
 
-fn billed_cells(MerchantRow { service, account, sums, .. }: &MerchantRow, at: usize) -> String {
+fn billed_cells(
+    MerchantRow { service, account, differs, sums, .. }: &MerchantRow,
+    at: usize,
+) -> String {
     let provider = match service.as_str() {
         "wechatpay" => ["WeChat Pay", "微信支付"][at],
         "alipay" => ["Alipay", "支付宝"][at],
         "unionpay" => ["UnionPay", "银联"][at],
         other => other,
     };
-    let texts = [provider, account.as_str(), BILL[at], CURRENCY].map(spreadsheet_cell).join(",");
+    let source = if *differs { ACCEPTED } else { BILL };
+    let texts = [provider, account.as_str(), source[at], CURRENCY].map(spreadsheet_cell).join(",");
     let moved = [sums.paid, sums.refunded, sums.paid - sums.refunded].map(yuan).join(",");
     let costs = [sums.discounts, Some(sums.fees), sums.expected_fees, Some(sums.net)];
     let costs = costs.map(|it| it.map(yuan).unwrap_or_default()).join(",");

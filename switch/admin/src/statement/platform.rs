@@ -7,7 +7,7 @@ use super::{
     rounded, sites, used,
 };
 use crate::api::{
-    ExactSums, HolderPart, HolderSums, MerchantRow, PlatformStatement, StatementSums,
+    ExactSums, HolderDay, HolderPart, HolderSums, MerchantRow, PlatformStatement, StatementSums,
 };
 use crate::bills::{BillError, with_store};
 use crate::books::ANSWER_MAX;
@@ -89,23 +89,18 @@ async fn statement(site: &Arc<Context>, query: &Query) -> Result<PlatformStateme
 
 async fn collect(site: &Arc<Context>, from: Day, to: Day) -> Result<PlatformStatement, Refusal> {
     let (here, others) = sites(site);
-    let mut query = StatementQuery { mch: String::new(), from, to, accounts: Vec::new() };
-    let usage = used::usage(site, &others, &query).await;
-    let books_error = usage.as_ref().err().cloned();
-    let used::Usage { accounts, mut unbilled } = usage.unwrap_or_default();
-    query.accounts.extend(accounts);
+    let query = StatementQuery { mch: String::new(), from, to, accounts: Vec::new() };
+    let accounts = used::accounts(site, &others, &query).await;
+    let books_error = accounts.as_ref().err().cloned();
     let days = SumsQuery { days: (from.0..=to.0).map(Day).collect(), holder: None };
     let (mut found, silent_sites) =
         gather::<HolderSums>(site, &others, &days.path(), SITE_TIMEOUT).await;
     let own = with_store(site, move |store| store.sums(&days)).await?;
     found.extend(own.into_iter().map(|sums| (here, sums)));
-    for (_, sums) in found.iter_mut().filter(|(_, it)| !it.channels.is_empty()) {
-        // These payments are in its bills, which are then needed even if it is closed.
-        let before = unbilled.len();
-        unbilled.retain(|row| row.currency != CURRENCY || !sums.channels.contains(&row.channel));
-        sums.closed &= unbilled.len() == before;
-    }
-    let bills = needed_bills(query, &found, used::first_day(site, &others).await);
+    let first_day = used::first_day(site, &others).await;
+    let bills = needed_bills(&query, &accounts.unwrap_or_default(), &found, first_day);
+    let unbilled = used::unbilled(site, &others, &query, &covered(&bills)).await;
+    let books_error = books_error.or(unbilled.as_ref().err().cloned());
     let mut counted = Vec::new();
     for (at, sums) in found {
         counted.extend(without_superseded(site, (at, at == here), sums, &bills).await?);
@@ -118,7 +113,7 @@ async fn collect(site: &Arc<Context>, from: Day, to: Day) -> Result<PlatformStat
         complete: gaps.is_empty() && silent_sites.is_empty() && books_error.is_none(),
         total: total(&rows),
         rows,
-        unbilled,
+        unbilled: unbilled.unwrap_or_default(),
         names: BTreeMap::new(),
         gaps,
         silent_sites,
@@ -126,28 +121,47 @@ async fn collect(site: &Arc<Context>, from: Day, to: Day) -> Result<PlatformStat
     })
 }
 
+/// An account needs no bills from before it was first used or reconciled, or every new account would
+/// reopen the closed months.
 pub(super) fn needed_bills(
-    mut query: StatementQuery,
+    query: &StatementQuery,
+    accounts: &used::Accounts,
     found: &[(u16, HolderSums)],
     first_day: Day,
 ) -> Bills {
     let holders = BySigner::new(found.iter().map(|(_, it)| &it.holder));
-    let used = query.accounts.iter().flat_map(|account| holders.covering(account));
-    let used = BTreeSet::from_iter(used.map(|it| (&it.service, &it.account)));
-    let part = |(site, sums): &(u16, HolderSums)| {
-        let mut part = located(*site, sums.holder.clone());
-        if sums.closed && !used.contains(&(&part.service, &part.account)) {
-            part.days.retain(|_, day| day.compared_ms > 0);
+    let (mut used_from, mut unknown) = (BTreeMap::<_, Day>::new(), Bills::new());
+    for (account, &first) in accounts {
+        let covering = holders.covering(account);
+        if covering.is_empty() {
+            // A partner lacks one bill a day, not one for each sub-merchant.
+            for day in first.max(first_day).max(query.from).0..=query.to.0 {
+                let bill =
+                    (Day(day).to_string(), account.0.clone(), signer(&account.1).to_string());
+                unknown.insert(bill, HolderDay::MISSING);
+            }
         }
-        part
-    };
-    let parts = Vec::from_iter(found.iter().map(part));
-    // A partner that was never reconciled lacks one bill a day, not one for each sub-merchant.
-    for account in query.accounts.iter_mut().filter(|it| holders.covering(it).is_empty()) {
-        account.1 = signer(&account.1).to_string();
+        for holder in covering {
+            let known = used_from.entry((&holder.service, &holder.account)).or_insert(first);
+            *known = first.min(*known);
+        }
     }
-    query.accounts.dedup();
-    latest(&query, &parts, first_day)
+    let mut parts = Vec::new();
+    for (site, HolderSums { holder, expected_from, .. }) in found {
+        let used = used_from.get(&(&holder.service, &holder.account)).map(Day::to_string);
+        let first = used.iter().chain(expected_from).min();
+        let mut part = located(*site, holder.clone());
+        part.days.retain(|day, state| state.compared_ms > 0 || first.is_some_and(|it| it <= day));
+        parts.push(part);
+    }
+    latest(query, &parts, first_day).into_iter().chain(unknown).collect()
+}
+
+fn covered(bills: &Bills) -> used::Covered {
+    bills
+        .iter()
+        .flat_map(|((day, ..), it)| it.channels.iter().map(move |id| (day.clone(), *id)))
+        .collect()
 }
 
 /// Reads a holder's sums again if some of its days were reconciled later at another site, or under
@@ -181,12 +195,17 @@ async fn without_superseded(
 
 fn rows(counted: Vec<HolderSums>) -> Vec<MerchantRow> {
     let mut all = BTreeMap::<_, Vec<ExactSums>>::new();
-    for HolderSums { holder: HolderPart { service, account, .. }, merchants, .. } in counted {
+    let mut differing = BTreeSet::new();
+    for HolderSums { holder: HolderPart { service, account, days, .. }, merchants, .. } in counted {
+        if days.values().any(|day| day.differences > 0) {
+            differing.insert((service.clone(), account.clone()));
+        }
         for (mch, sums) in merchants {
             all.entry((mch, service.clone(), account.clone())).or_default().push(sums);
         }
     }
     let rows = all.into_iter().map(|((mch, service, account), sums)| MerchantRow {
+        differs: differing.contains(&(service.clone(), account.clone())),
         mch,
         service,
         account,

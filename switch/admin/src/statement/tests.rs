@@ -8,7 +8,7 @@ const FIRST: Day = Day(20_800);
 fn holder(name: &str, days: [Option<(u64, i64)>; 2]) -> HolderPart {
     let compared = |(compared_ms, paid)| {
         let sums = ExactSums { paid, fee_parts: 400, ..ExactSums::default() };
-        HolderDay { compared_ms, sums: Some(sums), gap: None, site: None }
+        HolderDay { compared_ms, sums: Some(sums), gap: None, ..HolderDay::MISSING }
     };
     let days = days.map(|day| day.map_or(HolderDay::MISSING, compared));
     HolderPart {
@@ -60,16 +60,28 @@ fn a_removed_channel_needs_its_bills_and_unreadable_books_leave_a_doubt() {
 
 #[test]
 fn a_month_needs_the_bills_of_open_or_used_accounts_from_the_clusters_first_day() {
-    let missing = |closed, used: &[&str], first_day| {
-        let accounts = used.iter().map(|it| ("alipay".to_owned(), (*it).to_owned())).collect();
-        let query = StatementQuery { mch: String::new(), from: FIRST, to: FIRST.plus(1), accounts };
-        let (holder, channels) = (holder("2021", [None; 2]), BTreeSet::new());
-        let sums = crate::api::HolderSums { holder, closed, channels, merchants: BTreeMap::new() };
-        gaps(&platform::needed_bills(query, &[(1, sums)], first_day)).len()
+    // Days count from the period's first.
+    let missing = |expected_from: Option<i32>, used: &[(&str, i32)], first_day| {
+        let used =
+            used.iter().map(|&(it, day)| (("alipay".to_owned(), it.to_owned()), FIRST.plus(day)));
+        let query = StatementQuery {
+            mch: String::new(),
+            from: FIRST,
+            to: FIRST.plus(1),
+            accounts: Vec::new(),
+        };
+        let expected_from = expected_from.map(|day| FIRST.plus(day).to_string());
+        let (holder, merchants) = (holder("2021", [None; 2]), BTreeMap::new());
+        let found = [(1, crate::api::HolderSums { holder, expected_from, merchants })];
+        platform::needed_bills(&query, &used.collect(), &found, FIRST.plus(first_day)).len()
     };
-    assert_eq!([0, 1, 2].map(|later| missing(false, &[], FIRST.plus(later))), [2, 1, 0]);
-    assert_eq!([missing(true, &[], FIRST), missing(true, &["2021"], FIRST)], [0, 2]);
-    assert_eq!(missing(true, &["19/1", "19/2"], FIRST), 2);
+    for (day, count) in [(-1, 2), (0, 2), (1, 1), (2, 0)] {
+        assert_eq!(missing(Some(0), &[], day), count);
+        assert_eq!(missing(Some(day), &[], 0), count);
+        assert_eq!(missing(Some(9), &[("2021", day)], 0), count);
+        assert_eq!(missing(None, &[("2021", day)], 0), count);
+        assert_eq!(missing(None, &[("19/1", day), ("19/2", day)], 0), count);
+    }
 }
 
 #[test]

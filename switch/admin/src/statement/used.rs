@@ -13,16 +13,10 @@ use std::ops::Range;
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// Providers and accounts.
-type Accounts = BTreeSet<(String, String)>;
-
-/// What the books show of a period.
-#[derive(Default)]
-pub(super) struct Usage {
-    pub(super) accounts: Accounts,
-    /// Only for all merchants.
-    pub(super) unbilled: Vec<UnbilledRow>,
-}
+/// Providers and accounts, each with the first day whose bill can have its records.
+pub(super) type Accounts = BTreeMap<(String, String), Day>;
+/// Days, each with a channel without accounts that one of its bills covers.
+pub(super) type Covered = BTreeSet<(String, u16)>;
 
 /// The first day whose bills can have the cluster's payments. If no site knows, every day can.
 pub(super) async fn first_day(site: &Context, others: &[u16]) -> Day {
@@ -37,15 +31,31 @@ pub(super) async fn first_day(site: &Context, others: &[u16]) -> Day {
 }
 
 /// Asks this site's books, or else those of the `others`. The error is this site's.
-pub(super) async fn usage(
+pub(super) async fn accounts(
     site: &Context,
     others: &[u16],
     query: &StatementQuery,
-) -> Result<Usage, String> {
-    let mut found = Source { site, other: None, query }.usage().await;
+) -> Result<Accounts, String> {
+    let mut found = Source { site, other: None, query }.accounts().await;
     for other in others {
         if found.is_err() {
-            found = Source { site, other: Some(*other), query }.usage().await.or(found);
+            found = Source { site, other: Some(*other), query }.accounts().await.or(found);
+        }
+    }
+    found
+}
+
+/// All merchants' sums that no bill has, from the same sources as [`accounts`].
+pub(super) async fn unbilled(
+    site: &Context,
+    others: &[u16],
+    query: &StatementQuery,
+    covered: &Covered,
+) -> Result<Vec<UnbilledRow>, String> {
+    let mut found = Source { site, other: None, query }.unbilled(covered).await;
+    for other in others {
+        if found.is_err() {
+            found = Source { site, other: Some(*other), query }.unbilled(covered).await.or(found);
         }
     }
     found
@@ -58,16 +68,10 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
-    async fn usage(&self) -> Result<Usage, String> {
-        let accounts = self.accounts().await?;
-        let unbilled = if self.query.mch.is_empty() { self.unbilled().await? } else { Vec::new() };
-        Ok(Usage { accounts, unbilled })
-    }
-
-    async fn unbilled(&self) -> Result<Vec<UnbilledRow>, String> {
+    async fn unbilled(&self, covered: &Covered) -> Result<Vec<UnbilledRow>, String> {
         let mut rows = BTreeMap::<_, UnbilledRow>::new();
         for day in self.query.from.0..=self.query.to.0 {
-            for (channel, group) in self.unbilled_on(Day(day)).await? {
+            for (channel, group) in self.unbilled_on(Day(day), covered).await? {
                 let key = (group.group.unwrap_or_default(), channel, group.currency);
                 let row = rows.entry(key).or_default();
                 let add = |sum: i64, more: i128| {
@@ -88,14 +92,16 @@ impl Source<'_> {
     }
 
     /// The merchants' sums that [`Self::accounts`] demands no bill for, each after its channel.
-    async fn unbilled_on(&self, day: Day) -> Result<Vec<(u16, Group)>, String> {
+    async fn unbilled_on(&self, day: Day, covered: &Covered) -> Result<Vec<(u16, Group)>, String> {
         let (span, mut found) = (format!("from={day}&to={day}&utc_offset=%2B08:00"), Vec::new());
         for Group { group, currency, .. } in self.moved(&format!("{span}&by=channel")).await? {
             let channel = group.unwrap_or_default();
             let id =
                 channel.parse::<u16>().map_err(|_| format!("a payment of {day} has no channel"))?;
             let part = format!("{span}&channel={id}");
-            let is_billed = match self.billing_provider(&channel).filter(|_| currency == CURRENCY) {
+            let is_billed = match self.billing_provider(&channel) {
+                _ if currency != CURRENCY => false,
+                _ if covered.contains(&(day.to_string(), id)) => true,
                 Some(UNKNOWN_PROVIDER) => {
                     !self.groups(&format!("{part}&by=account")).await?.is_empty()
                 }
@@ -118,7 +124,8 @@ impl Source<'_> {
             for channel in self.groups(&format!("{part}&by=channel")).await? {
                 let Some(service) = self.billing_provider(&channel) else { continue };
                 for account in self.groups(&format!("{part}&channel={channel}&by=account")).await? {
-                    accounts.insert((service.to_owned(), account));
+                    let first = Day::local(from, UTC_OFFSET_MIN);
+                    accounts.entry((service.to_owned(), account)).or_insert(first);
                 }
             }
         }

@@ -57,11 +57,11 @@ pub trait Ledger {
     /// It cannot be read.
     fn namespace(&mut self) -> Result<Namespace, String>;
 
-    /// The cluster's acceptances.
+    /// The cluster's acceptances of a day.
     ///
     /// # Errors
     /// They cannot be read.
-    fn acceptances(&mut self) -> Result<Vec<crate::admin::api::AcceptedDay>, String> {
+    fn acceptances(&mut self, _: Day) -> Result<Vec<crate::admin::api::AcceptedDay>, String> {
         Ok(Vec::new())
     }
 

@@ -6,7 +6,7 @@ use crate::bills::compare::{Ledger, namespace_of};
 use crate::cli::{Exit, Failure};
 use crate::config::Config;
 use crate::engine::Namespace;
-use books::{Books, Filter, Line, Live, Page, View};
+use books::{Books, Day, Filter, Line, Live, Page, View};
 use std::io::{self, Write};
 use std::path::Path;
 
@@ -64,8 +64,8 @@ impl Site {
 }
 
 impl Ledger for Site {
-    fn acceptances(&mut self) -> Result<Vec<AcceptedDay>, String> {
-        match self.0.get("/v1/bills/acceptances") {
+    fn acceptances(&mut self, day: Day) -> Result<Vec<AcceptedDay>, String> {
+        match self.0.get(&format!("/v1/bills/acceptances?day={day}")) {
             // The site still runs an earlier version.
             Err(ClientError::Refused { code, .. }) if code == "no_such_path" => Ok(Vec::new()),
             response => response.map_err(|error| error.to_string()),

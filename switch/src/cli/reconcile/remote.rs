@@ -3,11 +3,11 @@
 use super::{ReconcileArgs, show};
 use crate::admin::api::{
     AcceptBillRequest, BillDetails, BillFinding, BillId, BillState, Done, ReconcileRequest,
-    ReconcileRun,
+    ReconcileRun, StaffList,
 };
 use crate::admin::client::{Client, ClientError};
 use crate::bills::Accounts;
-use crate::cli::{Exit, Failure, print, written};
+use crate::cli::{Exit, Failure, print, tell, written};
 use crate::config::{AdminView, Config};
 use std::io::Write;
 use std::path::Path;
@@ -27,7 +27,11 @@ pub(super) fn run(
     if args.cert.is_some() {
         (view.admin.admin_cert, view.admin.admin_key) = (args.cert.clone(), args.key.clone());
     }
-    let client = Client::of_view(&view)?;
+    let is_at_site = args.site.is_none() && view.this_site.is_some();
+    let client = match Client::of_view(&view) {
+        Err(error) if is_at_site => return accept_here(out, config, args, &error),
+        client => client?,
+    };
     // Only a site's host has the keys files, which map an app_id to its seller.
     let accounts = Config::load(config).map(|it| Accounts::of(&it)).unwrap_or_default();
     let scope = accounts.named(layout, name).map_err(|why| Failure::new(Exit::Usage, why))?.scope;
@@ -40,10 +44,44 @@ pub(super) fn run(
         reconcile(&client, &id)?;
         return report(out, &client, &id, args.json);
     };
-    let result = client.get::<BillDetails>(&id.report_path()).map_err(failure)?.result;
+    match accept(&client, id, note) {
+        Ok(differences) => show::acceptance(out, &scope, day, differences, args.json),
+        Err(error) if is_at_site && allows_local(&client, &error) => {
+            accept_here(out, config, args, &error)
+        }
+        Err(error) => Err(failure(error)),
+    }
+}
+
+/// Returns the number of differences.
+fn accept(client: &Client, id: BillId, note: String) -> Result<u64, ClientError> {
+    let result = client.get::<BillDetails>(&id.report_path())?.result;
     let request = AcceptBillRequest { id, fingerprint: result.fingerprint, note };
-    client.post::<Done>("/v1/bills/accept", &request).map_err(failure)?;
-    show::acceptance(out, &scope, day, result.differences, args.json)
+    client.post::<Done>("/v1/bills/accept", &request).map(|_| result.differences)
+}
+
+/// Scripts for 0.3.0 accept without a person's certificate, or while the site is down.
+fn allows_local(client: &Client, error: &ClientError) -> bool {
+    match error {
+        ClientError::Refused { code, .. } if code == "wrong_role" => {
+            client.get::<StaffList>("/v1/staff").is_ok_and(|list| !list.enforced)
+        }
+        error => matches!(error, ClientError::Unreachable { .. }),
+    }
+}
+
+fn accept_here(
+    out: &mut impl Write,
+    config: &Path,
+    args: &ReconcileArgs,
+    cause: &ClientError,
+) -> Result<(), Failure> {
+    super::run_here(out, Ok(config.to_owned()), args)?;
+    tell(format_args!(
+        "payswitch: accepted at this site only: {cause}. To replicate it, repeat the command with \
+         the role finance or operator."
+    ));
+    Ok(())
 }
 
 /// Exit code 1 is reserved for differences.

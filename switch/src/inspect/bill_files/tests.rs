@@ -84,7 +84,8 @@ fn an_invalid_bill_starts_no_process() {
         BillId { day: "yesterday".into(), ..id.clone() },
         BillId { day: "2999-01-01".into(), ..id },
     ] {
-        assert!(matches!(files.reconcile(vec![bill]), Err(BillError::Rejected(_))));
+        let result = files.reconcile(vec![bill]);
+        assert!(matches!(result, Err(BillError::Rejected(it)) if it.ground == Ground::BillInvalid));
     }
     assert_eq!(files.progress().total, 0);
 }

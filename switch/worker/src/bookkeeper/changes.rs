@@ -253,6 +253,23 @@ pub fn read(
     Ok(Page { changes: changes.collect::<Result<_, _>>()?, next })
 }
 
+/// The changes whose line contains a text, from the month of `since` on, oldest first.
+///
+/// # Errors
+/// A file cannot be read.
+pub fn containing(books: &Path, since: Day, text: &str) -> io::Result<Vec<Value>> {
+    let (dir, mut found) = (books.join(DIR), Vec::new());
+    let first = dir.join(file_name(since.start_ms() * 1000));
+    for path in months(&dir)?.into_iter().rev().filter(|path| *path >= first) {
+        for line in whole_lines(&fs::read(path)?) {
+            if String::from_utf8_lossy(line).contains(text) {
+                found.push(serde_json::from_slice(line)?);
+            }
+        }
+    }
+    Ok(found)
+}
+
 /// The time of the oldest change, Unix milliseconds.
 ///
 /// # Errors
