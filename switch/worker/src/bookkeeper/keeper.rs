@@ -221,7 +221,9 @@ impl Keeper {
                     .is_some_and(|since_us| since_us < before_us || needs_archives);
             drop(ledger);
             if is_due {
-                return storage::pace::paced(PACE_MAX, || shard.write(&self.site)).map(|()| true);
+                let is_behind = booked.is_none() || needs_archives;
+                let limit = if is_behind { Duration::ZERO } else { PACE_MAX };
+                return storage::pace::paced(limit, || shard.write(&self.site)).map(|()| true);
             }
         }
         Ok(fill::step(&self.site, &mut self.shards, booked.map_or(0, |booked| booked.mono_us))?
