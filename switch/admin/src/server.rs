@@ -47,7 +47,7 @@ fn app_at(listener: Listener, app: &Router, admin: &AdminConfig) -> Router {
         return app;
     }
     // Less than the proxy's share, and still enough for an office behind it.
-    let clients = Clients::new(&admin.console_proxies, for_console() / 8 * 5);
+    let clients = Clients::new(admin, for_console() / 8 * 5);
     app.layer(from_fn_with_state(clients, identify))
 }
 

@@ -1,5 +1,6 @@
 //! Finds out where a browser's request comes from, which a reverse proxy hides.
 
+use crate::config::AdminConfig;
 use crate::engine::merchant::AddressRange;
 use crate::http::server::{Peer, Quota, WarningPause, caller, is_proxied, network};
 use crate::login::is_for_loopback;
@@ -18,15 +19,23 @@ pub(super) struct Direct;
 /// The clients of one listener.
 pub(crate) struct Clients {
     proxies: Vec<AddressRange>,
+    /// The console has an address that only a proxy can serve, so any request may be from that.
+    implies_proxy: bool,
     /// Behind a proxy, each open request occupies one of the proxy's connections.
     requests: Quota,
     rejected: Mutex<WarningPause>,
 }
 
 impl Clients {
-    pub(crate) fn new(proxies: &[AddressRange], requests_max: usize) -> Arc<Self> {
-        let (proxies, requests) = (proxies.to_vec(), Quota::new(requests_max));
-        Arc::new(Self { proxies, requests, rejected: Mutex::default() })
+    pub(crate) fn new(admin: &AdminConfig, requests_max: usize) -> Arc<Self> {
+        let is_remote = !admin.console_names.is_empty()
+            || admin.console_origins().any(|origin| origin.starts_with("https:"));
+        Arc::new(Self {
+            proxies: admin.console_proxies.clone(),
+            implies_proxy: is_remote && admin.console_listen.is_none(),
+            requests: Quota::new(requests_max),
+            rejected: Mutex::default(),
+        })
     }
 
     fn reject(&self, client: IpAddr) -> Refusal {
@@ -47,7 +56,7 @@ pub(crate) async fn identify(
 ) -> Routed {
     let sender = mapped(peer.address.ip());
     if !clients.proxies.iter().any(|range| contains(range, &sender)) {
-        if looks_direct(&request) {
+        if !clients.implies_proxy && looks_direct(&request) {
             request.extensions_mut().insert(Direct);
         }
         return Ok(next.run(request).await);
@@ -60,7 +69,7 @@ pub(crate) async fn identify(
 }
 
 /// A TCP forwarder adds no header, but keeps `Host`. A bare `proxy_pass` of nginx replaces `Host`
-/// too, but uses HTTP/1.0.
+/// too, but its older versions use HTTP/1.0.
 fn looks_direct(request: &Request) -> bool {
     let headers = request.headers();
     request.version() == Version::HTTP_11 && is_for_loopback(headers) && !is_proxied(headers)

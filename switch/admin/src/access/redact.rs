@@ -50,10 +50,31 @@ fn channel_audience() -> String {
     Audience::Channel(String::new()).to_string()
 }
 
+/// Alerts must still fire, so the private series of a gauge become one, with their least value:
+/// the earliest expiry, or 1 for a stalled webhook.
 fn metrics(page: &str) -> String {
-    let channel = format!("shown_to=\"{}", channel_audience());
-    let is_public = |line: &&str| !line.contains("webhook=\"") && !line.contains(&channel);
-    page.split_inclusive('\n').filter(is_public).collect()
+    let private = ["webhook=\"".to_owned(), format!("shown_to=\"{}", channel_audience())];
+    let mut public = String::new();
+    let lines: Vec<_> = page.split_inclusive('\n').collect();
+    for family in lines.chunk_by(|_, next| !next.starts_with('#')) {
+        let mut hidden = Vec::new();
+        for line in family {
+            match private.iter().find_map(|it| Some(line.find(it.as_str())? + it.len())) {
+                Some(at) => hidden.extend(value(line).map(|value| (value, &line[..at]))),
+                None => public.push_str(line),
+            }
+        }
+        if family[0].ends_with(" gauge\n")
+            && let Some((least, start)) = hidden.into_iter().min()
+        {
+            public += &format!("{start}hidden\"}} {least}\n");
+        }
+    }
+    public
+}
+
+fn value(sample: &str) -> Option<i64> {
+    sample.split_whitespace().next_back()?.parse().ok()
 }
 
 fn live(mut live: Value) -> Option<Value> {
@@ -140,9 +161,29 @@ mod tests {
         let live = json!({ "own": sample, "others": [{ "why": "down" }, { "sample": sample }] });
         let shown = redact("/v1/live", true, &live.to_string()).unwrap();
         assert!(!shown.contains("M77") && shown.contains(&Alarm::SiteAway.say(&labels)), "{shown}");
-        let metrics = "up 1\nstalled{webhook=\"M77\"} 1\nend{shown_to=\"channel M77\"} 1\n";
-        assert_eq!(redact("/metrics", true, metrics).unwrap(), "up 1\n");
         assert!(!redact("/ready", false, "M77").unwrap().contains("M77"));
         assert_eq!(redact("/v1/new", true, "M77"), None);
+    }
+
+    #[test]
+    fn metrics_keep_what_alerts_need_without_names() {
+        let page = r#"# TYPE stalled gauge
+stalled{site="1",webhook="M77"} 1
+stalled{site="1",webhook="M78"} 1
+# TYPE end gauge
+end{shown_to="channel M77"} 10
+end{shown_to="gateways"} 5
+end{shown_to="channel M78"} 9
+# TYPE sent counter
+sent{webhook="M77",result="failed"} 3
+"#;
+        let expected = r#"# TYPE stalled gauge
+stalled{site="1",webhook="hidden"} 1
+# TYPE end gauge
+end{shown_to="gateways"} 5
+end{shown_to="channel hidden"} 9
+# TYPE sent counter
+"#;
+        assert_eq!(redact("/metrics", true, page).unwrap(), expected);
     }
 }
