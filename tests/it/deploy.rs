@@ -200,7 +200,8 @@ impl World {
 #[ignore = "needs curl and openssl: .ci/run tests"]
 fn the_guide_leads_to_three_sites_that_take_payments_and_raise_no_alarm() {
     let (guide, mut world) = (page("docs/operate/deploy.md"), World::new());
-    let mut steps = blocks(&guide).into_iter().map(|(_, commands)| commands);
+    let scripts = blocks(&guide).into_iter().filter(|(kind, _)| *kind != "mermaid");
+    let mut steps = scripts.map(|(_, commands)| commands);
     world.run(steps.next().unwrap());
     staff::issue_an_unlisted_certificate(&world);
     world.fill_in();
