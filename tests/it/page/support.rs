@@ -139,7 +139,9 @@ fn clues_are_read(desk: &mut Desk) {
         ("1,200 JPY 9 pm at Tea House", "1,200|JPY|21:00|2026-03-09|Tea House"),
         ("12月31日 ￥25.8", "25.8|CNY||2025-12-31|"),
         ("2026-01-02 8:05:59 30 M000001", "30||08:05|2026-01-02|M000001"),
+        ("1点点 25.8 rmb 14:30.", "25.8|CNY|14:30|2026-03-10|1点点"),
         ("2580", ""),
+        ("123CNY", ""),
         ("M000001 2026-01-02-7", ""),
         ("4.2E+27", ""),
     ] {
@@ -177,7 +179,10 @@ fn amounts_are_searched(desk: &mut Desk) {
 }
 
 fn the_export_is_readable(desk: &mut Desk, before_refund: &str) {
-    desk.visit(&format!("payments?{before_refund}&mch=M000001&utc_offset=%2B08:00"));
+    let early =
+        export(desk, &format!("Object.fromEntries(new URLSearchParams('{before_refund}'))"));
+    assert!(early.contains("Fully refunded") && !early.contains("-25.80"), "{early}");
+    desk.visit("payments?mch=M000001&utc_offset=%2B08:00&from=2020-01-01&to=2099-01-01");
     desk.page.click("Save as CSV");
     let file = desk.saved("payments_");
     let channel = desk.cluster.deployment.config()["channels"][0]["name"].to_string();

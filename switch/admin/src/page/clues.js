@@ -5,10 +5,10 @@ import { day_of, is_currency } from "./format.js";
 /** @typedef {{ amount: string, currency: string, time: string, day: string, merchant: string }} Clues Missing ones are empty. */
 
 const DATE = /(?<![\w-])(?:(\d{4})[-/.年](\d\d?)[-/.月]|(\d\d?)月)(\d\d?)(?![\w-])[日号]?/;
-const TIME = /(凌晨|早上|上午|中午|下午|晚上)?\s*(?<![\w.:])(\d\d?)(?::(\d\d)(?::\d\d)?|点(?:(半)|(\d\d?)(?![\d.元块])分?)?|(?=\s*[ap]m\b))(?:\s*([ap])m\b)?/i;
+const TIME = /(凌晨|早上|上午|中午|下午|晚上)?\s*(?<![\w.:-])(\d\d?)(?::(\d\d)(?::\d\d)?|点(?!点)(?:(半)|(\d\d?)(?![\d.元块])分?)?|(?=\s*[ap]m\b))(?:\s*([ap])m\b)?/i;
 const NUMBER = String.raw`(?<![\w.-])(\d{1,9}(?:,\d{3})*(?:\.\d{1,4})?)(?![\w.-])`;
 /** From the surest to the least sure, because a merchant's name may have digits too. */
-const AMOUNTS = [`¥\\s*${NUMBER}元?`, `${NUMBER}\\s*(?:元|块钱?|yuan)`, `(?=[\\d,]+\\.)${NUMBER}`, `${NUMBER}(?!\\p{L})`].map(it => new RegExp(it, "u"));
+const AMOUNTS = [`¥\\s*${NUMBER}元?`, `${NUMBER}\\s*(?:元|块钱?|yuan|cny|rmb|RMB)`, `(?=[\\d,]+\\.)${NUMBER}`, `${NUMBER}(?!\\p{L})`].map(it => new RegExp(it, "u"));
 const FILLER = /^(?:\s|[,~?。]|(?:at|about|around|on|paid)\b|大约|大概|左右|前后|付了|的)+|(?:\s|[,~?。]|\b(?:at|about|around|on|paid)|大约|大概|左右|前后|付了|的)+$/gi;
 
 const two = (/** @type {string | number} */ value) => `${value}`.padStart(2, "0");
@@ -29,7 +29,8 @@ function date_of([, year, month, month_alone, day], today) {
 
 /** Nothing, if the text may be an ID. @param {string} typed @returns {Clues | undefined} */
 export function read_clues(typed, now_ms = Date.now()) {
-  let text = typed.normalize("NFKC").replace(/(?<=\d)。(?=\d)/, ".");
+  let text = typed.normalize("NFKC").replace(/(?<=\d)。(?=\d)/, ".").replace(/\.$/, "");
+  if (/^[\w|*-]+$/.test(text)) return undefined;
   const take = (/** @type {RegExp | undefined} */ pattern) => {
     const match = pattern?.exec(text);
     if (pattern) text = text.replace(pattern, " ");
