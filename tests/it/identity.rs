@@ -33,54 +33,59 @@ fn the_list_shows_unlisted_operators() {
     assert!(list.lines().any(|it| it.starts_with("admin-2") && it.contains("operator")), "{list}");
 }
 
-#[test]
-#[ignore = "slow: .ci/run tests"]
-fn an_upgraded_cluster_enforces_its_list_as_the_manual_says() {
-    let mut cluster = released_cluster();
-    cluster.sites().for_each(|site| cluster.deployment.small_segments_of(site));
-    cluster.start();
-    let until = |deployment: &Deployment, commands: &str, output: &str| {
-        wait_until(output, || text(&shell(deployment, commands)).contains(output));
-    };
-    for site in cluster.sites() {
-        cluster.upgrade(site);
-        until(&cluster.deployment, "payswitch admin staff list", "also has access");
-    }
-    let deployment = &cluster.deployment;
-    let check = done(&deployment.check(1));
-    for advice in ["admin staff enforce", "admin.key can act as admin", "ca.key can act as any"] {
-        assert!(check.contains(advice), "{check}");
-    }
-    until(deployment, "payswitch admin level raise && echo raised", "raised\n");
-    crate::cluster::wait_spread(&cluster, 1);
-    let [issue, replace, list, enforce]: [String; 4] =
-        steps("Enforce the list").try_into().unwrap();
-    let adapted = |commands: &str| {
-        let commands = commands
-            .replace(" -o payswitch", "")
-            .replace("/etc/payswitch/", "")
-            .replace("site.toml", "site-1.toml");
-        commands.replace("certs/alice", "certs/admin").replace("disable alice", "disable admin")
-    };
-    let prepare =
-        format!("mkdir ca; cp certs/ca.pem ca; mv certs/ca.key ca\n{issue}\n{replace}\n{list}");
-    done(&shell(deployment, &adapted(&prepare)));
+mod long {
+    use super::*;
 
-    // Only a follower has seen this certificate.
-    done(&shell(deployment, &format!("{SECOND} --config site-3.toml merchant list")));
-    until(deployment, &enforce, "in use: admin-2");
-    done(&shell(deployment, &format!("{SECOND} staff set admin-2 --role onboarding")));
-    cluster.stop(3);
-    until(&cluster.deployment, &enforce, "site 3 did not report");
-    cluster.bring_up(3);
-    let deployment = &cluster.deployment;
-    until(deployment, &format!("{enforce}\npayswitch check"), "only listed names have access");
-    for site in cluster.sites() {
-        let viewer = "--cert certs/viewer.pem --key certs/viewer.key";
-        until(
-            deployment,
-            &format!("payswitch admin --config site-{site}.toml {viewer} status"),
-            "staff_unlisted",
-        );
+    #[test]
+    #[ignore = "slow: .ci/run long"]
+    fn an_upgraded_cluster_enforces_its_list_as_the_manual_says() {
+        let mut cluster = released_cluster();
+        cluster.sites().for_each(|site| cluster.deployment.small_segments_of(site));
+        cluster.start();
+        let until = |deployment: &Deployment, commands: &str, output: &str| {
+            wait_until(output, || text(&shell(deployment, commands)).contains(output));
+        };
+        for site in cluster.sites() {
+            cluster.upgrade(site);
+            until(&cluster.deployment, "payswitch admin staff list", "also has access");
+        }
+        let deployment = &cluster.deployment;
+        let check = done(&deployment.check(1));
+        for advice in ["admin staff enforce", "admin.key can act as admin", "ca.key can act as any"]
+        {
+            assert!(check.contains(advice), "{check}");
+        }
+        until(deployment, "payswitch admin level raise && echo raised", "raised\n");
+        crate::cluster::wait_spread(&cluster, 1);
+        let [issue, replace, list, enforce]: [String; 4] =
+            steps("Enforce the list").try_into().unwrap();
+        let adapted = |commands: &str| {
+            let commands = commands
+                .replace(" -o payswitch", "")
+                .replace("/etc/payswitch/", "")
+                .replace("site.toml", "site-1.toml");
+            commands.replace("certs/alice", "certs/admin").replace("disable alice", "disable admin")
+        };
+        let prepare =
+            format!("mkdir ca; cp certs/ca.pem ca; mv certs/ca.key ca\n{issue}\n{replace}\n{list}");
+        done(&shell(deployment, &adapted(&prepare)));
+
+        // Only a follower has seen this certificate.
+        done(&shell(deployment, &format!("{SECOND} --config site-3.toml merchant list")));
+        until(deployment, &enforce, "in use: admin-2");
+        done(&shell(deployment, &format!("{SECOND} staff set admin-2 --role onboarding")));
+        cluster.stop(3);
+        until(&cluster.deployment, &enforce, "site 3 did not report");
+        cluster.bring_up(3);
+        let deployment = &cluster.deployment;
+        until(deployment, &format!("{enforce}\npayswitch check"), "only listed names have access");
+        for site in cluster.sites() {
+            let viewer = "--cert certs/viewer.pem --key certs/viewer.key";
+            until(
+                deployment,
+                &format!("payswitch admin --config site-{site}.toml {viewer} status"),
+                "staff_unlisted",
+            );
+        }
     }
 }

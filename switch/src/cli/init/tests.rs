@@ -152,7 +152,7 @@ fn a_wrong_choice_is_named_and_writes_nothing() {
     for (more, typed, named) in [
         ("", "wechat\n", "allowed: wechatpay, alipay"),
         ("", "alipay:qr\n", "alipay has: code, order"),
-        ("--provider alipay", "", "no --public"),
+        ("--provider alipay", "", "pass --public"),
         ("--provider alipay --public http://pay.example", "al\n", "public"),
         ("--provider alipay --public pay.example", "al\n", "--public: expected"),
         ("--provider alipay --public https://pay.example/notice/", "al\n", "without /notice"),
