@@ -19,6 +19,8 @@ use tokio::time::timeout;
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 /// The time-out for a connection, with room for sites far apart.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
+/// Idle connections kept for each site. One of version 0.3 accepts only 64 from everybody.
+const IDLE_MAX: usize = 8;
 
 /// All other sites whose admin server the configuration names.
 pub(super) struct Neighbours {
@@ -39,16 +41,16 @@ struct Neighbour {
     endpoint: Endpoint,
     /// Certificate, key and authorities: read again for each connection.
     files: [PathBuf; 3],
-    /// The idle connection. A request takes it out while using it.
-    line: Mutex<Option<Line>>,
+    /// A request takes its connection out while using it.
+    idle: Mutex<Vec<Line>>,
 }
 
 impl Known {
     fn new(sites: Arc<[SiteConfig]>, own: u16, files: &[PathBuf; 3]) -> Self {
         let others = sites.iter().filter(|site| site.id != own).filter_map(|site| {
             let endpoint = Endpoint::new(site.admin.clone()?, &site.server_name).ok()?;
-            let (files, line) = (files.clone(), Mutex::default());
-            Some(Arc::new(Neighbour { site: site.id, endpoint, files, line }))
+            let (files, idle) = (files.clone(), Mutex::default());
+            Some(Arc::new(Neighbour { site: site.id, endpoint, files, idle }))
         });
         Self { others: others.collect(), sites }
     }
@@ -100,6 +102,18 @@ impl Neighbours {
         neighbour.within(CONNECT_MAX, neighbour.connect()).await
     }
 
+    /// An idle connection, for a request that may be retried.
+    pub(super) fn take_idle(&self, site: u16) -> Option<Line> {
+        self.find(site).ok()?.take_idle()
+    }
+
+    /// Keeps a connection whose response has been read.
+    pub(super) fn keep(&self, site: u16, line: Line) {
+        if let Ok(neighbour) = self.find(site) {
+            neighbour.keep(line);
+        }
+    }
+
     pub(super) fn address(&self, site: u16) -> Option<Address> {
         self.find(site).ok().map(|neighbour| neighbour.endpoint.address.clone())
     }
@@ -121,17 +135,17 @@ impl Neighbour {
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
-        let kept = self.line().take().filter(Line::is_open);
+        let kept = self.take_idle();
         // The other side closes idle connections, so a failure there is worth a second try.
         if let Some(mut line) = kept
             && let Ok(answer) = line.ask(Method::GET, path, Bytes::new()).await
         {
-            *self.line() = Some(line);
+            self.keep(line);
             return read(answer);
         }
         let mut line = self.connect().await?;
         let answer = line.ask(Method::GET, path, Bytes::new()).await?;
-        *self.line() = Some(line);
+        self.keep(line);
         read(answer)
     }
 
@@ -150,7 +164,20 @@ impl Neighbour {
         timeout(waited, work).await.map_err(late)?
     }
 
-    fn line(&self) -> std::sync::MutexGuard<'_, Option<Line>> {
-        self.line.lock().unwrap_or_else(PoisonError::into_inner)
+    fn take_idle(&self) -> Option<Line> {
+        self.idle().pop()
+    }
+
+    fn keep(&self, line: Line) {
+        let mut idle = self.idle();
+        if idle.len() < IDLE_MAX {
+            idle.push(line);
+        }
+    }
+
+    fn idle(&self) -> std::sync::MutexGuard<'_, Vec<Line>> {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        idle.retain(Line::is_open);
+        idle
     }
 }

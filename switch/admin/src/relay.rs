@@ -60,12 +60,31 @@ fn refusal(answer: &Response) -> Option<&ErrorDetail> {
     answer.extensions().get()
 }
 
-async fn pass(neighbours: &Neighbours, site: u16, head: &Parts, body: Bytes) -> Routed {
+/// Hundreds of consoles refresh their pages, so reads reuse connections. A change never does.
+async fn send(
+    neighbours: &Neighbours,
+    site: u16,
+    head: &Parts,
+    body: Bytes,
+) -> Result<(StatusCode, Bytes), Refusal> {
+    if head.method.is_safe()
+        && let Some(mut line) = neighbours.take_idle(site)
+        && let Ok(response) = line.pass(head, body.clone()).await
+    {
+        neighbours.keep(site, line);
+        return Ok(response);
+    }
     let mut line = neighbours.connect(site).await.map_err(|error| {
         let message = format!("site {site} must handle this request, but is unreachable: {error}");
         Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "site_unreachable", message)
     })?;
-    let (status, body) = line.pass(head, body).await.map_err(|error| lost(site, &error))?;
+    let response = line.pass(head, body).await.map_err(|error| lost(site, &error))?;
+    neighbours.keep(site, line);
+    Ok(response)
+}
+
+async fn pass(neighbours: &Neighbours, site: u16, head: &Parts, body: Bytes) -> Routed {
+    let (status, body) = send(neighbours, site, head, body).await?;
     let refused = (!status.is_success()).then(|| serde_json::from_slice::<ErrorBody>(&body).ok());
     match refused.flatten().map(|body| body.error) {
         Some(error) if matches!(&*error.code, "not_leader" | "no_leader") => {
