@@ -77,8 +77,7 @@ fn one_setting_enables_the_host_its_passkeys_and_its_link() {
     }
 }
 
-/// A connection that has received a response and stays open.
-fn served(from: [u8; 4], to: SocketAddr) -> Option<TcpStream> {
+fn open(from: [u8; 4], to: SocketAddr) -> TcpStream {
     let socket = rustix::net::socket_with(
         AddressFamily::INET,
         SocketType::STREAM,
@@ -89,8 +88,13 @@ fn served(from: [u8; 4], to: SocketAddr) -> Option<TcpStream> {
     rustix::net::bind(&socket, &SocketAddr::from((from, 0))).unwrap();
     rustix::net::connect(&socket, &to).unwrap();
     let mut stream = TcpStream::from(socket);
-    stream.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").ok()?;
-    stream.read_exact(&mut [0]).ok().map(|()| stream)
+    // The site may have closed it already.
+    drop(stream.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"));
+    stream
+}
+
+fn is_served(mut stream: &TcpStream) -> bool {
+    stream.read_exact(&mut [0]).is_ok()
 }
 
 #[test]
@@ -100,9 +104,12 @@ fn an_office_shares_one_address_but_cannot_take_all_connections() {
     let deployment = Deployment::init(1);
     let (_channel, site) = (deployment.channel(&[]), deployment.serve());
     let address: SocketAddr = deployment.address("admin", "listen").parse().unwrap();
-    let office = Vec::from_iter((0..8_192).map_while(|_| served([127, 0, 0, 2], address)));
-    assert!(office.len() > 400, "{}", office.len());
+    // All are opened first, or on a busy machine the earliest would time out meanwhile.
+    let all = maximum.map_or(4_096, |files| (files / 16).min(4_096));
+    let office = Vec::from_iter((0..all).map(|_| open([127, 0, 0, 2], address)));
+    let served = office.iter().filter(|it| is_served(it)).count();
+    assert!((400..office.len()).contains(&served), "{served}");
     // Two addresses rarely share a counter.
-    assert!((3..5).any(|other| served([127, 0, 0, other], address).is_some()));
+    assert!((3..5).any(|other| is_served(&open([127, 0, 0, other], address))));
     site.says(&format!("rejected a connection from 127.0.0.2 to {address}: this address"));
 }

@@ -52,16 +52,20 @@ fn one_client_cannot_occupy_all_connections_of_the_proxy() {
     let site = behind_a_proxy();
     let head = "POST /v1/session HTTP/1.1\r\nhost: localhost\r\nx-forwarded-for: 192.0.2.1\r\n\
                 content-length: 1\r\nexpect: 100-continue\r\n\r\n";
-    let mut held = Vec::new();
-    let is_rejected = (0..2 * open_files::for_console()).any(|_| {
-        let (mut stream, mut status) =
-            (TcpStream::connect(site.server.plain_address()).unwrap(), [0; 12]);
+    let open = |_| {
+        let mut stream = TcpStream::connect(site.server.plain_address()).unwrap();
         stream.write_all(head.as_bytes()).unwrap();
+        stream
+    };
+    let is_served = |mut stream: &TcpStream| {
+        let mut status = [0; 12];
         stream.read_exact(&mut status).unwrap();
-        held.push(stream);
-        &status == b"HTTP/1.1 503"
-    });
-    assert!(is_rejected && held.len() > 400, "{}", held.len());
+        &status != b"HTTP/1.1 503"
+    };
+    // All are opened first, or on a busy machine the earliest would time out meanwhile.
+    let held = Vec::from_iter((0..open_files::for_console() / 3 * 2).map(open));
+    let served = held.iter().filter(|it| is_served(it)).count();
+    assert!((400..held.len()).contains(&served), "{served}");
     // Two addresses rarely share a counter.
     let others = ["192.0.2.2", "192.0.2.3"].map(|it| client(&site, it).get("/ready").status);
     assert!(others.contains(&200));
