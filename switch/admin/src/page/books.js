@@ -117,7 +117,7 @@ export function filters(page, query) {
   const chosen = (/** @type {Event} */ { target }) => target instanceof HTMLSelectElement && target.form?.requestSubmit();
   const common = html`${field(t("From"), "from", { value: shown.from, type: "date" })}${field(t("To"), "to", { value: shown.to, type: "date" })}
     ${merchant_field(query.mch)}
-    ${page === "payments" ? html`${text(t("Order amount"), "amount", "25.80")}${text(t("At about"), "time", "14:30")}` : nothing}
+    ${page === "payments" ? html`${text(t("Order amount"), "amount", t("such as 25.80"))}${text(t("At about"), "time", t("such as 14:30"))}` : nothing}
     ${page === "payments" ? select(t("State"), "state", [["", t("Any finished")], ...states, ["open", t("Not finished")]], query.state) : nothing}
     ${any(t("Channel"), "channel", channels().map(({ number, name }) => [`${number}`, name]))}
     ${text(t("Tag"), "tag", t("such as store"))}${text(t("Tag value"), "tag_value")}`;

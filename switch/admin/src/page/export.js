@@ -96,7 +96,7 @@ function columns(zone, merchants, channels) {
     [t("Capture ID"), text(line => line.capture_ref)],
     [t("Receiver"), text(line => line.receiver)],
     [t("Reason"), text(line => word(line.reason, REASONS))],
-    [t("Description"), text(line => line.refund_reason)],
+    [t("Note"), text(line => line.refund_reason)],
     [t("Store"), text(line => line.tags?.store)],
     [t("Tags"), text(({ tags }) => (tags ? Object.entries(tags).map(pair => pair.join(": ")).join(" | ") : t("Tags unknown")))],
     [`${t("Accepted")} (${in_zone})`, line => time(line.created_at)],

@@ -121,7 +121,7 @@ function bar() {
     <a class="brand" href="#/">payswitch ${cluster ? html`<small title=${cluster}>${t("cluster {id}", { id: cluster.slice(0, 8) })}</small>` : nothing}</a>
     <form role="search" @submit=${submitted(({ q }) => q && go(address("search", { q })))}>
       <input id="search" name="q" type="search" value=${name === "search" ? current().query.q ?? "" : ""} aria-label=${t("Search")} aria-keyshortcuts="/"
-        placeholder=${t("ID, merchant, or amount and time: 25.80 14:30")} autocomplete="off" autocapitalize="off" spellcheck="false"><kbd aria-hidden="true">/</kbd></form>
+        placeholder=${t("ID, merchant, or amount and time")} autocomplete="off" autocapitalize="off" spellcheck="false"><kbd aria-hidden="true">/</kbd></form>
     <div class="who">${operator()}
       <button class="quiet" lang=${IS_CHINESE ? "en" : "zh-CN"} @click=${switch_language}>${IS_CHINESE ? "English" : "中文"}</button></div>${pages()}</div></header>`;
 }

@@ -49,7 +49,7 @@ const order = line => html`<a class="number" href=${payment_address(line)}>${lin
 export const columns = time_heading => [
   { name: t("Amount"), cell: amount, kind: "n" },
   { name: t("State"), cell: line => html`${listed_state(line)}<small class="aside more">${word(line.reason, REASONS)}</small>`, kind: "whole" },
-  { name: t("Order ID"), cell: order },
+  { name: t("Order ID"), cell: order, kind: "order" },
   { name: t("Merchant"), cell: line => merchant_link(line.mch_id), kind: "more" },
   { name: t("Method"), cell: line => word(line.method, METHODS), kind: "more whole" },
   { name: t("Channel"), cell: line => (line.channel ? channel_name(line.channel) : "–"), kind: "more whole" },

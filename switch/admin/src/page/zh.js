@@ -611,6 +611,8 @@ export const TEXTS = {
   "Refund or share ID": "退款或分账单号",
   "More than {most} records match. Choose fewer days": "记录超过 {most} 条，请缩小日期范围",
   "At about": "大约时间",
+  "such as 25.80": "如 25.80",
+  "such as 14:30": "如 14:30",
   "within 30 minutes of {time} on {day}": "{day} {time} 前后 30 分钟",
   "To search by time, choose a single day": "按时间查找时，请只选择一天",
   "Enter a valid day, and a time like 14:30": "请输入有效的日期和时间，例如 14:30",
@@ -619,7 +621,7 @@ export const TEXTS = {
   "Enter the amount before wallet discounts. Add the currency unless it has two decimals, as in 500 JPY.": "请输入钱包优惠前的金额。币种不是两位小数时请注明，例如 500 JPY。",
   "More payments may match. Add a merchant or a time, or open the full list.": "可能还有更多交易。请补充商户或时间，或查看完整列表。",
   "Full list": "完整列表",
-  "ID, merchant, or amount and time: 25.80 14:30": "单号、商户，或金额和时间：25.80 14:30",
+  "ID, merchant, or amount and time": "单号、商户，或金额和时间：25.80 14:30",
 
   // receipt.js
   "{kind} receipt": "{kind}电子回单",
