@@ -1,6 +1,7 @@
 # Builds payswitch from source (docs/operate/containers.md):
 #   docker build -t payswitch .
 #   docker build -t payswitch-sandbox --target sandbox .
+# RUST_IMAGE must have Python 3.11 or later.
 ARG RUST_IMAGE=docker.io/library/rust:1.95-bookworm
 ARG BASE_IMAGE=docker.io/library/debian:bookworm-slim
 
@@ -14,7 +15,8 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     CARGO_INCREMENTAL=0 cargo build --locked --profile "$PROFILE" -p switch -p loadgen \
     && if [ "$PROFILE" = dev ]; then built=target/debug; else built=target/$PROFILE; fi \
     && strip --strip-debug -o /payswitch "$built/payswitch" \
-    && strip --strip-debug -o /loadgen "$built/loadgen"
+    && strip --strip-debug -o /loadgen "$built/loadgen" \
+    && packaging/licences.py /licences
 
 FROM ${BASE_IMAGE} AS base
 # Existing volumes belong to user 999. Health checks need curl.
@@ -33,6 +35,7 @@ RUN apt-get update \
     && apt-get install -y --no-install-recommends gcc libc6-dev socat \
     && rm -rf /var/lib/apt/lists/*
 COPY packaging/containers/sandbox.sh /usr/bin/payswitch-sandbox
+COPY --from=build /licences /usr/share/doc/payswitch/licences
 COPY --from=build /payswitch /loadgen /usr/bin/
 USER 999:999
 EXPOSE 17402 17405 17406 17412 17415-17417 17422
@@ -43,6 +46,7 @@ RUN apt-get update \
     && apt-get install -y --no-install-recommends rclone \
     && rm -rf /var/lib/apt/lists/*
 COPY packaging/payswitch-ship /usr/bin/
+COPY --from=build /licences /usr/share/doc/payswitch/licences
 COPY --from=build /payswitch /usr/bin/
 USER 999:999
 VOLUME /var/lib/payswitch

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Packs what `cargo build --release` has built, without a network:
+# Packs what `cargo build --release` has built. Needs cargo and Python 3.11 for the licences:
 #   packaging/deb.sh [PROGRAMS [OUTPUT]]      default: target/release target/deb
 set -euo pipefail
 umask 022
@@ -10,6 +10,7 @@ trap 'rm -rf "$work"' EXIT
 mkdir -p "$output"
 version=$("$programs/payswitch" --version | cut -d' ' -f2)
 architecture=$(dpkg --print-architecture)
+packaging/licences.py "$work/licences"
 
 # A program, stripped, with its manual pages and completions.
 program() {
@@ -25,6 +26,7 @@ libc() { grep -aoE 'GLIBC_2\.[0-9]+' "$1" | sort -uV | tail -1 | cut -d_ -f2; }
 pack() { # NAME PROGRAM DEPENDS SUMMARY DESCRIPTION
   local root=$work/$1
   install -Dm644 -t "$root/usr/share/doc/$1" packaging/debian/copyright
+  cp -r "$work/licences" "$root/usr/share/doc/$1"
   gzip -9nc CHANGELOG.md > "$root/usr/share/doc/$1/changelog.gz"
   mkdir -p "$root/DEBIAN"
   cat > "$root/DEBIAN/control" <<CONTROL

@@ -2,7 +2,8 @@
 # test.sh validate         checks the Compose files and manifests; needs docker-compose, kubectl and
 #                          kubernetes-validate (PyPI)
 # test.sh build [OPTIONS]  builds both images with these options of `podman build`;
-#                          `--build-context build=DIR` takes the programs from DIR
+#                          `--build-context build=DIR` takes the programs from DIR, after
+#                          `packaging/licences.py DIR/licences`
 # test.sh run              runs the sandbox and the manual's Compose steps with those images; needs
 #                          root, docker-compose, and podman with netavark and aardvark-dns
 set -euo pipefail
