@@ -4,6 +4,7 @@
 set -euo pipefail
 umask 022
 cd "$(dirname "$0")/.."
+source packaging/stage.sh
 programs=$(realpath "${1:-target/release}") output=${2:-target/deb}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -11,14 +12,6 @@ mkdir -p "$output"
 version=$("$programs/payswitch" --version | cut -d' ' -f2)
 architecture=$(dpkg --print-architecture)
 packaging/licences.py "$work/licences"
-
-# A program, stripped, with its manual pages and completions.
-program() {
-  install -D "$programs/$1" "$2/usr/bin/$1"
-  strip --strip-debug "$2/usr/bin/$1" # What panics name stays.
-  "$programs/$1" pages "$2"
-  gzip -9n "$2"/usr/share/man/man1/*
-}
 
 # The newest symbols of the C library that a program asks for.
 libc() { grep -aoE 'GLIBC_2\.[0-9]+' "$1" | sort -uV | tail -1 | cut -d_ -f2; }
@@ -45,20 +38,13 @@ CONTROL
   dpkg-deb --root-owner-group -Zxz -z1 --build "$root" "$output" > /dev/null
 }
 
-root=$work/payswitch
-program payswitch "$root"
-install -t "$root/usr/bin" packaging/payswitch-ship
-files=packaging/debian
-install -Dm644 -t "$root/usr/lib/systemd/system" $files/*.{service,timer}
-install -Dm644 $files/payswitch.sysusers "$root/usr/lib/sysusers.d/payswitch.conf"
-install -Dm644 -t "$root/usr/share/payswitch" $files/prometheus.yml packaging/{alerts.yml,dashboard.json,nginx-cells.conf} docs/{admin-,}openapi.json
-packaging/manual.sh "$root/usr/share/doc/payswitch"
-install -D -t "$root/DEBIAN" $files/{postinst,prerm,postrm}
+stage_site "$programs" "$work/payswitch"
+install -D -t "$work/payswitch/DEBIAN" packaging/debian/{postinst,prerm,postrm}
 pack payswitch payswitch ", ca-certificates, tzdata, systemd-standalone-sysusers | systemd-sysusers" \
   "payment switch between gateways and payment providers" \
   "Writes each payment to a log before it charges, on one site or on several."
 
-program loadgen "$work/payswitch-tools"
+stage_program "$programs/loadgen" "$work/payswitch-tools"
 pack payswitch-tools loadgen "" "load generator, drills and audit for payswitch" \
   "Simulates gateways and providers, injects faults, and audits every payment."
 ls "$output"/*_"${version}"_*.deb

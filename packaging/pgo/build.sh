@@ -7,7 +7,8 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 loadgen=$(realpath -e "${1:-target/release/loadgen}")
 PATH=$(rustc --print target-libdir)/../bin:$PATH
-export CARGO_TARGET_DIR=$PWD/target/pgo RUSTC_WRAPPER=$PWD/packaging/pgo/rustc.sh
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}/pgo")
+export CARGO_TARGET_DIR RUSTC_WRAPPER=$PWD/packaging/pgo/rustc.sh
 profiles=$CARGO_TARGET_DIR/profiles
 # The packages that payments spend their time in. Most others are compiled only once.
 export PGO_PACKAGES="switch switch-base switch-contract switch-engine switch-http switch-replica \

@@ -1,0 +1,15 @@
+#!/usr/bin/env bash
+# Stops payswitch, and removes what install.sh installed. Data, backups, keys and the user remain.
+set -euo pipefail
+own=/usr/lib/payswitch
+[[ $# = 0 && $(id -u) = 0 ]] || { echo "uninstall.sh: run this as root, without arguments" >&2; exit 1; }
+
+# An interrupted run may have removed the units already.
+[ ! -e /usr/bin/payswitch ] || $own/prerm remove
+grep -v "^$own/" $own/files | xargs -d '\n' rm -f
+for dir in /usr/share/{doc/,}payswitch /usr/lib/systemd/system/payswitch-*.d; do
+  [ ! -d "$dir" ] || find "$dir" -type d -empty -delete
+done
+$own/postrm purge
+rm -r $own
+echo "Removed payswitch. /etc/payswitch, /var/lib/payswitch and /var/backups/payswitch remain."
