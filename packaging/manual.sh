@@ -9,7 +9,7 @@ find . \( -name '.?*' -o -name __pycache__ -o -name ruff.toml -o -name '*.db' \)
   -o -type f -exec install -Dm644 {} "$to/{}" \;
 sed -i 's|](\.\./\.\./|](../project/|g' "$to"/*/*.md
 sed -i 's|](\.\./|](project/|g' "$to"/*.md
-install -Dm644 -t "$to/project" ../{README,README.zh-CN,CONTRIBUTING,CHANGELOG}.md ../LICENSE
+install -Dm644 -t "$to/project" ../{README,README.zh-CN,CONTRIBUTING,CHANGELOG,SECURITY}.md ../LICENSE
 sed -i 's|](docs/|](../|g' "$to"/project/*.md
 # The clients' guides, and the examples that the manual links.
 cd ..
