@@ -1,5 +1,5 @@
 # Builds payswitch from source (docs/operate/containers.md):
-#   docker build -t payswitch .
+#   docker build -t payswitch --build-arg PAYSWITCH_COMMIT=$(git rev-parse --short=12 HEAD) .
 #   docker build -t payswitch-sandbox --target sandbox .
 # RUST_IMAGE must have Python 3.11 or later.
 ARG RUST_IMAGE=docker.io/library/rust:1.95-bookworm
@@ -8,6 +8,8 @@ ARG BASE_IMAGE=docker.io/library/debian:bookworm-slim
 FROM ${RUST_IMAGE} AS build
 # `dev` compiles faster, and is enough for the sandbox.
 ARG PROFILE=release
+# For --version: the build context has no repository.
+ARG PAYSWITCH_COMMIT
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \

@@ -18,7 +18,7 @@ use crate::sustain::{self, SustainArgs};
 use crate::under::{self, UnderArgs};
 use crate::wan::{self, WanArgs};
 use crate::{null, run};
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::future::Future;
 use std::io::Write;
 use std::path::PathBuf;
@@ -102,8 +102,9 @@ const DEVELOPMENT_BUILD: &str = "warning: this is a development build, which is 
     slower; measure with `cargo build --release`";
 
 /// Parses the process's arguments and runs the command.
-pub fn main() -> ExitCode {
-    let command = Cli::parse().command;
+pub fn main(version: &'static str) -> ExitCode {
+    let matches = Cli::command().version(version).get_matches();
+    let command = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command;
     let measures = command.measures();
     let ended = unheard(dispatch(command));
     let has_figures = !matches!(ended, Err(Failure { exit: Exit::Usage | Exit::Environment, .. }));

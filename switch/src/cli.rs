@@ -27,7 +27,7 @@ use crate::config::http::HttpConfig;
 use crate::http::{self, HttpError};
 use crate::messages;
 use crate::signals::Signals;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::ffi::OsString;
 use std::fmt;
 use std::io::Write as _;
@@ -157,8 +157,9 @@ impl From<HttpError> for Failure {
 
 /// Parses the process's arguments and runs the command; `serve` runs the site of a
 /// configuration until it is told to stop.
-pub fn run(serve: impl FnOnce(&Path) -> Result<(), Failure>) -> ExitCode {
-    let cli = Cli::parse();
+pub fn run(version: &'static str, serve: impl FnOnce(&Path) -> Result<(), Failure>) -> ExitCode {
+    let matches = Cli::command().version(version).get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let mut out = std::io::BufWriter::new(std::io::stdout());
     let result = cli.run(&mut out, serve).and(finish(&mut out));
     match result {

@@ -19,7 +19,7 @@ fn main() -> ExitCode {
     // Install the signal handlers first, and only for `serve`: other commands may simply end.
     let serves = std::env::args_os().nth(1).is_some_and(|command| command == "serve");
     let signals = serves.then(Signals::listen);
-    cli::run(|path| serve(path, signals.unwrap_or_else(Signals::listen)))
+    cli::run(build_version::version!(), |path| serve(path, signals.unwrap_or_else(Signals::listen)))
 }
 
 /// Runs a site. The reason for its exit goes through the message queue like every other line, so a
