@@ -169,7 +169,7 @@ impl fmt::Display for Distance {
         match (self.is_of_the_sites(), self.is_felt()) {
             (true, true) => Ok(()),
             (true, false) => {
-                f.write_str(": inconclusive, because the sites did not observe the delay")
+                f.write_str(": inconclusive, because the sites did not see the injected latency")
             }
             (false, _) => f.write_str(": inconclusive, because the relay may be the bottleneck"),
         }
@@ -396,7 +396,7 @@ mod tests {
             let distance = far_by(near, far);
             assert_eq!(distance.share().is_some(), says, "{distance}");
             assert_eq!(
-                distance.to_string().contains("did not observe the delay"),
+                distance.to_string().contains("did not see the injected latency"),
                 !says,
                 "{distance}"
             );

@@ -263,7 +263,7 @@ async fn expiring_order(exam: &Exam) -> Found {
         exam.pay(&started).await?;
     }
     let later = exam.query(&path).await?;
-    demand(later.is_dead(), || format!("{path} had expired, and its payer made it {later}"))
+    demand(later.is_dead(), || format!("{path} had expired, but later became {later}"))
 }
 
 async fn repeated_refunds(exam: &Rc<Exam>) -> Found {

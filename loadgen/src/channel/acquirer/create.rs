@@ -88,11 +88,11 @@ kind = "iso8583"
 name = "cards"
 listen = "{listen}"
 vault = "{vault}"
-# Both ask for a certificate of `ca`. Without this line: plain TCP and HTTP, on loopback addresses.
+# Both require a client certificate from `ca`. Omit this for plain TCP and HTTP (loopback only).
 tls = {{ cert = "acquirer/host.pem", key = "acquirer/host.key", ca = "{CA}" }}
-# Its book of purchases and refunds; survives its restart. `loadgen audit` reads it.
+# The ledger of purchases and refunds, kept across restarts. `loadgen audit` reads it.
 ledger_dir = "data/channel"
-# Fields 42 and 41.
+# Merchant ID (field 42) and terminal ID (field 41).
 terminals = ["MERCHANT0000001/TERM0001", "SHOP2/T2"]
 "#
     )

@@ -103,7 +103,7 @@ fn rsa() -> Result<KeyPair, rcgen::Error> {
 fn keys_file([plain, certified]: [&str; 2]) -> String {
     format!(
         r#"# Accounts at the simulated Alipay. Paths are relative to this file.
-# Text of payments without the tag `subject`.
+# The description of payments without the tag `subject`.
 subject = "Order {{out_trade_no}}"
 # Where a payer's browser goes after the payment.
 return_url = "https://shop.example/back"
@@ -131,21 +131,21 @@ fn service_file(listen: SocketAddr, [plain, certified]: [&str; 2]) -> String {
 kind = "alipay"
 name = "alipay"
 listen = "{listen}"
-# Without these two: plain HTTP, on a loopback address.
+# Omit cert and key for plain HTTP (loopback only).
 cert = "alipay/https.pem"
 key = "alipay/https.key"
-# Its book of orders and refunds; survives its restart. `loadgen audit` reads it.
+# The ledger of orders and refunds, kept across restarts. `loadgen audit` reads it.
 ledger_dir = "data/channel"
-# Notices go to loopback addresses, and to these hosts.
+# Callbacks are sent only to loopback addresses and these hosts.
 notify_hosts = []
-# notify_ca = "ca.pem"      # authorities of https addresses of notices
+# notify_ca = "ca.pem"      # CAs to trust for HTTPS callback URLs
 
 # Signs for accounts in public-key mode.
 platform_key = "alipay/platform.key"
 # The root certificates that accounts in certificate mode must name.
 root = "channels/alipay_root.pem"
 
-# The first one signs for accounts in certificate mode, until --platform-certificate names another.
+# In certificate mode the first key signs responses, unless --platform-certificate selects another.
 [[platform]]
 certificate = "channels/alipay_cert_1.pem"
 key = "alipay/platform-1.key"
@@ -157,7 +157,7 @@ key = "alipay/platform-2.key"
 [[accounts]]
 app_id = "{plain}"
 public_key = "alipay/app_pub.pem"
-# What its contract allows for QR orders: this, or FACE_TO_FACE_PAYMENT.
+# The product enabled for QR orders. The alternative is FACE_TO_FACE_PAYMENT.
 qr_product_code = "QR_CODE_OFFLINE"
 
 [[accounts]]

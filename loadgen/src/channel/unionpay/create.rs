@@ -88,7 +88,7 @@ root = "unionpay_root.pem"
 middle = "unionpay_middle.pem"
 # Where a payer's browser goes after the payment.
 return_url = "https://shop.example/back"
-# Where settlement files come from.
+# The URL for downloading settlement files.
 bills = "https://{listen}"
 
 [[accounts]]
@@ -112,16 +112,16 @@ fn service_file(listen: SocketAddr, [first, second]: [&str; 2]) -> String {
 kind = "unionpay"
 name = "unionpay"
 listen = "{listen}"
-# Without these two: plain HTTP, on a loopback address.
+# Omit cert and key for plain HTTP (loopback only).
 cert = "unionpay/https.pem"
 key = "unionpay/https.key"
-# Its book of orders and refunds; survives its restart. `loadgen audit` reads it.
+# The ledger of orders and refunds, kept across restarts. `loadgen audit` reads it.
 ledger_dir = "data/channel"
-# Notices go to loopback addresses, and to these hosts.
+# Callbacks are sent only to loopback addresses and these hosts.
 notify_hosts = []
-# notify_ca = "ca.pem"      # authorities of https addresses of notices
+# notify_ca = "ca.pem"      # CAs to trust for HTTPS callback URLs
 
-# The first one signs, until --platform-certificate names another.
+# The first key signs responses, unless --platform-certificate selects another.
 [[platform]]
 certificate = "unionpay/platform-1.pem"
 key = "unionpay/platform-1.key"
@@ -130,8 +130,8 @@ key = "unionpay/platform-1.key"
 certificate = "unionpay/platform-2.pem"
 key = "unionpay/platform-2.key"
 
-# These sign under --bad-signature and --notice-forged: a merchant of the right authority,
-# and UnionPay's name under a wrong one.
+# Keys for --bad-signature and --notice-forged: a merchant's certificate from the trusted CA,
+# and a certificate in UnionPay's name from an untrusted CA.
 [[forgers]]
 certificate = "channels/unionpay-2.pem"
 key = "channels/unionpay-2.key"

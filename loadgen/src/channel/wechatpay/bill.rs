@@ -69,7 +69,7 @@ impl WechatPay {
         match self.frame.downloads.find(token, now_ms) {
             Some(download) if download.account == mchid => Ok(download.file.clone()),
             Some(_) => Err(Refused::because(NO_AUTH, "the bill is another merchant's")),
-            None => Err(Refused::because(INVALID_REQUEST, "the address has ended: ask again")),
+            None => Err(Refused::because(INVALID_REQUEST, "the download URL has expired")),
         }
     }
 }

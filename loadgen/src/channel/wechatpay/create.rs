@@ -55,9 +55,9 @@ fn keys_file(
     format!(
         r#"# Accounts at the simulated WeChat Pay. Paths are relative to this file.
 appid = "{appid}"
-# Shop of payments without the tag `store`.
+# The store ID of payments without the tag `store`.
 store = "001"
-# Text of payments without the tag `subject`.
+# The description of payments without the tag `subject`.
 subject = "Order {{out_trade_no}}"
 
 [[accounts]]
@@ -65,11 +65,11 @@ mchid = "{merchant}"
 certificate = "apiclient_cert.pem"
 key = "apiclient_key.pem"
 api_key = "apiclient_apiv3.key"
-# An app has an appid of its own, and so has a mini program, which the tag `appid` chooses.
+# Apps and mini programs have their own appids. A payment selects one with the tag `appid`.
 appids = {{ app = ["{app}"], page = ["{appid}", "{mini}"] }}
 platform = [{{ id = "{PUBLIC_KEY}{public_id}", key = "wx_pub.pem" }}]
 
-# A partner, who asks for other merchants. Without `platform`: certificates are fetched.
+# A partner account, for sub-merchants. Without `platform`, platform certificates are downloaded.
 [[accounts]]
 mchid = "{partner}"
 certificate = "partner_cert.pem"
@@ -92,25 +92,25 @@ kind = "wechatpay"
 name = "wechat"
 listen = "{listen}"
 # also_listen = ["127.0.0.1:7492"]      # further addresses, which --down counts from 2
-# Without these two: plain HTTP, on a loopback address.
+# Omit cert and key for plain HTTP (loopback only).
 cert = "wechatpay/https.pem"
 key = "wechatpay/https.key"
-# Who is registered for profit sharing.
+# Registered profit-sharing receivers.
 receivers = ["MERCHANT_ID:1900000110", "PERSONAL_OPENID:oSimPartner"]
-# Who can be added, with the legal name.
+# Receivers that can be added, and their legal names.
 receiver_names."MERCHANT_ID:1900000110" = "示例门店"
-# Its book of orders and refunds; survives its restart. `loadgen audit` reads it.
+# The ledger of orders and refunds, kept across restarts. `loadgen audit` reads it.
 ledger_dir = "data/channel"
-# Every text is a payer's code: `loadgen run` shows no codes of 18 digits.
+# If true, any text is a valid barcode. `loadgen run` needs this: it sends no 18-digit barcodes.
 any_code = false
-# Notices go to loopback addresses, and to these hosts.
+# Callbacks are sent only to loopback addresses and these hosts.
 notify_hosts = []
-# notify_ca = "ca.pem"      # authorities of https addresses of notices
+# notify_ca = "ca.pem"      # CAs to trust for HTTPS callback URLs
 # The official account whose pages may identify payers.
 oauth = {{ appid = "{appid}", secret = "channels/wechat_app.secret" }}
 
-# Keys that sign answers. Of certificates the first one does, until --platform-certificate
-# names another.
+# Keys that sign responses. The first certificate is used, unless --platform-certificate
+# selects another.
 [[platform]]
 certificate = "wechatpay/platform-1.pem"
 key = "wechatpay/platform-1.key"
@@ -119,7 +119,7 @@ key = "wechatpay/platform-1.key"
 certificate = "wechatpay/platform-2.pem"
 key = "wechatpay/platform-2.key"
 
-# For merchants who hold the public key in place of certificates.
+# For merchants in public-key mode.
 [[platform]]
 id = "{PUBLIC_KEY}{public_id}"
 key = "wechatpay/public.key"
@@ -130,7 +130,7 @@ appids = [{{ official_account = "{appid}" }}, {{ app = "{app}" }}, {{ mini_progr
 certificate = "channels/apiclient_cert.pem"
 api_key = "channels/apiclient_apiv3.key"
 
-# A partner, and for whom it may ask.
+# A partner account and its sub-merchants.
 [[accounts]]
 mchid = "{partner}"
 appids = [{{ official_account = "{appid}" }}, {{ app = "{app}" }}, {{ mini_program = "{mini}" }}]

@@ -104,7 +104,9 @@ pub(super) fn reverse(book: &mut Book, at: u32, now_ms: u64) -> Result<(), Refus
             return Err(TRADE_ERROR.into());
         }
         (Trade::Micropay, _) => book.turn(at, Did::Cancel, State::Revoked, Vec::new(), now_ms),
-        _ => return Err(Refused::because(INVALID_REQUEST, "only code payments are reversed")),
+        _ => {
+            return Err(Refused::because(INVALID_REQUEST, "only barcode payments can be reversed"));
+        }
     }
     Ok(())
 }
@@ -144,7 +146,7 @@ pub(super) fn judge_refund(
         return no("amount.total is not the order's");
     }
     if order.refunded + asked.terms.amount > order.terms.total || order.refunds >= REFUNDS_MAX {
-        return no("more refunds than the order has room for");
+        return no("the order's refund limit is exceeded");
     }
     if order.refunds > 0 && now_ms < order.refund_ms + pause_ms {
         return Err(FREQUENCY_LIMITED.into());
