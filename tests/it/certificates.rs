@@ -100,7 +100,7 @@ fn what_callers_over_http_see_is_judged_as_the_rest() {
     let authority = own(&deployment);
     for (wanted, says) in unfit() {
         issue(&authority, &deployment, "public", &wanted);
-        let says = format!("public.pem cannot be shown to callers over HTTP: {says}");
+        let says = format!("public.pem cannot be shown to HTTP clients: {says}");
         check_refuses(&deployment, 1, &says);
         assert!(reload(&switch, STAYS).contains(&says));
     }
@@ -252,7 +252,7 @@ fn a_start_without_a_good_one_shuts_only_what_it_is_for() {
     let refused = text(&deployment.admin(&["status"]));
     assert!(refused.contains("admin.pem cannot be shown to the admin server: it expired on "));
     issue(&own(&deployment), &deployment, "admin", &Wanted::good("admin.admin.payswitch"));
-    with_ended(&deployment, "public", "callers over HTTP", |_, _| {
+    with_ended(&deployment, "public", "HTTP clients", |_, _| {
         wait_until("the site is ready", || readiness(&deployment).starts_with("200 "));
         assert!(!callers_are_answered(&deployment));
         paid(&deployment, "without-callers");

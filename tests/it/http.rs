@@ -118,7 +118,7 @@ fn payments_are_made_asked_for_refunded_and_undone() {
 
     assert!(switch.stop().success());
     let check = deployment.check(1);
-    assert!(text(&check).contains(&format!("{} (HTTP), 1 configured clients", caller.address)));
+    assert!(text(&check).contains(&format!("{} (HTTP), 1 configured client\n", caller.address)));
 }
 
 #[test]

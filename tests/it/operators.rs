@@ -74,7 +74,7 @@ fn merchants_are_put_by_the_thousand_and_suspended_one_by_one() {
 
     let mch = known.id.to_string();
     let said = cluster.admin(1, &["merchant", "suspend", &mch, "--note", "OPS-7"]);
-    assert!(said.contains("new payments are refused"), "{said}");
+    assert!(said.contains("new payments are rejected"), "{said}");
     assert_eq!(pays(&cluster, &known, &pay(&known, "suspended", 900)).0, Code::MerchantNotActive);
     assert_eq!(pays(&cluster, &known, &before), (Code::Ok, OrderState::Paid), "it is known");
     assert!(cluster.admin(2, &["merchant", "show", &mch]).contains("suspended by admin (OPS-7)"));

@@ -96,7 +96,7 @@ fn a_rule_observes_then_freezes_and_only_an_operator_releases() {
     assert!(!pays(&deployment, 1, "frozen"));
     switch.says(&format!("risk: rule addresses triggered for M000002, {FIGURES}"));
     let shown = status() + &done(&deployment.admin(&["risk", "M000002"]));
-    assert!(shown.contains("are refused: M000002, addresses 3 networks"), "{shown}");
+    assert!(shown.contains("are rejected: M000002, addresses 3 networks"), "{shown}");
     assert!(shown.contains(&format!("suspicious payments: M000002, {FIGURES}")), "{shown}");
     assert!(shown.contains(&format!("{FIGURES}  frozen")), "{shown}");
     assert!(text(&deployment.admin(&["risk", "nobody"])).contains("no merchant nobody"));
@@ -152,6 +152,6 @@ fn the_console_shows_why_a_merchant_is_frozen_and_releases_it() {
     assert_eq!(page.value(&format!("{boxes}.some(it => it.scrollWidth > it.clientWidth)")), false);
     page.click("Resume");
     page.click("Resume M000001");
-    page.shows("dialog", "may pay again");
+    page.shows("dialog", "can accept payments again");
     assert_eq!(page.errors, Vec::<String>::new());
 }

@@ -90,5 +90,9 @@ fn a_site_whose_worker_hangs_ends_when_told() {
     faults.hold_worker(true).unwrap();
     switch.signal("TERM");
     assert_eq!(switch.wait(WITHIN).code(), Some(3), "{}", switch.printed());
-    assert!(switch.printed().contains("stopped without sealing the log"), "{}", switch.printed());
+    assert!(
+        switch.printed().contains("stopped without closing the log cleanly"),
+        "{}",
+        switch.printed()
+    );
 }

@@ -62,7 +62,10 @@ pub(super) async fn token(
     let Some(code) = code else { return Ok(token) };
     let invalid = |why| Err(Refusal::bad_request(format!("app_auth_code: {why}")));
     let (Some(mch_id), Some(_), None) = (mch_id, seller_of(account), token) else {
-        return invalid("only for a merchant's account APP_ID/SELLER_ID, instead of a token");
+        return invalid(
+            "requires a merchant and an account of the form APP_ID/SELLER_ID, and \
+             cannot be combined with app_auth_token",
+        );
     };
     if !(1..=CODE_MAX).contains(&code.len()) || !code.bytes().all(|it| it.is_ascii_alphanumeric()) {
         return invalid("expected 1 to 40 letters or digits");

@@ -197,7 +197,7 @@ async fn print(State(site): Site, query: Query) -> Routed {
 fn tags(request: &CreateCodeRequest) -> Result<CodeTags, Refusal> {
     let invalid = |why: String| Err(Refusal::bad_request(format!("tags: {why}")));
     if request.tags.len() > TAGS_MAX {
-        return invalid(format!("a code has at most {TAGS_MAX}"));
+        return invalid(format!("a code has at most {TAGS_MAX} tags"));
     }
     let fits = |it: &str, max| {
         !it.is_empty() && text::encode(it, max).is_some() && Harmless(it).to_string() == it

@@ -145,7 +145,9 @@ fn word(request: &DecideRequest) -> Result<Word, Refusal> {
         (true, false, amount) => Ok(Word::Moved(amount)),
         (true, true, amount) => Ok(Word::GiveBack(amount)),
         (false, false, None) => Ok(Word::NotMoved),
-        (false, ..) => Err(Refusal::bad_request("success: must be true with amount or give_back")),
+        (false, ..) => {
+            Err(Refusal::bad_request("success: must be true if amount or give_back is set"))
+        }
     }
 }
 

@@ -71,7 +71,9 @@ fn details(body: &AddReceiverRequest) -> Result<ReceiverDetails, Refusal> {
 impl Request {
     async fn new(site: &Context, mch: &str, change: ReceiverChange) -> Result<Self, Refusal> {
         if Receiver::parse(change.receiver.as_bytes()).is_none() {
-            return Err(Refusal::bad_request("receiver: expected TYPE:ACCOUNT, as in a share"));
+            return Err(Refusal::bad_request(
+                "receiver: expected TYPE:ACCOUNT, such as MERCHANT_ID:1900000110",
+            ));
         }
         let mch_id = mch_id(mch)?;
         settings::read_at_leader(site, Owner::Merchant(mch_id)).await?;

@@ -53,7 +53,7 @@ impl Rate {
     fn advance(&self, full: Instant, now: Instant) -> Result<Instant, Refusal> {
         let full = full.max(now) + self.interval;
         if full > now + self.interval * self.burst {
-            let message = format!("codes and stores allow {}", self.text);
+            let message = format!("rate limit for codes and stores exceeded: {}", self.text);
             return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "rate_limited", message));
         }
         Ok(full)
@@ -105,7 +105,7 @@ async fn execute(
 ) -> Routed {
     // The restore may have revived a revoked token.
     if site.control.status().restore.is_some_and(|restore| restore.held) {
-        let message = "operators have not yet resumed after a restore";
+        let message = "the service is paused after a restore; retry later";
         return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "busy", message));
     }
     let mut is_counted = false;

@@ -34,7 +34,7 @@ pub enum ApplyError {
         found: u64,
     },
     /// A BEGIN record is not the next payment.
-    #[error("payment {found} begins where payment {expected} must")]
+    #[error("log record out of sequence: expected payment {expected}, found {found}")]
     SequenceGap {
         /// Next payment by the state.
         expected: u64,

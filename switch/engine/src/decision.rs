@@ -421,7 +421,7 @@ fn weigh_charge(
             };
             let instead = match level.keeps_what_moved() {
                 true => "use --give-back to refund it, or --moved to keep it",
-                false => "have the provider reverse it, or use --moved to keep it",
+                false => "have the provider reverse it, or use --moved to keep the money",
             };
             return Err(Ground::ChargeReported.because(format!(
                 "the provider reports that it took {took}, and has not reversed that: \

@@ -92,6 +92,11 @@ fn all_fit(certificates: &[Certificate]) -> Result<(), Failure> {
     if refused.is_empty() { Ok(()) } else { Err(Failure::new(Exit::Usage, refused.join("\n"))) }
 }
 
+fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
 /// The resolved configuration, as lines of text.
 #[derive(Default)]
 struct Lines(String);
@@ -112,14 +117,13 @@ impl Lines {
         let scheme = if http.cert.is_some() { "HTTPS" } else { "HTTP" };
         self.line(
             "payments",
-            format_args!("{} ({scheme}), {callers} configured clients", http.listen),
+            format_args!("{} ({scheme}), {}", http.listen, counted(callers, "configured client")),
         );
-        let (threads, most, clients) = (http.threads, http.connections_max, http.clients_max());
+        let (threads, most, clients) =
+            (counted(http.threads, "thread"), http.connections_max, http.clients_max());
         self.line(
-            "front",
-            format_args!(
-                "{threads} threads, up to {most} client connections and {clients} to each site"
-            ),
+            "http",
+            format_args!("{threads}, up to {most} client connections and {clients} to each site"),
         );
         if !http.proxies.is_empty() {
             let ranges: Vec<_> = http.proxies.iter().map(format_range).collect();
@@ -133,7 +137,7 @@ impl Lines {
             let host = url.0.authority().map_or("", |authority| authority.as_str());
             let whose = match merchants {
                 Merchants::All => "all merchants".to_owned(),
-                Merchants::These(these) => format!("{} merchants", these.len()),
+                Merchants::These(these) => counted(these.len(), "merchant"),
             };
             let proxy = proxy.as_ref().map(|proxy| format!(", through {}", proxy.address));
             let secrets = if old_secret.is_some() { ", with two secrets" } else { "" };
@@ -144,7 +148,7 @@ impl Lines {
 
     fn certificates(&mut self, certificates: &[Certificate]) {
         for certificate in certificates {
-            let (path, audience) = (certificate.path.display(), &certificate.audience);
+            let (path, audience) = (certificate.path.display(), certificate.audience.description());
             let ends = certificate.ends.map_or_else(|| "an unknown day".to_owned(), date);
             self.line("certificate", format_args!("{path} for {audience}, until {ends}"));
         }
@@ -274,7 +278,7 @@ fn summary(
     }
     if let Some(notices) = &config.notices {
         text.line(
-            "notices",
+            "callbacks",
             format_args!("{}, public callback URL {}", notices.listen, notices.public.0),
         );
     }
@@ -291,8 +295,8 @@ fn summary(
         [] => "NO_ROUTE".to_owned(),
         route => format!("channels {route:?}"),
     };
-    let (rules, digest) = (config.routes.len(), config.routes_digest());
-    text.line("routes", format_args!("{rules} rules, then {otherwise}; digest {digest}"));
+    let (rules, digest) = (counted(config.routes.len(), "rule"), config.routes_digest());
+    text.line("routes", format_args!("{rules}, then {otherwise}; digest {digest}"));
     for caller in &config.gateways {
         let trust = if caller.trust_certificate { ", unsigned requests accepted" } else { "" };
         let names = if caller.trust_caller_address {
@@ -300,7 +304,7 @@ fn summary(
         } else {
             ""
         };
-        text.line("caller", format_args!("{} {}{trust}{names}", caller.number, caller.name));
+        text.line("gateway", format_args!("{} {}{trust}{names}", caller.number, caller.name));
     }
     text.line("merchants", format_args!("{merchants} to bootstrap"));
     if !config.retired.is_empty() {

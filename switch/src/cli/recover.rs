@@ -314,7 +314,8 @@ fn tell(out: &mut impl Write, config: &Config, shards: &[Recovering]) -> Result<
              Its payments were acknowledged, but this site does not know them, so a retry may\n\
              charge the payer again. Reconcile with the providers' bills before you trust the \
              result.\n\
-             The {beyond_all} blocks beyond the known commit are kept, and become committed.\n\
+             The {beyond_all} log blocks here that are not known to be committed will be \
+             committed.\n\
              The lost sites must never run again with their old logs: together they would form\n\
              a second majority. Before you continue, destroy those logs or make sure that those\n\
              sites cannot start.\n\n"

@@ -100,8 +100,8 @@ fn check_knows_the_file_of_an_http_front() {
     std::fs::write(file, format!("{text}\n{hook}")).unwrap();
     let told = run(&["check", "--config", file]).unwrap();
     let webhook = "webhook      shop at shop.example for all merchants\n";
-    let payments = "127.0.0.1:7406 (HTTP), 1 configured clients";
-    for part in [payments, webhook, "the sites of the HTTP front", "valid\n"] {
+    let payments = "127.0.0.1:7406 (HTTP), 1 configured client\n";
+    for part in [payments, webhook, "http.pem for the sites, until", "valid\n"] {
         assert!(told.contains(part), "{part}: {told}");
     }
     std::fs::copy(dir.path().join("certs/gw-1.key"), dir.path().join("certs/http.key")).unwrap();

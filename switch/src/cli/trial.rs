@@ -88,8 +88,8 @@ pub(super) fn run(out: &mut impl Write, path: &Path, args: &TryArgs) -> Result<(
     transcript.line(&trial.heading());
     if !trial.account.is_empty() && lacks_namespace(&config) {
         transcript.line(
-            "warning: this deployment has no namespace. If another one without it uses this \
-             account, equal order IDs name the same payment \
+            "warning: this deployment has no namespace. If it shares this account with another \
+             such deployment, their order IDs can collide at the provider \
              (docs/operate/production.md#shared-provider-accounts)",
         );
     }

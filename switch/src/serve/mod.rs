@@ -248,8 +248,8 @@ fn wait_for_end(
             Err(mpsc::RecvTimeoutError::Timeout) => {
                 let seconds = patience.as_secs();
                 return Err(ServeError::Log(format!(
-                    "stopped without sealing the log, because the disk stalled for {seconds} s; \
-                     no unwritten change was acknowledged"
+                    "stopped without closing the log cleanly, because the disk stalled for \
+                     {seconds} s; every acknowledged change was already written"
                 )));
             }
             Ok(Event::Drained) => {

@@ -117,7 +117,9 @@ impl Person {
 
     fn add_key(&mut self, text: &str) -> Result<(), Refusal> {
         let key = PublicKey::parse(text).ok_or_else(|| {
-            Refusal::bad_request("add_key: the whole public key, as the login page shows it")
+            Refusal::bad_request(
+                "add_key: expected the whole public key, as the login page shows it",
+            )
         })?;
         if !self.keys.contains(&key) {
             self.keys.push(key);

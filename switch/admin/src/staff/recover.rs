@@ -24,7 +24,9 @@ pub(super) async fn recover(
     let (operators, disabled) =
         (names("operators", &request.operators)?, names("disable", &request.disable)?);
     if operators.is_empty() || operators.iter().any(|name| disabled.contains(name)) {
-        return Err(Refusal::bad_request("operators: at least one name, and none to disable"));
+        return Err(Refusal::bad_request(
+            "operators: expected at least one name, and none that is also in `disable`",
+        ));
     }
     first::read_at_leader(&site).await?;
     // One record, or a hostile operator could disable the new ones before being disabled.

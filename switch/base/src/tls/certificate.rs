@@ -54,6 +54,17 @@ impl Audience {
         }
     }
 
+    /// The name for messages. `Display` gives the value of `shown_to` in metrics and JSON, which
+    /// must not change.
+    pub fn description(&self) -> String {
+        match self {
+            Self::Callers => "HTTP clients".to_owned(),
+            Self::FrontSites => "the sites".to_owned(),
+            Self::Services => "providers that send callbacks".to_owned(),
+            _ => self.to_string(),
+        }
+    }
+
     /// Whether the audience verifies with the `ca` file that is configured beside the certificate.
     /// All other audiences have their own authorities.
     fn has_our_authorities(&self) -> bool {
@@ -135,7 +146,7 @@ impl Certificate {
 /// Which one, and what is wrong with it.
 impl fmt::Display for Certificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} cannot be shown to {}", self.path.display(), self.audience)?;
+        write!(f, "{} cannot be shown to {}", self.path.display(), self.audience.description())?;
         self.unfit.as_ref().map_or(Ok(()), |unfit| write!(f, ": {unfit}"))
     }
 }

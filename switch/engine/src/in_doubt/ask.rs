@@ -8,8 +8,8 @@ use crate::order::{AttemptState, CancelCause};
 use crate::output::Outputs;
 use protocol::code::RefundState;
 
-const HELD: &str = "its channel is held since a restore: if the service's bill shows that the \
-    money has gone back already, decide it as moved; only then free the channel \
+const HELD: &str = "its channel is held since a restore: if the provider's bill shows that the \
+    money was already refunded, decide it as moved; only then release the channel \
     (docs/providers/setup.md#held-channels)";
 const NOT_RESUMED: &str = "it is sent after `payswitch admin restore resume`";
 

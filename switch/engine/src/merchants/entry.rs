@@ -203,13 +203,14 @@ impl Engine {
         let (pays, status) = (merchant.status.pays(), merchant.status.name());
         self.answer_ticket(leads, out, || match (suspended, pays) {
             (true, _) => format!(
-                "merchant {mch_id} is suspended: new payments are refused; queries, refunds and \
-                 closes go on"
+                "merchant {mch_id} is suspended: new payments are rejected; queries, refunds and \
+                 closes still work"
             ),
-            (false, true) => format!("merchant {mch_id} may pay again"),
+            (false, true) => format!("merchant {mch_id} can accept payments again"),
             (false, false) => format!(
-                "merchant {mch_id} is not suspended any more. Its entry says {status}, so it still \
-                 may not pay: say resume once more to change that"
+                "merchant {mch_id} is no longer suspended by an operator, but its configured \
+                 status is {status}, so payments are still rejected: resume it again to activate \
+                 it"
             ),
         });
         Ok(())

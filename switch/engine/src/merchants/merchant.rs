@@ -320,7 +320,7 @@ impl Merchant {
         let changed: Vec<_> =
             changed.iter().map(|(name, old, new)| format!("{name} {new} (was {old})")).collect();
         match changed.as_slice() {
-            [] => format!("limits of {} are as they were", self.mch_id),
+            [] => format!("limits of {} are unchanged", self.mch_id),
             changed => format!("limits of {}: {}", self.mch_id, changed.join(", ")),
         }
     }

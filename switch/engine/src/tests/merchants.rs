@@ -78,7 +78,7 @@ fn a_suspended_merchant_makes_no_new_payments_and_all_else_goes_on() {
     }
     assert_eq!(pay_code(&mut world, "new"), Code::MerchantNotActive);
 
-    assert!(resume(&mut world).expect("resumed").contains("may pay again"));
+    assert!(resume(&mut world).expect("resumed").contains("can accept payments again"));
     assert_eq!(known(&world), before, "its settings are kept");
     assert_eq!(pay_code(&mut world, "new"), Code::Ok);
     assert!(resume(&mut world).expect("already").contains("is not suspended"));
@@ -92,9 +92,9 @@ fn what_an_entry_says_is_ended_by_a_word_of_its_own() {
     world.put_merchant(Merchant { status: MerchantStatus::Dormant, ..merchant() });
     world.settle();
     suspend(&mut world, "anna", "OPS-7").expect("suspended");
-    assert!(resume(&mut world).expect("resumed").contains("says dormant"));
+    assert!(resume(&mut world).expect("resumed").contains("status is dormant"));
     assert_eq!(pay_code(&mut world, "a"), Code::MerchantNotActive);
-    assert!(resume(&mut world).expect("resumed").contains("may pay again"));
+    assert!(resume(&mut world).expect("resumed").contains("can accept payments again"));
     assert_eq!(pay_code(&mut world, "a"), Code::Ok);
     world.assert_follower_agrees();
 }

@@ -144,7 +144,7 @@ fn notes(as_of: Option<u64>, tags_missing: bool) -> impl Iterator<Item = String>
 pub(super) fn report(report: &Report) -> String {
     let problems = report.problems.iter().map(|problem| format!("{}\n", Harmless(problem)));
     let summary = format!(
-        "{} with {} as sealed; {} without a seal yet; {}.\n",
+        "{} with {} verified; {} without a seal yet; {}.\n",
         counted(report.sealed, "file"),
         counted(report.lines, "line"),
         counted(report.growing.len() as u64, "growing file"),

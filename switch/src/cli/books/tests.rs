@@ -149,7 +149,7 @@ fn a_missing_file_fails_every_command_and_leaves_an_earlier_export_as_it_was() {
     let exported = || fs::read_to_string(copy.root.path().join("day.csv")).unwrap().lines().count();
     copy.run(export).unwrap();
     let verified =
-        "1 file with 1200 lines as sealed; 0 growing files without a seal yet; 0 problems.\n";
+        "1 file with 1200 lines verified; 0 growing files without a seal yet; 0 problems.\n";
     assert_eq!((exported(), &*copy.run("books verify @/copy").unwrap()), (1_201, verified));
 
     fs::remove_file(copy.books.path(copy.file.name())).unwrap();

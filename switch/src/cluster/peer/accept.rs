@@ -117,7 +117,7 @@ impl Core {
             let mut stream = quic.accept_uni().await.map_err(|error| error.to_string())?;
             let (kind, of) = self.greeted(site, &mut stream, &missing).await?;
             if of != log {
-                return Err("its streams report different log IDs".into());
+                return Err("protocol error: the peer sent conflicting log IDs".into());
             }
             missing.retain(|traffic| *traffic != kind);
             streams.push((kind, stream));
