@@ -51,7 +51,8 @@ mod long {
         }
         let deployment = &cluster.deployment;
         let check = done(&deployment.check(1));
-        for advice in ["admin staff enforce", "admin.key can act as admin", "ca.key can act as any"]
+        for advice in
+            ["staff enforce NAME NAME", "admin.key can act as admin", "ca.key can act as any"]
         {
             assert!(check.contains(advice), "{check}");
         }
