@@ -94,7 +94,7 @@ function warning({ people, enforced }) {
   const advice = (/** @type {string} */ text, /** @type {string} */ command) => notice("wait", html`<span>${text} <code>${command}</code></span>`);
   if (!enforced) {
     return advice(t("Unlisted certificates also have access, and appear here only if used since a site started. To reject them, list everybody and let two operators run:"),
-      "payswitch admin staff enforce");
+      "payswitch admin staff enforce NAME NAME...");
   }
   if (people.filter(({ role, disabled }) => role === "operator" && !disabled).length >= 2) return nothing;
   return advice(t("Only one operator remains, so nothing can be approved. The holder of the CA key can appoint more:"), "payswitch admin staff recover");

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 const RESPONSE_MAX: Duration = Duration::from_secs(2);
 const ADOPT: &str = "List everybody with `payswitch admin staff set`, then let two operators run \
-                     `payswitch admin staff enforce` (docs/back-office/staff.md#enforce-the-list)";
+                     `payswitch admin staff enforce NAME NAME...` \
+                     (docs/back-office/staff.md#enforce-the-list)";
 const TOO_FEW: &str = "fewer than two operators are enabled, so nothing can be approved \
                        (docs/back-office/staff.md#recover-access)";
 
