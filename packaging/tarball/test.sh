@@ -57,6 +57,9 @@ check "an upgrade replaces a running program, removes old files and restarts no 
   ./install.sh | grep "systemctl restart payswitch"
   [[ $(readlink /proc/$!/exe) = *"(deleted)" && ! -e /usr/share/payswitch/old ]]
   fails grep -vE "^(daemon-reload|try-restart payswitch-backup-follow.service)$" /run/calls'
+check "removal leaves a Debian package alone" '
+  ln -s /bin/true /run/bin/dpkg-query; fails /usr/lib/payswitch/uninstall.sh; rm /run/bin/dpkg-query
+  [ -e /usr/bin/payswitch ]'
 check "removal stops the site, and keeps data and keys" '
   /usr/lib/payswitch/uninstall.sh; grep "^stop .* payswitch.service" /run/calls
   ls /etc/payswitch/site.toml /var/{lib,backups}/payswitch/data'

@@ -3,6 +3,10 @@
 set -euo pipefail
 own=/usr/lib/payswitch
 [[ $# = 0 && $(id -u) = 0 ]] || { echo "uninstall.sh: run this as root, without arguments" >&2; exit 1; }
+if dpkg-query --search /usr/bin/payswitch &>/dev/null; then
+  echo "uninstall.sh: the Debian package now owns these files: remove that first" >&2
+  exit 1
+fi
 
 # An interrupted run may have removed the units already.
 [ ! -e /usr/bin/payswitch ] || $own/prerm remove
