@@ -118,7 +118,7 @@ impl fmt::Display for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.steal_percent, self.cpus) {
             (Some(percent), Some(cpus)) => write!(f, "steal {percent:.1} % of {cpus} CPUs; ")?,
-            _ => f.write_str("steal not known; ")?,
+            _ => f.write_str("CPU steal not known; ")?,
         }
         match &self.stalls {
             None => f.write_str("stalls not known")?,

@@ -78,7 +78,7 @@ impl std::fmt::Display for Pacing {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.pace {
             Pace::Tick => write!(f, "ticks of {} us", self.tick.as_micros()),
-            Pace::Sleep => f.write_str("sleeping for each"),
+            Pace::Sleep => f.write_str("a sleep per request"),
             Pace::Spin => f.write_str("spinning"),
         }
     }

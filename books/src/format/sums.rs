@@ -111,7 +111,7 @@ impl Sums {
     /// Bytes of the body, checked.
     pub(super) fn checked(&self, data: &Data, range: Range<usize>) -> Result<Bytes, Error> {
         if range.start > range.end || range.end > self.body {
-            return Err(data.damaged("its footer points past its body"));
+            return Err(data.damaged("its footer has an offset beyond the file's data"));
         }
         let first = range.start / BLOCK;
         let start = first * BLOCK;

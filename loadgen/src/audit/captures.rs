@@ -94,7 +94,7 @@ impl Books {
                 self.about(
                     ONE_CAPTURE,
                     at,
-                    "a charge was treated as an authorisation, or the reverse".to_owned(),
+                    "a charge was treated as an authorisation, or vice versa".to_owned(),
                 );
             }
             (kind::REVERSE, Some(Capture::Open(_) | Capture::Succeeded(_))) => {
@@ -115,7 +115,8 @@ impl Books {
         if !fits || was != Charge::Waits {
             let rule = if was == Charge::Fenced { CAPTURE_OR_VOID } else { ONE_CAPTURE };
             let detail = format!(
-                "a capture of {amount} reached a charge that {was:?}; the log has {logged:?}"
+                "unexpected capture of {amount} for a charge in state {was:?}; the log has \
+                 {logged:?}"
             );
             self.about(rule, at, detail);
         }

@@ -147,7 +147,7 @@ impl Books {
             let ended = self.table.attempt(*at, *attempt);
             if ended.clear() && (is_payable || self.refunds.contains_key(&orphan)) {
                 let detail = format!(
-                    "attempt {attempt} became {ended:?} while its offer could still be paid"
+                    "attempt {attempt} became {ended:?} while the payer could still pay it"
                 );
                 broken.push((24, *at, detail));
             }

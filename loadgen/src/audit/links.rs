@@ -34,15 +34,16 @@ impl Books {
         let Fact::Marker { mch_id, id, amount, currency, expire_ms } = line.fact else { return };
         let Line { shard, sequence, .. } = *line;
         if let Err(last) = self.table.skip(shard, sequence) {
-            let detail =
-                format!("shard {shard}: marker {sequence} follows {last}: records are missing");
+            let detail = format!(
+                "shard {shard}: link marker {sequence} follows {last}: records are missing"
+            );
             self.violation(6, None, detail);
         }
         let Some(digest) = digest_of(mch_id, id) else {
             return self.violation(
                 2,
                 None,
-                format!("shard {shard}: marker {sequence} is unreadable"),
+                format!("shard {shard}: link marker {sequence} is unreadable"),
             );
         };
         let terms = (expire_ms > 0).then(|| Terms { amount, currency: currency.into(), expire_ms });
@@ -62,7 +63,7 @@ impl Books {
 
     pub(super) fn check_unmarked(&mut self, digest: [u8; 16]) {
         if self.markers.contains_key(&digest) {
-            let detail = "the order ID of a link, or of a closed link's try, is used again";
+            let detail = "the order ID of a link, or of a closed link's payment, was reused";
             self.violation(TERMS_HOLD, Some(digest), detail.to_owned());
         }
     }
@@ -93,12 +94,12 @@ impl Books {
                 match at.map(|at| self.table.get(at).state) {
                     Some(State::Failed | State::Closed) => return,
                     Some(state) => {
-                        format!("a link's try began while the previous try was {state:?}")
+                        format!("a link's payment began while its previous one was {state:?}")
                     }
-                    None => "a link skipped a try that can still begin".to_owned(),
+                    None => "a link skipped an order ID that can still be paid".to_owned(),
                 }
             }
-            _ => "the order ID is not valid for a link's try".to_owned(),
+            _ => "the order ID is not valid for a link's payment".to_owned(),
         };
         self.violation(INVARIANT, Some(order_digest(mch_id, id)), format!("{mch_id} {id} {fault}"));
     }

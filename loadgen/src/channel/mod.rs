@@ -50,7 +50,7 @@ use tokio::sync::Notify;
 
 /// A simulator prints one of these after SIGHUP. Drills and scripts wait for them.
 pub(crate) const PLAN_LOADED: &str = "plan taken over";
-pub(crate) const PLAN_REJECTED: &str = "plan refused";
+pub(crate) const PLAN_REJECTED: &str = "fault plan rejected";
 /// Idle timeout of a connection from a switch.
 const IDLE: Duration = Duration::from_secs(3);
 /// Streams of one connection.

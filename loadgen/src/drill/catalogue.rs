@@ -386,8 +386,8 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
             ..case(["unionpay", "30% of requests are UnionPay QR orders, paid early, late, at the \
              second try or never, and 10% are barcode payments; all provider faults are on, its \
              first address fails, and five leaders are killed with payments in every state",
- "that every order becomes final, but not while it can be paid, and no ID moves money under two \
-  transaction times"],
+ "that every order becomes final, but not while it can be paid, and no ID is charged or refunded \
+  again with another txnTime"],
  planned(&kills_in_every_state, 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
         Case { share: 0.01, mix: WALLETS_MIX,
             needs: Needs {

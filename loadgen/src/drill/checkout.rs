@@ -179,7 +179,7 @@ impl Scene {
         let is_reported = self.shops.reports(link, &seen.paid).await?;
         let is_paid_twice = seen.paid.len() > 1;
         if is_paid_twice || !is_reported {
-            println!("   link {link}: the wallets charged the tries {:?}", seen.paid);
+            println!("   link {link}: the wallets charged its payments {:?}", seen.paid);
         }
         let mut links = self.links.get();
         links.paid_twice.add(true, is_paid_twice);

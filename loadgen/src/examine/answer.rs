@@ -55,7 +55,10 @@ impl Answer {
             (charge_no != Some(&answer.charge_no), "charge_no does not match the request"),
             (refund_no != answer.refund_no.as_deref(), "refund_no does not match the request"),
             (answer.status == Status::Success && lacks_money, "SUCCESS lacks amount or currency"),
-            (answer.status == Status::Reversed && refund_no.is_some(), "a refund is REVERSED"),
+            (
+                answer.status == Status::Reversed && refund_no.is_some(),
+                "REVERSED is not a valid refund status",
+            ),
             (answer.channel_ref.iter().any(is_unprintable), "channel_ref is not printable ASCII"),
             (answer.offer.iter().any(is_unfit), "an offer needs kind 1 to 3, and 1 to 8192 bytes"),
         ];

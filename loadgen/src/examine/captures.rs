@@ -29,7 +29,7 @@ async fn repeated_captures(exam: &Rc<Exam>) -> Found {
     let capture = exam.capture(&path, 1);
     let unsent = exam.query(&capture.path).await?;
     demand(unsent.status == Status::NotFound, || {
-        format!("{}, never sent, is {unsent}", capture.path)
+        format!("{} was never sent, but its status is {unsent}", capture.path)
     })?;
     exam.lose(&capture).await?;
     let mut answers = exam.together(vec![capture.clone(); COPIES]).await?;
@@ -69,7 +69,9 @@ async fn late_void(exam: &Exam) -> Found {
         return Err(Finding::Stuck(format!("the test capture of {path} is {captured}")));
     }
     for answer in [exam.send(&exam.reversal(&path)).await?, exam.query(&path).await?] {
-        demand(answer.status == Status::Success, || format!("{path} was captured, then {answer}"))?;
+        demand(answer.status == Status::Success, || {
+            format!("{path} was captured, but later became {answer}")
+        })?;
     }
     Ok(())
 }

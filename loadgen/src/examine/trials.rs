@@ -42,8 +42,8 @@ pub(super) const TRIALS: [(&str, Trial); 12] = [
 /// The promises that no request can test, and why.
 pub(super) const HIDDEN: [(&str, &str); 5] = [
     ("money moves as the responses report", "reconcile with the provider's records"),
-    ("reported outcomes survive a provider crash", "kill it under load"),
-    ("a query finds a charge from the moment it starts", "record it before money moves"),
+    ("reported outcomes survive a provider crash", "kill the provider under load"),
+    ("a query finds a charge from the moment it starts", "store the charge before money moves"),
     ("an order is paid only through its offer", "other ways to pay cannot be tested from outside"),
     ("a callback is sent only for a paid charge", "the test charges request no callback"),
 ];
@@ -100,7 +100,7 @@ pub(super) async fn starts_nothing(exam: &Exam, call: &Call, which: &str) -> Fou
 /// Demands that all answers about a number describe one operation over `amount`.
 pub(super) fn are_one(exam: &Exam, path: &str, answers: &[Answer], amount: u64) -> Found {
     for answer in answers {
-        demand(answer.is_live(), || format!("{path} had started, but a retry is {answer}"))?;
+        demand(answer.is_live(), || format!("{path} had started, but a retry returned {answer}"))?;
         let fits =
             answer.amount == Some(amount) && answer.currency.as_ref() == Some(&exam.args.currency);
         demand(fits || answer.status == Status::Pending, || {
@@ -129,21 +129,27 @@ async fn strangers(exam: &Exam) -> Found {
     }
     let answer = exam.query(&path).await?;
     demand(answer.status == Status::NotFound, || {
-        format!("a request without the right token made {path} {answer}")
+        format!("a request without the right token created {path}, now {answer}")
     })
 }
 
 async fn queries(exam: &Exam) -> Found {
     let path = exam.new_charge();
     let unknown = exam.query(&path).await?;
-    demand(unknown.status == Status::NotFound, || format!("{path}, never sent, is {unknown}"))?;
+    demand(unknown.status == Status::NotFound, || {
+        format!("{path} was never sent, but its status is {unknown}")
+    })?;
     // That query has overtaken its charge.
     start(exam, &exam.charge(&path)).await?;
     let known = exam.query(&path).await?;
-    demand(known.status != Status::NotFound, || format!("{path} has started, and is {known}"))?;
+    demand(known.status != Status::NotFound, || {
+        format!("{path} has started, but a query returned {known}")
+    })?;
     let refund = exam.new_refund(&path);
     let unknown = exam.query(&refund).await?;
-    demand(unknown.status == Status::NotFound, || format!("{refund}, never sent, is {unknown}"))
+    demand(unknown.status == Status::NotFound, || {
+        format!("{refund} was never sent, but its status is {unknown}")
+    })
 }
 
 async fn repeated_charges(exam: &Rc<Exam>) -> Found {
@@ -155,7 +161,9 @@ async fn repeated_charges(exam: &Rc<Exam>) -> Found {
         let offered = answers.iter().find(|answer| answer.offer.is_some()).unwrap_or(&answers[0]);
         answers.push(finish(exam, &path, offered).await?);
         let again = exam.send(&exam.charge(&path)).await?;
-        demand(again.status == Status::Success, || format!("{path} was paid, then {again}"))?;
+        demand(again.status == Status::Success, || {
+            format!("{path} was paid, but later became {again}")
+        })?;
         answers.push(again);
     }
     // A restored site may send a number again with other content.
@@ -231,7 +239,9 @@ async fn late_close(exam: &Exam) -> Found {
     let path = paid(exam).await?;
     let heard = exam.attempt(&exam.reversal(&path)).await?;
     for answer in heard.into_iter().chain([exam.query(&path).await?]) {
-        demand(answer.status == Status::Success, || format!("{path} was paid, then {answer}"))?;
+        demand(answer.status == Status::Success, || {
+            format!("{path} was paid, but later became {answer}")
+        })?;
     }
     Ok(())
 }
@@ -258,7 +268,7 @@ async fn expiring_order(exam: &Exam) -> Found {
         started.ok_or(Finding::Unseen("the provider rejects orders that expire in 3 s"))?;
     tokio::time::sleep(Duration::from_millis(SHORT_LIFE_MS)).await;
     let ended = exam.query_past(&path, Status::Pending).await?;
-    demand(ended.is_dead(), || format!("{path} has expired unpaid, and is {ended}"))?;
+    demand(ended.is_dead(), || format!("{path} has expired unpaid, but its status is {ended}"))?;
     if exam.args.payer.is_some() {
         exam.pay(&started).await?;
     }

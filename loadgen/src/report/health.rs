@@ -46,7 +46,7 @@ pub(super) fn health(measure: &Measure, raw: &Latency, outcome: &Outcome) -> Hea
         Some("no data: no request succeeded".to_owned())
     } else if outweighs(late, raw) {
         let ms = |ns: u64| match ns {
-            u64::MAX => "never answered".to_owned(),
+            u64::MAX => "infinite (no response)".to_owned(),
             ns => format!("{:.1} ms", ns as f64 / 1e6),
         };
         Some(format!(

@@ -36,7 +36,7 @@ impl Point {
             return Err("it is not a result of `run` or `sustain`");
         };
         if run["closed_loop"] == true {
-            return Err("a closed loop has no planned times");
+            return Err("a closed-loop run (--closed) has no planned send times");
         }
         if run["interrupted"] == true {
             return Err("the run was interrupted");

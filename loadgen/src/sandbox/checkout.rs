@@ -39,7 +39,10 @@ impl Checkout {
     pub(super) async fn print(&self, shops: &Shops) {
         let link = shops.new_link().await;
         println!("Be the payer. Here are a payment link and a shop's collection code:");
-        println!("  link     {}", link.as_deref().unwrap_or("none now: type `link` to try again"));
+        println!(
+            "  link     {}",
+            link.as_deref().unwrap_or("unavailable: type `link` to try again")
+        );
         println!("  code     {}", self.code_url);
         println!("The shopkeeper's page shows each payment of that code:");
         println!("  store    {}", self.store_url);

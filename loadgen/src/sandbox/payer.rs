@@ -27,7 +27,7 @@ pub(super) async fn pay_link(deployment: &Deployment, url: &str) -> Result<(), F
         .map(|it| yuan(it as i64))
         .contains(&cashier.amount)
     {
-        return Err(unpaid("its amount is a test value".to_owned()));
+        return Err(unpaid("its amount is a test value that simulates another outcome".to_owned()));
     }
     wallet.pay(&cashier.number).await.map_err(unpaid)?;
     println!("The payer paid {} CNY.", cashier.amount);

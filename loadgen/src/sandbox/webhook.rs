@@ -61,7 +61,8 @@ impl Webhook {
 
     /// Passes the body of each event with a valid signature to `handler`.
     pub(crate) async fn listen_with(handler: impl Fn(&[u8]) + 'static) -> Result<Self, Failure> {
-        let failed = |error| Failure::environment(format_args!("no port for a webhook: {error}"));
+        let failed =
+            |error| Failure::environment(format_args!("cannot open a port for webhooks: {error}"));
         let listener = TcpListener::bind("127.0.0.1:0").await.map_err(failed)?;
         let url = format!("http://{}/payswitch", listener.local_addr().map_err(failed)?);
         let secret = random_hex::<16>().into_bytes();

@@ -283,7 +283,7 @@ impl Engine {
             };
             match put.account.is_empty() {
                 true => format!("{} has no account for {whose}", put.kind),
-                false => format!("{} charges {} for {whose}", put.kind, put.account),
+                false => format!("{} uses account {} for {whose}", put.kind, put.account),
             }
         });
         Ok(())

@@ -111,7 +111,11 @@ impl Engine {
             AdminCommand::ReleaseChannels { keep_held } => {
                 match self.release_channels(operator, keep_held, now, out) {
                     Some(last) => last,
-                    None => return Ok(Some("no channel is waiting for a release".into())),
+                    None => {
+                        return Ok(Some(
+                            "no channel is on hold, so there is nothing to release".into(),
+                        ));
+                    }
                 }
             }
             AdminCommand::ImportLost { channel, entries, periods, is_complete } => {

@@ -26,7 +26,7 @@ pub enum ApplyError {
     #[error(transparent)]
     Decode(#[from] DecodeError),
     /// The block's index does not follow.
-    #[error("block {found} follows block {last}")]
+    #[error("log block out of sequence: block {found} follows block {last}")]
     BlockGap {
         /// Last index applied.
         last: u64,
@@ -42,13 +42,18 @@ pub enum ApplyError {
         found: u64,
     },
     /// A BEGIN record differs from the proposal in its place, or repeats a key.
-    #[error("payment {sequence} is not what was proposed, or its key exists")]
+    #[error(
+        "the log record of payment {sequence} differs from the proposed one, or reuses an order ID"
+    )]
     KeyMismatch {
         /// Payment.
         sequence: u64,
     },
     /// A record names a payment, attempt or refund that does not exist.
-    #[error("record about payment {sequence}, ordinal {ordinal}, which does not exist")]
+    #[error(
+        "a log record refers to an unknown payment, attempt or refund (payment {sequence}, \
+         ordinal {ordinal})"
+    )]
     UnknownPayment {
         /// Payment.
         sequence: u64,
@@ -56,7 +61,7 @@ pub enum ApplyError {
         ordinal: u8,
     },
     /// A record names a merchant that does not exist.
-    #[error("record about an unknown merchant")]
+    #[error("a log record refers to an unknown merchant")]
     UnknownMerchant,
     /// The log goes on by rules that this program does not know.
     #[error(
@@ -65,7 +70,7 @@ pub enum ApplyError {
     )]
     UnknownLevel(u16),
     /// A record demands a transition that no rule allows.
-    #[error("record demands an impossible state of payment {sequence}")]
+    #[error("a log record would put payment {sequence} into an invalid state")]
     Impossible {
         /// Payment.
         sequence: u64,
@@ -230,7 +235,7 @@ impl Engine {
             }
             Record::SiteMember(SiteMember { site, member, .. }) => {
                 // It only records the operator's request; the changes are entries of their own.
-                let what = if *member { "a member" } else { "no member any more" };
+                let what = if *member { "a member" } else { "a non-member" };
                 self.answer_ticket(at.leads, out, || format!("noted: site {site} becomes {what}"));
                 Ok(())
             }

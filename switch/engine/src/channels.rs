@@ -393,7 +393,7 @@ impl Engine {
         }
         if !named.operator.is_empty() {
             self.answer_ticket(leads, out, || {
-                format!("channel {number} is {} from now on", named.name.name)
+                format!("channel {number} is renamed to {}", named.name.name)
             });
         }
     }

@@ -480,8 +480,8 @@ fn weigh_refund(refund: &FollowUp, word: Word, is_held: bool) -> Result<Money, R
                  succeeded, or --not-moved if it failed",
         )),
         (Word::NotMoved, _) if is_held => Err(Ground::NothingToDecide.because(format!(
-            "a {noun} that has not moved needs no decision: it continues when its channel \
-                 is released"
+            "a {noun} that has moved no money needs no decision: it continues when its channel is \
+             released"
         ))),
         (Word::NotMoved, last @ (Class::Pending | Class::Integrity)) => {
             let last = match last {

@@ -204,7 +204,9 @@ impl Engine {
             let state = match (was_drained, drained) {
                 (false, true) => "is drained: it gets no new charges until it is undrained",
                 (true, true) => "is drained already",
-                (true, false) if awaits_release => "takes new charges after the release",
+                (true, false) if awaits_release => {
+                    "takes new charges after `payswitch admin channel release`"
+                }
                 (true, false) if awaited_release => return "the channels are released".into(),
                 (true, false) => "takes new charges again",
                 (false, false) => "is not drained",

@@ -52,7 +52,7 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The block ends inside its stamp, a header or a body.
-    #[error("block ends inside the record at offset {offset}")]
+    #[error("the log block is truncated inside the record at offset {offset}")]
     Truncated {
         /// Offset of the record in the block.
         offset: usize,

@@ -54,7 +54,7 @@ grounds! {
     BillInvalid "bill_invalid" "the provider, account, day or note is invalid",
     BillResolved "bill_resolved" "the day has no differences, or is already accepted",
     BillTooLarge "bill_too_large" "the bill is too large to download",
-    BillsKey "no_bills_key" "the site has no certificate for reconciling",
+    BillsKey "no_bills_key" "the site has no client certificate for reconciliation",
     Busy "busy" "another change is in progress; retry",
     Cancelling "cancelling" "the payment is reversed, or being reversed",
     CaptureDiffers "capture_differs" "a capture of another amount was already requested",
@@ -66,7 +66,7 @@ grounds! {
     CheckoutUrl "no_checkout_url" "set admin.checkout_url at all sites",
     CodeEnded "code_ended" "the code has expired or was replaced",
     Conflict "conflict" "somebody else has changed the settings; retry",
-    Currency "currency_mismatch" "the payment has another currency",
+    Currency "currency_mismatch" "the currency differs from the payment's",
     DisksFull "disks_full" "no other site has free disk space",
     EventAmbiguous "event_ambiguous"
         "this event cannot be rebuilt; have the merchant query the refund",
@@ -109,13 +109,13 @@ grounds! {
     Overloaded "overloaded" "the site is overloaded; retry later",
     PasskeyTaken "passkey_taken" "this passkey belongs to somebody else",
     ProposalDiffers "proposal_differs" "a different account is proposed; review that proposal",
-    ProposalGone "proposal_gone" "no other operator has an open proposal of this account",
+    ProposalGone "proposal_gone" "no other operator has a pending proposal for this account",
     ProviderRejected "provider_rejected" "the provider did not confirm the request",
     RateLimited "rate_limited" "the merchant's rate limit is reached; retry later",
     RefundExists "refund_exists" "the payment already has a refund with this ID",
     RefundFailed "refund_failed" "the refund has failed; a new attempt needs a new ID",
-    RefundReported "refund_reported" "the provider reports it as pending or done",
-    RefundsChanged "refunds_changed" "the payment's refunds differ from what you saw",
+    RefundReported "refund_reported" "the provider reports the operation as pending or done",
+    RefundsChanged "refunds_changed" "the payment's refunds have changed since you viewed it",
     ReleaseTogether "release_together" "after a restore, all channels must be released together",
     RestoreStep "restore_step" "this step of the restore is not possible now",
     ReversalInFlight "reversal_in_flight"
@@ -127,7 +127,7 @@ grounds! {
     TooMany "too_many_refunds" "the payment has too many refunds or shares",
     TooManyLimits "too_many_limits" "too many temporary or per-currency limits",
     TooOld "too_old" "the payment is too old to refund",
-    TryExists "try_exists" "a payer has started this try of the link",
+    TryExists "try_exists" "a payer has already started this payment of the link",
     UnreadSuspension "unread_suspension" "a merchant was suspended or resumed in the meantime",
 }
 

@@ -226,7 +226,7 @@ impl Engine {
         let states = self.follow_ups(sequence, FollowUpKind::Finish).map(|it| it.state);
         let states: Vec<_> = states.collect();
         if let Some(state) = states.iter().find(|it| **it != RefundState::Failed) {
-            return Ok(accepted_earlier("the end of sharing", *state));
+            return Ok(accepted_earlier("the request to finish sharing", *state));
         }
         let id = format!("staff-finish-{}", states.len() + 1);
         let out_share_no = OutRefundNo::parse(id.as_bytes()).map_err(|_| Ground::Internal)?;
@@ -238,7 +238,7 @@ impl Engine {
         })?;
         let author = pending.author(self.orders[sequence].currency);
         self.start_share(sequence, &input, Some(author), now, out)?;
-        pending.accepted = Some("the end of sharing is accepted".into());
+        pending.accepted = Some("the request to finish sharing is accepted".into());
         Ok(Step::Wait)
     }
 

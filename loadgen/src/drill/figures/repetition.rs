@@ -248,7 +248,7 @@ impl fmt::Display for Repetition {
             let gaps = spread.map_or_else(|| "-".to_owned(), |spread| spread.to_string());
             let began = Spread::of(self.unavailability_ms.iter().map(|shard| shard.began_ms));
             let began = began.map_or(f64::NAN, |began| began.p50);
-            write!(f, "; their shards unavailable {gaps} from {began:+.0} ms on")?;
+            write!(f, "; their shards unavailable {gaps}, starting at {began:+.0} ms")?;
         }
         if let Some(losses) = self.found.losses {
             write!(f, "; lost {}", losses.total().lost)?;

@@ -111,7 +111,8 @@ pub(super) fn of_slow_disk([start, slow, end]: [Writes; 3]) -> Result<(), Failur
         (Some(before), Some(during)) if during < throttled.min(before * SLOWER) => {
             let (before, during) = (before * 1e3, during * 1e3);
             let text = format_args!(
-                "the disk was not slow: a write took {before:.1} ms before and {during:.1} ms with it"
+                "the disk was not slow: a write took {before:.1} ms before the fault and \
+                 {during:.1} ms during it"
             );
             Err(none(text))
         }
@@ -133,7 +134,8 @@ pub(super) fn of_clock(
     match seen && (shifted > 0 || seconds == 0) {
         true => Ok(()),
         false => Err(none(format_args!(
-            "the site read its clock {shifted} times while it was off by {seconds} s and saw {seen_s:?}"
+            "the clock shift of {seconds} s had no effect: {shifted} shifted reads, observed \
+             offset {seen_s:?}"
         ))),
     }
 }
@@ -240,11 +242,13 @@ mod tests {
         // No write completed.
         assert_eq!(looks(writes(200, 0.8), writes(200, 0.8)), None);
         let told = looks(writes(200, 0.8), writes(300, 1.2)).unwrap();
-        assert!(told.contains("3.0 ms before and 4.0 ms with it"), "{told}");
+        assert!(told.contains("3.0 ms before the fault and 4.0 ms during it"), "{told}");
         assert!(looks(writes(100, 0.5), writes(300, 9.0)).unwrap().contains("nothing before"));
         // 30 ms before: a slow machine. The throttle makes it 50.
         let slow = writes(110, 0.8);
         assert_eq!(looks(slow, writes(120, 0.8 + 10.0 * 0.041)), None);
-        assert!(looks(slow, writes(120, 0.8 + 10.0 * 0.039)).unwrap().contains("39.0 ms with it"));
+        assert!(
+            looks(slow, writes(120, 0.8 + 10.0 * 0.039)).unwrap().contains("39.0 ms during it")
+        );
     }
 }

@@ -84,7 +84,10 @@ impl Script<'_> {
         };
         while incomplete().await != Some(0) {
             if fault.healed.elapsed() > COPY_MAX {
-                let text = format_args!("site {site} lacks history after {} s", COPY_MAX.as_secs());
+                let text = format_args!(
+                    "site {site} has not recovered its history after {} s",
+                    COPY_MAX.as_secs()
+                );
                 return Err(Failure::new(Exit::Missed, text));
             }
             tokio::time::sleep(POLL).await;

@@ -42,7 +42,7 @@ impl TryFrom<BTreeMap<String, String>> for FirstStaff {
         }
         if roles.len() > NAMES_MAX {
             return Err(format!(
-                "the list begins with at most {NAMES_MAX} names: add others later"
+                "the initial staff list has at most {NAMES_MAX} names: add others later"
             ));
         }
         Ok(Self(roles))

@@ -184,7 +184,7 @@ impl fmt::Display for Outcome {
             Self::Suspended => "already suspended",
             Self::Released => "not frozen: resumed within 24 hours",
             Self::Capped => "not frozen: too many freezes in an hour",
-            Self::Late => "not frozen: older than ten minutes",
+            Self::Late => "not frozen: the activity is older than ten minutes",
             Self::Filled => "not frozen: books backfilled within 24 hours",
         })
     }

@@ -135,7 +135,7 @@ impl Codes {
         })?;
         self.check_lists([&self.reversed, &self.not_found], |code| {
             if self.confirms_reversal(code) && self.finds_no_purchase(code) {
-                return Some("means both reversed and not_found");
+                return Some("is listed as both reversed and not_found");
             }
             (code == standard.in_progress).then_some(OPEN)
         })

@@ -178,7 +178,7 @@ impl Profile {
         } else if ![7, 12, 37].iter().any(|number| self.match_fields.contains(number)) {
             "7, 12 or 37 in match_fields"
         } else if self.codes.ends_reversal(self.codes.standard().duplicate) {
-            "[codes] in which a duplicate does not end a reversal"
+            "[codes] that do not count the duplicate code as a completed reversal"
         } else {
             return Ok(());
         };

@@ -40,13 +40,13 @@ const PAYMENTS_MAX: u64 = 1_000_000_000_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
     /// A chunk without a header, or whose length differs from it.
-    #[error("chunk {chunk} is cut short, too long, or no chunk of a checkpoint")]
+    #[error("checkpoint chunk {chunk} is truncated, too long or malformed")]
     Chunk {
         /// Chunk, counted from 0.
         chunk: u32,
     },
     /// A version that this program does not know.
-    #[error("checkpoint of unknown version {0}")]
+    #[error("the checkpoint has the unsupported format version {0}")]
     Version(u16),
     /// A chunk of another shard, or with another log index than the earlier chunks.
     #[error("chunk {chunk} belongs to another checkpoint")]
@@ -55,19 +55,19 @@ pub enum RestoreError {
         chunk: u32,
     },
     /// Its sum does not follow from the chunks before.
-    #[error("chunk {chunk} was altered, or does not follow")]
+    #[error("checkpoint chunk {chunk} is corrupt or out of order")]
     Altered {
         /// Chunk.
         chunk: u32,
     },
     /// An invalid item.
-    #[error("chunk {chunk} holds an item that cannot be read")]
+    #[error("checkpoint chunk {chunk} contains an unreadable entry")]
     Item {
         /// Chunk.
         chunk: u32,
     },
     /// The end came too early, or never.
-    #[error("checkpoint is not complete")]
+    #[error("the checkpoint is incomplete")]
     Incomplete,
 }
 

@@ -178,7 +178,7 @@ impl Limits {
     /// The limits that differ from `before`, as name, old value and new value. A missing
     /// per-currency limit is shown as following the general one.
     pub fn changed(&self, before: &Self) -> Vec<(String, String, String)> {
-        const FOR_ALL: &str = "as for all";
+        const FOR_ALL: &str = "same as the general limit";
         let (old, new) = (before.rows(), self.rows());
         let value = |rows: &[(String, String)], name: &String| {
             let row = rows.iter().find(|(known, _)| known == name);

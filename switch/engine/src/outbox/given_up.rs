@@ -163,9 +163,10 @@ impl Engine {
             }
         }
         match which {
-            _ if waiting > 0 => {
-                Ok(Some(format!("shard {}: {waiting} waiting, retried now", self.config.shard)))
-            }
+            _ if waiting > 0 => Ok(Some(format!(
+                "shard {}: retrying {waiting} queued events now",
+                self.config.shard
+            ))),
             GivenUpEvents::One(_) => Err(Ground::NoEvent.because(
                 "no undelivered event has this ID; to resend a delivered one, use `payswitch \
                  admin payment resend`",

@@ -148,7 +148,7 @@ impl Engine {
 
     fn check_creation(&self, owner: Owner, entry: &Merchant) -> Result<(), Rejection> {
         if owner != Owner::Merchant(entry.mch_id) {
-            return Err(Ground::Invalid.because("the entry is another merchant's"));
+            return Err(Ground::Invalid.because("the entry belongs to another merchant"));
         }
         match self.judge_entry(entry, Existing::Kept)? {
             Effect::Created => Ok(()),
@@ -168,7 +168,12 @@ impl Engine {
         }
         let shape = |key: &MerchantKey| (key.key_id, key.kind, key.material.len());
         let is_same = keys.seen.iter().map(shape).eq(keys.new.iter().map(shape));
-        if is_same { Ok(()) } else { Err(Ground::Invalid.because("a rewrap cannot change keys")) }
+        if is_same {
+            Ok(())
+        } else {
+            Err(Ground::Invalid
+                .because("re-encryption (rewrap) must not add, remove or change keys"))
+        }
     }
 
     /// Only the leader checks conditions, so every record in the log has taken effect.

@@ -123,7 +123,8 @@ impl Engine {
         };
         if entries.iter().filter(is_new).count() > LOST_MAX.saturating_sub(self.window.lost.len()) {
             return Err(Ground::Invalid.because(format!(
-                "the list is limited to {LOST_MAX} entries: remove those that the log knows"
+                "the list is limited to {LOST_MAX} entries: remove those that payswitch already \
+                 has"
             )));
         }
         for entry in entries {
@@ -150,8 +151,10 @@ impl Engine {
             false => ordinal_of(id).is_some(),
         };
         match self.order_of_id(channel, id).filter(|_| is_ours) {
-            None => Err("payswitch sends no such ID for this kind"),
-            order if entry.order.is_some() && entry.order != order => Err("it is another order's"),
+            None => Err("the ID is not in payswitch's format for this kind of entry"),
+            order if entry.order.is_some() && entry.order != order => {
+                Err("the ID belongs to another order")
+            }
             order => Ok(order),
         }
     }
@@ -212,8 +215,9 @@ impl Engine {
             RestoreStep::Release => {
                 window.is_held = false;
                 window.channels.values_mut().for_each(|it| it.is_released = true);
-                "the channels are released. Until their lists are imported, UnionPay, card \
-                 channels, sequential refund IDs and staff can repeat what the restore has lost"
+                "the channels are released. Until their lists are imported, a lost charge or \
+                 refund can be duplicated through UnionPay, card channels, sequential refund IDs \
+                 or staff actions"
                     .to_owned()
             }
             RestoreStep::Importing => window.note_import(channel, None, at_ms),
@@ -265,6 +269,6 @@ impl Window {
             open.covered_ms = open.covered_ms.max(covered_ms.unwrap_or_default());
         }
         let gap = self.gap(channel).map(|gap| format!("; {gap}")).unwrap_or_default();
-        format!("imported; entries of all channels: {}{gap}", self.lost.len())
+        format!("imported; total entries for all channels: {}{gap}", self.lost.len())
     }
 }

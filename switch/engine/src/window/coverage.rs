@@ -52,7 +52,7 @@ impl Engine {
         let fits = |it: &ListPeriod| is_own(it) || is_named && it.provider.starts_with("channel ");
         if let Some(ListPeriod { provider, .. }) = periods.iter().find(|it| !fits(it)) {
             return Err(Ground::Invalid.because(format!(
-                "the list is of `{provider}`, but this channel needs `{expected}`"
+                "the list is for provider `{provider}`, but this channel needs `{expected}`"
             )));
         }
         periods.retain(is_own);

@@ -249,7 +249,7 @@ mod tests {
         assert_eq!(value(now, "KWD daily_cap").as_deref(), Some("0.009 KWD"));
         assert!(later.contains(&format!("{} on", time(9_000_000))), "{later}");
         assert_eq!(value(later, "single_max").as_deref(), Some("10 minor units"));
-        assert_eq!(value(later, "KWD daily_cap").as_deref(), Some("as for all"));
+        assert_eq!(value(later, "KWD daily_cap").as_deref(), Some("same as the general limit"));
         assert_eq!(value(later, "burst"), None, "what stays is not repeated");
     }
 }

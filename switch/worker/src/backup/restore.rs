@@ -57,7 +57,7 @@ impl Backup {
         repository.check_complete(&manifest)?;
         let mut backup = Self { repository, manifest, tails: Vec::new() };
         if !backup.manifest.books.keys().all(|name| book_files::is_inside(name)) {
-            return Err(Error::damaged(&backup.path(), "names a file outside the books"));
+            return Err(Error::damaged(&backup.path(), "names a file outside the books directory"));
         }
         backup.add_tails(dir, until_ms)?;
         Ok(backup)

@@ -58,7 +58,11 @@ impl Shard {
         self.engine.set_lacks_lease(!is_bridged || is_unobtainable);
         if self.lapse.is_unfit() && !was_unfit {
             let shard = self.replica.shard();
-            warn!(shard, "shard {shard}: no majority responds in time: looking for another leader");
+            warn!(
+                shard,
+                "shard {shard}: a majority of sites did not respond in time: looking for another \
+                 leader"
+            );
         }
     }
 }

@@ -140,7 +140,7 @@ fn restore<F: Files>(
                     && whose == Whose::Own
                     && let Err(error) = checkpoints.set_aside(shard, index)
                 {
-                    error!(shard, index, "cannot set the unusable checkpoint aside: {error}");
+                    error!(shard, index, "cannot quarantine the unusable checkpoint: {error}");
                 }
             }
         }

@@ -75,7 +75,10 @@ fn a_failed_attempt_is_shown_and_its_event_can_be_retried_at_once() {
     assert_eq!((state.waiting, state.attempts[0].report), (1, report));
     assert_eq!((state.next_retry_ms.unwrap() - event.at_ms) / 1_000, 15);
     for which in [GivenUpEvents::One(event_id), GivenUpEvents::Of(mch_id), GivenUpEvents::All(3)] {
-        assert_eq!(send_again(&mut world, which), Ok("shard 3: 1 waiting, retried now".into()));
+        assert_eq!(
+            send_again(&mut world, which),
+            Ok("shard 3: retrying 1 queued events now".into())
+        );
         world.pass(SECOND);
         assert_eq!(heard(&mut world), [(FRONT, "a".to_owned())], "{which:?}");
     }

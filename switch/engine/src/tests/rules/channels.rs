@@ -126,7 +126,7 @@ fn a_renamed_service_is_the_same_under_its_new_name_only() {
     world.charged("a", 100);
     restart_with(&mut world, vec![named(1, "new-name"), channel(2)]);
     world.nothing_sent();
-    let renamed = "channel 1 is new-name from now on";
+    let renamed = "channel 1 is renamed to new-name";
     assert_eq!(rename(&mut world, 1, "new-name"), Ok(renamed.into()));
     world.sent(Operation::Query);
     assert!(world.engine.fits());

@@ -502,7 +502,7 @@ fn a_window_ends_only_after_a_valid_import_and_then_probes_only_listed_orders() 
     assert!(it.world.command(finish()).unwrap_err().contains("resume"));
     it.world.command(RESUME).unwrap();
     for wrong in [lost(short("4200001"), false, 1), lost(charge_no("a", 1), true, 1)] {
-        assert!(it.import(1, vec![wrong]).unwrap_err().contains("no such ID"));
+        assert!(it.import(1, vec![wrong]).unwrap_err().contains("not in payswitch's format"));
     }
     assert!(it.world.command(finish()).unwrap_err().contains("import"));
     it.finish(1, ["a", "b", "c"].map(|order| lost(charge_no(order, 1), false, 100)).to_vec());
