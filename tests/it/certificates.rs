@@ -299,6 +299,7 @@ fn operators_see_when_each_certificate_ends() {
         assert_eq!(told["ends_at_ms"], ends * 1_000);
         let row = table.lines().find(|line| line.ends_with(&format!("{file}.pem")));
         let row = row.unwrap_or_else(|| panic!("{table}"));
-        assert!(row.starts_with(shown_to) && row.contains(&format!(" {days}  ")), "{table}");
+        let name = if shown_to == "callers over HTTP" { "HTTP clients" } else { shown_to };
+        assert!(row.starts_with(name) && row.contains(&format!(" {days}  ")), "{table}");
     }
 }

@@ -7,6 +7,7 @@ use crate::engine::output::AlarmKind;
 use crate::metrics::alarms::Alarm;
 use crate::metrics::reach::LinkFault;
 use crate::metrics::{Metrics, Reading, backups};
+use crate::tls::Audience;
 use protocol::code::Code;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -46,7 +47,12 @@ pub(super) struct Raised {
 
 impl Raised {
     pub(super) fn new(alarm: Alarm, labels: &[(&str, &dyn Display)], detail: String) -> Self {
-        let sentence = alarm.say(labels);
+        let mut sentence = alarm.say(labels);
+        // The label keeps its stable value; only the sentence gets the plain name.
+        if let Some((_, shown_to)) = labels.iter().find(|(name, _)| *name == "shown_to") {
+            let shown_to = shown_to.to_string();
+            sentence = sentence.replace(&shown_to, &Audience::describe(&shown_to));
+        }
         let used = labels.iter().filter(|(name, _)| alarm.labels().any(|it| it == *name));
         let labels = used.map(|(name, value)| ((*name).to_owned(), value.to_string())).collect();
         Self { alarm, sentence, detail, labels }

@@ -65,6 +65,14 @@ impl Audience {
         }
     }
 
+    /// The description of the audience that a site reports as `shown_to`.
+    pub fn describe(shown_to: &str) -> String {
+        [Self::Callers, Self::FrontSites, Self::Services]
+            .iter()
+            .find(|audience| audience.to_string() == shown_to)
+            .map_or_else(|| shown_to.to_owned(), Self::description)
+    }
+
     /// Whether the audience verifies with the `ca` file that is configured beside the certificate.
     /// All other audiences have their own authorities.
     fn has_our_authorities(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use super::show::table;
 use crate::admin::api::CertificateStatus;
-use crate::tls::date;
+use crate::tls::{Audience, date};
 use rustls::pki_types::UnixTime;
 use std::fmt::Write;
 
@@ -20,14 +20,15 @@ pub(super) fn certificates(list: &[CertificateStatus]) -> String {
         .map(|of| {
             let [(ends, days), (authority, authority_days)] =
                 [of.ends_at_ms, of.authority_ends_at_ms].map(|at_ms| end(at_ms, now));
-            let (shown_to, file) = (of.shown_to.clone(), of.file.clone());
-            vec![shown_to, ends, days, authority, authority_days, file]
+            let (audience, file) = (Audience::describe(&of.shown_to), of.file.clone());
+            vec![audience, ends, days, authority, authority_days, file]
         })
         .collect();
     let mut text = format!("\n{}", table(&head, &rows));
     for of in list.iter().filter(|of| !of.refused.is_empty()) {
+        let audience = Audience::describe(&of.shown_to);
         // Writing to a String cannot fail.
-        let _ = writeln!(text, "\n{} cannot be used for {}: {}", of.file, of.shown_to, of.refused);
+        let _ = writeln!(text, "\n{} cannot be used for {audience}: {}", of.file, of.refused);
     }
     text
 }
