@@ -79,7 +79,11 @@ mod long {
         until(&cluster.deployment, &enforce, "site 3 did not report");
         cluster.bring_up(3);
         let deployment = &cluster.deployment;
-        until(deployment, &format!("{enforce}\npayswitch check"), "only listed names have access");
+        until(
+            deployment,
+            &format!("{enforce}\npayswitch check"),
+            "only names on the staff list have access",
+        );
         for site in cluster.sites() {
             let viewer = "--cert certs/viewer.pem --key certs/viewer.key";
             until(

@@ -31,7 +31,7 @@ fn a_wiped_site_is_refused_and_its_successor_takes_its_place() {
     let ended = cluster.process(3).wait(Duration::from_secs(60));
     let printed = cluster.process(3).printed();
     assert_eq!(ended.code(), Some(2), "{printed}");
-    for word in ["knows another log of site 3", "member remove 3", "member add"] {
+    for word in ["has seen site 3 with a different log", "member remove 3", "member add"] {
         assert!(printed.contains(word), "{word}: {printed}");
     }
     // The others ignored the site and told their operators. It ends at the first of them that

@@ -73,7 +73,7 @@ async fn close_link(
 ) -> Routed {
     OutTradeNo::parse(id.as_bytes()).map_err(|_| Ground::NoLink)?;
     execute(&site, operator, act(&mch, &id, Action::CheckLink)?).await?;
-    let mut open = "any open one is being closed".to_owned();
+    let mut open = "any open payment is being closed".to_owned();
     for ordinal in 1..=9 {
         let order = format!("{id}*{ordinal}");
         match execute(&site, operator, act(&mch, &order, Action::CloseLink)?).await {
@@ -84,7 +84,7 @@ async fn close_link(
         match execute(&site, operator, act(&mch, &order, Action::Close)?).await {
             Ok(_) => {}
             Err(refusal) if refusal.is(Ground::NeedsDecision) => {
-                open = format!("two operators must decide order {order}")
+                open = format!("two operators must decide order {order} manually")
             }
             Err(mut refusal) => {
                 refusal.message = format!("order {order}: {}", refusal.message);

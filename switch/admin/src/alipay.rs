@@ -31,9 +31,11 @@ pub(super) async fn token_setting(
     let invalid = |why| Refusal::bad_request(format!("app_auth_token: {why}"));
     let token = match (seller_of(account), token) {
         (None, None) => return Ok(None),
-        (None, Some(_)) => return Err(invalid("only for an account APP_ID/SELLER_ID")),
+        (None, Some(_)) => {
+            return Err(invalid("allowed only for an account of the form APP_ID/SELLER_ID"));
+        }
         (Some(_), None) => {
-            return Err(invalid("a seller's account needs one, or an app_auth_code"));
+            return Err(invalid("required for a seller's account, unless app_auth_code is given"));
         }
         (Some(_), Some(token)) => token,
     };

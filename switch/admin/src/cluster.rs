@@ -85,7 +85,7 @@ pub(super) fn silent(site: u16, error: &ClientError) -> SilentLeader {
         ClientError::Refused { code, .. } if code == "wrong_role" || code == "no_such_path"
     );
     let why = match error {
-        _ if earlier_version => "it has an earlier version".to_owned(),
+        _ if earlier_version => "it runs an older version".to_owned(),
         // Its own text gives advice for the command line.
         ClientError::Unreachable { address, source } => format!("cannot reach {address}: {source}"),
         ClientError::Timeout { address, .. } => format!("no response from {address}"),

@@ -82,7 +82,7 @@ fn replaces(new: &Code, old: &Code) -> bool {
 /// The changes that add a code. At the limit, the one that ended first makes room.
 pub(super) fn add(code: &Code, settings: &Settings) -> Result<Vec<Change>, Refusal> {
     if settings.get(Kind::Code, &code.id()).is_some() {
-        return Err(conflict(Ground::Busy, "the random ID is taken: try again"));
+        return Err(conflict(Ground::Busy, "the generated code ID is already in use: retry"));
     }
     let mut changes = vec![code.save()];
     if settings.of(Kind::Code).count() >= CODES_MAX {
@@ -261,7 +261,7 @@ async fn reset(
     let owner = Owner::Merchant(mch_id(&mch)?);
     let change = |settings: &Settings| replace(settings, &id, grace_ms, String::new());
     let new = settings::transact(&site, operator, owner, change).await?;
-    let inherits = if new.terms.ends_ms > 0 { ", and inherits its end date" } else { "" };
+    let inherits = if new.terms.ends_ms > 0 { ", and inherits its expiry date" } else { "" };
     let done = format!("code {} of merchant {mch} replaces {id}{inherits}", new.id());
     Ok(json(&CodeCreated { done, code: view(&new, &site, &mch) }))
 }

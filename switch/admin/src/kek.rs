@@ -68,7 +68,7 @@ async fn require_same_keys(site: &Context) -> Result<(), Refusal> {
             Err(error) => silent(other, &error).why,
         };
         return Err(rejected(format!(
-            "site {other} does not confirm site {}'s keys: {why}",
+            "cannot confirm that site {other} has site {}'s key-encryption keys: {why}",
             own.site
         )));
     }

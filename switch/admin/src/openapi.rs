@@ -140,7 +140,7 @@ fn admitted(access: Access, path: &str) -> String {
     let staff = access.staff().iter().map(|role| role.name());
     let roles = Vec::from_iter(staff.chain(access.machine().map(|role| role.label()))).join(", ");
     match access {
-        Access::Login => "Needs no session.".to_owned(),
+        Access::Login => "Requires no login session.".to_owned(),
         Access::Local => {
             "Accepts any certificate or session. At `admin.listen`, needs no authentication."
                 .to_owned()

@@ -70,7 +70,8 @@ fn parse(body: &ReturnedRequest) -> Result<Returned, Refusal> {
         ("CHARGEBACK", None) => ExternalRefund::Chargeback(total),
         ("LOST", Some(id)) => ExternalRefund::Lost(out_refund_no(id)?, total),
         _ => {
-            let expected = "origin: PROVIDER or CHARGEBACK without a refund ID, or LOST with one";
+            let expected =
+                "origin: expected PROVIDER or CHARGEBACK without a refund ID, or LOST with one";
             return Err(Refusal::bad_request(expected));
         }
     };

@@ -186,7 +186,7 @@ fn alarms_of(answer: Option<page::Other>) -> Result<Vec<RaisedAlarm>, String> {
     let answer = answer.ok_or("its [[sites]] entry has no `admin`")?;
     let status = answer.sample.ok_or(answer.why.unwrap_or_default())?;
     let status: Status = serde_json::from_value(status).map_err(|error| error.to_string())?;
-    status.alarms.ok_or_else(|| "it has an earlier version".to_owned())
+    status.alarms.ok_or_else(|| "it runs an older version".to_owned())
 }
 
 async fn metrics(State(site): Site) -> Response {

@@ -130,7 +130,7 @@ fn check_room(seen: &Settings, changes: &[Change]) -> Result<(), Refusal> {
     match seen.with(changes).room() < seen.room().min(RESERVED_BYTES) {
         true => Err(conflict(
             Ground::SettingsFull,
-            "the merchant's codes and stores are too large: revoke some",
+            "the merchant's codes and stores exceed the storage limit: revoke some",
         )),
         false => Ok(()),
     }
@@ -168,7 +168,10 @@ fn plan(site: &Context, mch: &str, command: &ShopCommand, seen: &Settings) -> Pl
 fn created_by(seen: &Settings, request: &str) -> Result<Option<Code>, Refusal> {
     let known = seen.of(Kind::Code).find(|setting| request_of(*setting) == request);
     known
-        .map(|it| Code::read(it).ok_or_else(|| reused("this request's code was revoked")))
+        .map(|it| {
+            Code::read(it)
+                .ok_or_else(|| reused("the code created with this request_id was revoked"))
+        })
         .transpose()
 }
 

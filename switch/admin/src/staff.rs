@@ -36,7 +36,7 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(20);
 /// Less than the settings can hold, so that a full list does not prevent disabling somebody.
 const LIST_BYTES_MAX: usize = 112 << 10;
 const LOCAL_DISABLED: &str =
-    ". Commands on the sites use this name, and fail until two operators enable it";
+    ". Commands run on the sites' hosts use this name, and fail until two operators enable it";
 const NOT_LISTED: &str = ". This name was not listed: check its spelling";
 
 /// What a site knows about staff, apart from the log.
@@ -155,7 +155,9 @@ async fn set(
         check_operators(now, operators)?;
         if Person::named(&name, now) != before {
             return Err(Ground::StaffChanged
-                .because(format!("the entry of {name} was changed meanwhile"))
+                .because(format!(
+                    "the staff entry of {name} was changed by another request: check it and retry"
+                ))
                 .into());
         }
         let changes = vec![after.store(&name)];

@@ -53,7 +53,7 @@ const OPERATIONS: &[Operation] = &[
     Operation { path: REVERSE, method: "post", id: "reverse", about: "Cancel a payment, or refund it in full if it was just paid.", body: None, answer: "Payment" },
     Operation { path: REFUND, method: "put", id: "refund", about: "Create a refund. A retry returns its current state.", body: Some("RefundRequest"), answer: "Refund" },
     Operation { path: REFUND, method: "get", id: "queryRefund", about: "Get a refund. With `Prefer: wait`, wait for its final state.", body: None, answer: "Refund" },
-    Operation { path: SHARE, method: "put", id: "share", about: "Pay a part of a frozen payment to a receiver, or unfreeze the rest. A retry reports the outcome.", body: Some("ShareRequest"), answer: "Share" },
+    Operation { path: SHARE, method: "put", id: "share", about: "Pay part of a payment's frozen funds to a profit-sharing receiver, or unfreeze the rest. A retry reports the outcome.", body: Some("ShareRequest"), answer: "Share" },
     Operation { path: SHARE, method: "get", id: "queryShare", about: "Get a share. With `Prefer: wait`, wait for its final state.", body: None, answer: "Share" },
     Operation { path: LINK, method: "put", id: "putLink", about: "Create a payment link. A retry returns the same link.", body: Some("PutLinkRequest"), answer: "NewLink" },
     Operation { path: LINK, method: "get", id: "getLink", about: "The link's terms, whether it is paid, and by which payment.", body: None, answer: "PaymentLink" },

@@ -230,7 +230,7 @@ pub(super) fn payment_with_warning(
 fn refused_by_the_switch(field: &str) -> &'static str {
     match field {
         "time_expire" => {
-            "is further ahead than the switch allows (7 days at most), or than the channel keeps \
+            "is further ahead than payswitch allows (7 days at most), or than the channel keeps \
              an authorisation; expected Unix milliseconds"
         }
         "payer_token" => {

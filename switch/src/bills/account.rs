@@ -83,7 +83,7 @@ impl Account {
         if let Some(Source { channel, signer }) = &self.source {
             return channel.download((signer, ""), day, file);
         }
-        let mut result = Err(NoTicket::Refused("no channel has its keys".to_owned()));
+        let mut result = Err(NoTicket::Refused("no channel has keys for this account".to_owned()));
         let Some(providers) = &self.providers else { return result };
         // Merchants may share a seller, and some of them may have an outdated token.
         for grant in &self.grants {

@@ -185,7 +185,7 @@ impl Desk {
         let (mut found, mut merchants) = (Vec::new(), Vec::new());
         let accounts_since = |mch: &str, since_ms: u64| match &accounts.providers {
             Some(providers) => providers.accounts_since(mch, since_ms),
-            None => Err("no channel has its keys".to_owned()),
+            None => Err("no channel has keys for this account".to_owned()),
         };
         let active = sellers::active(self.scope(), day, ledger, &accounts_since);
         for (seller, activity) in active.map_err(Trouble::NotReady)? {

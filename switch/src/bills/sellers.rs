@@ -154,12 +154,15 @@ impl Providers {
         file: &mut File,
     ) -> Result<Option<Vec<u8>>, NoTicket> {
         let channel = self.channels.get(signer(account).as_str());
-        let channel = channel.ok_or_else(|| rejected("no channel has its provider's keys"))?;
+        let channel =
+            channel.ok_or_else(|| rejected("no channel has keys for this seller's APP_ID"))?;
         let mch_id = MchId::parse(mch.as_bytes()).map_err(|_| rejected("invalid merchant ID"))?;
         let kek = Kek::load(&self.config.keys.kek).map_err(rejected)?;
         let grant =
             self.grants(mch).map_err(rejected)?.into_iter().find(|it| it.account == *account);
-        let grant = grant.ok_or_else(|| rejected(format!("merchant {mch} has no token for it")))?;
+        let grant = grant.ok_or_else(|| {
+            rejected(format!("merchant {mch} has no app_auth_token for this account"))
+        })?;
         let wrapped = crate::hex::decode(&grant.wrapped).unwrap_or_default();
         let download = |token: &str| channel.download((account, token), day, file);
         with_token(&kek, (&mch_id, account), &wrapped, download)

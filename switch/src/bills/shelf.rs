@@ -98,7 +98,9 @@ impl Shelf<'_> {
         if let Some(sha1) = sha1
             && unpacked_sha1(draft.as_file()).map_err(|error| self.failed(&error))? != sha1
         {
-            return Err(Trouble::Refused(format!("{name} does not match its announced SHA-1")));
+            return Err(Trouble::Refused(format!(
+                "{name} does not match the SHA-1 that the provider announced"
+            )));
         }
         Ok(Some(Bill { totals, path: self.keep(draft, day)? }))
     }

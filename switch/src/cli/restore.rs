@@ -153,7 +153,9 @@ fn verify_books(dir: &Path) -> Result<(), books::Error> {
         // A file is written before its seal, and the backup may fall between the two.
         let books::Error::Unsealed { file } = problem else { return Err(problem) };
         let name = file.strip_prefix(dir).unwrap_or(&file).display();
-        tell(format_args!("note: {name} was copied without a seal; a restored site seals it"));
+        tell(format_args!(
+            "note: {name} was backed up before it was signed; the restored site will sign it"
+        ));
     }
     Ok(())
 }

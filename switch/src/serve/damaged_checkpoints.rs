@@ -24,7 +24,10 @@ fn watch(mut checkpoints: Checkpoints, metrics: &Weak<Metrics>) {
         // The last count stays while the directory cannot be listed.
         if let Ok(files) = checkpoints.list_damaged() {
             for file in files.iter().filter(|file| !reported.contains(*file)) {
-                error!("{} was set aside: see docs/RUNBOOK.md, Checkpoint damaged", file.display());
+                error!(
+                    "{} is damaged and was set aside: see docs/RUNBOOK.md, Checkpoint damaged",
+                    file.display()
+                );
             }
             metrics.checkpoints_damaged.set(files.len() as u64);
             reported = files;

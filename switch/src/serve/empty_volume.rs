@@ -17,7 +17,8 @@ pub(crate) fn check(config: &Config) -> Result<(), ServeError> {
     let marker = config.data_dir.join(crate::backup::INCOMPLETE);
     if marker.exists() {
         return Err(ServeError::Damaged(format!(
-            "{} exists: a restore is running or has failed. Run `payswitch restore` to its end",
+            "{} exists: a restore is running or has failed. Wait for it, or run `payswitch \
+             restore` again",
             marker.display()
         )));
     }

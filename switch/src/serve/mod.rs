@@ -276,10 +276,11 @@ fn wait_for_end(
 /// The log is empty, and another site knows one that was not.
 fn disowned(site: u16, by: u8) -> ServeError {
     ServeError::Damaged(format!(
-        "site {by} knows another log of site {site}, and this one is empty: the disk was wiped or \
-         replaced, so its votes and blocks are lost. The site must not rejoin under this ID. If \
-         it is still a member, run `payswitch admin member remove {site}` at a running site; then \
-         add this one under a new ID with `member add` (docs/operate/sites.md#replace-a-site)"
+        "site {by} has seen site {site} with a different log, and the current log is empty: the \
+         disk was wiped or replaced, so its votes and blocks are lost. The site must not rejoin \
+         under this ID. If it is still a member, run `payswitch admin member remove {site}` at a \
+         running site; then add this one under a new ID with `member add` \
+         (docs/operate/sites.md#replace-a-site)"
     ))
 }
 

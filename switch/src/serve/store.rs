@@ -153,7 +153,10 @@ fn watch(history: &Weak<DiskHistory>, metrics: &Metrics, scrub_now: &SyncSender<
 
 fn publish(status: Status, metrics: &Metrics) {
     if status.cold_keys > 0 && metrics.history_cold_keys.value() == 0 {
-        info!("history: each new payment now reads the disk: see docs/operate/sizing.md#memory");
+        info!(
+            "history: the lookup filters have reached their memory limit, so each new payment \
+             now reads the disk: see docs/operate/sizing.md#memory"
+        );
     }
     metrics.history_filter_bytes.set(status.filter_bytes);
     metrics.history_cold_keys.set(status.cold_keys);

@@ -31,7 +31,10 @@ pub(super) fn two_approvals_need_two_people(world: &mut World) {
     assert_eq!((world.run(POWERFUL_KEYS).as_str(), admits_unlisted), ("", false));
     assert!(world.run("payswitch admin console").contains("logs local in as viewer"));
     let check = world.run("payswitch check");
-    assert!(check.contains("only listed names") && !check.contains("can act as"), "{check}");
+    assert!(
+        check.contains("only names on the staff list") && !check.contains("can act as"),
+        "{check}"
+    );
     let bills = "--cert /etc/payswitch/certs/bills.pem --key /etc/payswitch/certs/bills.key";
     world.run(&format!("payswitch admin merchant list {bills}"));
 

@@ -93,7 +93,7 @@ impl Hit {
             (NumberKind::ChargeNo, _) => "our ID of a charge at the provider",
             (NumberKind::RefundNo, _) => "our ID of a refund or share at the provider",
             (NumberKind::Digest, _) => {
-                "like our IDs of this payment at the provider, but no charge or refund has it"
+                "an ID in this payment's format that matches none of its charges or refunds"
             }
             (NumberKind::ChannelRef, None) => "the provider's ID of a charge",
             (NumberKind::ChannelRef, Some(_)) => "the provider's ID of a refund or share",

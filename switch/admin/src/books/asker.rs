@@ -114,7 +114,10 @@ pub(super) fn trusted_gateway<'a>(
     let name = caller.map(|caller| caller.identity.name.as_str());
     let gateway = site.books.gateways.iter().find(|it| Some(it.name.as_str()) == name);
     gateway.filter(|gateway| gateway.trust_certificate).ok_or_else(|| {
-        forbidden("gateway_not_allowed", "this needs a gateway with trust_certificate")
+        forbidden(
+            "gateway_not_allowed",
+            "only a gateway with trust_certificate = true may query the books",
+        )
     })
 }
 

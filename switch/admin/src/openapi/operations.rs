@@ -52,14 +52,18 @@ fn staff() -> Vec<Operation> {
         post::<ChallengeRequest, Challenge>("/v1/session/challenge", "Begin a passkey login"),
         post::<PasskeyLogin, Login>("/v1/session/passkey", "Complete a passkey login"),
         get::<StaffList>("/v1/staff", "List staff"),
-        post::<StaffRequest, Approval>("/v1/staff", "Add or change a person").by_two_operators(),
-        post::<DisableRequest, Done>("/v1/staff/disable", "Disable a person"),
+        post::<StaffRequest, Approval>("/v1/staff", "Add or change a staff member")
+            .by_two_operators(),
+        post::<DisableRequest, Done>("/v1/staff/disable", "Disable a staff member"),
         get::<SiteAccess>(
             "/v1/staff/unlisted",
             "List the unlisted certificates that used this site",
         ),
-        post::<EnforceRequest, Approval>("/v1/staff/enforce", "Reject unlisted names")
-            .by_two_operators(),
+        post::<EnforceRequest, Approval>(
+            "/v1/staff/enforce",
+            "Reject names that are not on the staff list",
+        )
+        .by_two_operators(),
         post::<RecoverRequest, Done>("/v1/staff/recover", "Appoint operators with the CA's key"),
         get::<Policy>("/v1/policy", "Get the approval policy"),
         post::<Policy, Approval>("/v1/policy", "Set the approval policy").by_two_operators(),
@@ -83,7 +87,10 @@ fn merchants() -> Vec<Operation> {
         .query(put),
         post::<NameRequest, Done>("/v1/merchant/name", "Rename a merchant"),
         post::<H5Request, Done>("/v1/merchant/h5", "Turn the checkout's H5 payments on or off"),
-        post::<MerchantEventsRequest, Done>("/v1/merchant/events", "Choose optional events"),
+        post::<MerchantEventsRequest, Done>(
+            "/v1/merchant/events",
+            "Choose a merchant's optional events",
+        ),
         post::<SuspendRequest, Done>("/v1/merchant/suspend", "Suspend or resume a merchant"),
         post::<LimitRequest, LimitDone>("/v1/limit", "Change a merchant's limits"),
         get::<Vec<LimitedMerchant>>("/v1/limit/hits", "List merchants that keep hitting a limit"),
@@ -92,13 +99,21 @@ fn merchants() -> Vec<Operation> {
         post::<RevokeRequest, Done>("/v1/merchant/token/revoke", "Revoke an API token"),
         post::<ShopCommand, ShopResponse>("/v1/shops/{mch_id}", "Relay a merchant's command"),
         get::<Vec<CollectionCode>>("/v1/merchant/codes", "List collection codes").query("mch"),
-        get::<Poster>("/v1/merchant/code/poster", "Get a code for printing").query("mch id"),
+        get::<Poster>("/v1/merchant/code/poster", "Get a collection code for printing")
+            .query("mch id"),
         post::<CreateLinkRequest, LinkCreated>("/v1/merchant/link/create", "Create a payment link"),
         post::<StaffCloseLinkRequest, Done>("/v1/merchant/link/close", "Close a payment link"),
-        post::<CreateCodeRequest, CodeCreated>("/v1/merchant/code/create", "Create a code"),
-        post::<ResetCodeRequest, CodeCreated>("/v1/merchant/code/reset", "Replace a code"),
-        post::<RevokeCodeRequest, Done>("/v1/merchant/code/revoke", "Revoke a code"),
-        get::<WebhookView>("/v1/merchant/webhook", "Get a webhook and its attempts").query("mch"),
+        post::<CreateCodeRequest, CodeCreated>(
+            "/v1/merchant/code/create",
+            "Create a collection code",
+        ),
+        post::<ResetCodeRequest, CodeCreated>(
+            "/v1/merchant/code/reset",
+            "Replace a collection code",
+        ),
+        post::<RevokeCodeRequest, Done>("/v1/merchant/code/revoke", "Revoke a collection code"),
+        get::<WebhookView>("/v1/merchant/webhook", "Get a webhook and its delivery attempts")
+            .query("mch"),
         post::<WebhookSetRequest, WebhookChanged>("/v1/merchant/webhook/set", "Set a webhook"),
         post::<WebhookOfRequest, WebhookChanged>(
             "/v1/merchant/webhook/rotate",
@@ -124,9 +139,15 @@ fn merchants() -> Vec<Operation> {
         post::<RejectAccountRequest, Done>("/v1/account/reject", "Reject a proposed account"),
         get::<Vec<String>>("/v1/account/holders", "List up to 10 merchants that have an account")
             .query("service account"),
-        post::<AddReceiverRequest, Approval>("/v1/merchant/receiver/add", "Add a receiver")
-            .by_two_operators(),
-        post::<RemoveReceiverRequest, Done>("/v1/merchant/receiver/remove", "Remove a receiver"),
+        post::<AddReceiverRequest, Approval>(
+            "/v1/merchant/receiver/add",
+            "Add a profit-sharing receiver",
+        )
+        .by_two_operators(),
+        post::<RemoveReceiverRequest, Done>(
+            "/v1/merchant/receiver/remove",
+            "Remove a profit-sharing receiver",
+        ),
         get::<RiskReport>("/v1/risk", "List risk findings")
             .query("mch? cards:boolean?")
             .query(LIMIT),
@@ -142,7 +163,8 @@ fn payments() -> Vec<Operation> {
             .query(PART),
         post::<RefundedRequest, RefundedAmounts>("/v1/payments/refunded", "Get refunded amounts"),
         get::<Explain>("/v1/story", "Get a payment's timeline").query(PAYMENT),
-        get::<Explain>("/v1/explain", "Get a payment's timeline at its leader").query(PAYMENT),
+        get::<Explain>("/v1/explain", "Get a payment's timeline from its shard's leader")
+            .query(PAYMENT),
         get::<Vec<ServiceAnswer>>("/v1/answers", "List recent provider responses").query(PAYMENT),
         post::<RefundRequest, Done>("/v1/refund", "Refund a payment"),
         post::<PaymentActionRequest, Done>("/v1/payment/close", "Close or void a payment"),
@@ -157,11 +179,17 @@ fn payments() -> Vec<Operation> {
         get::<ClusterList<InDoubt>>("/v1/cluster/in-doubt", "List payments in doubt").query(LIMIT),
         get::<Vec<InDoubt>>("/v1/in-doubt", "List payments in doubt at this site").query(PART),
         post::<DecideRequest, Done>("/v1/decide", "Decide a payment in doubt").by_two_operators(),
-        post::<DecideRequest, Done>("/v1/decide/check", "Validate a decision"),
+        post::<DecideRequest, Done>(
+            "/v1/decide/check",
+            "Validate a manual decision without applying it",
+        ),
         post::<AskRequest, Done>("/v1/ask", "Query a channel's open payments now"),
-        get::<ClusterList<GivenUpEvent>>("/v1/cluster/events", "List abandoned events")
-            .query("mch?")
-            .query(LIMIT),
+        get::<ClusterList<GivenUpEvent>>(
+            "/v1/cluster/events",
+            "List events whose delivery was abandoned",
+        )
+        .query("mch?")
+        .query(LIMIT),
         get::<Vec<GivenUpEvent>>("/v1/events", "List abandoned events at this site")
             .query("mch?")
             .query(PART),
@@ -171,7 +199,11 @@ fn payments() -> Vec<Operation> {
 
 fn reports() -> Vec<Operation> {
     let mut all = vec![
-        Operation::new("/v1/receipt-keys", "Get the receipts' keys", Like("/v1/receipt-keys")),
+        Operation::new(
+            "/v1/receipt-keys",
+            "Get the public keys that verify receipts",
+            Like("/v1/receipt-keys"),
+        ),
         get::<crate::books::Changes>("/v1/books/changes", "List staff actions, newest first")
             .query("mch? after?")
             .query(LIMIT),
@@ -208,7 +240,7 @@ fn stores() -> Vec<Operation> {
         post::<StoreRequest, StorePage>("/v1/merchant/store/create", "Create a store"),
         post::<StoreRequest, StorePage>("/v1/merchant/store/reset", "Replace a store's URL"),
         post::<StoreRequest, Done>("/v1/merchant/store/remove", "Remove a store"),
-        post::<TallyRequest, TallyResponse>(TALLIES_PATH, "Get the data of shopkeepers' pages"),
+        post::<TallyRequest, TallyResponse>(TALLIES_PATH, "Get the data shown on store pages"),
     ]
 }
 
@@ -217,22 +249,27 @@ fn bills() -> Vec<Operation> {
     vec![
         get::<BillList>("/v1/bills", "List reconciliation results").query(search),
         get::<BillList>("/v1/bills/part", "List this site's reconciliation results").query(search),
-        get::<BillDetails>("/v1/bills/report", "Get a day's findings")
+        get::<BillDetails>("/v1/bills/report", "Get a day's reconciliation findings")
             .query("site:integer service account day"),
         post::<AcceptBillRequest, Done>("/v1/bills/accept", "Accept a day's differences"),
-        get::<Vec<AcceptedDay>>("/v1/bills/acceptances", "List a day's acceptances").query("day"),
+        get::<Vec<AcceptedDay>>("/v1/bills/acceptances", "List who accepted a day's differences")
+            .query("day"),
         Operation {
             response: Bytes,
             ..post::<BillId, Done>("/v1/bills/file", "Download a provider's bill")
         },
         post::<ReconcileRequest, ReconcileRun>("/v1/bills/reconcile", "Start reconciling bills"),
-        get::<ReconcileRun>("/v1/bills/progress", "Get the progress of reconciling")
+        get::<ReconcileRun>("/v1/bills/progress", "Get reconciliation progress")
             .query("site:integer"),
-        get::<BooksStart>("/v1/books/start", "Get the time from which bills are needed"),
+        get::<BooksStart>("/v1/books/start", "Get the time from which bills must be reconciled"),
         get::<PlatformStatement>("/v1/statements", "Get the statement of all merchants")
             .query("from to"),
-        Operation::new("/v1/statements/export", "Export it, if it is complete", Csv)
-            .query("from to lang?"),
+        Operation::new(
+            "/v1/statements/export",
+            "Export the statement of all merchants, if it is complete",
+            Csv,
+        )
+        .query("from to lang?"),
         get::<Vec<HolderSums>>("/v1/statements/part", "Get this site's sums by merchant")
             .query("days holder?"),
         get::<MerchantStatement>("/v1/statement", "Get a merchant's statement")
@@ -250,8 +287,14 @@ fn cluster() -> Vec<Operation> {
         post::<ChannelRequest, Done>("/v1/channel", "Rename a channel"),
         post::<ChannelDrainRequest, Done>("/v1/channel/drain", "Drain or undrain a channel"),
         post::<ReleaseRequest, Done>("/v1/channel/release", "Release channels after a restore"),
-        post::<RestoreResumeRequest, Done>("/v1/restore/resume", "End the hold after a restore"),
-        post::<RestoreImportRequest, Done>("/v1/restore/import", "Import lost charges and refunds"),
+        post::<RestoreResumeRequest, Done>(
+            "/v1/restore/resume",
+            "Resume payments and refunds after a restore",
+        ),
+        post::<RestoreImportRequest, Done>(
+            "/v1/restore/import",
+            "Import charges and refunds lost in a restore",
+        ),
         post::<RestoreFinishRequest, Done>("/v1/restore/finish", "End a channel's restore window"),
         get::<RoutesOverview>("/v1/routes", "Get routing rules and channel statistics"),
         post::<RouteRequest, Route>("/v1/route", "Preview a payment's routing"),
@@ -260,13 +303,16 @@ fn cluster() -> Vec<Operation> {
         post::<DrainRequest, DrainDone>("/v1/drain", "Drain or undrain a site")
             .query("wait:boolean?"),
         post::<TransferRequest, Done>("/v1/transfer", "Transfer a shard's leadership"),
-        post::<MemberRequest, Done>("/v1/member", "Record a membership request"),
+        post::<MemberRequest, Done>("/v1/member", "Record a request to add or remove a site"),
         post::<MemberStep, MemberProgress>("/v1/member/step", "Change one shard's membership"),
         get::<Vec<KekUsage>>("/v1/kek", "List this site's key-encryption keys"),
-        post::<RewrapRequest, RewrapProgress>("/v1/kek/rewrap", "Rewrap a batch of secrets"),
+        post::<RewrapRequest, RewrapProgress>(
+            "/v1/kek/rewrap",
+            "Re-encrypt a batch of secrets with the active key",
+        ),
         post::<RaiseRequest, Done>("/v1/level/raise", "Finalise an upgrade"),
         get::<crate::backup::Positions>("/v1/backup/positions", "Get the shards' log positions"),
-        Operation::new("/v1/backup/rows", "Read the history", Bytes)
+        Operation::new("/v1/backup/rows", "Read the payment history", Bytes)
             .query("shard:integer since:integer through:integer payments:integer from:integer"),
     ]
 }

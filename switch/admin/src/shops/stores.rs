@@ -45,8 +45,9 @@ impl Stores<'_> {
         let store =
             Store { name, created_ms: known.map_or(issued_ms, |it| it.created_ms), issued_ms };
         let secret = self.secrets(store, replaces).into_iter().next();
-        let secret =
-            secret.ok_or_else(|| conflict(Ground::Internal, "there is no key-encryption key"))?;
+        let secret = secret.ok_or_else(|| {
+            conflict(Ground::Internal, "this site has no key-encryption key: check keys.kek")
+        })?;
         let command = match replaces {
             None => Command::Create { name, hash: secret.hash() },
             Some(_) => Command::Reset { name, hash: secret.hash() },

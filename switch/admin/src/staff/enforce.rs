@@ -31,7 +31,9 @@ pub(super) async fn enforce(
     check_sites(&site, &seen).await?;
     operators.sort_unstable();
     if operators != listed_operators(&seen) {
-        return Err(not_ready(format!("name exactly the listed operators, who are {names}")));
+        return Err(not_ready(format!(
+            "specify exactly the operators on the staff list, who are {names}"
+        )));
     }
     let proposal = ((), entries(&seen));
     let Some(author) = site.staff.enforcement.submit(proposal, operator, &Moment::at(&site))?
@@ -72,7 +74,9 @@ async fn check_sites(site: &Context, settings: &Settings) -> Result<(), Refusal>
     }
     match Vec::from_iter(unlisted::merge(reports, settings).into_keys()).join(", ").as_str() {
         "" => Ok(()),
-        names => Err(not_ready(format!("first list or disable the names in use: {names}"))),
+        names => Err(not_ready(format!(
+            "first add to the staff list, or disable, the names in use: {names}"
+        ))),
     }
 }
 

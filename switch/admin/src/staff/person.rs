@@ -109,7 +109,7 @@ impl Person {
         }
         if let Some(text) = &request.add_key {
             // Otherwise one operator could choose the role before the two add the key.
-            request.role.ok_or_else(|| Refusal::bad_request("add_key: also name the role"))?;
+            request.role.ok_or_else(|| Refusal::bad_request("add_key: requires `role`"))?;
             next.add_key(text)?;
         }
         Ok(next)
@@ -170,7 +170,7 @@ impl Person {
 
 fn check_limits(StaffRequest { role, refund_limits, .. }: &StaffRequest) -> Result<(), Refusal> {
     if !refund_limits.is_empty() && *role != Some(StaffRole::Support) {
-        return Err(Refusal::bad_request("refund_limits: only with the role support"));
+        return Err(Refusal::bad_request("refund_limits: allowed only for the role `support`"));
     }
     let is_valid = |(code, limit): (&String, &i64)| {
         currency(code).is_ok_and(|it| it.exponent().is_some()) && Amount::new(*limit).is_some()

@@ -189,7 +189,11 @@ async fn without_superseded(
             site.neighbours.get::<Vec<HolderSums>>(at, &query.path(), SITE_TIMEOUT).await;
         response.map_err(|error| BillError::Unavailable(format!("site {at}: {error}")))?
     };
-    let changed = || BillError::Unavailable("a day was reconciled meanwhile: retry".to_owned());
+    let changed = || {
+        BillError::Unavailable(
+            "a day was reconciled while the statement was being built: retry".to_owned(),
+        )
+    };
     again.pop().filter(|it| it.holder.days == days).map(Some).ok_or_else(changed)
 }
 

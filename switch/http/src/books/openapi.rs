@@ -17,7 +17,7 @@ pub(crate) fn operations() -> [(&'static str, Value); 7] {
         })
     };
     let with = |own: Vec<Value>| [filters(), own].concat();
-    let page = json!({ "200": answer("A page.", "application/json", "Lines") });
+    let page = json!({ "200": answer("One page of results.", "application/json", "Lines") });
     let paging = vec![
         query(
             "limit",

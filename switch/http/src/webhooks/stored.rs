@@ -75,7 +75,7 @@ impl Source for Stored<'_> {
     /// Other codes come from earlier versions, which have no stored webhooks.
     fn rejected(code: Code) {
         if code == Code::GatewayNotAllowed {
-            info!("stored webhooks need front = true in every site's [[gateways]]");
+            info!("stored webhooks need front = true for this server in every site's [[gateways]]");
         }
     }
 

@@ -505,7 +505,7 @@ impl Comparison {
         (self.unsought > 0 && self.counts.contains_key(&Class::OnlyThere)).then(|| {
             format!(
                 "Too many unknown payments: {} of them were not searched for in earlier days. \
-                 Run a finding's next command before you act on it.",
+                 Check each finding with its suggested command before you act on it.",
                 self.unsought
             )
         })

@@ -68,7 +68,8 @@ pub(super) fn run<W: Write>(
 /// Lets the operator notice a wrong file before `finish`, which cannot be undone.
 fn summary(rows: &[LostRow]) -> String {
     if rows.is_empty() {
-        return "no rows. Finish only if nothing is missing: check the account".into();
+        return "no rows. Before `restore finish`, check at the provider that none are missing"
+            .into();
     }
     let count = |kind: &str| rows.iter().filter(|row| row.kind == kind).count();
     format!("charges: {}, refunds: {}", count("charge"), count("refund"))
@@ -111,7 +112,7 @@ fn read(file: impl Read) -> Result<List, Box<dyn Error>> {
         } else if !record.iter().all(str::is_empty) {
             let row = row(cell).map_err(at_line)?;
             if !seen.insert((row.kind.clone(), row.id.clone())) {
-                return Err(at_line("repeats an ID".into()).into());
+                return Err(at_line("duplicate ID".into()).into());
             }
             list.rows.push(row);
         }

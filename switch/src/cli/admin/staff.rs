@@ -107,8 +107,8 @@ fn text(list: &StaffList) -> String {
     let rows: Vec<_> = listed.map(row).chain(unlisted).collect();
     let mut text = table(&["name", "role", "status", "refund limit", "passkeys"], &rows);
     if !list.enforced {
-        text += "Any other certificate of the CA also has access \
-                 (docs/back-office/staff.md#enforce-the-list)\n";
+        text += "Any other certificate issued by the CA also has access \
+             (docs/back-office/staff.md#enforce-the-list)\n";
     }
     for proposal in &list.proposals {
         text += &format!("{} has proposed a change to {}\n", proposal.operator, proposal.name);

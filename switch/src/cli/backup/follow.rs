@@ -49,7 +49,7 @@ pub(super) fn run(
         }
         match reload(&config.path) {
             Ok(new) => (site, config) = new,
-            Err(failure) => tell(format_args!("warning: not reloaded: {}", failure.message)),
+            Err(failure) => tell(format_args!("warning: reload failed: {}", failure.message)),
         }
     }
 }

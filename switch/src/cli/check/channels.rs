@@ -86,7 +86,7 @@ fn key_warning(config: &Config, kek: &Kek, status: &Status) -> Option<String> {
     let file = config.keys.kek.display();
     let Some(running) = &status.kek_check else {
         return Some(format!(
-            "cluster and {file} were not compared with the log: the running site has an earlier \
+            "cluster and {file} were not compared with the log: the running site is an older \
              version. Check again when it has stopped"
         ));
     };

@@ -8,8 +8,8 @@ pub(super) fn filters(config: &Config) -> String {
     // Damage is reported by `serve`.
     let cold = DiskHistory::cold_keys(&config.data_dir.join(HISTORY)).unwrap_or(0);
     let limit = match config.history.filter_mib {
-        Some(mib) => format!("filters up to {mib} MiB"),
-        None => "filters grow without limit (history.filter_mib)".to_owned(),
+        Some(mib) => format!("in-memory lookup filters up to {mib} MiB"),
+        None => "in-memory lookup filters grow without limit (history.filter_mib)".to_owned(),
     };
     match (cold, config.history.filter_mib) {
         (0, None) => limit,

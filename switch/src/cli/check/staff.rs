@@ -27,7 +27,10 @@ pub(super) fn review(config: &Config) -> Review {
     let (list, mut findings) = (running_list(config), misplaced_keys(config));
     if list.as_ref().map_or(config.admin.first_staff.is_some(), |list| list.enforced) {
         findings.extend(list.filter(lacks_operators).map(|_| TOO_FEW.to_owned()));
-        return Review { notes: vec!["only listed names have access".into()], warnings: findings };
+        return Review {
+            notes: vec!["only names on the staff list have access".into()],
+            warnings: findings,
+        };
     }
     let doubt = if list.is_some() { "" } else { "unless the list is already enforced, " };
     findings.insert(0, format!("{doubt}every unlisted admin certificate is an operator. {ADOPT}"));

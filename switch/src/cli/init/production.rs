@@ -171,7 +171,9 @@ fn choices(
         public = Some(ask("public", public, "The URL at which providers reach you, https://HOST")?);
     }
     if public.as_ref().is_some_and(|url| !is_base_url(url)) {
-        return Err(usage("--public: expected https://HOST, without /notice, which is appended"));
+        return Err(usage(
+            "--public: expected https://HOST, without /notice: payswitch appends that path",
+        ));
     }
     if providers.is_empty() {
         if public.is_some() || !args.plain_from.is_empty() {

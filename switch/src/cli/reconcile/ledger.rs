@@ -10,8 +10,8 @@ use books::{Books, Day, Filter, Line, Live, Page, View};
 use std::io::{self, Write};
 use std::path::Path;
 
-pub(super) const DIRECTORY_REMARK: &str =
-    "A copy of the books lacks open and recent records. They appear as only_there.";
+pub(super) const DIRECTORY_REMARK: &str = "A copy of the books lacks open and recent records. \
+    They appear as only_there (only in the bill).";
 
 pub(super) struct Directory {
     view: View,
@@ -84,7 +84,7 @@ impl Ledger for Site {
     fn namespace(&mut self) -> Result<Namespace, String> {
         let status: Status = self.0.get("/status").map_err(|error| error.to_string())?;
         let Some(hex) = status.namespace else { return Ok(Namespace::NONE) };
-        hex.parse().map_err(|error| format!("the site's namespace: {error}"))
+        hex.parse().map_err(|error| format!("the site reported an invalid namespace: {error}"))
     }
 
     fn lines(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String> {
@@ -93,7 +93,11 @@ impl Ledger for Site {
             let mut lines = JsonLines { rest: Vec::new(), each };
             let path = format!("/v1/books/export?format=jsonl{query}");
             self.0.download(&path, &mut lines).map_err(|error| error.to_string())?;
-            return if lines.rest.is_empty() { Ok(()) } else { Err("truncated export".into()) };
+            return if lines.rest.is_empty() {
+                Ok(())
+            } else {
+                Err("the site sent a truncated export of the books".into())
+            };
         }
         let mut after = String::new();
         loop {

@@ -15,7 +15,10 @@ pub(super) fn check(trial: &Trial<'_>, cards: &CardSection, transcript: &mut Tra
         check_vault(&link, &cards.vault.access, transcript);
         if is_used_by_sites(trial, &link) && report_sites(trial, transcript) {
             for check in ["sign-on", "echo"] {
-                transcript.skip(check, "another session could displace that of a running site");
+                transcript.skip(
+                    check,
+                    "a test session could disconnect a running site from the acquirer",
+                );
             }
         } else {
             (0..link.addresses().len()).for_each(|at| check_host(trial, &link, at, transcript));
@@ -83,12 +86,12 @@ fn check_host(trial: &Trial<'_>, link: &CardTrial, at: usize, transcript: &mut T
     let check = if link.signs_on() { "sign-on" } else { "address" };
     let echo = transcript.report(check, session, &format!("accepted at {access}"));
     if !link.signs_on() {
-        transcript.skip("sign-on", "the profile has none");
+        transcript.skip("sign-on", "the ISO 8583 profile does not define this message");
     }
     match echo {
         Some(Some(Ok(()))) => transcript.pass("echo", &format!("accepted at {access}")),
         Some(Some(Err(why))) => transcript.fail("echo", &why),
-        Some(None) => transcript.skip("echo", "the profile has none"),
+        Some(None) => transcript.skip("echo", "the ISO 8583 profile does not define this message"),
         None => {}
     }
 }

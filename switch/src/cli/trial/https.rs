@@ -114,7 +114,7 @@ impl Provider {
         self.describe(
             "probe",
             &probe,
-            if verdict.is_ok() { "verified" } else { "no proof" },
+            if verdict.is_ok() { "verified" } else { "not verified" },
             transcript,
         );
         let causes = [verdict.err().map(cause), download.err()];

@@ -27,12 +27,13 @@ fn check_link(trial: &Trial<'_>, client: quinn::ClientConfig, transcript: &mut T
     let Some(query) = transcript.report("address", result, &finding) else { return };
     match query {
         Some(Ok(ChannelStatus::NotFound)) => {
-            transcript.pass("query", "a random order ID is not found")
+            transcript.pass("query", "a random order ID is not found, as expected")
         }
-        Some(Ok(status)) => {
-            transcript.fail("query", &format!("a random order ID is {}", status.name()))
-        }
+        Some(Ok(status)) => transcript.fail(
+            "query",
+            &format!("a random order ID should not exist, but is reported as {}", status.name()),
+        ),
         Some(Err(why)) => transcript.fail("query", &why),
-        None => transcript.skip("query", "the channel is not queryable"),
+        None => transcript.skip("query", "the channel does not support queries"),
     }
 }

@@ -32,11 +32,11 @@ pub(super) fn check(
     let (order, contract) =
         (Order { trial, provider, access }, provider.adapter.product().contract);
     let absent = order.find_nothing(transcript);
-    if transcript.report("query", absent, "a random order ID is not found").is_none() {
+    if transcript.report("query", absent, "a random order ID is not found, as expected").is_none() {
         return transcript.skip_rest(&["order", "close"]);
     }
     if !contract.rules.offers {
-        transcript.skip("order", "this product charges at once");
+        transcript.skip("order", "this product charges immediately, so it has no unpaid orders");
         return transcript.skip("close", "there is no order");
     }
     let created = order.create(transcript);
@@ -85,7 +85,7 @@ impl Order<'_> {
             "PARAMERROR" => "it rejects a field, such as the keys file's `appid`".to_owned(),
             _ => "check that the account may take QR code payments".to_owned(),
         };
-        Err(format!("the provider returned no offer; {hint}"))
+        Err(format!("the provider returned no QR code or payment URL; {hint}"))
     }
 
     fn find_unpaid(&self, transcript: &mut Transcript<'_>) -> Result<(), String> {

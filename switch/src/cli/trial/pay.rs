@@ -230,7 +230,7 @@ impl<'a> Payment<'a> {
     fn check_callback(&self, transcript: &mut Transcript<'_>) {
         let contract = self.trial.channel.service().map(|product| product.contract);
         if !contract.is_some_and(|it| it.rules.offers || it.defers_outcomes) {
-            return transcript.skip("callback", "this product needs none");
+            return transcript.skip("callback", "this product does not use callbacks");
         }
         let until = Instant::now() + CALLBACK_WAIT;
         let sites = loop {
@@ -251,8 +251,10 @@ impl<'a> Payment<'a> {
         for (site, error) in sites.into_iter().filter_map(|(site, it)| Some((site, it.err()?))) {
             transcript.detail(format!("site {site}: {error}"));
         }
-        transcript
-            .fail("callback", "no site has verified one since its start; check notices.public");
+        transcript.fail(
+            "callback",
+            "no site has verified a callback since it started; check notices.public",
+        );
     }
 
     fn path(&self) -> String {

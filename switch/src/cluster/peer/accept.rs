@@ -61,7 +61,7 @@ impl Core {
         let site = match self.identify(&quic) {
             Ok(site) if site != self.settings.hello.site => site,
             Ok(_) => {
-                let reason = "that is this site itself";
+                let reason = "the peer claims to be this site itself";
                 return self.turn_away(&quic, CloseCode::WrongSite, reason);
             }
             Err(error) => {
@@ -127,7 +127,7 @@ impl Core {
         let (Some(urgent), Some(bulk), Some(states)) =
             (streams.next(), streams.next(), streams.next())
         else {
-            return Err("a stream is missing".into());
+            return Err("the peer did not open all required streams".into());
         };
         Ok((log, Accepted { site, forwards, answers, urgent, bulk, states }))
     }

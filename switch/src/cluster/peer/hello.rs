@@ -57,7 +57,7 @@ pub enum HelloError {
     Timing(u32),
     #[error("it claims to be site {0}, which does not match its certificate")]
     Site(u8),
-    #[error("a stream of kind {0} is not expected")]
+    #[error("it opened an unexpected stream of kind {0}")]
     Traffic(u8),
 }
 

@@ -313,7 +313,7 @@ impl Link {
         let why = match self.prepare(&send, until).await {
             Ok((key, frame)) => return self.queue(Job::Request { send, key, frame, until }),
             Err(Unprepared::UnknownToken) => {
-                let why = "the vault does not know the token".to_owned();
+                let why = "the card vault does not know the token".to_owned();
                 if send.operation.operation == Operation::Charge {
                     self.remark(&send, &why);
                     let evidence = declined(&send, Reason::PayerInvalid, ShortText::EMPTY);

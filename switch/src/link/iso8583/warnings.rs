@@ -32,8 +32,9 @@ pub fn warnings(config: &Config) -> Vec<String> {
         if files::acquirer(channel, cards).is_ok_and(|it| !it.profile.states_unmatched_reversals())
         {
             all.push(format!(
-                "the profile of channel {name} lacks confirms_unmatched_reversals. Set it to true \
-                 unless the acquirer rules that out, or a failed payment may stay charged"
+                "the profile of channel {name} lacks confirms_unmatched_reversals. Set it to \
+                 true unless the acquirer never confirms a reversal that it cannot match; \
+                 otherwise a failed payment may stay charged"
             ));
         }
         for (currency, number) in &cards.currencies {

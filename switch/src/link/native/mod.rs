@@ -365,7 +365,7 @@ async fn dial(
         .map_err(|_| format!("{target}: no response to the handshake"))?
         .map_err(|error| format!("{target}: {error}"))?;
     if !tls::peer_identity(&quic).is_ok_and(|identity| identity.role == Role::Channel) {
-        return Err("the peer's certificate is not a channel's".to_string());
+        return Err("the peer's certificate is not a channel certificate".to_string());
     }
     let mut streams = Vec::new();
     while streams.len() < STREAMS {

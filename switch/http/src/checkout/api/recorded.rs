@@ -328,7 +328,7 @@ impl Asked {
         let is_mispaid = terms.is_some_and(|terms| is_paid_otherwise(&position, terms));
         let LinkStatus { id, state, payment } = self.status(position)?;
         if is_mispaid {
-            let detail = "a link with this ID and another amount was paid, and lost in a restore";
+            let detail = "a paid link with this ID and a different amount was lost in a restore";
             let problem = Problem::of(Code::IdempotencyConflict).because(detail);
             return Err(Problem {
                 money: Money::Possibly,

@@ -94,8 +94,8 @@ impl Known {
             _ => return None,
         };
         Some(format!(
-            "amount {named} is {}, but {whose} {}. Write {minor} (minor units); if {} did move, \
-             both operators must add --override-amounts",
+            "amount {named} is {}, but {whose} {}. Write {minor} (minor units); if {} really is \
+             the amount, both operators must add --override-amounts",
             shown(named),
             shown(minor),
             shown(named)

@@ -71,7 +71,7 @@ fn text(view: &WebhookView) -> String {
         rows.into_iter().filter_map(|(name, value)| Some(format!("{name:<17} {}\n", value?)));
     let head: String = rows.collect();
     if view.attempts.is_empty() {
-        return head + "no attempts since the shard's leader changed\n";
+        return head + "no delivery attempts since the shard's leader changed\n";
     }
     let row = |it: &WebhookAttemptView| {
         let took = format!("{} ms", it.duration_ms);
