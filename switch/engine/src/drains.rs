@@ -205,7 +205,7 @@ impl Engine {
                 (false, true) => "is drained: it gets no new charges until it is undrained",
                 (true, true) => "is drained already",
                 (true, false) if awaits_release => {
-                    "takes new charges after `payswitch admin channel release`"
+                    "takes new charges once the hold after the restore ends"
                 }
                 (true, false) if awaited_release => return "the channels are released".into(),
                 (true, false) => "takes new charges again",
