@@ -2,9 +2,12 @@
 //! shard, number and hash are repaired.
 #![no_main]
 
+#[path = "records/logs.rs"]
+mod logs;
+
 use sha2::{Digest, Sha256};
 use switch_engine::merchant::MerchantStatus;
-use switch_engine::testing::driver::{channel, config};
+use switch_engine::testing::driver::{World, channel, config};
 use switch_engine::{Engine, Restore, testing};
 
 fuzz::target!(check, seeds);
@@ -42,6 +45,11 @@ fn restore(mut data: &[u8]) -> Option<Engine> {
 
 fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = vec![save(&testing::paid_with_status(MerchantStatus::Active))];
+    let mut world = World::new();
+    for log in logs::current() {
+        world.log = log;
+        seeds.extend((1..=4).map(|part| save(&world.replay(world.log.len() * part / 4))));
+    }
     for dir in fuzz::released_logs() {
         let mut files = storage::checkpoints(dir).unwrap();
         for (shard, index) in files.list_all().unwrap() {

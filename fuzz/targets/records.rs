@@ -1,6 +1,9 @@
 //! A block of records, as logs, backups and replication messages carry it.
 #![no_main]
 
+#[path = "records/logs.rs"]
+mod logs;
+
 use fuzz::written;
 use std::collections::BTreeMap;
 use storage::FrameKind;
@@ -26,16 +29,20 @@ fn encode(stamped: &Stamped<'_>) -> Vec<u8> {
     written(|block| stamped.record.append(stamped.at_us, block))
 }
 
-/// A record of each kind and length that earlier releases wrote.
+/// A record of each kind and length.
 fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = BTreeMap::new();
+    let mut add = |block: &[u8]| {
+        for stamped in Records::new(block).unwrap().map(Result::unwrap) {
+            let seed = encode(&stamped);
+            seeds.insert((stamped.record.name(), seed.len()), seed);
+        }
+    };
+    logs::current().flatten().for_each(|block| add(&block));
     for dir in fuzz::released_logs() {
         let read = storage::read(dir, &mut |at| {
             if at.frame.kind == FrameKind::Block {
-                for stamped in Records::new(at.frame.payload).unwrap().map(Result::unwrap) {
-                    let block = encode(&stamped);
-                    seeds.insert((stamped.record.name(), block.len()), block);
-                }
+                add(at.frame.payload);
             }
         });
         read.unwrap();
