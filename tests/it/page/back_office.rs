@@ -36,6 +36,7 @@ fn clerks_and_operators_run_the_back_office_in_the_console() {
     a_complaint_is_refunded_once(&mut desk, &clerks);
     an_old_login_is_renewed_and_shared_by_tabs(&mut desk, &clerks[0]);
     a_disabled_clerk_is_logged_out(&mut desk, &operators[0], &clerks[1]);
+    a_mismatched_confirmation_says_so(&mut desk, &operators);
     a_capture_is_shown_and_its_event_retried(&mut desk);
     a_merchant_is_created_and_its_token_revoked(&mut desk);
     h5_is_switched_off(&mut desk);
@@ -170,6 +171,20 @@ fn a_disabled_clerk_is_logged_out(desk: &mut Desk, operator: &Tab, clerk: &Tab) 
     desk.page.shows(".who", "Log in");
     desk.expect_refusal("", 401);
     desk.page.turn_to(operator);
+}
+
+fn a_mismatched_confirmation_says_so(desk: &mut Desk, [first, second]: &[Tab; 2]) {
+    for (operator, role, outcome) in [
+        (second, "finance", "Nothing has changed yet."),
+        (first, "operator", "differs from admin-2"),
+    ] {
+        desk.page.turn_to(operator);
+        desk.visit("staff");
+        desk.page.click("Add a person");
+        desk.page.fill("person", "mei");
+        desk.page.choose("role", role);
+        desk.confirm("Submit", outcome);
+    }
 }
 
 fn a_capture_is_shown_and_its_event_retried(desk: &mut Desk) {
