@@ -346,6 +346,7 @@ fn the_pages_fit_a_phone_in_both_languages(desk: &mut Desk) {
         desk.visit("changes?mch=shop");
         desk.page.text("tbody").contains("<一号店> · 不超过 2,000.00")
     });
+    desk.page.shows("tbody", "申请变更");
     desk.visit(&story);
     desk.page.shows(".line", "mei 发起退款 100.50 CNY");
     desk.page.shows(".line", "登记外部退款 30.00 CNY");

@@ -50,8 +50,17 @@ function settings({ accounts = [], settings = [] }) {
   const account = (/** @type {Change} */ { service, account }) => aside(`${word(service, SERVICES)}: ${account || t("removed")}`);
   const removal = (/** @type {string} */ kind) => (kind !== "account_proposal" ? t("removed") : accounts.length ? t("approved") : t("rejected"));
   const setting = (/** @type {Change} */ { kind, name, value, removed }) =>
-    aside(written(`${`${word(kind, SETTINGS)} ${name}`.trim()}: ${removed ? removal(kind) : setting_text(kind, value)}`));
+    aside(written(`${`${word(kind, SETTINGS)} ${kind === "account_proposal" ? word(name, SERVICES) : name}`.trim()}: ${removed ? removal(kind) : setting_text(kind, value)}`));
   return [...accounts.map(account), ...settings.map(setting)];
+}
+
+/** A proposal is stored as a setting, but changes nothing yet. @param {Change} record */
+function settings_title({ mch_id, accounts = [], settings = [] }) {
+  const is_platform = mch_id === "*", merchant = is_platform ? t("all merchants without their own") : merchant_link(mch_id);
+  const proposal = settings.find((/** @type {Change} */ { kind }) => kind === "account_proposal");
+  if (accounts.length) return is_platform ? t("Changed a default account") : rich("Changed an account of {merchant}", { merchant });
+  if (proposal) return proposal.removed ? rich("Discarded a proposed account for {merchant}", { merchant }) : rich("Proposed an account for {merchant}", { merchant });
+  return is_platform ? t("Changed the platform's settings") : rich("Changed the settings of {merchant}", { merchant });
 }
 
 /** @param {string} terms A collection code's, as they are stored. */
@@ -97,12 +106,10 @@ const SENTENCES = {
     ${aside([ORIGINS[record.origin], record.currency && money(record.amount, record.currency), record.out_refund_no].filter(Boolean).join(" · "))}`,
   merchant: record => (record.settings ? html`${rich("Created merchant {merchant}", { merchant: merchant_link(record.mch_id) })}${settings(record)}`
     : html`${rich("Added or replaced merchant {merchant}", { merchant: merchant_link(record.mch_id) })} ${state(record.status.toLowerCase())}`),
-  settings: record => html`${record.mch_id === "*" ? t("Changed the platform's settings")
-    : rich("Changed the settings of {merchant}", { merchant: merchant_link(record.mch_id) })}${settings(record)}`,
+  settings: record => html`${settings_title(record)}${settings(record)}`,
   suspended: ({ mch_id }) => rich("Suspended merchant {merchant}", { merchant: merchant_link(mch_id) }),
   resumed: ({ mch_id }) => rich("Resumed merchant {merchant}", { merchant: merchant_link(mch_id) }),
-  account: record => html`${record.mch_id === "*" ? t("Changed a default account")
-    : rich("Changed an account of {merchant}", { merchant: merchant_link(record.mch_id) })}${settings({ ...record, accounts: [record] })}`,
+  account: record => SENTENCES.settings({ ...record, accounts: [record] }),
   acceptance: ({ day, service, account }) => html`${rich("Accepted the reconciliation of {day}",
     { day: html`<a href=${address("bills", { day, account })}>${day_text(day)}</a>` })}${aside(`${word(service, SERVICES)}: ${account}`)}`,
   site: ({ site, drained }) => (drained ? t("Drained site {site}", { site }) : t("Undrained site {site}", { site })),

@@ -221,6 +221,8 @@ export const TEXTS = {
   "Changed the settings of {merchant}": "修改了 {merchant} 的设置",
   "Suspended merchant {merchant}": "暂停了商户 {merchant}",
   "Resumed merchant {merchant}": "恢复了商户 {merchant}",
+  "Proposed an account for {merchant}": "申请变更 {merchant} 的收款账户",
+  "Discarded a proposed account for {merchant}": "作废了 {merchant} 的收款账户变更申请",
   "Changed a default account": "变更了默认收款账户",
   "Changed an account of {merchant}": "变更了 {merchant} 的收款账户",
   "Drained site {site}": "摘除了站点 {site} 的流量",
