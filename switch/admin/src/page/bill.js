@@ -6,7 +6,7 @@ import { file, get, may_reconcile, post, watch } from "./api.js";
 import { bill_state } from "./bills.js";
 import { ask } from "./dialog.js";
 import { count, day_text, decimal, moment, money, number } from "./format.js";
-import { rich, t } from "./language.js";
+import { by_code, rich, t } from "./language.js";
 import { Download, aside, badge, card, copyable, empty, facts, field, heading, items, loaded, notice, succeeded, table, time, written } from "./parts.js";
 import { Reconciler } from "./reconcile.js";
 import { SERVICES, word } from "./words.js";
@@ -74,7 +74,7 @@ function finding_item({ finding, number: id, line, billed, booked, transaction_i
   const links = finding === "fee" ? examples.map((it, at) => link(it, t("View payment {number}", { number: at + 1 })))
     : transaction_id ? link(transaction_id, t("View payment")) : finding !== "foreign" && link(id, t("Search for this ID"));
   return html`<li><div class="heading"><span class="number">${written(id)}</span>
-    ${badge(...(FINDINGS[finding] ?? [word(finding), "bad"]))}</div><p>${figures.filter(Boolean).join(" · ")}${aside(text)}</p>
+    ${badge(...(FINDINGS[finding] ?? [word(finding), "bad"]))}</div><p>${figures.filter(Boolean).join(" · ")}${aside(by_code(`finding.${finding}`))}${aside(text)}</p>
     ${links ? html`<div class="actions">${links}</div>` : nothing}</li>`;
 }
 

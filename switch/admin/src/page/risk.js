@@ -10,7 +10,7 @@ import { word } from "./words.js";
 /** @import { Watched } from "./api.js" */
 /**
  * @typedef {{ currency: string, sum: number, count: number, days: number, mean_sum: number, mean_count: number }} Means
- * @typedef {{ at_ms: number, rule: string, figures_text: string, outcome_text: string }} Finding
+ * @typedef {{ at_ms: number, rule: string, figures: Record<string, any>, figures_text: string, outcome: string, outcome_text: string }} Finding
  * @typedef {{ as_of?: number, modes: Record<string, string>, findings: Finding[], more: boolean, means: Means[] }} Report
  */
 
@@ -41,10 +41,17 @@ const mean_table = means => table([
     (days ? html`${money(mean_sum, currency)}${aside(t("{payments}, over {days}", { payments: count(mean_count, "payment"), days: count(days, "day") }))}` : t("None yet")) },
 ], means);
 
+/** @param {Finding} finding */
+function evidence({ figures, figures_text }) {
+  const { kind, currency, today, mean, device } = figures;
+  const amounts = kind === "sum" ? { today: money(today, currency), mean: money(mean, currency) } : {};
+  return by_code(`figures.${kind}`, { ...figures, ...amounts, device: device?.toString(16).padStart(8, "0") }) || figures_text;
+}
+
 /** @param {Finding[]} findings */
 const finding_table = findings => table([
-  { name: t("Finding"), cell: ({ at_ms, rule, figures_text }) => html`${rule_name(rule)}: ${figures_text}${aside(time(at_ms))}` },
-  { name: t("Outcome"), cell: ({ outcome_text }) => capital(outcome_text) },
+  { name: t("Finding"), cell: finding => html`${rule_name(finding.rule)}: ${evidence(finding)}${aside(time(finding.at_ms))}` },
+  { name: t("Outcome"), cell: ({ outcome, outcome_text }) => by_code(`risk.${outcome}`) || capital(outcome_text) },
 ], findings);
 
 /** @param {Report} report */
