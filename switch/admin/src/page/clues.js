@@ -9,6 +9,8 @@ const TIME = /(凌晨|早上|上午|中午|下午|晚上)?\s*(?<![\w.:-])(\d\d?)
 const NUMBER = String.raw`(?<![\w.-])(\d{1,9}(?:,\d{3})*(?:\.\d{1,4})?)(?![\w.-])`;
 /** From the surest to the least sure, because a merchant's name may have digits too. */
 const AMOUNTS = [`¥\\s*${NUMBER}元?`, `${NUMBER}\\s*(?:元|块钱?|yuan|cny|rmb|RMB)`, `(?=[\\d,]+\\.)${NUMBER}`, `${NUMBER}(?!\\p{L})`].map(it => new RegExp(it, "u"));
+/** "25块8" is 25.80, but the digit in "25元3号店" belongs to a name. */
+const SPOKEN_AMOUNT = /(?<![\w.])(\d+)[块元](\d)(?:[毛角](?:(\d)分?)?)?钱?(?=$|[\s,?。的]|左右)/;
 const FILLER = /^(?:\s|[,~?。]|(?:at|about|around|on|paid)\b|大约|大概|左右|前后|付了|的)+|(?:\s|[,~?。]|\b(?:at|about|around|on|paid)|大约|大概|左右|前后|付了|的)+$/gi;
 
 const two = (/** @type {string | number} */ value) => `${value}`.padStart(2, "0");
@@ -29,7 +31,7 @@ function date_of([, year, month, month_alone, day], today) {
 
 /** Nothing, if the text may be an ID. @param {string} typed @returns {Clues | undefined} */
 export function read_clues(typed, now_ms = Date.now()) {
-  let text = typed.normalize("NFKC").replace(/(?<=\d)。(?=\d)/, ".").replace(/\.$/, "");
+  let text = typed.normalize("NFKC").replace(/(?<=\d)。(?=\d)/, ".").replace(/\.$/, "").replace(SPOKEN_AMOUNT, "$1.$2$3元");
   if (/^[\w|*-]+$/.test(text)) return undefined;
   const take = (/** @type {RegExp | undefined} */ pattern) => {
     const match = pattern?.exec(text);
