@@ -6,6 +6,7 @@ import { get, watch } from "./api.js";
 import { count, day_text } from "./format.js";
 import { t } from "./language.js";
 import { aside, badge, empty, field, heading, loaded, notice, table, tabs, written } from "./parts.js";
+import { bill_day } from "./reconcile.js";
 import { SERVICES, word } from "./words.js";
 
 /** @import { Page, Visit } from "./address.js" */
@@ -52,10 +53,10 @@ const day_table = days => table([
   { name: t("By site"), cell: ({ id }) => id.site, kind: "n more" },
 ], days);
 
-/** @param {List} list */
-const listed = ({ days, more, silent }) => html`${silent.map(({ site, why }) => missing_site(site, why))}
+/** @param {List} list @param {string} [day] The filter's. */
+const listed = ({ days, more, silent }, day) => html`${silent.map(({ site, why }) => missing_site(site, why))}
   <section class="card" aria-label=${t("Providers' bills")}>${days.length ? day_table(days) : empty(t("No results found"),
-    t("A day appears here once it is reconciled. Month end lists the missing days."))}
+    html`${t("A day appears here once it is reconciled.")} <a href=${address("month", { month: (day || bill_day(1)).slice(0, 7) })}>${t("Show the missing days")}</a>`)}
     ${more ? html`<small>${t("There are more. Days that need attention come first; filter to see the others.")}</small>` : nothing}</section>`;
 
 /** @param {Visit} visit @returns {Page} */
@@ -65,6 +66,6 @@ export function open({ query: { account, day }, signal }) {
   const view = () => html`${reconciliation_heading("bills", html`<button @click=${() => go(location.hash)}>${t("Refresh")}</button>`)}
     <form class="inline" aria-label=${t("Filters")} @submit=${submitted(values => go(address("bills", values)))}>
       ${field(t("Account"), "account", { value: account, hint: t("Any") })}${field(t("Day"), "day", { value: day, type: "date" })}<button>${t("Apply")}</button></form>
-    ${loaded(list, listed)}`;
+    ${loaded(list, value => listed(value, day))}`;
   return { title: t("Reconciliation"), view };
 }
