@@ -182,7 +182,7 @@ mod tests {
             assert_eq!(CpuTimes::of_stat(text), None, "{text:?}");
         }
         let line = Host::new(None, None, Some(Stalls::default())).to_string();
-        assert!(line.starts_with("steal not known; 0 stalls over 1 ms"), "{line}");
+        assert!(line.starts_with("CPU steal not known; 0 stalls over 1 ms"), "{line}");
     }
 
     #[test]
@@ -196,6 +196,6 @@ mod tests {
         assert_eq!(stalls, expected);
         let line = Host { stalls: Some(stalls), ..Host::default() }.to_string();
         let told = "3 stalls over 1 ms, 2 over 5 ms, 1 over 10 ms, worst 11.2 ms";
-        assert_eq!(line, format!("steal not known; {told}"));
+        assert_eq!(line, format!("CPU steal not known; {told}"));
     }
 }

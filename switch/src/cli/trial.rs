@@ -198,7 +198,7 @@ fn chosen_channel(config: &Config, args: &TryArgs) -> Result<ChannelSection, Fai
         let parsed = match (&channel.cards, channel.service()) {
             (Some(_), _) => Access::parse_stream(url).ok_or("expected tls://NAME:PORT"),
             (None, Some(_)) => Access::parse(url).ok_or("expected https://NAME[:PORT]"),
-            (None, None) => Err("not supported for a native channel"),
+            (None, None) => Err("applies only to wallet and card channels"),
         };
         parsed.map_err(|why| usage(format!("--access: {why}")))?;
         (channel.access, channel.keys) = (vec![url.clone()], keys.clone());

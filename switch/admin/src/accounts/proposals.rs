@@ -260,7 +260,12 @@ async fn reject(
         None => format!("no {service} account is proposed"),
     };
     slot.end(operator, slot.edit(Vec::new())).await?;
-    Ok(json(&Done { done: format!("{done}; the account is {current:?}") }))
+    let done = if current.is_empty() {
+        format!("{done}; no account is set")
+    } else {
+        format!("{done}; the account is {current:?}")
+    };
+    Ok(json(&Done { done }))
 }
 
 /// Expired ones are listed only on request, because released callers take every item for open.

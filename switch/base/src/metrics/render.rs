@@ -275,7 +275,7 @@ impl Metrics {
         let help = "Bytes written to the log.";
         page.counter("log_written_bytes_total", help, &self.log_written_bytes);
         page.counter("checkpoints_total", "Checkpoints synced to disk.", &self.checkpoints);
-        let help = "How long checkpoints have been running or failing without a break.";
+        let help = "Seconds since checkpointing was last idle. Grows while it fails or lags.";
         page.gauge("checkpoint_busy_seconds", help, &self.checkpoint_busy_s);
         let help = "Checkpoints that failed because of a full disk or a write error.";
         page.counter("checkpoint_failures_total", help, &self.checkpoint_failures);

@@ -134,7 +134,7 @@ impl fmt::Display for Figures {
             }
             Self::Count { currency, today, mean, percent } => {
                 let code = currency.0.as_str();
-                write!(f, "{today} {code} payments in a day, {percent}% of the mean {mean}")
+                write!(f, "{today} payments ({code}) in a day, {percent}% of the daily mean {mean}")
             }
             Self::Night { payments } => write!(f, "{payments} small payments in ten minutes"),
             Self::Addresses { networks } => {

@@ -178,7 +178,8 @@ fn respond(asked: &Asked, id: &OutRefundNo, told: &RefundReply) -> Result<Respon
 fn problem(code: Code) -> Problem {
     Problem::of(code).because(match code {
         Code::InvalidField => {
-            let why = "was not \"true\" in this payment's tags, or no channel had sharing = true";
+            let why = "this payment cannot be shared: it must be created with this tag set to \
+                       \"true\", on a channel with sharing = true";
             return refused(message::Share::TAG.0, why);
         }
         Code::OrderNotFinal => {

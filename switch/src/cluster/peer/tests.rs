@@ -276,7 +276,7 @@ fn who_is_not_the_site_that_it_claims_is_refused_with_a_code() {
         ("site-2", all(Hello { site: 3, ..right }), wrong_site, "claims to be site 3"),
         ("site-2", all(Hello { cluster: 1, ..right }), wrong_site, "cluster 1"),
         ("site-2", all(Hello { shards: 5, ..right }), wrong_site, "5 shards"),
-        ("site-2", all(Hello { voters: 0b1010, ..right }), wrong_site, "(voter)"),
+        ("site-2", all(Hello { voters: 0b1010, ..right }), wrong_site, "`voter`"),
         ("site-2", all(Hello { election_us: 160_000, ..right }), wrong_site, "is 160 ms"),
         ("site-2", all(Hello { election_us: 480_000, ..right }), wrong_site, "is 480 ms"),
         (
