@@ -23,7 +23,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-const PART: &str = "/v1/account-proposals";
+const PART: &str = "/v1/proposed-accounts";
 
 /// Below format level 9, only the leader's process has the settings that hold proposals.
 pub(super) type Unlogged = HashMap<Owner, Settings>;
@@ -73,7 +73,7 @@ pub(super) fn routes(table: Table) -> Table {
         .post("/v1/account/propose", Access::Decide, propose)
         .post("/v1/account/reject", Access::Decide, reject)
         .get("/v1/account/proposals", Access::Read, of_merchant)
-        .get("/v1/cluster/account-proposals", Access::Read, of_cluster)
+        .get("/v1/cluster/proposed-accounts", Access::Read, of_cluster)
         .get(PART, Access::Lists, of_site)
 }
 

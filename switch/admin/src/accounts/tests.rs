@@ -25,7 +25,7 @@ fn an_outdated_proposal_stays_listed_and_is_not_revived_by_an_approval() {
         let change = Change::set(Kind::AccountProposal, "wechatpay", &stored.to_string(), b"");
         let settings = site.control.settings.lock().unwrap().with(&[change]);
         *site.control.settings.lock().unwrap() = settings;
-        assert_eq!(operator.get::<Value>("/v1/account-proposals").unwrap()[0]["expired"], !is_open);
+        assert_eq!(operator.get::<Value>("/v1/proposed-accounts").unwrap()[0]["expired"], !is_open);
         let approved = operator.post::<Value>("/v1/account/propose?approve=true", &same);
         assert_eq!((approved.is_ok(), site.commands()), (is_open, usize::from(is_open)), "{field}");
     }

@@ -130,11 +130,11 @@ fn merchants() -> Vec<Operation> {
         get::<Vec<AccountProposal>>("/v1/account/proposals", "List a merchant's proposed accounts")
             .query("mch expired:boolean?"),
         get::<ClusterList<AccountProposal>>(
-            "/v1/cluster/account-proposals",
+            "/v1/cluster/proposed-accounts",
             "List proposed accounts",
         )
         .query(LIMIT),
-        get::<Vec<AccountProposal>>("/v1/account-proposals", "List proposed accounts at this site")
+        get::<Vec<AccountProposal>>("/v1/proposed-accounts", "List proposed accounts at this site")
             .query(PART),
         post::<RejectAccountRequest, Done>("/v1/account/reject", "Reject a proposed account"),
         get::<Vec<String>>("/v1/account/holders", "List up to 10 merchants that have an account")

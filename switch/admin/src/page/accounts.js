@@ -109,7 +109,7 @@ function proposal_notice(parts, after) {
 
 /** @param {AbortSignal} signal @param {number} pause_ms @returns {Watched<Proposals>} */
 export const watch_proposals = (signal, pause_ms) => watch(signal, async () => {
-  const list = await get("/v1/cluster/account-proposals", { limit: LISTED_MAX }, signal);
+  const list = await get("/v1/cluster/proposed-accounts", { limit: LISTED_MAX }, signal);
   /** @type {Map<string, Proposal[]>} */
   const groups = new Map();
   for (const part of list.items) {

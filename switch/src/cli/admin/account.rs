@@ -98,7 +98,7 @@ fn reject_all<W: Write>(
 }
 
 pub(super) fn list<W: Write>(screen: &mut Screen<'_, W>, client: &Client) -> Result<(), Failure> {
-    let path = format!("/v1/cluster/account-proposals?limit={LINES_MAX}");
+    let path = format!("/v1/cluster/proposed-accounts?limit={LINES_MAX}");
     let ClusterList::<AccountProposal> { items, more, silent } = client.get(&path)?;
     for leader in &silent {
         tell(format_args!("payswitch: {}", lists::remark(leader, "proposals may be missing")));
