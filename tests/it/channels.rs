@@ -106,10 +106,11 @@ fn a_site_with_swapped_channels_charges_nobody_twice_and_payments_go_on() {
             let misfit = cluster.status(2)["channels"][0]["misfit"].to_string();
             misfit.contains("native-1 in the log")
         });
-        // The running site is asked. It may know more open payments than its log did.
+        // The running site is asked. It knows the staff list, and maybe more open payments.
         let asked = text(&cluster.deployment.check(2));
         let uncounted = |text: &str| -> Vec<String> {
             text.lines()
+                .filter(|line| !line.starts_with("staff "))
                 .filter_map(|line| line.split("Open operations").next())
                 .map(Into::into)
                 .collect()

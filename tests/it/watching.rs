@@ -49,19 +49,17 @@ fn systemd_hears_that_a_site_serves_why_it_is_not_ready_and_that_it_lives() {
     socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let hear = |what: &str| {
         let mut heard = [0; 4_096];
-        loop {
+        wait_until(what, || {
             let len = socket.recv(&mut heard).expect(what);
-            if String::from_utf8_lossy(&heard[..len]).lines().any(|line| line.starts_with(what)) {
-                return;
-            }
-        }
+            String::from_utf8_lossy(&heard[..len]).lines().any(|line| line.starts_with(what))
+        });
     };
     let mut command = deployment.site_command(1);
     command.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "100000");
     let _site = Process::spawn_to("payswitch serve", command, Stdio::null(), Stdio::null());
     hear("READY=1");
     hear("WATCHDOG=1");
-    hear("STATUS=not ready: shard 0 has no channel");
+    hear("STATUS=not ready: shard 0 has no reachable channel");
     let _channel = deployment.channel(&[]);
     hear("STATUS=ready");
 }

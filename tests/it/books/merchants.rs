@@ -420,7 +420,7 @@ fn bad_questions_are_told_why(shop: &Shop) {
         ("totals", "from=2020-01-01", "from", "92 days"),
         ("totals", "by=store", "by", "tag.NAME"),
         ("export", "format=xlsx", "format", "csv"),
-        ("export", "kind=payment&kind=refund", "kind", "twice"),
+        ("export", "kind=payment&kind=refund", "kind", "more than once"),
     ];
     for (what, query, field, cause) in cases {
         let answer = shop.get(&format!("/v1/{what}/{OWN}?{query}"));
