@@ -9,7 +9,7 @@ import time
 import tomllib
 from pathlib import Path
 
-from processes import Failure, Processes, address, free_ports, request, wait_until
+from processes import Failure, Processes, address, free_ports, release_ports, request, wait_until
 
 SHIM = Path(__file__).resolve().parents[2] / "loadgen/shim/faults.c"
 # Ports from the base on: those of `payswitch init`, then the drill's own.
@@ -41,6 +41,10 @@ class Deployment(Processes):
         self.base = free_ports()
         self.sites = range(0)
         self.environment: list[str] = []
+
+    def close(self) -> None:
+        super().close()
+        release_ports(self.base)
 
     def port(self, kind: int, site: int = 1) -> int:
         return self.base + (site - 1) * SITE_STEP + kind

@@ -12,7 +12,7 @@ from pathlib import Path
 
 PATIENCE_S = 60
 PORTS = 100
-# Below the default ports, and those of the tests and of loadgen. None is taken twice.
+# Below the default ports, and those of the tests and of loadgen. Each is reused as late as possible.
 BASES = random.sample(range(2_000, 7_000, PORTS), 50)
 INTERRUPTED = threading.Event()
 
@@ -36,6 +36,10 @@ def free_ports() -> int:
                         probe.bind(("127.0.0.1", port))
             return base
     raise Failure("no free ports")
+
+
+def release_ports(base: int) -> None:
+    BASES.insert(0, base)
 
 
 def request(port: int, path: str, put: str | None = None, token: str = "") -> str:
