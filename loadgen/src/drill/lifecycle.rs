@@ -94,7 +94,9 @@ impl Script<'_> {
         let _server = self.stage.deployment.front().await?;
         let (mut unmet, mut faults, mut victim) = (all_states(), Vec::new(), 0);
         while !unmet.is_empty() && faults.len() < KILLS_MAX {
-            let (fault, met) = self.kill_during_sales(self.victim(victim).await?).await?;
+            // The last victim leads everything if the other sites count as flapping.
+            let site = self.pick(&self.steady().await?, victim).unwrap_or(victim);
+            let (fault, met) = self.kill_during_sales(site).await?;
             (unmet, victim) = (&unmet - &met, fault.site);
             println!("   site {victim} was killed; states still to test: {}", unmet.len());
             faults.push(fault);

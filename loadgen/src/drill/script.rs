@@ -343,7 +343,7 @@ impl<'a> Script<'a> {
     }
 
     /// A random leader other than `not`.
-    fn pick(&self, leaders: &[u8], not: u8) -> Result<u8, Failure> {
+    pub(super) fn pick(&self, leaders: &[u8], not: u8) -> Result<u8, Failure> {
         let mut leading = leaders.to_vec();
         leading.sort_unstable();
         leading.dedup();
