@@ -251,12 +251,7 @@ impl Engine {
             self.leading.postponed.push(Postponed::Waited(sequence, wait));
             return;
         }
-        let refused_before = self
-            .orders
-            .refunds_of(sequence)
-            .any(|(_, r)| r.kind == FollowUpKind::Reversal && r.state == RefundState::Failed);
-        let started =
-            if refused_before { Ok(()) } else { self.reverse_paid(sequence, None, now, out) };
+        let started = self.reverse_paid(sequence, None, now, out);
         if started.is_err_and(|refused| self.rests_on_proposal(sequence, refused)) {
             self.leading.postponed.push(Postponed::Waited(sequence, wait));
             return;
