@@ -259,3 +259,16 @@ fn payments_from_before_and_after_a_move_of_the_day_free_all_that_they_took() {
     assert_eq!(code(&mut world, "c", 100), Code::Ok);
     assert_eq!(code(&mut world, "d", 1), Code::DailyCapExceeded);
 }
+
+#[test]
+fn operators_see_the_sum_that_todays_cap_counts() {
+    let mut world = world();
+    world.paid("yesterday", 70);
+    to_midnight(&mut world, HOUR);
+    world.paid("paid", 30);
+    declined(&mut world, "declined", 40);
+    world.charged("open", 20);
+    let today = world.engine.merchant_use(&mch(), world.now.wall_us).unwrap().today;
+    let today = Vec::from_iter(today.iter().map(|it| (it.currency, it.used, it.cap)));
+    assert_eq!(today, [(Some(cny()), 50, 100)]);
+}

@@ -54,6 +54,33 @@ fn payments_that_have_ended_leave_no_timers_behind() {
         world.answer(&question, ChannelStatus::Success);
     }
     world.pass(3_600 * SECOND);
+    let timers = stale_timers(&mut world);
+    assert!(timers < 1_000, "{timers} timers, an hour after the last of 2,000 payments ended");
+}
+
+#[test]
+fn a_backlog_that_ends_at_once_leaves_few_timers() {
+    for count in 200..204 {
+        let mut slow = channel(1);
+        slow.payer_plan_us = vec![300 * SECOND];
+        let mut world = World::with(config(vec![slow]));
+        let charges = Vec::from_iter((0..count).map(|number| {
+            let pay = world.pay_input(&format!("n{number}"), 100);
+            world.give(Input::Pay(PayInput { notify: false, ..pay }));
+            world.settle();
+            let charge = world.sent(Operation::Charge);
+            world.answer(&charge, ChannelStatus::Pending);
+            world.pass(1_000);
+            charge
+        }));
+        charges.iter().for_each(|charge| world.answer(charge, ChannelStatus::Success));
+        world.pass(20 * SECOND);
+        let timers = stale_timers(&mut world);
+        assert!(timers < 70, "{timers} timers after {count} payments");
+    }
+}
+
+fn stale_timers(world: &mut World) -> usize {
     assert_eq!(world.engine.stats().open, 0);
     let mut timers = 0;
     while let Some(due) = world.engine.next_due() {
@@ -61,5 +88,5 @@ fn payments_that_have_ended_leave_no_timers_behind() {
         world.give(Input::Tick);
         timers += 1;
     }
-    assert!(timers < 1_000, "{timers} timers, an hour after the last of 2,000 payments ended");
+    timers
 }

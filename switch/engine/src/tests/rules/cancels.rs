@@ -323,3 +323,15 @@ fn c4_a_refund_that_is_only_proposed_is_no_conflict_yet() {
     world.settle();
     assert_eq!(refund_code(&mut world, "a", "r1", 20), Code::IdempotencyConflict);
 }
+
+#[test]
+fn c10_the_reverse_window_includes_its_last_microsecond() {
+    for (late_us, expected) in [(0, (None, 1)), (1, (Some(Code::WindowClosed), 0))] {
+        let mut world = World::new();
+        world.paid("a", 100);
+        world.jump(world.now.mono_us + world.config.reverse_window_us + late_us);
+        let asked = world.reverse("a");
+        world.settle();
+        assert_eq!((world.order_reply(asked).map(|it| it.code), world.out.sends.len()), expected);
+    }
+}

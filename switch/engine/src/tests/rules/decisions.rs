@@ -460,3 +460,18 @@ fn staff_cannot_close_a_payment_that_needs_a_decision() {
     let (mut world, _) = took(60);
     assert_eq!(world.act("a", crate::Action::Close), Err(crate::Ground::NeedsDecision));
 }
+
+#[test]
+fn c5_a_refund_with_a_mismatch_from_level_1_cannot_be_decided_as_failed() {
+    let mut world = World::released(config(vec![channel(1)]));
+    world.paid("a", 100);
+    world.refund("a", "r1", 40);
+    world.settle();
+    let refund = world.sent(Operation::Refund);
+    world.evidence(refund.operation, success(&refund, 30));
+    for level in [Level::FIRST, Level::NEWEST] {
+        world.raise(level);
+        let why = say(&mut world, Some("r1"), Word::NotMoved).unwrap_err();
+        assert!(why.contains("twice"), "{why}");
+    }
+}

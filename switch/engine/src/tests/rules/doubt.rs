@@ -313,3 +313,13 @@ fn c4_a_declined_payment_says_so_when_a_new_leader_ends_its_route() {
     assert_eq!((view.state, view.reason), (OrderState::Failed, Reason::ChannelDeclined));
     world.assert_follower_agrees();
 }
+
+#[test]
+fn c11_the_age_of_a_case_counts_from_the_start_of_the_doubt() {
+    let mut world = World::new();
+    in_doubt(&mut world, "a");
+    let since_us = world.now.mono_us;
+    world.pass(20 * SECOND);
+    let case = world.engine.doubt_views(1).remove(0);
+    assert_eq!((case.since_us, case.monotonic), (since_us, true));
+}

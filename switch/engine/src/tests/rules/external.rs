@@ -272,3 +272,21 @@ fn a_waiting_total_is_recorded_before_a_waiting_refund_is_admitted() {
     assert_eq!(recorded(&mut world), [30]);
     assert_eq!(world.refund_reply(rest).unwrap().code, Code::RefundExceedsPaid);
 }
+
+#[test]
+fn a_preview_states_the_increase_and_the_excess_and_records_nothing() {
+    let (mut world, _) = paid();
+    record(&mut world, Provider(minor(10))).unwrap();
+    world.refund("a", "r", 20);
+    world.settle();
+    let refund = world.sent(Operation::Refund);
+    world.answer(&refund, ChannelStatus::Success);
+    for (total, amounts) in [(50, "0.40 0.70 1.00"), (95, "0.70 1.00 1.00 0.15")] {
+        let refund = Provider(minor(total));
+        let request = Returned { mch_id: mch(), out_trade_no: no("a"), refund, confirmation: None };
+        let preview = command(&mut world, AdminCommand::Returned(Box::new(request))).unwrap();
+        let shown = preview.split([' ', ',']).filter(|word| word.contains('.'));
+        assert_eq!(Vec::from_iter(shown).join(" "), amounts, "{preview}");
+    }
+    assert_eq!(recorded(&mut world), [10]);
+}

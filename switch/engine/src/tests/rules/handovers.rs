@@ -224,3 +224,16 @@ fn a_restore_finds_a_retry_that_only_the_lost_log_had() {
     }
     assert_eq!(world.view("a").state, OrderState::Paid);
 }
+
+#[test]
+fn a_successor_waits_one_timeout_for_a_card_refund_that_is_still_queued() {
+    let mut world = acquirer();
+    world.paid("a", 100);
+    world.refund("a", "r", 40);
+    world.give(Input::ChannelUp { channel: 1, up: false });
+    world.settle();
+    world.nothing_sent();
+    let [queued] = world.engine.first_sends(world.now).try_into().unwrap();
+    let timeout_us = world.config.channels[0].reply_timeout_us;
+    assert_eq!((queued.is_sent, queued.due_us), (false, world.now.mono_us + timeout_us));
+}

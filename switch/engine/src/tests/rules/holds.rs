@@ -142,3 +142,12 @@ fn a_shard_that_is_ahead_of_shard_0_holds_the_channel() {
     other.engine.heed_drains(&first.engine);
     assert_refunds(&mut other, "a");
 }
+
+#[test]
+fn a_drain_keeps_its_operator_and_time_after_a_restart() {
+    let mut world = world();
+    drain(&mut world, true);
+    world.crash_at(world.log.len());
+    let drain = world.engine.drains().of(1).unwrap();
+    assert_eq!((drain.operator, drain.since_ms), (short("alice"), START_WALL / 1000));
+}

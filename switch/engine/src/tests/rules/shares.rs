@@ -3,6 +3,7 @@
 use super::cards::restart_from_checkpoint;
 use super::services::{next, service, world_with};
 use super::*;
+use crate::config::FINISHES_MIN;
 use crate::input::{Input, OrderInput, PayInput, ShareInput};
 use crate::merchant::{Merchant, MerchantStatus};
 use crate::order::PayFlags;
@@ -251,4 +252,18 @@ fn staff_finish_once_and_again_after_a_failure() {
     world.paid("b", 100);
     assert_eq!(world.act("b", Action::Finish), Err(Ground::NotFrozen));
     world.assert_follower_agrees();
+}
+
+#[test]
+fn declined_shares_cannot_use_up_the_ordinals_of_finishes_and_refunds() {
+    let world = &mut frozen();
+    for n in 0..99 - 5 - FINISHES_MIN {
+        assert_eq!(share(world, &format!("s{n}"), 1), Code::Ok);
+        responds(world, SHARE, Declined);
+    }
+    assert_eq!(share(world, "more", 1), Code::RefundTooMany);
+    assert_eq!(share(world, "f", 0), Code::Ok);
+    for n in 0..5 {
+        assert_eq!(refund_code(world, "a", &format!("r{n}"), 20), Code::Ok);
+    }
 }

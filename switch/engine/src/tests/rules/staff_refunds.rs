@@ -6,6 +6,7 @@ use crate::tests::driver::*;
 use crate::text::WireReason;
 use crate::{Done, Ground, Level, NotDone, StaffRefund};
 use protocol::channel::ChannelStatus;
+use protocol::code::Method;
 use protocol::id::{OutRefundNo, ShortText};
 use protocol::money::Amount;
 
@@ -18,8 +19,8 @@ fn paid_at(level: Level) -> World {
     world
 }
 
-pub(super) fn request(world: &mut World, id: &str, minor: i64, seen: i64) {
-    let command = AdminCommand::Refund(Box::new(StaffRefund {
+fn refund(id: &str, minor: i64, seen: i64) -> StaffRefund {
+    StaffRefund {
         mch_id: mch(),
         out_trade_no: no("a"),
         out_refund_no: OutRefundNo::parse(id.as_bytes()).unwrap(),
@@ -28,7 +29,11 @@ pub(super) fn request(world: &mut World, id: &str, minor: i64, seen: i64) {
         reason: WireReason::EMPTY,
         card_like_reason: false,
         seen,
-    }));
+    }
+}
+
+pub(super) fn request(world: &mut World, id: &str, minor: i64, seen: i64) {
+    let command = AdminCommand::Refund(Box::new(refund(id, minor, seen)));
     let operator = ShortText::new(b"mei").unwrap();
     world.give(Input::Admin(AdminInput { ticket: 7, operator, command }));
 }
@@ -107,4 +112,19 @@ fn the_record_names_the_clerk_and_needs_level_8() {
 
     let mut world = paid_at(Level::known(7).unwrap());
     assert!(rejection(&mut world, "r1", 30, 0).contains("needs format level 8"));
+}
+
+#[test]
+fn a_card_number_in_the_reason_of_a_card_refund_is_rejected_as_such() {
+    let mut world = World::new();
+    let mut pay = world.pay_input("a", 100);
+    pay.method = Method::Card;
+    world.give(Input::Pay(pay));
+    world.settle();
+    let charge = world.sent(Operation::Charge);
+    world.answer(&charge, ChannelStatus::Success);
+    let refund = StaffRefund { card_like_reason: true, ..refund("r", 30, 0) };
+    let why = world.command(AdminCommand::Refund(Box::new(refund))).unwrap_err();
+    assert!(why.ends_with(Ground::CardNumber.message()), "{why}");
+    world.nothing_sent();
 }

@@ -138,3 +138,14 @@ fn a_forwarded_request_executes_only_in_its_term() {
     world.give(crate::Input::Pay(pay));
     assert!(world.commit());
 }
+
+#[test]
+fn a_success_that_does_not_fit_among_the_deferred_responses_raises_an_alarm() {
+    let mut world = World::new();
+    let charge = world.charged("a", 100);
+    world.says(&charge, ChannelStatus::Declined);
+    (0..4096).for_each(|_| world.says(&charge, ChannelStatus::Success));
+    assert_eq!(alarms(&world), []);
+    world.says(&charge, ChannelStatus::Success);
+    assert_eq!(alarms(&world), [(AlarmKind::Unverified, 1, 1)]);
+}

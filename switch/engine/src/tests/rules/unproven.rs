@@ -195,3 +195,16 @@ fn an_operator_can_retry_a_missing_refund_unless_the_provider_may_miss_refunds()
         assert_eq!(miss_refund(&mut world, 200), 0);
     }
 }
+
+#[test]
+fn moved_waits_for_a_retried_reversal_even_if_its_channel_is_down() {
+    let mut world = reversed_in_vain(ChannelStatus::Unavailable);
+    retry_reversal(&mut world);
+    world.give(crate::Input::ChannelUp { channel: 1, up: false });
+    for expected in [false, true] {
+        world.decide(None, true, "ben");
+        world.settle();
+        assert_eq!(world.out.admin.pop().unwrap().1.is_ok(), expected);
+        world.pass(200 * SECOND + 7);
+    }
+}

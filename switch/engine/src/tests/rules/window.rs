@@ -632,3 +632,25 @@ fn a_window_ends_only_with_its_providers_list_of_the_whole_lost_period() {
     }
     finish(&[(own, end - 1, end)]).unwrap();
 }
+
+#[test]
+fn an_import_rejects_a_charge_under_another_orders_id() {
+    let mut it = Restored::held(World::new());
+    let [own, other] = ["a", "b"].map(|id| {
+        let order = Some(order_digest(&mch(), &no(id)));
+        vec![LostEntry { order, ..lost(charge_no("a", 1), false, 100) }]
+    });
+    assert!(it.import(1, other).unwrap_err().contains("another order"));
+    assert!(!it.world.engine.lists_charge(1, charge_no("a", 1)));
+    it.import(1, own).unwrap();
+    assert!(it.world.engine.lists_charge(1, charge_no("a", 1)));
+}
+
+#[test]
+fn a_listed_reversal_keeps_the_providers_reference() {
+    let mut it = Restored::resumed(with_payment(wallet(1, &unionpay::CODE.contract)));
+    let reference = short("from-bill");
+    it.finish(1, vec![LostEntry { reference, ..lost(own_id(FollowUpKind::Reversal), true, 100) }]);
+    assert_eq!(it.told(|world| world.reverse("a")), PAID);
+    assert_eq!(it.world.view("a").refunds[0].channel_ref, reference);
+}

@@ -194,3 +194,16 @@ fn a_duplicate_that_races_the_manual_record_prevents_the_reopening() {
     world.nothing_sent();
     assert_eq!(state(world).0, Manual);
 }
+
+#[test]
+fn responses_to_other_requests_reopen_a_capture_four_times() {
+    let world = &mut manual_capture();
+    let is_resent = ["b", "c", "d", "e", "f"].map(|other| {
+        world.paid(other, 100);
+        world.pass(SECOND);
+        let is_resent = world.out.sends.iter().any(|it| it.request.kind == CAPTURE);
+        outage(world);
+        is_resent
+    });
+    assert_eq!(is_resent, [true, true, true, true, false]);
+}

@@ -174,3 +174,16 @@ fn a_late_import_protects_a_payment_that_was_retried_before_it() {
     assert!(staff_refunds::rejection(&mut it.world, "s", 30, 0).contains("admin returned"));
     assert_eq!(it.refund(|world| world.ask_refund("a", "r")).1, RefundState::Success);
 }
+
+#[test]
+fn an_adopted_double_charge_keeps_its_evidence_and_cannot_be_decided_as_unpaid() {
+    let mut it = Restored::wallets();
+    it.has(1, charge_no("a", 1), Success, 100);
+    it.has(2, charge_no("a", 2), Success, 100);
+    assert_eq!(it.told(late_pay), MANUAL);
+    it.world.decide(None, false, "ben");
+    it.world.settle();
+    assert!(it.world.out.admin.pop().unwrap().1.is_err());
+    let attempt = it.world.view("a").attempts.pop().unwrap();
+    assert_eq!((attempt.charged, attempt.channel_ref), (100, short("ref")));
+}

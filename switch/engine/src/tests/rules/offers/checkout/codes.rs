@@ -164,3 +164,26 @@ fn a_crowd_gets_through_a_merchants_default_rate_and_a_flood_does_not() {
     let limited = (180..201).find_map(|at| rejection(&mut world, &at.to_string(), [1; 16], b""));
     assert_eq!(limited, Some(Code::RateLimited));
 }
+
+#[test]
+fn a_profile_has_the_tags_of_its_code() {
+    let tags = |world: &mut World| {
+        let body = ask(world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..CODE });
+        body.rare.unwrap().code_tags
+    };
+    let mut world = shop();
+    assert!(tags(&mut world).is_none());
+    store_code(&mut world, "tags=table=7 currency=CNY min=1 max=50 created_ms=1 ends_ms=0 store=a");
+    assert_eq!(Vec::from_iter(tags(&mut world).unwrap().pairs()), [("table", "7")]);
+}
+
+#[test]
+fn a_payment_that_is_only_proposed_is_not_displaced() {
+    let mut world = capped(5_000);
+    let mut pay = PayInput { flags: PayFlags::CODE, ..world.pay_input("large", 5_000) };
+    pay.origin.checkout = Some(CODE);
+    world.give(Input::Pay(pay));
+    assert_eq!(show(&mut world, "small", 5, CODE), Err(Code::RateLimited));
+    assert_eq!(finish(&mut world, "large", ChannelStatus::Declined), OrderState::Failed);
+    assert_eq!(show(&mut world, "next", 5_000, CODE), Ok(()), "no restriction has begun");
+}
