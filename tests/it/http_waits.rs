@@ -153,7 +153,8 @@ mod long {
     #[test]
     #[ignore = "slow: .ci/run long"]
     fn eight_thousand_long_polls_cost_two_queries_each() {
-        super::half_of_the_connections_wait(16_384);
+        // A limit of 20,000 open files leaves the HTTP API little more than this.
+        super::half_of_the_connections_wait(16_000);
     }
 }
 
