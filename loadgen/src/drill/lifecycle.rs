@@ -29,8 +29,8 @@ const FAULTS: [&str; 5] = [
 const NATIVE_FAULTS: [&str; 2] = ["--decline=8%", "--unchecked-refunds=100%"];
 const WALLET_FAULTS: [&str; 3] = ["--time-lapse=600", "--system-error=5%", "--refund-closed=10%"];
 const HOST_FAULTS: [&str; 3] = ["--decline=3%", "--host-partial=3%", "--system-error=3%"];
-/// The time before each kill.
-const LEAD: Duration = Duration::from_secs(6);
+/// The time before each kill. A sale must reach its finish, after two shares three seconds apart.
+const LEAD: Duration = Duration::from_secs(10);
 const DOWN: Duration = Duration::from_secs(2);
 /// About every second kill hits the shortest state.
 const KILLS_MAX: usize = 15;
