@@ -218,7 +218,7 @@ fn a_stopping_site_says_goodbye_and_strangers_are_not_held() {
 }
 
 /// These must live while a client's connection is looked at.
-type Dialler = (Endpoint, RecvStream);
+type Dialler = (Endpoint, Option<RecvStream>);
 
 /// A client of the peer port, with a certificate and greetings of its own.
 async fn dial(
@@ -229,10 +229,11 @@ async fn dial(
     let endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
     let connecting = endpoint.connect_with(tls.client, address, "site-1.site.payswitch").unwrap();
     let quic = connecting.await.unwrap();
-    let (first, answers) = quic.open_bi().await.unwrap();
-    let mut streams = vec![first];
+    // The site may have rejected the certificate already.
+    let (first, answers) = quic.open_bi().await.ok().unzip();
+    let mut streams = Vec::from_iter(first);
     for _ in 1..greetings.len() {
-        streams.push(quic.open_uni().await.unwrap());
+        streams.extend(quic.open_uni().await);
     }
     for (stream, (hello, traffic)) in streams.iter_mut().zip(greetings) {
         // Fails only when the connection has been closed meanwhile.
