@@ -2,6 +2,7 @@
 //! from, raised to the newest format level, and opened again.
 
 mod cards;
+mod restore;
 mod shops;
 
 use std::collections::{BTreeMap, BTreeSet};

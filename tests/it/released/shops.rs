@@ -18,25 +18,32 @@ use super::{sum, unpack};
 const MERCHANTS: [&str; 2] = ["early", "late"];
 const SHARDS: u64 = 12;
 
-struct World {
+pub(super) struct World {
     providers: Vec<Process>,
-    deployment: Deployment,
-    config: &'static str,
+    pub(super) deployment: Deployment,
+    pub(super) config: &'static str,
     ahead_s: i64,
+    /// The archive's ports begin with these digits.
+    hundred: u16,
 }
 
 impl World {
     fn new() -> Self {
+        Self::unpack("level-8.tar.gz", 246)
+    }
+
+    /// Starts the providers of an archive, ten minutes after it was made.
+    pub(super) fn unpack(archive: &str, hundred: u16) -> Self {
         let deployment = Deployment::init(1);
         let faults = deployment.with_faults();
-        unpack("level-8.tar.gz", &deployment.file(""));
+        unpack(archive, &deployment.file(""));
         let mut world =
-            Self { providers: Vec::new(), deployment, config: "site-1.toml", ahead_s: 0 };
+            Self { providers: Vec::new(), deployment, config: "site-1.toml", ahead_s: 0, hundred };
         let made_s: i64 = world.read("saved/time").parse().unwrap();
-        world.ahead_s = made_s + 60 - (now_ms() / 1_000).cast_signed();
+        world.ahead_s = made_s + 600 - (now_ms() / 1_000).cast_signed();
         faults.step_clock(world.ahead_s).unwrap();
         for name in ["site-1.toml", "channel.toml", "wechatpay.toml"] {
-            fs::write(world.deployment.file(name), world.read(name)).unwrap();
+            world.move_ports(name);
         }
         for (name, options) in [("channel", ""), ("wechatpay", "--time-lapse 600 --payers 100ms")] {
             let line = format!("channel --config {name}.toml {options}");
@@ -49,14 +56,19 @@ impl World {
     }
 
     /// A file of the archive, with its addresses moved to the deployment's ports.
-    fn read(&self, name: &str) -> String {
+    pub(super) fn read(&self, name: &str) -> String {
         let content = fs::read_to_string(self.deployment.file(name)).unwrap();
-        let mut parts = content.trim().split("127.0.0.1:246");
+        let old = format!("127.0.0.1:{}", self.hundred);
+        let mut parts = content.trim().split(&old);
         let start = parts.next().unwrap().to_owned();
         parts.fold(start, |text, part| {
             let port = self.deployment.port_base() + part[..2].parse::<u16>().unwrap();
             format!("{text}127.0.0.1:{port}{}", &part[2..])
         })
+    }
+
+    pub(super) fn move_ports(&self, name: &str) {
+        fs::write(self.deployment.file(name), self.read(name)).unwrap();
     }
 
     fn command(&self, program: &str, line: &str) -> Command {
@@ -68,15 +80,15 @@ impl World {
         command
     }
 
-    fn payswitch(&self, line: &str) -> Output {
+    pub(super) fn payswitch(&self, line: &str) -> Output {
         self.command("payswitch", line).output().unwrap()
     }
 
-    fn admin_as(&self, name: &str, line: &str) -> Output {
+    pub(super) fn admin_as(&self, name: &str, line: &str) -> Output {
         self.payswitch(&format!("admin --cert certs/{name}.pem --key certs/{name}.key {line}"))
     }
 
-    fn serve(&self) -> Process {
+    pub(super) fn serve(&self) -> Process {
         let deployment = &self.deployment;
         let command = self.command("payswitch", "serve");
         let site = deployment.ready(Process::start("site", command, &deployment.file("site.out")));
@@ -89,23 +101,36 @@ impl World {
         site
     }
 
-    fn is_at(&self, level: u16) -> bool {
+    /// Replaces the site by one that is restored from this directory.
+    pub(super) fn restore(&mut self, backups: &str) {
+        let deployment = &self.deployment;
+        fs::remove_dir_all(deployment.file("data/site-1")).unwrap();
+        let (phrase, config) = (deployment.file("phrase"), deployment.config());
+        let cluster = config["cluster"].as_str().unwrap();
+        fs::write(&phrase, format!("lose acknowledged payments of {cluster}\n")).unwrap();
+        let mut restore =
+            self.command("payswitch", &format!("restore {backups} --like site-1.toml --dir new"));
+        done(&restore.stdin(File::open(phrase).unwrap()).output().unwrap());
+        self.config = "new/site.toml";
+    }
+
+    pub(super) fn is_at(&self, level: u16) -> bool {
         sum(&self.deployment, "level") == u64::from(level) * SHARDS
     }
 
-    fn shops(&self) -> [Shop<'_>; 2] {
+    pub(super) fn shops(&self) -> [Shop<'_>; 2] {
         MERCHANTS.map(|id| Shop { world: self, id })
     }
 
     /// A payer's request: a POST if it has a body.
-    fn visit(&self, url: &str, body: &str) -> Response {
+    pub(super) fn visit(&self, url: &str, body: &str) -> Response {
         let [address, origin] = ["listen", "url"].map(|it| self.deployment.address("checkout", it));
         let method = if body.is_empty() { "GET" } else { "POST" };
         send(&address, method, url.trim_start_matches(&origin), &[("Origin", &origin)], body)
             .unwrap()
     }
 
-    fn pay(&self, link: &str, amount: &str) {
+    pub(super) fn pay(&self, link: &str, amount: &str) {
         let started = self.visit(&format!("{link}/pay"), r#"{"wallet":"wechatpay"}"#).json();
         assert!(started["amount"] == amount && started["try"] == 1, "{started}");
         wait_until("the payer pays", || {
@@ -121,17 +146,15 @@ impl World {
         let disabled = text(&self.admin_as("gone", "merchant list"));
         assert!(disabled.contains("is disabled"), "{disabled}");
         for shop in self.shops() {
-            for line in shop.saved("responses").lines() {
-                let (path, old) = line.split_once(' ').unwrap();
-                assert_includes(&shop.send("token", "GET", path, "").json(), &old.parse().unwrap());
-                assert_eq!(shop.send("revoked-token", "GET", path, "").status, 401);
+            for path in shop.assert_responses("responses") {
+                assert_eq!(shop.send("revoked-token", "GET", &path, "").status, 401);
             }
             assert_eq!(self.visit(&shop.saved("revoked-code"), "").status, 410);
         }
     }
 
     /// The books have these sums of captures, shares and so on.
-    fn assert_totals(&self, shared: i64, net: i64) {
+    pub(super) fn assert_totals(&self, shared: i64, net: i64) {
         let now = now_ms().cast_signed() + self.ahead_s * 1_000;
         wait_until("the books are complete", || {
             let books = &self.deployment.status().unwrap()["books"];
@@ -146,7 +169,7 @@ impl World {
 }
 
 /// Later versions may add fields.
-fn assert_includes(new: &Value, old: &Value) {
+pub(super) fn assert_includes(new: &Value, old: &Value) {
     fn includes(new: &Value, old: &Value) -> bool {
         match (new, old) {
             (_, Value::Object(old)) => old.iter().all(|(key, old)| includes(&new[key], old)),
@@ -159,24 +182,44 @@ fn assert_includes(new: &Value, old: &Value) {
     assert!(includes(new, old), "{new} differs from {old}");
 }
 
-struct Shop<'a> {
+pub(super) struct Shop<'a> {
     world: &'a World,
-    id: &'static str,
+    pub(super) id: &'static str,
 }
 
 impl Shop<'_> {
-    fn saved(&self, name: &str) -> String {
+    pub(super) fn saved(&self, name: &str) -> String {
         self.world.read(&format!("saved/{}/{name}", self.id))
     }
 
-    fn send(&self, token: &str, method: &str, path: &str, body: &str) -> Response {
+    pub(super) fn send(&self, token: &str, method: &str, path: &str, body: &str) -> Response {
         let bearer = format!("Bearer {}", self.saved(token));
         let address = self.world.deployment.http_address();
         send(&address, method, &format!("/v1/{path}"), &[("Authorization", &bearer)], body).unwrap()
     }
 
+    /// Repeats the queries of a file and compares the responses. Returns their paths.
+    pub(super) fn assert_responses(&self, file: &str) -> Vec<String> {
+        let repeat = |line: &str| {
+            let (path, old) = line.split_once(' ').unwrap();
+            assert_includes(&self.query(path), &old.parse().unwrap());
+            path.to_owned()
+        };
+        self.saved(file).lines().map(repeat).collect()
+    }
+
+    /// Retries as the response advises.
+    pub(super) fn query(&self, path: &str) -> Value {
+        let mut response = Value::Null;
+        wait_until(path, || {
+            response = self.send("token", "GET", path, "").json();
+            response["again"] != "same"
+        });
+        response
+    }
+
     /// Retries a request until it has a final state or error, and returns that.
-    fn outcome(&self, method: &str, path: &str, body: &str) -> String {
+    pub(super) fn outcome(&self, method: &str, path: &str, body: &str) -> String {
         let (path, mut response) = (format!("payments/{}/{path}", self.id), Value::Null);
         wait_until(&path, || {
             response = self.send("token", method, &path, body).json();
@@ -264,15 +307,7 @@ fn released_shops_work_before_and_after_the_level_rises() {
 #[test]
 fn a_released_backup_is_restored() {
     let mut world = World::new();
-    let deployment = &world.deployment;
-    fs::remove_dir_all(deployment.file("data/site-1")).unwrap();
-    let (phrase, config) = (deployment.file("phrase"), deployment.config());
-    let cluster = config["cluster"].as_str().unwrap();
-    fs::write(&phrase, format!("lose acknowledged payments of {cluster}\n")).unwrap();
-    let mut restore = world.command("payswitch", "restore backups --like site-1.toml --dir new");
-    done(&restore.stdin(File::open(phrase).unwrap()).output().unwrap());
-
-    world.config = "new/site.toml";
+    world.restore("backups");
     let _site = world.serve();
     done(&world.payswitch("admin restore resume"));
     let admin = |line: &str| drop(done(&world.payswitch(&format!("admin {line}"))));
