@@ -62,7 +62,8 @@ pub(crate) async fn greet(quic: &quinn::Connection, shards: u16, in_flight_max: 
     control.write_all(&frame).await.is_ok()
 }
 
-async fn stream(mut send: quinn::SendStream, mut recv: quinn::RecvStream) {
+/// Responds to every request on one stream.
+pub(crate) async fn stream(mut send: quinn::SendStream, mut recv: quinn::RecvStream) {
     let mut chunks: [Bytes; 64] = std::array::from_fn(|_| Bytes::new());
     let (mut splitter, mut frames) = (Splitter::new(), Vec::new());
     let mut out = BytesMut::with_capacity(64 << 10);

@@ -160,25 +160,26 @@ pub(super) fn phase(rate: f64, duration: Duration) -> Phase {
 #[test]
 fn a_stall_shows_in_planned_latency_and_hides_in_raw() {
     const WINDOW: u32 = 10;
+    const STALL: Duration = Duration::from_millis(500);
     let dir = tempfile::tempdir().unwrap();
     certificates(dir.path());
-    // The whole server stands still for a second, one second after it was
-    // connected to; only a window of requests is in flight by then.
     let address = server(dir.path(), |quic, _| async move {
-        tokio::task::spawn_local(async {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            std::thread::sleep(Duration::from_secs(1));
-        });
-        null::connection(quic, SHARDS, WINDOW).await;
+        null::greet(&quic, SHARDS, WINDOW).await;
+        // The stall begins with the first request, so it covers the whole plan on any machine.
+        let (send, recv) = quic.accept_bi().await.unwrap();
+        tokio::time::sleep(STALL).await;
+        tokio::join!(null::stream(send, recv), null::streams(quic));
     });
-    let phase = phase(1_000.0, Duration::from_secs(3));
-    let outcome = drive(dir.path(), address, &phase, Duration::from_secs(10));
-    let measure = outcome.measure;
-    assert_eq!((measure.ok, measure.not_sent, measure.unanswered), (3_000, 0, 0));
+    let started = Instant::now();
+    let outcome = drive(dir.path(), address, &phase(1_000.0, STALL), Duration::from_secs(60));
+    let (measure, elapsed_ns) = (outcome.measure, started.elapsed().as_nanos() as f64);
+    assert_eq!((measure.ok, measure.not_sent, measure.unanswered), (500, 0, 0));
     let (planned, raw) = measure.overall();
-    let (planned, raw) = (planned.quantile(0.99).unwrap(), raw.quantile(0.99).unwrap());
-    assert!(planned > 800_000_000, "planned p99 {planned} ns hides the stall");
-    assert!(raw < 400_000_000, "raw p99 {raw} ns");
+    let planned = Duration::from_nanos(planned.quantile(0.99).unwrap());
+    assert!(planned > STALL * 9 / 10, "planned p99 {planned:?} hides the stall");
+    // By Little's law, at any speed. Planned latencies would give about 250.
+    let in_flight = raw.parts().0.mean() * raw.count() as f64 / elapsed_ns;
+    assert!(in_flight.round() <= WINDOW.into(), "raw latencies imply {in_flight} in flight");
 }
 
 #[test]
