@@ -85,6 +85,7 @@ mod trial;
 mod tutorial;
 mod unionpay;
 mod watching;
+mod webhook_reload;
 mod webhooks;
 mod wechatpay;
 mod wiped;

@@ -20,7 +20,7 @@ class Examples:
         self.output = ""
         self.secret = ""
         self.shop_ran = False
-        self.rejects = True
+        self.rejected = False
         base = sandbox.port_base
         self.shop = f"http://127.0.0.1:{base + 41}"
         self.replacements = {
@@ -97,10 +97,6 @@ class Examples:
         for step in steps:
             command, shown = self.local(step).split("\n", 1)
             output = self.sandbox.shell(command)
-            if "webhook attempts" in command:
-                # The event may have been retried already.
-                output = re.sub(r"(.*REJECTED.*\n?)+", r"\1", output)
-                self.rejects = False
             assert not shown or matches(shown, output), f"the output is:\n{output}"
             # Later commands repeat the IDs that this one has printed.
             self.replacements |= zip(re.findall(RANDOM, shown)[:1], re.findall(RANDOM, output), strict=False)
@@ -122,7 +118,8 @@ class Examples:
     def receive(self, body: str, headers: dict[str, str]) -> int:
         """Rejects the delivery that the manual shows as failed, and passes the shop its events."""
         data = json.loads(body)["data"]
-        if data["mch_id"] == "cafe" and self.rejects:
+        if data["mch_id"] == "cafe" and not self.rejected:
+            self.rejected = True
             return 500
         if re.match(RANDOM, data["out_trade_no"]):
             return send("POST", f"{self.shop}/webhook", body, headers).status

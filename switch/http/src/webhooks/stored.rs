@@ -23,15 +23,22 @@ struct Stored<'a> {
     outage: Outage,
 }
 
+/// Every reload subscribes again, and the sites then retry all waiting events. Long polls keep a
+/// replaced client open: a subscription that ended with it would cut short the pauses of later events.
 pub(super) async fn run(front: Arc<Front>, sender: Sender) {
     let mut courier = Courier::new(sender.limits.requests);
     let health = &front.webhooks.stored;
     let mut source = Stored { sender: Arc::new(sender), health, outage: Outage::default() };
+    let mut reloads = front.webhooks.list.subscribe();
     loop {
+        reloads.mark_unchanged();
         let events = front.way.client_now().subscribe_webhooks();
         health.stall().renew(Instant::now());
-        courier.deliver(&front, &mut source, events).await;
-        sleep(PAUSE / 10).await;
+        tokio::select! {
+            () = courier.deliver(&front, &mut source, events) => sleep(PAUSE / 10).await,
+            // The channel lives as long as `front`.
+            _ = reloads.changed() => {}
+        }
     }
 }
 
