@@ -10,7 +10,8 @@ mod tests;
 pub(super) use export::to_file;
 
 use super::admin::show::Screen;
-use super::{Exit, Failure};
+use super::{Exit, Failure, tell};
+use crate::bookkeeper::may_be_incomplete;
 use books::{Books, Days, LIMIT_MAX, Page};
 use clap::{Args, Subcommand};
 use filter::{FilterArgs, Pairs};
@@ -73,24 +74,44 @@ pub(super) fn run(
     let mut screen = Screen { out, json: args.json };
     match args.command {
         BooksCommand::List { limit, after, filter } => {
-            let page = list(&args.source.open(config)?, &filter.pairs(), after, limit as usize)?;
+            let page = list(&open(args.source, config)?, &filter.pairs(), after, limit as usize)?;
             screen.show(&page, tables::page)
         }
         BooksCommand::Totals { by, filter } => {
             let mut pairs = filter.pairs();
             pairs.extend(by.map(|by| ("by".into(), by)));
-            screen.show(&args.source.open(config)?.totals(&pairs)?, tables::totals)
+            screen.show(&open(args.source, config)?.totals(&pairs)?, tables::totals)
         }
         BooksCommand::Export(export) => {
-            export::run(screen.out, &args.source.open(config)?, export, args.json)
+            export::run(screen.out, &open(args.source, config)?, export, args.json)
         }
         BooksCommand::Verify { copy, keys } => {
             let dir = match copy.or(args.source.dir) {
                 Some(dir) => dir,
                 None => source::own_books(&config?)?.0.dir,
             };
-            verify(&mut screen, &source::open_dir(&dir)?, keys.as_deref())
+            let books = source::open_dir(&dir)?;
+            warn_if_incomplete(&books);
+            verify(&mut screen, &books, keys.as_deref())
         }
+    }
+}
+
+fn open(args: SourceArgs, config: Result<PathBuf, Failure>) -> Result<Source, Failure> {
+    let source = args.open(config)?;
+    if let Source::Dir(books) = &source {
+        warn_if_incomplete(books);
+    }
+    Ok(source)
+}
+
+fn warn_if_incomplete(books: &Books) {
+    if may_be_incomplete(books) {
+        tell(format_args!(
+            "payswitch: warning: {} may be incomplete: its site was running, or stopped before it \
+             had written all records. Query a running site for the rest",
+            books.dir().display()
+        ));
     }
 }
 

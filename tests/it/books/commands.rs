@@ -1,6 +1,9 @@
 //! `payswitch books` and `payswitch receipt` ask a running site.
 
 use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tests::{Deployment, done, text};
@@ -52,7 +55,13 @@ fn a_site_and_its_directory_give_the_same_answers() {
     assert!(switch.stop().success());
     assert!(done(&run("books verify")).ends_with("0 problems.\n"));
     assert_eq!(run("books list").status.code(), Some(3));
-    // A receipt needs a seal, which a file gets only when it is full or its day is over.
+    // A receipt needs a seal.
+    seal_all(&deployment);
+    assert_eq!(answers(" --dir @/data/site-1/books"), of_site);
+}
+
+/// A site seals a file only when it is full or its day is over.
+fn seal_all(deployment: &Deployment) {
     let books = books::Books::open(deployment.file("data/site-1/books")).unwrap();
     let key = fs::read_to_string(deployment.file("receipt.key")).unwrap();
     let key = books::ReceiptKey::from_pem(&key).unwrap();
@@ -60,5 +69,69 @@ fn a_site_and_its_directory_give_the_same_answers() {
         let chain = books::Chain { last_block: 0, value: [0; 32] };
         books.seal(&books.read(file.name).unwrap(), chain, &key).unwrap();
     }
-    assert_eq!(answers(" --dir @/data/site-1/books"), of_site);
+}
+
+/// The number of records in a directory, and whether the commands warn about it.
+fn read_offline(deployment: &Deployment, dir: &Path) -> (usize, bool) {
+    let run = |command: &str| {
+        let words = ["books", "--dir", dir.to_str().unwrap()].into_iter().chain(command.split(' '));
+        let output = deployment.payswitch(&Vec::from_iter(words));
+        done(&output);
+        let [printed, errors] =
+            [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
+        assert!(errors.is_empty() || errors.contains("may be incomplete"), "{errors}");
+        (printed, !errors.is_empty())
+    };
+    let (exported, warns) = run("export --format jsonl --from yesterday");
+    for command in ["verify --json", "list --json", "totals --json"] {
+        let (printed, also_warns) = run(command);
+        assert!(printed.parse::<Value>().is_ok() && also_warns == warns, "{command}: {printed}");
+    }
+    (exported.lines().count(), warns)
+}
+
+#[test]
+fn only_a_directory_that_may_be_incomplete_causes_a_warning() {
+    let (deployment, _channel, switch) = Deployment::serving(2);
+    let dir = deployment.file("data/site-1/books");
+    let warns = || read_offline(&deployment, &dir).1;
+    paid(&deployment, "first", 100);
+    booked(&deployment, 1);
+    assert!(warns(), "the site is running");
+    switch.kill();
+    assert!(warns(), "the site was killed");
+
+    let switch = deployment.serve();
+    booked(&deployment, 1);
+    assert!(switch.stop().success());
+    assert_eq!(read_offline(&deployment, &dir), (1, false));
+
+    fs::remove_dir_all(dir.join("state")).unwrap();
+    assert!(warns(), "a copy of a file that was still growing");
+    seal_all(&deployment);
+    assert_eq!(read_offline(&deployment, &dir), (1, false), "an archive");
+}
+
+#[test]
+#[ignore = "slow: .ci/run tests"]
+fn a_stopping_site_waits_for_books_whose_disk_stalls() {
+    const STALL: Duration = Duration::from_secs(7);
+    let (deployment, _channel, switch) = Deployment::serving(2);
+    let dir = deployment.file("data/site-1/books");
+    booked(&deployment, 1);
+    assert!(switch.stop().success());
+    // The bookkeeper blocks on this pipe until the test writes the file's content to it.
+    let pipe = dir.join("state/s000");
+    let state = fs::read(&pipe).unwrap();
+    fs::remove_file(&pipe).unwrap();
+    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+
+    let mut switch = deployment.serve();
+    paid(&deployment, "last", 100);
+    switch.signal("TERM");
+    std::thread::sleep(STALL);
+    assert!(switch.runs(), "{:?}: {}", read_offline(&deployment, &dir), switch.printed());
+    fs::write(&pipe, state).unwrap();
+    assert!(switch.wait(Duration::from_secs(90)).success());
+    assert_eq!(read_offline(&deployment, &dir), (1, false), "{}", switch.printed());
 }

@@ -106,7 +106,8 @@ fn released_books_and_card_payments_are_opened_whole_raised_and_refunded_from() 
     let all = exported(&deployment, &["--from", DAY, "--kind=payment"]);
     assert_eq!(all.len(), old.len());
     assert!(all.iter().all(|line| line["block"].is_u64() && line["tags"].is_object()));
-    assert!(done(&deployment.configured(1, "books", &["verify"])).ends_with(" 0 problems.\n"));
+    let verified = deployment.configured(1, "books", &["verify"]);
+    assert!(done(&verified).contains(" 0 problems.\n"), "{verified:?}");
 }
 
 #[test]

@@ -45,6 +45,7 @@ pub(crate) mod tests;
 mod view;
 mod watch;
 
+pub use site::may_be_incomplete;
 pub use tally::TallyReader;
 pub use view::{Unavailable, View};
 pub use watch::Watch;
@@ -79,8 +80,11 @@ const IDLE: Duration = Duration::from_millis(50);
 /// The pause after a failure. It doubles while failures follow each other.
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// How long a stopping site waits for its books.
-const STOP_MAX: Duration = Duration::from_secs(5);
+/// How long a stopping site waits for its books, whose last writes sync several files for each shard.
+/// Supervisors allow a stop 60 s, of which providers' responses may take 35.
+const STOP_MAX: Duration = Duration::from_secs(20);
+/// The part of that time in which books that are behind still catch up.
+const CATCH_UP_MAX: Duration = Duration::from_millis(2500);
 
 /// Why the key for receipts cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -153,7 +157,7 @@ impl Bookkeeper {
     }
 
     /// Books what the stopped worker has left in the queue, and writes the growing files. Gives up
-    /// after a few seconds: the next start makes up for it.
+    /// after `STOP_MAX`: the next start makes up for it.
     pub fn stop(self) {
         let Self { view, thread } = self;
         view.ask_to_stop();
@@ -161,7 +165,7 @@ impl Bookkeeper {
         let (done, awaited) = mpsc::channel();
         // A new thread has the caller's priority, so a busy machine does not starve the last writes.
         let finishing = thread::Builder::new().name("books-stop".into()).spawn(move || {
-            let finished = thread.join().ok().flatten().map(|keeper| keeper.finish(STOP_MAX / 2));
+            let finished = thread.join().ok().flatten().map(|keeper| keeper.finish(CATCH_UP_MAX));
             drop(done.send(finished));
         });
         match finishing.ok().and_then(|_| awaited.recv_timeout(STOP_MAX).ok()) {

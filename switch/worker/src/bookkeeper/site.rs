@@ -30,8 +30,20 @@ use crate::worker::WorkerSettings;
 const RESERVES: u64 = 4;
 /// The pause between two looks at a disk that is nearly full.
 const ROOM_PAUSE: Duration = Duration::from_secs(1);
+const STATE: &str = "state";
 /// The file in `state/` that says how far the books of a stopped site reach.
 const STOPPED: &str = "stopped.json";
+
+/// Whether the files may lack records that their site had applied. Only a completed stop rules that
+/// out. A copy without `state/` counts as an archive of finished days, unless a file is unsealed.
+pub fn may_be_incomplete(books: &Books) -> bool {
+    let state_dir = books.dir().join(STATE);
+    if state_dir.exists() {
+        return !state_dir.join(STOPPED).exists();
+    }
+    let is_sealed = |day| books.files(day).is_ok_and(|files| files.iter().all(|it| it.sealed));
+    !books.days().is_ok_and(|days| days.into_iter().all(is_sealed))
+}
 
 pub(super) struct Site {
     pub(super) view: View,
@@ -64,7 +76,7 @@ impl Site {
         view: &View,
         history: Arc<dyn History>,
     ) -> Result<Self, Error> {
-        let state_dir = view.dir().join("state");
+        let state_dir = view.dir().join(STATE);
         make_dir(&state_dir).map_err(Error::at(&state_dir))?;
         let lock = File::open(&state_dir).map_err(Error::at(&state_dir))?;
         lock.try_lock().map_err(|error| match error {
