@@ -29,8 +29,6 @@ struct World {
 impl World {
     fn new(plan: &str) -> Self {
         let deployment = Deployment::init(2);
-        // `explain` reads whole segments.
-        deployment.small_segments();
         let (alipay, base) = deployment.service("alipay", plan);
         let (wechatpay, wechat_base) = deployment.wechatpay("");
         let channel = |number: u8, kind: &str, product: &str, files: &str, base: &str| {

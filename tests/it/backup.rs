@@ -117,12 +117,7 @@ fn fill_history(deployment: &Deployment) {
 #[test]
 fn a_cluster_is_rebuilt_from_a_followers_backup_and_other_sites_join() {
     let mut cluster = Cluster::init(3, 2);
-    for site in cluster.sites() {
-        cluster.deployment.small_segments_of(site);
-        cluster.deployment.edit_site(site, "[log]", "[log]\ncheckpoint_mib = 1");
-        // With the default lease, a busy machine causes elections, which interrupt commands.
-        cluster.deployment.edit_site(site, "[replication]", "[replication]\nround_trip_ms = 100");
-    }
+    cluster.deployment.set("log.checkpoint_mib", 1);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
     cluster.admin(1, &["drain", "1"]);
@@ -180,8 +175,7 @@ fn a_cluster_is_rebuilt_from_a_followers_backup_and_other_sites_join() {
 fn a_damaged_or_killed_restore_gives_no_site_that_starts() {
     let deployment = &Deployment::init(2);
     // A log of the first level, which the restore must raise.
-    deployment.edit("\nfirst_level = ", "\n# first_level = ");
-    deployment.small_segments();
+    deployment.unset("log.first_level");
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let [old, recent] = ["old", "recent"].map(|number| {
@@ -234,7 +228,6 @@ fn a_damaged_or_killed_restore_gives_no_site_that_starts() {
 #[test]
 fn an_alarm_is_raised_until_a_backup_succeeds() {
     let deployment = &Deployment::init(1);
-    deployment.small_segments();
     let _switch = deployment.serve();
     let fail = || assert_fails(&payswitch(deployment, "backup kek.key/backups"), 3, "kek.key");
     fail();
@@ -250,8 +243,7 @@ fn an_alarm_is_raised_until_a_backup_succeeds() {
 #[test]
 fn every_site_watches_the_newest_backup_of_any_site() {
     let mut cluster = Cluster::init(3, 1);
-    cluster.sites().for_each(|site| cluster.deployment.small_segments_of(site));
-    cluster.deployment.edit_site(3, "[log]", "[log]\nexpect_backups = false");
+    cluster.deployment.site(3).set("log.expect_backups", false);
     cluster.start();
     let deployment = &cluster.deployment;
     let backdate = |name: &str| {

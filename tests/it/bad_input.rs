@@ -94,7 +94,7 @@ async fn closed_with(gateway: &Gateway) -> String {
 #[test]
 fn broken_frames_close_their_connection_and_no_other() {
     let deployment = Deployment::init(20);
-    deployment.edit("[gateway]", "[gateway]\nframe_timeout_ms = 500");
+    deployment.set("gateway.frame_timeout_ms", 500);
     let _channel = deployment.channel(&[]);
     let _switch = deployment.serve();
     let m = merchant(&deployment, 0);

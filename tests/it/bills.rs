@@ -50,8 +50,6 @@ impl World {
     /// `prepare` may change Alipay's files before anything reads them.
     fn with(prepare: fn(&mut Self)) -> Self {
         let deployment = Deployment::init(2);
-        // `explain` reads whole segments.
-        deployment.small_segments();
         let (clock, day) = (deployment.with_faults(), Day::local(now_ms(), BEIJING_MIN).plus(1));
         let (services, accounts, bases) = (Vec::new(), Vec::new(), Vec::new());
         let mut world =

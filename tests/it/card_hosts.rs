@@ -128,7 +128,7 @@ fn check_messages(relay: &Process, profile: &str, paid: &Value, stories: &str) {
 #[ignore = "needs Python: .ci/run tests"]
 fn a_purchase_a_time_out_and_a_refund_run_in_each_example_profile() {
     let (deployment, port) = with_channels();
-    deployment.edit("[engine]", "[engine]\nsync_wait_ms = 100");
+    deployment.set("engine.sync_wait_ms", 100);
     let (relay, _hosts) = start_hosts(&deployment, port);
     let switch = serve(&deployment);
     let limits = fs::read_to_string(format!("/proc/{}/limits", switch.id())).unwrap();
@@ -237,7 +237,7 @@ const DIALECTS: [(&str, &str, &str, [&str; 3]); 3] = [
 fn each_dialect_pays_declines_reverses_and_refunds() {
     let keys = ["refund_plan_ms = [100]\ntrace_range = [500001, 599999]", ", details = true"];
     let (deployment, port) = with_profiles(DIALECTS.map(|it| (it.1, it.2)), keys);
-    deployment.edit("[engine]", "[engine]\nsync_wait_ms = 100");
+    deployment.set("engine.sync_wait_ms", 100);
     let mut hosts = Command::new(python());
     hosts.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("python/card_dialects.py"));
     hosts.arg(deployment.file("certs")).arg(port.to_string());

@@ -65,7 +65,6 @@ fn charges(channel: Process, output: &str, deployment: &Deployment) -> u64 {
 #[test]
 fn a_dead_channel_raises_no_alarm_once_it_is_off_the_routes() {
     let deployment = Deployment::init(1);
-    deployment.small_segments();
     second_channel(&deployment, 1..=1).kill();
     let _channel = deployment.channel(&[]);
     let site = deployment.serve();

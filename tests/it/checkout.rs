@@ -62,7 +62,6 @@ impl World {
 
     fn with_wechat_options(limits: &str, options: &str) -> Self {
         let deployment = Deployment::init(2);
-        deployment.small_segments();
         let [(wechat, wechat_base), (alipay, alipay_base)] =
             ["wechatpay", "alipay"].map(|kind| start_wallet(&deployment, kind));
         let [wechat_keys, alipay_keys] = ["wechat", "alipay"].map(|name| {
@@ -334,7 +333,6 @@ fn a_new_key_voids_links_but_not_codes(world: &World) {
 #[ignore = "needs curl: .ci/run tests"]
 fn the_listener_serves_https_and_limits_the_connections_of_an_address() {
     let deployment = Deployment::init(1);
-    deployment.small_segments();
     let listen = format!("127.0.0.1:{}", deployment.port_base() + 5);
     let section = format!(
         "[checkout]\nlisten = '{listen}'\nurl = 'https://localhost'\nlink_key = 'link.key'\n\

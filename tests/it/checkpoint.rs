@@ -25,9 +25,8 @@ type Answers = BTreeMap<u64, (TransactionId, Vec<u8>)>;
 /// A deployment that checkpoints every few dozen payments, and then evicts them from memory.
 fn deployment() -> Deployment {
     let deployment = Deployment::init(20);
-    deployment.small_segments();
-    deployment.edit("[log]", "[log]\ncheckpoint_mib = 1");
-    deployment.edit("[history]", "[history]\nrecent_mib = 0");
+    deployment.set("log.checkpoint_mib", 1);
+    deployment.set("history.recent_mib", 0);
     deployment
 }
 
@@ -86,20 +85,10 @@ fn checkpoints(deployment: &Deployment) -> Vec<PathBuf> {
     files
 }
 
-/// Waits until no checkpoint is in progress. Without load no new one starts.
-fn wait_still(deployment: &Deployment) {
-    let mut before = u64::MAX;
-    wait_until("checkpoints stand still", || {
-        let written = deployment.metric("checkpoints_total");
-        std::thread::sleep(std::time::Duration::from_millis(500));
-        std::mem::replace(&mut before, written) == written
-    });
-}
-
 #[test]
 fn restarts_begin_from_checkpoints_and_answer_as_before() {
     let deployment = deployment();
-    let channel = deployment.channel(&[]);
+    let _channel = deployment.channel(&[]);
     let m = merchant(&deployment, 0);
     let mut answers = Answers::new();
     for round in 0..4 {
@@ -137,21 +126,21 @@ fn restarts_begin_from_checkpoints_and_answer_as_before() {
         let found = gateway.order(&signed_order(&m, kind::QUERY, reference, 1)).await;
         assert_eq!(found.refunded, 40);
     });
-    wait_still(&deployment);
-    assert!(switch.stop().success());
-    drop(channel);
     let of_shard =
         |path: &PathBuf| path.file_name().map(|name| name.to_string_lossy()[..4].to_owned());
-    let files = checkpoints(&deployment);
-    let most =
-        files.iter().map(|file| files.iter().filter(|it| of_shard(it) == of_shard(file)).count());
-    assert_eq!(most.max(), Some(2), "the last two of a shard are kept");
+    wait_until("the last two of a shard are kept", || {
+        let files = checkpoints(&deployment);
+        let count = |file| files.iter().filter(|it| of_shard(it) == of_shard(file)).count();
+        files.iter().map(count).max() == Some(2)
+    });
+    assert!(switch.stop().success());
     done(&deployment.verify_log(1));
 }
 
 #[test]
 fn a_damaged_checkpoint_is_told_and_the_one_before_is_used() {
     let deployment = deployment();
+    deployment.set("shards", 1);
     let _channel = deployment.channel(&[]);
     let m = merchant(&deployment, 0);
     let mut answers = Answers::new();
@@ -160,20 +149,16 @@ fn a_damaged_checkpoint_is_told_and_the_one_before_is_used() {
         let mut gateway = Gateway::open(&deployment).await;
         for round in 0.. {
             pay_all(&mut gateway, &m, round * 200..round * 200 + 200, &mut answers).await;
-            // Else the log may grow so much meanwhile that the quiet shards get one, too.
-            wait_still(&deployment);
             if deployment.metric("checkpoints_total") >= 2 {
                 break;
             }
         }
     });
-    wait_still(&deployment);
     switch.kill();
-    deployment.edit("checkpoint_mib = 1", "checkpoint_mib = 0");
-    deployment.edit("keep_mib = 1024", "keep_mib = 0");
-    deployment.edit("archive_mib = ", "# archive_mib = ");
-    let files = checkpoints(&deployment);
-    assert_eq!(files.len(), 2);
+    deployment.set("log.checkpoint_mib", 0).set("log.keep_mib", 0).unset("log.archive_mib");
+    let mut files = checkpoints(&deployment);
+    // The kill may have come before the third newest was deleted.
+    files.drain(2..).for_each(|file| std::fs::remove_file(file).unwrap());
     for (file, is_last) in files.iter().zip([false, true]) {
         let mut bytes = std::fs::read(file).unwrap();
         let middle = bytes.len() / 2;
@@ -234,7 +219,7 @@ fn explain(deployment: &Deployment, no: &str) -> String {
 #[test]
 fn a_compressed_log_is_read_like_any_other() {
     let deployment = deployment();
-    deployment.edit("keep_mib = 1024", "keep_mib = 1");
+    deployment.set("log.keep_mib", 1);
     let _channel = deployment.channel(&[]);
     let m = merchant(&deployment, 0);
     let mut answers = Answers::new();
@@ -264,8 +249,8 @@ fn a_compressed_log_is_read_like_any_other() {
 #[test]
 fn a_released_log_restarts_and_says_that_its_beginning_is_gone() {
     let deployment = deployment();
-    deployment.edit("keep_mib = 1024", "keep_mib = 1");
-    deployment.edit("archive_mib = ", "# archive_mib = ");
+    deployment.set("log.keep_mib", 1);
+    deployment.unset("log.archive_mib");
     let _channel = deployment.channel(&[]);
     let m = merchant(&deployment, 0);
     let mut answers = Answers::new();

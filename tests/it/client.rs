@@ -151,7 +151,7 @@ async fn refund_and_query(client: &Client, m: &Merchant, signs: &Signer) {
 #[test]
 fn an_authorisation_is_captured_after_kill_9_and_its_signature_is_no_pay() {
     let deployment = Deployment::init(1);
-    deployment.edit("[[channels]]\n", "[[channels]]\nauthorise_max_h = 168\n");
+    deployment.set("channels[0].authorise_max_h", 168);
     let (_channel, switch) = (deployment.channel(&[]), deployment.serve());
     let m = merchant(&deployment, 0);
     let (signs, request) = (signer(&m), pay(&m, "a-1", 500));

@@ -93,7 +93,7 @@ fn ready(deployment: &Deployment) -> (u16, String) {
 #[test]
 fn requests_are_judged_by_a_clock_that_is_set_and_no_deadline_moves() {
     let deployment = Deployment::init(20);
-    deployment.edit("fence_on_cancel = true", "fence_on_cancel = true\nreverse_after_ms = 0");
+    deployment.set("channels[0].reverse_after_ms", 0);
     let faults = deployment.with_faults();
     let mut channel = deployment.channel(&[]);
     let switch = deployment.serve();
@@ -152,11 +152,7 @@ fn requests_are_judged_by_a_clock_that_is_set_and_no_deadline_moves() {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_site_whose_clock_is_not_the_others_says_so_and_is_not_ready_while_it_serves_nobody() {
-    let mut cluster = Cluster::init(3, 40);
-    // Site 1 has to keep its shards, also on a busy host.
-    for site in cluster.sites() {
-        cluster.deployment.edit_site(site, "[replication]", "[replication]\nelection_ms = 500");
-    }
+    let mut cluster = Cluster::init(3, 40).with_quick_returns();
     let _channel = cluster.deployment.channel(&[]);
     (2..=3).for_each(|site| cluster.start_site(site));
     (2..=3).for_each(|site| cluster.wait_ready(site));

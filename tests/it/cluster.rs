@@ -85,7 +85,15 @@ pub(crate) fn one_of_each_shard(cluster: &Cluster) -> Vec<Merchant> {
 
 /// Three sites that lead their shares, and their channel.
 pub(crate) fn three_sites() -> (Cluster, Process) {
-    let mut cluster = Cluster::init(3, MERCHANTS);
+    spread(Cluster::init(3, MERCHANTS))
+}
+
+/// The same, for tests in which shards leave a site and return.
+fn three_quick_sites() -> (Cluster, Process) {
+    spread(Cluster::init(3, MERCHANTS).with_quick_returns())
+}
+
+fn spread(mut cluster: Cluster) -> (Cluster, Process) {
     let channel = cluster.deployment.channel(&[]);
     cluster.start();
     wait_spread(&cluster, 1);
@@ -99,7 +107,7 @@ pub(crate) fn wait_spread(cluster: &Cluster, asked: u8) {
 
 #[test]
 fn a_site_dies_under_way_and_nothing_acknowledged_is_lost_or_paid_twice() {
-    let (mut cluster, _channel) = three_sites();
+    let (mut cluster, _channel) = three_quick_sites();
     let merchants = one_of_each_shard(&cluster);
     run(async {
         let client = connect(&cluster).await;
@@ -141,9 +149,8 @@ fn a_site_whose_worker_hangs_beside_its_peer_thread_fails_no_request() {
 }
 
 fn pay_while_a_worker_hangs(peer_thread: bool) {
-    let mut cluster = Cluster::init(3, MERCHANTS);
-    cluster.deployment.edit("[worker]", &format!("[worker]\npeer_thread = {peer_thread}"));
-    cluster.sites().for_each(|site| cluster.deployment.small_segments_of(site));
+    let mut cluster = Cluster::init(3, MERCHANTS).with_quick_returns();
+    cluster.deployment.site(1).set("worker.peer_thread", peer_thread);
     let faults = cluster.deployment.with_faults();
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
@@ -167,15 +174,17 @@ fn pay_while_a_worker_hangs(peer_thread: bool) {
 
 #[test]
 fn the_round_trip_and_priorities_change_by_rolling_restart() {
-    let (mut cluster, _channel) = three_sites();
+    // As in production, the timeouts follow from the round trip.
+    let cluster = Cluster::init(3, MERCHANTS);
+    cluster.deployment.unset("replication.election_ms").set("replication.round_trip_ms", 40);
+    let (mut cluster, _channel) = spread(cluster);
     let merchants = one_of_each_shard(&cluster);
     run(async {
         let client = connect(&cluster).await;
         for site in cluster.sites() {
             cluster.stop(site);
-            let files = &cluster.deployment;
-            files.edit_site(site, "[replication]", "[replication]\nround_trip_ms = 20");
-            files.edit_site(site, "[[sites]]", "[[sites]]\nleader_priority = 1");
+            let settings = cluster.deployment.site(site);
+            settings.set("replication.round_trip_ms", 80).set("sites[0].leader_priority", 1);
             cluster.bring_up(site);
             wait_until("site 1 leads all shards", || cluster.leads(site) == [0, 12, 0, 0]);
             for merchant in &merchants {
@@ -188,7 +197,7 @@ fn the_round_trip_and_priorities_change_by_rolling_restart() {
 
 #[test]
 fn a_site_that_keeps_crashing_raises_an_alarm() {
-    let (mut cluster, _channel) = three_sites();
+    let (mut cluster, _channel) = three_quick_sites();
     wait_until("site 3 is reported", || {
         cluster.kill(3);
         std::thread::sleep(Duration::from_millis(500));
@@ -199,8 +208,8 @@ fn a_site_that_keeps_crashing_raises_an_alarm() {
 
 #[test]
 fn two_sites_and_a_witness_survive_either_of_the_two() {
-    let mut cluster =
-        Cluster::of(Setup { founders: 3, witness: true, merchants: MERCHANTS, ..Setup::default() });
+    let setup = Setup { founders: 3, witness: true, merchants: MERCHANTS, ..Setup::default() };
+    let mut cluster = Cluster::of(setup).with_quick_returns();
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
     let is_spread = |cluster: &Cluster, asked| cluster.leads(asked) == [0, 6, 6, 0];
@@ -262,33 +271,24 @@ fn limits_hold_over_a_takeover() {
 fn any_site_answers_through_the_leader_and_says_who_it_is() {
     let (cluster, _channel) = three_sites();
     let merchants = one_of_each_shard(&cluster);
-    run(async {
-        // Connected to site 1 only.
-        let mut gateway = Gateway::open(&cluster.deployment).await;
-        assert_eq!((gateway.hello.site, gateway.hello.sites), (1, 3));
-        for merchant in &merchants {
-            // The pay is repeated only if the shard's leader changed meanwhile.
-            let order = pay(merchant, "f-1", 5);
-            for nonce in 7.. {
-                let leader = cluster.leader(1, merchant.id.shard(SHARDS));
-                let reply = gateway.order(&signed_pay(merchant, &order, nonce)).await;
-                assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid));
-                let hint = if leader == 1 { 0 } else { leader };
-                if reply.leader_hint == hint {
-                    break;
-                }
-                // A site's view of leaders is at most 200 ms old.
-                tokio::time::sleep(Duration::from_millis(500)).await;
-                let now = cluster.leader(1, merchant.id.shard(SHARDS));
-                assert!(now != leader && nonce < 50, "{}: {}", merchant.id, reply.leader_hint);
-            }
-        }
-    });
+    // These connections are to site 1 only.
+    let hello = run(async { Gateway::open(&cluster.deployment).await.hello });
+    assert_eq!((hello.site, hello.sites), (1, 3));
+    for merchant in &merchants {
+        let order = signed_pay(merchant, &pay(merchant, "f-1", 5), 7);
+        // The status may lag behind a change of leader.
+        wait_until("the response names the leader", || {
+            let reply = crate::ask(&cluster.deployment, &order);
+            assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid));
+            let leader = cluster.leader(1, merchant.id.shard(SHARDS));
+            reply.leader_hint == if leader == 1 { 0 } else { leader }
+        });
+    }
 }
 
 #[test]
 fn a_drained_site_leads_nothing_until_it_is_let_back() {
-    let (mut cluster, _channel) = three_sites();
+    let (mut cluster, _channel) = three_quick_sites();
     cluster.admin(2, &["drain", "3"]);
     // Site 1 leads shard 0, so it has answered. The others hear of the last move a little later.
     assert_eq!(cluster.leads(1)[3], 0);
@@ -308,7 +308,7 @@ fn a_drained_site_leads_nothing_until_it_is_let_back() {
 
 #[test]
 fn a_rolling_restart_and_a_stopped_process_fail_no_request() {
-    let (mut cluster, _channel) = three_sites();
+    let (mut cluster, _channel) = three_quick_sites();
     let merchants = one_of_each_shard(&cluster);
     run(async {
         let client = connect(&cluster).await;
@@ -335,7 +335,7 @@ fn a_rolling_restart_and_a_stopped_process_fail_no_request() {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_site_that_was_away_for_long_is_brought_level_from_the_log() {
-    let (mut cluster, _channel) = three_sites();
+    let (mut cluster, _channel) = three_quick_sites();
     cluster.kill(3);
     // One merchant, so that its shard's log grows beyond what memory keeps.
     let gateway = cluster.deployment.file("gateway.toml");

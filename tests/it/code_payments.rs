@@ -117,7 +117,7 @@ fn an_account_without_keys_is_refused_and_one_that_loses_them_raises_an_alarm() 
 
 #[test]
 fn a_site_with_an_older_keys_file_lets_the_others_lead_until_it_has_the_new_one() {
-    let mut cluster = Cluster::init(3, 1);
+    let mut cluster = Cluster::init(3, 1).with_quick_returns();
     let (_service, base) = cluster.deployment.wechatpay("");
     let m = merchant(&cluster.deployment, 0);
     let shard = m.id.shard(12);
@@ -158,7 +158,7 @@ fn a_site_with_an_older_keys_file_lets_the_others_lead_until_it_has_the_new_one(
 
 #[test]
 fn a_site_that_starts_leads_only_when_the_service_has_confirmed_its_keys() {
-    let mut cluster = Cluster::init(3, 1);
+    let mut cluster = Cluster::init(3, 1).with_quick_returns();
     let (service, base) = cluster.deployment.wechatpay("");
     for site in cluster.sites() {
         cluster.deployment.edit_site(site, "[[gateways]]", &entry(&base));
@@ -178,9 +178,18 @@ fn a_site_that_starts_leads_only_when_the_service_has_confirmed_its_keys() {
     cluster.start_site(home);
     let beside = (shard + 3) % 12;
     wait_until("it leads where no keys are needed", || cluster.leader(other, beside) == home);
-    // Its shards would return together, so a short wait is enough.
-    std::thread::sleep(Duration::from_secs(1));
-    assert_ne!(cluster.leader(other, shard), home, "it would refuse what others can charge");
+    // A shard that leaves now returns later than this one would.
+    cluster.admin(other, &["transfer", &beside.to_string(), &other.to_string()]);
+    for leader in [other, home] {
+        wait_until("the other shard leaves and returns", || {
+            assert_ne!(
+                cluster.leader(other, shard),
+                home,
+                "it would refuse what others can charge"
+            );
+            cluster.leader(other, beside) == leader
+        });
+    }
     service.signal("CONT");
     wait_until("it leads again", || cluster.leader(other, shard) == home);
 }
@@ -291,11 +300,10 @@ fn charge_anywhere(cluster: &Cluster, no: &str) -> (Code, OrderState) {
 pub(crate) fn released_cluster() -> Cluster {
     let earlier = std::env::var_os("PAYSWITCH_TEST_RELEASED").map(PathBuf::from);
     let cluster = Cluster::of(Setup { earlier, founders: 3, merchants: 12, ..Setup::default() });
-    let names_level = cluster.deployment.config()["log"].get("first_level").is_some();
-    for site in cluster.sites().filter(|_| names_level) {
-        cluster.deployment.edit_site(site, "\nfirst_level = ", "\n# first_level = ");
+    if !cluster.deployment.site(1).get("log.first_level").is_null() {
+        cluster.deployment.unset("log.first_level");
     }
-    cluster
+    cluster.with_quick_returns()
 }
 
 #[test]

@@ -16,7 +16,6 @@ fn check_passes_without_the_operators_files() {
 #[test]
 fn a_site_without_a_majority_is_alive_but_not_ready() {
     let mut cluster = Cluster::init(3, 1);
-    cluster.deployment.small_segments();
     cluster.start_site(1);
     let address = cluster.deployment.address("admin", "listen");
     let status = |path| http::get(&address, path).ok().map(|response| response.status);

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use tests::{Deployment, binaries, text};
+use tests::{Ports, binaries, text};
 
 /// The fenced blocks of a page: the language and content of each.
 pub(crate) fn blocks(page: &str) -> Vec<(&str, &str)> {
@@ -41,14 +41,13 @@ fn the_start_page_leads_to_a_payment_and_a_refund() {
     let commands: String =
         blocks(section).iter().fold(String::new(), |all, (_, block)| all + block + "\n");
     assert_eq!(commands.matches("curl").count(), 2);
-    // Only its ports are used, not its files.
-    let deployment = Deployment::init(1);
+    let ports = Ports::reserve();
     let dir = tempfile::tempdir().unwrap();
     // `init` says how to pay, too.
     let said = commands.replacen("init --dir /tmp/ps", "init --dir /tmp/ps | tee /tmp/ps/said", 1);
     let paid =
         "eval \"$(sed -n '/^then: /,$p' /tmp/ps/said | sed 's/^then: //; s/order-1/order-2/')\"";
-    let output = run(dir.path(), deployment.port_base(), &format!("{said}{paid}\n"));
+    let output = run(dir.path(), ports.base, &format!("{said}{paid}\n"));
     let told = text(&output);
     assert!(output.status.success(), "{told}");
     assert!(told.contains("\"out_trade_no\":\"order-2\""), "{told}");
@@ -61,11 +60,10 @@ fn the_start_page_leads_to_a_payment_and_a_refund() {
 #[test]
 #[ignore = "needs Python, curl and jq: .ci/run tests"]
 fn every_integration_example_works_in_the_sandbox() {
-    // Only its ports are used, not its files.
-    let ports = Deployment::init(1);
+    let ports = Ports::reserve();
     let mut command = Command::new(tests::python());
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("python"));
-    command.args(["-m", "manual"]).arg(binaries()).arg(ports.port_base().to_string());
+    command.args(["-m", "manual"]).arg(binaries()).arg(ports.base.to_string());
     let output = command.output().unwrap();
     assert!(output.status.success(), "{}", text(&output));
 }

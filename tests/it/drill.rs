@@ -7,15 +7,10 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
-use tests::{Deployment, wait_until};
+use tests::{Deployment, Ports, wait_until};
 
 /// Leaves out the slow providers. After a kill, their payments can take two minutes to end.
 const NATIVE_ONLY: &str = "--mix=pay=80,query=15,refund=5";
-
-/// Keeps a drill within the ports that tests may use.
-fn port_base() -> Option<String> {
-    std::env::var("PAYSWITCH_TEST_PORTS").ok().map(|base| format!("--port-base={base}"))
-}
 
 fn drill(args: &[&str]) -> Output {
     let binaries = tests::binaries();
@@ -24,7 +19,8 @@ fn drill(args: &[&str]) -> Output {
     static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
     let _turn = TURN.lock();
     let mut command = Command::new(binaries.join("loadgen"));
-    command.arg("drill").args(args).args(port_base());
+    let ports = Ports::reserve();
+    command.arg("drill").args(args).arg(ports.option());
     command.arg("--payswitch").arg(payswitch).output().unwrap()
 }
 
@@ -122,8 +118,8 @@ fn what_was_done_before_a_drill_is_stopped_is_audited() {
     let json = deployment.file("drill.json");
     let args = ["drill", "kill-site", "--quick", "--duration", "3", "--repeat", "20"];
     let mut args = [&args[..], &[NATIVE_ONLY, "--json", json.to_str().unwrap()]].concat();
-    let ports = port_base();
-    args.extend(ports.as_deref());
+    let ports = format!("--port-base={}", deployment.port_base());
+    args.push(&ports);
     let mut drill = deployment.start_loadgen("drill.out", &args);
     wait_until("a repetition", || drill.printed().contains("; payments "));
     wait_until("a repetition without an audit", || drill.printed().contains("audited later"));

@@ -19,9 +19,8 @@ fn assert_rejected(site: &mut Process) {
 fn two_wiped_sites_do_not_begin_a_new_log() {
     let mut cluster = Cluster::init(3, 40);
     let format = |cluster: &Cluster, site| cluster.deployment.configured(site, "format", &[]);
+    cluster.deployment.set("log.create", false);
     for site in 1..=3 {
-        cluster.deployment.small_segments_of(site);
-        cluster.deployment.edit_site(site, "[log]", "[log]\ncreate = false");
         assert!(done(&cluster.deployment.check(site)).contains("has no log"));
         done(&format(&cluster, site));
     }

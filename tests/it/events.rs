@@ -29,7 +29,7 @@ pub async fn subscribe(deployment: &Deployment) -> Gateway {
 #[test]
 fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
     let deployment = Deployment::init(20);
-    deployment.edit("[engine]", "[engine]\noutbox_max_per_shard = 16");
+    deployment.set("engine.outbox_max_per_shard", 16);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);
@@ -93,7 +93,7 @@ const BACKLOG: usize = 40_000;
 /// Makes the events of a day on which nobody listened. None is repeated within the test.
 fn with_backlog() -> (Deployment, Process) {
     let deployment = Deployment::init(20);
-    deployment.edit("[engine]", "[engine]\nevent_retry_ms = 3600000");
+    deployment.set("engine.event_retry_ms", 3_600_000);
     let channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let merchants: Vec<_> = (0..20).map(|at| merchant(&deployment, at)).collect();

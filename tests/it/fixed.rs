@@ -63,13 +63,13 @@ fn another_number_of_shards_is_refused_and_the_right_one_finds_the_payments() {
     assert!(!is_known(&deployment, &order));
     let check = || deployment.check(1);
     // The running site is asked.
-    deployment.edit("shards = 12", "shards = 24");
+    deployment.set("shards", 24);
     assert!(text(&check()).contains("created with shards = 12"), "{}", text(&check()));
     assert!(switch.stop().success());
     refused(&deployment, 1, &["shards = 24 in this configuration", "created with shards = 12"]);
-    deployment.edit("shards = 24", "shards = 5");
+    deployment.set("shards", 5);
     refused(&deployment, 1, &["shards = 5 in this configuration", "created with shards = 12"]);
-    deployment.edit("shards = 5", "shards = 12");
+    deployment.set("shards", 12);
     assert!(check().status.success(), "{}", text(&check()));
     let _switch = deployment.serve();
     assert!(is_known(&deployment, &order));
@@ -78,9 +78,9 @@ fn another_number_of_shards_is_refused_and_the_right_one_finds_the_payments() {
 #[test]
 fn data_of_the_first_released_version_tell_their_number_of_shards() {
     let deployment = released("level-1.tar.gz");
-    deployment.edit("shards = 64", "shards = 128");
+    deployment.set("shards", 128);
     refused(&deployment, 1, &["created with shards = 64"]);
-    deployment.edit("shards = 128", "shards = 12");
+    deployment.set("shards", 12);
     refused(&deployment, 1, &["created with shards = 64"]);
 }
 

@@ -44,7 +44,7 @@ async fn pay_and_hear(
 
 /// The site repeats no event during the test.
 fn serve_without_repetition(deployment: &Deployment) -> tests::Process {
-    deployment.edit("[engine]", "[engine]\nevent_retry_ms = 3600000");
+    deployment.set("engine.event_retry_ms", 3_600_000);
     deployment.serve()
 }
 
@@ -87,7 +87,8 @@ fn a_subscription_whose_stream_ended_eats_no_events() {
 #[test]
 fn what_arrives_with_the_end_of_its_connection_leaves_nothing_behind() {
     let deployment = Deployment::init(20);
-    let _channel = deployment.channel(&[]);
+    deployment.set("engine.sync_wait_ms", 60_000);
+    let channel = deployment.channel(&[]);
     let switch = serve_without_repetition(&deployment);
     let m = merchant(&deployment, 0);
     run(async {
@@ -123,8 +124,12 @@ fn what_arrives_with_the_end_of_its_connection_leaves_nothing_behind() {
         let numbers = ["n-1", "n-2", "n-3", "n-4", "n-5", "n-6"];
         pay_and_hear(&mut gateway, &m, &mut events, &numbers).await;
         assert_eq!(deployment.metric("events_total"), numbers.len() as u64);
-        // The metric is published once a second, so an earlier 0 could be stale.
-        tokio::time::sleep(Duration::from_millis(2_500)).await;
+        // The metric is published once a second, so only a 0 after another value is surely fresh.
+        channel.signal("STOP");
+        gateway.write(&signed_pay(&m, &pay(&m, "last", 100), 1)).await;
+        until("it is counted", || deployment.metric("in_flight") > 0).await;
+        channel.signal("CONT");
+        gateway.read().await.unwrap();
         until("nothing is unanswered", || deployment.metric("in_flight") == 0).await;
     });
 }
@@ -160,7 +165,7 @@ async fn one_way(switch: SocketAddr) -> SocketAddr {
 #[test]
 fn one_host_without_end_of_handshakes_keeps_no_other_out() {
     let deployment = Deployment::init(20);
-    deployment.edit("[gateway]", "[gateway]\nhandshake_timeout_ms = 60000");
+    deployment.set("gateway.handshake_timeout_ms", 60_000);
     let _channel = deployment.channel(&[]);
     let _switch = deployment.serve();
     let m = merchant(&deployment, 0);

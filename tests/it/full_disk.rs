@@ -16,9 +16,8 @@ use crate::{ask, run};
 
 /// Small segments and a small reserve. Only the test closes payments.
 fn configure(deployment: &Deployment, reserve_mib: u32) {
-    deployment.edit("fence_on_cancel = true", "fence_on_cancel = true\nreverse_after_ms = 0");
-    deployment.small_segments();
-    deployment.edit("[log]", &format!("[log]\nreserve_mib = {reserve_mib}"));
+    deployment.set("channels[0].reverse_after_ms", 0);
+    deployment.set("log.reserve_mib", reserve_mib);
 }
 
 /// Nothing durable for so long: the log has no segment. A frozen machine is not

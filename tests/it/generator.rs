@@ -204,7 +204,10 @@ fn a_signal_before_the_first_connection_is_not_forgotten() {
         file.is_some()
     });
     run.signal("INT");
-    std::thread::sleep(Duration::from_millis(300));
+    let status = format!("/proc/{}/status", run.id());
+    wait_until("the signal is delivered", || {
+        std::fs::read_to_string(&status).unwrap().contains("ShdPnd:\t0000000000000000")
+    });
     file.unwrap().write_all(&text).unwrap();
     assert_eq!(run.wait(WITHIN).code(), Some(INVALID), "{}", run.printed());
     assert!(told(&run).contains("stopped during start-up"), "{}", told(&run));
@@ -221,8 +224,11 @@ fn a_second_signal_ends_the_wait_for_answers() {
     let before = run.printed().lines().count();
     wait_until("answers are missing", || run.printed().lines().count() > before + 1);
     run.signal("INT");
-    std::thread::sleep(Duration::from_millis(300));
-    assert!(run.runs(), "it does not wait for its answers:\n{}", run.printed());
+    let before = run.printed().lines().count();
+    wait_until("it reports two more seconds", || {
+        assert!(run.runs(), "it does not wait for its answers:\n{}", run.printed());
+        run.printed().lines().count() > before + 1
+    });
     run.signal("INT");
     assert_eq!(run.wait(WITHIN).code(), Some(INVALID));
     let result = result(&deployment);

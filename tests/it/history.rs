@@ -27,11 +27,8 @@ fn sum(deployment: &Deployment, metric: &str) -> u64 {
 /// A site that served a payment `old`, which only its store has; and the request.
 fn with_old_payment() -> (Deployment, Merchant, Vec<u8>) {
     let deployment = Deployment::init(20);
-    // A host that stands still for a second must not end the channel's link.
-    deployment.edit("reply_timeout_ms = 1000", "reply_timeout_ms = 3000");
-    deployment.small_segments();
-    deployment.edit("[log]", "[log]\ncheckpoint_mib = 1");
-    deployment.edit("[history]", "[history]\nrecent_mib = 0\ngeneration_keys = 8000");
+    deployment.set("log.checkpoint_mib", 1);
+    deployment.set("history.recent_mib", 0).set("history.generation_keys", 8_000);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);
@@ -127,7 +124,7 @@ fn age(deployment: &Deployment) {
 fn a_site_that_is_killed_while_it_folds_still_knows_every_order_id() {
     let (deployment, m, old) = with_old_payment();
     age(&deployment);
-    deployment.edit("filter_mib = 4096", "filter_mib = 1\nscrub_mib_s = 0");
+    deployment.set("history.filter_mib", 1).set("history.scrub_mib_s", 0);
     let check = || done(&deployment.configured(1, "check", &[]));
     assert!(check().contains("beyond 0.4 million payments"));
     let parts = || -> Vec<PathBuf> {
@@ -226,7 +223,7 @@ fn begun(deployment: &Deployment) -> usize {
 fn a_payment_on_a_damaged_page_is_neither_denied_nor_charged_again() {
     let (deployment, m, _) = with_old_payment();
     // Disable scrubbing, so that a request is the first to find the damage.
-    deployment.edit("recent_mib = 0", "recent_mib = 0\nscrub_mib_s = 0");
+    deployment.set("history.scrub_mib_s", 0);
     let payments = begun(&deployment);
     damage_page(&deployment.file("data/site-1/history"));
     let _channel = deployment.channel(&[]);

@@ -45,7 +45,7 @@ fn subject_is_the_tag_and_probable_mistakes_are_explained() {
 #[test]
 fn a_caller_can_wait_for_the_offer_beyond_the_sites_bound() {
     let world = World::start("--latency=500ms\n--payer-after=20s\n");
-    world.deployment.edit("[engine]", "[engine]\nsync_wait_ms = 50");
+    world.deployment.set("engine.sync_wait_ms", 50);
     let _switch = world.deployment.serve();
     take(&world.deployment);
     let caller = Caller::new(&world.deployment);

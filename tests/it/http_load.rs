@@ -15,7 +15,7 @@ use crate::http::{Caller, order};
 
 fn with_threads(threads: usize) -> Deployment {
     let deployment = Deployment::init(20);
-    deployment.edit("\nthreads = ", &format!("\nthreads = {threads} # "));
+    deployment.set("http.threads", threads);
     deployment
 }
 
@@ -51,10 +51,10 @@ fn ten_thousand_callers_wait_with_a_payment_each_and_none_is_refused() {
     assert!(maximum.is_none_or(|files| files >= 13_000), "`ulimit -Hn` is too low for this test");
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
     let deployment = with_threads(2);
-    deployment.edit("[http]", "[http]\ndeadline_ms = 240000");
-    deployment.edit("[engine]", "[engine]\nsync_wait_ms = 240000");
-    deployment
-        .edit("reply_timeout_ms = 1000", "reply_timeout_ms = 240000\nreverse_after_ms = 600000");
+    deployment.set("http.deadline_ms", 240_000);
+    deployment.set("engine.sync_wait_ms", 240_000);
+    deployment.set("channels[0].reply_timeout_ms", 240_000);
+    deployment.set("channels[0].reverse_after_ms", 600_000);
     let (silent, _switch) = (deployment.channel(&["--drop-reply", "100%"]), deployment.serve());
     let (caller, body) = (Caller::new(&deployment), order(5));
 
@@ -79,7 +79,7 @@ fn ten_thousand_callers_wait_with_a_payment_each_and_none_is_refused() {
 #[test]
 fn a_connection_past_the_limit_is_closed_and_counted() {
     let deployment = with_threads(3);
-    deployment.edit("[http]", "[http]\nconnections_max = 16");
+    deployment.set("http.connections_max", 16);
     let (_switch, caller) = (deployment.serve(), Caller::new(&deployment));
     let connect = |_| TcpStream::connect(&caller.address).unwrap();
     let mut all: Vec<_> = (0..17).map(connect).collect();
@@ -107,17 +107,17 @@ fn a_front_raises_its_limit_on_files_and_stays_below_it() {
 fn check_compares_the_front_s_needs_with_the_site_s_limits() {
     let deployment = with_threads(2);
     assert!(!done(&deployment.check(1)).contains("the HTTP API server needs"));
-    deployment.edit("[gateway]", "[gateway]\nconnections_per_identity_max = 2\nin_flight_max = 9");
+    deployment.set("gateway.connections_per_identity_max", 2).set("gateway.in_flight_max", 9);
     let said = done(&deployment.check(1));
     for part in ["identity_max is 2, but the HTTP API server needs 5", "in_flight_max is 9"] {
         assert!(said.contains(part), "{said}");
     }
-    for (from, to, refusal) in [
-        ("threads = 2", "threads = 3", "3; allowed: at most gateway.connections_per_identity_max"),
-        ("threads = 3", "threads = 0", "http.threads: 0; allowed: 1 to 64"),
-        ("threads = 0", "connections_max = 65537", "65537; allowed: 16 to 65536"),
+    for (key, value, refusal) in [
+        ("http.threads", 3, "3; allowed: at most gateway.connections_per_identity_max"),
+        ("http.threads", 0, "http.threads: 0; allowed: 1 to 64"),
+        ("http.connections_max", 65_537, "65537; allowed: 16 to 65536"),
     ] {
-        deployment.edit(from, to);
+        deployment.set("http.threads", 1).set(key, value);
         let said = deployment.check(1);
         assert!(!said.status.success() && text(&said).contains(refusal), "{}", text(&said));
     }
@@ -148,13 +148,10 @@ fn a_held_get_ends_with_its_caller() {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_pay_is_retried_after_a_half_close_but_not_after_a_close() {
-    let mut cluster = crate::webhooks::steady_cluster(1);
+    let mut cluster = tests::cluster::Cluster::init(3, 1);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
-    let file = cluster.deployment.file("http.toml");
-    let mut config: toml::Table = std::fs::read_to_string(&file).unwrap().parse().unwrap();
-    config["http"].as_table_mut().unwrap().insert("deadline_ms".into(), 240_000.into());
-    std::fs::write(&file, config.to_string()).unwrap();
+    cluster.deployment.settings("http.toml").set("http.deadline_ms", 240_000);
     let (_front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
     cluster.kill(2);
     cluster.kill(3);
@@ -181,7 +178,7 @@ fn a_pay_is_retried_after_a_half_close_but_not_after_a_close() {
 #[test]
 fn a_closed_loop_sends_every_operation_over_http() {
     let deployment = with_threads(2);
-    deployment.edit("[engine]", "[engine]\nsync_wait_ms = 20000");
+    deployment.set("engine.sync_wait_ms", 20_000);
     let _running = (deployment.channel(&[]), deployment.serve());
     let (gateway, json) = (deployment.file("gateway.toml"), deployment.file("run.json"));
     let load = format!(

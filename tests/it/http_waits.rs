@@ -17,7 +17,6 @@ use crate::cluster::{connect, connect_to};
 use crate::http::{Caller, order};
 use crate::http_load::{answer, begin};
 use crate::run;
-use crate::webhooks::steady_cluster;
 
 fn wait(caller: &Caller, path: &str, seconds: u32) -> Response {
     let (path, prefer) = (format!("/v1/payments/M000001/{path}"), format!("wait={seconds}"));
@@ -53,7 +52,7 @@ fn told(answer: &Response) -> (u16, String) {
 #[test]
 fn tills_are_told_the_end_without_polling_and_keep_their_rate() {
     const TILLS: usize = 4;
-    let mut cluster = steady_cluster(1);
+    let mut cluster = Cluster::init(3, 1);
     let _channel = cluster.deployment.channel(&["--payers", "600s"]);
     cluster.start();
     let front = cluster.deployment.http_front();
@@ -98,7 +97,7 @@ fn tills_are_told_the_end_without_polling_and_keep_their_rate() {
 #[test]
 fn a_refund_is_waited_for_too() {
     let deployment = Deployment::init(1);
-    deployment.edit("[engine]", "[engine]\nsync_wait_ms = 500");
+    deployment.set("engine.sync_wait_ms", 500);
     let _running = (deployment.channel(&["--slow-refunds", "100:3s"]), deployment.serve());
     let caller = Caller::new(&deployment);
     caller.ask("PUT", "a", &order(5));
@@ -113,8 +112,8 @@ fn half_of_the_connections_wait(connections: usize) {
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
     let deployment = Deployment::init(3);
-    deployment.edit("[http]", &format!("[http]\nconnections_max = {connections}"));
-    deployment.edit("[engine]", "[engine]\nsync_wait_ms = 500");
+    deployment.set("http.connections_max", connections);
+    deployment.set("engine.sync_wait_ms", 500);
     let _running = (deployment.channel(&["--payers", "600s"]), deployment.serve());
     let caller = &Caller::new(&deployment);
     let paths: Vec<_> = (0..connections / 8).map(|n| format!("M00000{}/{n}", 2 + n % 2)).collect();
@@ -137,11 +136,13 @@ fn half_of_the_connections_wait(connections: usize) {
     // Payments still have room, and one more poll has none.
     open_order(caller, "extra");
     assert_eq!(wait(caller, "extra", 30).status, 202);
-    // Long enough for short polls to be repeated.
-    thread::sleep(Duration::from_millis(1_200));
-    assert_eq!(queries(&deployment, [1]), 2 * polls.len() as u64 + 1);
+    let expected = 2 * polls.len() as u64 + 1;
+    wait_until("every poll is held at the site", || queries(&deployment, [1]) >= expected);
+    // By then the site would have ended a short poll twice.
+    deployment.wait_booked(1, tests::gateway::now_ms() + 1_200);
     ask_all("POST", "/close", "", "CLOSED");
     assert!(polls.into_iter().all(|tcp| answer(tcp).contains("CLOSED")));
+    assert_eq!(queries(&deployment, [1]), expected);
 }
 
 #[test]
@@ -161,7 +162,7 @@ mod long {
 #[test]
 fn callers_that_leave_do_not_pile_up_at_the_site() {
     let deployment = Deployment::init(1);
-    deployment.edit("[http]", "[http]\nconnections_max = 16");
+    deployment.set("http.connections_max", 16);
     let _running = (deployment.channel(&["--payers", "600s"]), deployment.serve());
     let caller = &Caller::new(&deployment);
     for n in 1..=8 {

@@ -40,7 +40,6 @@ mod long {
     #[ignore = "slow: .ci/run long"]
     fn an_upgraded_cluster_enforces_its_list_as_the_manual_says() {
         let mut cluster = released_cluster();
-        cluster.sites().for_each(|site| cluster.deployment.small_segments_of(site));
         cluster.start();
         let until = |deployment: &Deployment, commands: &str, output: &str| {
             wait_until(output, || text(&shell(deployment, commands)).contains(output));

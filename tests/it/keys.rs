@@ -100,7 +100,6 @@ fn while_paying(deployment: &Deployment, commands: &str) {
 fn the_key_encryption_key_is_rotated_under_payments_and_each_backup_restores() {
     // A shard has more than one batch of merchants.
     let mut cluster = Cluster::init(3, 1_600);
-    cluster.sites().for_each(|site| cluster.deployment.small_segments_of(site));
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
     let [add, show, activate, rewrap, remove]: [String; 5] = steps("Rotate").try_into().unwrap();

@@ -35,11 +35,10 @@ fn alarms(deployment: &Deployment) -> u64 {
 #[test]
 fn a_shard_that_fills_up_is_said_before_it_takes_no_more_payments() {
     let deployment = Deployment::init(1);
-    deployment.edit("shards = 12", "shards = 1");
-    deployment.edit("[engine]", "[engine]\norders_max_per_shard = 1000");
+    deployment.set("shards", 1);
+    deployment.set("engine.orders_max_per_shard", 1_000);
     // Without checkpoints no payment leaves memory.
-    deployment.edit("keep_mib = 1024", "checkpoint_mib = 0");
-    deployment.edit("archive_mib", "# archive_mib");
+    deployment.set("log.checkpoint_mib", 0).unset("log.keep_mib").unset("log.archive_mib");
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);
@@ -58,8 +57,8 @@ fn a_shard_that_fills_up_is_said_before_it_takes_no_more_payments() {
         let refused = pays(&mut gateway, &m, "beyond", 10).await;
         assert_eq!(refused, [Code::CapacityReached; 10]);
         wait_until("there is an alarm", || alarms(&deployment) == 1);
-        // Give the site time for a few more checks.
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        // The site checks its limits several times meanwhile.
+        deployment.wait_booked(1, tests::gateway::now_ms() + 1_000);
         assert_eq!((alarms(&deployment), lines(&switch, "limit=orders")), (1, 2));
         assert_eq!(deployment.metric("limits_reached"), 1);
         wait_until("the log has the alert", || switch.printed().contains("alert=\"LimitReached"));
@@ -67,7 +66,7 @@ fn a_shard_that_fills_up_is_said_before_it_takes_no_more_payments() {
         assert!(status.contains("site 1, engine.orders_max_per_shard, shard 0"), "{status}");
     });
     assert!(switch.stop().success());
-    deployment.edit("orders_max_per_shard = 1000", "orders_max_per_shard = 3000");
+    deployment.set("engine.orders_max_per_shard", 3_000);
     let _switch = deployment.serve();
     let reply = ask(&deployment, &signed_pay(&m, &pay(&m, "beyond-0", 100), 1));
     assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid));
@@ -78,8 +77,8 @@ fn a_shard_that_fills_up_is_said_before_it_takes_no_more_payments() {
 #[test]
 fn settled_payments_do_not_fill_a_shard() {
     let deployment = Deployment::init(1);
-    deployment.edit("shards = 12", "shards = 1");
-    deployment.edit("[engine]", "[engine]\norders_max_per_shard = 1000");
+    deployment.set("shards", 1);
+    deployment.set("engine.orders_max_per_shard", 1_000);
     let _running = (deployment.channel(&[]), deployment.serve());
     let m = merchant(&deployment, 0);
     let of_shard = |name| deployment.labelled_metric(name, "shard=\"0\"");
@@ -99,7 +98,7 @@ fn settled_payments_do_not_fill_a_shard() {
 #[test]
 fn a_channel_that_answers_nothing_fills_up_and_empties_again() {
     let deployment = Deployment::init(1);
-    deployment.edit("fence_on_cancel = true", "fence_on_cancel = true\nin_flight_max = 10");
+    deployment.set("channels[0].in_flight_max", 10);
     let channel = deployment.channel(&["--drop-reply", "100"]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);
@@ -120,8 +119,7 @@ fn a_channel_that_answers_nothing_fills_up_and_empties_again() {
 #[test]
 fn a_disk_that_fills_up_is_said_before_it_is_full() {
     let deployment = Deployment::init(1);
-    deployment.small_segments();
-    deployment.edit("[log]", "[log]\nreserve_mib = 8");
+    deployment.set("log.reserve_mib", 8);
     let faults = deployment.with_faults();
     // The host's own disk may be nearly full.
     let roomy = Some(100 << 30);
@@ -154,7 +152,7 @@ fn check_warns_of_a_disk_that_the_log_alone_would_fill() {
     let deployment = Deployment::init(1);
     let warns = || tests::done(&deployment.check(1)).contains("the log alone needs");
     assert!(!warns());
-    deployment.edit("keep_mib = 1024", "keep_mib = 16000000");
+    deployment.set("log.keep_mib", 16_000_000);
     assert!(warns());
 }
 

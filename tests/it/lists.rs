@@ -39,9 +39,9 @@ fn listed(deployment: &Deployment, limit: usize) -> (usize, bool) {
 #[test]
 fn a_site_with_the_most_shards_answers_for_all_of_them() {
     let deployment = Deployment::init(PAYMENTS as u32);
-    deployment.edit("shards = 12", "shards = 900");
+    deployment.set("shards", 900);
     let newest = Level::NEWEST.number();
-    deployment.edit(&format!("first_level = {newest}"), "first_level = 3");
+    deployment.set("log.first_level", 3);
     let _channel = deployment.channel(&["--drop-reply", "100%"]);
     let _switch = deployment.serve();
     leave_in_doubt(&deployment, 1);
@@ -55,9 +55,6 @@ fn a_site_with_the_most_shards_answers_for_all_of_them() {
 fn shards_that_a_site_follows_push_nothing_off_the_list() {
     let mut cluster = Cluster::init(3, PAYMENTS as u32);
     // A follower counts from the payment's beginning, the leader from the time-out.
-    for site in cluster.sites() {
-        cluster.deployment.edit_site(site, "reply_timeout_ms = 1000", "reply_timeout_ms = 3000");
-    }
     let _channel = cluster.deployment.channel(&["--drop-reply", "100%"]);
     cluster.start();
     leave_in_doubt(&cluster.deployment, 3);
@@ -70,14 +67,7 @@ fn shards_that_a_site_follows_push_nothing_off_the_list() {
 fn a_list_names_the_leader_that_did_not_answer_and_has_its_payments() {
     let mut cluster = Cluster::init(3, PAYMENTS as u32);
     let deployment = &cluster.deployment;
-    let address = |site: u8| deployment.site_config(site)["admin"]["tls_listen"].to_string();
-    deployment.edit(&format!("admin = {}", address(3)), &format!("admin = {}", address(2)));
-    for site in cluster.sites() {
-        // `explain` reads whole segments.
-        deployment.small_segments_of(site);
-        // A host that stands still for a second must not end the channel's link.
-        deployment.edit_site(site, "reply_timeout_ms = 1000", "reply_timeout_ms = 3000");
-    }
+    deployment.site(1).set("sites[2].admin", deployment.site(2).get("admin.tls_listen"));
     let _channel = deployment.channel(&["--drop-reply", "100%"]);
     cluster.start();
     wait_until("each site leads its shards", || cluster.leads(1) == [0, 4, 4, 4]);
@@ -117,9 +107,8 @@ fn a_list_names_the_leader_that_did_not_answer_and_has_its_payments() {
 fn status_names_a_site_whose_alarms_are_unknown() {
     let mut cluster = Cluster::init(3, 1);
     let deployment = &cluster.deployment;
-    let address = |site: u8| deployment.site_config(site)["admin"]["tls_listen"].to_string();
     // Site 2 answers there, with a certificate that is not site 3's.
-    deployment.edit(&format!("admin = {}", address(3)), &format!("admin = {}", address(2)));
+    deployment.site(1).set("sites[2].admin", deployment.site(2).get("admin.tls_listen"));
     let _channel = deployment.channel(&[]);
     cluster.start();
     wait_until("site 3 is named", || {

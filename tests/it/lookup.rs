@@ -105,8 +105,6 @@ fn without_books(deployment: &Deployment, site: u8) {
 #[test]
 fn every_site_finds_a_payment_by_each_of_its_numbers() {
     let mut cluster = Cluster::init(3, 30);
-    // `explain` reads whole segments.
-    cluster.sites().for_each(|site| cluster.deployment.small_segments_of(site));
     without_books(&cluster.deployment, 3);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
@@ -194,10 +192,8 @@ fn merchants_are_searched_and_paged(cluster: &Cluster) {
 #[ignore = "slow: .ci/run tests"]
 fn a_payment_is_found_and_told_when_it_has_left_memory_and_the_log_is_gone() {
     let deployment = Deployment::init(1);
-    deployment.edit("reply_timeout_ms = 1000", "reply_timeout_ms = 3000");
-    deployment.small_segments();
-    deployment.edit("keep_mib = 1024", "keep_mib = 1\ncheckpoint_mib = 1");
-    deployment.edit("[history]", "[history]\nrecent_mib = 0");
+    deployment.set("log.keep_mib", 1).set("log.checkpoint_mib", 1);
+    deployment.set("history.recent_mib", 0);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);
@@ -261,7 +257,6 @@ fn the_id_of_a_link_finds_its_tries() {
 #[test]
 fn a_story_tells_what_became_of_each_event() {
     let deployment = Deployment::init(1);
-    deployment.small_segments();
     let _channel = deployment.channel(&[]);
     let _switch = deployment.serve();
     pay_and_refund(&deployment, &merchant(&deployment, 0), b"shop");

@@ -99,7 +99,7 @@ fn a_thread_that_panics_ends_the_process_with_one_line() {
 #[test]
 fn an_alarm_names_the_payment_its_amounts_and_the_command_that_follows() {
     let deployment = Deployment::init(20);
-    deployment.edit("[messages]", "[messages]\nformat = \"json\"");
+    deployment.set("messages.format", "json");
     let _channel = deployment.channel(&["--wrong-amount=100%"]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);

@@ -15,7 +15,6 @@ use tests::{Deployment, Process, binaries, done, text, wait_until};
 use crate::code_payments::{entry, first_account, insist, released_cluster};
 use crate::http::{Caller, order};
 use crate::shop::Shop;
-use crate::webhooks::steady_cluster;
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -121,11 +120,10 @@ fn assert_nothing_leaks(cluster: &mut Cluster, servers: &[String], created: &Val
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn one_call_creates_a_merchant_at_all_sites_and_servers_and_one_revokes_its_token() {
-    let (mut cluster, shop) = (steady_cluster(1), Shop::open());
+    let (mut cluster, shop) = (Cluster::init(3, 1), Shop::open());
     let (_wallet, url) = cluster.deployment.wechatpay("");
     for site in cluster.sites() {
         cluster.deployment.edit_site(site, "[[gateways]]", &entry(&url));
-        cluster.deployment.small_segments_of(site);
     }
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();

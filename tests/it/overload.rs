@@ -61,11 +61,11 @@ fn what_is_too_much_is_refused_with_a_code_and_nothing_admitted_is_lost() {
     let deployment = Deployment::init(20);
     // One of two gateways may have half of them.
     let all = 2 * OUTSTANDING_MAX;
-    deployment.edit("[worker]", &format!("[worker]\noutstanding_max = {all}"));
-    deployment.edit("[worker]", &format!("[worker]\ninbox_batches = {INBOX_MAX}"));
-    deployment.edit("[gateway]", &format!("[gateway]\nin_flight_max = {CONNECTION_MAX}"));
-    deployment.edit("fence_on_cancel = true", "fence_on_cancel = true\nin_flight_max = 16");
-    deployment.edit("queue_delay_max_ms = 10000", "queue_delay_max_ms = 100");
+    deployment.set("worker.outstanding_max", all);
+    deployment.set("worker.inbox_batches", INBOX_MAX);
+    deployment.set("gateway.in_flight_max", CONNECTION_MAX);
+    deployment.set("channels[0].in_flight_max", 16);
+    deployment.set("worker.queue_delay_max_ms", 100);
     let _channel = deployment.channel(&["--latency", "50ms"]);
     let switch = deployment.serve();
     let merchants: Vec<_> = (0..CONNECTIONS as usize).map(|at| merchant(&deployment, at)).collect();
@@ -148,8 +148,8 @@ fn what_is_too_much_is_refused_with_a_code_and_nothing_admitted_is_lost() {
 /// The generator's two windows let the site refuse nothing: all else would wait in the generator.
 #[test]
 fn a_site_that_stays_behind_tells_gateways_to_send_less() {
-    let deployment = Deployment::init(20);
-    deployment.edit("queue_delay_max_ms = 10000", "queue_delay_max_ms = 100");
+    let deployment = Deployment::init(20).with_production_log();
+    deployment.set("worker.queue_delay_max_ms", 100);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let throttles = || deployment.metric("throttles_total");
@@ -195,10 +195,10 @@ async fn join<T>(futures: impl Iterator<Item = impl Future<Output = T>>) -> Vec<
 /// One merchant's burst is one shard's block; it may be larger than a block.
 #[test]
 fn a_burst_larger_than_a_block_is_written_in_parts() {
-    let deployment = Deployment::init(20);
-    deployment.edit("[worker]", "[worker]\nblock_max_bytes = 32768");
+    let deployment = Deployment::init(20).with_production_log();
+    deployment.set("worker.block_max_bytes", 32_768);
     // Nothing is shed for its age: this is about bytes.
-    deployment.edit("queue_delay_max_ms = 10000", "queue_delay_max_ms = 60000");
+    deployment.set("worker.queue_delay_max_ms", 60_000);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);

@@ -60,8 +60,6 @@ impl World {
     /// With these replacements in the example's code.
     fn with(changes: &[(&str, &str)]) -> Self {
         let (example, deployment) = (Example::start(changes), with_keys());
-        // `explain` reads whole segments.
-        deployment.small_segments();
         let (url, port) = (example.url(), deployment.port_base() + 40);
         // Payers are not asked about for an hour: only a notice can tell that they have paid.
         let (patient, never) = ("payer_plan_ms = [3600000]", "reversible = false");
@@ -343,9 +341,8 @@ fn the_manuals_commands_pay_and_examine() {
     let page = fs::read_to_string(root.join("docs/providers/own-service.md")).unwrap();
     let blocks = || page.split("\n```").skip(1).step_by(2).filter_map(|it| it.split_once('\n'));
     let commands: Vec<_> = blocks().filter(|(kind, _)| *kind == "sh").map(|(_, it)| it).collect();
-    // Only its ports are used, not its files.
-    let (deployment, folder) = (Deployment::init(1), tempfile::tempdir().unwrap());
-    let base = deployment.port_base();
+    let (ports, folder) = (tests::Ports::reserve(), tempfile::tempdir().unwrap());
+    let base = ports.base;
     let script = commands
         .join("\n")
         .replace("7406", "@FRONT")

@@ -132,14 +132,13 @@ fn the_kernel_s_bound_on_buffers_is_told_as_it_is() {
     let bound = std::fs::read_to_string("/proc/sys/net/core/rmem_max").unwrap();
     let bound_kib = bound.trim().parse::<u64>().unwrap() / 1_024;
     let deployment = Deployment::init(20);
-    let asked = |kib: u64| format!("udp_buffer_kib = {kib}\n");
     let more = bound_kib + bound_kib / 2;
-    deployment.edit("[gateway]\n", &format!("[gateway]\n{}", asked(more)));
+    deployment.set("gateway.udp_buffer_kib", more);
     let note = format!("{bound_kib} KiB of UDP receive buffer instead of {more};");
     let switch = deployment.serve();
     switch.says(&note);
     switch.kill();
-    deployment.edit(&asked(more), &asked(bound_kib));
+    deployment.set("gateway.udp_buffer_kib", bound_kib);
     let before = std::fs::read_to_string(deployment.file("switch.out")).unwrap().len();
     let switch = deployment.serve();
     let said = switch.printed()[before..].to_owned();

@@ -9,7 +9,8 @@ use crate::run;
 
 #[test]
 fn a_payment_is_paid_queried_refunded_and_explained() {
-    let (deployment, _channel, _switch) = Deployment::serving(20);
+    let deployment = Deployment::init(20).with_production_log();
+    let _running = (deployment.channel(&[]), deployment.serve());
     run(async {
         let mut gateway = Gateway::open(&deployment).await;
         assert_eq!((gateway.hello.site, gateway.hello.sites, gateway.hello.shards), (1, 1, 12));

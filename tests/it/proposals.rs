@@ -51,7 +51,7 @@ fn a_proposal_outlives_its_leader() {
 fn a_rejected_proposal_approves_nothing_at_any_level() {
     for level in [8, 9] {
         let deployment = &Deployment::init(1);
-        deployment.edit("first_level = 9", &format!("first_level = {level}"));
+        deployment.set("log.first_level", level);
         let _switch = deployment.serve();
         let listed = || admin(deployment, "viewer", "account-proposals");
         for owner in ["M000001", "*"] {

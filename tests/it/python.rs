@@ -53,7 +53,7 @@ fn a_shop_in_python_pays_over_http_and_gets_every_webhook() {
          secret = \"{SECRET}\"\nmerchants = [\"*\"]\n\n[[tokens]]"
     );
     deployment.edit("[[tokens]]", &webhook);
-    deployment.edit("[engine]", "[engine]\nevent_retry_ms = 500");
+    deployment.set("engine.event_retry_ms", 500);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let (mch_id, key) = merchant(&deployment);

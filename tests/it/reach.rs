@@ -46,7 +46,7 @@ fn wait_for_status(cluster: &Cluster, site: u8, text: &str) {
 #[ignore = "slow: .ci/run tests"]
 fn a_witness_relays_between_two_sites_whose_link_is_cut() {
     let setup = Setup { founders: 3, witness: true, merchants: MERCHANTS, ..Setup::default() };
-    let mut cluster = Cluster::of(setup);
+    let mut cluster = Cluster::of(setup).with_quick_returns();
     let [one, two] = [1, 11].map(|offset| local(&cluster.deployment, offset));
     let _wire = wire(&cluster.deployment, &[(1, 2, &two), (2, 1, &one)]);
     let _channel = cluster.deployment.channel(&[]);
@@ -76,7 +76,7 @@ fn a_witness_relays_between_two_sites_whose_link_is_cut() {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn an_idle_site_that_loses_a_wallet_gives_up_its_shards_until_it_is_back() {
-    let mut cluster = Cluster::init(3, 1);
+    let mut cluster = Cluster::init(3, 1).with_quick_returns();
     let (wallet, base) = cluster.deployment.wechatpay("");
     for site in cluster.sites() {
         // The others probe only when site 1 reports a loss.

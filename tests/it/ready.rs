@@ -42,8 +42,7 @@ fn answers(deployment: &Deployment, m: &Merchant, no: &str) -> (Code, OrderState
 fn a_site_is_ready_exactly_while_it_takes_payments() {
     const PAID: (Code, OrderState) = (Code::Ok, OrderState::Paid);
     let deployment = Deployment::init(20);
-    deployment.small_segments();
-    deployment.edit("[log]", "[log]\nreserve_mib = 4");
+    deployment.set("log.reserve_mib", 4);
     let faults = deployment.with_faults();
     let channel = deployment.channel(&[]);
     let switch = deployment.serve();
@@ -89,10 +88,7 @@ fn a_channel_that_no_route_names_makes_no_site_ready() {
 #[test]
 fn a_site_with_a_full_disk_lets_others_lead_and_is_ready() {
     let mut cluster = Cluster::init(3, 20);
-    for site in cluster.sites() {
-        cluster.deployment.small_segments_of(site);
-    }
-    cluster.deployment.edit("[log]", "[log]\nreserve_mib = 4");
+    cluster.deployment.site(1).set("log.reserve_mib", 4);
     let faults = cluster.deployment.with_faults();
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();

@@ -40,10 +40,9 @@ fn cluster() -> Cluster {
             text.replace(&local(deployment, port), &local(deployment, port - 10))
         };
         let text = (30_u16..40).fold(fs::read_to_string(&path).unwrap(), moved);
-        // Leaders must keep their lease on a busy machine.
-        fs::write(path, text.replace("[replication]", "[replication]\nelection_ms = 800")).unwrap();
+        fs::write(path, text).unwrap();
     }
-    cluster
+    cluster.with_quick_returns()
 }
 
 /// One request without retries, which must report the payment as paid.

@@ -10,7 +10,8 @@ use crate::ask;
 
 #[test]
 fn answers_survive_kill_9_and_a_channel_outage_ends_in_an_answer() {
-    let (deployment, channel, switch) = Deployment::serving(20);
+    let deployment = Deployment::init(20).with_production_log();
+    let (channel, switch) = (deployment.channel(&[]), deployment.serve());
     let m = merchant(&deployment, 0);
     let first = pay(&m, "k-1", 900);
     let paid = ask(&deployment, &signed_pay(&m, &first, 1));

@@ -112,7 +112,7 @@ fn no_number_returns_with_another_meaning_when_one_backup_is_restored_twice() {
 #[test]
 fn a_backup_of_an_earlier_level_rises_and_a_running_site_is_left_alone() {
     let deployment = Deployment::init(2);
-    deployment.edit("\nfirst_level = ", "\n# first_level = ");
+    deployment.unset("log.first_level");
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let old = paid(&deployment, "old");

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
-use tests::{Process, done, http, wait_until};
+use tests::{Ports, Process, done, http, wait_until};
 
 /// The sandbox, and the file that stands for its keyboard. That input is at its end all the time.
 struct Sandbox {
@@ -125,9 +125,9 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
     std::fs::write(&keyboard, "").unwrap();
     std::fs::create_dir(&temporary).unwrap();
     let mut command = Command::new("sh");
-    let start = r#"exec "$0" sandbox --port-base "${PAYSWITCH_TEST_PORTS:-0}" < "$1""#;
+    let (start, ports) = (r#"exec "$0" sandbox "$2" < "$1""#, Ports::reserve());
     command.args(["-c", start]).env("TMPDIR", &temporary);
-    command.arg(tests::binaries().join("loadgen")).arg(&keyboard);
+    command.arg(tests::binaries().join("loadgen")).arg(&keyboard).arg(ports.option());
     let process = Process::start("sandbox", command, &dir.path().join("out"));
     let mut it = Sandbox { process, keyboard };
     for step in ["Creating sample sales", "quit"] {

@@ -25,18 +25,9 @@ fn sites(sites: u8, voters: u8) -> Cluster {
     let spares = sites - voters;
     let cluster =
         Cluster::of(Setup { founders: voters, spares, merchants: MERCHANTS, ..Setup::default() });
-    for site in cluster.sites() {
-        let deployment = &cluster.deployment;
-        deployment.small_segments_of(site);
-        deployment.edit_site(site, "[log]", "[log]\ncheckpoint_mib = 1");
-        deployment.edit_site(site, "keep_mib = 1024", "keep_mib = 1");
-        deployment.edit_site(
-            site,
-            "[history]",
-            "[history]\nrecent_mib = 0\ngeneration_keys = 16000",
-        );
-    }
-    cluster
+    cluster.deployment.set("log.checkpoint_mib", 1).set("log.keep_mib", 1);
+    cluster.deployment.set("history.recent_mib", 0).set("history.generation_keys", 16_000);
+    cluster.with_quick_returns()
 }
 
 fn first_segment_is_gone(cluster: &Cluster, site: u8) -> bool {

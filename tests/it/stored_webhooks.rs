@@ -21,11 +21,8 @@ fn last_attempt_is(deployment: &Deployment, result: &str) {
 fn a_webhook_is_set_retried_rotated_moved_and_removed() {
     let deployment = Deployment::init(1);
     let (shop, of_file) = (Shop::with_tls(&deployment), Shop::open());
-    deployment.edit("[engine]", "[engine]\nevent_retry_ms = 3600000");
-    deployment.edit(
-        "\n[http]",
-        "\n[http]\nwebhook_networks = ['127.0.0.1']\nwebhook_ca = 'certs/ca.pem'",
-    );
+    deployment.set("engine.event_retry_ms", 3_600_000);
+    deployment.set("http.webhook_networks", ["127.0.0.1"]).set("http.webhook_ca", "certs/ca.pem");
     deployment.edit("[[tokens]]", &format!("{}[[tokens]]", signed(&of_file.table("all", "*"))));
     let (_channel, switch) = (deployment.channel(&[]), deployment.serve());
     let caller = Caller::new(&deployment);
@@ -70,11 +67,9 @@ fn a_webhook_is_set_retried_rotated_moved_and_removed() {
 #[test]
 fn a_delivered_event_is_resent_from_the_history_and_across_a_restart() {
     let (deployment, shop) = (Deployment::init(1), Shop::open());
-    deployment.small_segments();
-    deployment.edit("reply_timeout_ms = 1000", "reply_timeout_ms = 3000");
-    deployment.edit("[log]", "[log]\ncheckpoint_mib = 1");
-    deployment.edit("[history]", "[history]\nrecent_mib = 0");
-    deployment.edit("\n[http]", "\n[http]\nwebhook_networks = ['127.0.0.1']");
+    deployment.set("log.checkpoint_mib", 1);
+    deployment.set("history.recent_mib", 0);
+    deployment.set("http.webhook_networks", ["127.0.0.1"]);
     let (_channel, switch) = (deployment.channel(&[]), deployment.serve());
     webhook(&deployment, "set", &[&shop.url()]);
     pay(&Caller::new(&deployment), "old");
@@ -99,7 +94,7 @@ fn a_delivered_event_is_resent_from_the_history_and_across_a_restart() {
 /// Starts a site whose system store has only the CAs in its file `system.pem`.
 fn serve_with_system_store(deployment: &Deployment, pem: &[u8]) -> Process {
     std::fs::write(deployment.file("system.pem"), pem).unwrap();
-    deployment.edit("\n[http]", "\n[http]\nwebhook_networks = ['127.0.0.1']");
+    deployment.set("http.webhook_networks", ["127.0.0.1"]);
     let mut command = deployment.site_command(1);
     command.env("SSL_CERT_FILE", deployment.file("system.pem")).env_remove("SSL_CERT_DIR");
     deployment.ready(Process::start("payswitch serve", command, &deployment.file("switch.out")))

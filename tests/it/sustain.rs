@@ -66,7 +66,7 @@ fn pay_with_webhooks(sites: u8) {
 #[test]
 fn a_slow_provider_gets_the_connections_that_it_needs() {
     let deployment = Deployment::init(2);
-    deployment.edit("[gateway]", "[gateway]\nin_flight_max = 64");
+    deployment.set("gateway.in_flight_max", 64);
     let _running = (deployment.channel(&["--latency", "700ms"]), deployment.serve());
     let most_in_flight = |more: &[&str]| {
         let mut run = start_run(&deployment, &[&["--duration=0.3", "--warmup=0"], more].concat());
@@ -86,7 +86,7 @@ fn a_slow_provider_gets_the_connections_that_it_needs() {
 #[test]
 fn stopped_books_limit_the_rate_and_leave_the_exit_code_of_run_alone() {
     let deployment = Deployment::init(2);
-    deployment.edit("[books]", "[books]\ndir = \"books\"");
+    deployment.set("books.dir", "books");
     std::fs::write(deployment.file("books"), "a file in the directory's place").unwrap();
     let _running = (deployment.channel(&[]), deployment.serve());
     let mut run = start_run(&deployment, &["--closed=1", "--duration=6"]);

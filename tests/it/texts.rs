@@ -46,7 +46,6 @@ fn becomes(caller: &Caller, path: &str, body: &str, state: &str) {
 #[test]
 fn a_subject_a_note_and_a_reason_in_chinese_are_taken_and_explained() {
     let deployment = Deployment::init(1);
-    deployment.small_segments();
     let _channel = deployment.channel(&["--wrong-amount", "100%"]);
     let _switch = deployment.serve();
     let caller = Caller::new(&deployment);
@@ -92,7 +91,6 @@ fn a_subject_a_note_and_a_reason_in_chinese_are_taken_and_explained() {
 #[test]
 fn long_texts_are_refused_by_name_during_an_upgrade_and_taken_after_it() {
     let mut cluster = released_cluster();
-    cluster.sites().for_each(|site| cluster.deployment.small_segments_of(site));
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
     cluster.upgrade(1);

@@ -51,7 +51,6 @@ impl World {
     fn new() -> Self {
         let world = Self(Deployment::init(1));
         world.0.without_channel();
-        world.0.small_segments();
         let notices = world.address(40);
         world.add(&format!("[notices]\nlisten = '{notices}'\npublic = 'http://{notices}/notice'"));
         world

@@ -90,8 +90,6 @@ impl World {
     /// Begins at noon.
     fn new(plan: &str) -> Self {
         let deployment = Deployment::init(2);
-        // `explain` reads whole segments.
-        deployment.small_segments();
         let (clock, day) = (deployment.with_faults(), Day::local(now_ms(), BEIJING_MIN).plus(1));
         let (service, base) = start_service(&deployment, plan);
         configure(&deployment, &base);

@@ -61,18 +61,9 @@ pub fn sum(deployment: &Deployment, sites: u8, words: &[&str]) -> u64 {
     samples.map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap()).sum()
 }
 
-/// Three sites whose leaders keep their lease on a busy machine: without it a payment is not sent.
-pub fn steady_cluster(merchants: u32) -> Cluster {
-    let cluster = Cluster::init(3, merchants);
-    for site in cluster.sites() {
-        cluster.deployment.edit_site(site, "[replication]", "[replication]\nelection_ms = 2000");
-    }
-    cluster
-}
-
 /// The sites repeat no event within a test, so one that a front drops is missed.
-fn without_repeats(deployment: &Deployment, site: u8) {
-    deployment.edit_site(site, "[engine]", "[engine]\nevent_retry_ms = 3600000");
+fn without_repeats(deployment: &Deployment) {
+    deployment.set("engine.event_retry_ms", 3_600_000);
 }
 
 /// Adds a token and a webhook, replaces its secret, moves it, and takes the token away again.
@@ -156,7 +147,7 @@ fn let_events_wait(deployment: &Deployment, sites: u8, front: &Front<'_>) {
 #[test]
 fn a_site_changes_tokens_and_webhooks_without_a_loss() {
     let deployment = Deployment::init(2);
-    without_repeats(&deployment, 1);
+    without_repeats(&deployment);
     let (_channel, switch) = (deployment.channel(&[]), deployment.serve());
     let front = Front::new(&switch, deployment.site_file(1));
     change_under_load(&deployment, &front);
@@ -165,8 +156,8 @@ fn a_site_changes_tokens_and_webhooks_without_a_loss() {
 
 #[test]
 fn so_does_a_front_of_its_own_and_the_sites_know_why_its_events_wait() {
-    let mut cluster = steady_cluster(2);
-    cluster.sites().for_each(|site| without_repeats(&cluster.deployment, site));
+    let mut cluster = Cluster::init(3, 2);
+    without_repeats(&cluster.deployment);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
     let process = cluster.deployment.http_front();
@@ -178,7 +169,7 @@ fn so_does_a_front_of_its_own_and_the_sites_know_why_its_events_wait() {
 #[test]
 fn a_receiver_that_asks_for_a_pause_gets_nothing_until_its_end_and_then_everything() {
     let deployment = Deployment::init(1);
-    without_repeats(&deployment, 1);
+    without_repeats(&deployment);
     let shop = Shop::open();
     deployment.edit("[[tokens]]", &format!("{}[[tokens]]", signed(&shop.table("shop", "*"))));
     let _running = (deployment.channel(&[]), deployment.serve());

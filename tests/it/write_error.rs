@@ -73,8 +73,7 @@ async fn settled(gateway: &mut Gateway, m: &Merchant, no: &str) -> Option<OrderR
 fn a_failed_write_ends_the_switch_and_nothing_unwritten_was_answered() {
     let deployment = Deployment::init(20);
     // A process that dies closes no connection: the gateway waits this long.
-    deployment.edit_site(1, "idle_timeout_ms = 60000", "idle_timeout_ms = 3000");
-    deployment.small_segments();
+    deployment.set("gateway.idle_timeout_ms", 3_000);
     let faults = deployment.with_faults();
     let _channel = deployment.channel(&[]);
     let m = merchant(&deployment, 0);

@@ -3,9 +3,10 @@ use loadgen::cluster::Setup;
 use crate::{Deployment, Process, done};
 
 pub struct Cluster {
+    /// Dropped first, so that no site outlives its files and ports.
+    running: Vec<Option<Process>>,
     /// The files, and the channel.
     pub deployment: Deployment,
-    running: Vec<Option<Process>>,
 }
 
 impl Cluster {
@@ -16,6 +17,13 @@ impl Cluster {
     pub fn of(setup: Setup) -> Self {
         let deployment = Deployment::of(setup);
         Self { running: (0..deployment.sites).map(|_| None).collect(), deployment }
+    }
+
+    /// For tests that wait for shards to return to their preferred site. That takes 12.5 election
+    /// timeouts, so this shortens them, at the price of an election after a stall of half a second.
+    pub fn with_quick_returns(self) -> Self {
+        self.deployment.set("replication.election_ms", 500);
+        self
     }
 
     pub fn sites(&self) -> std::ops::RangeInclusive<u8> {

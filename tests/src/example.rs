@@ -6,14 +6,14 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::{Process, http};
+use crate::{Ports, Process, http};
 
 pub const TOKEN: &str = "n0UqKx7Zb3fGm1Yt9sWcEa5D";
 
 pub struct Example {
     folder: tempfile::TempDir,
     process: Option<Process>,
-    port: u16,
+    ports: Ports,
 }
 
 impl Example {
@@ -28,7 +28,7 @@ impl Example {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("service.py"), source).unwrap();
         std::fs::write(folder.path().join("token"), format!("{TOKEN}\n")).unwrap();
-        let mut example = Self { folder, process: None, port: crate::port_base() };
+        let mut example = Self { folder, process: None, ports: Ports::reserve() };
         example.restart();
         example
     }
@@ -39,7 +39,7 @@ impl Example {
         let output = self.folder.path().join("out");
         drop(std::fs::remove_file(&output));
         let mut command = Command::new("python3");
-        command.args(["service.py", &self.port.to_string(), "token", "book.db"]);
+        command.args(["service.py", &self.ports.base.to_string(), "token", "book.db"]);
         command.current_dir(&self.folder).env("no_proxy", "127.0.0.1");
         let mut process = Process::start("the example service", command, &output);
         process.wait_ready(|process| process.printed().contains("listening"));
@@ -51,7 +51,7 @@ impl Example {
     }
 
     pub fn url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.port)
+        format!("http://127.0.0.1:{}", self.ports.base)
     }
 
     pub fn token_file(&self) -> PathBuf {
@@ -65,7 +65,8 @@ impl Example {
 
     /// Makes a call with the account's token.
     pub fn call(&self, method: &str, path: &str, body: &str) -> Value {
-        let (address, bearer) = (format!("127.0.0.1:{}", self.port), format!("Bearer {TOKEN}"));
+        let (address, bearer) =
+            (format!("127.0.0.1:{}", self.ports.base), format!("Bearer {TOKEN}"));
         http::send(&address, method, path, &[("Authorization", &bearer)], body).unwrap().json()
     }
 
@@ -73,7 +74,7 @@ impl Example {
     pub fn pay(&self, offer: &Value) -> Value {
         let path = offer["data"].as_str().and_then(|link| link.strip_prefix(&self.url()));
         let path = path.unwrap_or_else(|| panic!("no offer of this service: {offer}"));
-        let address = format!("127.0.0.1:{}", self.port);
+        let address = format!("127.0.0.1:{}", self.ports.base);
         http::send(&address, "POST", path, &[], "").unwrap().json()["status"].take()
     }
 }

@@ -6,11 +6,10 @@
 #![allow(missing_docs)] // Reason: test helpers, whose names say what they do.
 
 use std::io::Write;
-use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use loadgen::cluster::{self as product, Setup, SiteFaults};
@@ -20,10 +19,14 @@ pub mod example;
 pub mod gateway;
 pub mod http;
 pub mod openapi;
+mod ports;
 mod process;
+mod settings;
 mod tools;
 
+pub use ports::Ports;
 pub use process::{Process, signal};
+pub use settings::Settings;
 pub use tools::{browser, nginx, node, python};
 
 /// The folder of the binaries, which are built first unless they are up to date, or
@@ -50,38 +53,33 @@ pub fn binaries() -> &'static Path {
     })
 }
 
-/// The first of a hundred free ports, below those of the generator's own deployments.
-/// `PAYSWITCH_TEST_PORTS` names the only hundred that tests may use, one deployment after the
-/// other.
-fn port_base() -> u16 {
-    if let Ok(base) = std::env::var("PAYSWITCH_TEST_PORTS") {
-        return base.parse().expect("PAYSWITCH_TEST_PORTS is a port");
-    }
-    const HUNDREDS: u32 = 100;
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let start = std::process::id().wrapping_mul(37);
-    loop {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed);
-        let base = 10_000 + (start.wrapping_add(step) % HUNDREDS) as u16 * 100;
-        let mut used = (base..base + 50).chain([base + CHANNEL_PORT]);
-        let free = used.all(|port| {
-            UdpSocket::bind(("127.0.0.1", port)).is_ok()
-                && std::net::TcpListener::bind(("127.0.0.1", port)).is_ok()
-        });
-        if free {
-            return base;
-        }
-    }
-}
-
-/// Ports that `payswitch init` gives to the channel and to the HTTP front.
-const CHANNEL_PORT: u16 = 90;
+/// The port that `payswitch init` gives to the HTTP front.
 const HTTP_PORT: u16 = 6;
 
-/// Sites with one simulated channel. Methods that name no site are about the first.
+/// With production's sizes, a new site writes 192 MiB. Here 255 batches fill a segment.
+const SMALL_LOG: [(&str, u32); 4] = [
+    ("log.segment_mib", 1),
+    ("log.batch_max_kib", 64),
+    ("log.reserve_mib", 8),
+    ("worker.block_max_bytes", 32_768),
+];
+
+/// A slow or stalled host is no overload, no dead gateway and no dead channel.
+const PATIENT: [(&str, u32); 3] = [
+    ("worker.queue_delay_max_ms", 10_000),
+    ("gateway.idle_timeout_ms", 60_000),
+    ("channels[0].reply_timeout_ms", 3_000),
+];
+
+/// Nor does it cause an election. The first election takes this long, but a killed site is noticed
+/// at once. See also [`cluster::Cluster::with_quick_returns`].
+const ELECTION_MS: u32 = 1_500;
+
+/// Sites with one simulated channel. Settings apply to all sites. Other methods that name no site
+/// are about the first.
 pub struct Deployment {
     made: product::Deployment,
-    base: u16,
+    ports: Ports,
     sites: u8,
     has_channel: AtomicBool,
 }
@@ -101,24 +99,59 @@ impl Deployment {
 
     /// As `setup` says, except that it chooses the binaries and ports itself.
     pub fn of(setup: Setup) -> Self {
-        let (base, sites) = (port_base(), setup.founders + setup.spares);
-        let payswitch = binaries().join("payswitch");
-        let made = product::Deployment::init(Setup { payswitch, port_base: Some(base), ..setup });
-        let has_channel = AtomicBool::new(false);
-        let deployment = Self { made: made.unwrap(), base, sites, has_channel };
-        // A slow test machine is no overload and no dead gateway.
-        for site in 1..=sites {
-            // The first release writes this key into its files.
-            let unset = |text: &str| Some(text.replace("\nqueue_delay_max", "\n# queue_delay_max"));
-            deployment.made.rewrite(site, "queue_delay_max_ms", unset).unwrap();
-            deployment.edit_site(site, "[worker]", "[worker]\nqueue_delay_max_ms = 10000");
+        let (ports, sites) = (Ports::reserve(), setup.founders + setup.spares);
+        let (payswitch, port_base) = (binaries().join("payswitch"), Some(ports.base));
+        let made = product::Deployment::init(Setup { payswitch, port_base, ..setup }).unwrap();
+        let deployment = Self { made, ports, sites, has_channel: AtomicBool::new(false) };
+        for (key, value) in SMALL_LOG.into_iter().chain(PATIENT) {
+            deployment.set(key, value);
+        }
+        if sites > 1 {
+            deployment.set("replication.election_ms", ELECTION_MS);
+        } else if !deployment.site(1).get("http.threads").is_null() {
             // Tests count the front's connections, which would follow the machine's cores.
-            let one = |text: &str| Some(text.replace("\nthreads = ", "\nthreads = 1 # "));
-            deployment.made.rewrite(site, "threads", one).unwrap();
-            // A test may block the thread that runs its connection.
-            deployment.edit_site(site, "[gateway]", "[gateway]\nidle_timeout_ms = 60000");
+            deployment.set("http.threads", 1);
         }
         deployment
+    }
+
+    /// Goes back to the default sizes of segments, batches, blocks and the reserve.
+    pub fn with_production_log(self) -> Self {
+        for (key, _) in SMALL_LOG {
+            self.unset(key);
+        }
+        self
+    }
+
+    /// The configuration of one site.
+    pub fn site(&self, site: u8) -> Settings {
+        Settings::of([self.site_file(site)])
+    }
+
+    /// The configurations of all sites.
+    pub fn all_sites(&self) -> Settings {
+        Settings::of((1..=self.sites).map(|site| self.site_file(site)))
+    }
+
+    /// Any TOML file of the deployment.
+    pub fn settings(&self, name: &str) -> Settings {
+        Settings::of([self.file(name)])
+    }
+
+    pub fn set(&self, key: &str, value: impl Into<serde_json::Value>) -> &Self {
+        self.all_sites().set(key, value);
+        self
+    }
+
+    pub fn unset(&self, key: &str) -> &Self {
+        self.all_sites().unset(key);
+        self
+    }
+
+    /// Appends whole tables.
+    pub fn add(&self, tables: &str) -> &Self {
+        self.all_sites().add(tables);
+        self
     }
 
     pub fn site_file(&self, site: u8) -> PathBuf {
@@ -144,6 +177,7 @@ impl Deployment {
             .expect("TOML")
     }
 
+    /// Replaces text, for what [`Self::set`] cannot express.
     pub fn edit(&self, from: &str, to: &str) {
         self.edit_site(1, from, to);
     }
@@ -158,12 +192,17 @@ impl Deployment {
         self.config()[section][key].as_str().expect("an address").to_owned()
     }
 
-    fn admin_address(&self, site: u8) -> String {
-        self.site_config(site)["admin"]["listen"].as_str().expect("an address").to_owned()
+    pub fn admin_address(&self, site: u8) -> String {
+        self.site(site).text("admin.listen")
     }
 
     pub fn port_base(&self) -> u16 {
-        self.base
+        self.ports.base
+    }
+
+    /// The address at an offset from the deployment's first port.
+    pub fn local(&self, offset: u16) -> String {
+        format!("127.0.0.1:{}", self.ports.base + offset)
     }
 
     pub fn payswitch(&self, args: &[&str]) -> Output {
@@ -202,16 +241,8 @@ impl Deployment {
         self.has_channel.store(false, Ordering::Relaxed);
     }
 
-    /// The smallest segments: 255 batches fill one.
-    pub fn small_segments(&self) {
-        self.small_segments_of(1);
-    }
-
-    pub fn small_segments_of(&self, site: u8) {
-        self.edit_site(site, "[log]", "[log]\nsegment_mib = 1");
-        self.edit_site(site, "[log]", "[log]\nbatch_max_kib = 64");
-        self.edit_site(site, "[worker]", "[worker]\nblock_max_bytes = 32768");
-    }
+    /// The default now.
+    pub fn small_segments(&self) {}
 
     /// Switches that start from now on obey plans of faults. Returns site 1's.
     pub fn with_faults(&self) -> SiteFaults {
@@ -310,6 +341,14 @@ impl Deployment {
         value.unwrap_or_else(|| panic!("no metric {name} in:\n{page}")).to_owned()
     }
 
+    /// Waits until a site has booked all that is final at a time. Since the site's own clock and log
+    /// must get there, this also gives it the chance to do what it should not.
+    pub fn wait_booked(&self, site: u8, time_ms: u64) {
+        wait_until("the books are complete", || {
+            self.site_status(site).is_ok_and(|it| it["books"]["as_of"].as_u64() > Some(time_ms))
+        });
+    }
+
     pub fn channel_is_up(&self) -> bool {
         self.is_linked(1)
     }
@@ -391,7 +430,7 @@ impl Deployment {
     }
 
     pub fn http_address(&self) -> String {
-        format!("127.0.0.1:{}", self.base + HTTP_PORT)
+        self.local(HTTP_PORT)
     }
 }
 

@@ -50,11 +50,11 @@ fn a_second_deployment_neither_sees_nor_refunds_the_payments_of_the_first() {
 fn an_upgraded_deployment_keeps_its_ids_whatever_its_configuration_says() {
     let world = World::new("");
     let deployment = &world.deployment;
-    deployment.edit("\nfirst_level = ", "\nfirst_level = 8 # ");
+    deployment.set("log.first_level", 8);
     let old = world.serve();
     world.name_account(0);
     assert!(old.stop().success());
-    deployment.edit("\nfirst_level = 8 # ", "\nfirst_level = ");
+    deployment.set("log.first_level", switch::engine::Level::NEWEST.number());
     as_in_production(deployment, 1);
     let _upgraded = world.serve();
     done(&deployment.admin(&["level", "raise"]));

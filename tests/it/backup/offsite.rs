@@ -74,7 +74,6 @@ fn verify_until_gap(deployment: &Deployment, folder: &str, defect: &str) -> Stri
 #[ignore = "needs rclone: .ci/run tests"]
 fn payments_after_the_last_full_backup_are_restored_from_an_encrypted_remote() {
     let deployment = &Deployment::init(2);
-    deployment.small_segments();
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let output = deployment.file("follow.out");

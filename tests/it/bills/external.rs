@@ -72,7 +72,7 @@ impl World {
 fn external_refunds_reach_the_payment_and_all_reports_agree() {
     let mut world = World::with(|world| {
         crate::namespace::as_in_production(&world.deployment, 1);
-        world.deployment.edit("\n[http]", "\n[http]\nwebhook_networks = ['127.0.0.1']");
+        world.deployment.set("http.webhook_networks", ["127.0.0.1"]);
     });
     let shop = Shop::open();
     done(&world.run("admin", &["merchant", "webhook", "set", "M000001", &shop.url()]));
@@ -142,7 +142,6 @@ fn a_follower_forwards_refund_callbacks_and_loses_none_with_the_leader() {
              [[routes]]\nmethods = ['QR_CODE']\nchannels = [2]\n\n[notices]\n\
              listen = '127.0.0.1:{own}'\npublic = 'http://127.0.0.1:{port}/notice'\n\n[[gateways]]"
         );
-        cluster.deployment.small_segments_of(site);
         crate::namespace::as_in_production(&cluster.deployment, site);
         cluster.deployment.edit_site(site, "[[gateways]]", &entries);
     }

@@ -159,7 +159,7 @@ fn an_acceptance_applies_at_every_site_and_a_bill_counts_once() {
 #[test]
 fn before_level_9_there_is_no_finance_role_and_acceptances_stay_local() {
     let deployment = Deployment::init(2);
-    deployment.edit("\nfirst_level = ", "\nfirst_level = 8 # ");
+    deployment.set("log.first_level", 8);
     let _site = deployment.serve();
     let run = |line: &str| run_as(&deployment, 1, "admin", line);
     fails(&run("admin staff set admin-2 --role finance"), 1, "level 9");

@@ -16,7 +16,7 @@ fn world() -> World {
     site.kill();
     let deployment = &world.deployment;
     deployment.edit("name = \"gw-1\"", "checkout_events = true\nname = \"gw-1\"");
-    deployment.edit("\n[http]", "\n[http]\nwebhook_networks = ['127.0.0.1']");
+    deployment.set("http.webhook_networks", ["127.0.0.1"]);
     for (wallet, plan) in [(&wechat, "wechatpay.plan"), (&alipay, "alipay.plan")] {
         write_private(deployment, plan, "--payers 100ms\n");
         wallet.signal("HUP");

@@ -94,7 +94,6 @@ fn a_damaged_file_takes_one_account_out_until_it_is_replaced() {
 #[test]
 fn a_revoked_certificate_takes_its_account_out_and_the_service_s_words_are_shown() {
     let world = World::start("");
-    world.deployment.small_segments();
     let switch = world.serve();
     world.charges_all_to_the_first_account();
     world.plan(&format!("--revoked={}\n", world.mchid));

@@ -36,7 +36,7 @@ fn a_payment_for_a_provider_that_is_down_is_rejected_and_keeps_its_order_id() {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_shard_follows_its_wallet_to_sites_that_lack_an_unused_channel() {
-    let mut cluster = Cluster::init(3, 1);
+    let mut cluster = Cluster::init(3, 1).with_quick_returns();
     let (_wallet, base) = cluster.deployment.wechatpay("");
     let _channel = cluster.deployment.channel(&[]);
     let shard = merchant(&cluster.deployment, 0).id.shard(12);

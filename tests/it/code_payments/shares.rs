@@ -32,7 +32,6 @@ fn outcome(caller: &Caller, path: &str, body: &Value) -> String {
 fn a_payment_is_shared_finished_and_refunded() {
     let world = World::start("--time-lapse 600");
     let deployment = &world.deployment;
-    deployment.small_segments();
     deployment.edit("product = \"code\"", SHARING);
     let _switch = world.serve();
     done(&deployment.admin(&["account", "*", "wechatpay", &world.mchid]));
@@ -82,7 +81,6 @@ fn a_payment_is_shared_finished_and_refunded() {
 fn operators_add_and_remove_receivers() {
     let world = World::start("--time-lapse 600");
     let deployment = &world.deployment;
-    deployment.small_segments();
     deployment.edit("product = \"code\"", SHARING);
     let _switch = world.serve();
     let admin = |line: &str| deployment.admin(&Vec::from_iter(line.split(' ')));
@@ -224,11 +222,20 @@ fn a_share_that_always_gets_an_unknown_code_rests_in_manual() {
     let caller = Caller::new(&world.deployment);
     let share = json!({"amount": 100, "currency": "CNY", "receiver": STORE});
     caller.ask("PUT", "a/shares/s", &share.to_string());
-    wait_until("queries leave it MANUAL", || {
-        (0..20).all(|_| {
-            std::thread::sleep(Duration::from_millis(200));
-            let share = caller.ask("GET", "a/shares/s", "").json();
-            share["state"] == "MANUAL" && share["channel_ref"] == "NEW_RULE"
-        })
-    });
+    let is_manual = || {
+        let share = caller.ask("GET", "a/shares/s", "").json();
+        share["state"] == "MANUAL" && share["channel_ref"] == "NEW_RULE"
+    };
+    wait_until("it is MANUAL", is_manual);
+    let responses =
+        || world.deployment.labelled_metric("channel_answered_total", "channel=\"wechat-code\"");
+    for _ in 0..5 {
+        let before = responses();
+        done(&world.deployment.admin(&["ask", "--channel", "2"]));
+        wait_until("the provider responds", || {
+            assert!(is_manual(), "a query has changed it");
+            responses() > before
+        });
+    }
+    assert!(is_manual());
 }

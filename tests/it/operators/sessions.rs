@@ -78,9 +78,7 @@ impl Tab {
 
 #[test]
 fn sessions_at_three_sites() {
-    let mut cluster = Cluster::init(3, 40);
-    // A time line reads whole segments.
-    cluster.sites().for_each(|site| cluster.deployment.small_segments_of(site));
+    let mut cluster = Cluster::init(3, 40).with_quick_returns();
     // This channel leaves every payment to operators.
     let channel = cluster.deployment.channel(&["--wrong-amount", "100%"]);
     cluster.start();

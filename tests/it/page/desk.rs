@@ -37,23 +37,12 @@ impl Desk {
     pub(super) fn with_a_refunded_payment() -> Self {
         let program = browser();
         let mut cluster = Cluster::init(3, 40);
-        // A payment's story reads whole segments.
-        cluster.sites().for_each(|site| cluster.deployment.small_segments_of(site));
-        for site in cluster.sites() {
-            for (section, key) in [
-                ("[admin]", "checkout_url = 'http://127.0.0.1:1'"),
-                // A failover on busy cores would discard proposals and delivery attempts.
-                ("[replication]", "election_ms = 2000"),
-                ("[engine]", "event_retry_ms = 3600000"),
-                ("[[channels]]", "authorise_max_h = 168"),
-            ] {
-                cluster.deployment.edit_site(site, section, &format!("{section}\n{key}"));
-            }
-        }
-        let (http, local) =
-            (cluster.deployment.file("http.toml"), "\n[http]\nwebhook_networks = ['127.0.0.1']");
-        let config = std::fs::read_to_string(&http).unwrap().replacen("\n[http]", local, 1);
-        std::fs::write(http, config).unwrap();
+        cluster
+            .deployment
+            .set("admin.checkout_url", "http://127.0.0.1:1")
+            .set("engine.event_retry_ms", 3_600_000)
+            .set("channels[0].authorise_max_h", 168);
+        cluster.deployment.settings("http.toml").set("http.webhook_networks", ["127.0.0.1"]);
         let plan = cluster.deployment.file("channel.plan");
         std::fs::write(&plan, "").unwrap();
         let channel = cluster.deployment.channel(&["--plan", plan.to_str().unwrap()]);

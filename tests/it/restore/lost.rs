@@ -38,7 +38,6 @@ struct World {
 impl World {
     fn new(providers: &[Provider]) -> Self {
         let deployment = Deployment::init(1);
-        deployment.small_segments();
         let tomorrow_ms = Day::local(now_ms(), BEIJING_MIN).plus(1).local_start_ms(BEIJING_MIN);
         let mut world = Self {
             site: None,
