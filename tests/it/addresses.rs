@@ -12,21 +12,15 @@ use crate::ask;
 use crate::http::{Caller, order};
 
 const SHOP: &str = "203.0.113.7";
-const KEY: &str = "trust_caller_address = true";
 
 /// Lets the first merchant's requests come from this address only.
 fn allow_only(deployment: &Deployment, address: &str) {
-    let path = deployment.file("merchants.toml");
-    let (text, entry) = (std::fs::read_to_string(&path).unwrap(), "id = \"M000001\"\n");
-    assert!(text.contains(entry));
-    let text = text.replace(entry, &format!("{entry}addresses = [\"{address}\"]\n"));
-    std::fs::write(&path, text).unwrap();
+    deployment.settings("merchants.toml").set("merchants[0].addresses", [address]);
 }
 
 /// Asks as a proxy on this machine does for `client`.
 fn proxied(caller: &Caller, client: &str, method: &str, path: &str, body: &str) -> Response {
-    let headers = [("Authorization", &*caller.authorization), ("X-Forwarded-For", client)];
-    send(&caller.address, method, &format!("/v1/payments/M000001/{path}"), &headers, body).unwrap()
+    caller.ask_with(method, path, &[("X-Forwarded-For", client)], body)
 }
 
 #[track_caller]
@@ -64,10 +58,8 @@ fn the_caller_behind_a_named_proxy_is_judged_also_where_requests_are_forwarded()
         ("POST", "o-3/reverse", ""),
     ];
     for (method, path, body) in requests {
-        let mut told = proxied(&caller, SHOP, method, path, body);
-        tests::wait_until("it is final", || {
-            told = proxied(&caller, SHOP, method, path, body);
-            told.status != 202
+        let told = tests::wait_for("it is final", || {
+            Some(proxied(&caller, SHOP, method, path, body)).filter(|it| it.status != 202)
         });
         assert_eq!(told.status, 200, "{method} {path}: {told:?}");
     }
@@ -92,8 +84,7 @@ fn without_the_key_a_gateway_is_judged_by_its_own_address_and_check_warns() {
     let deployment = Deployment::init(1);
     allow_only(&deployment, SHOP);
     assert!(!done(&deployment.check(1)).contains("trust_caller_address"));
-    deployment.edit(KEY, "");
-    deployment.edit("# proxies = ", "proxies = ");
+    deployment.unset("gateways[1].trust_caller_address").set("http.proxies", ["127.0.0.1"]);
     let checked = done(&deployment.check(1));
     assert!(checked.contains("the HTTP API server http, not to its clients"), "{checked}");
     let _channel = deployment.channel(&[]);
@@ -113,9 +104,9 @@ fn without_the_key_a_gateway_is_judged_by_its_own_address_and_check_warns() {
 fn check_lists_the_checkout_and_warns_if_its_gateway_is_no_front() {
     let deployment = Deployment::init(1);
     let checkout = "[checkout]\nlisten = '127.0.0.1:1'\nurl = 'http://127.0.0.1:1'";
-    deployment.edit("[bootstrap]", &format!("{checkout}\nlink_key = 'kek.key'\n[bootstrap]"));
+    deployment.add(checkout).set("checkout.link_key", "kek.key");
     let checked = done(&deployment.check(1));
     assert!(checked.contains("reached by payers") && !checked.contains("needs front"), "{checked}");
-    deployment.edit("front = true", "front = false");
+    deployment.set("gateways[1].front", false);
     assert!(done(&deployment.check(1)).contains("[checkout] needs front = true"));
 }

@@ -2,14 +2,12 @@
 
 mod namespace;
 
-use std::process::Command;
-
 use protocol::channel::{charge_number, order_digest};
 use protocol::id::{MchId, OutTradeNo};
 use serde_json::{Value, json};
-use tests::gateway::now_ms;
-use tests::http::{get, send};
-use tests::{Deployment, Process, done, text, wait_until};
+use tests::caller::barcode;
+use tests::http::send;
+use tests::{Caller, Deployment, Process, Provider, Wallet, done, text, wait_until};
 
 /// The first merchant's account has Alipay's public key, the second one's has certificates.
 const MERCHANTS: [&str; 2] = ["M000001", "M000002"];
@@ -20,93 +18,37 @@ const BY_HAND: &str = "--payers=1s\n--payers-never=100%\n";
 
 /// A site with both wallets behind one route for tills, and Alipay behind the route for orders.
 struct World {
+    alipay: Wallet,
+    wechat: Wallet,
+    caller: Caller,
     deployment: Deployment,
-    /// Alipay's address.
-    base: String,
-    services: [Process; 2],
 }
 
 impl World {
     fn new(plan: &str) -> Self {
         let deployment = Deployment::init(2);
-        let (alipay, base) = deployment.service("alipay", plan);
-        let (wechatpay, wechat_base) = deployment.wechatpay("");
-        let channel = |number: u8, kind: &str, product: &str, files: &str, base: &str| {
+        let alipay = deployment.wallet(Provider::Alipay, plan);
+        let wechat = deployment.wallet(Provider::WeChat, "");
+        for (wallet, product) in [(&wechat, "code"), (&alipay, "code"), (&alipay, "order")] {
+            let channel = deployment.connect(wallet, product);
+            channel.set("first_query_after_ms", 300).set("query_plan_ms", [300]);
             // No query asks about a waiting payer, so only a notice can report an order as paid.
-            format!(
-                "[[channels]]\nnumber = {number}\nname = \"{files}-{product}\"\nkind = \"{kind}\"\n\
-                 product = \"{product}\"\nkeys = \"channels/{files}.toml\"\naccess = [\"{base}\"]\n\
-                 ca = \"channels/{files}-ca.pem\"\nfirst_query_after_ms = 300\n\
-                 query_plan_ms = [300]\npayer_plan_ms = [600000]\n\n"
-            )
-        };
-        let notices = format!("127.0.0.1:{}", deployment.port_base() + 40);
-        let entries = [
-            channel(2, "wechatpay", "code", "wechat", &wechat_base),
-            channel(3, "alipay", "code", "alipay", &base),
-            channel(4, "alipay", "order", "alipay", &base),
-            format!(
-                "[[routes]]\nmethods = [\"MICROPAY\"]\nchannels = [2, 3]\n\n\
-                 [[routes]]\nmethods = [\"QR_CODE\", \"WALLET\"]\nchannels = [4]\n\n\
-                 [notices]\nlisten = \"{notices}\"\npublic = \"http://{notices}/notice\"\n\n\
-                 [[gateways]]"
-            ),
-        ];
-        deployment.edit("[[gateways]]", &entries.concat());
-        Self { deployment, base, services: [alipay, wechatpay] }
-    }
-
-    /// Starts the switch, and waits until the services have confirmed keys for every channel.
-    fn serve(&self) -> Process {
-        let switch = self.deployment.serve();
-        wait_until("the services have confirmed the keys", || {
-            let status = self.deployment.status().unwrap_or_default();
-            (1..4).all(|at| status["channels"][at]["up"] == true)
-        });
-        switch
-    }
-
-    /// Gives Alipay another plan of faults.
-    fn replan(&self, plan: &str) {
-        let taken = || self.services[0].printed().matches("plan taken over").count();
-        let before = taken();
-        std::fs::write(self.deployment.file("alipay.plan"), plan).unwrap();
-        self.services[0].signal("HUP");
-        wait_until("Alipay has the new plan", || taken() > before);
-    }
-
-    fn read(&self, name: &str) -> String {
-        std::fs::read_to_string(self.deployment.file(name)).unwrap()
-    }
-
-    fn append(&self, name: &str, text: &str) {
-        std::fs::write(self.deployment.file(name), self.read(name) + text).unwrap();
-    }
-
-    /// A value of an account in a keys file.
-    fn account(&self, file: &str, at: usize, key: &str) -> String {
-        let keys: toml::Table = self.read(&format!("channels/{file}.toml")).parse().unwrap();
-        keys["accounts"][at][key].as_str().unwrap().to_owned()
+            channel.set("payer_plan_ms", [600_000]);
+        }
+        deployment.route(["MICROPAY"], [2, 3]);
+        deployment.route(["QR_CODE", "WALLET"], [4]);
+        deployment.receive_callbacks();
+        Self { alipay, wechat, caller: Caller::new(&deployment), deployment }
     }
 
     /// Gives a merchant the Alipay account at its place.
     fn name_account(&self, at: usize) {
-        let app_id = self.account("alipay", at, "app_id");
-        done(&self.deployment.admin(&["account", MERCHANTS[at], "alipay", &app_id]));
+        let account = self.alipay.account(at);
+        done(&self.deployment.admin(&["account", MERCHANTS[at], "alipay", &account]));
     }
 
     fn payment<'a>(&'a self, merchant: &'a str, no: &'a str) -> Payment<'a> {
-        Payment { world: self, merchant, no }
-    }
-
-    /// Makes a request of a payer's to the simulated Alipay, which must take it.
-    fn visit(&self, url: &str, body: Option<&str>) {
-        assert!(url.starts_with(&format!("{}/", self.base)), "{url}");
-        let mut curl = Command::new("curl");
-        curl.args(["-sS", "--fail-with-body", "--noproxy", "*", url, "--cacert"]);
-        curl.arg(self.deployment.file("channels/alipay-ca.pem"));
-        curl.args(body.into_iter().flat_map(|body| ["--data-raw", body]));
-        done(&curl.output().unwrap());
+        Payment { world: self, merchant, no, path: format!("{merchant}/{no}") }
     }
 }
 
@@ -114,59 +56,37 @@ struct Payment<'a> {
     world: &'a World,
     merchant: &'a str,
     no: &'a str,
+    path: String,
 }
 
 impl Payment<'_> {
-    fn ask(&self, method: &str, path: &str, body: &str) -> Value {
-        let authorization = format!("Bearer {}", self.world.read("http.token").trim());
-        let path = format!("/v1/payments/{}/{}{path}", self.merchant, self.no);
-        let (address, headers) =
-            (self.world.deployment.http_address(), [("Authorization", &*authorization)]);
-        send(&address, method, &path, &headers, body).unwrap().json()
-    }
-
-    /// Asks for 12.50 yuan.
-    fn put(&self, mut body: Value) -> Value {
-        (body["amount"], body["currency"]) = (1_250.into(), "CNY".into());
-        body["time_expire"] = (now_ms() + 600_000).into();
-        self.ask("PUT", "", &body.to_string())
+    fn close(&self) {
+        self.world.caller.post(&format!("{}/close", self.path));
     }
 
     fn charge(&self, code: &str) -> Value {
-        self.put(json!({ "method": "MICROPAY", "scene": "POS", "payer_token": code }))
+        self.world.caller.pay(&self.path, barcode(code))
     }
 
     /// Makes an order, and returns the text of its offer.
     fn order(&self, method: &str, scene: &str, tags: Value) -> String {
-        let mut told = self.put(json!({ "method": method, "scene": scene, "tags": tags }));
-        if told["state"] == "PROCESSING" {
-            told = self.until("", |told| told["state"] != "PROCESSING");
-        }
+        let caller = &self.world.caller;
+        caller.pay(&self.path, json!({ "method": method, "scene": scene, "tags": tags }));
+        let told = caller.processed(&self.path);
         assert_eq!(told["state"], "WAIT_PAYER", "{told}");
         told["offer"]["data"].as_str().unwrap().to_owned()
     }
 
-    fn until(&self, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        let mut told = Value::Null;
-        wait_until(&format!("{}{path} has got there", self.no), || {
-            told = self.ask("GET", path, "");
-            holds(&told)
-        });
-        told
-    }
-
     #[track_caller]
     fn ends(&self, state: &str) -> Value {
-        let told = self.until("", |told| told["final"] == true);
-        assert_eq!(told["state"], state, "{told}");
-        told
+        self.world.caller.ends(&self.path, state)
     }
 
     fn refund(&self, amount: i64, reason: &str) {
         let body = json!({ "amount": amount, "currency": "CNY", "reason": reason });
-        self.ask("PUT", "/refunds/r-1", &body.to_string());
-        let told = self.until("/refunds/r-1", |told| told["final"] == true);
-        assert_eq!((&told["state"], &told["refunded"]), (&json!("SUCCESS"), &json!(amount)));
+        let (caller, path) = (&self.world.caller, format!("{}/refunds/r-1", self.path));
+        caller.put(&path, &body);
+        assert_eq!(caller.ends(&path, "SUCCESS")["refunded"], amount);
     }
 
     /// The number by which Alipay knows it.
@@ -178,19 +98,19 @@ impl Payment<'_> {
 
     /// Lets its payer `scan` or `pay`.
     fn payer(&self, act: &str) {
-        self.world
-            .visit(&format!("{}/payer/{act}/{}", self.world.base, self.charge_no()), Some(""));
+        self.world.alipay.post(&format!("payer/{act}/{}", self.charge_no()));
     }
 
     /// Its lines in a service's ledger.
-    fn ledger(&self, kind: &str) -> String {
-        let (ledger, no) =
-            (self.world.read(&format!("data/channel/{kind}.jsonl")), self.charge_no());
+    fn ledger(&self, wallet: &Wallet) -> String {
+        let (ledger, no) = (wallet.ledger(), self.charge_no());
         ledger.lines().filter(|line| line.contains(&no)).collect()
     }
 
     fn is_booked(&self, words: &str) {
-        wait_until(&format!("the ledger says {words}"), || self.ledger("alipay").contains(words));
+        wait_until(&format!("the ledger says {words}"), || {
+            self.ledger(&self.world.alipay).contains(words)
+        });
     }
 }
 
@@ -199,7 +119,7 @@ impl Payment<'_> {
 fn each_way_to_pay_works_in_both_key_modes() {
     let world = World::new(BY_HAND);
     done(&world.deployment.check(1));
-    let switch = world.serve();
+    let switch = world.deployment.serve_providers();
     for (at, merchant) in MERCHANTS.into_iter().enumerate() {
         world.name_account(at);
         a_code_is_confirmed_or_cancelled(&world, merchant);
@@ -213,19 +133,19 @@ fn each_way_to_pay_works_in_both_key_modes() {
 #[test]
 fn a_refund_outlasts_a_key_change_and_shows_an_inconclusive_code() {
     let world = World::new("");
-    world.deployment.edit("number = 3", "number = 3\nrefund_plan_ms = [300]");
-    let _switch = world.serve();
+    world.deployment.set("channels[2].refund_plan_ms", [300]);
+    let _switch = world.deployment.serve_providers();
     world.name_account(0);
     let payment = world.payment(MERCHANTS[0], "paid");
     payment.charge(ALIPAY_CODE);
     payment.ends("PAID");
-    world.replan(&format!("--revoked={}\n", world.account("alipay", 0, "app_id")));
-    let refund = payment.ask("PUT", "/refunds/r-1", r#"{"amount":100,"currency":"CNY"}"#);
+    world.alipay.replan(&format!("--revoked={}\n", world.alipay.account(0)));
+    let refund = world.caller.refund("paid/refunds/r-1", 100);
     assert_eq!(refund["state"], "PROCESSING", "{refund}");
-    world.replan("--follow-up-code=ACQ.TRADE_SETTLE_ERROR\n");
-    payment.until("/refunds/r-1", |it| it["channel_ref"] == "TRADE_SETTLE_ERROR");
-    world.replan("");
-    payment.until("/refunds/r-1", |it| it["state"] == "SUCCESS");
+    world.alipay.replan("--follow-up-code=ACQ.TRADE_SETTLE_ERROR\n");
+    world.caller.until("paid/refunds/r-1", |it| it["channel_ref"] == "TRADE_SETTLE_ERROR");
+    world.alipay.replan("");
+    world.caller.until("paid/refunds/r-1", |it| it["state"] == "SUCCESS");
 }
 
 fn a_code_is_confirmed_or_cancelled(world: &World, merchant: &str) {
@@ -237,7 +157,7 @@ fn a_code_is_confirmed_or_cancelled(world: &World, merchant: &str) {
 
     let cancelled = world.payment(merchant, "cancelled");
     assert_eq!(cancelled.charge(ALIPAY_CODE)["state"], "PROCESSING");
-    cancelled.ask("POST", "/close", "");
+    cancelled.close();
     assert_eq!(cancelled.ends("CLOSED")["reason"], "CANCELLED");
 }
 
@@ -248,7 +168,8 @@ fn orders_are_paid_and_refunded(world: &World, merchant: &str) {
 
     let app = world.payment(merchant, "app");
     let offer: Value = serde_json::from_str(&app.order("WALLET", "APP", subject.clone())).unwrap();
-    world.visit(&format!("{}/payer/app", world.base), offer["order_string"].as_str());
+    let order_string = ["--data-raw", offer["order_string"].as_str().unwrap()];
+    world.alipay.visit(&format!("{}/payer/app", world.alipay.url), &order_string);
 
     let [mobile, desktop] = ["mobile", "desktop"].map(|no| world.payment(merchant, no));
     for (page, tags, method) in [
@@ -257,7 +178,7 @@ fn orders_are_paid_and_refunded(world: &World, merchant: &str) {
     ] {
         let link = page.order("WALLET", "WEB", tags);
         assert!(link.contains(method), "{link}");
-        world.visit(&link, None);
+        world.alipay.visit(&link, &[]);
     }
 
     for order in [qr, app, mobile, desktop] {
@@ -271,17 +192,17 @@ fn an_order_is_closed_only_when_nobody_can_pay_it(world: &World, merchant: &str)
     let scanned = world.payment(merchant, "scanned");
     scanned.order("QR_CODE", "WEB", json!({}));
     scanned.payer("scan");
-    scanned.ask("POST", "/close", "");
+    scanned.close();
     scanned.ends("CLOSED");
 
     let unscanned = world.payment(merchant, "unscanned");
     unscanned.order("QR_CODE", "WEB", json!({}));
-    unscanned.ask("POST", "/close", "");
+    unscanned.close();
     wait_until("Alipay has refused the close", || {
         let explained = world.deployment.admin(&["explain", merchant, "unscanned"]);
         text(&explained).contains("ACQ.TRADE_NOT_EXIST")
     });
-    let told = unscanned.ask("GET", "", "");
+    let told = world.caller.get(&unscanned.path);
     assert_eq!((&told["state"], &told["offer"]), (&json!("PROCESSING"), &Value::Null), "{told}");
     unscanned.payer("pay");
     assert_eq!(unscanned.ends("CLOSED")["refunded"], 1_250);
@@ -306,40 +227,31 @@ fn a_forged_notice_changes_nothing(world: &World, switch: &Process) {
         assert!(reply.status == 401 && reply.body.starts_with("fail"), "{reply:?}");
     }
     switch.says("its signature is invalid");
-    assert_eq!(order.ask("GET", "", "")["state"], "WAIT_PAYER");
+    assert_eq!(world.caller.get(&order.path)["state"], "WAIT_PAYER");
 }
 
 fn no_secret_is_shown(world: &World, switch: &Process) {
-    let deployment = &world.deployment;
-    let shown = [
-        done(&deployment.payswitch(&["log", "dump", deployment.log_dir().to_str().unwrap()])),
-        done(&deployment.admin(&["explain", MERCHANTS[0], "confirmed"])),
-        done(&deployment.admin(&["explain", MERCHANTS[0], "mobile"])),
-        done(&deployment.check(1)),
-        get(&deployment.address("admin", "listen"), "/metrics").unwrap().body,
-        deployment.status().unwrap().to_string(),
-        switch.printed(),
-    ];
+    let story = |no| done(&world.deployment.admin(&["explain", MERCHANTS[0], no]));
     let keys = [0, 1].map(|at| {
-        let key = world.read(&format!("channels/{}", world.account("alipay", at, "key")));
+        let key = std::fs::read_to_string(world.alipay.account_file(at, "key")).unwrap();
         key.lines().collect::<String>()[400..420].to_owned()
     });
     // Every signed request and offer has a `biz_content`.
-    for secret in [ALIPAY_CODE, &keys[0], &keys[1], "biz_content"] {
-        assert_eq!(shown.iter().position(|text| text.contains(secret)), None, "{secret}");
-    }
+    let secrets = [ALIPAY_CODE, &keys[0], &keys[1], "biz_content"];
+    let shown = [story("confirmed"), story("mobile"), switch.printed()];
+    world.deployment.assert_hides(&secrets, &shown);
 }
 
 #[test]
 #[ignore = "needs curl: .ci/run tests"]
 fn one_till_takes_the_codes_of_both_wallets() {
     let world = World::new("");
-    let _switch = world.serve();
+    let _switch = world.deployment.serve_providers();
     world.name_account(0);
-    let mchid = world.account("wechat", 0, "mchid");
-    done(&world.deployment.admin(&["account", MERCHANTS[0], "wechatpay", &mchid]));
+    world.deployment.assign(MERCHANTS[0], &world.wechat);
+    let World { alipay, wechat, .. } = &world;
     for (no, code, taken, other) in
-        [("a", ALIPAY_CODE, "alipay", "wechatpay"), ("w", WECHAT_CODE, "wechatpay", "alipay")]
+        [("a", ALIPAY_CODE, alipay, wechat), ("w", WECHAT_CODE, wechat, alipay)]
     {
         let payment = world.payment(MERCHANTS[0], no);
         payment.charge(code);
@@ -354,9 +266,9 @@ fn one_till_takes_the_codes_of_both_wallets() {
 #[test]
 fn a_new_certificate_is_downloaded_and_a_mini_program_is_paid_by_a_callback_in_gbk() {
     let world = World::new("");
-    let switch = world.serve();
+    let switch = world.deployment.serve_providers();
     world.name_account(1);
-    world.replan("--platform-certificate=2\n--older-forms=100%\n");
+    world.alipay.replan("--platform-certificate=2\n--older-forms=100%\n");
     let code = world.payment(MERCHANTS[1], "code");
     code.charge(ALIPAY_CODE);
     code.ends("PAID");
@@ -364,13 +276,16 @@ fn a_new_certificate_is_downloaded_and_a_mini_program_is_paid_by_a_callback_in_g
     switch.signal("HUP");
     switch.says("channel alipay-order: its key files are unchanged");
     // A reload of changed files forgets the downloaded certificate.
-    world.append("channels/alipay.toml", "# changed\n");
+    world.alipay.keys().add("# changed");
     switch.signal("HUP");
     switch.says("channel alipay-order: now using the reloaded keys");
-    world.replan("--platform-certificate=2\n--older-forms=100%\n--payers=3s\n");
+    world.alipay.replan("--platform-certificate=2\n--older-forms=100%\n--payers=3s\n");
     let mini = world.payment(MERCHANTS[1], "mini");
     let tags = json!({ "page": "miniprogram", "subject": "茶" });
-    let told = mini.put(json!({ "method": "WALLET", "scene": "APP", "payer_token": "2088101117955611", "tags": tags }));
+    let fields = json!({
+        "method": "WALLET", "scene": "APP", "payer_token": "2088101117955611", "tags": tags,
+    });
+    let told = world.caller.pay(&mini.path, fields);
     let offer: Value = serde_json::from_str(told["offer"]["data"].as_str().unwrap()).unwrap();
     assert_eq!(mini.ends("PAID")["channel_ref"], offer["tradeNO"]);
 }
@@ -378,18 +293,19 @@ fn a_new_certificate_is_downloaded_and_a_mini_program_is_paid_by_a_callback_in_g
 #[test]
 fn a_documented_code_declines_and_an_unknown_one_is_shown_and_counted() {
     let world = World::new("--decline=100%\n--decline-code=ACQ.MERCHANT_PERM_RECEIPT_DAY_LIMIT\n");
-    let _switch = world.serve();
+    let _switch = world.deployment.serve_providers();
     world.name_account(0);
     let [known, unknown] = ["known", "unknown"].map(|no| world.payment(MERCHANTS[0], no));
     known.charge(ALIPAY_CODE);
     assert_eq!(known.ends("FAILED")["channel_ref"], "MERCHANT_PERM_RECEIPT_DAY_LIMIT");
 
-    world.replan("--decline=100%\n--decline-code=ACQ.NEW_RULE\n");
+    world.alipay.replan("--decline=100%\n--decline-code=ACQ.NEW_RULE\n");
     unknown.charge(ALIPAY_CODE);
-    assert_eq!(unknown.until("", |told| told["channel_ref"] == "NEW_RULE")["state"], "PROCESSING");
+    let told = world.caller.until("unknown", |told| told["channel_ref"] == "NEW_RULE");
+    assert_eq!(told["state"], "PROCESSING");
     let story = done(&world.deployment.admin(&["explain", MERCHANTS[0], "unknown"]));
     assert!(story.contains("ACQ.NEW_RULE") && story.contains("does not know this code"), "{story}");
-    let metrics = get(&world.deployment.address("admin", "listen"), "/metrics").unwrap().body;
+    let metrics = world.deployment.metrics(1);
     let mut counts = metrics.lines().filter(|it| it.starts_with("payswitch_channel_unknown_codes"));
     assert!(counts.any(|line| line.contains("alipay-code") && line.ends_with(" 1")), "{metrics}");
 }
@@ -398,7 +314,7 @@ fn a_documented_code_declines_and_an_unknown_one_is_shown_and_counted() {
 fn a_bad_file_takes_one_account_out_and_a_reload_needs_alipays_word() {
     let world = World::new("");
     let deployment = &world.deployment;
-    let file = |at, key| deployment.file(&format!("channels/{}", world.account("alipay", at, key)));
+    let file = |at, key| world.alipay.account_file(at, key);
     let is_paid = |at: usize, no: &str| {
         let payment = world.payment(MERCHANTS[at], no);
         payment.charge(ALIPAY_CODE);
@@ -406,7 +322,7 @@ fn a_bad_file_takes_one_account_out_and_a_reload_needs_alipays_word() {
     };
     let certificate = std::fs::read(file(1, "certificate")).unwrap();
     std::fs::write(file(1, "certificate"), "lost").unwrap();
-    let switch = world.serve();
+    let switch = world.deployment.serve_providers();
     switch.says("contains no readable certificate");
     world.name_account(0);
     is_paid(0, "beside-a-bad-file");
@@ -428,16 +344,15 @@ fn a_bad_file_takes_one_account_out_and_a_reload_needs_alipays_word() {
     let reloads = || switch.printed().matches("alipay-code: now using the reloaded keys").count();
     wait_until("the last reload has ended", || reloads() == 2);
     std::fs::write(file(1, "certificate"), "lost").unwrap();
-    let keys = world.read("channels/alipay.toml").replace("Order {", "Reloaded {");
-    std::fs::write(deployment.file("channels/alipay.toml"), keys).unwrap();
+    let keys = deployment.read("channels/alipay.toml").replace("Order {", "Reloaded {");
+    deployment.write("channels/alipay.toml", &keys);
     switch.signal("HUP");
     wait_until("the rest is reloaded", || reloads() == 3);
     for (at, merchant) in MERCHANTS.into_iter().enumerate() {
         is_paid(at, "kept");
         world.payment(merchant, "kept").is_booked("Reloaded kept");
     }
-    let hash = deployment.config()["tokens"][0]["sha256"].as_str().unwrap().to_owned();
-    deployment.edit(&hash, &"1".repeat(64));
+    deployment.set("tokens[0].sha256", "1".repeat(64));
     switch.signal("HUP");
-    world.payment(MERCHANTS[0], "kept").until("", |response| response["state"].is_null());
+    world.caller.until("kept", |response| response["state"].is_null());
 }

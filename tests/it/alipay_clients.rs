@@ -3,23 +3,23 @@
 use std::path::Path;
 use std::process::Command;
 
-use tests::{Deployment, text};
+use tests::{Deployment, Provider, text};
 
 /// Lets a client work at a service with this plan: a program, and a script beside this file's folder
 /// that gets the test set's folder and the service's address.
 fn serve(plan: &str, program: &Path, script: &str) {
     let deployment = Deployment::init(1);
-    let (service, base) = deployment.service("alipay", &format!("--time-lapse=1000 {plan}"));
+    let wallet = deployment.wallet(Provider::Alipay, &format!("--time-lapse=1000 {plan}"));
     let output = Command::new(program)
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(script))
         .arg(deployment.file(""))
-        .arg(base)
+        .arg(&wallet.url)
         .env("NODE_EXTRA_CA_CERTS", deployment.file("channels/alipay-ca.pem"))
         .env("NO_PROXY", "127.0.0.1")
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", text(&output));
-    assert!(service.stop().success());
+    assert!(wallet.process.stop().success());
 }
 
 #[test]

@@ -14,28 +14,15 @@ use protocol::id::TransactionId;
 use protocol::message::{OrderReply, Pay, kind};
 use tests::cluster::Cluster;
 use tests::gateway::{by_no, merchant, pay, signed_order, signed_pay};
-use tests::{Deployment, Process, binaries, done, text, wait_until};
+use tests::{Deployment, Process, assert_fails, done, text, wait_for, wait_until};
 
 use crate::ask;
-use crate::books::keeping::is_raised;
-
-/// A command line whose paths are relative to the deployment.
-fn command(deployment: &Deployment, line: &str) -> Command {
-    let mut command = Command::new(binaries().join("payswitch"));
-    command.args(line.split(' ')).current_dir(deployment.file(""));
-    command.env("PAYSWITCH_CONFIG", "site-1.toml");
-    command
-}
-
-fn payswitch(deployment: &Deployment, line: &str) -> Output {
-    command(deployment, line).output().unwrap()
-}
 
 const RESTORE: &str = "restore backups --like site-1.toml --dir new";
 const VERIFY: &str = "backup verify backups --scratch .";
 
 fn start_restore(deployment: &Deployment, options: &str) -> std::process::Child {
-    let mut command = command(deployment, format!("{RESTORE} {options}").trim());
+    let mut command = deployment.command("payswitch", format!("{RESTORE} {options}").trim());
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let (mut child, config) = (command.spawn().unwrap(), deployment.config());
     let cluster = config["cluster"].as_str().unwrap();
@@ -45,27 +32,20 @@ fn start_restore(deployment: &Deployment, options: &str) -> std::process::Child 
 }
 
 fn restore(deployment: &Deployment, options: &str) -> Output {
-    start_restore(deployment, options).wait_with_output().unwrap()
+    deployment.run_confirmed(&format!("{RESTORE} {options}"))
 }
 
 fn serve(deployment: &Deployment, config: &str) -> Process {
-    let command = command(deployment, &format!("serve --config {config}"));
+    let command = deployment.command("payswitch", &format!("serve --config {config}"));
     Process::start("payswitch serve", command, &deployment.file(&format!("{config}.out")))
-}
-
-#[track_caller]
-fn assert_fails(output: &Output, code: i32, part: &str) {
-    assert!(output.status.code() == Some(code) && text(output).contains(part), "{output:?}");
 }
 
 /// Repeats a request after a retryable error, as a gateway does, unless that error is `expected`.
 fn retry(deployment: &Deployment, request: &[u8], expected: Option<Code>) -> OrderReply {
-    let mut reply = None;
-    wait_until("the request needs no retry", || {
-        let code = reply.insert(ask(deployment, request)).code;
-        !code.retryable() || Some(code) == expected
-    });
-    reply.unwrap()
+    wait_for("the request needs no retry", || {
+        Some(ask(deployment, request))
+            .filter(|it| !it.code.retryable() || Some(it.code) == expected)
+    })
 }
 
 fn try_pay(deployment: &Deployment, number: &str) -> OrderReply {
@@ -123,13 +103,13 @@ fn a_cluster_is_rebuilt_from_a_followers_backup_and_other_sites_join() {
     cluster.admin(1, &["drain", "1"]);
     let deployment = &cluster.deployment;
     let old = paid(deployment, "old");
-    done(&payswitch(deployment, "backup backups"));
+    done(&deployment.run("backup backups"));
     fill_history(deployment);
     let recent = paid(deployment, "recent");
-    done(&payswitch(deployment, "backup backups"));
+    done(&deployment.run("backup backups"));
     assert!(!objects(deployment, 2, "rows").is_empty());
     let lost = paid(deployment, "lost");
-    assert_fails(&payswitch(deployment, "backup backups --config site-2.toml"), 2, "02.json");
+    assert_fails(&deployment.run("backup backups --config site-2.toml"), 2, "02.json");
     cluster.kill(1);
     cluster.kill(2);
     assert_fails(&restore(&cluster.deployment, ""), 1, "site 3 still accepts");
@@ -146,7 +126,7 @@ fn a_cluster_is_rebuilt_from_a_followers_backup_and_other_sites_join() {
     assert!(found(deployment, "lost") > lost, "it is adopted under a new ID");
     assert_eq!(try_pay(deployment, "new").code, Code::ChannelUnavailable);
 
-    let run = |line: &str| done(&payswitch(deployment, &format!("{line} --config new/site.toml")));
+    let run = |line: &str| done(&deployment.run(&format!("{line} --config new/site.toml")));
     let _others = [2, 3].map(|site| {
         let process = serve(deployment, &format!("new/site-{site}.toml"));
         process.says("serves gateways");
@@ -162,11 +142,11 @@ fn a_cluster_is_rebuilt_from_a_followers_backup_and_other_sites_join() {
     assert_eq!(["old", "recent"].map(|no| found(deployment, no)), [old, recent]);
     let is_current = || deployment.status().unwrap()["books"]["state"] == "current";
     wait_until("the books are backfilled", is_current);
-    assert!(!is_raised(deployment, "BooksLost"));
+    assert!(deployment.alarm("BooksLost").is_none());
 
     first.kill();
     let _first = deployment.ready(serve(deployment, "new/site.toml"));
-    assert_fails(&payswitch(deployment, "backup backups --config new/site.toml"), 2, "02.json");
+    assert_fails(&deployment.run("backup backups --config new/site.toml"), 2, "02.json");
     run("backup later");
     run("backup verify later --scratch .");
 }
@@ -180,15 +160,15 @@ fn a_damaged_or_killed_restore_gives_no_site_that_starts() {
     let switch = deployment.serve();
     let [old, recent] = ["old", "recent"].map(|number| {
         let id = paid(deployment, number);
-        done(&payswitch(deployment, "backup backups"));
+        done(&deployment.run("backup backups"));
         id
     });
     switch.kill();
-    assert_fails(&payswitch(deployment, "backup backups"), 3, "cannot reach");
-    assert!(done(&payswitch(deployment, VERIFY)).contains("is intact: 2 payments"));
-    assert_fails(&payswitch(deployment, RESTORE), 2, "not confirmed");
+    assert_fails(&deployment.run("backup backups"), 3, "cannot reach");
+    assert!(done(&deployment.run(VERIFY)).contains("is intact: 2 payments"));
+    assert_fails(&deployment.run(RESTORE), 2, "not confirmed");
     fs::copy(deployment.file("site-1.toml"), deployment.file("site.toml")).unwrap();
-    assert_fails(&payswitch(deployment, "restore backups --like . --dir new"), 2, "not confirmed");
+    assert_fails(&deployment.run("restore backups --like . --dir new"), 2, "not confirmed");
     fs::remove_file(deployment.file("site.toml")).unwrap();
     assert_fails(&restore(deployment, "--data-dir data/site-1"), 2, "needs an empty directory");
     assert!(!deployment.file("new").exists());
@@ -201,13 +181,10 @@ fn a_damaged_or_killed_restore_gives_no_site_that_starts() {
     let mut bytes = fs::read(deployment.file(name)).unwrap();
     bytes[5] ^= 1;
     fs::write(deployment.file(name), bytes).unwrap();
-    assert_fails(&payswitch(deployment, VERIFY), 2, name);
+    assert_fails(&deployment.run(VERIFY), 2, name);
     assert_fails(&restore(deployment, "--data-dir data/site-1"), 2, name);
     assert!(!deployment.file("new/site.toml").exists());
-    let assert_no_start = || {
-        let mut site = serve(deployment, "site-1.toml");
-        assert_eq!(site.wait(Duration::from_secs(60)).code(), Some(2));
-    };
+    let assert_no_start = || drop(serve(deployment, "site-1.toml").exits(2));
     assert_no_start();
 
     let older = "--data-dir data/site-1 --manifest 1";
@@ -229,15 +206,15 @@ fn a_damaged_or_killed_restore_gives_no_site_that_starts() {
 fn an_alarm_is_raised_until_a_backup_succeeds() {
     let deployment = &Deployment::init(1);
     let _switch = deployment.serve();
-    let fail = || assert_fails(&payswitch(deployment, "backup kek.key/backups"), 3, "kek.key");
+    let fail = || assert_fails(&deployment.run("backup kek.key/backups"), 3, "kek.key");
     fail();
     let stamp = File::open(deployment.file("data/site-1/last-backup")).unwrap();
     stamp.set_modified(SystemTime::now() - Duration::from_secs(3700)).unwrap();
     fail();
-    wait_until("the alarm is raised", || is_raised(deployment, "BackupOld"));
+    deployment.wait_alarm("BackupOld", true);
     assert!(deployment.metric("backup_age_seconds") > 3600);
-    done(&payswitch(deployment, "backup backups"));
-    wait_until("the alarm ends", || !is_raised(deployment, "BackupOld"));
+    done(&deployment.run("backup backups"));
+    deployment.wait_alarm("BackupOld", false);
 }
 
 #[test]
@@ -250,10 +227,9 @@ fn every_site_watches_the_newest_backup_of_any_site() {
         let file = File::open(deployment.file(name)).unwrap();
         file.set_modified(SystemTime::now() - Duration::from_secs(3700)).unwrap();
     };
-    let wait_for = |alarm, raised| wait_until(alarm, || is_raised(deployment, alarm) == raised);
     backdate("data/site-1/worker-0/identity");
     backdate("data/site-3/worker-0/identity");
-    wait_for("BackupOld", true);
+    deployment.wait_alarm("BackupOld", true);
     // This other alarm shows that site 3 has measured again.
     fs::write(deployment.file("data/site-3/last-tail"), "").unwrap();
     backdate("data/site-3/last-tail");
@@ -261,15 +237,15 @@ fn every_site_watches_the_newest_backup_of_any_site() {
     wait_until("site 3 measures", || alarms().contains("BackupLagging"));
     assert!(!alarms().contains("BackupOld"));
     fs::remove_file(deployment.file("data/site-3/last-tail")).unwrap();
-    done(&payswitch(deployment, "backup backups --config site-2.toml"));
-    wait_for("BackupOld", false);
+    done(&deployment.run("backup backups --config site-2.toml"));
+    deployment.wait_alarm("BackupOld", false);
 
-    let follow = command(deployment, "backup backups --follow --config site-2.toml");
+    let follow = deployment.command("payswitch", "backup backups --follow --config site-2.toml");
     Process::start("backup --follow", follow, &deployment.file("follow.out")).says("following");
     backdate("data/site-2/last-tail");
-    wait_for("BackupLagging", true);
+    deployment.wait_alarm("BackupLagging", true);
     fs::remove_file(deployment.file("data/site-2/last-tail")).unwrap();
-    wait_for("BackupLagging", false);
+    deployment.wait_alarm("BackupLagging", false);
 
     cluster.kill(2);
     let age = || cluster.deployment.metric("backup_age_seconds");

@@ -8,38 +8,32 @@ mod finance;
 mod namespace;
 mod platform;
 
-use std::process::{Command, Output};
+use std::process::Output;
 
 use books::Day;
-use loadgen::cluster::SiteFaults;
 use serde_json::{Value, json};
+use tests::caller::{barcode, with};
 use tests::gateway::now_ms;
-use tests::http::send;
-use tests::{Deployment, Process, binaries, done, text, wait_until};
+use tests::{Caller, Deployment, Process, Provider, Wallet, done, text, wait_until};
 
 const BEIJING_MIN: i16 = 8 * 60;
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
-/// Each service with its keys file, the key that names an account, and a payer's code.
-const SERVICES: [(&str, &str, &str, &str); 2] = [
-    ("wechatpay", "wechat", "mchid", "134567890123456"),
-    ("alipay", "alipay", "app_id", "287634438256643"),
-];
+const WECHAT: usize = 0;
+const ALIPAY: usize = 1;
 /// The services' clocks are three minutes ahead in their bills.
 const SKEW: &str = "--bill-skew=180\n";
 
 struct World {
+    site: Option<Process>,
+    /// At [`WECHAT`] and [`ALIPAY`].
+    wallets: [Wallet; 2],
+    /// Their accounts that are charged.
+    accounts: [String; 2],
+    caller: Caller,
     deployment: Deployment,
-    clock: SiteFaults,
-    ahead_ms: u64,
     /// The day of the payments.
     day: Day,
-    services: Vec<Process>,
-    /// The accounts that are charged, in the order of [`SERVICES`].
-    accounts: Vec<String>,
-    /// Their addresses.
-    bases: Vec<String>,
-    site: Option<Process>,
 }
 
 impl World {
@@ -47,118 +41,57 @@ impl World {
         Self::with(|_| {})
     }
 
-    /// `prepare` may change Alipay's files before anything reads them.
-    fn with(prepare: fn(&mut Self)) -> Self {
-        let deployment = Deployment::init(2);
-        let (clock, day) = (deployment.with_faults(), Day::local(now_ms(), BEIJING_MIN).plus(1));
-        let (services, accounts, bases) = (Vec::new(), Vec::new(), Vec::new());
-        let mut world =
-            Self { deployment, clock, ahead_ms: 0, day, services, accounts, bases, site: None };
-        let mut entries = String::new();
-        for (number, (kind, files, key, _)) in (2..).zip(SERVICES) {
-            let base = world.start_service(kind, prepare);
-            entries += &format!(
-                "[[channels]]\nnumber = {number}\nname = \"{files}\"\nkind = \"{kind}\"\n\
-                 product = \"code\"\nkeys = \"channels/{files}.toml\"\naccess = [\"{base}\"]\n\
-                 ca = \"channels/{files}-ca.pem\"\nfirst_query_after_ms = 100\n\
-                 query_plan_ms = [100]\nrefund_plan_ms = [100]\n\n"
-            );
-            let keys: toml::Table = world.read(&format!("channels/{files}.toml")).parse().unwrap();
-            world.accounts.push(keys["accounts"][0][key].as_str().unwrap().to_owned());
-            entries += &format!(
-                "[[fees]]\nservice = '{kind}'\naccount = {}\nfrom = '2026-01-01'\npercent = '0.6'\n\n",
-                keys["accounts"][0][key]
-            );
-            world.bases.push(base);
+    /// `prepare` may change the files before anything reads them.
+    fn with(prepare: fn(&Deployment)) -> Self {
+        let (deployment, providers) = (Deployment::init(2), [Provider::WeChat, Provider::Alipay]);
+        deployment.share_clock();
+        providers.into_iter().for_each(|provider| deployment.init_wallet(provider));
+        prepare(&deployment);
+        let wallets = providers.map(|provider| deployment.start_wallet(provider, SKEW));
+        for wallet in &wallets {
+            let channel = deployment.connect(wallet, "code");
+            channel
+                .set("first_query_after_ms", 100)
+                .set("query_plan_ms", [100])
+                .set("refund_plan_ms", [100]);
+            let fee = deployment.all_sites().push("fees");
+            fee.set("service", wallet.provider.kind()).set("account", wallet.account(0));
+            fee.set("from", "2026-01-01").set("percent", "0.6");
         }
-        entries += &platform::channels(&world);
-        let route = "[[routes]]\nmethods = [\"MICROPAY\"]\nchannels = [2, 3]\n\n[[gateways]]";
-        world.deployment.edit("[[gateways]]", &(entries + route));
+        platform::add_channels(&deployment, &wallets);
+        deployment.route(["MICROPAY"], [2, 3]);
+        let (accounts, caller) =
+            (wallets.each_ref().map(|it| it.account(0)), Caller::new(&deployment));
+        let day = Day::local(now_ms(), BEIJING_MIN).plus(1);
+        let mut world = Self { site: None, wallets, accounts, caller, deployment, day };
         world.move_to(12 * HOUR_MS);
-        for ((kind, ..), account) in SERVICES.iter().zip(&world.accounts) {
-            done(&world.run("admin", &["account", "*", kind, account]));
-        }
+        world.wallets.iter().for_each(|wallet| world.deployment.assign("*", wallet));
         world
     }
 
-    fn read(&self, name: &str) -> String {
-        std::fs::read_to_string(self.deployment.file(name)).unwrap()
-    }
-
-    fn path(&self, name: &str) -> String {
-        self.deployment.file(name).to_str().unwrap().to_owned()
-    }
-
-    /// A program on the site's clock.
-    fn command(&self, program: &str) -> Command {
-        let (mut command, site) =
-            (Command::new(binaries().join(program)), self.deployment.site_command(1));
-        command.envs(site.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        command
-    }
-
-    fn start_service(&mut self, kind: &str, prepare: fn(&mut Self)) -> String {
-        let [config, plan] = ["toml", "plan"].map(|ending| self.path(&format!("{kind}.{ending}")));
-        let init = ["channel", "--config", &config, "--init", kind, "--listen", "127.0.0.1:0"];
-        done(&self.deployment.loadgen(&init));
-        if kind == "alipay" {
-            prepare(self);
-        }
-        std::fs::write(&plan, SKEW).unwrap();
-        let mut command = self.command("loadgen");
-        command.args(["channel", "--config", &config, "--plan", &plan]);
-        let service = Process::start(kind, command, &self.deployment.file(&format!("{kind}.out")));
-        service.says("ready");
-        let printed = service.printed();
-        self.services.push(service);
-        let base = printed.split_whitespace().find(|word| word.starts_with("https://"));
-        base.unwrap().trim_end_matches(',').to_owned()
+    fn kind(&self, service: usize) -> &'static str {
+        self.wallets[service].provider.kind()
     }
 
     /// Sets the clock to so long after the day's beginning. A running site would follow slowly.
     fn move_to(&mut self, since_ms: u64) {
         assert!(self.site.take().is_none_or(|site| site.stop().success()));
         let then_ms = self.day.local_start_ms(BEIJING_MIN) + since_ms;
-        let ahead_s = (then_ms - now_ms()).div_ceil(1_000);
-        self.clock.step_clock(ahead_s as i64).unwrap();
-        self.ahead_ms = ahead_s * 1_000;
-        self.site = Some(self.deployment.serve());
-        wait_until("channels and books are up", || {
-            let status = self.deployment.status().unwrap_or_default();
-            (1..6).all(|at| status["channels"][at]["up"] == true)
-                && status["books"]["as_of"].as_u64() >= Some(then_ms)
-        });
-    }
-
-    fn ask(&self, method: &str, path: &str, body: &Value) -> Value {
-        let authorization = format!("Bearer {}", self.read("http.token").trim());
-        let (path, headers) =
-            (format!("/v1/payments/{path}"), [("Authorization", &*authorization)]);
-        let body = if body.is_null() { String::new() } else { body.to_string() };
-        send(&self.deployment.http_address(), method, &path, &headers, &body).unwrap().json()
-    }
-
-    #[track_caller]
-    fn ends(&self, path: &str, state: &str) {
-        let mut told = Value::Null;
-        wait_until(&format!("{path} is final"), || {
-            told = self.ask("GET", path, &Value::Null);
-            told["final"] == true
-        });
-        assert_eq!(told["state"], state, "{told}");
+        self.deployment.set_time(then_ms);
+        self.site = Some(self.deployment.serve_providers());
+        self.deployment.wait_booked(1, then_ms);
     }
 
     /// Makes payment `number` at a service, over 10 yuan and as many fen. Returns its path.
     fn pay(&self, service: usize, number: u64) -> String {
-        let (kind, _, _, code) = SERVICES[service];
-        let path = format!("M00000{}/{kind}-{number}", 1 + number % 2);
-        let order = json!({
-            "amount": 1_000 + number, "currency": "CNY", "method": "MICROPAY", "scene": "POS",
-            "payer_token": format!("{code}{number:03}"), "tags": { "subject": "茶, \"大\"杯" },
-            "time_expire": now_ms() + self.ahead_ms + 10 * MINUTE_MS,
+        let path = format!("M00000{}/{}-{number}", 1 + number % 2, self.kind(service));
+        let fields = json!({
+            "amount": 1_000 + number, "tags": { "subject": "茶, \"大\"杯" },
+            "time_expire": self.deployment.now_ms() + 10 * MINUTE_MS,
         });
-        self.ask("PUT", &path, &order);
-        self.ends(&path, "PAID");
+        self.caller
+            .pay(&path, with(barcode(&self.wallets[service].provider.barcode(number)), fields));
+        self.caller.ends(&path, "PAID");
         path
     }
 
@@ -166,27 +99,20 @@ impl World {
     fn trade(&self, service: usize) {
         let paths: Vec<_> = (0..12).map(|number| self.pay(service, number)).collect();
         for path in paths[..2].iter().map(|path| format!("{path}/refunds/r-1")) {
-            self.ask(
-                "PUT",
-                &path,
-                &json!({ "amount": 250, "currency": "CNY", "reason": "冷, 了" }),
-            );
-            self.ends(&path, "SUCCESS");
+            self.caller
+                .put(&path, &json!({ "amount": 250, "currency": "CNY", "reason": "冷, 了" }));
+            self.caller.ends(&path, "SUCCESS");
         }
-        self.ask("POST", &format!("{}/reverse", paths[2]), &Value::Null);
-        wait_until("it is reversed", || {
-            self.ask("GET", &paths[2], &Value::Null)["refunded"] == 1_002
-        });
+        self.caller.post(&format!("{}/reverse", paths[2]));
+        self.caller.until(&paths[2], |payment| payment["refunded"] == 1_002);
     }
 
     fn run(&self, command: &str, args: &[&str]) -> Output {
-        let mut payswitch = self.command("payswitch");
-        payswitch.args([command, "--config"]).arg(self.deployment.site_file(1)).args(args);
-        payswitch.output().unwrap()
+        self.deployment.configured(1, command, args)
     }
 
     fn reconcile(&self, service: usize, day: Day, more: &[&str]) -> Output {
-        let (kind, account, day) = (SERVICES[service].0, &self.accounts[service], day.to_string());
+        let (kind, account, day) = (self.kind(service), &self.accounts[service], day.to_string());
         let named = ["--service", kind, "--account", account, "--day", &day];
         self.run("reconcile", &[&named, more].concat())
     }
@@ -213,31 +139,14 @@ impl World {
     }
 
     fn replan(&self, service: usize, options: &str) {
-        let (process, plan) =
-            (&self.services[service], self.path(&format!("{}.plan", SERVICES[service].0)));
-        let taken = || process.printed().matches("plan taken over").count();
-        let before = taken();
-        std::fs::write(plan, format!("{SKEW}{options}\n")).unwrap();
-        process.signal("HUP");
-        wait_until("the service has its plan", || taken() > before);
-    }
-
-    fn alarm_is(&self, name: &str, is_raised: bool) {
-        wait_until(&format!("{name} is raised: {is_raised}"), || {
-            let status = self.deployment.status().unwrap();
-            status["alarms"].as_array().unwrap().iter().any(|it| it["name"] == name) == is_raised
-        });
+        self.wallets[service].replan(&format!("{SKEW}{options}\n"));
     }
 }
 
 #[track_caller]
 fn fails(output: &Output, code: i32, words: &str) {
+    tests::assert_fails(output, code, words);
     let said = text(output);
-    assert!(
-        output.status.code() == Some(code) && said.contains(words),
-        "{}: {said}",
-        output.status
-    );
     assert!(!said.contains("No differences"), "{said}");
 }
 
@@ -316,7 +225,7 @@ fn planted_differences_are_found_and_accepted(world: &World, service: usize) {
     ];
     world.plant(service, &faults.map(|(fault, _)| fault).join(","));
     let (report, printed) =
-        (world.report(service, world.day, 1), world.services[service].printed());
+        (world.report(service, world.day, 1), world.wallets[service].process.printed());
     let mut planted = faults.map(|(fault, finding)| {
         let begins = format!("planted {} {} {fault} ", world.accounts[service], world.day);
         let number = printed.lines().find_map(|line| line.strip_prefix(&begins));
@@ -329,20 +238,20 @@ fn planted_differences_are_found_and_accepted(world: &World, service: usize) {
     found.sort_unstable();
     planted.sort_unstable();
     assert_eq!(found, planted);
-    world.alarm_is("BillDiffers", true);
+    world.deployment.wait_alarm("BillDiffers", true);
     let amount = report["findings"].as_array().unwrap().iter().find(|it| it["finding"] == "amount");
     let next: Vec<_> = amount.unwrap()["next"].as_str().unwrap().split(' ').collect();
-    assert!(done(&world.run(next[1], &next[2..])).contains(SERVICES[service].0));
+    assert!(done(&world.run(next[1], &next[2..])).contains(world.kind(service)));
 
     done(&world.reconcile(service, world.day, &["--accept", "--note", "工单 7"]));
-    world.alarm_is("BillDiffers", false);
+    world.deployment.wait_alarm("BillDiffers", false);
     assert_eq!(world.report(service, world.day, 0)["accepted"]["note"], "工单 7");
     world.plant(service, "twice");
     fails(&world.reconcile(service, world.day, &[]), 1, "1 difference.");
-    world.alarm_is("BillDiffers", true);
+    world.deployment.wait_alarm("BillDiffers", true);
     world.plant(service, "");
     world.report(service, world.day, 0);
-    world.alarm_is("BillDiffers", false);
+    world.deployment.wait_alarm("BillDiffers", false);
 }
 
 fn a_bad_bill_is_refused(world: &World, service: usize) {
@@ -359,16 +268,15 @@ fn a_bad_bill_is_refused(world: &World, service: usize) {
 }
 
 fn bills_are_overdue_when_the_timer_stops(world: &mut World) {
-    let [certs, viewer] = ["certs", "certs/bills"].map(|name| world.path(name));
+    let [certs, viewer] = ["certs", "certs/bills"].map(|name| world.deployment.path(name));
     let certificate = ["certificate", "bills.viewer.payswitch", "--ca", &certs, "--out", &viewer];
     done(&world.deployment.payswitch(&certificate));
-    let [cert, key] = ["pem", "key"].map(|ending| format!("{viewer}.{ending}"));
-    let timer = |world: &World| done(&world.run("reconcile", &["--cert", &cert, "--key", &key]));
+    let timer = |world: &World| done(&world.deployment.run_as(1, "bills", "reconcile"));
     timer(world);
     assert_eq!(world.deployment.metric("bills_overdue_days"), 0);
     world.move_to(107 * HOUR_MS);
-    world.alarm_is("BillOverdue", true);
+    world.deployment.wait_alarm("BillOverdue", true);
     let missed = format!("WeChat Pay, account {}, {}", world.accounts[0], world.day.plus(2));
     assert!(timer(world).contains(&missed));
-    world.alarm_is("BillOverdue", false);
+    world.deployment.wait_alarm("BillOverdue", false);
 }

@@ -17,8 +17,7 @@ struct World {
 impl World {
     fn start(fences: bool) -> Self {
         let deployment = Deployment::init(1);
-        let [config, plan] =
-            ["cards.toml", "cards.plan"].map(|it| deployment.file(it).display().to_string());
+        let [config, plan] = ["cards.toml", "cards.plan"].map(|it| deployment.path(it));
         let listen = format!("--listen=127.0.0.1:{}", deployment.port_base() + 40);
         let printed =
             done(&deployment.loadgen(&["channel", "--config", &config, "--init=iso8583", &listen]));
@@ -26,14 +25,11 @@ impl World {
             "acquirer-ascii.toml\"",
             &format!("acquirer-authorise-ascii.toml\"\nfence_on_cancel = {fences}\n{KEYS}"),
         );
-        deployment.edit("[[gateways]]", &format!("{entry}\n[[gateways]]"));
+        deployment.add(&entry);
         std::fs::write(&plan, "").unwrap();
         let host = deployment
             .loadgen_ready("cards.out", &["channel", "--config", &config, "--plan", &plan]);
-        let switch = deployment.serve();
-        wait_until("the site has signed on", || {
-            deployment.status().is_ok_and(|status| status["channels"][1]["up"] == true)
-        });
+        let switch = deployment.serve_providers();
         done(&deployment.admin(&["account", "*", "iso8583", "SHOP2/T2/5411"]));
         let world = Self { host, _switch: switch, deployment };
         let body = json!({
@@ -53,20 +49,11 @@ impl World {
 
     /// The next state other than PROCESSING.
     fn state(&self) -> Value {
-        let mut state = Value::Null;
-        wait_until("it is no longer processing", || {
-            state = self.request("GET", "a", "")["state"].take();
-            state != "PROCESSING"
-        });
-        state
+        Caller::new(&self.deployment).processed("a")["state"].take()
     }
 
     fn plan(&self, plan: &str) {
-        let taken = || self.host.printed().matches("plan taken over").count();
-        let before = taken();
-        std::fs::write(self.deployment.file("cards.plan"), plan).unwrap();
-        self.host.signal("HUP");
-        wait_until("the host has the new plan", || taken() > before);
+        self.host.replan(&self.deployment.file("cards.plan"), plan);
     }
 
     fn capture_during(&self, fault: &str) {
@@ -78,10 +65,7 @@ impl World {
 
     fn decide(&self, word: &str) {
         for name in ["admin", "admin-2"] {
-            let file = |end| self.deployment.file(&format!("certs/{name}.{end}"));
-            let [cert, key] = ["pem", "key"].map(|end| file(end).display().to_string());
-            let args = ["--cert", &cert, "--key", &key, "decide", "M000001", "a", word, "--note=t"];
-            done(&self.deployment.admin(&args));
+            done(&self.deployment.admin_as(name, &format!("decide M000001 a {word} --note=t")));
         }
     }
 }
@@ -125,9 +109,8 @@ fn an_operator_captures_or_voids_under_their_name() {
         ("void M000001 a", "CLOSED", "admin asked to close"),
     ] {
         let world = World::start(true);
-        let args = Vec::from_iter(["payment"].into_iter().chain(command.split(' ')));
         for _ in 0..2 {
-            done(&world.deployment.admin(&args));
+            done(&world.deployment.admin_line(&format!("payment {command}")));
             assert_eq!(world.state(), state);
         }
         let timeline = done(&world.deployment.admin(&["explain", "M000001", "a"]));

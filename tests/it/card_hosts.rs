@@ -5,9 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use tests::gateway::now_ms;
-use tests::http::send;
-use tests::{Deployment, Process, done, python, text, wait_until};
+use tests::caller::{payment, with};
+use tests::{Caller, Deployment, Process, done, python, text, wait_until};
 
 /// The example profiles, each with the host's options for it. Merchant n pays by the n-th.
 const PROFILES: [(&str, &str); 3] = [
@@ -44,8 +43,7 @@ fn with_profiles(profiles: [(&str, &str); 3], [keys, vault]: [&str; 2]) -> (Depl
             port + at,
         );
     }
-    entries += "[[routes]]\nmethods = ['CARD']\nchannels = [2, 3, 4]\n[[gateways]]";
-    deployment.edit("[[gateways]]", &entries);
+    deployment.add(&entries).route(["CARD"], [2, 3, 4]);
     (deployment, port)
 }
 
@@ -65,36 +63,16 @@ fn start_hosts(deployment: &Deployment, port: u16) -> (Process, Vec<Process>) {
     (relay, (port + 4..).zip(PROFILES).map(host).collect())
 }
 
-fn serve(deployment: &Deployment) -> Process {
-    let switch = deployment.serve();
-    wait_until("the hosts have accepted the sign-on", || {
-        let status = deployment.status().unwrap_or_default();
-        (1..=3).all(|at| status["channels"][at]["up"] == true)
-    });
-    switch
-}
-
-fn ask(deployment: &Deployment, method: &str, path: &str, body: &str) -> Value {
-    let token = fs::read_to_string(deployment.file("http.token")).unwrap();
-    let (bearer, path) = (format!("Bearer {}", token.trim()), format!("/v1/payments/{path}"));
-    let headers = [("Authorization", bearer.as_str())];
-    send(&deployment.http_address(), method, &path, &headers, body).unwrap().json()
-}
-
-fn pay(deployment: &Deployment, path: &str, amount: i64) {
-    let pay = json!({
+fn card(amount: i64) -> Value {
+    json!({
         "amount": amount, "currency": "EUR", "method": "CARD", "scene": "RECURRING",
-        "payer_token": "tok_1", "time_expire": now_ms() + 600_000,
-    });
-    let told = ask(deployment, "PUT", path, &pay.to_string());
-    assert!(told["state"].is_string(), "{told}");
+        "payer_token": "tok_1",
+    })
 }
 
-fn ends(deployment: &Deployment, path: &str, state: &str) -> Value {
-    wait_until(&format!("{path} ends"), || ask(deployment, "GET", path, "")["final"] == true);
-    let told = ask(deployment, "GET", path, "");
-    assert_eq!(told["state"], state, "{told}");
-    told
+fn pay(caller: &Caller, path: &str, amount: i64) {
+    let told = caller.pay(path, card(amount));
+    assert!(told["state"].is_string(), "{told}");
 }
 
 /// Checks what pyiso8583 has read in one profile.
@@ -130,7 +108,8 @@ fn a_purchase_a_time_out_and_a_refund_run_in_each_example_profile() {
     let (deployment, port) = with_channels();
     deployment.set("engine.sync_wait_ms", 100);
     let (relay, _hosts) = start_hosts(&deployment, port);
-    let switch = serve(&deployment);
+    let switch = deployment.serve_providers();
+    let caller = Caller::new(&deployment);
     let limits = fs::read_to_string(format!("/proc/{}/limits", switch.id())).unwrap();
     assert!(limits.split_whitespace().collect::<String>().contains("corefilesize00bytes"));
     let foreign = deployment.admin(&["account", "*", "iso8583", "SHOP/other/5411"]);
@@ -139,15 +118,15 @@ fn a_purchase_a_time_out_and_a_refund_run_in_each_example_profile() {
     let merchants = ["M000001", "M000002", "M000003"].into_iter().zip(PROFILES);
     for (mch_id, (name, _)) in merchants.clone() {
         done(&deployment.admin(&["account", mch_id, "iso8583", &format!("SHOP/{name}/5411")]));
-        pay(&deployment, &format!("{mch_id}/lost"), 7);
+        pay(&caller, &format!("{mch_id}/lost"), 7);
     }
     for (mch_id, (name, _)) in merchants {
-        ends(&deployment, &format!("{mch_id}/lost"), "FAILED");
+        caller.ends(&format!("{mch_id}/lost"), "FAILED");
         let (path, refund) = (format!("{mch_id}/paid"), format!("{mch_id}/paid/refunds/r"));
-        pay(&deployment, &path, 1_250);
-        let paid = ends(&deployment, &path, "PAID");
-        ask(&deployment, "PUT", &refund, r#"{"amount": 250, "currency": "EUR"}"#);
-        ends(&deployment, &refund, "SUCCESS");
+        pay(&caller, &path, 1_250);
+        let paid = caller.ends(&path, "PAID");
+        caller.ask("PUT", &refund, r#"{"amount": 250, "currency": "EUR"}"#);
+        caller.ends(&refund, "SUCCESS");
         let stories = ["lost", "paid"].map(|it| done(&deployment.admin(&["explain", mch_id, it])));
         check_messages(&relay, name, &paid, &stories.concat());
         let (approval, _) = paid["channel_ref"].as_str().unwrap().split_once('/').unwrap();
@@ -158,10 +137,10 @@ fn a_purchase_a_time_out_and_a_refund_run_in_each_example_profile() {
     // A single site has nobody to hand over to, and still waits for the host.
     switch.signal("HUP");
     switch.says("reload: new connections use");
-    pay(&deployment, "M000001/slow", 8);
+    pay(&caller, "M000001/slow", 8);
     assert!(switch.stop().success());
     let _switch = deployment.serve();
-    ends(&deployment, "M000001/slow", "PAID");
+    caller.ends("M000001/slow", "PAID");
 }
 
 #[test]
@@ -183,11 +162,10 @@ fn check_encodes_the_profile_and_warns_of_card_like_tokens() {
 #[test]
 fn check_names_overlapping_ranges_and_wrong_currencies() {
     let (deployment, _) = with_channels();
-    for (name, range, overlaps) in
-        [("ascii", "1, 10000", 3), ("bcd", "10001, 20000", 2), ("ebcdic", "20000, 990000", 1)]
+    for (at, range, overlaps) in
+        [(1, [1, 10_000], 3), (2, [10_001, 20_000], 2), (3, [20_000, 990_000], 1)]
     {
-        let entry = format!("name = '{name}'");
-        deployment.edit(&entry, &format!("{entry}\ntrace_range = [{range}]"));
+        deployment.set(&format!("channels[{at}].trace_range"), range);
         let said = done(&deployment.check(1));
         assert_eq!(said.matches(" overlap. ").count(), overlaps, "{said}");
     }
@@ -213,11 +191,8 @@ fn check_warns_if_a_profile_is_silent_on_unmatched_reversals() {
 #[test]
 fn overlapping_trace_ranges_raise_an_alarm() {
     let (deployment, _) = with_channels();
-    for (name, range) in
-        [("ascii", "1, 10000"), ("bcd", "10001, 20000"), ("ebcdic", "20000, 990000")]
-    {
-        let entry = format!("name = '{name}'");
-        deployment.edit(&entry, &format!("{entry}\ntrace_range = [{range}]"));
+    for (at, range) in [(1, [1, 10_000]), (2, [10_001, 20_000]), (3, [20_000, 990_000])] {
+        deployment.set(&format!("channels[{at}].trace_range"), range);
     }
     let _switch = deployment.serve();
     let alarms = deployment.status().unwrap()["alarms"].to_string();
@@ -242,30 +217,31 @@ fn each_dialect_pays_declines_reverses_and_refunds() {
     hosts.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("python/card_dialects.py"));
     hosts.arg(deployment.file("certs")).arg(port.to_string());
     let hosts = Process::start("the hosts", hosts, &deployment.file("hosts.out"));
-    let switch = serve(&deployment);
+    let switch = deployment.serve_providers();
+    let caller = Caller::new(&deployment);
     for (mch_id, _, terminal, _) in DIALECTS {
         done(&deployment.admin(&["account", mch_id, "iso8583", &format!("SHOP/{terminal}/5411")]));
         for (order, amount) in
             [("lost", 7), ("declined", 8), ("unlisted", 9), ("undone", 10), ("paid", 1_250)]
         {
-            pay(&deployment, &format!("{mch_id}/{order}"), amount);
+            pay(&caller, &format!("{mch_id}/{order}"), amount);
         }
-        let paid = ends(&deployment, &format!("{mch_id}/paid"), "PAID");
+        let paid = caller.ends(&format!("{mch_id}/paid"), "PAID");
         assert!(paid["channel_ref"].as_str().unwrap()[13..].starts_with('5'), "{paid}");
         for amount in [7, 250] {
             let refund = json!({"amount": amount, "currency": "EUR"}).to_string();
-            ask(&deployment, "PUT", &format!("{mch_id}/paid/refunds/{amount}"), &refund);
+            caller.ask("PUT", &format!("{mch_id}/paid/refunds/{amount}"), &refund);
         }
     }
     for (mch_id, name, _, [code, advice, unlisted]) in DIALECTS {
-        let end = |path: &str, state| ends(&deployment, &format!("{mch_id}/{path}"), state);
+        let end = |path: &str, state| caller.ends(&format!("{mch_id}/{path}"), state);
         end("lost", "FAILED");
         let (declined, reversed) = (end("declined", "FAILED"), end("unlisted", "FAILED"));
         assert_eq!([&declined["channel_ref"], &declined["retry_advice"]], [code, advice]);
         assert_eq!([&reversed["channel_ref"], &reversed["reason"]], [unlisted, "CHANNEL_DECLINED"]);
         end("paid/refunds/250", "SUCCESS");
         wait_until("the duplicate refund is MANUAL", || {
-            ask(&deployment, "GET", &format!("{mch_id}/paid/refunds/7"), "")["state"] == "MANUAL"
+            caller.get(&format!("{mch_id}/paid/refunds/7"))["state"] == "MANUAL"
         });
         hosts.says(&format!("{name} acknowledged"));
         switch.says(&format!("channel {name}: the acquirer sent a reversal"));
@@ -274,19 +250,15 @@ fn each_dialect_pays_declines_reverses_and_refunds() {
         deployment.status().unwrap_or_default()["alarms"].to_string().contains("Conflict")
     });
     assert!(!switch.printed().contains("9900000000000000008"));
-    rejects_card_numbers_in_texts(&deployment);
+    rejects_card_numbers_in_texts(&caller);
 }
 
-fn rejects_card_numbers_in_texts(deployment: &Deployment) {
+fn rejects_card_numbers_in_texts(caller: &Caller) {
     let note = "卡号 4111 1111 1111 1111";
-    let pay = json!({
-        "amount": 100, "currency": "EUR", "method": "CARD", "scene": "RECURRING",
-        "payer_token": "tok_1", "time_expire": now_ms() + 600_000, "tags": {"note": note},
-    });
+    let pay = payment(with(card(100), json!({"tags": {"note": note}})));
     let refund = json!({"amount": 1, "currency": "EUR", "reason": note});
     for (path, body, field) in [("tagged", pay, "tags"), ("paid/refunds/r", refund, "reason")] {
-        let told =
-            ask(deployment, "PUT", &format!("M000001/{path}"), &body.to_string()).to_string();
+        let told = caller.put(path, &body).to_string();
         assert!(told.contains("INVALID_FIELD") && told.contains(field), "{told}");
         assert!(!told.contains("4111"), "{told}");
     }

@@ -16,22 +16,18 @@ fn cell(number: u8) -> Deployment {
     Deployment::of(Setup { founders: 1, merchants: 50, cell: Some(number), ..Setup::default() })
 }
 
-fn path(deployment: &Deployment, name: &str) -> String {
-    deployment.file(name).to_str().unwrap().to_owned()
-}
-
 /// Starts a cell whose front has a certificate of `authority`, and tells `shop` of outcomes.
 fn serve(cell: &Deployment, authority: &Deployment, shop: &Shop) -> (Process, Process) {
-    let own = path(authority, "certs/site-1");
-    cell.edit("\n[http]", &format!("\n[http]\ncert = \"{own}.pem\"\nkey = \"{own}.key\""));
-    cell.edit("# [[webhooks]]", &signed(&shop.table("shop", "*")));
+    let own = authority.path("certs/site-1");
+    cell.set("http.cert", format!("{own}.pem")).set("http.key", format!("{own}.key"));
+    cell.add(&signed(&shop.table("shop", "*")));
     (cell.channel(&[]), cell.serve())
 }
 
 /// Starts nginx, with `second` as the merchant of the second cell. Returns its address.
 fn proxy(cells: &[Deployment; 2], second: &str) -> (Process, String) {
-    let address = format!("127.0.0.1:{}", cells[0].port_base() + 40);
-    let file = |name| path(&cells[0], name);
+    let address = cells[0].local(40);
+    let file = |name| cells[0].path(name);
     let filled_in = [
         ("10.0.0.10:7406", cells[0].http_address()),
         ("10.0.1.10:7406", cells[1].http_address()),
@@ -119,15 +115,15 @@ fn two_cells_share_no_id_and_no_failure_and_their_books_add_up() {
 fn a_cell_is_audited_by_its_number_and_keeps_it() {
     let cell = cell(55);
     let (channel, site) = (cell.channel(&[]), cell.serve());
-    let (config, acks) = (path(&cell, "gateway.toml"), path(&cell, "acks"));
+    let (config, acks) = (cell.path("gateway.toml"), cell.path("acks"));
     let run = ["run", "--config", &config, "--acks", &acks];
     cell.loadgen(&[&run[..], &["--rate=50", "--duration=1", "--warmup=0"]].concat());
     assert!(site.stop().success() && channel.stop().success());
-    let audit = |number| cell.loadgen(&["audit", &path(&cell, ""), "--cell", number]);
+    let audit = |number| cell.loadgen(&["audit", &cell.path(""), "--cell", number]);
     let (own, other) = (audit("55"), audit("0"));
     assert_eq!((own.status.code(), other.status.code()), (Some(0), Some(4)), "{}", text(&own));
 
-    cell.edit("cell = 55", "cell = 54");
+    cell.set("cell", 54);
     assert!(text(&cell.check(1)).contains("cell: 54; this cluster is cell 55"));
     cell.edit("ce110037", "ce110036");
     let refused = cell.configured(1, "serve", &[]);

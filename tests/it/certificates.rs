@@ -29,10 +29,7 @@ fn issue(authority: &Authority, deployment: &Deployment, file: &str, wanted: &Wa
 
 /// `payswitch check` of a site refuses, and says this.
 fn check_refuses(deployment: &Deployment, site: u8, says: &str) {
-    let check = deployment.check(site);
-    let told = text(&check);
-    assert_eq!(check.status.code(), Some(2), "{told}");
-    assert!(told.contains(says), "{told}");
+    tests::assert_fails(&deployment.check(site), 2, says);
 }
 
 /// Certificates that no peer would accept, and why.
@@ -47,20 +44,14 @@ fn unfit() -> [(Wanted<'static>, &'static str); 3] {
 
 /// Certificates of its own for gateways, operators, the channel and callers over HTTP.
 fn one_for_each(deployment: &Deployment) {
-    for name in ["front", "desk", "bank"] {
+    for (name, table) in [("front", "gateway"), ("desk", "admin"), ("bank", "channels[0]")] {
         issue(&own(deployment), deployment, name, &Wanted::good(SITE));
-        let files = |name: &str| format!("cert = \"certs/{name}.pem\"\nkey = \"certs/{name}.key\"");
-        deployment.edit(&files("site-1"), &files(name));
+        deployment.set(&format!("{table}.cert"), format!("certs/{name}.pem"));
+        deployment.set(&format!("{table}.key"), format!("certs/{name}.key"));
     }
     issue(&own(deployment), deployment, "public", &Wanted::good(SITE));
-    for (key, file, own) in [
-        ("cert", "public.pem", "public.pem"),
-        ("key", "public.key", "public.key"),
-        ("ca", "callers.pem", "ca.pem"),
-    ] {
-        let line = |file: &str| format!("{key} = \"certs/{file}\"");
-        deployment.edit(&format!("# {}", line(file)), &line(own));
-    }
+    deployment.set("http.cert", "certs/public.pem").set("http.key", "certs/public.key");
+    deployment.set("http.ca", "certs/ca.pem");
 }
 
 #[test]
@@ -126,9 +117,7 @@ fn what_callers_over_http_see_is_judged_as_the_rest() {
 
 #[test]
 fn a_front_of_its_own_judges_its_certificates_too() {
-    let mut cluster = Cluster::init(2, 20);
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
+    let (cluster, _channel) = Cluster::serving(2, 20);
     let deployment = &cluster.deployment;
     let ends = |name: &str| {
         let metrics = http::get(&deployment.http_address(), "/metrics").unwrap().body;
@@ -167,9 +156,7 @@ fn a_file_without_an_authority_keeps_nobody_out() {
 
 #[test]
 fn sites_must_know_the_authority_of_each_other() {
-    let mut cluster = Cluster::init(2, 20);
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
+    let (mut cluster, _channel) = Cluster::serving(2, 20);
     let name = "site-2.site.payswitch";
     issue(&Authority::new().unwrap(), &cluster.deployment, "site-2", &Wanted::good(name));
     check_refuses(&cluster.deployment, 2, "site-2.pem cannot be shown to other sites: no CA");
@@ -205,7 +192,7 @@ fn with_ended(deployment: &Deployment, file: &str, audience: &str, look: impl Fn
     issue(&authority, deployment, file, &ended);
     let switch = deployment.start_switch();
     let says = format!("{file}.pem cannot be shown to {audience}: it expired on ");
-    wait_until("it says so at the start", || switch.printed().contains(&says));
+    switch.says(&says);
     look(&switch, &says);
     issue(&authority, deployment, file, &good);
     reload(&switch, DONE);

@@ -4,7 +4,6 @@ mod routes;
 
 use std::time::Duration;
 
-use protocol::client::Signer;
 use protocol::code::OrderState;
 use protocol::message::Pay;
 use tests::cluster::Cluster;
@@ -31,7 +30,7 @@ fn second_channel(deployment: &Deployment, sites: impl Iterator<Item = u8>) -> P
             .replace(&format!(":{first}\""), &format!(":{second}\""));
         std::fs::write(&path, format!("{}{table}{}", &text[..end], &text[end..])).unwrap();
     }
-    let text = std::fs::read_to_string(deployment.file("channel.toml")).unwrap();
+    let text = deployment.read("channel.toml");
     let text = text
         .replace(&format!(":{first}\""), &format!(":{second}\""))
         .replace("\"data/channel\"", "\"data/channel-2\"");
@@ -57,7 +56,7 @@ fn swap_channels(deployment: &Deployment, site: u8) {
 /// Stops a channel and returns the number of charges in its ledger.
 fn charges(channel: Process, output: &str, deployment: &Deployment) -> u64 {
     assert!(channel.stop().success());
-    let printed = std::fs::read_to_string(deployment.file(output)).unwrap();
+    let printed = deployment.read(output);
     let book = printed.lines().find_map(|line| line.strip_prefix("book: ")).expect("a book");
     book.split(' ').next().unwrap().parse().unwrap()
 }
@@ -92,7 +91,7 @@ fn a_site_with_swapped_channels_charges_nobody_twice_and_payments_go_on() {
         for merchant in &merchants {
             // Charged without an answer.
             let order = Pay { wait_ms: 1, ..same_pay(merchant, "doubt") };
-            let signer = Signer::new(merchant.key_id, merchant.key.clone());
+            let signer = merchant.signer();
             let reply = client.pay(&order, &signer, Duration::from_secs(120)).await.unwrap();
             assert_eq!(reply.state, OrderState::Processing);
         }

@@ -9,92 +9,70 @@ mod page;
 
 use serde_json::{Value, json};
 use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
+use tests::caller::with;
 use tests::gateway::now_ms;
 use tests::http::{Response, send};
-use tests::{Deployment, Process, done, wait_until};
+use tests::{Caller, Deployment, Process, Provider, Wallet, done, wait_until};
 
 const SHOP: &str = "M000001";
 const OTHER: &str = "M000002";
 const WECHAT: &str = r#"{"wallet":"wechatpay"}"#;
 
-/// WeChat Pay is channel 2, and Alipay channel 3. The first process is the site.
+/// WeChat Pay is channel 2, and Alipay channel 3.
 struct World {
-    processes: [Process; 3],
+    site: Process,
+    wallets: [Wallet; 2],
     deployment: Deployment,
     /// The checkout's origin.
     url: String,
 }
 
-fn read(deployment: &Deployment, name: &str) -> String {
-    std::fs::read_to_string(deployment.file(name)).unwrap()
+/// Enables the checkout behind this URL, and returns its address.
+fn add_checkout(deployment: &Deployment, url: &str) -> String {
+    deployment.write("link.key", &"5a".repeat(32));
+    deployment.set("checkout.listen", deployment.local(5)).set("checkout.url", url);
+    deployment.set("checkout.link_key", "link.key");
+    deployment.local(5)
 }
 
-fn write_private(deployment: &Deployment, name: &str, text: &str) {
-    let path = deployment.file(name);
-    std::fs::write(&path, text).unwrap();
-    std::fs::set_permissions(path, PermissionsExt::from_mode(0o600)).unwrap();
-}
-
-/// Also writes the wallet's port into its file, where the phone looks for it.
-fn start_wallet(deployment: &Deployment, kind: &str) -> (Process, String) {
-    let (process, base) = deployment.service(kind, "--manual-payers\n");
-    let (file, address) = (format!("{kind}.toml"), base.trim_start_matches("https://"));
-    write_private(deployment, &file, &read(deployment, &file).replace("127.0.0.1:0", address));
-    (process, base)
-}
-
-fn channel(number: u8, kind: &str, files: &str, base: &str) -> String {
-    format!(
-        "[[channels]]\nnumber = {number}\nname = '{files}'\nkind = '{kind}'\nproduct = 'order'\n\
-         keys = 'channels/{files}.toml'\naccess = ['{base}']\nca = 'channels/{files}-ca.pem'\n\
-         query_plan_ms = [300]\n"
-    )
+fn with_https() -> (Deployment, String) {
+    let deployment = Deployment::init(1);
+    let listen = add_checkout(&deployment, "https://localhost");
+    deployment.set("checkout.cert", "certs/site-1.pem").set("checkout.key", "certs/site-1.key");
+    (deployment, listen)
 }
 
 impl World {
-    fn new(limits: &str) -> Self {
-        Self::with_wechat_options(limits, "")
+    fn new() -> Self {
+        Self::with(|deployment| deployment)
     }
 
-    fn with_wechat_options(limits: &str, options: &str) -> Self {
+    /// `configure` may change settings before the site starts.
+    fn with(configure: impl FnOnce(&Deployment) -> &Deployment) -> Self {
         let deployment = Deployment::init(2);
-        let [(wechat, wechat_base), (alipay, alipay_base)] =
-            ["wechatpay", "alipay"].map(|kind| start_wallet(&deployment, kind));
-        let [wechat_keys, alipay_keys] = ["wechat", "alipay"].map(|name| {
-            read(&deployment, &format!("channels/{name}.toml")).parse::<toml::Table>().unwrap()
-        });
-        let [listen, notices] =
-            [5, 40].map(|at| format!("127.0.0.1:{}", deployment.port_base() + at));
-        let (url, appid) = (format!("http://{listen}"), wechat_keys["appid"].as_str().unwrap());
-        let entries = [
-            channel(2, "wechatpay", "wechat", &wechat_base) + "sharing = true\n" + options,
-            channel(3, "alipay", "alipay", &alipay_base),
-            format!(
-                "[[routes]]\nmethods = ['QR_CODE', 'WALLET']\nchannels = [2, 3]\n\
-                 [notices]\nlisten = '{notices}'\npublic = 'http://{notices}/notice'\n\
-                 [checkout]\nlisten = '{listen}'\nurl = '{url}'\nlink_key = 'link.key'\n\
-                 proxies = ['127.0.0.1']\nwechat_appid = '{appid}'\nwechat_api = '{wechat_base}'\n\
-                 wechat_secret = 'channels/wechat_app.secret'\n\
-                 wechat_ca = 'channels/wechat-ca.pem'\n{limits}\n[[gateways]]"
-            ),
-        ];
-        deployment.edit("[[gateways]]", &entries.concat());
-        let back = format!("checkout_return_url = '{url}/back'\n");
-        let keys = back + &read(&deployment, "channels/alipay.toml");
-        write_private(&deployment, "channels/alipay.toml", &keys);
-        write_private(&deployment, "link.key", &"5a".repeat(32));
-        let world = Self { processes: [deployment.serve(), wechat, alipay], deployment, url };
-        for (merchant, kind, account) in [
-            (SHOP, "wechatpay", &wechat_keys["accounts"][0]["mchid"]),
-            (OTHER, "wechatpay", &wechat_keys["accounts"][0]["mchid"]),
-            (SHOP, "alipay", &alipay_keys["accounts"][0]["app_id"]),
-        ] {
-            world.admin(&format!("account {merchant} {kind} {}", account.as_str().unwrap()));
+        let wallets = [Provider::WeChat, Provider::Alipay]
+            .map(|provider| deployment.wallet(provider, "--manual-payers\n"));
+        let ([wechat, alipay], url) = (&wallets, format!("http://{}", deployment.local(5)));
+        deployment.connect(wechat, "order").set("query_plan_ms", [300]).set("sharing", true);
+        deployment.connect(alipay, "order").set("query_plan_ms", [300]);
+        deployment.route(["QR_CODE", "WALLET"], [2, 3]);
+        deployment.receive_callbacks();
+        add_checkout(&deployment, &url);
+        deployment
+            .set("checkout.proxies", ["127.0.0.1"])
+            .set("checkout.wechat_appid", wechat.keys().get("appid"))
+            .set("checkout.wechat_api", &*wechat.url)
+            .set("checkout.wechat_secret", "channels/wechat_app.secret")
+            .set("checkout.wechat_ca", "channels/wechat-ca.pem");
+        alipay.keys().set("checkout_return_url", format!("{url}/back"));
+        let site = configure(&deployment).serve();
+        for (merchant, wallet) in [(SHOP, wechat), (OTHER, wechat), (SHOP, alipay)] {
+            deployment.assign(merchant, wallet);
         }
+        let world = Self { site, wallets, deployment, url };
         wait_until("both wallets take orders", || {
             ["wechatpay", "alipay"].iter().all(|wallet| world.routes_to(wallet))
         });
@@ -106,26 +84,23 @@ impl World {
             "route --merchant {SHOP} --method QR_CODE --scene WEB --amount 1 --currency CNY \
              --wallets {wallet}"
         );
-        let shown = tests::text(&self.deployment.admin(&Vec::from_iter(line.split(' '))));
+        let shown = tests::text(&self.deployment.admin_line(&line));
         shown.contains("100.0") && !shown.contains("unhealthy")
     }
 
     /// Returns the last line of the output.
     fn admin(&self, line: &str) -> String {
-        let printed = done(&self.deployment.admin(&Vec::from_iter(line.split(' '))));
+        let printed = done(&self.deployment.admin_line(line));
         printed.lines().last().unwrap_or_default().to_owned()
     }
 
     fn api_as(&self, token: &str, method: &str, path: &str, body: &Value) -> Response {
-        let (address, bearer) =
-            (self.deployment.http_address(), format!("Bearer {}", token.trim()));
-        let body = if body.is_null() { String::new() } else { body.to_string() };
-        send(&address, method, &format!("/v1/{path}"), &[("Authorization", &bearer)], &body)
-            .unwrap()
+        let caller = Caller::at(&self.deployment.http_address(), token);
+        caller.call(method, &format!("/v1/{path}"), body)
     }
 
     fn api(&self, method: &str, path: &str, body: &Value) -> Value {
-        self.api_as(&read(&self.deployment, "http.token"), method, path, body).json()
+        self.api_as(&self.deployment.read("http.token"), method, path, body).json()
     }
 
     /// Creates a link with these changes to [`terms`], and returns its URL.
@@ -149,12 +124,11 @@ impl World {
 }
 
 fn terms(changes: Value) -> Value {
-    let mut terms = json!({
+    let terms = json!({
         "amount": 6_850, "currency": "CNY", "subject": "Yunnan beans, 250 g",
         "time_expire": now_ms() + 3_600_000,
     });
-    terms.as_object_mut().unwrap().extend(changes.as_object().cloned().unwrap_or_default());
-    terms
+    with(terms, changes)
 }
 
 fn code_id(url: &str) -> &str {
@@ -211,7 +185,7 @@ impl Payer<'_> {
 
 #[test]
 fn strangers_and_bad_input_get_nowhere() {
-    let world = World::new("lookups_per_address_minute = 3");
+    let world = World::with(|it| it.set("checkout.lookups_per_address_minute", 3));
     creating_needs_valid_terms_and_a_valid_token(&world);
     only_its_browser_gets_an_offer_and_a_closed_link_stays_closed(&world);
     a_code_keeps_its_amount_and_is_revoked_at_once(&world);
@@ -277,7 +251,7 @@ fn a_code_keeps_its_amount_and_is_revoked_at_once(world: &World) {
     let old = world.admin(&format!("merchant code create {SHOP} --amount 1800"));
     let new = world.admin(&format!("merchant code reset {SHOP} {} --grace 7d", code_id(&old)));
     let again = format!("merchant code reset {SHOP} {} --grace 7d", code_id(&old));
-    let again = tests::text(&world.deployment.admin(&Vec::from_iter(again.split(' '))));
+    let again = tests::text(&world.deployment.admin_line(&again));
     assert!(again.contains(&format!("code {} already replaces it", code_id(&new))), "{again}");
     let (mut payer, mut late) = (world.payer(3), world.payer(4));
     let (started, scanned) = (payer.scan(&old), late.scan(&old));
@@ -322,8 +296,8 @@ fn a_new_key_voids_links_but_not_codes(world: &World) {
     let code = world.admin(&format!("merchant code create {OTHER}"));
     let (link, mut payer) = (world.link("d", Value::Null), world.payer(7));
     assert_eq!(payer.send(&link, "").status, 200);
-    write_private(&world.deployment, "link.key", &"6b".repeat(32));
-    world.processes[0].signal("HUP");
+    world.deployment.write("link.key", &"6b".repeat(32));
+    world.site.signal("HUP");
     wait_until("the reload", || payer.send(&link, "").status == 404);
     let scanned = payer.scan(&code);
     assert_eq!(payer.status(&scanned)["state"], "open");
@@ -332,14 +306,8 @@ fn a_new_key_voids_links_but_not_codes(world: &World) {
 #[test]
 #[ignore = "needs curl: .ci/run tests"]
 fn the_listener_serves_https_and_limits_the_connections_of_an_address() {
-    let deployment = Deployment::init(1);
-    let listen = format!("127.0.0.1:{}", deployment.port_base() + 5);
-    let section = format!(
-        "[checkout]\nlisten = '{listen}'\nurl = 'https://localhost'\nlink_key = 'link.key'\n\
-         cert = 'certs/site-1.pem'\nkey = 'certs/site-1.key'\nconnections_max = 64\n[[gateways]]"
-    );
-    deployment.edit("[[gateways]]", &section);
-    write_private(&deployment, "link.key", &"5a".repeat(32));
+    let (deployment, listen) = with_https();
+    deployment.set("checkout.connections_max", 64);
     let _site = deployment.serve();
     let is_served = |from: &str| {
         let mut curl = Command::new("curl");
@@ -355,7 +323,7 @@ fn the_listener_serves_https_and_limits_the_connections_of_an_address() {
 
 #[test]
 fn a_flood_of_one_code_leaves_the_api_links_and_other_codes_working() {
-    let world = World::new("payments_per_second = 8");
+    let world = World::with(|it| it.set("checkout.payments_per_second", 8));
     let rates = "--pay-per-minute 1 --query-per-minute 1 --refund-per-minute 1 --burst 2";
     world.admin(&format!("limit set {SHOP} {rates}"));
     let [flooded, other] =
@@ -409,16 +377,10 @@ fn a_flood_of_one_code_leaves_the_api_links_and_other_codes_working() {
 
 #[test]
 fn an_empty_wechat_secret_is_rejected() {
-    let deployment = Deployment::init(1);
-    let section = format!(
-        "[checkout]\nlisten = '127.0.0.1:{}'\nurl = 'https://localhost'\nlink_key = 'link.key'\n\
-         cert = 'certs/site-1.pem'\nkey = 'certs/site-1.key'\nwechat_appid = 'wx1'\n\
-         wechat_secret = 'wechat.secret'\nwechat_api = 'https://127.0.0.1'\n[[gateways]]",
-        deployment.port_base() + 5
-    );
-    deployment.edit("[[gateways]]", &section);
-    write_private(&deployment, "link.key", &"5a".repeat(32));
-    write_private(&deployment, "wechat.secret", "\n");
+    let (deployment, _) = with_https();
+    deployment.set("checkout.wechat_appid", "wx1").set("checkout.wechat_secret", "wechat.secret");
+    deployment.set("checkout.wechat_api", "https://127.0.0.1");
+    deployment.write("wechat.secret", "\n");
     let output = deployment.check(1);
     let printed = tests::text(&output);
     assert!(!output.status.success() && printed.contains("wechat.secret is empty"), "{printed}");

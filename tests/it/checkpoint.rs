@@ -178,12 +178,12 @@ fn a_damaged_checkpoint_is_told_and_the_one_before_is_used() {
         assert!(set_aside.exists() && !file.exists(), "its bytes are kept");
     }
     let _switch = deployment.serve();
-    let is_raised = || crate::books::keeping::is_raised(&deployment, "CheckpointDamaged");
-    wait_until("the alarm has survived the restart", is_raised);
+    // The alarm survives the restart.
+    deployment.wait_alarm("CheckpointDamaged", true);
     for file in files {
         std::fs::remove_file(file.with_extension("checkpoint.damaged")).unwrap();
     }
-    wait_until("the alarm ends", || !is_raised());
+    deployment.wait_alarm("CheckpointDamaged", false);
     run(async {
         let mut gateway = Gateway::open(&deployment).await;
         check_all(&mut gateway, &m, &answers).await;
@@ -233,13 +233,8 @@ fn a_compressed_log_is_read_like_any_other() {
         run(pay_until(&deployment, &m, &mut answers, || archives() > 2 * round));
         switch.kill();
     }
-    let log = |command: &str| {
-        let read = deployment.payswitch(&["log", command, log_dir.to_str().unwrap()]);
-        assert!(read.status.success(), "{}", tests::text(&read));
-        tests::text(&read)
-    };
-    assert_eq!(log("dump").matches(r#""kind":"begin""#).count(), answers.len());
-    let verified = log("verify");
+    assert_eq!(deployment.dump().matches(r#""kind":"begin""#).count(), answers.len());
+    let verified = done(&deployment.verify_log(1));
     assert!(verified.contains("archived segments ") && !verified.contains("gone"), "{verified}");
     let _switch = deployment.serve();
     let first = explain(&deployment, &no(0));
@@ -277,7 +272,6 @@ fn a_released_log_restarts_and_says_that_its_beginning_is_gone() {
         std::fs::remove_file(file).unwrap();
     }
     let mut switch = deployment.start_switch();
-    let status = switch.wait(std::time::Duration::from_secs(60));
-    assert_eq!(status.code(), Some(2), "{}", switch.printed());
+    switch.exits(2);
     assert!(switch.printed().contains("valid checkpoints only reach"), "{}", switch.printed());
 }

@@ -33,10 +33,6 @@ async fn connect(deployment: &Deployment) -> Client {
     Client::connect(config).await.unwrap()
 }
 
-fn signer(merchant: &Merchant) -> Signer {
-    Signer::new(merchant.key_id, merchant.key.clone())
-}
-
 fn order(merchant: &Merchant, order: OrderRef) -> OrderRequest<'static> {
     OrderRequest { mch_id: merchant.id, order, refresh: false, wait_ms: 0, auth: Auth::NONE }
 }
@@ -56,7 +52,7 @@ fn the_client_does_everything_and_goes_on_after_kill_9() {
     let (deployment, _channel, switch) = Deployment::serving(20);
     // The first signs by HMAC, the last by Ed25519.
     let (m, other) = (merchant(&deployment, 0), merchant(&deployment, 19));
-    let (signs, other_signs) = (signer(&m), signer(&other));
+    let (signs, other_signs) = (m.signer(), other.signer());
     let first = Pay { notify: b"outcomes", ..pay(&m, "c-1", 12_345) };
     run(async {
         let client = connect(&deployment).await;
@@ -154,7 +150,7 @@ fn an_authorisation_is_captured_after_kill_9_and_its_signature_is_no_pay() {
     deployment.set("channels[0].authorise_max_h", 168);
     let (_channel, switch) = (deployment.channel(&[]), deployment.serve());
     let m = merchant(&deployment, 0);
-    let (signs, request) = (signer(&m), pay(&m, "a-1", 500));
+    let (signs, request) = (m.signer(), pay(&m, "a-1", 500));
     let auth = Auth { key_id: m.key_id, timestamp_ms: tests::gateway::now_ms(), ..Auth::NONE };
     let (mut form, mut signature) = (Vec::new(), [0; 64]);
     Pay { auth, ..request }.canonical_as(protocol::message::kind::AUTHORISE, &mut form);

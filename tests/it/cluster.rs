@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use loadgen::cluster::Setup;
-use protocol::client::{Client, ClientConfig, Signer, Site};
+use protocol::client::{Client, ClientConfig, Site};
 use protocol::code::{Code, OrderState};
 use protocol::message::{Auth, OrderReply, OrderRequest, Pay};
 use tests::cluster::Cluster;
@@ -19,10 +19,6 @@ const WITHIN: Duration = Duration::from_secs(120);
 const SHARDS: u16 = 12;
 pub(crate) const MERCHANTS: u32 = 40;
 
-fn signer(merchant: &Merchant) -> Signer {
-    Signer::new(merchant.key_id, merchant.key.clone())
-}
-
 /// A client of all sites.
 pub(crate) async fn connect(cluster: &Cluster) -> Client {
     connect_to(cluster, |site| !cluster.deployment.is_witness(site)).await
@@ -31,13 +27,8 @@ pub(crate) async fn connect(cluster: &Cluster) -> Client {
 pub(crate) async fn connect_to(cluster: &Cluster, is_wanted: impl Fn(u8) -> bool) -> Client {
     let deployment = &cluster.deployment;
     let pem = |name: &str| std::fs::read(deployment.file(name)).unwrap();
-    let serving = cluster.sites().filter(|site| is_wanted(*site));
-    let sites = serving.map(|site| Site {
-        address: deployment.site_config(site)["gateway"]["listen"]
-            .as_str()
-            .unwrap()
-            .parse()
-            .unwrap(),
+    let sites = cluster.sites().filter(|site| is_wanted(*site)).map(|site| Site {
+        address: deployment.site(site).text("gateway.listen").parse().unwrap(),
         server_name: format!("site-{site}.site.payswitch"),
     });
     let (ca, cert) = (pem("certs/ca.pem"), pem("certs/gw-1.pem"));
@@ -57,7 +48,7 @@ pub(crate) fn same_pay(merchant: &Merchant, no: &str) -> Pay<'static> {
 /// Pays until the outcome is final: a busy machine may get an early answer.
 pub(crate) async fn paid(client: &Client, merchant: &Merchant, no: &str) -> OrderReply {
     loop {
-        let reply = client.pay(&same_pay(merchant, no), &signer(merchant), WITHIN).await.unwrap();
+        let reply = client.pay(&same_pay(merchant, no), &merchant.signer(), WITHIN).await.unwrap();
         if reply.state != OrderState::Processing {
             assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid), "{no}");
             return reply;
@@ -69,7 +60,7 @@ pub(crate) async fn queried(client: &Client, merchant: &Merchant, no: &str) -> O
     let order = by_no(no);
     let request =
         OrderRequest { mch_id: merchant.id, order, refresh: false, wait_ms: 0, auth: Auth::NONE };
-    client.query(&request, &signer(merchant), WITHIN).await.unwrap()
+    client.query(&request, &merchant.signer(), WITHIN).await.unwrap()
 }
 
 /// The first merchant of each shard.
@@ -93,9 +84,8 @@ fn three_quick_sites() -> (Cluster, Process) {
     spread(Cluster::init(3, MERCHANTS).with_quick_returns())
 }
 
-fn spread(mut cluster: Cluster) -> (Cluster, Process) {
-    let channel = cluster.deployment.channel(&[]);
-    cluster.start();
+fn spread(cluster: Cluster) -> (Cluster, Process) {
+    let (cluster, channel) = cluster.serve();
     wait_spread(&cluster, 1);
     (cluster, channel)
 }
@@ -209,9 +199,7 @@ fn a_site_that_keeps_crashing_raises_an_alarm() {
 #[test]
 fn two_sites_and_a_witness_survive_either_of_the_two() {
     let setup = Setup { founders: 3, witness: true, merchants: MERCHANTS, ..Setup::default() };
-    let mut cluster = Cluster::of(setup).with_quick_returns();
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
+    let (mut cluster, _channel) = Cluster::of(setup).with_quick_returns().serve();
     let is_spread = |cluster: &Cluster, asked| cluster.leads(asked) == [0, 6, 6, 0];
     wait_until("both lead their share", || is_spread(&cluster, 3));
     let merchants = one_of_each_shard(&cluster);
@@ -338,28 +326,13 @@ fn a_site_that_was_away_for_long_is_brought_level_from_the_log() {
     let (mut cluster, _channel) = three_quick_sites();
     cluster.kill(3);
     // One merchant, so that its shard's log grows beyond what memory keeps.
-    let gateway = cluster.deployment.file("gateway.toml");
-    let ran = cluster.deployment.loadgen(&[
-        "run",
-        "--config",
-        gateway.to_str().unwrap(),
-        "--rate",
-        "4000",
-        "--duration",
-        "10",
-        "--merchants",
-        "1",
-    ]);
+    let load = "run --config gateway.toml --rate 4000 --duration 10 --merchants 1";
+    let ran = cluster.deployment.command("loadgen", load).output().unwrap();
     assert!(matches!(ran.status.code(), Some(0 | 5)), "{}", tests::text(&ran));
-    let applied = |cluster: &Cluster, site: u8| -> Vec<u64> {
-        let status = cluster.status(site);
-        let shards = status["shards"].as_array().cloned().unwrap_or_default();
-        shards.iter().map(|shard| shard["applied"].as_u64().unwrap_or(0)).collect()
-    };
     cluster.start_site(3);
     wait_until("site 3 has caught up", || {
-        applied(&cluster, 3).len() == usize::from(SHARDS)
-            && applied(&cluster, 3) == applied(&cluster, 1)
+        let [own, other] = [3, 1].map(|site| cluster.deployment.of_shards(site, "applied"));
+        own.len() == usize::from(SHARDS) && own == other
     });
     wait_spread(&cluster, 3);
 }

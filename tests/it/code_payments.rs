@@ -15,17 +15,15 @@ use tests::cluster::Cluster;
 use tests::gateway::{
     Gateway, Merchant, by_no, merchant, pay, signed_order, signed_pay, signed_refund,
 };
-use tests::{Deployment, Process, done, text, wait_until};
+use tests::{Deployment, Process, Provider, Settings, Wallet, done, text, wait_until};
 
 use crate::cluster::{connect, wait_spread};
 use crate::run;
 
 /// A deployment whose second channel is the simulated service, and the service.
 struct World {
+    wallet: Wallet,
     deployment: Deployment,
-    service: Process,
-    /// The service's account.
-    mchid: String,
 }
 
 impl World {
@@ -35,38 +33,23 @@ impl World {
     }
 
     fn over(deployment: Deployment, plan: &str) -> Self {
-        let (service, base) = deployment.wechatpay(plan);
-        let mchid = first_account(&deployment);
-        deployment.edit("[[gateways]]", &entry(&base));
-        Self { deployment, service, mchid }
+        Self { wallet: add_till(&deployment, plan).0, deployment }
     }
 
     /// Starts the switch, and waits until the service has confirmed the keys.
     fn serve(&self) -> Process {
         done(&self.deployment.check(1));
-        let switch = self.deployment.serve();
-        wait_until("the service has confirmed the keys", || {
-            self.deployment.status().is_ok_and(|status| status["channels"][1]["up"] == true)
-        });
-        switch
+        self.deployment.serve_providers()
     }
 }
 
-/// The text that replaces `[[gateways]]` in a site's configuration.
-pub fn entry(base: &str) -> String {
-    format!(
-        "[[channels]]\nnumber = 2\nname = \"wechat-code\"\nkind = \"wechatpay\"\n\
-         product = \"code\"\nkeys = \"channels/wechat.toml\"\naccess = [\"{base}\"]\n\
-         ca = \"channels/wechat-ca.pem\"\nreverse_after_ms = 15000\nrefund_plan_ms = [500]\n\n\
-         [[routes]]\nmethods = [\"MICROPAY\"]\nchannels = [2]\n\n[[gateways]]"
-    )
-}
-
-/// The number of the first account in the keys file.
-pub fn first_account(deployment: &Deployment) -> String {
-    let keys = std::fs::read_to_string(deployment.file("channels/wechat.toml")).unwrap();
-    let keys: toml::Table = keys.parse().unwrap();
-    keys["accounts"][0]["mchid"].as_str().unwrap().to_owned()
+/// Sends code payments to a simulated WeChat Pay. Returns it, and its channel.
+pub fn add_till(deployment: &Deployment, plan: &str) -> (Wallet, Settings) {
+    let wallet = deployment.wallet(Provider::WeChat, plan);
+    let channel = deployment.connect(&wallet, "code");
+    channel.set("reverse_after_ms", 15_000).set("refund_plan_ms", [500]);
+    deployment.route(["MICROPAY"], [channel.get("number")]);
+    (wallet, channel)
 }
 
 /// Takes the first account out of a keys file, and returns its number.
@@ -90,11 +73,11 @@ fn an_account_without_keys_is_refused_and_one_that_loses_them_raises_an_alarm() 
     let refused = deployment.admin(&["account", "*", "wechatpay", "1900000000"]);
     let why = text(&refused);
     assert!(!refused.status.success() && why.contains("wechat.toml has no account"), "{why}");
-    let named = text(&deployment.admin(&["account", "*", "wechatpay", &world.mchid]));
+    let named = text(&deployment.admin(&["account", "*", "wechatpay", &world.wallet.account(0)]));
     assert_eq!(named.lines().count(), 1, "one line for all shards: {named}");
     assert!(switch.stop().success());
 
-    lose_account(&deployment.file("channels/wechat.toml"));
+    let lost = lose_account(&deployment.file("channels/wechat.toml"));
     let switch = world.serve();
     let m = merchant(deployment, 0);
     run(async {
@@ -107,7 +90,7 @@ fn an_account_without_keys_is_refused_and_one_that_loses_them_raises_an_alarm() 
             );
         }
     });
-    let line = format!("wechat.toml has no account {}", world.mchid);
+    let line = format!("wechat.toml has no account {lost}");
     wait_until("the alarm is raised", || {
         text(&deployment.admin(&["status"])).contains("has no working keys for a provider account")
     });
@@ -118,23 +101,18 @@ fn an_account_without_keys_is_refused_and_one_that_loses_them_raises_an_alarm() 
 #[test]
 fn a_site_with_an_older_keys_file_lets_the_others_lead_until_it_has_the_new_one() {
     let mut cluster = Cluster::init(3, 1).with_quick_returns();
-    let (_service, base) = cluster.deployment.wechatpay("");
+    let _wallet = add_till(&cluster.deployment, "");
     let m = merchant(&cluster.deployment, 0);
     let shard = m.id.shard(12);
     // The site that would lead the merchant's shard, and one beside it.
     let [home, other] = [shard, shard + 1].map(|turn| (turn % 3) as u8 + 1);
-    for site in cluster.sites() {
-        cluster.deployment.edit_site(site, "[[gateways]]", &entry(&base));
-    }
     let [new, older] = ["channels/wechat.toml", "channels/older.toml"];
-    cluster.deployment.edit_site(home, new, older);
+    cluster.deployment.site(home).set("channels[1].keys", older);
     let [new, older] = [new, older].map(|name| cluster.deployment.file(name));
     std::fs::copy(&new, &older).unwrap();
     cluster.start();
-    wait_until("it leads, and the others reach the service", || {
-        cluster.sites().all(|site| cluster.status(site)["channels"][1]["up"] == true)
-            && cluster.leader(other, shard) == home
-    });
+    cluster.deployment.wait_providers();
+    wait_until("it leads", || cluster.leader(other, shard) == home);
 
     let mchid = lose_account(&older);
     cluster.admin(other, &["account", m.id.as_str(), "wechatpay", &mchid]);
@@ -145,7 +123,7 @@ fn a_site_with_an_older_keys_file_lets_the_others_lead_until_it_has_the_new_one(
     });
     wait_until("another site leads", || ![0, home].contains(&cluster.leader(other, shard)));
     run(async {
-        let (client, signer) = (connect(&cluster).await, Signer::new(m.key_id, m.key.clone()));
+        let (client, signer) = (connect(&cluster).await, m.signer());
         let order = code_pay(&m, "till-1", b"134567890123456789");
         let paid = client.pay(&order, &signer, Duration::from_secs(60)).await.unwrap();
         assert_eq!(paid.state, OrderState::Paid);
@@ -159,20 +137,15 @@ fn a_site_with_an_older_keys_file_lets_the_others_lead_until_it_has_the_new_one(
 #[test]
 fn a_site_that_starts_leads_only_when_the_service_has_confirmed_its_keys() {
     let mut cluster = Cluster::init(3, 1).with_quick_returns();
-    let (service, base) = cluster.deployment.wechatpay("");
-    for site in cluster.sites() {
-        cluster.deployment.edit_site(site, "[[gateways]]", &entry(&base));
-    }
+    let (wallet, _) = add_till(&cluster.deployment, "");
     cluster.start();
-    wait_until("all sites reach the service", || {
-        cluster.sites().all(|site| cluster.status(site)["channels"][1]["up"] == true)
-    });
+    cluster.deployment.wait_providers();
     let m = merchant(&cluster.deployment, 0).id;
-    cluster.admin(1, &["account", m.as_str(), "wechatpay", &first_account(&cluster.deployment)]);
+    cluster.deployment.assign(m.as_str(), &wallet);
     let shard = m.shard(12);
     let [home, other] = [shard, shard + 1].map(|turn| (turn % 3) as u8 + 1);
 
-    service.signal("STOP");
+    wallet.process.signal("STOP");
     cluster.kill(home);
     wait_until("others lead its shards", || cluster.leads(other)[usize::from(home)] == 0);
     cluster.start_site(home);
@@ -190,7 +163,7 @@ fn a_site_that_starts_leads_only_when_the_service_has_confirmed_its_keys() {
             cluster.leader(other, beside) == leader
         });
     }
-    service.signal("CONT");
+    wallet.process.signal("CONT");
     wait_until("it leads again", || cluster.leader(other, shard) == home);
 }
 
@@ -205,8 +178,7 @@ fn a_code_is_charged_asked_about_and_given_back() {
         let refused = gateway.order(&signed_pay(&m, &order, 1)).await;
         assert_eq!(refused.code, Code::NoRoute, "nobody has said whose account it is");
 
-        let named = world.deployment.admin(&["account", m.id.as_str(), "wechatpay", &world.mchid]);
-        assert!(named.status.success(), "{}", text(&named));
+        world.deployment.assign(m.id.as_str(), &world.wallet);
         let mut paid = gateway.order(&signed_pay(&m, &order, 2)).await;
         while paid.state == OrderState::Processing {
             paid = gateway.order(&signed_order(&m, kind::QUERY, by_no("till-1"), 3)).await;
@@ -222,19 +194,12 @@ fn a_code_is_charged_asked_about_and_given_back() {
     });
 
     let deployment = &world.deployment;
-    let told = [
-        done(&deployment.payswitch(&["log", "dump", deployment.log_dir().to_str().unwrap()])),
-        done(&deployment.admin(&["explain", m.id.as_str(), "till-1"])),
-        tests::http::get(&deployment.address("admin", "listen"), "/metrics").unwrap().body,
-        deployment.status().unwrap().to_string(),
-        switch.printed(),
-    ];
-    let file = |name| std::fs::read_to_string(deployment.file(name)).unwrap();
-    let (api_key, key) = (file("channels/apiclient_apiv3.key"), file("channels/apiclient_key.pem"));
-    for secret in ["134567890123456789", api_key.trim(), key.lines().nth(2).unwrap()] {
-        assert_eq!(told.iter().position(|text| text.contains(secret)), None, "{secret}");
-    }
-    assert!(world.service.stop().success());
+    let story = done(&deployment.admin(&["explain", m.id.as_str(), "till-1"]));
+    let [api_key, key] = ["channels/apiclient_apiv3.key", "channels/apiclient_key.pem"]
+        .map(|name| deployment.read(name));
+    let secrets = ["134567890123456789", api_key.trim(), key.lines().nth(2).unwrap()];
+    deployment.assert_hides(&secrets, &[story, switch.printed()]);
+    assert!(world.wallet.process.stop().success());
 }
 
 /// The state in which a code payment of the first merchant ends, or why it is refused.
@@ -256,7 +221,7 @@ fn charge(deployment: &Deployment, no: &str, code: &'static [u8]) -> (Code, Orde
 fn over_the_data_of_the_first_release_the_service_works_once_the_level_has_risen() {
     let world = World::over(crate::released::released("level-1.tar.gz"), "");
     let (deployment, _switch) = (&world.deployment, world.serve());
-    let name = || deployment.admin(&["account", "*", "wechatpay", &world.mchid]);
+    let name = || deployment.admin(&["account", "*", "wechatpay", &world.wallet.account(0)]);
     assert!(text(&name()).contains("needs format level 3"), "{}", text(&name()));
     assert_eq!(charge(deployment, "till-1", b"134567890123456789").0, Code::NoRoute);
     done(&deployment.admin(&["level", "raise"]));
@@ -266,11 +231,7 @@ fn over_the_data_of_the_first_release_the_service_works_once_the_level_has_risen
 
 /// Waits until the load has brought more payments.
 fn load_goes_on(cluster: &Cluster) {
-    let payments = || -> u64 {
-        let status = cluster.status(1);
-        let shards = status["shards"].as_array().into_iter().flatten();
-        shards.filter_map(|shard| shard["orders"].as_u64()).sum()
-    };
+    let payments = || cluster.deployment.total(1, "orders");
     let before = payments();
     wait_until("payments come", || payments() > before + 50);
 }
@@ -285,7 +246,7 @@ fn charge_anywhere(cluster: &Cluster, no: &str) -> (Code, OrderState) {
     let m = merchant(&cluster.deployment, 0);
     let order = code_pay(&m, no, b"134567890123456789");
     run(async {
-        let (client, signer) = (connect(cluster).await, Signer::new(m.key_id, m.key.clone()));
+        let (client, signer) = (connect(cluster).await, m.signer());
         loop {
             let told = client.pay(&order, &signer, Duration::from_secs(60)).await.unwrap();
             if told.state != OrderState::Processing {
@@ -309,11 +270,9 @@ pub(crate) fn released_cluster() -> Cluster {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn three_upgraded_sites_get_the_service_under_load_and_it_works_once_the_level_has_risen() {
-    let mut cluster = released_cluster();
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
-    let [dir, gateway, acks] = ["", "gateway.toml", "acks"]
-        .map(|name| cluster.deployment.file(name).display().to_string());
+    let (mut cluster, _channel) = released_cluster().serve();
+    let [dir, gateway, acks] =
+        ["", "gateway.toml", "acks"].map(|name| cluster.deployment.path(name));
     let load = ["run", "--config", &gateway, "--acks", &acks, "--rate=200", "--duration=600"];
     let mut load = cluster.deployment.start_loadgen("run.out", &load);
 
@@ -321,10 +280,9 @@ fn three_upgraded_sites_get_the_service_under_load_and_it_works_once_the_level_h
         load_goes_on(&cluster);
         cluster.upgrade(site);
     }
-    let (_service, base) = cluster.deployment.wechatpay("");
+    let (wallet, _) = add_till(&cluster.deployment, "");
     for site in cluster.sites() {
         load_goes_on(&cluster);
-        cluster.deployment.edit_site(site, "[[gateways]]", &entry(&base));
         cluster.stop(site);
         cluster.bring_up(site);
         wait_until("the service has confirmed the keys", || {
@@ -332,7 +290,7 @@ fn three_upgraded_sites_get_the_service_under_load_and_it_works_once_the_level_h
         });
     }
     wait_spread(&cluster, 1);
-    let mchid = first_account(&cluster.deployment);
+    let mchid = wallet.account(0);
     let name = ["account", "*", "wechatpay", &mchid];
     wait_until("the account is refused for the level", || {
         text(&cluster.deployment.admin(&name)).contains("needs format level 3")
@@ -346,8 +304,7 @@ fn three_upgraded_sites_get_the_service_under_load_and_it_works_once_the_level_h
     load.signal("INT");
     load.wait(Duration::from_secs(120));
     wait_until("every payment has ended", || {
-        let shards = |site| cluster.status(site)["shards"].as_array().cloned().unwrap_or_default();
-        cluster.sites().flat_map(shards).all(|shard| shard["open"] == 0)
+        cluster.sites().all(|site| cluster.deployment.total(site, "open") == 0)
     });
     done(&cluster.deployment.loadgen(&["audit", &dir]));
 }
@@ -356,17 +313,12 @@ fn three_upgraded_sites_get_the_service_under_load_and_it_works_once_the_level_h
 fn a_payment_whose_answer_has_a_new_key_of_the_service_is_paid() {
     let world = World::start("");
     let deployment = &world.deployment;
-    deployment.edit("reverse_after_ms = 15000", "reverse_after_ms = 120000");
+    deployment.set("channels[1].reverse_after_ms", 120_000);
     let switch = world.serve();
-    let known = std::fs::read_to_string(deployment.file("wechatpay.toml")).unwrap();
-    let partner = &known.parse::<toml::Table>().unwrap()["accounts"][1];
-    let [mchid, sub] = [partner, &partner["subs"][0]].map(|it| it["mchid"].as_str().unwrap());
-    done(&deployment.admin(&["account", "*", "wechatpay", &format!("{mchid}/{sub}")]));
+    done(&deployment.admin(&["account", "*", "wechatpay", &world.wallet.partner().join("/")]));
     assert_eq!(charge(deployment, "old", b"134567890123456789"), (Code::Ok, OrderState::Paid));
 
-    std::fs::write(deployment.file("wechatpay.plan"), "--platform-certificate=2").unwrap();
-    world.service.signal("HUP");
-    world.service.says("plan taken over");
+    world.wallet.replan("--platform-certificate=2");
     assert_eq!(charge(deployment, "new", b"134567890123456780"), (Code::Ok, OrderState::Paid));
     switch.says("a response to ");
     switch.says("failed verification");

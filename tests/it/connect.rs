@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use tests::{Deployment, done, text, wait_until};
+use tests::{Deployment, done, text};
 
 /// The fenced blocks of the steps, without the list's indentation.
 fn blocks() -> Vec<String> {
@@ -25,7 +25,7 @@ fn blocks() -> Vec<String> {
 fn the_steps_lead_to_a_payment_and_orders_follow() {
     let [keys, code, curl, order, order_curl] = blocks().try_into().unwrap();
     let deployment = Deployment::init(1);
-    let (_service, base) = deployment.wechatpay("");
+    let wallet = deployment.wallet(tests::Provider::WeChat, "");
 
     // The page's keys with the service's values.
     let path = deployment.file("channels/wechat.toml");
@@ -41,23 +41,14 @@ fn the_steps_lead_to_a_payment_and_orders_follow() {
     std::fs::write(&path, keys.to_string()).unwrap();
 
     let real = "access = [\"https://api.mch.weixin.qq.com\", \"https://api2.mch.weixin.qq.com\"]";
-    let here = format!("access = [\"{base}\"]\nca = \"channels/wechat-ca.pem\"");
-    let notices = format!("127.0.0.1:{}", deployment.port_base() + 40);
+    let here = format!("access = [\"{}\"]\nca = \"channels/wechat-ca.pem\"", wallet.url);
+    let notices = deployment.local(40);
     let entries = (code + &order).replace(real, &here).replace("127.0.0.1:7480", &notices);
     assert!(!entries.contains("weixin"), "nobody but the simulated service is asked");
-    deployment.edit("[[gateways]]", &format!("{entries}\n[[gateways]]"));
+    deployment.add(&entries);
     done(&deployment.check(1));
-    let _switch = deployment.serve();
-    wait_until("both channels are up", || {
-        let up = |status: &serde_json::Value, at: usize| status["channels"][at]["up"] == true;
-        deployment.status().is_ok_and(|status| up(&status, 1) && up(&status, 2))
-    });
-    done(&deployment.admin(&[
-        "account",
-        "M000001",
-        "wechatpay",
-        account["mchid"].as_str().unwrap(),
-    ]));
+    let _switch = deployment.serve_providers();
+    deployment.assign("M000001", &wallet);
 
     let pay = |command: String| {
         let command = command.replace("127.0.0.1:7406", &deployment.http_address());

@@ -64,7 +64,7 @@ fn a_proxied_request_sees_merchants_only_with_a_session() {
 fn one_setting_enables_the_host_its_passkeys_and_its_link() {
     for (key, has_link) in [("passkey_origins", false), ("console_urls", true)] {
         let deployment = Deployment::init(1);
-        deployment.edit("[admin]", &format!("[admin]\n{key} = ['https://desk.example']"));
+        deployment.set(&format!("admin.{key}"), ["https://desk.example"]);
         let (_channel, _site) = (deployment.channel(&[]), deployment.serve());
         let request = "POST /v1/session/challenge HTTP/1.1\r\nHost: desk.example\r\n\
                        Origin: https://desk.example\r\nConnection: close\r\n\

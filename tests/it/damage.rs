@@ -51,10 +51,7 @@ fn a_flipped_bit_in_the_middle_is_refused_with_its_place() {
     file.read_exact_at(&mut byte, at).unwrap();
     file.write_all_at(&[byte[0] ^ 0x10], at).unwrap();
 
-    let mut switch = deployment.start_switch();
-    let status = switch.wait(std::time::Duration::from_secs(20));
-    let printed = switch.printed();
-    assert_eq!(status.code(), Some(2), "{printed}");
+    let printed = deployment.start_switch().exits(2);
     assert!(printed.contains("0000000000000001.wal offset "), "{printed}");
 
     let verify = deployment.verify_log(1);

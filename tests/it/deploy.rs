@@ -11,7 +11,7 @@ use std::process::{Command, Output};
 
 use serde_json::{Value, json};
 use tests::gateway::now_ms;
-use tests::{Deployment, Process, binaries, http, text, wait_until};
+use tests::{Caller, Deployment, Process, Provider, Wallet, binaries, http, text, wait_until};
 
 use crate::documents::{blocks, page};
 
@@ -35,8 +35,8 @@ systemctl() {
 
 struct World {
     sites: Vec<Process>,
-    /// The simulators and their addresses, in the order of `WALLETS`.
-    wallets: [(Process, String); 2],
+    /// In the order of `WALLETS`.
+    wallets: [Wallet; 2],
     /// Supplies the directory, the ports and the simulators' files.
     deployment: Deployment,
 }
@@ -45,7 +45,8 @@ impl World {
     fn new() -> Self {
         let deployment = Deployment::init(1);
         // Simulated payers also see the test order of `try`, which must be able to close it first.
-        let wallets = WALLETS.map(|(kind, _)| deployment.service(kind, "--payers=4s\n"));
+        let wallets =
+            [Provider::WeChat, Provider::Alipay].map(|it| deployment.wallet(it, "--payers=4s\n"));
         let world = Self { sites: Vec::new(), wallets, deployment };
         for machine in MACHINES {
             for dir in ["etc/payswitch", "var/lib/payswitch", "var/backups/payswitch"] {
@@ -133,7 +134,7 @@ impl World {
         match line.split(' ').next().unwrap() {
             "access" => {
                 let at = usize::from(line.contains("alipay"));
-                let (url, kind) = (&self.wallets[at].1, WALLETS[at].0);
+                let (url, kind) = (&self.wallets[at].url, WALLETS[at].0);
                 format!("access = ['{url}']\nca = 'channels/{kind}-ca.pem'\nrefund_plan_ms = [500]")
             }
             "round_trip_ms" => "round_trip_ms = 100".into(),
@@ -163,8 +164,7 @@ impl World {
         let (address, path) =
             (self.address(machine, 7_406), format!("/v1/payments/tea-shop/{order}"));
         let (method, body) = body.map_or(("GET", String::new()), |body| ("PUT", body.to_string()));
-        let headers = [("Authorization", token), ("Prefer", "wait=30")];
-        http::send(&address, method, &path, &headers, &body).unwrap().json()
+        Caller::at(&address, token).ask_with(method, &path, &[("Prefer", "wait=30")], &body).json()
     }
 
     /// Waits for what the guide says that the status should show.
@@ -210,7 +210,7 @@ fn the_guide_leads_to_three_sites_that_take_payments_and_raise_no_alarm() {
         world.run(commands);
         world.start_enabled();
         if let Ok(text) = fs::read_to_string(world.path(1, "tea-shop.token")) {
-            token = format!("Bearer {}", text.trim());
+            token = text;
         }
         if commands.ends_with("admin status") {
             world.wait_healthy();

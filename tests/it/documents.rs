@@ -16,6 +16,13 @@ pub(crate) fn page(name: &str) -> String {
     std::fs::read_to_string(root.join(name)).unwrap()
 }
 
+/// The blocks of commands below a heading of a page.
+pub(crate) fn steps(name: &str, heading: &str) -> Vec<String> {
+    let page = page(name);
+    let section = page.split("\n## ").find(|it| it.starts_with(heading)).unwrap();
+    blocks(section).into_iter().map(|(_, commands)| commands.to_owned()).collect()
+}
+
 /// Runs a page's commands, with the test's folder, ports and programs substituted.
 pub(crate) fn run(dir: &Path, port_base: u16, commands: &str) -> Output {
     let (binaries, dir) = (binaries().display().to_string(), dir.display().to_string());
@@ -36,10 +43,7 @@ pub(crate) fn run(dir: &Path, port_base: u16, commands: &str) -> Output {
 #[test]
 #[ignore = "needs curl: .ci/run tests"]
 fn the_start_page_leads_to_a_payment_and_a_refund() {
-    let start = page("docs/start.md");
-    let section = start.split("\n## ").find(|part| part.starts_with("A site of your own")).unwrap();
-    let commands: String =
-        blocks(section).iter().fold(String::new(), |all, (_, block)| all + block + "\n");
+    let commands = steps("docs/start.md", "A site of your own").join("\n") + "\n";
     assert_eq!(commands.matches("curl").count(), 2);
     let ports = Ports::reserve();
     let dir = tempfile::tempdir().unwrap();

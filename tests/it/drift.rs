@@ -11,17 +11,15 @@ fn sites_notice_other_routes_tokens_and_passkey_origins() {
     };
     // The order does not count, and site 3 serves no HTTP API.
     for (site, names) in [(1, ["a", "b"]), (2, ["b", "a"])] {
-        let port = cluster.deployment.port_base() + 40 + u16::from(site);
-        let tables = format!(
-            "[http]\nlisten = '127.0.0.1:{port}'\ngateway_cert = 'certs/http.pem'\n\
-             gateway_key = 'certs/http.key'\n{}[keys]",
-            names.map(token).concat()
-        );
-        cluster.deployment.edit_site(site, "[keys]", &tables);
+        let settings = cluster.deployment.site(site);
+        settings.set("http.listen", cluster.deployment.local(40 + u16::from(site)));
+        settings
+            .set("http.gateway_cert", "certs/http.pem")
+            .set("http.gateway_key", "certs/http.key");
+        settings.add(&names.map(token).concat());
     }
     let route = "[[routes]]\namount_min = 5\nchannels = [1]\n";
-    cluster.deployment.edit_site(3, "[keys]", &format!("{route}[keys]"));
-    cluster.deployment.edit_site(3, "[admin]", "[admin]\npasskey_origins = ['http://localhost:1']");
+    cluster.deployment.site(3).add(route).set("admin.passkey_origins", ["http://localhost:1"]);
     cluster.start();
     let differences = |cluster: &Cluster| {
         let peers = ["peer=\"2\"", "peer=\"3\""];

@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
-use tests::{Deployment, Ports, wait_until};
+use tests::{Deployment, Ports};
 
 /// Leaves out the slow providers. After a kill, their payments can take two minutes to end.
 const NATIVE_ONLY: &str = "--mix=pay=80,query=15,refund=5";
@@ -121,8 +121,8 @@ fn what_was_done_before_a_drill_is_stopped_is_audited() {
     let ports = format!("--port-base={}", deployment.port_base());
     args.push(&ports);
     let mut drill = deployment.start_loadgen("drill.out", &args);
-    wait_until("a repetition", || drill.printed().contains("; payments "));
-    wait_until("a repetition without an audit", || drill.printed().contains("audited later"));
+    drill.says("; payments ");
+    drill.says("audited later");
     drill.signal("INT");
     let ended = drill.wait(Duration::from_secs(120)).code();
     let printed = drill.printed();

@@ -50,12 +50,9 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
         assert!(events(&deployment, &["--limit", "3"]).contains("use --limit for more"));
         assert!(!events(&deployment, &["--limit", "4"]).contains("use --limit for more"));
         assert!(events(&deployment, &["--mch", "M000002"]).contains("no abandoned events"));
-        let status = deployment.status().unwrap();
-        let shards = status["shards"].as_array().unwrap();
-        let sum = |key: &str| shards.iter().filter_map(|shard| shard[key].as_u64()).sum::<u64>();
-        assert_eq!((sum("events"), sum("events_given_up")), (16, 4));
+        assert_eq!(["events", "events_given_up"].map(|key| deployment.total(1, key)), [16, 4]);
         switch.says("capacity limit reached limit=outbox_events");
-        wait_until("the end is said", || switch.printed().contains(" used=16 max=16"));
+        switch.says(" used=16 max=16");
         assert_eq!(deployment.metric("limits_reached"), 0, "that would wake somebody");
 
         // The receiver is back and gets the waiting events, then those given up.
@@ -75,11 +72,7 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
                 assert!(said.contains(": 4 resent"), "{said}");
             }
         }
-        until("all were taken over", || {
-            let status = deployment.status().unwrap();
-            status["shards"].as_array().unwrap().iter().all(|shard| shard["events"] == 0)
-        })
-        .await;
+        until("all were taken over", || deployment.total(1, "events") == 0).await;
         assert!(events(&deployment, &[]).contains("no abandoned events"));
         wait_until("the alarm ends", || {
             !done(&deployment.admin(&["status"])).contains("EventsGivenUp")
@@ -112,14 +105,9 @@ fn with_backlog() -> (Deployment, Process) {
             }
         }
     });
-    wait_until("all have their event", || waiting(&deployment) == BACKLOG as u64);
+    wait_until("all have their event", || deployment.total(1, "events") == BACKLOG as u64);
     assert!(switch.stop().success());
     (deployment, channel)
-}
-
-fn waiting(deployment: &Deployment) -> u64 {
-    let status = deployment.status().unwrap();
-    status["shards"].as_array().unwrap().iter().filter_map(|it| it["events"].as_u64()).sum()
 }
 
 #[test]
@@ -127,10 +115,7 @@ fn a_subscriber_gets_a_backlog_as_fast_as_it_reads() {
     let (deployment, _channel) = with_backlog();
     let _switch = deployment.serve();
     run(async {
-        let (mut receiver, mut frame) = (Gateway::open(&deployment).await, Vec::new());
-        Subscribe.encode_frame(9, &mut frame);
-        receiver.write(&frame).await;
-        receiver.read().await.unwrap();
+        let mut receiver = subscribe(&deployment).await;
         until("the site has more than fits", || deployment.metric("events_total") > 10_000).await;
         let mut heard = HashSet::new();
         while heard.len() < BACKLOG {
@@ -147,10 +132,10 @@ fn a_webhook_gets_a_backlog_without_waiting_for_repeats() {
     let shop = TcpListener::bind("127.0.0.1:0").unwrap();
     let webhook = format!(
         "[[webhooks]]\nname = \"shop\"\nurl = \"http://{}/\"\nmerchants = [\"*\"]\n\
-         secret = \"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\"\n\n[[tokens]]",
+         secret = \"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\"",
         shop.local_addr().unwrap()
     );
-    deployment.edit("[[tokens]]", &webhook);
+    deployment.add(&webhook);
     std::thread::spawn(move || {
         for connection in shop.incoming().flatten() {
             std::thread::spawn(|| take_all(connection));
@@ -158,7 +143,7 @@ fn a_webhook_gets_a_backlog_without_waiting_for_repeats() {
     });
     let _switch = deployment.serve();
     for left in (0..BACKLOG).step_by(5_000).rev() {
-        wait_until("more were taken", || waiting(&deployment) <= left as u64);
+        wait_until("more were taken", || deployment.total(1, "events") <= left as u64);
     }
 }
 

@@ -211,7 +211,7 @@ fn another_machine_is_examined_only_with_consent() {
 #[ignore = "needs Python: .ci/run tests"]
 fn a_service_behind_tls_is_examined_if_its_authority_is_trusted() {
     let deployment = Deployment::init(1);
-    let file = |name: &str| deployment.file(name).to_str().unwrap().to_owned();
+    let file = |name: &str| deployment.path(name);
     let (cert, key) = (file("certs/site-1.pem"), file("certs/site-1.key"));
     let secure = format!(
         "import ssl; tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER); \

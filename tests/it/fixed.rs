@@ -4,17 +4,16 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use loadgen::cluster::Setup;
 use protocol::code::{Code, OrderState};
 use protocol::message::Pay;
 use tests::cluster::Cluster;
-use tests::gateway::{Gateway, merchant, pay, signed_pay};
+use tests::gateway::{merchant, pay, signed_pay};
 use tests::{Deployment, done, http, text, wait_until};
 
 use crate::released::released;
-use crate::run;
 
 /// Size and last change of everything in a folder.
 fn files(dir: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
@@ -34,10 +33,7 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
 fn refused(deployment: &Deployment, site: u8, words: &[&str]) {
     let data = deployment.file("data");
     let before = files(&data);
-    let mut process = deployment.start_site(site);
-    let ended = process.wait(Duration::from_secs(60));
-    let printed = process.printed();
-    assert_eq!(ended.code(), Some(2), "{printed}");
+    let printed = deployment.start_site(site).exits(2);
     assert_eq!(files(&data), before, "something was written");
     let check = deployment.check(site);
     let checked = text(&check);
@@ -50,8 +46,7 @@ fn refused(deployment: &Deployment, site: u8, words: &[&str]) {
 /// Sends a payment of the first merchant; whether it was known already.
 fn is_known(deployment: &Deployment, order: &Pay<'_>) -> bool {
     let m = merchant(deployment, 0);
-    let reply =
-        run(async { Gateway::open(deployment).await.order(&signed_pay(&m, order, 1)).await });
+    let reply = crate::ask(deployment, &signed_pay(&m, order, 1));
     assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid), "{reply:?}");
     reply.replayed
 }
@@ -89,28 +84,23 @@ fn another_clusters_log_is_refused_with_both_numbers() {
     let deployment = Deployment::init(1);
     assert!(deployment.serve().stop().success());
     let own = deployment.config()["cluster"].as_str().unwrap().to_owned();
-    deployment.edit(&own, "c1c2c3c4");
+    deployment.set("cluster", "c1c2c3c4");
     refused(&deployment, 1, &[&own, "00000000c1c2c3c4"]);
 }
 
 #[test]
 fn a_site_does_not_go_on_with_the_data_of_another_one_or_without_its_founders() {
-    let mut cluster = Cluster::init(3, 40);
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
+    let (mut cluster, _channel) = Cluster::serving(3, 40);
     // A site remembers the sites it has voted for. After this wait it has voted.
     wait_until("every site leads its share", || cluster.leads(1) == [0, 4, 4, 4]);
     for site in cluster.sites() {
         cluster.stop(site);
     }
     let deployment = &cluster.deployment;
-    deployment.edit_site(2, "data/site-2", "data/site-1");
+    deployment.site(2).set("data_dir", "data/site-1");
     refused(deployment, 2, &["site = 2 in this configuration", "holds the data of site 1"]);
     // As if it had been alone from the beginning.
-    for other in [2, 3] {
-        let entry = format!("id = {other}\n");
-        deployment.edit_site(1, &entry, &format!("{entry}voter = false\n"));
-    }
+    deployment.site(1).set("sites[1].voter", false).set("sites[2].voter", false);
     refused(deployment, 1, &["site 1 as the only initial voter", "voted for sites"]);
 }
 
@@ -123,18 +113,13 @@ fn a_site_that_was_alone_is_not_outvoted_by_new_ones() {
     cluster.stop(1);
     let deployment = &cluster.deployment;
     // Forgotten when the others were written down.
-    for _ in 2..=3 {
-        deployment.edit_site(1, "voter = false\n", "");
-    }
+    deployment.site(1).unset("sites[1].voter").unset("sites[2].voter");
     refused(
         deployment,
         1,
         &["sites 1, 2, 3 as initial voters", "site 1 created the cluster alone"],
     );
-    for other in 2..=3 {
-        let entry = format!("id = {other}\n");
-        deployment.edit_site(1, &entry, &format!("{entry}voter = false\n"));
-    }
+    deployment.site(1).set("sites[1].voter", false).set("sites[2].voter", false);
     cluster.bring_up(1);
 }
 
@@ -185,7 +170,7 @@ fn a_site_with_another_key_encryption_key_is_not_ready_and_says_so() {
 #[test]
 fn check_compares_the_cluster_with_that_of_the_running_site() {
     let (deployment, _channel, _switch) = Deployment::serving(1);
-    deployment.edit(&deployment.config()["cluster"].to_string(), "\"abc\"");
+    deployment.set("cluster", "abc");
     let check = deployment.check(1);
     assert_eq!(check.status.code(), Some(2), "{}", text(&check));
     assert!(text(&check).contains("the configuration says 0000000000000abc"), "{}", text(&check));

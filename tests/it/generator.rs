@@ -18,7 +18,7 @@ const INVALID: i32 = 5;
 const ENVIRONMENT: i32 = 3;
 
 fn gateway(deployment: &Deployment) -> String {
-    deployment.file("gateway.toml").to_str().unwrap().to_owned()
+    deployment.path("gateway.toml")
 }
 
 /// Starts a run that writes `run.json`.
@@ -48,7 +48,7 @@ fn long_run(deployment: &Deployment) -> String {
         drop(std::fs::remove_file(deployment.file(name)));
     }
     drop(std::fs::remove_dir_all(deployment.file("acks")));
-    let file = |name: &str| deployment.file(name).display().to_string();
+    let file = |name: &str| deployment.path(name);
     format!(
         "exec {} run --config {} --rate 1000 --duration 600 --warmup 0 --json {} --report {} --acks {}",
         tests::binaries().join("loadgen").display(),
@@ -71,7 +71,7 @@ fn read_until(mut output: impl Read, what: &str) {
 
 fn wrote_everything(deployment: &Deployment) {
     assert_eq!(result(deployment)["interrupted"], true);
-    let page = std::fs::read_to_string(deployment.file("run.html")).unwrap();
+    let page = deployment.read("run.html");
     assert!(page.trim_end().ends_with("</html>"));
     let acks = std::fs::read_dir(deployment.file("acks")).unwrap();
     assert!(acks.map(|file| file.unwrap().metadata().unwrap().len()).sum::<u64>() > 10_000);
@@ -134,9 +134,9 @@ fn a_run_whose_terminal_goes_away_ends_in_order_unless_told_to_go_on() {
     let mut shell = hearing_hang_ups("sh");
     shell.args(["-c", &long_run(&deployment)]);
     let mut run = Process::start("loadgen", shell, &deployment.file("run.out"));
-    wait_until("it has sent", || run.printed().contains("1 s  sent"));
+    run.says("1 s  sent");
     (0..3).for_each(|_| run.signal("HUP"));
-    assert_eq!(run.wait(WITHIN).code(), Some(INVALID), "{}", run.printed());
+    run.exits(INVALID);
     assert_eq!(result(&deployment)["interrupted"], true);
 
     drop(std::fs::remove_file(deployment.file("run.out")));
@@ -145,7 +145,7 @@ fn a_run_whose_terminal_goes_away_ends_in_order_unless_told_to_go_on() {
     ignoring.args(["-c", &format!("trap '' HUP; {run}")]);
     let output = File::create(deployment.file("run.out")).unwrap();
     let mut run = Process::spawn_to("loadgen", ignoring, output.into(), Stdio::null());
-    let printed = || std::fs::read_to_string(deployment.file("run.out")).unwrap();
+    let printed = || deployment.read("run.out");
     wait_until("it has sent", || printed().contains("1 s  sent"));
     run.signal("HUP");
     // On a busy machine the generator may be the bottleneck.
@@ -157,7 +157,7 @@ fn a_run_whose_terminal_goes_away_ends_in_order_unless_told_to_go_on() {
 fn a_run_that_is_stopped_tells_what_was_done_so_far() {
     let deployment = Deployment::init(5);
     let mut run = start_run(&deployment, &["--rate", "10"]);
-    wait_until("it connects", || run.printed().contains("requests/s"));
+    run.says("requests/s");
     // It listens to signals before it prints this line. No site answers.
     run.signal("INT");
     assert_eq!(run.wait(WITHIN).code(), Some(INVALID));
@@ -168,7 +168,7 @@ fn a_run_that_is_stopped_tells_what_was_done_so_far() {
         drop(std::fs::remove_file(deployment.file("run.out")));
         let args = ["--rate", "1000", "--duration", "600", "--warmup", warmup];
         let mut run = start_run(&deployment, &args);
-        wait_until("it has sent", || run.printed().contains("1 s  sent"));
+        run.says("1 s  sent");
         run.signal("INT");
         assert_eq!(run.wait(WITHIN).code(), Some(INVALID), "{phase}");
         assert!(told(&run).contains("stopped after"), "{phase}: {}", told(&run));
@@ -209,7 +209,7 @@ fn a_signal_before_the_first_connection_is_not_forgotten() {
         std::fs::read_to_string(&status).unwrap().contains("ShdPnd:\t0000000000000000")
     });
     file.unwrap().write_all(&text).unwrap();
-    assert_eq!(run.wait(WITHIN).code(), Some(INVALID), "{}", run.printed());
+    run.exits(INVALID);
     assert!(told(&run).contains("stopped during start-up"), "{}", told(&run));
 }
 
@@ -219,7 +219,7 @@ fn a_second_signal_ends_the_wait_for_answers() {
     let null = deployment.null(1_000);
     let args = ["--rate", "500", "--duration", "600", "--warmup", "0", "--deadline", "500"];
     let mut run = start_run(&deployment, &args);
-    wait_until("it has sent", || run.printed().contains("1 s  sent"));
+    run.says("1 s  sent");
     null.signal("STOP");
     let before = run.printed().lines().count();
     wait_until("answers are missing", || run.printed().lines().count() > before + 1);
@@ -245,7 +245,7 @@ fn stalled(deployment: &Deployment, window: u32, args: &[&str]) -> (Process, i32
         drop(std::fs::remove_file(deployment.file("run.out")));
         let null = deployment.null(window);
         let mut run = start_run(deployment, args);
-        wait_until("it has sent", || run.printed().contains("1 s  sent"));
+        run.says("1 s  sent");
         null.signal("STOP");
         std::thread::sleep(Duration::from_secs(1));
         null.signal("CONT");
@@ -305,12 +305,12 @@ fn the_generator_says_that_it_was_the_bottleneck() {
     let _null = deployment.null(60_000);
     let args = ["--rate", "500", "--duration", "4", "--warmup", "0"];
     let mut run = start_run(&deployment, &args);
-    wait_until("it has sent", || run.printed().contains("1 s  sent"));
+    run.says("1 s  sent");
     // The generator itself stands still.
     run.signal("STOP");
     std::thread::sleep(Duration::from_secs(1));
     run.signal("CONT");
-    assert_eq!(run.wait(WITHIN).code(), Some(INVALID), "{}", run.printed());
+    run.exits(INVALID);
     let told = told(&run);
     assert!(told.contains("the generator was the bottleneck"), "{told}");
     for evidence in ["late without backpressure", "own p99 is", "CPU seconds", "stalls"] {
@@ -356,7 +356,7 @@ fn a_seed_gives_the_same_plan_for_any_number_of_workers() {
 fn start_soak(deployment: &Deployment, dir: &Path) -> Process {
     let args = ["soak", "--kills", "1000", "--rate", "300", "--dir", dir.to_str().unwrap()];
     let process = deployment.start_loadgen("soak.out", &args);
-    wait_until("a kill", || process.printed().contains("violations 0"));
+    process.says("violations 0");
     process
 }
 
@@ -415,9 +415,9 @@ fn a_demo_that_is_stopped_under_load_is_audited_and_summed_up() {
         let args = ["demo", "--sites", sites, "--seconds", "30", "--rate", "500"];
         let files = ["--json", json.to_str().unwrap(), "--report", page.to_str().unwrap()];
         let mut demo = deployment.start_loadgen("run.out", &[&args[..], &files].concat());
-        wait_until("it has sent", || demo.printed().contains("2 s  sent"));
+        demo.says("2 s  sent");
         demo.signal("INT");
-        assert_eq!(demo.wait(WITHIN).code(), Some(INVALID), "{}", demo.printed());
+        demo.exits(INVALID);
         assert!(told(&demo).contains("stopped"), "{}", told(&demo));
         let result = result(&deployment);
         assert_eq!(result["interrupted"], true, "{sites}");
@@ -438,7 +438,7 @@ fn a_soak_whose_switch_does_not_come_back_audits_what_was_done() {
     let config = dir.join("site-1.toml");
     let text = std::fs::read_to_string(&config).unwrap();
     std::fs::write(&config, text + "\nno such line").unwrap();
-    assert_eq!(soak.wait(WITHIN).code(), Some(ENVIRONMENT), "{}", soak.printed());
+    soak.exits(ENVIRONMENT);
     assert!(told(&soak).contains("is not ready"), "{}", told(&soak));
     let printed = soak.printed();
     assert!(printed.contains("aborted: auditing the work done so far"), "{printed}");

@@ -162,10 +162,7 @@ fn a_site_that_is_killed_while_it_folds_still_knows_every_order_id() {
 }
 
 pub fn refused(deployment: &Deployment, why: &str) {
-    let mut switch = deployment.start_switch();
-    let status = switch.wait(Duration::from_secs(30));
-    let printed = switch.printed();
-    assert_eq!(status.code(), Some(2), "{printed}");
+    let printed = deployment.start_switch().exits(2);
     assert!(printed.contains(why), "{printed}");
 }
 
@@ -214,9 +211,7 @@ pub fn damage_page(store: &Path) {
 
 /// Payments that the log has begun.
 fn begun(deployment: &Deployment) -> usize {
-    let data = deployment.file("data/site-1");
-    let dump = done(&deployment.payswitch(&["log", "dump", data.to_str().unwrap()]));
-    dump.matches("\"kind\":\"begin\"").count()
+    deployment.dump().matches("\"kind\":\"begin\"").count()
 }
 
 #[test]
@@ -268,7 +263,7 @@ fn a_full_disk_still_knows_the_payments_that_have_left_memory() {
 
 fn copy_dir(from: &Path, to: &Path) {
     drop(fs::remove_dir_all(to));
-    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+    crate::restore::copy(from, to);
 }
 
 #[test]
@@ -312,12 +307,11 @@ fn a_site_alone_finds_damage_and_gets_its_history_back_from_a_copy_and_the_log()
 fn the_load_generator_asks_about_the_payments_of_an_earlier_run() {
     let deployment = Deployment::init(20);
     let _running = (deployment.channel(&[]), deployment.serve());
-    let gateway = deployment.file("gateway.toml");
     let run = |more: &str| {
-        let options = format!("--rate 200 --duration 1 --warmup 0 --run-id 7 {more}");
-        let mut args = vec!["run", "--config", gateway.to_str().unwrap()];
-        args.extend(options.split_whitespace());
-        tests::text(&deployment.loadgen(&args))
+        let load = format!(
+            "run --config gateway.toml --rate 200 --duration 1 --warmup 0 --run-id 7 {more}"
+        );
+        tests::text(&deployment.command("loadgen", &load).output().unwrap())
     };
     run("");
     let told = run("--known 200 --mix pay=1,refund=1");

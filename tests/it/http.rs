@@ -11,35 +11,11 @@ use protocol::id::OutRefundNo;
 use protocol::message::{Auth, Pay, Refund};
 use protocol::money::{Amount, Currency};
 use serde_json::{Value, json};
+pub(crate) use tests::Caller;
 use tests::cluster::Cluster;
 use tests::gateway::{Merchant, by_no, merchant, pay};
-use tests::http::{Response, exchange, send};
+use tests::http::{exchange, send};
 use tests::{Deployment, text, wait_until};
-
-/// A caller with the token that `init` wrote.
-#[derive(Clone)]
-pub(crate) struct Caller {
-    pub(crate) address: String,
-    pub(crate) authorization: String,
-}
-
-impl Caller {
-    pub(crate) fn new(deployment: &Deployment) -> Self {
-        let token = std::fs::read_to_string(deployment.file("http.token")).unwrap();
-        let authorization = format!("Bearer {}", token.trim());
-        Self { address: deployment.http_address(), authorization }
-    }
-
-    pub(crate) fn ask(&self, method: &str, path: &str, body: &str) -> Response {
-        self.try_ask(method, path, body).unwrap()
-    }
-
-    fn try_ask(&self, method: &str, path: &str, body: &str) -> std::io::Result<Response> {
-        let path = format!("/v1/payments/M000001/{path}");
-        let headers = [("Authorization", &*self.authorization)];
-        send(&self.address, method, &path, &headers, body)
-    }
-}
 
 /// A payment's content; the same for the same amount.
 pub(crate) fn order(amount: u64) -> String {
@@ -109,11 +85,8 @@ fn payments_are_made_asked_for_refunded_and_undone() {
     assert_eq!((late.status, &problem["field"]), (400, &json!("time_expire")), "{problem}");
     assert!(problem["detail"].as_str().unwrap().contains("7 days"), "{problem}");
 
-    let gateway = deployment.file("gateway.toml");
-    let load =
-        ["run", "--rate", "50", "--duration", "2", "--warmup", "0", "--http", &caller.address];
-    let load = [&load[..], &["--config", gateway.to_str().unwrap()]].concat();
-    let load = text(&deployment.loadgen(&load));
+    let load = "run --config gateway.toml --rate 50 --duration 2 --warmup 0 --http";
+    let load = text(&deployment.command("loadgen", load).arg(&caller.address).output().unwrap());
     assert!(load.contains("PAID 100"), "{load}");
 
     assert!(switch.stop().success());
@@ -212,7 +185,7 @@ fn what_real_libraries_send_is_understood() {
 #[test]
 fn merchants_sign_their_own_requests_and_no_secret_reaches_a_log() {
     let deployment = Deployment::init(20);
-    deployment.edit("merchants = [\"*\"]", "merchants = [\"M000002\"]");
+    deployment.set("tokens[0].merchants", ["M000002"]);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let caller = Caller::new(&deployment);
@@ -294,14 +267,8 @@ fn sign(
 #[ignore = "needs curl: .ci/run tests"]
 fn callers_may_show_certificates() {
     let deployment = Deployment::init(1);
-    for (from, to) in [
-        ("# cert = \"certs/public.pem\"", "cert = \"certs/site-1.pem\""),
-        ("# key = \"certs/public.key\"", "key = \"certs/site-1.key\""),
-        ("# ca = \"certs/callers.pem\"", "ca = \"certs/ca.pem\""),
-        ("name = \"first\"", "name = \"gw-1\""),
-    ] {
-        deployment.edit(from, to);
-    }
+    deployment.set("http.cert", "certs/site-1.pem").set("http.key", "certs/site-1.key");
+    deployment.set("http.ca", "certs/ca.pem").set("tokens[0].name", "gw-1");
     let _channel = deployment.channel(&[]);
     let _switch = deployment.serve();
     let url = format!("https://{}/v1/payments/M000001/order-1", deployment.http_address());
@@ -333,11 +300,9 @@ fn callers_may_show_certificates() {
 fn a_hundred_equal_puts_are_one_payment_and_a_killed_site_changes_nothing_that_was_told() {
     const NUMBERS: usize = 8;
     let mut cluster = Cluster::init(3, 20);
-    let config = cluster.deployment.file("http.toml");
-    let named = std::fs::read_to_string(&config)
-        .unwrap()
-        .replace("address = \"127.0.0.1:", "address = \"localhost:");
-    std::fs::write(config, named).unwrap();
+    let config = cluster.deployment.read("http.toml");
+    let named = config.replace("address = \"127.0.0.1:", "address = \"localhost:");
+    cluster.deployment.write("http.toml", &named);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
     let front = cluster.deployment.http_front();
@@ -371,7 +336,9 @@ fn a_hundred_equal_puts_are_one_payment_and_a_killed_site_changes_nothing_that_w
     for (number, told) in told.iter().enumerate() {
         let number = format!("at-once-{number}");
         wait_until("the payment has its outcome", || {
-            caller.try_ask("PUT", &number, &order(100)).is_ok_and(|answer| answer.status == 200)
+            caller
+                .try_ask("PUT", &number, &[], &order(100))
+                .is_ok_and(|answer| answer.status == 200)
         });
         let now = caller.ask("GET", &number, "").json();
         assert_eq!(now["state"], "PAID", "{now}");
@@ -382,10 +349,7 @@ fn a_hundred_equal_puts_are_one_payment_and_a_killed_site_changes_nothing_that_w
         let other = caller.ask("PUT", &number, &order(101));
         assert_eq!((other.status, other.json()["money"].as_str()), (409, Some("no")));
     }
-    let payments = || -> u64 {
-        let status = cluster.status(leader % 3 + 1);
-        status["shards"].as_array().unwrap().iter().filter_map(|it| it["orders"].as_u64()).sum()
-    };
+    let payments = || cluster.deployment.total(leader % 3 + 1, "orders");
     wait_until("they are counted", || payments() >= NUMBERS as u64);
     assert_eq!(payments(), NUMBERS as u64);
     assert!(front.stop().success());

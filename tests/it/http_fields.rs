@@ -2,21 +2,17 @@
 
 use serde_json::{Value, json};
 use tests::Deployment;
-use tests::http::send;
+use tests::caller::{payment, with};
 
 use crate::http::{Caller, order};
-use crate::orders::{World, take};
+use crate::orders::World;
 
 #[test]
 fn subject_is_the_tag_and_probable_mistakes_are_explained() {
     let (deployment, _channel, _switch) = Deployment::serving(1);
     let caller = Caller::new(&deployment);
     let base: Value = serde_json::from_str(&order(100)).unwrap();
-    let put = |id: &str, fields: Value| {
-        let mut body = base.clone();
-        body.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
-        caller.ask("PUT", id, &body.to_string()).json()
-    };
+    let put = |id: &str, fields: Value| caller.put(id, &with(base.clone(), fields));
     for (id, subject) in [("short", "茶 & 100%25".to_owned()), ("long", "茶".repeat(42))] {
         assert_eq!(put(id, json!({"subject": subject, "tags": {"z": "=%"}}))["state"], "PAID");
         assert_eq!(put(id, json!({"tags": {"z": "=%", "subject": subject}}))["replayed"], true);
@@ -46,19 +42,12 @@ fn subject_is_the_tag_and_probable_mistakes_are_explained() {
 fn a_caller_can_wait_for_the_offer_beyond_the_sites_bound() {
     let world = World::start("--latency=500ms\n--payer-after=20s\n");
     world.deployment.set("engine.sync_wait_ms", 50);
-    let _switch = world.deployment.serve();
-    take(&world.deployment);
-    let caller = Caller::new(&world.deployment);
-    let headers = [("Authorization", &*caller.authorization), ("Prefer", "wait-for-offer=30")];
-    let body = json!({
-        "amount": 1, "currency": "CNY", "method": "QR_CODE", "scene": "WEB",
-        "time_expire": tests::gateway::now_ms() + 600_000,
-    });
-    let body = body.to_string();
+    let _switch = world.serve();
+    let (caller, prefer) = (&world.caller, [("Prefer", "wait-for-offer=30")]);
+    let body = payment(json!({ "method": "QR_CODE", "scene": "WEB" })).to_string();
     caller.ask("PUT", "GET", &body);
     for (method, body) in [("GET", ""), ("PUT", &*body)] {
-        let path = format!("/v1/payments/M000001/{method}");
-        let shown = send(&caller.address, method, &path, &headers, body).unwrap().json();
+        let shown = caller.ask_with(method, method, &prefer, body).json();
         assert!(shown["offer"]["kind_name"] == "QR_CODE" && shown["replayed"] == false, "{shown}");
     }
 }

@@ -148,9 +148,7 @@ fn a_held_get_ends_with_its_caller() {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_pay_is_retried_after_a_half_close_but_not_after_a_close() {
-    let mut cluster = tests::cluster::Cluster::init(3, 1);
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
+    let (mut cluster, _channel) = tests::cluster::Cluster::init(3, 1).serve();
     cluster.deployment.settings("http.toml").set("http.deadline_ms", 240_000);
     let (_front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
     cluster.kill(2);

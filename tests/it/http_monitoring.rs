@@ -17,8 +17,7 @@ fn a_site_reports_its_server_s_requests_whichever_way_they_are_routed() {
     {
         assert_eq!(caller.ask("PUT", path, body).json()["replayed"], is_replay, "{path}");
     }
-    let headers = [("Authorization", &*caller.authorization), ("Prefer", "wait=1")];
-    send(&caller.address, "GET", "/v1/payments/M000001/a", &headers, "").unwrap();
+    caller.ask_with("GET", "a", &[("Prefer", "wait=1")], "");
     for (class, count) in [("write", 3), ("read", 0), ("long_poll", 1)] {
         let labels = format!("class=\"{class}\",le=\"+Inf\"");
         assert_eq!(deployment.labelled_metric("http_latency_seconds_bucket", &labels), count);

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use tests::cluster::Cluster;
-use tests::http::{Response, get, send};
+use tests::http::{get, send};
 use tests::{Deployment, Process, done, wait_until};
 
 use crate::http::Caller;
@@ -16,10 +16,6 @@ fn front() -> (Deployment, Process, Caller) {
     let (process, caller) = (deployment.start_http_front(), Caller::new(&deployment));
     wait_until("the front listens", || get(&caller.address, "/ready").is_ok());
     (deployment, process, caller)
-}
-
-fn ask(front: &Caller, method: &str, path: &str, body: &str) -> Response {
-    send(&front.address, method, path, &[("authorization", &front.authorization)], body).unwrap()
 }
 
 fn order() -> Value {
@@ -57,7 +53,7 @@ fn what_could_be_misread_is_refused_with_the_name_of_its_field() {
         let mut body = order();
         body[field] = value;
         let text = body.to_string();
-        let answer = ask(&front, "PUT", "/v1/payments/M000001/order-1", &text);
+        let answer = front.ask("PUT", "/v1/payments/M000001/order-1", &text);
         let told = answer.json();
         assert_eq!((answer.status, &told["code"]), (400, &json!(code)), "{text}");
         assert_eq!(told["field"], field, "{told}");
@@ -73,7 +69,7 @@ fn what_could_be_misread_is_refused_with_the_name_of_its_field() {
         ("{\"amount\":1250", "not JSON in UTF-8"),
     ];
     for (body, says) in bodies {
-        let answer = ask(&front, "PUT", "/v1/payments/M000001/order-1", body);
+        let answer = front.ask("PUT", "/v1/payments/M000001/order-1", body);
         assert!(answer.json()["detail"].as_str().unwrap().contains(says), "{}", answer.body);
     }
 }
@@ -94,7 +90,7 @@ fn http_has_its_own_refusals() {
         ("POST", "/v1/payments/M000001/order-1/close", "{\"amount\":1}", 400, "INVALID_FIELD"),
     ];
     for (method, path, body, status, code) in cases {
-        let answer = ask(&front, method, path, body);
+        let answer = front.ask(method, path, body);
         assert_eq!((answer.status, &answer.json()["code"]), (status, &json!(code)));
         assert_eq!(
             (&answer.json()["status"], &answer.json()["money"]),
@@ -102,9 +98,9 @@ fn http_has_its_own_refusals() {
         );
         assert_eq!(answer.header("x-content-type-options"), Some("nosniff"));
     }
-    let allowed = ask(&front, "DELETE", payment, "");
+    let allowed = front.ask("DELETE", payment, "");
     assert_eq!(allowed.header("allow").unwrap().split(',').count(), 3, "{allowed:?}");
-    let ready = ask(&front, "GET", "/ready/", "");
+    let ready = front.ask("GET", "/ready/", "");
     assert_eq!(ready.status, 503);
 }
 
@@ -151,7 +147,7 @@ fn the_reference_needs_no_token_and_loads_nothing() {
 #[test]
 fn every_path_and_method_of_the_document_is_served() {
     let (_deployment, _process, front) = front();
-    let document = ask(&front, "GET", "/openapi.json", "").json();
+    let document = front.ask("GET", "/openapi.json", "").json();
     let paths = document["paths"].as_object().unwrap();
     assert_eq!(paths.len(), 24);
     for (template, operations) in paths {
@@ -159,7 +155,7 @@ fn every_path_and_method_of_the_document_is_served() {
             // The path's own handler refuses an invalid name, or finds no site.
             let wrong = ["out_trade_no", "mch_id"].into_iter().find(|it| template.contains(it));
             let path = wrong.map_or(template.clone(), |name| template.replace(name, "a%20b"));
-            let answer = ask(&front, &method.to_uppercase(), &path.replace(['{', '}'], ""), "");
+            let answer = front.ask(&method.to_uppercase(), &path.replace(['{', '}'], ""), "");
             let code = if wrong.is_some() { "INVALID_FIELD" } else { "BOOKS_UNAVAILABLE" };
             let problem = answer.json();
             let told = (problem["code"].as_str(), problem["field"].as_str());
@@ -195,11 +191,7 @@ fn a_caller_learns_when_to_ask_again() {
 #[test]
 fn a_site_that_stands_still_leaves_the_outcome_unknown() {
     let mut cluster = Cluster::init(3, 1);
-    let config = cluster.deployment.file("http.toml");
-    let hasty = std::fs::read_to_string(&config)
-        .unwrap()
-        .replace("# deadline_ms = 30000", "deadline_ms = 1000");
-    std::fs::write(config, hasty).unwrap();
+    cluster.deployment.settings("http.toml").set("http.deadline_ms", 1_000);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
     let _front = cluster.deployment.http_front();

@@ -3,15 +3,14 @@
 use std::thread;
 use std::time::Duration;
 
-use protocol::client::Signer;
 use protocol::code::{Code, OrderState};
 use protocol::message::{Auth, Existing, OrderRequest};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use tests::cluster::Cluster;
 use tests::gateway::{by_no, merchant, pay};
-use tests::http::{Response, get, send};
-use tests::{Deployment, done, wait_until};
+use tests::http::{Response, get};
+use tests::{Deployment, done, wait_for, wait_until};
 
 use crate::cluster::{connect, connect_to};
 use crate::http::{Caller, order};
@@ -19,9 +18,7 @@ use crate::http_load::{answer, begin};
 use crate::run;
 
 fn wait(caller: &Caller, path: &str, seconds: u32) -> Response {
-    let (path, prefer) = (format!("/v1/payments/M000001/{path}"), format!("wait={seconds}"));
-    let headers = [("Authorization", &*caller.authorization), ("Prefer", &*prefer)];
-    send(&caller.address, "GET", &path, &headers, "").unwrap()
+    caller.ask_with("GET", path, &[("Prefer", &format!("wait={seconds}"))], "")
 }
 
 fn wait_held(caller: &Caller, count: usize) {
@@ -31,9 +28,7 @@ fn wait_held(caller: &Caller, count: usize) {
 
 /// The queries that these sites have received from gateways.
 fn queries(deployment: &Deployment, sites: impl IntoIterator<Item = u8>) -> u64 {
-    let page = |site| deployment.site_config(site)["admin"]["listen"].clone();
-    let page = |site| get(page(site).as_str().unwrap(), "/metrics").unwrap().body;
-    let pages: String = sites.into_iter().map(page).collect();
+    let pages: String = sites.into_iter().map(|site| deployment.metrics(site)).collect();
     let lines = pages.lines().filter(|line| line.starts_with("payswitch_requests_total"));
     let lines = lines.filter_map(|line| line.split_once("op=\"query\"} "));
     lines.map(|(_, count)| count.parse::<u64>().unwrap()).sum()
@@ -78,7 +73,7 @@ fn tills_are_told_the_end_without_polling_and_keep_their_rate() {
         run(async {
             let (mch_id, order, auth) = (m.id, by_no("4"), Auth::NONE);
             let query = OrderRequest { mch_id, order, refresh: false, wait_ms: 30_000, auth };
-            let (client, signer) = (connect(&cluster).await, Signer::new(m.key_id, m.key.clone()));
+            let (client, signer) = (connect(&cluster).await, m.signer());
             let told = client.query(&query, &signer, Duration::from_secs(60)).await;
             let told = told.unwrap();
             assert_eq!((told.code, told.state), (Code::Ok, OrderState::WaitPayer));
@@ -189,17 +184,14 @@ fn long_polls_follow_the_leader_and_conflicts_are_forwarded() {
         let before = queries(&cluster.deployment, 1..=3);
         let poll = begin(caller, "GET", &format!("M000001/{id}"), "");
         wait_until("a site holds it", || queries(&cluster.deployment, 1..=3) >= before + 2);
-        let mut leader = 0;
-        wait_until("a leader", || {
-            leader = cluster.leader(1, m.id.shard(12));
-            leader != 0
-        });
+        let leader =
+            wait_for("a leader", || Some(cluster.leader(1, m.id.shard(12))).filter(|it| *it != 0));
         fail(&mut cluster, leader);
         wait_until("closed", || caller.ask("POST", &format!("{id}/close"), "").status == 200);
         assert!(answer(poll).contains("CLOSED"), "{id}");
         cluster.bring_up(leader);
     }
-    let signer = Signer::new(m.key_id, m.key.clone());
+    let signer = m.signer();
     for site in cluster.sites() {
         let conflict = async || {
             let client = connect_to(&cluster, |it| it == site).await;

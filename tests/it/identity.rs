@@ -3,17 +3,11 @@
 use tests::{Deployment, done, text, wait_until};
 
 use crate::code_payments::released_cluster;
-use crate::documents::{blocks, page};
 use crate::keys::{assert_rejected, shell};
 
 const SECOND: &str = "payswitch admin --cert certs/admin-2.pem --key certs/admin-2.key";
 
-/// The blocks of commands below a heading of the page about staff.
-pub(crate) fn steps(heading: &str) -> Vec<String> {
-    let page = page("docs/back-office/staff.md");
-    let section = page.split("\n## ").find(|it| it.starts_with(heading)).unwrap();
-    blocks(section).into_iter().map(|(_, commands)| commands.to_owned()).collect()
-}
+pub(crate) const PAGE: &str = "docs/back-office/staff.md";
 
 #[test]
 fn the_last_operator_cannot_leave() {
@@ -58,7 +52,7 @@ mod long {
         until(deployment, "payswitch admin level raise && echo raised", "raised\n");
         crate::cluster::wait_spread(&cluster, 1);
         let [issue, replace, list, enforce]: [String; 4] =
-            steps("Enforce the list").try_into().unwrap();
+            crate::documents::steps(PAGE, "Enforce the list").try_into().unwrap();
         let adapted = |commands: &str| {
             let commands = commands
                 .replace(" -o payswitch", "")

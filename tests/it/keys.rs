@@ -8,17 +8,12 @@ use std::time::Duration;
 use tests::cluster::Cluster;
 use tests::{Deployment, binaries, done, text, wait_until};
 
-use crate::documents::{blocks, page};
+use crate::documents::steps;
 use crate::reload::{admin_works, certificate, paid, reload, served};
 
 pub(crate) const RELOADED: &str = "reload: new connections";
 
-/// The blocks of commands below a heading.
-fn steps(heading: &str) -> Vec<String> {
-    let page = page("docs/operate/keys.md");
-    let section = page.split("\n## ").find(|it| it.starts_with(heading)).unwrap();
-    blocks(section).into_iter().map(|(_, commands)| commands.to_owned()).collect()
-}
+const PAGE: &str = "docs/operate/keys.md";
 
 /// Runs commands in the deployment's directory. The caller does their reloads.
 pub(crate) fn shell(deployment: &Deployment, commands: &str) -> Output {
@@ -54,7 +49,7 @@ fn the_ca_is_replaced_at_a_running_site() {
     let deployment = Deployment::init(1);
     let site = deployment.serve();
     assert_rejected(&deployment, "payswitch ca certs", "has a CA already");
-    for step in steps("Replace the CA") {
+    for step in steps(PAGE, "Replace the CA") {
         done(&shell(&deployment, &step.replace("site http local", "site-1 http admin gw-1")));
         reload(&site, RELOADED);
         assert_eq!(served(&deployment), Ok(certificate(&deployment.file("certs/site-1.pem"))));
@@ -99,10 +94,9 @@ fn while_paying(deployment: &Deployment, commands: &str) {
 #[ignore = "needs openssl: .ci/run tests"]
 fn the_key_encryption_key_is_rotated_under_payments_and_each_backup_restores() {
     // A shard has more than one batch of merchants.
-    let mut cluster = Cluster::init(3, 1_600);
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
-    let [add, show, activate, rewrap, remove]: [String; 5] = steps("Rotate").try_into().unwrap();
+    let (mut cluster, _channel) = Cluster::serving(3, 1_600);
+    let [add, show, activate, rewrap, remove]: [String; 5] =
+        steps(PAGE, "Rotate").try_into().unwrap();
     let run = |cluster: &Cluster, commands: &str| done(&shell(&cluster.deployment, commands));
     cluster.admin(1, &["merchant", "webhook", "set", "M000002", "http://127.0.0.1:1/"]);
     run(&cluster, &format!("payswitch backup before; cp kek.key old.key\n{add}"));

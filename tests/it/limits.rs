@@ -61,7 +61,7 @@ fn a_shard_that_fills_up_is_said_before_it_takes_no_more_payments() {
         deployment.wait_booked(1, tests::gateway::now_ms() + 1_000);
         assert_eq!((alarms(&deployment), lines(&switch, "limit=orders")), (1, 2));
         assert_eq!(deployment.metric("limits_reached"), 1);
-        wait_until("the log has the alert", || switch.printed().contains("alert=\"LimitReached"));
+        switch.says("alert=\"LimitReached");
         let status = tests::text(&deployment.admin(&["status"]));
         assert!(status.contains("site 1, engine.orders_max_per_shard, shard 0"), "{status}");
     });

@@ -11,14 +11,9 @@ use crate::run;
 
 const PAYMENTS: usize = 100;
 
-fn shards(status: &Value, key: &str) -> Vec<u64> {
-    let shards = status["shards"].as_array().unwrap();
-    shards.iter().map(|shard| shard[key].as_u64().unwrap()).collect()
-}
-
 /// Pays once for each merchant at a channel that never answers, and waits until all are in doubt.
 fn leave_in_doubt(deployment: &Deployment, sites: u8) {
-    let in_doubt = |site| shards(&deployment.site_status(site).unwrap(), "in_doubt");
+    let in_doubt = |site| deployment.of_shards(site, "in_doubt");
     run(async {
         let mut gateway = Gateway::open(deployment).await;
         for at in 0..PAYMENTS {
@@ -48,7 +43,7 @@ fn a_site_with_the_most_shards_answers_for_all_of_them() {
     assert_eq!(listed(&deployment, 1_000), (PAYMENTS, false));
     assert!(done(&deployment.admin(&["ask", "--channel", "1"])).contains("querying channel 1"));
     done(&deployment.admin(&["level", "raise"]));
-    assert_eq!(shards(&deployment.status().unwrap(), "level"), [u64::from(newest); 900]);
+    assert_eq!(deployment.of_shards(1, "level"), [u64::from(newest); 900]);
 }
 
 #[test]

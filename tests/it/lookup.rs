@@ -5,11 +5,11 @@ use std::fs;
 use protocol::channel::{charge_number, order_digest};
 use protocol::code::{OrderState, RefundState};
 use protocol::id::OutTradeNo;
-use protocol::message::{Ack, Event, Pay, Subscribe, Tags};
+use protocol::message::{Ack, Event, Pay, Tags};
 use serde_json::{Value, json};
 use tests::cluster::Cluster;
 use tests::gateway::{Gateway, Merchant, by_no, merchant, now_ms, pay, signed_pay, signed_refund};
-use tests::{Deployment, done, text, wait_until};
+use tests::{Deployment, done, json_of, text, wait_for, wait_until};
 
 use crate::history::pay_until_forgotten;
 use crate::{ask, ask_all, run};
@@ -47,20 +47,15 @@ fn pay_and_refund(deployment: &Deployment, m: &Merchant, notify: &'static [u8]) 
 }
 
 fn logged_refund_no(deployment: &Deployment) -> String {
-    let mut number = None;
-    wait_until("site 1 has the refund in its log", || {
+    wait_for("site 1 has the refund in its log", || {
         let dump = deployment.payswitch(&["log", "dump", deployment.log_dir().to_str().unwrap()]);
         let records: Vec<Value> = text(&dump).lines().flat_map(serde_json::from_str).collect();
-        number = records.iter().find_map(|it| it["refund_no"].as_str().map(str::to_owned));
-        number.is_some()
-    });
-    number.unwrap()
+        records.iter().find_map(|it| it["refund_no"].as_str().map(str::to_owned))
+    })
 }
 
 fn admin_json(deployment: &Deployment, site: u8, args: &[&str]) -> Value {
-    let output = deployment.configured(site, "admin", &[&["--json"], args].concat());
-    done(&output);
-    serde_json::from_slice(&output.stdout).unwrap()
+    json_of(&deployment.configured(site, "admin", &[&["--json"], args].concat()))
 }
 
 fn is_found_by_each(deployment: &Deployment, site: u8, numbers: &Numbers) {
@@ -80,13 +75,6 @@ fn is_found_by_each(deployment: &Deployment, site: u8, numbers: &Numbers) {
         assert_eq!(story["refunds"][0]["refund_no"], *numbers.all[3].1, "{found}");
         assert!(!found.to_string().contains("tok_test"), "the payer's token: {found}");
     }
-}
-
-fn wait_until_booked(deployment: &Deployment, site: u8) {
-    let now_ms = now_ms();
-    wait_until("the books have caught up", || {
-        deployment.site_status(site).unwrap()["books"]["as_of"].as_u64() > Some(now_ms)
-    });
 }
 
 /// What a command says that ends with 1.
@@ -148,7 +136,7 @@ fn every_site_finds_a_payment_by_each_of_its_numbers() {
     }
     assert!(cluster.admin(3, &["explain", "M000007"]).starts_with("M000007 is a merchant ID."));
     assert!(missed(deployment, 3, &["explain", "4.2E+27"]).contains("spreadsheet"));
-    wait_until_booked(deployment, 1);
+    deployment.wait_booked(1, now_ms());
     for site in [1, 3] {
         let said = missed(deployment, site, &["explain", "4200001234"]);
         assert!(
@@ -204,7 +192,7 @@ fn a_payment_is_found_and_told_when_it_has_left_memory_and_the_log_is_gone() {
     ask_all(&deployment, (0..1_000).map(|at| signed_pay(&m, &pay(&m, &format!("n-{at}"), 1), at)));
     let first = deployment.log_dir().join(format!("{:016x}.wal", 1));
     wait_until("the first segment is archived", || !first.exists());
-    wait_until_booked(&deployment, 1);
+    deployment.wait_booked(1, now_ms());
     is_found_by_each(&deployment, 1, &numbers);
     assert!(switch.stop().success());
 
@@ -214,7 +202,7 @@ fn a_payment_is_found_and_told_when_it_has_left_memory_and_the_log_is_gone() {
         }
     }
     let switch = deployment.serve();
-    wait_until_booked(&deployment, 1);
+    deployment.wait_booked(1, now_ms());
     is_found_by_each(&deployment, 1, &numbers);
     let told = done(&deployment.admin(&["explain", "back-1"]));
     for part in ["older records were deleted", "tag store: 7", "attempt 1: ", "refund back-1: "] {
@@ -240,9 +228,7 @@ fn a_payment_is_found_and_told_when_it_has_left_memory_and_the_log_is_gone() {
 
 #[test]
 fn the_id_of_a_link_finds_its_tries() {
-    let deployment = Deployment::init(1);
-    let _channel = deployment.channel(&[]);
-    let _switch = deployment.serve();
+    let (deployment, _channel, _switch) = Deployment::serving(1);
     let m = merchant(&deployment, 0);
     for (id, nonce) in [("link-7*1", 1), ("link-7*2", 2), ("link-70*1", 3)] {
         ask(&deployment, &signed_pay(&m, &pay(&m, id, 1250), nonce));
@@ -256,19 +242,14 @@ fn the_id_of_a_link_finds_its_tries() {
 
 #[test]
 fn a_story_tells_what_became_of_each_event() {
-    let deployment = Deployment::init(1);
-    let _channel = deployment.channel(&[]);
-    let _switch = deployment.serve();
+    let (deployment, _channel, _switch) = Deployment::serving(1);
     pay_and_refund(&deployment, &merchant(&deployment, 0), b"shop");
     let events =
         || admin_json(&deployment, 1, &["explain", "M000001", "order-1"])["events"].clone();
     let waiting = events();
     assert_eq!([&waiting[0]["delivery"], &waiting[1]["delivery"]], ["waiting"; 2], "{waiting}");
     run(async {
-        let (mut receiver, mut frame) = (Gateway::open(&deployment).await, Vec::new());
-        Subscribe.encode_frame(9, &mut frame);
-        receiver.write(&frame).await;
-        receiver.read().await.unwrap();
+        let (mut receiver, mut frame) = (crate::events::subscribe(&deployment).await, Vec::new());
         let of_refund = loop {
             let event = Event::decode(&receiver.read().await.unwrap().1).unwrap();
             if !event.out_refund_no.is_empty() {
@@ -276,7 +257,6 @@ fn a_story_tells_what_became_of_each_event() {
             }
         };
         assert_eq!(waiting[1]["event_id"], *of_refund.event_id.to_string());
-        frame.clear();
         Ack { event_id: of_refund.event_id }.encode_frame(10, &mut frame);
         receiver.write(&frame).await;
         crate::front::until("it is delivered", || events()[1]["delivery"] == "delivered").await;

@@ -84,26 +84,20 @@ fn a_site_is_replaced_and_then_a_majority_is_lost_for_good() {
         let data = deployment.file(&format!("data/site-{site}"));
         std::fs::remove_dir_all(data).expect("their disks are gone");
     }
-    let config = deployment.site_file(1);
-    let config = config.to_str().expect("a UTF-8 path");
-    let recover = ["recover", "--force-quorum", "--config", config];
+    let recover = ["recover", "--force-quorum", "--config", &deployment.path("site-1.toml")];
     let running = deployment.payswitch_typed(&recover, "");
     assert_eq!(running.status.code(), Some(3), "the log is in use: {}", text(&running));
     first.kill();
     let refused = deployment.payswitch_typed(&recover, "yes\n");
     assert_eq!(refused.status.code(), Some(2), "{}", text(&refused));
-    let cluster = deployment.config()["cluster"].as_str().expect("an id").to_owned();
-    let phrase = format!("lose acknowledged payments of {cluster:0>16}\n");
-    let forced = deployment.payswitch_typed(&recover, &phrase);
-    assert!(forced.status.success(), "{}", text(&forced));
+    done(&deployment.run_confirmed("recover --force-quorum"));
 
     let _first = deployment.start_site(1);
     wait_until("the survivor leads alone", || settled(&deployment, 1, &[1]));
     wait_until("the channel is up", || deployment.channel_is_up());
     assert_eq!(paid(&deployment, old), [true; 20], "what this site held is answered");
     assert_eq!(paid(&deployment, new), [false; 20], "new payments work");
-    let dump = deployment.payswitch(&["log", "dump", deployment.log_dir().to_str().unwrap()]);
-    assert_eq!(text(&dump).matches("\"kind\":\"ids\"").count(), 12, "lost ids do not return");
+    assert_eq!(deployment.dump().matches("\"kind\":\"ids\"").count(), 12, "lost ids do not return");
     let _fifth = deployment.start_site(5);
     member(&deployment, "add", 5);
     for site in [1, 5] {

@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::io::{PipeReader, Write, pipe};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use protocol::code::{Code, OrderState};
 use protocol::message::Pay;
@@ -89,9 +88,7 @@ fn a_thread_that_panics_ends_the_process_with_one_line() {
     let limit = rustix::process::Rlimit { current: bytes, maximum: bytes };
     rustix::process::prlimit(pid, rustix::process::Resource::As, limit).unwrap();
     deployment.admin(&["explain", "M000001", "one"]);
-    let status = switch.wait(Duration::from_secs(60));
-    let printed = switch.printed();
-    assert_eq!(status.code(), Some(3), "{printed}");
+    let printed = switch.exits(3);
     assert_eq!(printed.matches("panicked").count(), 1, "{printed}");
     assert!(printed.lines().last().unwrap().contains(" ERROR payswitch: a thread panicked: "));
 }

@@ -14,18 +14,14 @@ fn a_channel_that_moves_is_found_by_its_name() {
     let deployment = Deployment::init(20);
     let _faults = deployment.with_faults();
     let port = deployment.port_base() + 90;
-    let at = |host: &str| format!("\"{host}:{port}\"");
-    deployment.edit(&at("127.0.0.1"), &at("bank.test"));
+    deployment.set("channels[0].address", format!("bank.test:{port}"));
     deployment.names(&[("bank.test", "127.0.0.1")]);
     let channel = deployment.channel(&[]);
     let _switch = deployment.serve();
 
     channel.kill();
     wait_until("it is missed", || !deployment.channel_is_up());
-    let path = deployment.file("channel.toml");
-    let moved = std::fs::read_to_string(&path).unwrap().replace(&at("127.0.0.1"), &at("127.0.0.2"));
-    assert!(moved.contains("127.0.0.2"));
-    std::fs::write(&path, moved).unwrap();
+    deployment.settings("channel.toml").set("listen", format!("127.0.0.2:{port}"));
     let channel = deployment.channel(&[]);
     deployment.names(&[("bank.test", "127.0.0.2")]);
     wait_until("it is found", || deployment.channel_is_up());
@@ -46,8 +42,8 @@ fn a_site_that_moves_is_found_by_its_name() {
     let mut cluster = Cluster::init(2, 20);
     let _faults = cluster.deployment.with_faults();
     let port = cluster.deployment.port_base() + 11;
-    let (address, name) = (format!("\"127.0.0.1:{port}\""), format!("\"site-2.test:{port}\""));
-    cluster.deployment.edit_site(1, &address, &name);
+    let name = format!("site-2.test:{port}");
+    cluster.deployment.site(1).set("sites[1].peer", &*name);
     // This listener never answers.
     let elsewhere = ("127.0.0.9", port);
     let silent = (UdpSocket::bind(elsewhere).unwrap(), TcpListener::bind(elsewhere).unwrap());
@@ -65,7 +61,7 @@ fn a_site_that_moves_is_found_by_its_name() {
 
     // A site whose own address is a name listens on the address that it resolves to.
     drop(silent);
-    cluster.deployment.edit_site(2, &address, &name);
+    cluster.deployment.site(2).set("sites[1].peer", name);
     cluster.stop(2);
     cluster.start_site(2);
     cluster.deployment.names(&[("site-2.test", "127.0.0.3")]);

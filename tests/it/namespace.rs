@@ -13,9 +13,8 @@ pub(crate) fn as_in_production(deployment: &Deployment, site: u8) {
         port + 90
     );
     done(&deployment.payswitch(&Vec::from_iter(init.split(' '))));
-    let written = std::fs::read_to_string(dir.join("site.toml")).unwrap();
-    let line = written.lines().find(|line| line.starts_with("namespace")).unwrap_or_default();
-    deployment.edit_site(site, "\nfirst_level = ", &format!("\n{line}\nfirst_level = "));
+    let production = deployment.settings(&format!("production-{site}/site.toml"));
+    deployment.site(site).set("log.namespace", production.get("log.namespace"));
 }
 
 #[test]

@@ -7,40 +7,34 @@ use std::process::Command;
 
 use data_encoding::{BASE64, HEXLOWER};
 use serde_json::{Value, json};
+use tests::caller::{barcode, payment, with};
 use tests::cluster::Cluster;
-use tests::gateway::now_ms;
-use tests::http::{Response, get, send};
-use tests::{Deployment, Process, binaries, done, text, wait_until};
+use tests::http::{Response, get};
+use tests::{Deployment, Process, binaries, json_of, text, wait_for, wait_until};
 
-use crate::code_payments::{entry, first_account, insist, released_cluster};
+use crate::code_payments::{add_till, insist, released_cluster};
 use crate::http::{Caller, order};
 use crate::shop::Shop;
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 fn admin(deployment: &Deployment, line: &str) -> Value {
-    serde_json::from_str(&done(&deployment.admin(&words(&format!("--json {line}"))))).unwrap()
+    json_of(&deployment.admin_line(&format!("--json {line}")))
 }
 
 fn rejected(deployment: &Deployment, line: &str) -> String {
-    let output = deployment.admin(&words(line));
+    let output = deployment.admin_line(line);
     assert_eq!(output.status.code(), Some(1), "{}", text(&output));
     text(&output)
 }
 
 /// A PUT if there is a body, else a GET. It is retried while its address is throttled.
 fn request(server: &str, token: &str, path: &str, body: &str) -> Response {
-    let (method, bearer) = (if body.is_empty() { "GET" } else { "PUT" }, format!("Bearer {token}"));
-    let headers = [("Authorization", &*bearer), ("Prefer", "wait=30")];
-    let mut last = None;
+    let (method, path) = (if body.is_empty() { "GET" } else { "PUT" }, format!("/v1/{path}"));
     // Below level 8, a rejection during a handover has an unknown outcome, and callers retry.
-    wait_until("a definite response", || {
-        let response = send(server, method, &format!("/v1/{path}"), &headers, body).unwrap();
-        !matches!(last.insert(response).status, 429 | 503 | 504)
-    });
-    last.unwrap()
+    wait_for("a definite response", || {
+        let response =
+            Caller::at(server, token).ask_with(method, &path, &[("Prefer", "wait=30")], body);
+        Some(response).filter(|it| !matches!(it.status, 429 | 503 | 504))
+    })
 }
 
 #[track_caller]
@@ -55,15 +49,13 @@ fn assert_unauthorised(server: &str, token: &str, path: &str, body: &str) {
 
 /// An HTTP API server that may deliver webhooks to loopback, and its address.
 fn start_server(deployment: &Deployment, port_offset: u16) -> (Process, String) {
-    let address = format!("127.0.0.1:{}", deployment.port_base() + port_offset);
-    let config = fs::read_to_string(deployment.file("http.toml")).unwrap();
-    let config = config.replace(&deployment.http_address(), &address).replacen(
-        "\n[http]\n",
-        "\n[http]\nwebhook_networks = [\"127.0.0.1\"]\n",
-        1,
-    );
-    let path = deployment.file(&format!("http-{port_offset}.toml"));
-    fs::write(&path, config).unwrap();
+    let (address, name) = (deployment.local(port_offset), format!("http-{port_offset}.toml"));
+    deployment.write(&name, &deployment.read("http.toml"));
+    deployment
+        .settings(&name)
+        .set("http.listen", &*address)
+        .set("http.webhook_networks", ["127.0.0.1"]);
+    let path = deployment.file(&name);
     let mut command = Command::new(binaries().join("payswitch"));
     command.args(["http", "--config"]).arg(&path);
     let process = Process::start("payswitch http", command, &path.with_extension("out"));
@@ -96,14 +88,13 @@ fn assert_nothing_leaks(cluster: &mut Cluster, servers: &[String], created: &Val
         walk(&changes, &mut |_, bytes| history += &String::from_utf8_lossy(bytes));
         history.contains("\"removed\":true")
     });
-    let site = |site| deployment.site_config(site)["admin"]["listen"].as_str().unwrap().to_owned();
+    let site = |site| deployment.admin_address(site);
     let addresses = cluster.sites().map(site).chain(servers.iter().cloned());
     let metrics: String = addresses.map(|it| get(&it, "/metrics").unwrap().body).collect();
     fs::write(deployment.file("all.metrics"), metrics).unwrap();
     cluster.stop(1);
     let deployment = &cluster.deployment;
-    let dump = deployment.payswitch(&["log", "dump", deployment.log_dir().to_str().unwrap()]);
-    fs::write(deployment.file("log.dump"), done(&dump)).unwrap();
+    deployment.write("log.dump", &deployment.dump());
 
     // Finding the public ID proves that the search sees these files' content.
     let mut with_id = Vec::new();
@@ -121,16 +112,11 @@ fn assert_nothing_leaks(cluster: &mut Cluster, servers: &[String], created: &Val
 #[ignore = "slow: .ci/run tests"]
 fn one_call_creates_a_merchant_at_all_sites_and_servers_and_one_revokes_its_token() {
     let (mut cluster, shop) = (Cluster::init(3, 1), Shop::open());
-    let (_wallet, url) = cluster.deployment.wechatpay("");
-    for site in cluster.sites() {
-        cluster.deployment.edit_site(site, "[[gateways]]", &entry(&url));
-    }
+    let (wallet, _) = add_till(&cluster.deployment, "");
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
-    wait_until("the sites have settled", || {
-        cluster.sites().all(|site| cluster.status(site)["channels"][1]["up"] == true)
-            && cluster.leads(1) == [0, 4, 4, 4]
-    });
+    cluster.deployment.wait_providers();
+    crate::cluster::wait_spread(&cluster, 1);
     let deployment = &cluster.deployment;
     let (_processes, servers): (Vec<_>, Vec<_>) =
         [6, 16].into_iter().map(|port| start_server(deployment, port)).unzip();
@@ -138,15 +124,13 @@ fn one_call_creates_a_merchant_at_all_sites_and_servers_and_one_revokes_its_toke
     let webhook = format!("--webhook http://127.0.0.1:{}/in", shop.port);
     let create = format!("merchant create tea --name 朝阳咖啡 {webhook} --account wechatpay=");
     assert!(rejected(deployment, &format!("{create}1234567890")).contains("1234567890"));
-    let create = create + &first_account(deployment);
+    let create = create + &wallet.account(0);
     let created = admin(deployment, &create);
     let [token, id, secret] =
         ["token", "token_id", "webhook_secret"].map(|key| created[key].as_str().unwrap());
     for (at, server) in servers.iter().enumerate() {
-        let barcode = json!({
-            "amount": 100, "currency": "CNY", "method": "MICROPAY", "scene": "POS",
-            "payer_token": format!("13456789012345678{at}"), "time_expire": now_ms() + 600_000,
-        });
+        let barcode =
+            payment(with(barcode(&format!("13456789012345678{at}")), json!({"amount": 100})));
         let paid = request(server, token, &format!("payments/tea/o{at}"), &barcode.to_string());
         assert_eq!(paid.json()["state"], "PAID", "{paid:?}");
     }
@@ -177,9 +161,7 @@ fn one_call_creates_a_merchant_at_all_sites_and_servers_and_one_revokes_its_toke
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn no_stage_of_an_upgrade_accepts_an_unknown_token() {
-    let mut cluster = released_cluster();
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
+    let (mut cluster, _channel) = released_cluster().serve();
     // The new server passes tokens on to sites that do not know them yet.
     let _server = cluster.deployment.http_front();
     let Caller { address: server, authorization } = Caller::new(&cluster.deployment);
@@ -199,17 +181,15 @@ fn no_stage_of_an_upgrade_accepts_an_unknown_token() {
         check();
         cluster.upgrade(site);
     }
-    let create = || cluster.deployment.admin(&words("merchant create tea"));
+    let create = || cluster.deployment.admin_line("merchant create tea");
     wait_until("the level is too low", || text(&create()).contains("needs format level 8"));
     check();
     insist(&cluster, &["level", "raise"]);
-    let mut token = None;
-    wait_until("an earlier merchant gets a token", || {
-        let output = text(&cluster.deployment.admin(&words("merchant token create M000001")));
-        token = output.lines().find(|line| line.starts_with("psk_")).map(str::to_owned);
-        token.is_some()
+    let token = wait_for("an earlier merchant gets a token", || {
+        let output = text(&cluster.deployment.admin_line("merchant token create M000001"));
+        output.lines().find(|line| line.starts_with("psk_")).map(str::to_owned)
     });
-    let query = request(&server, &token.unwrap(), "payments/M000001/forged", "");
+    let query = request(&server, &token, "payments/M000001/forged", "");
     assert_eq!(query.json()["code"], "ORDER_NOT_FOUND");
     check();
 }
@@ -217,13 +197,12 @@ fn no_stage_of_an_upgrade_accepts_an_unknown_token() {
 #[test]
 fn with_approval_on_only_two_operators_change_an_account() {
     let deployment = &Deployment::init(1);
-    let (_wallet, url) = deployment.wechatpay("");
-    deployment.edit("[[gateways]]", &entry(&url));
+    let (wallet, _) = add_till(deployment, "");
     let switch = deployment.serve();
     let [cert, key] = ["pem", "key"].map(|it| deployment.file(&format!("certs/admin-2.{it}")));
     let second = format!("--cert {} --key {}", cert.display(), key.display());
     let (pending, partner) =
-        (|line: &str| admin(deployment, line)["pending"] == true, first_account(deployment));
+        (|line: &str| admin(deployment, line)["pending"] == true, wallet.account(0));
     let account = |mch: &str| {
         admin(deployment, &format!("merchant show {mch}"))["accounts"][0]["account"].clone()
     };
@@ -253,7 +232,6 @@ fn with_approval_on_only_two_operators_change_an_account() {
     assert!(rejected(deployment, remove).contains("approval_required"));
     assert!(!pending(&format!("{second} {off}")));
     admin(deployment, remove);
-    let dump =
-        done(&deployment.payswitch(&["log", "dump", deployment.log_dir().to_str().unwrap()]));
+    let dump = deployment.dump();
     assert!(dump.contains(r#""operator":"admin","second":"admin-2","mch_id":"tea""#), "{dump}");
 }

@@ -16,9 +16,7 @@ use crate::ask;
 
 /// The outcome of a command that is refused.
 fn refused(cluster: &Cluster, args: &[&str]) -> String {
-    let config = cluster.deployment.site_file(1);
-    let admin = ["--config", config.to_str().expect("a UTF-8 path"), "admin"];
-    let output = cluster.deployment.payswitch(&[&admin[..], args].concat());
+    let output = cluster.deployment.admin(args);
     assert_eq!(output.status.code(), Some(1), "{}", text(&output));
     text(&output)
 }
@@ -41,9 +39,7 @@ fn pays(cluster: &Cluster, merchant: &Merchant, order: &Pay<'_>) -> (Code, Order
 
 #[test]
 fn merchants_are_put_by_the_thousand_and_suspended_one_by_one() {
-    let mut cluster = Cluster::init(3, 20);
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
+    let (mut cluster, _channel) = Cluster::serving(3, 20);
 
     // One command at one site: each merchant is recorded where its shard is led.
     let ids = || (0..3_000).map(|at| format!("bulk-{at}"));
@@ -84,9 +80,7 @@ fn merchants_are_put_by_the_thousand_and_suspended_one_by_one() {
 
 #[test]
 fn the_last_site_is_not_drained_and_status_begins_with_the_sites() {
-    let mut cluster = Cluster::init(3, 1);
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
+    let (mut cluster, _channel) = Cluster::serving(3, 1);
     for site in ["2", "3"] {
         let said = cluster.admin(1, &["drain", site]);
         assert!(said.contains(&format!("site {site} is drained")), "{said}");

@@ -10,158 +10,91 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
 use tests::gateway::now_ms;
-use tests::http::send;
-use tests::{Deployment, Process, done, wait_until};
-
-/// Payments by these methods become orders at the simulated service.
-pub fn route(deployment: &Deployment, base: &str, methods: &[&str]) {
-    let notices = deployment.port_base() + 40;
-    // Payers who are quick are asked about soon.
-    let entry = format!(
-        "[[channels]]\nnumber = 2\nname = \"wechat-order\"\nkind = \"wechatpay\"\n\
-         product = \"order\"\nkeys = \"channels/wechat.toml\"\naccess = [\"{base}\"]\n\
-         ca = \"channels/wechat-ca.pem\"\npayer_plan_ms = [500]\n\n\
-         [[routes]]\nmethods = {methods:?}\nchannels = [2]\n\n\
-         [notices]\nlisten = \"127.0.0.1:{notices}\"\n\
-         public = \"http://127.0.0.1:{notices}/notice\"\n\n"
-    );
-    deployment.edit("[[gateways]]", &format!("{entry}[[gateways]]"));
-    done(&deployment.check(1));
-}
-
-/// Lets all merchants take orders, once the service has confirmed the keys. Returns the account's
-/// `mchid`.
-pub fn take(deployment: &Deployment) -> String {
-    wait_until("the service has confirmed the keys", || {
-        deployment.status().is_ok_and(|status| status["channels"][1]["up"] == true)
-    });
-    let mchid = keys(deployment)["accounts"][0]["mchid"].as_str().unwrap().to_owned();
-    done(&deployment.admin(&["account", "*", "wechatpay", &mchid]));
-    mchid
-}
-
-fn keys(deployment: &Deployment) -> toml::Table {
-    std::fs::read_to_string(deployment.file("channels/wechat.toml")).unwrap().parse().unwrap()
-}
+use tests::{Caller, Deployment, Process, Provider, Wallet, done, wait_until};
 
 /// One site that sends its orders to the simulated service, and the service.
 pub struct World {
+    pub wallet: Wallet,
+    pub caller: Caller,
     pub deployment: Deployment,
-    pub service: Process,
 }
 
 impl World {
     /// `plan` says what payers do.
     pub fn start(plan: &str) -> Self {
         let deployment = Deployment::init(1);
-        let (service, base) = deployment.wechatpay(plan);
-        route(&deployment, &base, &["QR_CODE", "WALLET"]);
-        Self { deployment, service }
+        let wallet = deployment.wallet(Provider::WeChat, plan);
+        // Payers who are quick are asked about soon.
+        deployment.connect(&wallet, "order").set("payer_plan_ms", [500]);
+        deployment.route(["QR_CODE", "WALLET"], [2]);
+        deployment.receive_callbacks();
+        done(&deployment.check(1));
+        Self { wallet, caller: Caller::new(&deployment), deployment }
     }
 
-    /// Payers do something else from now on.
-    pub fn plan(&self, plan: &str) {
-        std::fs::write(self.deployment.file("wechatpay.plan"), plan).unwrap();
-        let taken = || self.service.printed().matches("plan taken over").count();
-        let before = taken();
-        self.service.signal("HUP");
-        wait_until("the plan counts", || taken() > before);
-    }
-
-    pub fn ask(&self, method: &str, path: &str, body: &str) -> Value {
-        let token = std::fs::read_to_string(self.deployment.file("http.token")).unwrap();
-        let authorization = format!("Bearer {}", token.trim());
-        let (address, path) =
-            (self.deployment.http_address(), format!("/v1/payments/M000001/{path}"));
-        let headers = [("Authorization", &*authorization)];
-        send(&address, method, &path, &headers, body).unwrap().json()
+    /// Starts the site, and lets all merchants take orders.
+    pub fn serve(&self) -> Process {
+        let site = self.deployment.serve_providers();
+        self.deployment.assign("*", &self.wallet);
+        site
     }
 
     pub fn order(&self, no: &str, method: &str, life_ms: u64) -> Value {
-        let expire = now_ms() + life_ms;
-        let order = json!({
-            "amount": 1_250, "currency": "CNY", "method": method, "scene": "APP",
-            "time_expire": expire,
-        });
-        self.ask("PUT", no, &order.to_string())
+        self.caller
+            .pay(no, json!({ "method": method, "scene": "APP", "time_expire": now_ms() + life_ms }))
     }
 
     /// An order from a web page, with one more field about the payer.
     fn web_order(&self, no: &str, (field, value): (&str, &str)) -> Value {
-        let order = json!({
-            "amount": 1_250, "currency": "CNY", "method": "WALLET", "scene": "WEB",
-            "time_expire": now_ms() + 600_000, field: value,
-        });
-        self.ask("PUT", no, &order.to_string())
-    }
-
-    /// The service's ledger.
-    pub fn ledger(&self) -> String {
-        std::fs::read_to_string(self.deployment.file("data/channel/wechatpay.jsonl")).unwrap()
-    }
-
-    /// The payment once it has ended.
-    pub fn end(&self, no: &str) -> Value {
-        let mut told = Value::Null;
-        wait_until("the payment ends", || {
-            told = self.ask("GET", no, "");
-            told["final"] == true
-        });
-        told
+        self.caller.pay(no, json!({ "method": "WALLET", "scene": "WEB", field: value }))
     }
 }
 
 #[test]
 fn an_order_is_paid_by_what_the_payer_is_shown_or_not_at_all() {
     let world = World::start("--payer-after=1s\n--payer-never=100%\n");
-    let switch = world.deployment.serve();
-    take(&world.deployment);
+    let switch = world.serve();
 
     let shown = world.order("kept", "QR_CODE", 600_000);
     let offer = &shown["offer"];
     assert_eq!((&shown["state"], &offer["kind"]), (&json!("WAIT_PAYER"), &json!(1)), "{shown}");
     assert!(offer["data"].as_str().unwrap().starts_with("weixin://"), "{shown}");
     assert!(offer["until"].as_u64().unwrap() > now_ms(), "{shown}");
-    assert_eq!(world.ask("GET", "kept", "")["offer"], *offer);
+    assert_eq!(world.caller.get("kept")["offer"], *offer);
     switch.kill();
     let _switch = world.deployment.serve();
-    assert_eq!(world.ask("GET", "kept", "")["offer"], *offer, "the same after a crash");
-    world.ask("POST", "kept/close", "");
-    let closed = world.end("kept");
-    assert_eq!((&closed["state"], &closed["offer"]), (&json!("CLOSED"), &Value::Null));
+    assert_eq!(world.caller.get("kept")["offer"], *offer, "the same after a crash");
+    world.caller.post("kept/close");
+    assert_eq!(world.caller.ends("kept", "CLOSED")["offer"], Value::Null);
 
     assert_eq!(world.order("never", "QR_CODE", 3_000)["state"], "WAIT_PAYER");
-    let never = world.end("never");
-    assert_eq!((&never["state"], &never["reason"]), (&json!("CLOSED"), &json!("EXPIRED")));
+    assert_eq!(world.caller.ends("never", "CLOSED")["reason"], "EXPIRED");
 
-    world.plan("--payer-after=1s\n--payers-last=100%\n");
+    world.wallet.replan("--payer-after=1s\n--payers-last=100%\n");
     assert_eq!(world.order("late", "QR_CODE", 4_000)["state"], "WAIT_PAYER");
-    let late = world.end("late");
-    assert_eq!((&late["state"], &late["offer"]), (&json!("PAID"), &Value::Null), "{late}");
+    let late = world.caller.ends("late", "PAID");
+    assert_eq!(late["offer"], Value::Null, "{late}");
     assert!(late["channel_ref"].is_string(), "the service's own number");
 
     // Only the payment that was reported as paid was charged.
-    assert!(world.service.stop().success());
-    let ledger = world.deployment.file("data/channel/wechatpay.jsonl");
-    let ledger = std::fs::read_to_string(ledger).unwrap();
+    assert!(world.wallet.process.stop().success());
+    let ledger = world.deployment.read("data/channel/wechatpay.jsonl");
     assert_eq!(ledger.matches("\"state\":\"SUCCESS\"").count(), 1, "{ledger}");
 }
 
 #[test]
 fn a_refund_that_needs_a_person_is_shown_with_its_amount_and_what_to_do() {
     let world = World::start("--refund-unfunded=3600s\n");
-    let mut switch = world.deployment.serve();
-    take(&world.deployment);
+    let mut switch = world.serve();
     world.order("paid", "QR_CODE", 600_000);
-    assert_eq!(world.end("paid")["state"], "PAID");
+    world.caller.ends("paid", "PAID");
     let admin = |words: &[&str]| done(&world.deployment.admin(words));
     let is_stuck = || admin(&["status"]).contains("refunds are blocked");
     assert!(!is_stuck());
 
-    let refund = json!({"amount": 340, "currency": "CNY"}).to_string();
     std::thread::scope(|scope| {
         // The request waits for an outcome that does not come.
-        scope.spawn(|| world.ask("PUT", "paid/refunds/r", &refund));
+        scope.spawn(|| world.caller.refund("paid/refunds/r", 340));
         wait_until("the alarm is raised", is_stuck);
     });
     switch.kill();
@@ -170,10 +103,10 @@ fn a_refund_that_needs_a_person_is_shown_with_its_amount_and_what_to_do() {
     let listed = admin(&["in-doubt"]);
     assert!(listed.contains(" 3.40 ") && listed.contains("top it up"), "{listed}");
 
-    world.plan("");
+    world.wallet.replan("");
     wait_until("the refund is paid out", || {
         admin(&["ask", "--channel", "2"]);
-        world.ask("GET", "paid/refunds/r", "")["state"] == "SUCCESS"
+        world.caller.get("paid/refunds/r")["state"] == "SUCCESS"
     });
     wait_until("the alarm is over", || !is_stuck());
     assert!(switch.stop().success());
@@ -188,7 +121,8 @@ fn a_slow_service_gets_all_orders_whatever_the_soft_limit_on_open_files() {
     limited.args(["-c", "ulimit -Sn 100 && exec \"$@\"", "sh"]);
     limited.arg(site.get_program()).args(site.get_args());
     let _switch = deployment.ready(Process::start("site", limited, &deployment.file("switch.out")));
-    take(deployment);
+    deployment.wait_providers();
+    deployment.assign("*", &world.wallet);
 
     let numbers: Vec<String> = (0..100).map(|at| format!("slow-{at}")).collect();
     std::thread::scope(|scope| {
@@ -197,11 +131,7 @@ fn a_slow_service_gets_all_orders_whatever_the_soft_limit_on_open_files() {
         }
     });
     for no in &numbers {
-        let mut told = Value::Null;
-        wait_until("the service has answered", || {
-            told = world.ask("GET", no, "");
-            told["state"] != "PROCESSING"
-        });
+        let told = world.caller.processed(no);
         assert_eq!(told["state"], "WAIT_PAYER", "{told}");
     }
 }
@@ -209,16 +139,15 @@ fn a_slow_service_gets_all_orders_whatever_the_soft_limit_on_open_files() {
 #[test]
 fn an_application_gets_parameters_that_its_wallet_verifies() {
     let world = World::start("--payer-after=1s\n--payer-never=100%\n");
-    let _switch = world.deployment.serve();
-    let mchid = take(&world.deployment);
+    let _switch = world.serve();
+    let mchid = world.wallet.account(0);
 
     let shown = world.order("app", "WALLET", 600_000);
     assert_eq!(shown["offer"]["kind"], 3, "{shown}");
     let wallet: Value = serde_json::from_str(shown["offer"]["data"].as_str().unwrap()).unwrap();
     let field = |name: &str| wallet[name].as_str().unwrap_or_else(|| panic!("{name}: {wallet}"));
     assert_eq!((field("partnerid"), field("package")), (&*mchid, "Sign=WXPay"));
-    let appids = &keys(&world.deployment)["accounts"][0]["appids"];
-    assert_eq!(field("appid"), appids["app"][0].as_str().unwrap());
+    assert_eq!(field("appid"), world.wallet.keys().text("accounts[0].appids.app[0]"));
     let signed = ["appid", "timestamp", "noncestr", "prepayid"].map(field).join("\n") + "\n";
     assert_eq!(field("sign"), signature(&world.deployment, &signed));
 }
@@ -226,34 +155,32 @@ fn an_application_gets_parameters_that_its_wallet_verifies() {
 #[test]
 fn a_page_inside_wechat_gets_parameters_that_the_wallet_verifies() {
     let world = World::start("--payer-after=3s\n");
-    let _switch = world.deployment.serve();
-    take(&world.deployment);
+    let _switch = world.serve();
 
     let openid = "oUpF8uMuAJO_M2pxb1Q9zNjWeS6o";
     let shown = world.web_order("jsapi", ("payer_token", openid));
     assert_eq!(shown["offer"]["kind"], 3, "{shown}");
     let wallet: Value = serde_json::from_str(shown["offer"]["data"].as_str().unwrap()).unwrap();
     let field = |name: &str| wallet[name].as_str().unwrap_or_else(|| panic!("{name}: {wallet}"));
-    assert_eq!(field("appId"), keys(&world.deployment)["appid"].as_str().unwrap());
+    assert_eq!(field("appId"), world.wallet.keys().text("appid"));
     assert!(field("package").starts_with("prepay_id=wx") && field("signType") == "RSA", "{wallet}");
     let signed = ["appId", "timeStamp", "nonceStr", "package"].map(field).join("\n") + "\n";
     assert_eq!(field("paySign"), signature(&world.deployment, &signed));
-    assert_eq!(world.end("jsapi")["state"], "PAID");
-    assert!(world.ledger().contains(openid), "the service has heard who pays");
+    world.caller.ends("jsapi", "PAID");
+    assert!(world.wallet.ledger().contains(openid), "the service has heard who pays");
 }
 
 #[test]
 fn a_page_outside_wechat_gets_an_address_to_open() {
     let world = World::start("--payer-after=3s\n");
-    let _switch = world.deployment.serve();
-    take(&world.deployment);
+    let _switch = world.serve();
 
     let shown = world.web_order("h5", ("client_ip", "203.0.113.9"));
     let offer = &shown["offer"];
     assert_eq!((&shown["state"], &offer["kind"]), (&json!("WAIT_PAYER"), &json!(2)), "{shown}");
     assert!(offer["data"].as_str().unwrap().starts_with("https://h5.example/pay?"), "{shown}");
     assert!(offer["until"].as_u64().unwrap() <= now_ms() + 300_000, "five minutes: {shown}");
-    assert_eq!(world.end("h5")["state"], "PAID");
+    world.caller.ends("h5", "PAID");
 }
 
 /// The merchant's signature. It is deterministic, so another library must produce the same.

@@ -1,15 +1,15 @@
 //! Payments through the example service of docs/providers/own-service.md.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs::{self};
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use tests::caller::with;
 use tests::example::{Example, TOKEN};
 use tests::gateway::now_ms;
 use tests::http::send;
-use tests::{Deployment, Process, done, text, wait_until};
+use tests::{Caller, Deployment, Process, Settings, done, text, wait_until};
 
 /// The example prints each call with its answer, and loses the answer if a field is "lost".
 const WATCHED: (&str, &str) = (
@@ -27,27 +27,25 @@ const ORDER: &str = "QR_CODE";
 const IRREVERSIBLE_CHARGE: &str = "CARD";
 const IRREVERSIBLE_ORDER: &str = "BANK";
 
-fn channel(number: u8, product: &str, method: &str, access: &str, more: &str) -> String {
-    format!(
-        "[[channels]]\nnumber = {number}\nname = \"own-{number}\"\nkind = \"http\"\n\
-         product = \"{product}\"\nkeys = \"own.toml\"\naccess = [\"{access}\"]\n\
-         first_query_after_ms = 200\nquery_plan_ms = [200]\nrefund_plan_ms = [200]\n{more}\n\n\
-         [[routes]]\nmethods = [\"{method}\"]\nchannels = [{number}]\n\n"
-    )
+fn add_channel(deployment: &Deployment, product: &str, method: &str, url: &str) -> Settings {
+    let name = format!("own-{}", deployment.all_sites().count("channels") + 1);
+    let channel = deployment.add_channel(&name, "http", product, url);
+    channel.set("keys", "own.toml").set("first_query_after_ms", 200);
+    channel.set("query_plan_ms", [200]).set("refund_plan_ms", [200]);
+    deployment.route([method], [channel.get("number")]);
+    channel
 }
 
 fn with_keys() -> Deployment {
     let deployment = Deployment::init(1);
-    let keys = "[[accounts]]\nid = \"shop\"\ntoken = \"own.token\"\n";
-    for (name, content) in [("own.toml", keys), ("own.token", TOKEN)] {
-        fs::write(deployment.file(name), content).unwrap();
-        fs::set_permissions(deployment.file(name), Permissions::from_mode(0o600)).unwrap();
-    }
+    deployment.write("own.toml", "[[accounts]]\nid = \"shop\"\ntoken = \"own.token\"\n");
+    deployment.write("own.token", TOKEN);
     deployment
 }
 
 struct World {
     switch: Process,
+    caller: Caller,
     deployment: Deployment,
     example: Example,
 }
@@ -60,58 +58,25 @@ impl World {
     /// With these replacements in the example's code.
     fn with(changes: &[(&str, &str)]) -> Self {
         let (example, deployment) = (Example::start(changes), with_keys());
-        let (url, port) = (example.url(), deployment.port_base() + 40);
+        let add = |product, method| add_channel(&deployment, product, method, &example.url());
         // Payers are not asked about for an hour: only a notice can tell that they have paid.
-        let (patient, never) = ("payer_plan_ms = [3600000]", "reversible = false");
-        let entries = [
-            channel(2, "charge", CHARGE, &url, "authorise_max_h = 1"),
-            channel(3, "order", ORDER, &url, patient),
-            channel(4, "charge", IRREVERSIBLE_CHARGE, &url, &format!("{never}\n{patient}")),
-            channel(5, "order", IRREVERSIBLE_ORDER, &url, &format!("{never}\n{patient}")),
-            channel(6, "charge", IMPATIENT_CHARGE, &url, "reverse_after_ms = 1000"),
-            format!(
-                "[notices]\nlisten = \"127.0.0.1:{port}\"\n\
-                 public = \"http://127.0.0.1:{port}/notice\"\n\n[[gateways]]"
-            ),
-        ];
-        deployment.edit("[[gateways]]", &entries.concat());
+        let hour = [3_600_000];
+        add("charge", CHARGE).set("authorise_max_h", 1);
+        add("order", ORDER).set("payer_plan_ms", hour);
+        add("charge", IRREVERSIBLE_CHARGE).set("reversible", false).set("payer_plan_ms", hour);
+        add("order", IRREVERSIBLE_ORDER).set("reversible", false).set("payer_plan_ms", hour);
+        add("charge", IMPATIENT_CHARGE).set("reverse_after_ms", 1_000);
+        deployment.receive_callbacks();
         done(&deployment.check(1));
-        let switch = deployment.serve();
-        wait_until("the service has confirmed the token", || {
-            let status = deployment.status().unwrap_or_default();
-            (1..=5).all(|at| status["channels"][at]["up"] == true)
-        });
+        let switch = deployment.serve_providers();
         done(&deployment.admin(&["account", "*", "http", "shop"]));
-        Self { switch, deployment, example }
-    }
-
-    fn ask(&self, method: &str, path: &str, body: &str) -> Value {
-        let token = fs::read_to_string(self.deployment.file("http.token")).unwrap();
-        let (bearer, address) =
-            (format!("Bearer {}", token.trim()), self.deployment.http_address());
-        let path = format!("/v1/payments/M000001/{path}");
-        send(&address, method, &path, &[("Authorization", &bearer)], body).unwrap().json()
+        Self { switch, caller: Caller::new(&deployment), deployment, example }
     }
 
     /// Sends a payment, with further or other fields.
     fn pay(&self, no: &str, method: &str, fields: Value) -> Value {
-        let mut pay = json!({
-            "amount": 1_250, "currency": "CNY", "method": method, "scene": "POS",
-            "payer_token": "payer-4711", "time_expire": now_ms() + 600_000,
-        });
-        pay.as_object_mut().unwrap().extend(fields.as_object().cloned().unwrap_or_default());
-        self.ask("PUT", no, &pay.to_string())
-    }
-
-    /// Waits for a state of a payment or refund.
-    fn reaches(&self, path: &str, state: &str) -> Value {
-        let mut told = Value::Null;
-        wait_until(&format!("{path} is {state}"), || {
-            told = self.ask("GET", path, "");
-            told["state"] == state || told["final"] == true
-        });
-        assert_eq!(told["state"], state, "{told}");
-        told
+        let own = json!({ "method": method, "scene": "POS", "payer_token": "payer-4711" });
+        self.caller.pay(no, with(own, fields))
     }
 
     /// Method, path, request and answer of each call that the service has got.
@@ -144,18 +109,18 @@ impl World {
     /// Refunds a part. The answer is lost, so a query must find the refund.
     fn refunds(&self, no: &str) {
         let refund = format!("{no}/refunds/r-1");
-        self.ask("PUT", &refund, r#"{"amount": 250, "currency": "CNY", "reason": "lost"}"#);
-        let told = self.reaches(&refund, "SUCCESS");
+        self.caller.ask("PUT", &refund, r#"{"amount": 250, "currency": "CNY", "reason": "lost"}"#);
+        let told = self.caller.reaches(&refund, "SUCCESS");
         let done = &self.answers(no, "PUT", "refunds")[0];
         assert_eq!((&done["amount"], &done["channel_ref"]), (&json!(250), &told["channel_ref"]));
-        assert_eq!(self.ask("GET", no, "")["refunded"], 250);
+        assert_eq!(self.caller.get(no)["refunded"], 250);
     }
 
     /// Closes a payment, and lets its payer pay all the same.
     fn is_paid_after_its_close(&self, no: &str) {
-        assert_ne!(self.ask("POST", &format!("{no}/close"), "")["state"], "CLOSED");
+        assert_ne!(self.caller.post(&format!("{no}/close"))["state"], "CLOSED");
         assert_eq!(self.example.pay(&self.at_service(no)["offer"]), "SUCCESS");
-        self.reaches(no, "CLOSED");
+        self.caller.reaches(no, "CLOSED");
         let back = self.answers(no, "PUT", "refunds");
         assert_eq!((&back[0]["status"], &back[0]["amount"]), (&json!("SUCCESS"), &json!(1_250)));
         assert_eq!(self.answers(no, "POST", "reverse"), [] as [Value; 0]);
@@ -163,21 +128,21 @@ impl World {
 
     fn charges(&self) {
         self.pay("paid", CHARGE, json!({"tags": {"subject": "茶 50%"}, "client_ip": "192.0.2.7"}));
-        let (told, charge) = (self.reaches("paid", "PAID"), self.charge("paid"));
+        let (told, charge) = (self.caller.reaches("paid", "PAID"), self.charge("paid"));
         assert_eq!(told["channel_ref"], charge[3]["channel_ref"]);
         let heard = ["payer_token", "client_ip", "tags"].map(|field| &charge[2][field]);
         assert_eq!(json!(heard), json!(["payer-4711", "192.0.2.7", {"subject": "茶 50%"}]));
         self.refunds("paid");
 
         self.pay("poor", CHARGE, json!({"payer_token": "poor"}));
-        assert_eq!(self.reaches("poor", "FAILED")["reason"], "INSUFFICIENT_FUNDS");
+        assert_eq!(self.caller.reaches("poor", "FAILED")["reason"], "INSUFFICIENT_FUNDS");
         self.pay("unanswered", CHARGE, json!({"device_id": "lost"}));
         assert_eq!(
-            self.reaches("unanswered", "PAID")["channel_ref"],
+            self.caller.reaches("unanswered", "PAID")["channel_ref"],
             self.at_service("unanswered")["channel_ref"]
         );
         self.pay("given-up", IMPATIENT_CHARGE, json!({"payer_token": "slow"}));
-        self.reaches("given-up", "FAILED");
+        self.caller.reaches("given-up", "FAILED");
         assert_eq!(self.at_service("given-up")["status"], "REVERSED");
     }
 
@@ -185,25 +150,25 @@ impl World {
         let manual = || json!({"capture": "manual"});
         let capture = |no: &str, amount: i64| {
             let body = json!({"amount": amount, "currency": "CNY"}).to_string();
-            self.ask("POST", &format!("{no}/capture"), &body)
+            self.caller.ask("POST", &format!("{no}/capture"), &body).json()
         };
         assert_eq!(self.pay("shipped", ORDER, manual())["code"], "NO_ROUTE");
         self.pay("shipped", CHARGE, json!({"capture": "manual", "device_id": "lost"}));
-        self.reaches("shipped", "AUTHORISED");
+        self.caller.reaches("shipped", "AUTHORISED");
         assert_eq!(self.at_service("shipped")["status"], "AUTHORISED");
         let explained = text(&self.deployment.admin(&["explain", "shipped"]));
         assert!(explained.contains("awaiting capture"), "{explained}");
         assert_eq!(capture("shipped", 1_251)["code"], "INVALID_AMOUNT");
         capture("shipped", 1_000);
-        assert_eq!(self.reaches("shipped", "PAID")["amount"], 1_000);
+        assert_eq!(self.caller.reaches("shipped", "PAID")["amount"], 1_000);
         assert_eq!(self.at_service("shipped")["amount"], 1_000);
         assert_eq!(capture("shipped", 1_000)["replayed"], true);
         self.refunds("shipped");
 
         self.pay("voided", CHARGE, manual());
-        self.reaches("voided", "AUTHORISED");
-        self.ask("POST", "voided/close", "");
-        self.reaches("voided", "CLOSED");
+        self.caller.reaches("voided", "AUTHORISED");
+        self.caller.post("voided/close");
+        self.caller.reaches("voided", "CLOSED");
         assert_eq!(self.at_service("voided")["status"], "REVERSED");
         assert_eq!(capture("voided", 1)["code"], "NOT_PAID");
     }
@@ -212,21 +177,21 @@ impl World {
         std::thread::scope(|scope| {
             scope.spawn(|| self.pay("left", CHARGE, json!({"payer_token": "slow"})));
             let offer = &self.charge("left")[3]["offer"];
-            self.ask("POST", "left/close", "");
-            self.reaches("left", "CLOSED");
+            self.caller.post("left/close");
+            self.caller.reaches("left", "CLOSED");
             assert_eq!(self.example.pay(offer), "DECLINED");
         });
     }
 
     fn orders(&self) {
         self.pay("scanned", ORDER, Value::Null);
-        let offer = &self.reaches("scanned", "WAIT_PAYER")["offer"];
+        let offer = &self.caller.reaches("scanned", "WAIT_PAYER")["offer"];
         assert_eq!(self.example.pay(offer), "SUCCESS");
-        self.reaches("scanned", "PAID");
+        self.caller.reaches("scanned", "PAID");
         self.refunds("scanned");
 
         self.pay("closed", ORDER, Value::Null);
-        let offer = &self.reaches("closed", "WAIT_PAYER")["offer"];
+        let offer = &self.caller.reaches("closed", "WAIT_PAYER")["offer"];
         // A notice counts only with the token.
         let charge = self.charge("closed");
         let notice = charge[2]["notice"].as_str().unwrap().strip_prefix("http://").unwrap();
@@ -235,40 +200,40 @@ impl World {
         paid["status"] = "SUCCESS".into();
         let wrong = [("Authorization", &*format!("Bearer {TOKEN}0"))];
         assert_eq!(send(address, "POST", path, &wrong, &paid.to_string()).unwrap().status, 401);
-        self.ask("POST", "closed/close", "");
-        self.reaches("closed", "CLOSED");
+        self.caller.post("closed/close");
+        self.caller.reaches("closed", "CLOSED");
         assert_eq!(self.answers("closed", "PUT", "refunds"), [] as [Value; 0]);
         assert_eq!(self.example.pay(offer), "DECLINED");
 
         self.pay("unseen", ORDER, json!({"device_id": "lost"}));
-        self.reaches("unseen", "FAILED");
+        self.caller.reaches("unseen", "FAILED");
         wait_until("it is closed", || self.at_service("unseen")["status"] == "REVERSED");
     }
 
     fn irreversible_charges(&self) {
         let slow = json!({"payer_token": "slow"});
         self.pay("confirmed", IRREVERSIBLE_CHARGE, slow.clone());
-        assert_eq!(self.reaches("confirmed", "WAIT_PAYER")["offer"], Value::Null);
+        assert_eq!(self.caller.reaches("confirmed", "WAIT_PAYER")["offer"], Value::Null);
         self.example.pay(&self.at_service("confirmed")["offer"]);
-        self.reaches("confirmed", "PAID");
+        self.caller.reaches("confirmed", "PAID");
 
         self.pay("too-late", IRREVERSIBLE_CHARGE, slow);
-        self.reaches("too-late", "WAIT_PAYER");
+        self.caller.reaches("too-late", "WAIT_PAYER");
         self.is_paid_after_its_close("too-late");
 
         let brief = json!({"payer_token": "slow", "time_expire": now_ms() + 3_000});
         self.pay("expired", IRREVERSIBLE_CHARGE, brief);
-        assert_eq!(self.reaches("expired", "CLOSED")["reason"], "EXPIRED");
+        assert_eq!(self.caller.reaches("expired", "CLOSED")["reason"], "EXPIRED");
         assert_eq!(self.answers("expired", "POST", "reverse"), [] as [Value; 0]);
     }
 
     fn irreversible_orders(&self) {
         self.pay("shown", IRREVERSIBLE_ORDER, Value::Null);
-        self.reaches("shown", "WAIT_PAYER");
+        self.caller.reaches("shown", "WAIT_PAYER");
         self.is_paid_after_its_close("shown");
 
         self.pay("abandoned", IRREVERSIBLE_ORDER, json!({"time_expire": now_ms() + 3_000}));
-        self.reaches("abandoned", "CLOSED");
+        self.caller.reaches("abandoned", "CLOSED");
         assert_eq!(self.at_service("abandoned")["status"], "REVERSED");
     }
 
@@ -303,34 +268,32 @@ fn both_products_pay_query_refund_and_close_with_and_without_reversals() {
 #[test]
 fn the_token_crosses_no_network_in_the_clear() {
     let deployment = with_keys();
-    let entry = channel(2, "charge", CHARGE, "http://pay.invalid", "");
-    deployment.edit("[[gateways]]", &format!("{entry}[[gateways]]"));
+    let channel = add_channel(&deployment, "charge", CHARGE, "http://pay.invalid");
     let refused = deployment.check(1);
     assert!(!refused.status.success() && text(&refused).contains("access"), "{}", text(&refused));
-    deployment.edit("http://pay.invalid", "https://pay.invalid");
+    channel.set("access", ["https://pay.invalid"]);
     done(&deployment.check(1));
 }
 
 #[test]
 fn only_a_service_of_your_own_says_whether_it_reverses() {
     let deployment = with_keys();
-    let entry = channel(2, "charge", CHARGE, "https://pay.invalid", "reversible = false # own");
-    deployment.edit("[[gateways]]", &format!("{entry}[[gateways]]"));
+    let channel = add_channel(&deployment, "charge", CHARGE, "https://pay.invalid");
+    channel.set("reversible", false);
     done(&deployment.check(1));
-    for (from, to, refusal) in [
-        ("false # own", "\"no\"", "boolean"),
-        ("false # own", "false\nauthorise_max_h = 1", "authorise_max_h"),
-        ("false # own", "false\nfence_on_cancel = false", "fence_on_cancel: not allowed for kind"),
-        (
-            "\"http\"\nproduct = \"charge\"",
-            "\"wechatpay\"\nproduct = \"code\"",
-            "reversible: not allowed for",
-        ),
+    let valid = deployment.read("site-1.toml");
+    for (changes, refusal) in [
+        (json!({ "reversible": "no" }), "boolean"),
+        (json!({ "authorise_max_h": 1 }), "authorise_max_h"),
+        (json!({ "fence_on_cancel": false }), "fence_on_cancel: not allowed for kind"),
+        (json!({ "kind": "wechatpay", "product": "code" }), "reversible: not allowed for"),
     ] {
-        deployment.edit(from, to);
+        for (key, value) in changes.as_object().unwrap() {
+            channel.set(key, value.clone());
+        }
         let told = text(&deployment.check(1));
         assert!(told.contains(refusal), "{told}");
-        deployment.edit(to, from);
+        deployment.write("site-1.toml", &valid);
     }
 }
 
@@ -338,8 +301,8 @@ fn only_a_service_of_your_own_says_whether_it_reverses() {
 #[ignore = "needs Python and curl: .ci/run tests"]
 fn the_manuals_commands_pay_and_examine() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let page = fs::read_to_string(root.join("docs/providers/own-service.md")).unwrap();
-    let blocks = || page.split("\n```").skip(1).step_by(2).filter_map(|it| it.split_once('\n'));
+    let page = crate::documents::page("docs/providers/own-service.md");
+    let blocks = || crate::documents::blocks(&page).into_iter();
     let commands: Vec<_> = blocks().filter(|(kind, _)| *kind == "sh").map(|(_, it)| it).collect();
     let (ports, folder) = (tests::Ports::reserve(), tempfile::tempdir().unwrap());
     let base = ports.base;
@@ -374,17 +337,11 @@ fn a_long_id_finds_its_payment_and_a_bad_field_is_named() {
     );
     let world = World::with(&[(WATCHED.0, &changed)]);
     world.pay("with-uuid", CHARGE, Value::Null);
-    world.reaches("with-uuid", "PAID");
+    world.caller.reaches("with-uuid", "PAID");
     let admin = |words: &[&str]| text(&world.deployment.admin(words));
     assert!(admin(&["explain", ID]).contains("with-uuid"));
-    let token = fs::read_to_string(world.deployment.file("http.token")).unwrap();
-    let (bearer, path) =
-        (format!("Bearer {}", token.trim()), format!("/v1/payments/M000001?ref={ID}"));
-    wait_until("the books have it", || {
-        let found =
-            send(&world.deployment.http_address(), "GET", &path, &[("Authorization", &bearer)], "");
-        found.unwrap().body.contains("with-uuid")
-    });
+    let found = || world.caller.ask("GET", &format!("/v1/payments/M000001?ref={ID}"), "").body;
+    wait_until("the books have it", || found().contains("with-uuid"));
 
     let longest = "7".repeat(32);
     world.pay(&longest, CHARGE, json!({ "amount": 7 }));

@@ -25,13 +25,8 @@ const SLOW_CONNECTION: &str = "(real => { window.fetch = async (path, options) =
 #[ignore = "needs Chromium: .ci/run tests"]
 fn the_page_shows_who_died_who_took_over_and_where_to_look_when_its_own_site_is_gone() {
     let program = browser();
-    let mut cluster = Cluster::init(3, 40);
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
-    let address = |site| {
-        let config = cluster.deployment.site_config(site);
-        config["admin"]["listen"].as_str().unwrap().to_owned()
-    };
+    let (mut cluster, _channel) = Cluster::serving(3, 40);
+    let address = |site| cluster.deployment.admin_address(site);
     let (own, other) = (address(1), address(2).replace("127.0.0.1", "localhost"));
     let dir = tempfile::tempdir().unwrap();
     let mut page = Browser::open(program, dir.path(), &format!("http://{own}/"));

@@ -32,12 +32,7 @@ fn front(deployment: &Deployment) -> SocketAddr {
 #[test]
 fn a_merchant_s_addresses_hold_for_connections_that_move() {
     let deployment = Deployment::init(20);
-    let path = deployment.file("merchants.toml");
-    let text = std::fs::read_to_string(&path).unwrap();
-    let entry = "id = \"M000001\"\n";
-    assert!(text.contains(entry));
-    let text = text.replace(entry, &format!("{entry}addresses = [\"127.0.0.1\"]\n"));
-    std::fs::write(&path, text).unwrap();
+    deployment.settings("merchants.toml").set("merchants[0].addresses", ["127.0.0.1"]);
     let _channel = deployment.channel(&[]);
     let _switch = deployment.serve();
     let m = merchant(&deployment, 0);
@@ -139,7 +134,7 @@ fn the_kernel_s_bound_on_buffers_is_told_as_it_is() {
     switch.says(&note);
     switch.kill();
     deployment.set("gateway.udp_buffer_kib", bound_kib);
-    let before = std::fs::read_to_string(deployment.file("switch.out")).unwrap().len();
+    let before = deployment.read("switch.out").len();
     let switch = deployment.serve();
     let said = switch.printed()[before..].to_owned();
     assert!(!said.contains("UDP receive buffer"), "{said}");

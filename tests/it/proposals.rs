@@ -6,9 +6,7 @@ use tests::{Deployment, done, text};
 const ACCOUNT: &str = "1900000109/1900001234";
 
 fn run(deployment: &Deployment, who: &str, line: &str) -> std::process::Output {
-    let [cert, key] = ["pem", "key"].map(|it| deployment.file(&format!("certs/{who}.{it}")));
-    let line = format!("--json --cert {} --key {} {line}", cert.display(), key.display());
-    deployment.admin(&Vec::from_iter(line.split(' ')))
+    deployment.admin_as(who, &format!("--json {line}"))
 }
 
 #[track_caller]

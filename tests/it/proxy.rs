@@ -4,13 +4,13 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use tests::gateway::now_ms;
+use tests::caller::{barcode, payment, with};
 use tests::{Deployment, Process, done, wait_until};
 
+use crate::code_payments::add_till;
 use crate::http::Caller;
 use crate::shop::{Shop, pay};
 use crate::webhooks::{Front, signed};
-use crate::{code_payments, orders};
 
 const PASSWORD: &str = "open-sesame";
 
@@ -31,11 +31,8 @@ fn tinyproxy(deployment: &Deployment, port: u16, allowed: &[u16]) -> Process {
 }
 
 fn pay_by_code(caller: &Caller, number: &str) -> Value {
-    let order = json!({
-        "amount": 1_250, "currency": "CNY", "method": "MICROPAY", "scene": "POS", "notify": true,
-        "payer_token": "134567890123456789", "device_id": "POS-1", "client_ip": "203.0.113.7",
-        "time_expire": now_ms() + 600_000,
-    });
+    let fields = json!({ "notify": true, "device_id": "POS-1", "client_ip": "203.0.113.7" });
+    let order = payment(with(barcode("134567890123456789"), fields));
     let mut told = caller.ask("PUT", number, &order.to_string());
     wait_until("it has its outcome", || {
         if told.status == 202 {
@@ -50,19 +47,20 @@ fn pay_by_code(caller: &Caller, number: &str) -> Value {
 #[ignore = "needs tinyproxy: .ci/run tests"]
 fn payments_and_webhooks_go_through_a_proxy_and_a_refused_tunnel_is_not_sent() {
     let deployment = Deployment::init(1);
-    let (_service, base) = deployment.wechatpay("");
+    let (wallet, channel) = add_till(&deployment, "");
     let (shop, caller) = (Shop::with_tls(&deployment), Caller::new(&deployment));
-    let (port, service) = (deployment.port_base() + 41, base.rsplit(':').next().unwrap());
+    let (port, service) = (deployment.port_base() + 41, wallet.url.rsplit(':').next().unwrap());
     let both = [shop.port, service.parse().unwrap()];
-    let key = format!("proxy = \"http://switch:{PASSWORD}@127.0.0.1:{port}\"\n");
-    let channel = code_payments::entry(&base).replacen("product", &format!("{key}product"), 1);
-    deployment.edit("[[gateways]]", &channel);
+    let url = format!("http://switch:{PASSWORD}@127.0.0.1:{port}");
+    channel.set("proxy", &*url);
     let proxy = tinyproxy(&deployment, port, &both);
     let (_channel, switch) = (deployment.channel(&[]), deployment.serve());
     let front = Front::new(&switch, deployment.site_file(1));
-    let webhook = format!("{}ca = \"certs/ca.pem\"\n{key}", signed(&shop.table("shop", "*")));
+    let webhook =
+        format!("{}ca = \"certs/ca.pem\"\nproxy = '{url}'\n", signed(&shop.table("shop", "*")));
     front.takes(&webhook);
-    orders::take(&deployment);
+    deployment.wait_providers();
+    deployment.assign("*", &wallet);
     assert_eq!(pay_by_code(&caller, "through")["state"], "PAID");
     shop.takes("through");
 

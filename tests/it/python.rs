@@ -8,7 +8,7 @@ use tests::{Deployment, python};
 
 /// A merchant's entry with its first key.
 fn merchant(deployment: &Deployment) -> (String, toml::Table) {
-    let text = std::fs::read_to_string(deployment.file("gateway-merchants.toml")).unwrap();
+    let text = deployment.read("gateway-merchants.toml");
     let table: toml::Table = text.parse().unwrap();
     let first = &table["merchants"].as_array().unwrap()[0];
     let key = first["keys"].as_array().unwrap()[0].as_table().unwrap().clone();
@@ -50,14 +50,14 @@ fn a_shop_in_python_pays_over_http_and_gets_every_webhook() {
     let port = (deployment.port_base() + 7).to_string();
     let webhook = format!(
         "[[webhooks]]\nname = \"shop\"\nurl = \"http://127.0.0.1:{port}/in?a=b\"\n\
-         secret = \"{SECRET}\"\nmerchants = [\"*\"]\n\n[[tokens]]"
+         secret = \"{SECRET}\"\nmerchants = [\"*\"]"
     );
-    deployment.edit("[[tokens]]", &webhook);
+    deployment.add(&webhook);
     deployment.set("engine.event_retry_ms", 500);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let (mch_id, key) = merchant(&deployment);
-    let token = std::fs::read_to_string(deployment.file("http.token")).unwrap();
+    let token = deployment.read("http.token");
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/test_http.py");
     let output = Command::new(python)
         .arg(script)

@@ -6,18 +6,17 @@ use std::net::TcpStream;
 use loadgen::cluster::Setup;
 use protocol::code::OrderState;
 use tests::cluster::Cluster;
-use tests::gateway::{Gateway, signed_pay};
+use tests::gateway::signed_pay;
 use tests::{Deployment, Process, wait_until};
 
 use crate::cluster::{MERCHANTS, one_of_each_shard, same_pay, wait_spread};
-use crate::run;
 
 /// Offsets from the deployment's first port.
 const WIRE: u16 = 60;
 const CONTROL: u16 = 91;
 
 pub(crate) fn local(deployment: &Deployment, offset: u16) -> String {
-    format!("127.0.0.1:{}", deployment.port_base() + offset)
+    deployment.local(offset)
 }
 
 /// Routes each site's traffic to an address through `loadgen wan`: from, to, address.
@@ -61,7 +60,7 @@ fn a_witness_relays_between_two_sites_whose_link_is_cut() {
     for merchant in one_of_each_shard(&cluster) {
         let pay = signed_pay(&merchant, &same_pay(&merchant, "cut"), 1);
         wait_until("every merchant pays at site 1", || {
-            let reply = run(async { Gateway::open(&cluster.deployment).await.order(&pay).await });
+            let reply = crate::ask(&cluster.deployment, &pay);
             reply.state == OrderState::Paid
         });
     }
@@ -77,15 +76,11 @@ fn a_witness_relays_between_two_sites_whose_link_is_cut() {
 #[ignore = "slow: .ci/run tests"]
 fn an_idle_site_that_loses_a_wallet_gives_up_its_shards_until_it_is_back() {
     let mut cluster = Cluster::init(3, 1).with_quick_returns();
-    let (wallet, base) = cluster.deployment.wechatpay("");
-    for site in cluster.sites() {
-        // The others probe only when site 1 reports a loss.
-        let interval =
-            format!("idle_probe_ms = {}\nkind =", if site == 1 { 2_000 } else { 3_600_000 });
-        let entry = crate::code_payments::entry(&base).replacen("kind =", &interval, 1);
-        cluster.deployment.edit_site(site, "[[gateways]]", &entry);
-    }
-    let _wire = wire(&cluster.deployment, &[(1, 9, base.trim_start_matches("https://"))]);
+    let (wallet, channel) = crate::code_payments::add_till(&cluster.deployment, "");
+    // The others probe only when site 1 reports a loss.
+    channel.set("idle_probe_ms", 3_600_000);
+    cluster.deployment.site(1).set("channels[1].idle_probe_ms", 2_000);
+    let _wire = wire(&cluster.deployment, &[(1, 9, wallet.url.trim_start_matches("https://"))]);
     // The other channel is down for all sites.
     cluster.start();
     let lacking = || cluster.status(2)["reach"][0]["unreachable_channels"].as_array().map(Vec::len);
@@ -95,7 +90,7 @@ fn an_idle_site_that_loses_a_wallet_gives_up_its_shards_until_it_is_back() {
     wait_until("the others lead", || lacking() == Some(2) && cluster.leads(2)[..2] == [0, 0]);
     control(&cluster, "heal");
     wait_spread(&cluster, 2);
-    wallet.kill();
+    wallet.process.kill();
     wait_until("site 3 notices an outage long before its next probe", || {
         cluster.status(3)["reach"][2]["unreachable_channels"][1].is_string()
     });

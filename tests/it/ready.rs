@@ -76,12 +76,9 @@ fn a_site_is_ready_exactly_while_it_takes_payments() {
 #[test]
 fn a_channel_that_no_route_names_makes_no_site_ready() {
     let deployment = Deployment::init(20);
-    let (_service, base) = deployment.wechatpay("");
-    let retired = crate::code_payments::entry(&base);
-    let route = "[[routes]]\nmethods = [\"MICROPAY\"]\nchannels = [2]";
-    deployment.edit("[[gateways]]", &retired.replace(route, ""));
-    let _switch = deployment.serve();
-    wait_until("it is reached", || deployment.status().unwrap()["channels"][1]["up"] == true);
+    let wallet = deployment.wallet(tests::Provider::WeChat, "");
+    deployment.connect(&wallet, "code");
+    let _switch = deployment.serve_providers();
     wait_for(&deployment, "shard 0 has no reachable channel", "");
 }
 

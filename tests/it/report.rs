@@ -5,6 +5,7 @@ use crate::browser::Browser;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::{Command, Output};
+use tests::caller::with;
 use tests::{Deployment, browser};
 
 /// Text that must stay text everywhere.
@@ -188,13 +189,6 @@ fn search(rate: Option<f64>, ended: &str) -> Value {
         step(at, kept, true, 0.9 * at),
     ];
     json!({"goals": ["p99=10ms"], "rate": rate, "ended": ended, "steps": steps})
-}
-
-/// A value with some of its fields replaced.
-fn with(mut value: Value, fields: Value) -> Value {
-    let Value::Object(fields) = fields else { panic!("no fields") };
-    value.as_object_mut().unwrap().extend(fields);
-    value
 }
 
 #[test]

@@ -55,8 +55,7 @@ fn two_switches_on_one_log_and_a_taken_port_are_refused() {
     let deployment = Deployment::init(20);
     let _switch = deployment.serve();
     let mut second = deployment.start_switch();
-    let status = second.wait(std::time::Duration::from_secs(20));
-    assert_eq!(status.code(), Some(3), "{}", second.printed());
+    second.exits(3);
 }
 
 #[test]
@@ -66,8 +65,7 @@ fn a_disk_that_takes_no_file_is_no_fault_of_the_configuration() {
     std::fs::create_dir_all(&data).unwrap();
     std::os::unix::fs::symlink("nowhere/key", data.join("endpoint.key")).unwrap();
     let mut switch = deployment.start_switch();
-    let status = switch.wait(std::time::Duration::from_secs(20));
-    assert_eq!(status.code(), Some(3), "{}", switch.printed());
+    switch.exits(3);
     assert!(switch.printed().contains("endpoint.key"));
 }
 

@@ -9,13 +9,13 @@ use std::process::Command;
 
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::id::TransactionId;
-use protocol::message::{Event, OrderRef, Pay, RefundReply, Subscribe, kind};
+use protocol::message::{Event, OrderRef, Pay, RefundReply, kind};
 use tests::gateway::{Gateway, by_no, merchant, pay, signed_order, signed_pay, signed_refund};
 use tests::{Deployment, done, text};
 
 use crate::{ask, run};
 
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
@@ -64,10 +64,7 @@ fn refunded(deployment: &Deployment, number: &str, amount: i64) -> RefundReply {
 /// The ids of the events that wait, which are so many.
 fn event_ids(deployment: &Deployment, count: usize) -> BTreeSet<u64> {
     run(async {
-        let (mut receiver, mut frame) = (Gateway::open(deployment).await, Vec::new());
-        Subscribe.encode_frame(9, &mut frame);
-        receiver.write(&frame).await;
-        assert_eq!(receiver.read().await.unwrap().0.kind, kind::SUBSCRIBE | kind::REPLY);
+        let mut receiver = crate::events::subscribe(deployment).await;
         let mut ids = BTreeSet::new();
         while ids.len() < count {
             ids.insert(Event::decode(&receiver.read().await.unwrap().1).unwrap().event_id);

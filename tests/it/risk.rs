@@ -13,18 +13,18 @@ use crate::browser::Browser;
 use crate::reload::reload;
 use crate::{ask, ask_all};
 
-const RULES: &str = "[risk.addresses]\nnetworks = 3\nmode = \"observe\"\n\n[books]";
+const RULES: &str = "[risk.addresses]\nnetworks = 3\nmode = \"observe\"";
 const FIGURES: &str = "payers from 3 networks in ten minutes";
 
 fn watching() -> (Deployment, Process, Process) {
     let deployment = Deployment::init(8);
-    deployment.edit("[books]", RULES);
+    deployment.add(RULES);
     let (channel, switch) = (deployment.channel(&[]), deployment.serve());
     (deployment, channel, switch)
 }
 
 fn start_freezing(deployment: &Deployment, switch: &Process) {
-    deployment.edit("\"observe\"", "\"freeze\"");
+    deployment.set("risk.addresses.mode", "freeze");
     reload(switch, "the risk rules are now");
 }
 
@@ -86,10 +86,10 @@ fn a_rule_observes_then_freezes_and_only_an_operator_releases() {
     assert!(deployment.labelled_metric("risk_findings_total", observed) > 0);
     assert!(!status().contains("has found"));
 
-    deployment.edit("networks = 3", "networks = 99");
+    deployment.set("risk.addresses.networks", 99);
     reload(&switch, "risk.addresses.networks: 99; allowed: 2 to 64");
     assert!(status().contains("risk rules: "), "a slip does not lock operators out");
-    deployment.edit("networks = 99", "networks = 3");
+    deployment.set("risk.addresses.networks", 3);
     start_freezing(&deployment, &switch);
     plant(&deployment, 1);
     wait_for(&deployment, "M000002", "frozen");
@@ -122,7 +122,7 @@ fn a_rule_observes_then_freezes_and_only_an_operator_releases() {
 #[test]
 fn declined_payments_count_for_no_rule() {
     let deployment = Deployment::init(8);
-    deployment.edit("[books]", RULES);
+    deployment.add(RULES);
     let _running = (deployment.channel(&["--decline=100%"]), deployment.serve());
     plant(&deployment, 0);
     wait_until("they are booked", || deployment.metric("books_lines_total") == 5);
@@ -136,10 +136,8 @@ fn the_console_shows_why_a_merchant_is_frozen_and_releases_it() {
     let (deployment, _channel, switch) = watching();
     start_freezing(&deployment, &switch);
     plant(&deployment, 0);
-    let link = deployment.admin(&["--json", "console"]).stdout;
-    let (link, dir): (Value, _) =
-        (serde_json::from_slice(&link).unwrap(), tempfile::tempdir().unwrap());
-    let mut page = Browser::open(browser(), dir.path(), link["url"].as_str().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let mut page = Browser::open(browser(), dir.path(), &deployment.login_link("admin"));
     page.shows(".who", "Log out");
     page.resize(390);
     page.value("location.hash = '#/merchant?mch=M000001'");

@@ -89,7 +89,7 @@ fn a_site_whose_worker_hangs_ends_when_told() {
     let mut switch = deployment.serve();
     faults.hold_worker(true).unwrap();
     switch.signal("TERM");
-    assert_eq!(switch.wait(WITHIN).code(), Some(3), "{}", switch.printed());
+    switch.exits(3);
     assert!(
         switch.printed().contains("stopped without closing the log cleanly"),
         "{}",

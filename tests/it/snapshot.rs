@@ -37,12 +37,9 @@ fn first_segment_is_gone(cluster: &Cluster, site: u8) -> bool {
 
 /// Drives load until these sites have compacted their logs.
 fn load_until_released(cluster: &Cluster, on: &[u8]) {
-    let files = ["gateway.toml", "acks"].map(|name| cluster.deployment.file(name));
-    let [gateway, acks] = files.each_ref().map(|path| path.to_str().expect("a UTF-8 path"));
+    let load = "run --config gateway.toml --rate 1500 --duration 5 --acks acks";
     for _ in 0..20 {
-        let args =
-            ["run", "--config", gateway, "--rate", "1500", "--duration", "5", "--acks", acks];
-        let ran = cluster.deployment.loadgen(&args);
+        let ran = cluster.deployment.command("loadgen", load).output().unwrap();
         assert!(matches!(ran.status.code(), Some(0 | 5)), "{}", text(&ran));
         if on.iter().all(|site| first_segment_is_gone(cluster, *site)) {
             return;
@@ -88,9 +85,7 @@ async fn check_each(client: &Client, merchants: &[Merchant], no: &str, ids: &[Tr
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_site_away_for_longer_than_the_logs_reach_back_is_brought_up_and_leads_again() {
-    let mut cluster = sites(3, 3);
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
+    let (mut cluster, _channel) = sites(3, 3).serve();
     wait_spread(&cluster, 1);
     let merchants = one_of_each_shard(&cluster);
     run(async {
@@ -128,9 +123,7 @@ fn a_site_away_for_longer_than_the_logs_reach_back_is_brought_up_and_leads_again
 
 #[test]
 fn a_site_killed_while_a_state_comes_begins_anew_or_goes_on() {
-    let mut cluster = sites(3, 3);
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
+    let (mut cluster, _channel) = sites(3, 3).serve();
     wait_spread(&cluster, 1);
     let merchants = one_of_each_shard(&cluster);
     run(async {
@@ -196,10 +189,7 @@ fn a_new_site_joins_when_the_logs_have_lost_their_beginning() {
 
 /// Site 4 has had to fill its books in, so it knows only the later payments' tags.
 fn all_books_pass_the_audit(cluster: &mut Cluster) {
-    wait_until("nothing is open", || {
-        let status = cluster.status(1);
-        status["shards"].as_array().is_some_and(|all| all.iter().all(|it| it["open"] == 0))
-    });
+    wait_until("nothing is open", || cluster.deployment.total(1, "open") == 0);
     cluster.sites().for_each(|site| booked(&cluster.deployment, site));
     cluster.sites().for_each(|site| cluster.stop(site));
     let [dir, json] = ["", "audit.json"].map(|name| cluster.deployment.file(name));
@@ -215,9 +205,7 @@ fn all_books_pass_the_audit(cluster: &mut Cluster) {
 
 #[test]
 fn a_site_with_a_damaged_history_leads_only_once_it_has_copied_that_of_the_others() {
-    let mut cluster = sites(3, 3);
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
+    let (mut cluster, _channel) = sites(3, 3).serve();
     let merchants = one_of_each_shard(&cluster);
     let old = run(async { pay_each(&connect(&cluster).await, &merchants, "old").await });
     load_until_released(&cluster, &[1, 2, 3]);
@@ -251,9 +239,7 @@ fn a_site_with_a_damaged_history_leads_only_once_it_has_copied_that_of_the_other
 
 #[test]
 fn a_damaged_archive_is_named_and_repaired_from_another_site() {
-    let mut cluster = sites(3, 3);
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
+    let (cluster, _channel) = sites(3, 3).serve();
     load_until_released(&cluster, &[1, 2]);
     let deployment = &cluster.deployment;
     let [own, other] = [1, 2].map(|site| deployment.file(&format!("data/site-{site}")));

@@ -9,11 +9,7 @@ use crate::cluster::{connect, one_of_each_shard, paid, three_sites};
 use crate::run;
 
 fn admin(cluster: &Cluster, (name, site): (&str, u8), line: &str) -> Output {
-    let [cert, key] =
-        ["pem", "key"].map(|it| cluster.deployment.file(&format!("certs/{name}.{it}")));
-    let identity = ["--cert", cert.to_str().unwrap(), "--key", key.to_str().unwrap()];
-    let args: Vec<_> = identity.into_iter().chain(line.split(' ')).collect();
-    cluster.deployment.configured(site, "admin", &args)
+    cluster.deployment.run_as(site, name, &format!("admin {line}"))
 }
 
 #[test]

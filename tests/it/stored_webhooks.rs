@@ -1,7 +1,7 @@
 //! Webhooks that are stored with their merchant.
 
 use serde_json::Value;
-use tests::http::{get, send};
+use tests::http::get;
 use tests::{Deployment, Process, done, text, wait_until};
 
 use crate::http::{Caller, order};
@@ -23,7 +23,7 @@ fn a_webhook_is_set_retried_rotated_moved_and_removed() {
     let (shop, of_file) = (Shop::with_tls(&deployment), Shop::open());
     deployment.set("engine.event_retry_ms", 3_600_000);
     deployment.set("http.webhook_networks", ["127.0.0.1"]).set("http.webhook_ca", "certs/ca.pem");
-    deployment.edit("[[tokens]]", &format!("{}[[tokens]]", signed(&of_file.table("all", "*"))));
+    deployment.add(&signed(&of_file.table("all", "*")));
     let (_channel, switch) = (deployment.channel(&[]), deployment.serve());
     let caller = Caller::new(&deployment);
     let secret = |response: Value| response["webhook_secret"].as_str().unwrap().to_owned();
@@ -57,8 +57,7 @@ fn a_webhook_is_set_retried_rotated_moved_and_removed() {
     pay(&caller, "removed");
     of_file.takes("removed");
 
-    let data = deployment.log_dir();
-    let dump = done(&deployment.payswitch(&["log", "dump", data.to_str().unwrap()]));
+    let dump = deployment.dump();
     assert!(dump.contains("\"webhook\""), "{dump}");
     let visible = [dump, switch.printed(), get(&caller.address, "/metrics").unwrap().body].concat();
     assert!([&first[6..], &second[6..], "hunter2"].iter().all(|it| !visible.contains(it)));
@@ -123,9 +122,8 @@ fn a_configured_ca_replaces_the_system_s_and_both_kinds_name_the_cause() {
     let deployment = Deployment::init(1);
     let shop = Shop::with_tls(&deployment);
     // This certificate has issued no other.
-    let ca = "ca = 'certs/admin.pem'";
-    deployment.edit("\n[http]", &format!("\n[http]\nwebhook_{ca}"));
-    deployment.edit("[[tokens]]", &format!("{}{ca}\n[[tokens]]", signed(&shop.table("all", "*"))));
+    deployment.set("http.webhook_ca", "certs/admin.pem");
+    deployment.add(&signed(&shop.table("all", "*"))).set("webhooks[0].ca", "certs/admin.pem");
     let pem = std::fs::read(deployment.file("certs/ca.pem")).unwrap();
     let (_channel, switch) = (deployment.channel(&[]), serve_with_system_store(&deployment, &pem));
     pay(&Caller::new(&deployment), "a");
@@ -140,7 +138,7 @@ fn a_configured_ca_replaces_the_system_s_and_both_kinds_name_the_cause() {
 #[test]
 fn a_gateway_that_is_no_front_gets_no_endpoint() {
     let deployment = Deployment::init(1);
-    deployment.edit("front = true", "");
+    deployment.unset("gateways[1].front");
     let (_channel, switch) = (deployment.channel(&[]), deployment.serve());
     switch.says("stored webhooks need front = true");
     webhook(&deployment, "set", &[&Shop::open().url()]);
@@ -155,8 +153,7 @@ fn the_failure_of_all_webhooks_is_reported_to_the_site() {
     let caller = Caller::new(&deployment);
     for merchant in ["M000001", "M000002"] {
         done(&deployment.admin(&["merchant", "webhook", "set", merchant, &shop.url()]));
-        let (path, token) = (format!("/v1/payments/{merchant}/o"), &*caller.authorization);
-        send(&caller.address, "PUT", &path, &[("Authorization", token)], &order(100)).unwrap();
+        caller.ask("PUT", &format!("{merchant}/o"), &order(100));
     }
     wait_until("the alarm's gauge", || sum(&deployment, 1, &["_webhook_stalled{", "_stored"]) == 1);
     assert!(shop.messages().is_empty());

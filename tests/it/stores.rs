@@ -8,26 +8,19 @@ use serde_json::{Value, json};
 use std::process::Command;
 use tests::cluster::Cluster;
 use tests::gateway::now_ms;
-use tests::http::{Response, get, send};
+use tests::http::{Response, get};
 use tests::{Deployment, done, text, wait_until};
 
 const SHOP: &str = "M000001";
 const STORE: &str = "<b>南京路&店";
 
 /// Adds the checkout to the HTTP API server in this file.
-fn add_checkout(deployment: &Deployment, sites: u8, file: &str) {
-    let listen = format!("127.0.0.1:{}", deployment.port_base() + 5);
-    for site in 1..=sites {
-        deployment.edit_site(
-            site,
-            "\n[admin]",
-            &format!("\n[admin]\ncheckout_url = 'http://{listen}'"),
-        );
-    }
-    switch::secret::write_private(&deployment.file("store.key"), &[b'5'; 64]).unwrap();
-    let config = std::fs::read_to_string(deployment.file(file)).unwrap();
-    let section = format!("listen = '{listen}'\nurl = 'http://{listen}'\nlink_key = 'store.key'");
-    std::fs::write(deployment.file(file), format!("{config}\n[checkout]\n{section}\n")).unwrap();
+fn add_checkout(deployment: &Deployment, file: &str) {
+    let url = format!("http://{}", deployment.local(5));
+    deployment.set("admin.checkout_url", &*url).write("store.key", &"5".repeat(64));
+    let server = deployment.settings(file);
+    server.set("checkout.listen", deployment.local(5)).set("checkout.url", url);
+    server.set("checkout.link_key", "store.key");
 }
 
 /// Makes it about noon for the merchant, so that no test spans its midnight.
@@ -70,10 +63,8 @@ fn assert_equals_books(caller: &Caller, url: &str, entries: usize) -> Value {
         update["state"] == "complete" && update["tally"]["entries"][entries - 1].is_object()
     });
     wait_until("the books", || {
-        let path = format!("/v1/totals/{SHOP}?day=today&by=tag.store");
-        let headers = [("Authorization", &*caller.authorization)];
         books =
-            send(&caller.address, "GET", &path, &headers, "").unwrap().json()["groups"][0].clone();
+            caller.get(&format!("/v1/totals/{SHOP}?day=today&by=tag.store"))["groups"][0].take();
         let count = |name: &str| books[name].as_u64().unwrap_or(0) as usize;
         books["group"] == STORE && count("paid_count") + count("refund_count") >= entries
     });
@@ -89,11 +80,8 @@ fn assert_equals_books(caller: &Caller, url: &str, entries: usize) -> Value {
 #[test]
 fn a_stores_total_equals_the_books_after_its_site_is_killed() {
     let mut cluster = Cluster::init(3, 2);
-    add_checkout(&cluster.deployment, 3, "http.toml");
-    let (file, entry) = (cluster.deployment.file("merchants.toml"), "id = \"M000002\"\n");
-    let merchants = std::fs::read_to_string(&file).unwrap();
-    std::fs::write(file, merchants.replace(entry, &format!("{entry}gateways = ['gw-1']\n")))
-        .unwrap();
+    add_checkout(&cluster.deployment, "http.toml");
+    cluster.deployment.settings("merchants.toml").set("merchants[1].gateways", ["gw-1"]);
     let _channel = cluster.deployment.channel(&[]);
     cluster.start();
     let (server, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
@@ -183,7 +171,7 @@ fn scan(page: &mut Browser, deployment: &Deployment) {
 #[ignore = "needs Chromium and ZBar: .ci/run tests"]
 fn the_page_chimes_once_for_each_payment_and_warns_when_it_is_stale() {
     let deployment = Deployment::init(1);
-    add_checkout(&deployment, 1, "site-1.toml");
+    add_checkout(&deployment, "site-1.toml");
     let (_channel, site) = (deployment.channel(&[]), deployment.serve());
     let (caller, svg) = (Caller::new(&deployment), deployment.file("store.svg"));
     avoid_midnight(&deployment);

@@ -55,7 +55,7 @@ fn a_subject_a_note_and_a_reason_in_chinese_are_taken_and_explained() {
     let longer = order(&json!({ "subject": longest.clone() + "c" }), expire);
     assert!(refused(&caller, "x-2", &longer, "tags").contains("128 bytes of UTF-8"));
 
-    let file = |name: &str| deployment.file(name).display().to_string();
+    let file = |name: &str| deployment.path(name);
     let [table, cert, key] = ["decisions.csv", "certs/admin-2.pem", "certs/admin-2.key"].map(file);
     std::fs::write(&table, DECISIONS).unwrap();
     done(&deployment.admin(&["decide", "--file", &table]));
@@ -90,9 +90,7 @@ fn a_subject_a_note_and_a_reason_in_chinese_are_taken_and_explained() {
 
 #[test]
 fn long_texts_are_refused_by_name_during_an_upgrade_and_taken_after_it() {
-    let mut cluster = released_cluster();
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
+    let (mut cluster, _channel) = released_cluster().serve();
     cluster.upgrade(1);
     insist(&cluster, &["drain", "1"]);
     wait_until("site 1 forwards everything", || cluster.leads(1)[..2] == [0, 0]);
@@ -139,7 +137,7 @@ fn long_texts_are_refused_by_name_during_an_upgrade_and_taken_after_it() {
     };
     run(async {
         let client = connect(&cluster).await;
-        let signer = protocol::client::Signer::new(m.key_id, m.key.clone());
+        let signer = m.signer();
         let within = std::time::Duration::from_secs(60);
         let mut state = OrderState::Processing;
         while state == OrderState::Processing {

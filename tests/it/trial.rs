@@ -4,7 +4,7 @@ use std::fs;
 use std::process::{Command, Output};
 
 use tests::example::{Example, TOKEN};
-use tests::{Deployment, Process, binaries, done, text, wait_until};
+use tests::{Deployment, Process, Provider, Settings, Wallet, done, text};
 
 const PAY: [&str; 3] = ["--pay", "--merchant", "M000001"];
 const BARCODE: &str = "281234567890123456";
@@ -49,79 +49,37 @@ impl Run {
 
 impl World {
     fn new() -> Self {
-        let world = Self(Deployment::init(1));
-        world.0.without_channel();
-        let notices = world.address(40);
-        world.add(&format!("[notices]\nlisten = '{notices}'\npublic = 'http://{notices}/notice'"));
-        world
+        let deployment = Deployment::init(1);
+        deployment.receive_callbacks();
+        Self(deployment)
     }
 
-    /// A simulated wallet whose files begin with `name`, and its address.
-    fn with_wallet(kind: &str, name: &str, plan: &str) -> (Self, Process, String) {
+    fn with_wallet(provider: Provider, plan: &str) -> (Self, Wallet) {
         let world = Self::new();
-        let (wallet, url) = world.0.service(kind, plan);
-        let keys = format!("channels/{name}.toml");
-        world.write(&keys, &world.read(&keys).replace("https://127.0.0.1:0", &url));
-        let rest = format!(
-            "kind = '{kind}'\nkeys = '{keys}'\naccess = ['{url}']\nca = 'channels/{name}-ca.pem'"
-        );
-        world.add_channel(2, "code", "MICROPAY", &rest);
-        world.add_channel(3, "order", "QR_CODE", &rest);
-        (world, wallet, url)
+        let wallet = world.0.wallet(provider, plan);
+        for (product, method) in [("code", "MICROPAY"), ("order", "QR_CODE")] {
+            world.route(method, world.0.connect(&wallet, product).set("name", product));
+        }
+        (world, wallet)
     }
 
-    fn add_channel(&self, number: u8, product: &str, method: &str, rest: &str) {
-        self.add(&format!(
-            "[[channels]]\nnumber = {number}\nname = '{product}'\nproduct = '{product}'\n{rest}\n\
-             reply_timeout_ms = 30000\nrefund_plan_ms = [300]\npayer_plan_ms = [1000]\n\
-             [[routes]]\nmethods = ['{method}']\nchannels = [{number}]"
-        ));
-    }
-
-    fn add(&self, tables: &str) {
-        self.0.edit("[[gateways]]", &format!("{tables}\n\n[[gateways]]"));
-    }
-
-    fn address(&self, offset: u16) -> String {
-        format!("127.0.0.1:{}", self.0.port_base() + offset)
-    }
-
-    fn read(&self, name: &str) -> String {
-        fs::read_to_string(self.0.file(name)).unwrap()
-    }
-
-    fn write(&self, name: &str, content: &str) {
-        fs::write(self.0.file(name), content).unwrap();
-    }
-
-    /// A value of a TOML file, by its JSON pointer.
-    fn value(&self, file: &str, pointer: &str) -> String {
-        let table: serde_json::Value = toml::from_str(&self.read(file)).unwrap();
-        table.pointer(pointer).unwrap().as_str().unwrap().to_owned()
+    fn route(&self, method: &str, channel: &Settings) {
+        channel
+            .set("reply_timeout_ms", 30_000)
+            .set("refund_plan_ms", [300])
+            .set("payer_plan_ms", [1_000]);
+        self.0.route([method], [channel.get("number")]);
     }
 
     /// Starts the site, and assigns the account to all merchants.
     fn serve(&self, kind: &str, account: &str) -> Process {
-        let site = self.0.serve();
-        wait_until("the channels are up", || {
-            let status = self.0.status().unwrap_or_default();
-            status["channels"]
-                .as_array()
-                .is_some_and(|all| all[1..].iter().all(|it| it["up"] == true))
-        });
+        let site = self.0.serve_providers();
         done(&self.0.admin(&["account", "*", kind, account]));
         site
     }
 
-    /// A program on the site's clock.
-    fn command(&self, program: &str) -> Command {
-        let (mut command, site) = (Command::new(binaries().join(program)), self.0.site_command(1));
-        command.envs(site.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        command
-    }
-
     fn try_command(&self, channel: &str, account: &str, args: &[&str]) -> Command {
-        let mut command = self.command("payswitch");
+        let mut command = self.0.program("payswitch");
         command.args(["try", channel, "--account", account, "--config"]);
         command.arg(self.0.site_file(1)).args(args);
         command
@@ -132,7 +90,7 @@ impl World {
     }
 
     fn pay_by_token(&self, channel: &str, account: &str, token: &str) -> Run {
-        self.write("payer", token);
+        self.0.write("payer", token);
         let input = fs::File::open(self.0.file("payer")).unwrap();
         let run = self.without_secrets(
             self.try_command(channel, account, &PAY).stdin(input).output().unwrap(),
@@ -160,24 +118,26 @@ impl World {
 
     /// Runs with one file's content replaced.
     fn run_with(&self, file: &str, content: &str, account: &str) -> Run {
-        let original = self.read(file);
-        self.write(file, content);
+        let original = self.0.read(file);
+        self.0.write(file, content);
         let run = self.run("order", account, &[]);
-        self.write(file, &original);
+        self.0.write(file, &original);
         run
     }
 
     /// The faults that every provider over HTTP can have.
     fn names_faults_of_network_and_clock(&self, account: &str, url: &str) {
-        let (site, closed) = (self.read("site-1.toml"), self.address(45));
-        let standby = site.replace(&format!("'{url}'"), &format!("'https://{closed}', '{url}'"));
+        let (site, closed) = (self.0.read("site-1.toml"), self.0.local(45));
+        let standby = site.replace(&format!("\"{url}\""), &format!("'https://{closed}', '{url}'"));
         let run = self.run_with("site-1.toml", &standby, account);
         run.fails("address", &format!("cannot reach {closed}: Connection refused"));
         assert_eq!(run.checks("failed").len(), 1, "the second address works");
 
-        let clock = self.0.with_faults();
-        for (step_s, cause) in [(600, "s ahead of the provider"), (-600, "s behind the provider")] {
-            clock.step_clock(step_s).unwrap();
+        self.0.share_clock();
+        for (step_ms, cause) in
+            [(600_000, "s ahead of the provider"), (-600_000, "s behind the provider")]
+        {
+            self.0.set_time(tests::gateway::now_ms().saturating_add_signed(step_ms));
             self.run("order", account, &[]).fails("clock", cause);
         }
     }
@@ -185,10 +145,9 @@ impl World {
 
 #[test]
 fn wechat_pay_passes_and_each_mistake_is_named() {
-    let (world, _wallet, url) =
-        World::with_wallet("wechatpay", "wechat", "--payers=1s\n--payers-never=100%\n");
-    let [direct, partner, sub] = ["0", "1", "1/subs/0"]
-        .map(|it| world.value("wechatpay.toml", &format!("/accounts/{it}/mchid")));
+    let (world, wallet) =
+        World::with_wallet(Provider::WeChat, "--payers=1s\n--payers-never=100%\n");
+    let (direct, [partner, sub]) = (wallet.account(0), wallet.partner());
     for account in [&direct, &format!("{partner}/{sub}")] {
         world.run("order", account, &[]).passes(&[
             "clock",
@@ -200,7 +159,7 @@ fn wechat_pay_passes_and_each_mistake_is_named() {
         ]);
         world.run("code", account, &[]).passes(&["query"]);
     }
-    let ledger = world.read("data/channel/wechatpay.jsonl");
+    let ledger = world.0.read("data/channel/wechatpay.jsonl");
     assert!(ledger.contains("CLOSED") && !ledger.contains("SUCCESS"), "{ledger}");
 
     let stranger = world.run("order", &format!("{partner}/1234567890"), &[]);
@@ -209,8 +168,8 @@ fn wechat_pay_passes_and_each_mistake_is_named() {
     world.run("order", &partner, &[]).fails("query", "MCHID/SUB_MCHID");
     world.run("order", "1", &[]).fails("key files", "has no account 1");
 
-    let (keys, site) = (world.read("channels/wechat.toml"), world.read("site-1.toml"));
-    let proxy = format!("proxy = 'http://me:PLANTED@{}'\naccess = ['", world.address(45));
+    let (keys, site) = (world.0.read("channels/wechat.toml"), world.0.read("site-1.toml"));
+    let proxy = format!("proxy = 'http://me:PLANTED@{}'\naccess = [", world.0.local(45));
     for (file, content, check, cause) in [
         (
             "channels/wechat.toml",
@@ -221,25 +180,25 @@ fn wechat_pay_passes_and_each_mistake_is_named() {
         ("channels/wechat.toml", format!("{keys}api_key = \"PLANTED"), "key files", "wechat.toml"),
         ("channels/apiclient_apiv3.key", "PLANTED0".repeat(4), "callback key", "api_key is wrong"),
         ("site-1.toml", site.replace("channels/wechat-ca", "certs/ca"), "address", "TLS"),
-        ("site-1.toml", site.replace("access = ['", &proxy), "address", "through the proxy"),
+        ("site-1.toml", site.replace("access = [", &proxy), "address", "through the proxy"),
     ] {
         world.run_with(file, &content, &direct).fails(check, cause);
     }
-    world.names_faults_of_network_and_clock(&direct, &url);
+    world.names_faults_of_network_and_clock(&direct, &wallet.url);
 }
 
 #[test]
 fn a_wrong_appid_is_named() {
-    let (world, _wallet, _) = World::with_wallet("wechatpay", "wechat", "");
+    let (world, wallet) = World::with_wallet(Provider::WeChat, "");
     let file = "channels/wechat.toml";
-    let keys = world.read(file).replace(&world.value(file, "/appid"), "wx0000000000000000");
-    let account = world.value(file, "/accounts/0/mchid");
+    let keys = world.0.read(file).replace(&wallet.keys().text("appid"), "wx0000000000000000");
+    let account = wallet.account(0);
     world.run_with(file, &keys, &account).fails("order", "the `appid` in");
 }
 
 #[test]
 fn root_is_told_of_a_key_that_the_service_cannot_read() {
-    let (world, _wallet, _) = World::with_wallet("wechatpay", "wechat", "");
+    let (world, wallet) = World::with_wallet(Provider::WeChat, "");
     let chown = |user: &str, name: &str| {
         Command::new("chown").args(["-R", user]).arg(world.0.file(name)).output().unwrap()
     };
@@ -247,7 +206,7 @@ fn root_is_told_of_a_key_that_the_service_cannot_read() {
     if !chown("54321", "").status.success() {
         return;
     }
-    let account = world.value("channels/wechat.toml", "/accounts/0/mchid");
+    let account = wallet.account(0);
     world.run("code", &account, &[]).passes(&["key files"]);
     done(&chown("0", "channels/apiclient_key.pem"));
     let run = world.run("code", &account, &[]);
@@ -258,45 +217,43 @@ fn root_is_told_of_a_key_that_the_service_cannot_read() {
 #[test]
 fn alipay_passes_and_each_mistake_is_named() {
     let plan = "--payers=1s\n--payers-never=100%\n--platform-certificate=2\n";
-    let (world, _wallet, url) = World::with_wallet("alipay", "alipay", plan);
-    let [plain, certified] =
-        [0, 1].map(|at| world.value("alipay.toml", &format!("/accounts/{at}/app_id")));
+    let (world, wallet) = World::with_wallet(Provider::Alipay, plan);
+    let [plain, certified] = [0, 1].map(|at| wallet.account(at));
     for account in [&plain, &certified] {
         world.run("order", account, &[]).passes(&["clock", "credentials", "query", "order"]);
     }
-    let other_key = world.read("channels/app_cert_key.pem");
+    let other_key = world.0.read("channels/app_cert_key.pem");
     world
         .run_with("channels/app_key.pem", &other_key, &plain)
         .fails("credentials", "rejected the account's app_id, key");
     // The third line is a part of the modulus.
-    let public_key = world.read("channels/alipay_pub.pem");
+    let public_key = world.0.read("channels/alipay_pub.pem");
     let wrong = public_key.replace(public_key.lines().nth(2).unwrap(), &"A".repeat(64));
     world
         .run_with("channels/alipay_pub.pem", &wrong, &plain)
         .fails("credentials", "check the provider's public key");
-    world.names_faults_of_network_and_clock(&plain, &url);
+    world.names_faults_of_network_and_clock(&plain, &wallet.url);
 }
 
 #[test]
 fn unionpay_passes_and_each_mistake_is_named() {
-    let (world, _wallet, url) =
-        World::with_wallet("unionpay", "unionpay", "--payers=1s\n--payers-never=100%\n");
-    let account = world.value("channels/unionpay.toml", "/accounts/0/mer_id");
+    let (world, wallet) =
+        World::with_wallet(Provider::UnionPay, "--payers=1s\n--payers-never=100%\n");
+    let account = wallet.account(0);
     world.run("order", &account, &[]).passes(&["clock", "credentials", "query", "order"]);
     world.run("code", &account, &[]).passes(&["query"]);
     let other = "777000000000009";
-    let keys = world.read("channels/unionpay.toml").replace(&account, other);
+    let keys = world.0.read("channels/unionpay.toml").replace(&account, other);
     world
         .run_with("channels/unionpay.toml", &keys, other)
         .fails("credentials", "UnionPay rejected");
-    world.names_faults_of_network_and_clock(&account, &url);
+    world.names_faults_of_network_and_clock(&account, &wallet.url);
 }
 
 #[test]
 fn a_payment_is_refunded_once_and_is_in_a_readable_bill() {
-    let (world, wallet, _) = World::with_wallet("alipay", "alipay", "--payers=1s\n");
-    let [account, other] =
-        [0, 1].map(|at| world.value("alipay.toml", &format!("/accounts/{at}/app_id")));
+    let (world, wallet) = World::with_wallet(Provider::Alipay, "--payers=1s\n");
+    let [account, other] = [0, 1].map(|at| wallet.account(at));
     let site = world.serve("alipay", &account);
     world.pay_by_token("code", &other, BARCODE).fails("route", "does not use this account");
     world.pay_by_token("code", &account, "130061098828009406").fails("route", "skips this channel");
@@ -319,24 +276,19 @@ fn a_payment_is_refunded_once_and_is_in_a_readable_bill() {
     drop((site, wallet));
 
     // The provider restarts at noon of the next day in Beijing, as a sandbox at another address.
-    let second_of_day = (tests::gateway::now_ms() / 1_000 + 8 * 3_600) % 86_400;
-    world.0.with_faults().step_clock(36 * 3_600 - second_of_day as i64).unwrap();
-    world.write(
-        "alipay.toml",
-        &world.read("alipay.toml").replace("127.0.0.1:0", &world.address(41)),
-    );
+    let now_ms = tests::gateway::now_ms();
+    world.0.share_clock();
+    world.0.set_time(now_ms - (now_ms + 8 * 3_600_000) % 86_400_000 + 36 * 3_600_000);
+    world.0.settings("alipay.toml").set("listen", world.0.local(41));
     let (url, keys) =
-        (format!("https://{}", world.address(41)), world.0.file("channels/alipay.toml"));
+        (format!("https://{}", world.0.local(41)), world.0.file("channels/alipay.toml"));
     let sandbox = ["--access", &url, "--keys", keys.to_str().unwrap()];
-    let next_day = |name: &str, faults: &[&str]| {
-        let mut command = world.command("loadgen");
-        command.args(["channel", "--config"]).arg(world.0.file("alipay.toml")).args(faults);
-        let wallet = Process::start(name, command, &world.0.file(name));
-        wallet.says("ready");
+    let next_day = |plan: &str| {
+        let _wallet = world.0.start_wallet(Provider::Alipay, plan);
         world.run("code", &account, &sandbox)
     };
-    next_day("sound.out", &[]).passes(&["bill"]);
-    next_day("faulty.out", &["--bill-fault=summary"]).fails("bill", "rejected");
+    next_day("").passes(&["bill"]);
+    next_day("--bill-fault=summary").fails("bill", "rejected");
     assert_eq!(
         world.run("code", &account, &[&sandbox[..], &PAY].concat()).0.status.code(),
         Some(2)
@@ -346,9 +298,8 @@ fn a_payment_is_refunded_once_and_is_in_a_readable_bill() {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_missing_callback_fails_although_polling_finds_the_payment() {
-    let (world, _wallet, _) =
-        World::with_wallet("wechatpay", "wechat", "--payers=1s\n--notice-lost=100%\n");
-    let account = world.value("wechatpay.toml", "/accounts/0/mchid");
+    let (world, wallet) = World::with_wallet(Provider::WeChat, "--payers=1s\n--notice-lost=100%\n");
+    let account = wallet.account(0);
     let _site = world.serve("wechatpay", &account);
     world.run("order", &account, &PAY).fails("callback", "notices.public");
 }
@@ -356,12 +307,12 @@ fn a_missing_callback_fails_although_polling_finds_the_payment() {
 #[test]
 fn an_acquirer_gets_a_sign_on_only_while_no_site_runs() {
     let (world, account) = (World::new(), "MERCHANT0000001/TERM0001/5411");
-    let (file, listen) = (world.0.file("iso8583.toml"), world.address(41));
+    let (file, listen) = (world.0.file("iso8583.toml"), world.0.local(41));
     let channel = ["channel", "--config", file.to_str().unwrap()];
     let made = done(
         &world.0.loadgen(&[&channel[..], &["--init", "iso8583", "--listen", &listen]].concat()),
     );
-    world.add(&made[made.find("[[channels]]").unwrap()..]);
+    world.0.add(&made[made.find("[[channels]]").unwrap()..]);
     let down = world.run("cards", account, &[]);
     down.fails("vault", "Connection refused");
     assert!(down.checks("failed")[1].starts_with("sign-on"));
@@ -369,12 +320,12 @@ fn an_acquirer_gets_a_sign_on_only_while_no_site_runs() {
     let _host = world.0.loadgen_ready("host.out", &channel);
     world.run("cards", account, &[]).passes(&["vault", "sign-on", "echo"]);
     world.run("cards", "OTHER/T9/5411", &[]).fails("key files", "`terminals`");
-    let site = world.read("site-1.toml");
-    world.write("site-1.toml", &site.replace("channels/acquirer-site-1", "certs/admin"));
+    let site = world.0.read("site-1.toml");
+    world.0.write("site-1.toml", &site.replace("channels/acquirer-site-1", "certs/admin"));
     let stranger = world.run("cards", account, &[]);
     stranger.fails("vault", "certificate");
     assert_eq!(stranger.checks("failed").len(), 2);
-    world.write("site-1.toml", &site);
+    world.0.write("site-1.toml", &site);
 
     let _site = world.serve("iso8583", account);
     let run = world.pay_by_token("cards", account, "tok_PLANTED");
@@ -397,19 +348,12 @@ fn a_provider_that_quotes_the_token_does_not_get_it_into_the_transcript() {
     let quote =
         "self.send_header('X-Request-Id', self.headers['Authorization']); self.end_headers()";
     let (world, service) = (World::new(), Example::start(&[("self.end_headers()", quote)]));
-    for (name, content) in
-        [("own.token", TOKEN), ("own.toml", "[[accounts]]\nid = 'shop'\ntoken = 'own.token'")]
-    {
-        // The copy keeps the private mode.
-        fs::copy(world.0.file("http.token"), world.0.file(name)).unwrap();
-        world.write(name, content);
-    }
+    world.0.write("own.token", TOKEN);
+    world.0.write("own.toml", "[[accounts]]\nid = 'shop'\ntoken = 'own.token'");
     let url = service.url();
-    world.add_channel(
-        2,
-        "order",
+    world.route(
         "QR_CODE",
-        &format!("kind = 'http'\nkeys = 'own.toml'\naccess = ['{url}']"),
+        world.0.add_channel("order", "http", "order", &url).set("keys", "own.toml"),
     );
     let run = world.run("order", "shop", &[]);
     run.passes(&["clock", "credentials", "query", "order", "close"]);

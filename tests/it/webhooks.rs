@@ -51,11 +51,7 @@ pub fn signed(table: &str) -> String {
 
 /// The sum of a metric's samples at all sites, of those whose name and labels contain all `words`.
 pub fn sum(deployment: &Deployment, sites: u8, words: &[&str]) -> u64 {
-    let page = |site| {
-        let address = deployment.site_config(site)["admin"]["listen"].as_str().unwrap().to_owned();
-        get(&address, "/metrics").unwrap().body
-    };
-    let pages: String = (1..=sites).map(page).collect();
+    let pages: String = (1..=sites).map(|site| deployment.metrics(site)).collect();
     let samples = pages.lines().filter(|line| line.starts_with("payswitch_"));
     let samples = samples.filter(|line| words.iter().all(|word| line.contains(word)));
     samples.map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap()).sum()
@@ -171,7 +167,7 @@ fn a_receiver_that_asks_for_a_pause_gets_nothing_until_its_end_and_then_everythi
     let deployment = Deployment::init(1);
     without_repeats(&deployment);
     let shop = Shop::open();
-    deployment.edit("[[tokens]]", &format!("{}[[tokens]]", signed(&shop.table("shop", "*"))));
+    deployment.add(&signed(&shop.table("shop", "*")));
     let _running = (deployment.channel(&[]), deployment.serve());
     let caller = Caller::new(&deployment);
     shop.answers("429 Too Many Requests\r\nRetry-After: 3");
@@ -193,9 +189,9 @@ fn a_receiver_that_asks_for_a_pause_gets_nothing_until_its_end_and_then_everythi
 fn check_reads_the_authority_of_a_webhook() {
     let deployment = Deployment::init(1);
     let table = signed(&Shop::with_tls(&deployment).table("shop", "*"));
-    deployment.edit("[[tokens]]", &format!("{table}ca = \"lost.pem\"\n\n[[tokens]]"));
+    deployment.add(&table).set("webhooks[0].ca", "lost.pem");
     let refused = deployment.check(1);
     assert!(refused.status.code() == Some(2) && text(&refused).contains("lost.pem"));
-    deployment.edit("lost.pem", "certs/ca.pem");
+    deployment.set("webhooks[0].ca", "certs/ca.pem");
     done(&deployment.check(1));
 }

@@ -1,14 +1,13 @@
 //! A site that comes back with an empty disk under its old number, or with an old one.
 
 use std::fs;
-use std::path::Path;
-use std::time::Duration;
 
 use loadgen::cluster::Setup;
 use tests::cluster::Cluster;
 use tests::wait_until;
 
 use crate::cluster::{connect, one_of_each_shard, paid};
+use crate::restore::copy;
 use crate::run;
 
 #[test]
@@ -28,9 +27,7 @@ fn a_wiped_site_is_refused_and_its_successor_takes_its_place() {
     cluster.kill(3);
     fs::remove_dir_all(cluster.deployment.file("data/site-3")).expect("its disk is gone");
     cluster.start_site(3);
-    let ended = cluster.process(3).wait(Duration::from_secs(60));
-    let printed = cluster.process(3).printed();
-    assert_eq!(ended.code(), Some(2), "{printed}");
+    let printed = cluster.process(3).exits(2);
     for word in ["has seen site 3 with a different log", "member remove 3", "member add"] {
         assert!(printed.contains(word), "{word}: {printed}");
     }
@@ -45,8 +42,7 @@ fn a_wiped_site_is_refused_and_its_successor_takes_its_place() {
         }
         assert!(start < 30, "one of the others is silent");
         cluster.start_site(3);
-        let again = cluster.process(3).wait(Duration::from_secs(60));
-        assert_eq!(again.code(), Some(2), "{}", cluster.process(3).printed());
+        cluster.process(3).exits(2);
     }
     assert!([1, 2].into_iter().all(|site| cluster.process(site).runs()));
     // As the message advises: remove the old number and add a new one.
@@ -65,20 +61,6 @@ fn a_wiped_site_is_refused_and_its_successor_takes_its_place() {
     wait_until("it leads its share", || cluster.leads(1)[4] > 0);
 }
 
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir(to).expect("a new folder");
-    for entry in fs::read_dir(from).expect("a folder") {
-        let entry = entry.expect("an entry");
-        let to = to.join(entry.file_name());
-        match entry.file_type().expect("a type").is_dir() {
-            true => copy(&entry.path(), &to),
-            false => {
-                fs::copy(entry.path(), to).expect("room for a copy");
-            }
-        }
-    }
-}
-
 /// Whether `site` has caught up: it has applied everything that `with` knows as committed.
 fn is_caught_up(cluster: &Cluster, site: u8, with: u8) -> bool {
     let [own, others] = [site, with].map(|site| cluster.status(site)["shards"].clone());
@@ -89,9 +71,7 @@ fn is_caught_up(cluster: &Cluster, site: u8, with: u8) -> bool {
 
 #[test]
 fn a_site_whose_disk_went_back_ends_and_does_not_start_again() {
-    let mut cluster = Cluster::init(3, 40);
-    let _channel = cluster.deployment.channel(&[]);
-    cluster.start();
+    let (mut cluster, _channel) = Cluster::serving(3, 40);
     let merchants = one_of_each_shard(&cluster);
     let pay = |cluster: &Cluster, number| {
         run(async {
@@ -113,9 +93,7 @@ fn a_site_whose_disk_went_back_ends_and_does_not_start_again() {
     fs::rename(&old, &data).expect("for what it was once");
     for said in ["but this site had acknowledged", "this log has lost data"] {
         cluster.start_site(3);
-        let ended = cluster.process(3).wait(Duration::from_secs(60));
-        let printed = cluster.process(3).printed();
-        assert_eq!(ended.code(), Some(2), "{printed}");
+        let printed = cluster.process(3).exits(2);
         assert!(printed.contains(said) && printed.contains("member remove 3"), "{printed}");
     }
     assert!([1, 2].into_iter().all(|site| cluster.process(site).runs()));

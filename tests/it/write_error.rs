@@ -93,9 +93,7 @@ fn a_failed_write_ends_the_switch_and_nothing_unwritten_was_answered() {
         }));
         assert!(faults.struck().unwrap() > struck && answers.len() >= 150);
 
-        let status = switch.wait(Duration::from_secs(60));
-        let printed = switch.printed();
-        assert_eq!(status.code(), Some(3), "{printed}");
+        let printed = switch.exits(3);
         let why: Vec<_> = printed.lines().filter(|line| line.contains(said)).collect();
         assert_eq!(why.len(), round_lines(round, said), "one line per end:\n{printed}");
         assert!(why.iter().all(|line| line.contains(" payswitch: stopped: the log failed: ")));
@@ -137,10 +135,7 @@ fn a_disk_that_fails_at_the_start_is_said_and_nothing_is_served() {
     let faults = deployment.with_faults();
     deployment.serve().kill();
     faults.fail_writes(libc::EIO, Done::Nothing).unwrap();
-    let mut switch = deployment.start_switch();
-    let status = switch.wait(Duration::from_secs(60));
-    let printed = switch.printed();
-    assert_eq!(status.code(), Some(3), "{printed}");
+    let printed = deployment.start_switch().exits(3);
     let last = printed.lines().last().unwrap_or_default();
     assert!(
         last.contains(" ERROR payswitch: ") && last.contains("Input/output error"),

@@ -26,6 +26,18 @@ impl Cluster {
         self
     }
 
+    /// Running sites and their channel.
+    pub fn serving(sites: u8, merchants: u32) -> (Self, Process) {
+        Self::init(sites, merchants).serve()
+    }
+
+    /// Starts the channel and all sites.
+    pub fn serve(mut self) -> (Self, Process) {
+        let channel = self.deployment.channel(&[]);
+        self.start();
+        (self, channel)
+    }
+
     pub fn sites(&self) -> std::ops::RangeInclusive<u8> {
         1..=self.deployment.sites
     }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use protocol::client::Signer;
 use protocol::code::{Method, Scene};
 use protocol::frame::{HEADER_LEN, Header};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo};
@@ -80,6 +81,10 @@ pub struct Merchant {
 }
 
 impl Merchant {
+    pub fn signer(&self) -> Signer {
+        Signer::new(self.key_id, self.key.clone())
+    }
+
     pub fn now_ms(&self) -> u64 {
         now_ms().saturating_add_signed(self.ahead_ms)
     }

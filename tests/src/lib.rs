@@ -6,15 +6,18 @@
 #![allow(missing_docs)] // Reason: test helpers, whose names say what they do.
 
 use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use loadgen::cluster::{self as product, Setup, SiteFaults};
 
+pub mod caller;
 pub mod cluster;
+mod commands;
 pub mod example;
 pub mod gateway;
 pub mod http;
@@ -23,11 +26,15 @@ mod ports;
 mod process;
 mod settings;
 mod tools;
+mod wallet;
 
+pub use caller::Caller;
+pub use commands::json_of;
 pub use ports::Ports;
 pub use process::{Process, signal};
 pub use settings::Settings;
 pub use tools::{browser, nginx, node, python};
+pub use wallet::{Provider, Wallet};
 
 /// The folder of the binaries, which are built first unless they are up to date, or
 /// `PAYSWITCH_TEST_PROGRAMS` names one that has them.
@@ -82,6 +89,8 @@ pub struct Deployment {
     ports: Ports,
     sites: u8,
     has_channel: AtomicBool,
+    clock: OnceLock<SiteFaults>,
+    ahead_ms: AtomicI64,
 }
 
 impl Deployment {
@@ -102,7 +111,8 @@ impl Deployment {
         let (ports, sites) = (Ports::reserve(), setup.founders + setup.spares);
         let (payswitch, port_base) = (binaries().join("payswitch"), Some(ports.base));
         let made = product::Deployment::init(Setup { payswitch, port_base, ..setup }).unwrap();
-        let deployment = Self { made, ports, sites, has_channel: AtomicBool::new(false) };
+        let (has_channel, clock, ahead_ms) = Default::default();
+        let deployment = Self { made, ports, sites, has_channel, clock, ahead_ms };
         for (key, value) in SMALL_LOG.into_iter().chain(PATIENT) {
             deployment.set(key, value);
         }
@@ -166,6 +176,24 @@ impl Deployment {
         self.made.file(name)
     }
 
+    /// As [`Self::file`], for a command line.
+    pub fn path(&self, name: &str) -> String {
+        self.file(name).to_str().expect("a UTF-8 path").to_owned()
+    }
+
+    #[track_caller]
+    pub fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.file(name)).expect(name)
+    }
+
+    /// A new file is private, as keys must be.
+    pub fn write(&self, name: &str, content: &str) {
+        let mut options = std::fs::File::options();
+        let file =
+            options.write(true).create(true).truncate(true).mode(0o600).open(self.file(name));
+        file.and_then(|mut file| file.write_all(content.as_bytes())).expect(name);
+    }
+
     pub fn config(&self) -> toml::Table {
         self.site_config(1)
     }
@@ -203,38 +231,6 @@ impl Deployment {
     /// The address at an offset from the deployment's first port.
     pub fn local(&self, offset: u16) -> String {
         format!("127.0.0.1:{}", self.ports.base + offset)
-    }
-
-    pub fn payswitch(&self, args: &[&str]) -> Output {
-        run("payswitch", args, "")
-    }
-
-    pub fn payswitch_typed(&self, args: &[&str], typed: &str) -> Output {
-        run("payswitch", args, typed)
-    }
-
-    /// Runs `payswitch admin` at site 1.
-    pub fn admin(&self, args: &[&str]) -> Output {
-        self.configured(1, "admin", args)
-    }
-
-    pub fn check(&self, site: u8) -> Output {
-        self.configured(site, "check", &[])
-    }
-
-    pub fn configured(&self, site: u8, command: &str, args: &[&str]) -> Output {
-        let config = self.site_file(site);
-        let own = [command, "--config", config.to_str().expect("a UTF-8 path")];
-        self.payswitch(&[&own, args].concat())
-    }
-
-    pub fn verify_log(&self, site: u8) -> Output {
-        let dir = self.made.log_dir(site);
-        self.payswitch(&["log", "verify", dir.to_str().expect("a UTF-8 path")])
-    }
-
-    pub fn loadgen(&self, args: &[&str]) -> Output {
-        run("loadgen", args, "")
     }
 
     pub fn without_channel(&self) {
@@ -314,6 +310,19 @@ impl Deployment {
         Ok(serde_json::from_str(&http::get(&self.admin_address(site), "/status")?.body)?)
     }
 
+    /// A number of each shard in a site's status; none while the site does not respond.
+    pub fn of_shards(&self, site: u8, key: &str) -> Vec<u64> {
+        let status = self.site_status(site).unwrap_or_default();
+        let shards = status["shards"].as_array().into_iter().flatten();
+        shards.map(|shard| shard[key].as_u64().expect(key)).collect()
+    }
+
+    /// The sum of these, at a site that must respond.
+    #[track_caller]
+    pub fn total(&self, site: u8, key: &str) -> u64 {
+        self.of_shards(site, key).into_iter().reduce(|sum, it| sum + it).expect("a status")
+    }
+
     /// A metric without labels but the site's.
     pub fn metric(&self, name: &str) -> u64 {
         self.site_metric(1, name)
@@ -333,9 +342,25 @@ impl Deployment {
         whole(&self.sample(1, name, &format!("site=\"1\",{label}")))
     }
 
+    pub fn metrics(&self, site: u8) -> String {
+        http::get(&self.admin_address(site), "/metrics").expect("the admin port answers").body
+    }
+
+    /// A raised alarm of this name.
+    pub fn alarm(&self, name: &str) -> Option<serde_json::Value> {
+        let status = self.status().expect("a status");
+        status["alarms"].as_array()?.iter().find(|alarm| alarm["name"] == name).cloned()
+    }
+
+    #[track_caller]
+    pub fn wait_alarm(&self, name: &str, is_raised: bool) {
+        wait_until(&format!("{name} is raised: {is_raised}"), || {
+            self.alarm(name).is_some() == is_raised
+        });
+    }
+
     fn sample(&self, site: u8, name: &str, labels: &str) -> String {
-        let page =
-            http::get(&self.admin_address(site), "/metrics").expect("the admin port answers").body;
+        let page = self.metrics(site);
         let prefix = format!("payswitch_{name}{{{labels}}} ");
         let value = page.lines().find_map(|line| line.strip_prefix(&prefix));
         value.unwrap_or_else(|| panic!("no metric {name} in:\n{page}")).to_owned()
@@ -358,7 +383,7 @@ impl Deployment {
     }
 
     pub fn start_loadgen(&self, output: &str, args: &[&str]) -> Process {
-        let mut command = Command::new(binaries().join("loadgen"));
+        let mut command = self.program("loadgen");
         command.args(args);
         Process::start("loadgen", command, &self.file(output))
     }
@@ -375,47 +400,21 @@ impl Deployment {
     /// Answers everything at once in the switch's place, with `window` requests in flight on each
     /// connection.
     pub fn null(&self, window: u32) -> Process {
-        let config = self.site_file(1);
-        let config = config.to_str().expect("a UTF-8 path");
-        let args = ["null", "--config", config, "--window", &window.to_string()];
+        let config = self.path("site-1.toml");
+        let args = ["null", "--config", &config, "--window", &window.to_string()];
         self.loadgen_ready("null.out", &args)
     }
 
     /// Starts the simulated channel.
     pub fn channel(&self, args: &[&str]) -> Process {
         self.has_channel.store(true, Ordering::Relaxed);
-        let config = self.file("channel.toml");
-        let all = ["channel", "--config", config.to_str().expect("a UTF-8 path")];
+        let all = ["channel", "--config", &self.path("channel.toml")];
         self.loadgen_ready("channel.out", &[&all, args].concat())
-    }
-
-    /// Starts the simulated WeChat Pay, which behaves by a plan. Returns its address.
-    pub fn wechatpay(&self, plan: &str) -> (Process, String) {
-        self.service("wechatpay", plan)
-    }
-
-    /// Starts a simulated HTTPS service with the files `KIND.toml` and `KIND.plan`. Returns its
-    /// address.
-    pub fn service(&self, kind: &str, plan: &str) -> (Process, String) {
-        let path = |ending| self.file(&format!("{kind}.{ending}"));
-        let file = |ending| path(ending).to_str().expect("a UTF-8 path").to_owned();
-        let (config, plan_file) = (file("toml"), file("plan"));
-        std::fs::write(&plan_file, plan).expect("writable");
-        let channel = ["channel", "--config", &config];
-        let init = ["--init", kind, "--listen", "127.0.0.1:0"];
-        let made = self.loadgen(&[&channel[..], &init].concat());
-        assert!(made.status.success(), "{}", text(&made));
-        let serve = [&channel[..], &["--plan", &plan_file]].concat();
-        let service = self.loadgen_ready(&format!("{kind}.out"), &serve);
-        let printed = service.printed();
-        let base = printed.split_whitespace().find(|word| word.starts_with("https://"));
-        let base = base.expect("an address").trim_end_matches(',').to_owned();
-        (service, base)
     }
 
     /// Starts `payswitch http` beside several sites.
     pub fn start_http_front(&self) -> Process {
-        let mut command = Command::new(binaries().join("payswitch"));
+        let mut command = self.program("payswitch");
         command.args(["http", "--config"]).arg(self.file("http.toml"));
         Process::start("payswitch http", command, &self.file("http.out"))
     }
@@ -435,29 +434,28 @@ impl Deployment {
 }
 
 /// Waits for at most a minute, because the machine may be busy with other tests.
+#[track_caller]
 pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !holds() {
+    wait_for(what, || holds().then_some(()));
+}
+
+/// As [`wait_until`], for a value.
+#[track_caller]
+pub fn wait_for<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
+    let (started, mut pause) = (Instant::now(), Duration::from_millis(5));
+    loop {
+        if let Some(found) = find() {
+            return found;
+        }
         assert!(started.elapsed() < Duration::from_secs(60), "not within a minute: {what}");
-        std::thread::sleep(Duration::from_millis(10));
+        std::thread::sleep(pause);
+        // Polling takes CPU time from the other tests.
+        pause = (pause * 5 / 4).min(Duration::from_millis(100));
     }
 }
 
 fn whole(value: &str) -> u64 {
     value.parse().expect("a whole number")
-}
-
-fn run(program: &str, args: &[&str], typed: &str) -> Output {
-    let mut child = Command::new(binaries().join(program))
-        .args(args)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap_or_else(|error| panic!("{program} does not start: {error}"));
-    // It may end before it has read anything.
-    drop(child.stdin.take().expect("a pipe").write_all(typed.as_bytes()));
-    child.wait_with_output().expect("it ends")
 }
 
 pub fn text(output: &Output) -> String {
@@ -468,7 +466,15 @@ pub fn text(output: &Output) -> String {
     )
 }
 
+/// A process must have ended with this code, and said this.
+#[track_caller]
+pub fn assert_fails(output: &Output, code: i32, part: &str) {
+    let (status, said) = (output.status, text(output));
+    assert!(status.code() == Some(code) && said.contains(part), "{status}: {said}");
+}
+
 /// Both streams of a process, which must have succeeded.
+#[track_caller]
 pub fn done(output: &Output) -> String {
     assert!(output.status.success(), "{}", text(output));
     text(output)

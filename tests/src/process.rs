@@ -40,8 +40,18 @@ impl Process {
     }
 
     /// Waits until the output contains `text`. A site writes messages late, from a separate thread.
+    #[track_caller]
     pub fn says(&self, text: &str) {
         crate::wait_until(text, || self.printed().contains(text));
+    }
+
+    /// Gives a simulator another plan, and waits until it applies.
+    pub fn replan(&self, file: &Path, plan: &str) {
+        let taken = || self.printed().matches("plan taken over").count();
+        let before = taken();
+        std::fs::write(file, plan).expect("writable");
+        self.signal("HUP");
+        crate::wait_until("the new plan applies", || taken() > before);
     }
 
     pub fn id(&self) -> u32 {
@@ -75,13 +85,21 @@ impl Process {
         }
     }
 
+    /// Waits until it ends, which must be with this code. Returns its output.
+    #[track_caller]
+    pub fn exits(&mut self, code: i32) -> String {
+        let (status, printed) = (self.wait(Duration::from_secs(120)), self.printed());
+        assert_eq!(status.code(), Some(code), "{printed}");
+        printed
+    }
+
     /// Waits until it is ready; it must not end.
     pub(crate) fn wait_ready(&mut self, is_ready: impl Fn(&Self) -> bool) {
         let started = Instant::now();
         while !is_ready(self) {
             let waits = self.runs() && started.elapsed() < READY_MAX;
             assert!(waits, "it is not ready:\n{}", self.printed());
-            std::thread::sleep(Duration::from_millis(5));
+            std::thread::sleep(Duration::from_millis(15));
         }
     }
 }

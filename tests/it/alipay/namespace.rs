@@ -11,8 +11,8 @@ fn sent_id(payment: &Payment<'_>) -> String {
 }
 
 fn pay(payment: &Payment<'_>) -> String {
-    let (world, id) = (payment.world, sent_id(payment));
-    world.visit(&format!("{}/payer/pay/{id}", world.base), Some(""));
+    let id = sent_id(payment);
+    payment.world.alipay.post(&format!("payer/pay/{id}"));
     payment.ends("PAID");
     id
 }
@@ -26,7 +26,7 @@ fn a_second_deployment_neither_sees_nor_refunds_the_payments_of_the_first() {
     let offer = |order: &Payment<'_>| drop(order.order("QR_CODE", "WEB", json!({})));
     let [paid, closed, refunded] = &orders;
 
-    let first = world.serve();
+    let first = world.deployment.serve_providers();
     world.name_account(0);
     orders.iter().for_each(offer);
     let theirs = orders.each_ref().map(pay);
@@ -34,14 +34,14 @@ fn a_second_deployment_neither_sees_nor_refunds_the_payments_of_the_first() {
     first.kill();
     std::fs::remove_dir_all(world.deployment.file("data/site-1")).unwrap();
 
-    let _second = world.serve();
+    let _second = world.deployment.serve_providers();
     world.name_account(0);
     orders.iter().for_each(offer);
-    world.visit(&format!("{}/payer/scan/{}", world.base, sent_id(closed)), Some(""));
-    closed.ask("POST", "/close", "");
+    world.alipay.post(&format!("payer/scan/{}", sent_id(closed)));
+    closed.close();
     assert_eq!(closed.ends("CLOSED")["refunded"], 0);
     let ours = [paid, refunded].map(pay);
-    assert_eq!(world.read("data/channel/alipay.jsonl").matches("\"did\":\"refund\"").count(), 1);
+    assert_eq!(world.alipay.ledger().matches("\"did\":\"refund\"").count(), 1);
     let is_found = |id: &str| world.deployment.admin(&["explain", id]).status.success();
     assert_eq!([&*ours[0], &*theirs[0], &*paid.charge_no()].map(is_found), [true, false, false]);
 }
@@ -51,16 +51,16 @@ fn an_upgraded_deployment_keeps_its_ids_whatever_its_configuration_says() {
     let world = World::new("");
     let deployment = &world.deployment;
     deployment.set("log.first_level", 8);
-    let old = world.serve();
+    let old = world.deployment.serve_providers();
     world.name_account(0);
     assert!(old.stop().success());
     deployment.set("log.first_level", switch::engine::Level::NEWEST.number());
     as_in_production(deployment, 1);
-    let _upgraded = world.serve();
+    let _upgraded = world.deployment.serve_providers();
     done(&deployment.admin(&["level", "raise"]));
     let payment = world.payment(MERCHANTS[0], "order-1");
     payment.charge(ALIPAY_CODE);
     payment.is_booked("217P2QPTH4BPNA96135QS2T78NP01");
-    let args = ["alipay-code", "--account", &world.account("alipay", 0, "app_id")];
+    let args = ["alipay-code", "--account", &world.alipay.account(0)];
     assert!(text(&deployment.configured(1, "try", &args)).contains("has no namespace"));
 }

@@ -1,6 +1,6 @@
 //! Undelivered events in a backup.
 
-use super::{payswitch, restore, serve};
+use super::{restore, serve};
 use crate::events::subscribe;
 use crate::http::Caller;
 use crate::{run, shop};
@@ -11,7 +11,7 @@ use tests::{Deployment, done};
 fn a_restored_event_keeps_its_tags() {
     let (deployment, _channel, site) = Deployment::serving(1);
     shop::pay(&Caller::new(&deployment), "tagged");
-    done(&payswitch(&deployment, "backup backups"));
+    done(&deployment.run("backup backups"));
     site.kill();
     done(&restore(&deployment, ""));
     let _site = deployment.ready(serve(&deployment, "new/site.toml"));

@@ -26,7 +26,8 @@ fn rclone(deployment: &Deployment, line: &str) -> String {
 }
 
 fn shipping(deployment: &Deployment, options: &str) -> Command {
-    let mut command = command(deployment, format!("backup local --ship ./ship {options}").trim());
+    let mut command =
+        deployment.command("payswitch", format!("backup local --ship ./ship {options}").trim());
     command.env("RCLONE_CONFIG", deployment.file("rclone.conf")).env("SHIP", SHIP);
     command
 }
@@ -63,11 +64,11 @@ fn ship_first_backup(deployment: &Deployment) -> String {
 /// Checks that the remote copy has a gap, and returns what `backup verify` reports before it.
 fn verify_until_gap(deployment: &Deployment, folder: &str, defect: &str) -> String {
     rclone(deployment, &format!("sync {folder} copy"));
-    let output = payswitch(deployment, VERIFY_COPY);
+    let output = deployment.run(VERIFY_COPY);
     assert_fails(&output, 2, defect);
     let error = text(&output);
     let until = error.split_once("use --until ").unwrap().1.trim();
-    done(&payswitch(deployment, &format!("{VERIFY_COPY} --until {until}")))
+    done(&deployment.run(&format!("{VERIFY_COPY} --until {until}")))
 }
 
 #[test]
@@ -97,7 +98,7 @@ fn payments_after_the_last_full_backup_are_restored_from_an_encrypted_remote() {
     let fourth = paid(deployment, "fourth");
     wait_shipped(deployment);
     let shipped_at = stamp(deployment, "last-backup");
-    done(&payswitch(deployment, "backup local"));
+    done(&deployment.run("backup local"));
     assert_eq!(stamp(deployment, "last-backup"), shipped_at);
     drop((switch, follower));
     for lost in ["data/site-1", "local"] {
@@ -137,7 +138,7 @@ fn an_upload_fails_if_it_would_stay_in_the_directory_or_split_a_folder() {
     };
     set_up("store/bucket", "first");
     assert!(!ship("a").status.success(), "without its colon, the remote is a relative path");
-    let bucket = deployment.file("bucket").display().to_string();
+    let bucket = deployment.path("bucket");
     set_up(&bucket, "first");
     done(&ship("a"));
     set_up(&bucket, "second");

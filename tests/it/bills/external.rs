@@ -1,27 +1,16 @@
 //! Refunds in the providers' consoles, and chargebacks, from the callback to the bill.
 
 use tests::cluster::Cluster;
+use tests::json_of;
 
 use super::*;
 use crate::code_payments::insist;
-use crate::http::Caller;
 use crate::shop::Shop;
-
-const WECHAT: usize = 0;
-const ALIPAY: usize = 1;
 
 /// The ID by which the provider knows a payment of M000001.
 fn charge_id(deployment: &Deployment, order: &str) -> String {
-    let story = done(&deployment.admin(&["--json", "explain", "M000001", order]));
-    let story: Value = serde_json::from_str(&story).unwrap();
+    let story = json_of(&deployment.admin(&["--json", "explain", "M000001", order]));
     story["attempts"][0]["charge_no"].as_str().unwrap().to_owned()
-}
-
-fn post(deployment: &Deployment, service: usize, url: &str) {
-    let mut curl = Command::new("curl");
-    curl.args(["-sS", "--fail-with-body", "--noproxy", "*", "-d", "", url, "--cacert"]);
-    curl.arg(deployment.file(&format!("channels/{}-ca.pem", SERVICES[service].1)));
-    done(&curl.output().unwrap());
 }
 
 fn qr_order(now_ms: u64) -> Value {
@@ -31,28 +20,13 @@ fn qr_order(now_ms: u64) -> Value {
     })
 }
 
-fn audit_is_clean(deployment: &Deployment, refunded: i64) {
-    std::fs::create_dir(deployment.file("acks")).unwrap();
-    let audit = text(&deployment.loadgen(&["audit", deployment.file("").to_str().unwrap()]));
-    assert!(
-        audit.contains(": clean\n") && audit.contains(&format!("refunded {refunded};")),
-        "{audit}"
-    );
-}
-
 impl World {
     fn refund_in_console(&self, service: usize, charge: &str, fen: i64) {
-        post(
-            &self.deployment,
-            service,
-            &format!("{}/console/refund/{charge}/{fen}", self.bases[service]),
-        );
+        self.wallets[service].post(&format!("console/refund/{charge}/{fen}"));
     }
 
     fn is_refunded(&self, path: &str, fen: i64) {
-        wait_until(&format!("{fen} of {path} are refunded"), || {
-            self.ask("GET", path, &Value::Null)["refunded"] == fen
-        });
+        self.caller.until(path, |payment| payment["refunded"] == fen);
     }
 
     fn two_operators(&self, command: &str) {
@@ -60,7 +34,8 @@ impl World {
         for _ in 0..2 {
             assert!(done(&self.run("admin", &words)).starts_with("proposed: record"));
         }
-        let [cert, key] = ["pem", "key"].map(|it| self.path(&format!("certs/admin-2.{it}")));
+        let [cert, key] =
+            ["pem", "key"].map(|it| self.deployment.path(&format!("certs/admin-2.{it}")));
         let second = [&["--cert", &cert, "--key", &key], &words[..]].concat();
         assert!(done(&self.run("admin", &second)).starts_with("recorded"));
         assert!(text(&self.run("admin", &second)).contains("already recorded"));
@@ -70,9 +45,9 @@ impl World {
 #[test]
 #[ignore = "needs curl: .ci/run tests"]
 fn external_refunds_reach_the_payment_and_all_reports_agree() {
-    let mut world = World::with(|world| {
-        crate::namespace::as_in_production(&world.deployment, 1);
-        world.deployment.set("http.webhook_networks", ["127.0.0.1"]);
+    let mut world = World::with(|deployment| {
+        crate::namespace::as_in_production(deployment, 1);
+        deployment.set("http.webhook_networks", ["127.0.0.1"]);
     });
     let shop = Shop::open();
     done(&world.run("admin", &["merchant", "webhook", "set", "M000001", &shop.url()]));
@@ -99,22 +74,22 @@ fn external_refunds_reach_the_payment_and_all_reports_agree() {
     }
     let story = done(&world.run("admin", &["explain", "M000001", "wechatpay-0"]));
     assert!(story.contains("admin and admin-2 recorded a chargeback of 7.00 CNY"), "{story}");
-    let books = world.ask("GET", &format!("{wechat}/refunds"), &Value::Null).to_string();
+    let books = world.caller.get(&format!("{wechat}/refunds")).to_string();
     assert!(["PROVIDER", "CHARGEBACK", "茶"].iter().all(|it| books.contains(it)), "{books}");
-    audit_is_clean(&world.deployment, 4_550);
+    world.deployment.assert_audit_says("refunded 4550;");
 }
 
 fn a_refund_response_reports_one(world: &World) {
     let path = world.pay(ALIPAY, 0);
     world.refund_in_console(ALIPAY, &charge_id(&world.deployment, "alipay-0"), 300);
-    world.ask("PUT", &format!("{path}/refunds/r-1"), &json!({ "amount": 250, "currency": "CNY" }));
+    world.caller.put(&format!("{path}/refunds/r-1"), &json!({ "amount": 250, "currency": "CNY" }));
     world.is_refunded(&path, 550);
 }
 
 fn a_callback_reports_one(world: &World, shop: &Shop) {
     done(&world.run("admin", &["merchant", "events", "M000001", "--external-refunds", "on"]));
-    world.ask("PUT", "M000001/qr", &qr_order(now_ms() + world.ahead_ms));
-    world.ends("M000001/qr", "PAID");
+    world.caller.put("M000001/qr", &qr_order(world.deployment.now_ms()));
+    world.caller.ends("M000001/qr", "PAID");
     world.refund_in_console(ALIPAY, &charge_id(&world.deployment, "qr"), 3_000);
     let message =
         || shop.messages().into_iter().find(|it| it.body.contains(r#""origin":"PROVIDER""#));
@@ -122,9 +97,9 @@ fn a_callback_reports_one(world: &World, shop: &Shop) {
     let event: Value = serde_json::from_str(&message().unwrap().body).unwrap();
     assert!(event["type"] == "refund.success" && event["data"]["amount"] == 3_000, "{event}");
     let id = event["data"]["out_refund_no"].as_str().unwrap();
-    world.ends(&format!("M000001/qr/refunds/{id}"), "SUCCESS");
+    world.caller.ends(&format!("M000001/qr/refunds/{id}"), "SUCCESS");
     let again =
-        world.ask("PUT", "M000001/qr/refunds/r", &json!({ "amount": 7_101, "currency": "CNY" }));
+        world.caller.put("M000001/qr/refunds/r", &json!({ "amount": 7_101, "currency": "CNY" }));
     assert!(again.to_string().contains("REFUND_EXCEEDS_PAID"), "{again}");
 }
 
@@ -132,40 +107,25 @@ fn a_callback_reports_one(world: &World, shop: &Shop) {
 #[ignore = "needs curl: .ci/run tests"]
 fn a_follower_forwards_refund_callbacks_and_loses_none_with_the_leader() {
     let mut cluster = Cluster::init(3, 1);
-    let (_alipay, base) = cluster.deployment.service("alipay", "--time-lapse=200\n");
-    let port = cluster.deployment.port_base() + 40;
-    for site in cluster.sites() {
-        let own = port + u16::from(site) - 1;
-        let entries = format!(
-            "[[channels]]\nnumber = 2\nname = 'alipay'\nkind = 'alipay'\nproduct = 'order'\n\
-             keys = 'channels/alipay.toml'\naccess = ['{base}']\nca = 'channels/alipay-ca.pem'\n\n\
-             [[routes]]\nmethods = ['QR_CODE']\nchannels = [2]\n\n[notices]\n\
-             listen = '127.0.0.1:{own}'\npublic = 'http://127.0.0.1:{port}/notice'\n\n[[gateways]]"
-        );
-        crate::namespace::as_in_production(&cluster.deployment, site);
-        cluster.deployment.edit_site(site, "[[gateways]]", &entries);
-    }
+    let alipay = cluster.deployment.wallet(Provider::Alipay, "--time-lapse=200\n");
+    cluster.deployment.connect(&alipay, "order");
+    cluster.deployment.route(["QR_CODE"], [2]);
+    cluster.deployment.receive_callbacks();
+    cluster.sites().for_each(|site| crate::namespace::as_in_production(&cluster.deployment, site));
     cluster.start();
-    let keys = std::fs::read_to_string(cluster.deployment.file("channels/alipay.toml")).unwrap();
-    let keys: toml::Table = keys.parse().unwrap();
-    insist(
-        &cluster,
-        &["account", "M000001", "alipay", keys["accounts"][0]["app_id"].as_str().unwrap()],
-    );
+    insist(&cluster, &["account", "M000001", "alipay", &alipay.account(0)]);
     insist(&cluster, &["drain", "1"]);
     let (_front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
     let order = qr_order(now_ms()).to_string();
     wait_until("it is paid", || caller.ask("PUT", "qr", &order).json()["state"] == "PAID");
-    let url = format!("{base}/console/refund/{}/3000", charge_id(&cluster.deployment, "qr"));
-    let is_refunded = |fen: i64| {
-        wait_until("it is recorded", || caller.ask("GET", "qr", "").json()["refunded"] == fen)
-    };
-    post(&cluster.deployment, ALIPAY, &url);
+    let refund = format!("console/refund/{}/3000", charge_id(&cluster.deployment, "qr"));
+    let is_refunded = |fen: i64| drop(caller.until("qr", |payment| payment["refunded"] == fen));
+    alipay.post(&refund);
     is_refunded(3_000);
 
     [2, 3].into_iter().for_each(|site| cluster.kill(site));
-    post(&cluster.deployment, ALIPAY, &url);
+    alipay.post(&refund);
     [2, 3].into_iter().for_each(|site| cluster.start_site(site));
     is_refunded(6_000);
-    audit_is_clean(&cluster.deployment, 6_000);
+    cluster.deployment.assert_audit_says("refunded 6000;");
 }

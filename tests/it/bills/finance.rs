@@ -12,20 +12,12 @@ const SELLER: &str = "20880000000000010156";
 const SAMPLE: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../switch/channel/src/bill/samples/made-alipay.zip");
 
-/// Runs a command line at a site, with somebody's certificate.
-fn run_as(deployment: &Deployment, site: u8, who: &str, line: &str) -> Output {
-    let [cert, key] = ["pem", "key"].map(|it| deployment.file(&format!("certs/{who}.{it}")));
-    let line = format!("{line} --cert {} --key {}", cert.display(), key.display());
-    let words = Vec::from_iter(line.split(' '));
-    deployment.configured(site, words[0], &words[1..])
-}
-
 fn sample_day(options: &str) -> String {
     format!("reconcile --service alipay --account {SELLER} --day 2026-12-17 {options}")
 }
 
 fn reconcile_sample(deployment: &Deployment, site: u8) -> Output {
-    let run = || run_as(deployment, site, "viewer", &sample_day(&format!("--bill {SAMPLE}")));
+    let run = || deployment.run_as(site, "viewer", &sample_day(&format!("--bill {SAMPLE}")));
     let mut output = None;
     wait_until("the books are ready", || output.insert(run()).status.code() != Some(3));
     output.unwrap()
@@ -54,9 +46,9 @@ mod long {
         let _channel = world.deployment.channel(&[]);
         let order = json!({
             "amount": 777, "currency": "CNY", "method": "CARD", "scene": "WEB", "payer_token": "tok_1",
-            "time_expire": now_ms() + world.ahead_ms + 10 * MINUTE_MS,
+            "time_expire": world.deployment.now_ms() + 10 * MINUTE_MS,
         });
-        wait_until("it is paid", || world.ask("PUT", "M000001/native", &order)["state"] == "PAID");
+        wait_until("it is paid", || world.caller.put("M000001/native", &order)["state"] == "PAID");
         world.move_to(107 * HOUR_MS);
         let day = world.day.to_string();
         let run = |more: &[&str]| {
@@ -79,8 +71,7 @@ mod long {
                 let path = format!("data/site-1/bills/results/alipay-{account}.json");
                 fs::write(deployment.file(&path), results.to_string()).unwrap();
                 let bill = format!("--service alipay --account {account} --day {day}");
-                done(&run_as(
-                    deployment,
+                done(&deployment.run_as(
                     1,
                     "admin",
                     &format!("reconcile {bill} --accept --note {note}"),
@@ -95,7 +86,7 @@ fn a_site_without_a_persons_key_accepts_locally_and_reconciles_with_the_timers()
     let deployment = Deployment::init(2);
     let _site = deployment.serve();
     fails(&reconcile_sample(&deployment, 1), 1, "only_there");
-    let run = |who, options| run_as(&deployment, 1, who, &sample_day(options));
+    let run = |who, options| deployment.run_as(1, who, &sample_day(options));
     fails(&run("viewer", "--accept --note local"), 0, "accepted at this site only");
     fs::remove_file(deployment.file("certs/admin.key")).unwrap();
     fails(&run("admin-2", "--site 1"), 2, "bills.viewer.payswitch");
@@ -110,23 +101,11 @@ fn a_site_without_a_persons_key_accepts_locally_and_reconciles_with_the_timers()
 fn accept_and_restore(meanwhile: fn(&Deployment)) {
     let (deployment, _channel, site) = Deployment::serving(2);
     fails(&reconcile_sample(&deployment, 1), 1, "only_there");
-    done(&run_as(&deployment, 1, "admin-2", &sample_day(&format!("--accept --note {NOTE}"))));
+    done(&deployment.run_as(1, "admin-2", &sample_day(&format!("--accept --note {NOTE}"))));
     meanwhile(&deployment);
-    let backups = deployment.file("backups");
-    done(&deployment.configured(1, "backup", &[backups.to_str().unwrap()]));
+    done(&deployment.run("backup backups"));
     site.kill();
-    fs::remove_dir_all(deployment.file("data/site-1")).unwrap();
-
-    let (typed, old) = (deployment.file("typed"), deployment.config());
-    let cluster = old["cluster"].as_str().unwrap();
-    fs::write(&typed, format!("lose acknowledged payments of {cluster}\n")).unwrap();
-    let mut restore = Command::new(binaries().join("payswitch"));
-    restore.args("restore backups --like site-1.toml --dir new --data-dir data/site-1".split(' '));
-    restore.current_dir(deployment.file("")).stdin(fs::File::open(typed).unwrap());
-    done(&restore.output().unwrap());
-    let new: toml::Table =
-        fs::read_to_string(deployment.file("new/site.toml")).unwrap().parse().unwrap();
-    deployment.edit(cluster, new["cluster"].as_str().unwrap());
+    deployment.restore_in_place();
     let _site = deployment.serve();
     let report = done(&reconcile_sample(&deployment, 1));
     assert!(report.contains(&format!("Accepted by admin-2: {NOTE}")), "{report}");
@@ -139,21 +118,21 @@ fn an_acceptance_applies_at_every_site_and_a_bill_counts_once() {
     let deployment = &cluster.deployment;
     (2..=3).for_each(|site| fails(&reconcile_sample(deployment, site), 1, "only_there"));
     let accept = |site: u8, who: &str| {
-        run_as(deployment, site, who, &sample_day(&format!("--site {site} --accept --note {NOTE}")))
+        deployment.run_as(site, who, &sample_day(&format!("--site {site} --accept --note {NOTE}")))
     };
     done(&accept(2, "admin-2"));
     cluster.sites().for_each(|site| changes_have_the_acceptance(deployment, site));
     fails(&accept(3, "viewer"), 2, "wrong_role");
     // Site 3 has the latest run, and only its watcher can have copied the acceptance.
     let export = "statement --from 2026-12-17 --to 2026-12-17";
-    wait_until("the day is closed", || run_as(deployment, 1, "viewer", export).status.success());
+    wait_until("the day is closed", || deployment.run_as(1, "viewer", export).status.success());
     fails(&accept(3, "admin"), 2, "admin-2 has already accepted");
     assert!(done(&reconcile_sample(deployment, 1)).contains("Accepted by admin-2"));
-    let file = done(&run_as(deployment, 2, "viewer", export));
+    let file = done(&deployment.run_as(2, "viewer", export));
     assert!(file.lines().count() == 2 && file.contains("\"CNY\",3,1,"), "{file}");
 
     cluster.kill(3);
-    fails(&run_as(&cluster.deployment, 1, "viewer", export), 3, "site 3 did not respond");
+    fails(&cluster.deployment.run_as(1, "viewer", export), 3, "site 3 did not respond");
 }
 
 #[test]
@@ -161,7 +140,7 @@ fn before_level_9_there_is_no_finance_role_and_acceptances_stay_local() {
     let deployment = Deployment::init(2);
     deployment.set("log.first_level", 8);
     let _site = deployment.serve();
-    let run = |line: &str| run_as(&deployment, 1, "admin", line);
+    let run = |line: &str| deployment.run_as(1, "admin", line);
     fails(&run("admin staff set admin-2 --role finance"), 1, "level 9");
     fails(&reconcile_sample(&deployment, 1), 1, "only_there");
     done(&run(&sample_day("--accept --note local")));
@@ -185,14 +164,15 @@ fn finance_closes_the_month_in_which_the_cluster_began() {
     assert_eq!(early["gaps"].as_array().unwrap().len(), 2, "only the first day's bills");
 
     done(&world.run("admin", &["staff", "set", "admin-2", "--role", "finance"]));
-    let finance = |line: &str| run_as(&world.deployment, 1, "admin-2", line);
+    let finance = |line: &str| world.deployment.run_as(1, "admin-2", line);
     let reconcile = |service: usize, more: &str| {
-        let (kind, account, day) = (SERVICES[service].0, &world.accounts[service], world.day);
+        let (kind, account, day) = (world.kind(service), &world.accounts[service], world.day);
         finance(&format!(
             "reconcile --site 1 --service {kind} --account {account} --day {day}{more}"
         ))
     };
-    let export = || finance(&format!("statement {period} --out {}", world.path("month.csv")));
+    let export =
+        || finance(&format!("statement {period} --out {}", world.deployment.path("month.csv")));
     fails(&finance("admin level raise"), 1, "wrong_role");
     fails(&export(), 3, "is missing");
     world.plant(0, "hash");
@@ -211,7 +191,7 @@ fn finance_closes_the_month_in_which_the_cluster_began() {
 }
 
 fn the_file_adds_up_to_the_bills(world: &World) {
-    let file = world.read("month.csv");
+    let file = world.deployment.read("month.csv");
     assert!(file.starts_with("\u{feff}First day,") && file.ends_with("\r\n"));
     let row = format!(r#""M000001","'=茶,""1""","Alipay","'{}","Bill""#, world.accounts[1]);
     assert!(file.contains(&row) && file.lines().count() == 6, "{file}");

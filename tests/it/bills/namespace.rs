@@ -6,36 +6,26 @@ use crate::namespace::as_in_production;
 impl World {
     /// At each provider, refunds a part of the previous payment and makes this one.
     fn continue_with(&self, number: u64) {
-        for (service, (kind, ..)) in SERVICES.into_iter().enumerate() {
-            let previous = number - 1;
+        for service in [WECHAT, ALIPAY] {
+            let (kind, previous) = (self.kind(service), number - 1);
             let path = format!("M00000{}/{kind}-{previous}/refunds/r-2", 1 + previous % 2);
-            self.ask("PUT", &path, &json!({ "amount": 100, "currency": "CNY" }));
-            self.ends(&path, "SUCCESS");
+            self.caller.put(&path, &json!({ "amount": 100, "currency": "CNY" }));
+            self.caller.ends(&path, "SUCCESS");
             self.pay(service, number);
         }
     }
 
     /// Builds a new cluster from a backup. Its log begins with checkpoints.
     fn rebuild(&mut self) {
-        done(&self.run("backup", &[&self.path("backups")]));
-        self.site.take().unwrap().kill();
-        std::fs::remove_dir_all(self.path("data/site-1")).unwrap();
-        let cluster = self.deployment.config()["cluster"].as_str().unwrap().to_owned();
-        let typed = self.path("typed");
-        std::fs::write(&typed, format!("lose acknowledged payments of {cluster}\n")).unwrap();
-        let mut restore = self.command("payswitch");
-        restore
-            .args("restore backups --like site-1.toml --dir new --data-dir data/site-1".split(' '));
-        restore.current_dir(self.path("")).stdin(std::fs::File::open(typed).unwrap());
-        done(&restore.output().unwrap());
-        let new: toml::Table = self.read("new/site.toml").parse().unwrap();
-        self.deployment.edit(&cluster, new["cluster"].as_str().unwrap());
+        done(&self.deployment.run("backup backups"));
+        self.site = None;
+        self.deployment.restore_in_place();
     }
 }
 
 #[test]
 fn audit_and_bills_are_clean_after_a_crash_and_restores() {
-    let mut world = World::with(|world| as_in_production(&world.deployment, 1));
+    let mut world = World::with(|deployment| as_in_production(deployment, 1));
     let namespace = world.deployment.status().unwrap()["namespace"].take();
     assert!(namespace.is_string());
     (0..2).for_each(|service| world.trade(service));
@@ -48,9 +38,7 @@ fn audit_and_bills_are_clean_after_a_crash_and_restores() {
     done(&world.run("recover", &["--restored"]));
     world.move_to(14 * HOUR_MS);
     world.continue_with(13);
-    std::fs::create_dir(world.path("acks")).unwrap();
-    let audit = text(&world.deployment.loadgen(&["audit", &world.path("")]));
-    assert!(audit.contains(": clean\n") && audit.contains("log: paid 28182 "), "{audit}");
+    world.deployment.assert_audit_says("log: paid 28182 ");
 
     world.rebuild();
     world.move_to(15 * HOUR_MS);
@@ -60,11 +48,10 @@ fn audit_and_bills_are_clean_after_a_crash_and_restores() {
     crate::restore::finish(&world.deployment, 1, admin);
     world.continue_with(14);
     assert_eq!(world.deployment.status().unwrap()["namespace"], namespace);
-    let log = world.deployment.log_dir();
-    let dump = done(&world.deployment.payswitch(&["log", "dump", log.to_str().unwrap()]));
+    let dump = world.deployment.dump();
     let begin = dump.lines().find(|line| line.contains("\"alipay-14\"")).unwrap();
     let begin: Value = serde_json::from_str(begin).unwrap();
-    assert!(world.read("data/channel/alipay.jsonl").contains(begin["charge_no"].as_str().unwrap()));
+    assert!(world.wallets[ALIPAY].ledger().contains(begin["charge_no"].as_str().unwrap()));
 
     world.move_to(59 * HOUR_MS);
     for service in 0..2 {

@@ -6,18 +6,16 @@ use protocol::money::Currency;
 use serde_json::{Value, json};
 use tests::cluster::Cluster;
 use tests::gateway::{Gateway, Merchant, merchant, now_ms, pay, signed_pay};
-use tests::http::send;
-use tests::{Process, wait_until};
+use tests::{Caller, Provider, Wallet, wait_until};
 
 use crate::cluster::wait_spread;
 use crate::run;
 
 const MERCHANTS: usize = 12;
-const ROUTE: &str = "channels = [2, 3]\nany_wallet = true\n";
 
 struct World {
     cluster: Cluster,
-    _service: Process,
+    _wallet: Wallet,
     /// Site 2 leads its shard, which is not the one that records drains.
     shop: Merchant,
     /// The same for all orders, so that one can be repeated.
@@ -28,39 +26,20 @@ impl World {
     /// Both channels lead to the simulated WeChat Pay. The second names another wallet.
     fn start() -> Self {
         let mut cluster = Cluster::init(3, MERCHANTS as u32);
-        let (service, base) =
-            cluster.deployment.wechatpay("--payer-after=1s\n--payer-never=100%\n");
-        let channel = |number: u16, name: &str| {
-            format!(
-                "[[channels]]\nnumber = {number}\nname = \"{name}\"\nkind = \"wechatpay\"\n\
-                 product = \"order\"\nkeys = \"channels/wechat.toml\"\naccess = [\"{base}\"]\n\
-                 ca = \"channels/wechat-ca.pem\"\nreply_timeout_ms = 30000\n"
-            )
-        };
-        for site in cluster.sites() {
-            let port = cluster.deployment.port_base() + 40 + u16::from(site);
-            let entries = format!(
-                "{}\n{}wallet = \"other\"\n\n[[routes]]\nmethods = [\"QR_CODE\", \"WALLET\"]\n{ROUTE}\n\
-                 [notices]\nlisten = \"127.0.0.1:{port}\"\n\
-                 public = \"http://127.0.0.1:{port}/notice\"\n\n[[gateways]]",
-                channel(2, "wechat-order"),
-                channel(3, "other-order"),
-            );
-            cluster.deployment.edit_site(site, "[[gateways]]", &entries);
-        }
+        let deployment = &cluster.deployment;
+        let wallet = deployment.wallet(Provider::WeChat, "--payer-after=1s\n--payer-never=100%\n");
+        deployment.connect(&wallet, "order").set("reply_timeout_ms", 30_000);
+        let other = deployment.connect(&wallet, "order");
+        other.set("reply_timeout_ms", 30_000).set("name", "other-order").set("wallet", "other");
+        deployment.route(["QR_CODE", "WALLET"], [2, 3]).set("any_wallet", true);
+        deployment.receive_callbacks();
         cluster.start();
-        wait_until("the service has confirmed the keys at all sites", || {
-            let is_up = |site| [1, 2].map(|at| cluster.status(site)["channels"][at]["up"] == true);
-            cluster.sites().all(|site| is_up(site) == [true; 2])
-        });
+        cluster.deployment.wait_providers();
         wait_spread(&cluster, 1);
-        let keys = std::fs::read_to_string(cluster.deployment.file("channels/wechat.toml"));
-        let keys: toml::Table = keys.unwrap().parse().unwrap();
-        let mchid = keys["accounts"][0]["mchid"].as_str().unwrap();
-        cluster.admin(1, &["account", "*", "wechatpay", mchid]);
+        cluster.deployment.assign("*", &wallet);
         let mut shops = (0..MERCHANTS).map(|at| merchant(&cluster.deployment, at));
         let shop = shops.find(|shop| cluster.leader(1, shop.id.shard(12)) == 2).unwrap();
-        Self { cluster, _service: service, shop, time_expire_ms: now_ms() + 1_800_000 }
+        Self { cluster, _wallet: wallet, shop, time_expire_ms: now_ms() + 1_800_000 }
     }
 
     /// Sends a pay to site 1, which forwards it. Returns the code, with the wallet or the field.
@@ -95,13 +74,8 @@ impl World {
     }
 
     fn put(&self, no: &str, body: &Value) -> (u16, Value) {
-        let deployment = &self.cluster.deployment;
-        let token = std::fs::read_to_string(deployment.file("http.token")).unwrap();
-        let authorization = format!("Bearer {}", token.trim());
-        let (path, headers) =
-            (format!("/v1/payments/M000001/{no}"), [("Authorization", &*authorization)]);
-        let answer = send(&deployment.http_address(), "PUT", &path, &headers, &body.to_string());
-        answer.map(|answer| (answer.status, answer.json())).unwrap()
+        let answer = Caller::new(&self.cluster.deployment).call("PUT", no, body);
+        (answer.status, answer.json())
     }
 
     /// What `admin route` at site 3 prints for a QR order.
@@ -166,9 +140,8 @@ fn a_drain_holds_at_every_site(world: &World) {
     world.drain("drain", 3);
     assert_eq!(world.wallet("c"), Err(Code::ChannelUnavailable));
     assert_eq!(world.wallet("a").unwrap(), "wechatpay", "an offer that was shown stays");
-    let admin = world.cluster.deployment.site_config(2)["admin"]["listen"].clone();
     wait_until("the leader counts", || {
-        let page = tests::http::get(admin.as_str().unwrap(), "/metrics").unwrap().body;
+        let page = world.cluster.deployment.metrics(2);
         page.contains("route_passed_total{site=\"2\",channel=\"wechat-order\",why=\"drained\"} 2\n")
     });
     world.drain("undrain", 2);
@@ -178,15 +151,13 @@ fn a_drain_holds_at_every_site(world: &World) {
 
 fn a_reload_takes_all_routes_or_none(world: &mut World) {
     let before = world.routes(2);
-    let deployment = &world.cluster.deployment;
-    deployment.edit_site(2, ROUTE, &format!("{ROUTE}weights = [0, 1]\n"));
-    deployment.edit_site(2, "\"other-order\"", "\"unknown\"");
+    let settings = world.cluster.deployment.site(2);
+    settings.set("routes[0].weights", [0, 1]).set("channels[2].name", "unknown");
     world.cluster.process(2).signal("HUP");
     world.cluster.process(2).says("was not started with unknown as channel 3");
     assert_eq!((world.routes(2), world.wallet("d").unwrap()), (before.clone(), "wechatpay".into()));
 
-    let deployment = &world.cluster.deployment;
-    deployment.edit_site(2, "\"unknown\"", "\"other-order\"\nconnections = 7");
+    settings.set("channels[2].name", "other-order").set("channels[2].connections", 7);
     world.cluster.process(2).signal("HUP");
     wait_until("site 2 has other routes", || world.routes(2)["digest"] != before["digest"]);
     assert_eq!(world.routes(2)["wait_for_restart"], json!(["channels[2].connections"]));

@@ -3,29 +3,22 @@
 use super::*;
 use tests::cluster::Cluster;
 use tests::http::get;
+use tests::wait_for;
 
 /// A merchant's program.
 struct Api {
-    server: String,
-    token: String,
+    caller: Caller,
     merchant: &'static str,
 }
 
 impl Api {
     /// A POST if it has a body. `MCH` in the path stands for the merchant.
     fn send(&self, path: &str, body: &Value) -> Response {
-        let (method, body) =
-            if body.is_null() { ("GET", String::new()) } else { ("POST", body.to_string()) };
-        let (path, bearer) = (
-            format!("/v1/{}", path.replace("MCH", self.merchant)),
-            format!("Bearer {}", self.token),
-        );
-        let mut response = None;
-        wait_until("a leader", || {
-            let sent = send(&self.server, method, &path, &[("Authorization", &bearer)], &body);
-            response.insert(sent.unwrap()).status < 503
-        });
-        response.unwrap()
+        let method = if body.is_null() { "GET" } else { "POST" };
+        let path = format!("/v1/{}", path.replace("MCH", self.merchant));
+        wait_for("a leader", || {
+            Some(self.caller.call(method, &path, body)).filter(|it| it.status < 503)
+        })
     }
 
     #[track_caller]
@@ -51,7 +44,7 @@ impl Api {
 
 fn api_of(world: &World, merchant: &'static str) -> Api {
     let token = world.admin(&format!("merchant token create {merchant}"));
-    Api { server: world.deployment.http_address(), token, merchant }
+    Api { caller: Caller::at(&world.deployment.http_address(), &token), merchant }
 }
 
 fn path_of(code: &Value, action: &str) -> String {
@@ -68,7 +61,7 @@ fn version(store: &Value) -> Value {
 
 #[test]
 fn a_crowd_behind_one_address_gets_through() {
-    let world = World::new("queries_per_second = 100000");
+    let world = World::with(|it| it.set("checkout.queries_per_second", 100_000));
     let code = world.admin(&format!("merchant code create {SHOP} --amount 100"));
     let crowd = (0..180).map(|_| world.payer(1)).map(|mut payer| {
         let purchase = payer.scan(&code);
@@ -79,7 +72,7 @@ fn a_crowd_behind_one_address_gets_through() {
 
 #[test]
 fn a_code_can_use_up_a_daily_cap() {
-    let world = World::new("");
+    let world = World::new();
     world.admin(&format!("limit set {SHOP} --daily-cap 500000"));
     let code = world.admin(&format!("merchant code create {SHOP}"));
     let errors = ["2600", "5", "2395", "0.01"].map(|amount| {
@@ -93,16 +86,16 @@ fn a_code_can_use_up_a_daily_cap() {
 
 #[test]
 fn setup_faults_are_reported_and_verification_files_served() {
-    let (world, name) = (World::new("# files"), "MP_verify_AbCd0123.txt");
-    let (site, server) = (&world.processes[0], &world.url["http://".len()..]);
+    let (world, name) = (World::new(), "MP_verify_AbCd0123.txt");
+    let (site, server) = (&world.site, &world.url["http://".len()..]);
     get(server, &format!("/q/{SHOP}/{:032}", 0)).unwrap();
     site.says("make 127.0.0.1 append its client's address to X-Forwarded-For");
 
-    world.deployment.edit("# files", &format!("verification_files = ['{name}']"));
+    world.deployment.set("checkout.verification_files", [name]);
     let checked = world.deployment.check(1);
     assert!(!checked.status.success() && tests::text(&checked).contains(name));
     for name in [name, "MP_verify_other.txt"] {
-        write_private(&world.deployment, name, "AbCd0123");
+        world.deployment.write(name, "AbCd0123");
     }
     site.signal("HUP");
     wait_until("the reload", || get(server, &format!("/{name}")).unwrap().body == "AbCd0123");
@@ -113,7 +106,7 @@ fn setup_faults_are_reported_and_verification_files_served() {
 
 #[test]
 fn a_merchant_manages_only_its_own_codes_and_stores() {
-    let world = World::new("");
+    let world = World::new();
     let api = api_of(&world, SHOP);
     codes_survive_retries_and_tag_their_payments(&world, &api);
     stores_survive_retries(&world, &api);
@@ -200,18 +193,12 @@ fn others_are_kept_out(world: &World, api: &Api) {
 #[test]
 fn a_standalone_server_finds_the_leader_and_retries_survive_its_crash() {
     let mut cluster = Cluster::init(3, 1);
-    for site in cluster.sites() {
-        cluster.deployment.edit_site(
-            site,
-            "\n[admin]\n",
-            "\n[admin]\ncheckout_url = 'http://127.0.0.1:1'\n",
-        );
-    }
+    cluster.deployment.set("admin.checkout_url", "http://127.0.0.1:1");
     cluster.start();
     let _server = cluster.deployment.http_front();
     let printed = cluster.admin(1, &["merchant", "token", "create", SHOP]);
-    let token = printed.lines().last().unwrap().to_owned();
-    let api = Api { server: cluster.deployment.http_address(), token, merchant: SHOP };
+    let caller = Caller::at(&cluster.deployment.http_address(), printed.lines().last().unwrap());
+    let api = Api { caller, merchant: SHOP };
     let create = |id: &str| {
         [
             api.ok("codes/MCH", &json!({ "request_id": id })),

@@ -1,6 +1,6 @@
 //! The events of links, codes and discounted payments, over QUIC and as webhooks.
 
-use super::{SHOP, WECHAT, World, code_id, write_private};
+use super::{SHOP, WECHAT, World, code_id};
 use crate::events::subscribe;
 use crate::run;
 use crate::shop::Shop;
@@ -11,19 +11,10 @@ use tests::wait_until;
 
 /// `gw-1` has opted in, and the simulated payers pay.
 fn world() -> World {
-    let mut world = World::new("");
-    let [site, wechat, alipay] = world.processes;
-    site.kill();
-    let deployment = &world.deployment;
-    deployment.edit("name = \"gw-1\"", "checkout_events = true\nname = \"gw-1\"");
-    deployment.set("http.webhook_networks", ["127.0.0.1"]);
-    for (wallet, plan) in [(&wechat, "wechatpay.plan"), (&alipay, "alipay.plan")] {
-        write_private(deployment, plan, "--payers 100ms\n");
-        wallet.signal("HUP");
-        wallet.says("plan taken over");
-    }
-    world.processes = [deployment.serve(), wechat, alipay];
-    wait_until("both wallets", || world.routes_to("wechatpay") && world.routes_to("alipay"));
+    let world = World::with(|it| {
+        it.set("gateways[0].checkout_events", true).set("http.webhook_networks", ["127.0.0.1"])
+    });
+    world.wallets.iter().for_each(|wallet| wallet.replan("--payers 100ms\n"));
     world
 }
 

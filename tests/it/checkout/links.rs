@@ -26,7 +26,7 @@ impl World {
 
 #[test]
 fn a_recorded_link_keeps_its_terms() {
-    let world = World::new("");
+    let world = World::new();
     world.link("brief", json!({ "time_expire": now_ms() + 3_000 }));
     only_the_expiry_may_differ_in_a_retry(&world);
     bad_terms_create_nothing(&world);

@@ -21,7 +21,7 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
-        Self::of(World::new(""))
+        Self::of(World::new())
     }
 
     fn of(world: World) -> Self {
@@ -183,7 +183,7 @@ fn the_desktop_changes_wallet(it: &mut Scene) {
 #[test]
 #[ignore = "needs Chromium and ZBar: .ci/run tests"]
 fn a_printed_code_is_paid_inside_alipay_and_dead_ends_are_explained() {
-    let mut it = Scene::of(World::new("icp = '京ICP备12345678号-1'"));
+    let mut it = Scene::of(World::with(|it| it.set("checkout.icp", "京ICP备12345678号-1")));
     let brief = it.world.link("brief", json!({ "time_expire": now_ms() + 5_000 }));
     let code = alipay_scans_the_poster(&mut it);
 
@@ -228,7 +228,7 @@ fn a_printed_code_is_paid_inside_alipay_and_dead_ends_are_explained() {
 
 /// Returns the code's URL.
 fn alipay_scans_the_poster(it: &mut Scene) -> String {
-    let poster = it.world.deployment.file("code.svg").display().to_string();
+    let poster = it.world.deployment.path("code.svg");
     let options = format!("--store 望京店 --max-amount 100000 --svg {poster}");
     let code = it.world.admin(&format!("merchant code create {SHOP} {options}"));
     it.browser.open_tab(&format!("file://{poster}"));

@@ -2,41 +2,22 @@
 
 use protocol::code::Reason;
 use protocol::message::OrderReply;
-use serde_json::Value;
+use tests::caller::barcode;
 
 use super::*;
 
 const CODE: &[u8] = b"134567890123456789";
-const OTHER_CHANNEL: &str = "[[channels]]\nnumber = 3\nname = \"own\"\nkind = \"http\"\n\
-    product = \"charge\"\nkeys = \"absent.toml\"\naccess = [\"http://127.0.0.1:1\"]\n\n[[gateways]]";
 
 impl World {
-    fn alarm(&self, name: &str) -> Option<Value> {
-        let status = self.deployment.status().ok()?;
-        status["alarms"].as_array()?.iter().find(|alarm| alarm["name"] == name).cloned()
-    }
-
-    /// A file that the keys file names for its account at this place.
-    fn file_of(&self, account: usize, key: &str) -> PathBuf {
-        let keys = std::fs::read_to_string(self.deployment.file("channels/wechat.toml")).unwrap();
-        let keys: toml::Table = keys.parse().unwrap();
-        self.deployment.file("channels").join(keys["accounts"][account][key].as_str().unwrap())
-    }
-
     pub(super) fn charges_all_to_the_first_account(&self) {
-        done(&self.deployment.admin(&["account", "*", "wechatpay", &self.mchid]));
-    }
-
-    pub(super) fn plan(&self, plan: &str) {
-        std::fs::write(self.deployment.file("wechatpay.plan"), plan).unwrap();
-        self.service.signal("HUP");
+        self.deployment.assign("*", &self.wallet);
     }
 
     /// The first answer to a code payment.
     fn send(&self, no: &str) -> OrderReply {
         let m = merchant(&self.deployment, 0);
         let order = signed_pay(&m, &code_pay(&m, no, CODE), 1);
-        run(async { Gateway::open(&self.deployment).await.order(&order).await })
+        crate::ask(&self.deployment, &order)
     }
 
     fn explain(&self, no: &str) -> String {
@@ -48,15 +29,15 @@ impl World {
 fn a_damaged_file_takes_one_account_out_until_it_is_replaced() {
     let world = World::start("");
     let deployment = &world.deployment;
-    let shown = format!("channel wechat-code as {}", world.mchid);
+    let shown = format!("channel wechat-code as {}", world.wallet.account(0));
     assert!(done(&deployment.check(1)).contains(&format!("for {shown}, until ")));
-    let file = world.file_of(1, "certificate");
+    let file = world.wallet.account_file(1, "certificate");
     let sound = std::fs::read(&file).unwrap();
     std::fs::write(&file, "damaged").unwrap();
     assert_eq!(deployment.check(1).status.code(), Some(2));
 
     let switch = deployment.serve();
-    wait_until("the alarm stands", || world.alarm("AccountOut").is_some());
+    world.deployment.wait_alarm("AccountOut", true);
     let status = text(&deployment.admin(&["status"]));
     assert!(status.contains("no readable certificate") && status.contains(&shown), "{status}");
     assert!(
@@ -64,27 +45,27 @@ fn a_damaged_file_takes_one_account_out_until_it_is_replaced() {
             .labelled_metric("certificate_end_timestamp_seconds", &format!("shown_to=\"{shown}\""))
             > 0
     );
-    wait_until("the other is confirmed", || {
-        deployment.status().unwrap()["channels"][1]["up"] == true
-    });
+    deployment.wait_providers();
     world.charges_all_to_the_first_account();
     assert_eq!(charge(deployment, "beside", CODE), (Code::Ok, OrderState::Paid));
 
     // As Notepad saves it.
     std::fs::write(&file, ["\u{feff}".as_bytes(), &sound].concat()).unwrap();
     switch.signal("HUP");
-    wait_until("the alarm ends", || world.alarm("AccountOut").is_none());
+    world.deployment.wait_alarm("AccountOut", false);
     std::fs::write(&file, "damaged").unwrap();
     switch.signal("HUP");
     switch.says("reload failed");
 
-    deployment.edit("[[gateways]]", OTHER_CHANNEL);
+    deployment
+        .add_channel("own", "http", "charge", "http://127.0.0.1:1")
+        .set("keys", "absent.toml");
     let faults = text(&deployment.check(1));
     assert!(
         faults.contains("no readable certificate") && faults.contains("absent.toml"),
         "{faults}"
     );
-    deployment.edit("channels = [2]", "channels = [2]\nweights = [1, 2]");
+    deployment.set("routes[0].weights", [1, 2]);
     assert!(
         text(&deployment.admin(&["status"])).contains("failed to reload"),
         "despite that route"
@@ -96,13 +77,13 @@ fn a_revoked_certificate_takes_its_account_out_and_the_service_s_words_are_shown
     let world = World::start("");
     let switch = world.serve();
     world.charges_all_to_the_first_account();
-    world.plan(&format!("--revoked={}\n", world.mchid));
+    world.wallet.replan(&format!("--revoked={}\n", world.wallet.account(0)));
     let mut number = 0;
     wait_until("a charge is refused unsigned", || {
         number += 1;
         world.send(&format!("till-{number}")).state != OrderState::Paid
     });
-    wait_until("the alarm stands", || world.alarm("AccountOut").is_some());
+    world.deployment.wait_alarm("AccountOut", true);
     let story = world.explain(&format!("till-{number}"));
     let line = story.lines().find(|line| line.contains("charge: HTTP 401, SIGN_ERROR, "));
     assert!(line.is_some_and(|line| line.contains(", request ")), "{story}");
@@ -112,18 +93,18 @@ fn a_revoked_certificate_takes_its_account_out_and_the_service_s_words_are_shown
         world.send(&format!("till-{number}")).code == Code::ChannelUnavailable
     });
 
-    world.plan("");
-    wait_until("the alarm ends", || world.alarm("AccountOut").is_none());
+    world.wallet.replan("");
+    world.deployment.wait_alarm("AccountOut", false);
 }
 
 #[test]
 fn charges_that_get_no_connection_fail_as_not_sent() {
     let world = World::start("");
     let deployment = &world.deployment;
-    deployment.edit("product = \"code\"", "product = \"code\"\nconnections = 1");
+    deployment.set("channels[1].connections", 1);
     let _switch = world.serve();
     world.charges_all_to_the_first_account();
-    world.plan("--down=all:hang\n");
+    world.wallet.replan("--down=all:hang\n");
     let m = merchant(deployment, 0);
     run(async {
         let mut gateway = Gateway::open(deployment).await;
@@ -155,18 +136,15 @@ fn a_blocked_account_is_named_with_its_code_until_a_payment_succeeds() {
     let _switch = world.serve();
     world.charges_all_to_the_first_account();
     let (caller, mut numbers) = (crate::http::Caller::new(&world.deployment), 0..);
-    let pay = serde_json::json!({
-        "amount": 100, "currency": "CNY", "method": "MICROPAY", "scene": "POS",
-        "payer_token": "134567890123456789", "time_expire": tests::gateway::now_ms() + 600_000,
-    });
+    let pay = tests::caller::payment(barcode("134567890123456789"));
     let mut alarm_after_payment = || {
         caller.ask("PUT", &format!("till-{}", numbers.next().unwrap()), &pay.to_string());
-        world.alarm("AccountOut")
+        world.deployment.alarm("AccountOut")
     };
-    world.plan(&format!("--blocked={}\n", world.mchid));
+    world.wallet.replan(&format!("--blocked={}\n", world.wallet.account(0)));
     wait_until("the alarm is raised", || alarm_after_payment().is_some());
-    let alarm = world.alarm("AccountOut").unwrap().to_string();
-    assert!(alarm.contains(&world.mchid) && alarm.contains("NO_AUTH"), "{alarm}");
-    world.plan("");
+    let alarm = world.deployment.alarm("AccountOut").unwrap().to_string();
+    assert!(alarm.contains(&world.wallet.account(0)) && alarm.contains("NO_AUTH"), "{alarm}");
+    world.wallet.replan("");
     wait_until("the alarm ends", || alarm_after_payment().is_none());
 }

@@ -26,9 +26,9 @@ fn a_payment_for_a_provider_that_is_down_is_rejected_and_keeps_its_order_id() {
     let world = World::start("");
     let (deployment, _switch) = (&world.deployment, world.serve());
     world.charges_all_to_the_first_account();
-    world.plan("--down=all:refuse\n");
+    world.wallet.replan("--down=all:refuse\n");
     let rejected = pay_until(deployment, Code::ChannelUnavailable, |n| format!("till-{n}"));
-    world.plan("");
+    world.wallet.replan("");
     // Its expiry differs, which a used order ID would reject.
     pay_until(deployment, Code::Ok, |_| rejected.clone());
 }
@@ -37,21 +37,16 @@ fn a_payment_for_a_provider_that_is_down_is_rejected_and_keeps_its_order_id() {
 #[ignore = "slow: .ci/run tests"]
 fn a_shard_follows_its_wallet_to_sites_that_lack_an_unused_channel() {
     let mut cluster = Cluster::init(3, 1).with_quick_returns();
-    let (_wallet, base) = cluster.deployment.wechatpay("");
+    let (wallet, _) = add_till(&cluster.deployment, "");
     let _channel = cluster.deployment.channel(&[]);
     let shard = merchant(&cluster.deployment, 0).id.shard(12);
     let [home, second, third] = [0, 1, 2].map(|turn| ((shard + turn) % 3) as u8 + 1);
-    for site in cluster.sites() {
-        cluster.deployment.edit_site(site, "[[gateways]]", &entry(&base));
-    }
-    let config = std::fs::read_to_string(cluster.deployment.site_file(1)).unwrap();
-    let config: toml::Table = config.parse().unwrap();
-    let unused = config["channels"][0]["address"].as_str().unwrap();
-    let wallet = base.trim_start_matches("https://");
-    let _wire =
-        wire(&cluster.deployment, &[(home, 9, wallet), (second, 9, unused), (third, 9, unused)]);
+    let unused = cluster.deployment.site(1).text("channels[0].address");
+    let address = wallet.url.trim_start_matches("https://");
+    let links = [(home, 9, address), (second, 9, &*unused), (third, 9, &*unused)];
+    let _wire = wire(&cluster.deployment, &links);
     cluster.start();
-    cluster.admin(1, &["account", "*", "wechatpay", &first_account(&cluster.deployment)]);
+    cluster.deployment.assign("*", &wallet);
     pay_until(&cluster.deployment, Code::Ok, |n| format!("before-{n}"));
     wait_spread(&cluster, 1);
     cluster.sites().for_each(|site| control(&cluster, &format!("cut {site}-9")));

@@ -11,10 +11,20 @@ use protocol::message::{
 };
 use protocol::money::Amount;
 use serde_json::{Value, json};
+use tests::caller::{barcode, payment, with};
+use tests::json_of;
 
 const WITHIN: Duration = Duration::from_secs(60);
 const STORE: &str = "MERCHANT_ID:1900000110";
-const SHARING: &str = "product = \"code\"\nsharing = true\nshare_after_ms = 200";
+
+fn allow_sharing(deployment: &Deployment) -> &Deployment {
+    deployment.set("channels[1].sharing", true).set("channels[1].share_after_ms", 200)
+}
+
+fn sale(is_frozen: bool) -> Value {
+    let fields = json!({ "amount": 1_000, "tags": { "profit_sharing": is_frozen.to_string() } });
+    payment(with(barcode("134567890123456789"), fields))
+}
 
 /// Creates a payment, refund or share, and returns its final state or its error.
 fn outcome(caller: &Caller, path: &str, body: &Value) -> String {
@@ -32,23 +42,16 @@ fn outcome(caller: &Caller, path: &str, body: &Value) -> String {
 fn a_payment_is_shared_finished_and_refunded() {
     let world = World::start("--time-lapse 600");
     let deployment = &world.deployment;
-    deployment.edit("product = \"code\"", SHARING);
+    allow_sharing(deployment);
     let _switch = world.serve();
-    done(&deployment.admin(&["account", "*", "wechatpay", &world.mchid]));
+    world.charges_all_to_the_first_account();
     let caller = Caller::new(deployment);
-    let pay = |frozen: &str| {
-        json!({
-            "amount": 1_000, "currency": "CNY", "method": "MICROPAY", "scene": "POS",
-            "payer_token": "134567890123456789", "tags": {"profit_sharing": frozen},
-            "time_expire": tests::gateway::now_ms() + 600_000,
-        })
-    };
     let share =
         |amount: i64, to: &str| json!({"amount": amount, "currency": "CNY", "receiver": to});
     for (path, body, expected) in [
-        ("plain", pay("false"), "PAID"),
+        ("plain", sale(false), "PAID"),
         ("plain/shares/s", share(1, STORE), "INVALID_FIELD"),
-        ("chain", pay("true"), "PAID"),
+        ("chain", sale(true), "PAID"),
         ("chain/shares/s", share(300, "1900000110"), "INVALID_FIELD"),
         ("chain/shares/s", json!({"finish": true, "amount": 1}), "INVALID_FIELD"),
         ("chain/shares/s", json!({}), "INVALID_FIELD"),
@@ -64,15 +67,12 @@ fn a_payment_is_shared_finished_and_refunded() {
     let explained = done(&deployment.admin(&["explain", "chain"]));
     assert!(explained.contains(&format!("for {STORE} succeeded")), "{explained}");
     booked(deployment, 1);
-    let totals =
-        done(&deployment.configured(1, "books", &["totals", "--from", "yesterday", "--json"]));
-    let totals: Value = serde_json::from_str(&totals).unwrap();
+    let totals = json_of(&deployment.run("books totals --from yesterday --json"));
     let days = totals["groups"].as_array().unwrap();
     let sum = |name: &str| days.iter().filter_map(|day| day[name].as_i64()).sum::<i64>();
     assert_eq!(["shared", "net", "refund_count", "returned"].map(sum), [300, 1_100, 1, 0]);
-    let args = ["totals", "--from", "yesterday", "--kind", "share", "--by", "receiver", "--json"];
-    let totals: Value =
-        serde_json::from_str(&done(&deployment.configured(1, "books", &args))).unwrap();
+    let by_receiver = "books totals --from yesterday --kind share --by receiver --json";
+    let totals = json_of(&deployment.run(by_receiver));
     let paid = totals["groups"].as_array().unwrap().iter().find(|it| it["shared"] == 300);
     assert_eq!(paid.unwrap()["group"], STORE);
 }
@@ -81,18 +81,13 @@ fn a_payment_is_shared_finished_and_refunded() {
 fn operators_add_and_remove_receivers() {
     let world = World::start("--time-lapse 600");
     let deployment = &world.deployment;
-    deployment.edit("product = \"code\"", SHARING);
+    allow_sharing(deployment);
     let _switch = world.serve();
-    let admin = |line: &str| deployment.admin(&Vec::from_iter(line.split(' ')));
-    done(&admin(&format!("account * wechatpay {}", world.mchid)));
+    let admin = |line: &str| deployment.admin_line(line);
+    world.charges_all_to_the_first_account();
     let caller = Caller::new(deployment);
-    let pay = json!({
-        "amount": 1_000, "currency": "CNY", "method": "MICROPAY", "scene": "POS",
-        "payer_token": "134567890123456789", "tags": {"profit_sharing": "true"},
-        "time_expire": tests::gateway::now_ms() + 600_000,
-    });
     let share = |id: &str| {
-        assert_eq!(outcome(&caller, id, &pay), "PAID");
+        assert_eq!(outcome(&caller, id, &sale(true)), "PAID");
         let body = json!({"amount": 1, "currency": "CNY", "receiver": STORE});
         outcome(&caller, &format!("{id}/shares/s"), &body)
     };
@@ -108,11 +103,9 @@ fn operators_add_and_remove_receivers() {
     done(&admin(&format!("receiver remove M000001 {STORE}")));
     (0..2).for_each(|_| assert!(done(&admin(&add)).contains("proposed")));
     assert_eq!(share("removed"), "FAILED");
-    let [cert, key] = ["pem", "key"].map(|it| deployment.file(&format!("certs/admin-2.{it}")));
-    done(&admin(&format!("{add} --cert {} --key {}", cert.display(), key.display())));
+    done(&deployment.admin_as("admin-2", &add));
     assert_eq!(share("added"), "SUCCESS");
-    let dump =
-        done(&deployment.payswitch(&["log", "dump", deployment.log_dir().to_str().unwrap()]));
+    let dump = deployment.dump();
     assert!(dump.lines().any(|it| it.contains(r#""second":"admin-2""#) && it.contains(STORE)));
     assert!(!dump.contains("示例门店"));
 }
@@ -136,25 +129,17 @@ async fn until<T: std::fmt::Debug>(
 #[test]
 fn a_follower_forwards_signed_shares_and_captures() {
     let mut cluster = Cluster::init(3, 1);
-    let (_service, base) = cluster.deployment.wechatpay("--time-lapse 600");
+    let (wallet, _) = add_till(&cluster.deployment, "--time-lapse 600");
     let _native = cluster.deployment.channel(&[]);
-    let channel = entry(&base).replace("product = \"code\"", SHARING);
-    for site in cluster.sites() {
-        cluster.deployment.edit_site(
-            site,
-            "[[channels]]\n",
-            "[[channels]]\nauthorise_max_h = 168\n",
-        );
-        cluster.deployment.edit_site(site, "[[gateways]]", &channel);
-    }
+    allow_sharing(&cluster.deployment).set("channels[0].authorise_max_h", 168);
     cluster.start();
     wait_spread(&cluster, 1);
-    cluster.admin(1, &["account", "*", "wechatpay", &first_account(&cluster.deployment)]);
+    cluster.deployment.assign("*", &wallet);
     let m = merchant(&cluster.deployment, 0);
     let follower = cluster.leader(1, m.id.shard(12)) % 3 + 1;
     run(async {
         let client = connect_to(&cluster, |site| site == follower).await;
-        let signer = Signer::new(m.key_id, m.key.clone());
+        let signer = m.signer();
         shares(&client, &signer, &m).await;
         captures(&client, &signer, &m).await;
     });
@@ -196,16 +181,13 @@ async fn captures(client: &Client, signer: &Signer, m: &Merchant) {
 /// The frozen payment "a", whose follow-ups become MANUAL after three seconds.
 fn frozen_payment(plan: &str) -> (World, Process) {
     let world = World::start(plan);
-    let keys = "in_doubt_alarm_ms = 1000\nmanual_after_ms = 3000\nquery_plan_ms = [200]";
-    world.deployment.edit("product = \"code\"", &format!("{SHARING}\n{keys}"));
+    allow_sharing(&world.deployment)
+        .set("channels[1].in_doubt_alarm_ms", 1_000)
+        .set("channels[1].manual_after_ms", 3_000)
+        .set("channels[1].query_plan_ms", [200]);
     let switch = world.serve();
     world.charges_all_to_the_first_account();
-    let pay = json!({
-        "amount": 1_000, "currency": "CNY", "method": "MICROPAY", "scene": "POS",
-        "payer_token": "134567890123456789", "tags": {"profit_sharing": "true"},
-        "time_expire": tests::gateway::now_ms() + 600_000,
-    });
-    assert_eq!(outcome(&Caller::new(&world.deployment), "a", &pay), "PAID");
+    assert_eq!(outcome(&Caller::new(&world.deployment), "a", &sale(true)), "PAID");
     (world, switch)
 }
 

@@ -3,7 +3,8 @@
 use tests::{text, wait_until};
 
 use super::World;
-use crate::identity::steps;
+use crate::documents::steps;
+use crate::identity::PAGE;
 
 const ALICE: &str = "# On Alice's computer\npayswitch admin --config alice/admin.toml";
 const BOB: &str = "# On Bob's computer\npayswitch admin --config bob/admin.toml";
@@ -55,7 +56,7 @@ fn access_is_recovered_without_the_first_site(world: &mut World) {
     expect(world, BOB, "staff set alice --enable", "proposed");
     expect(world, ALICE, "staff list", "staff_disabled");
     expect(world, BOB, "--cert ../signup.pem --key ../signup.key status", "staff_unlisted");
-    assert!(world.run(&steps("Recover access")[0]).contains("are now alice, carol"));
+    assert!(world.run(&steps(PAGE, "Recover access")[0]).contains("are now alice, carol"));
     world.run("systemctl enable --now payswitch");
     world.start_enabled();
     expect(world, "payswitch backup ../backup", "&& echo saved", "saved\n");

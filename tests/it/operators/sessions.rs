@@ -18,10 +18,6 @@ struct Tab {
     authorization: String,
 }
 
-fn address(deployment: &Deployment, site: u8) -> String {
-    deployment.site_config(site)["admin"]["listen"].as_str().unwrap().to_owned()
-}
-
 /// The code of the link that `payswitch admin console` prints at site 1.
 fn code(deployment: &Deployment, name: &str, options: &[&str]) -> String {
     let file = |end| deployment.file(&format!("certs/{name}.{end}")).display().to_string();
@@ -30,7 +26,7 @@ fn code(deployment: &Deployment, name: &str, options: &[&str]) -> String {
     done(&output);
     let link = String::from_utf8(output.stdout).unwrap();
     let start =
-        format!("http://{}/#login=", address(deployment, 1).replace("127.0.0.1", "localhost"));
+        format!("http://{}/#login=", deployment.admin_address(1).replace("127.0.0.1", "localhost"));
     link.strip_prefix(&start).expect(&link).trim_end().to_owned()
 }
 
@@ -52,14 +48,14 @@ fn ok(answer: &Response) -> Value {
 
 impl Tab {
     fn open(deployment: &Deployment, name: &str, options: &[&str]) -> Self {
-        let address = address(deployment, 1);
+        let address = deployment.admin_address(1);
         let login = ok(&log_in(&address, &code(deployment, name, options)));
         Self { address, authorization: format!("Bearer {}", login["token"].as_str().unwrap()) }
     }
 
     /// The same session at another site.
     fn at(&self, deployment: &Deployment, site: u8) -> Self {
-        Self { address: address(deployment, site), authorization: self.authorization.clone() }
+        Self { address: deployment.admin_address(site), authorization: self.authorization.clone() }
     }
 
     fn get(&self, path: &str) -> Response {
@@ -102,12 +98,12 @@ fn sessions_at_three_sites() {
 
 fn a_code_works_once_and_at_its_site(deployment: &Deployment) {
     let code = code(deployment, "admin", &["--hours", "2"]);
-    refused(&log_in(&address(deployment, 2), &code), 401, "wrong_code");
-    let session = &ok(&log_in(&address(deployment, 1), &code))["session"];
+    refused(&log_in(&deployment.admin_address(2), &code), 401, "wrong_code");
+    let session = &ok(&log_in(&deployment.admin_address(1), &code))["session"];
     assert_eq!((&session["name"], &session["role"]), (&json!("admin"), &json!("operator")));
     let at = |key: &str| session[key].as_u64().unwrap();
     assert_eq!(at("ends_ms") - at("begins_ms"), 2 * 3_600_000);
-    refused(&log_in(&address(deployment, 1), &code), 401, "wrong_code");
+    refused(&log_in(&deployment.admin_address(1), &code), 401, "wrong_code");
     assert_eq!(deployment.admin(&["console", "--hours", "25"]).status.code(), Some(2));
 }
 
@@ -159,7 +155,7 @@ fn a_viewer_reads_at_any_site_and_changes_nothing(cluster: &Cluster, merchant: &
 }
 
 fn a_viewer_sees_no_key_and_no_payer(deployment: &Deployment, merchant: &Merchant) {
-    let file = std::fs::read_to_string(deployment.file("gateway-merchants.toml")).unwrap();
+    let file = deployment.read("gateway-merchants.toml");
     let keys = file.split('"').filter(|text| text.len() == 64);
     let token = pay(merchant, "d-1", 900).payer_token;
     let secrets: Vec<_> = keys.chain([str::from_utf8(token).unwrap()]).collect();

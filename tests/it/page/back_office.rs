@@ -55,8 +55,7 @@ fn clerks_and_operators_run_the_back_office_in_the_console() {
 
 /// Each clerk uses another site, because tabs of one origin would share a session.
 fn a_clerk_is_enrolled(desk: &mut Desk, operators: &[Tab; 2], (name, site): (&str, u8)) -> Tab {
-    let config = desk.cluster.deployment.site_config(site);
-    let host = config["admin"]["listen"].as_str().unwrap().replace("127.0.0.1", "localhost");
+    let host = desk.cluster.deployment.admin_address(site).replace("127.0.0.1", "localhost");
     let tab = desk.page.open_tab(&format!("http://{host}/#/login"));
     desk.page.fill("staff", name);
     desk.page.add_authenticator();

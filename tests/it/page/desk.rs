@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tests::cluster::Cluster;
 use tests::gateway::now_ms;
-use tests::{Process, browser, done, wait_until};
+use tests::{Process, browser, wait_until};
 
 use crate::browser::{Browser, Tab};
 use crate::cluster::wait_spread;
@@ -76,25 +76,15 @@ impl Desk {
     /// The channel names another amount than it was asked for, and is silent from then on: its
     /// answer to a query would settle the payment.
     pub(super) fn leave_a_payment_in_doubt(&self) {
-        let plan = |faults: &str| {
-            let taken = || self.channel.printed().matches("plan taken over").count();
-            let before = taken();
-            std::fs::write(self.cluster.deployment.file("channel.plan"), faults).unwrap();
-            self.channel.signal("HUP");
-            wait_until("the channel has its plan", || taken() > before);
-        };
+        let plan =
+            |faults| self.channel.replan(&self.cluster.deployment.file("channel.plan"), faults);
         plan("--wrong-amount=100%\n");
         self.pay(IN_DOUBT, "MANUAL");
         plan("--drop-request=100%\n");
     }
 
     pub(super) fn login_link(&self, who: &str) -> String {
-        let file = |ending| self.cluster.deployment.file(&format!("certs/{who}.{ending}"));
-        let [cert, key] = ["pem", "key"].map(|ending| file(ending).display().to_string());
-        let args = ["--cert", &cert, "--key", &key, "--json", "console"];
-        let output = self.cluster.deployment.admin(&args);
-        done(&output);
-        serde_json::from_slice::<Value>(&output.stdout).unwrap()["url"].as_str().unwrap().into()
+        self.cluster.deployment.login_link(who)
     }
 
     /// Opens a tab with a session of its own.

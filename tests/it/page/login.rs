@@ -1,7 +1,7 @@
 //! Logins that cannot work, and logins that are no longer recent.
 
-use serde_json::{Value, json};
-use tests::{Deployment, browser, done};
+use serde_json::json;
+use tests::{Deployment, browser};
 
 use crate::browser::Browser;
 use crate::console_access::token;
@@ -26,7 +26,7 @@ fn a_failed_login_names_its_cause_and_a_renewed_one_keeps_the_input() {
 
     for way in ["pasted", "this tab", "another tab"] {
         submit_with_an_old_login(&mut page, &deployment, way);
-        let link = link(&deployment, "admin");
+        let link = deployment.login_link("admin");
         match way {
             "pasted" => paste(&mut page, &link),
             "this tab" => drop(page.value(&format!("location.href = {link:?}"))),
@@ -43,7 +43,7 @@ fn a_failed_login_names_its_cause_and_a_renewed_one_keeps_the_input() {
         page.shows("main", way);
     }
     submit_with_an_old_login(&mut page, &deployment, "not a colleague's change");
-    paste(&mut page, &link(&deployment, "admin-2"));
+    paste(&mut page, &deployment.login_link("admin-2"));
     page.shows(".who", "admin-2");
     page.until("!document.querySelector('dialog')");
     large_sums_stay_exact(&mut page);
@@ -70,14 +70,6 @@ fn submit_with_an_old_login(page: &mut Browser, deployment: &Deployment, label: 
     page.fill("label", label);
     page.press("Enter");
     page.shows("dialog + dialog", "Log in again to continue");
-}
-
-fn link(deployment: &Deployment, name: &str) -> String {
-    let file = |end| deployment.file(&format!("certs/{name}.{end}")).display().to_string();
-    let output =
-        deployment.admin(&["--cert", &file("pem"), "--key", &file("key"), "--json", "console"]);
-    done(&output);
-    serde_json::from_slice::<Value>(&output.stdout).unwrap()["url"].as_str().unwrap().to_owned()
 }
 
 fn paste(page: &mut Browser, link: &str) {

@@ -3,34 +3,30 @@
 //! Site and providers share a clock, which the tests advance to skip the waits.
 
 use std::cell::Cell;
-use std::fs;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use books::Day;
-use loadgen::cluster::SiteFaults;
 use serde_json::{Value, json};
 use tests::gateway::now_ms;
-use tests::http::{get, send};
-use tests::{Deployment, Process, binaries, done, text, wait_until};
+use tests::http::get;
+use tests::{Caller, Deployment, Process, Provider, Wallet, done, text, wait_for, wait_until};
 
 const BEIJING_MIN: i16 = 8 * 60;
 const MINUTE_MS: u64 = 60_000;
 const UNAVAILABLE: &str = "CHANNEL_UNAVAILABLE";
 
-/// The kind, the name of its files, the key of its account, and the start of a barcode.
-type Provider = (&'static str, &'static str, &'static str, &'static str);
-const WECHAT: Provider = ("wechatpay", "wechat", "mchid", "134567890123456");
-const ALIPAY: Provider = ("alipay", "alipay", "app_id", "287634438256643");
-const UNIONPAY: Provider = ("unionpay", "unionpay", "mer_id", "6220001234567890");
+const WECHAT: Provider = Provider::WeChat;
+const ALIPAY: Provider = Provider::Alipay;
+const UNIONPAY: Provider = Provider::UnionPay;
 
 /// One site. Each provider has a channel for orders and one for barcodes, numbered from 2.
 struct World {
     site: Option<Process>,
-    providers: Vec<Process>,
+    wallets: Vec<Wallet>,
+    _native: Process,
+    caller: Caller,
     deployment: Deployment,
-    clock: SiteFaults,
     noon_ms: u64,
-    token: String,
     /// Whether the shop retries [`UNAVAILABLE`], which any slow probe causes.
     retries: Cell<bool>,
 }
@@ -38,84 +34,37 @@ struct World {
 impl World {
     fn new(providers: &[Provider]) -> Self {
         let deployment = Deployment::init(1);
-        let tomorrow_ms = Day::local(now_ms(), BEIJING_MIN).plus(1).local_start_ms(BEIJING_MIN);
-        let mut world = Self {
-            site: None,
-            providers: Vec::new(),
-            clock: deployment.with_faults(),
-            noon_ms: tomorrow_ms + 12 * 60 * MINUTE_MS,
-            token: fs::read_to_string(deployment.file("http.token")).unwrap().trim().to_owned(),
-            retries: Cell::new(true),
-            deployment,
-        };
-        world.start_provider("channel", "");
-        let orders = Vec::from_iter((2..).step_by(2).take(providers.len()));
-        orders.iter().zip(providers).for_each(|(number, it)| world.add(*it, *number));
-        let codes = Vec::from_iter(orders.iter().map(|it| it + 1));
-        let callbacks = format!("127.0.0.1:{}", world.deployment.port_base() + 40);
-        world.configure(&format!(
-            "[[routes]]\nmethods = ['QR_CODE']\nchannels = {orders:?}\nany_wallet = true\n\
-             [[routes]]\nmethods = ['MICROPAY']\nchannels = {codes:?}\n\
-             [notices]\nlisten = '{callbacks}'\npublic = 'http://{callbacks}/notice'"
-        ));
-        world.start_at(0);
-        for provider in providers {
-            world.admin(&format!("account * {} {}", provider.0, world.account(*provider)));
+        deployment.share_clock();
+        let start = |it: &Provider| deployment.wallet(*it, "--time-lapse=600\n--bill-early");
+        let (wallets, _native) =
+            (Vec::from_iter(providers.iter().map(start)), deployment.channel(&[]));
+        for (wallet, product) in wallets.iter().flat_map(|it| [(it, "order"), (it, "code")]) {
+            let channel = deployment.connect(wallet, product);
+            channel.set("first_query_after_ms", 200).set("query_plan_ms", [200]);
+            channel.set("payer_plan_ms", [200]).set("refund_plan_ms", [200]);
         }
+        let numbers = |first: u16| Vec::from_iter((first..).step_by(2).take(providers.len()));
+        deployment.route(["QR_CODE"], numbers(2)).set("any_wallet", true);
+        deployment.route(["MICROPAY"], numbers(3));
+        deployment.receive_callbacks();
+        // During a restore the site takes no payments, so `serve` must not wait for that.
+        deployment.without_channel();
+        let tomorrow_ms = Day::local(now_ms(), BEIJING_MIN).plus(1).local_start_ms(BEIJING_MIN);
+        let noon_ms = tomorrow_ms + 12 * 60 * MINUTE_MS;
+        let (caller, retries) = (Caller::new(&deployment), Cell::new(true));
+        let mut world = Self { site: None, wallets, _native, caller, deployment, noon_ms, retries };
+        world.start_at(0);
+        world.wallets.iter().for_each(|wallet| world.deployment.assign("*", wallet));
         world
     }
 
-    fn add(&mut self, (kind, files, ..): Provider, number: u16) {
-        let address = format!("127.0.0.1:{}", self.deployment.port_base() + 50 + number);
-        let init = format!("channel --config {kind}.toml --init {kind} --listen {address}");
-        done(&self.command("loadgen", &init).output().unwrap());
-        fs::write(self.deployment.file("plan"), "--time-lapse=600\n--bill-early").unwrap();
-        self.start_provider(kind, "--plan plan");
-        for (number, product) in (number..).zip(["order", "code"]) {
-            self.configure(&format!(
-                "[[channels]]\nnumber = {number}\nname = '{files}-{product}'\nkind = '{kind}'\n\
-                 product = '{product}'\nkeys = 'channels/{files}.toml'\naccess = ['https://{address}']\n\
-                 ca = 'channels/{files}-ca.pem'\nfirst_query_after_ms = 200\nquery_plan_ms = [200]\n\
-                 payer_plan_ms = [200]\nrefund_plan_ms = [200]"
-            ));
-        }
-    }
-
-    fn configure(&self, entries: &str) {
-        self.deployment.edit("[[gateways]]", &format!("{entries}\n\n[[gateways]]"));
-    }
-
-    fn start_provider(&mut self, kind: &str, options: &str) {
-        let command = self.command("loadgen", &format!("channel --config {kind}.toml {options}"));
-        let process = Process::start(kind, command, &self.deployment.file(&format!("{kind}.out")));
-        process.says("ready");
-        self.providers.push(process);
-    }
-
-    fn read(&self, name: &str) -> String {
-        fs::read_to_string(self.deployment.file(name)).unwrap()
-    }
-
-    fn account(&self, (_, files, key, _): Provider) -> String {
-        let keys: toml::Table = self.read(&format!("channels/{files}.toml")).parse().unwrap();
-        keys["accounts"][0][key].as_str().unwrap().to_owned()
-    }
-
-    fn command(&self, program: &str, line: &str) -> Command {
-        let (mut command, site) =
-            (Command::new(binaries().join(program)), self.deployment.site_command(1));
-        command.envs(site.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        command.args(line.split_whitespace()).current_dir(self.deployment.file(""));
-        command.env("PAYSWITCH_CONFIG", "site-1.toml");
-        command
+    fn wallet(&self, provider: Provider) -> &Wallet {
+        self.wallets.iter().find(|it| it.provider == provider).unwrap()
     }
 
     /// Types the confirmation if the command asks for it.
     fn run(&self, line: &str) -> Output {
-        let (typed, config) = (self.deployment.file("typed"), self.deployment.config());
-        let cluster = config["cluster"].as_str().unwrap();
-        fs::write(&typed, format!("lose acknowledged payments of {cluster}\n")).unwrap();
-        self.command("payswitch", line).stdin(fs::File::open(typed).unwrap()).output().unwrap()
+        self.deployment.run_confirmed(line)
     }
 
     #[track_caller]
@@ -126,38 +75,27 @@ impl World {
     /// Starts the site so many minutes after noon.
     fn start_at(&mut self, minute: u64) {
         self.site = None;
-        let ahead_ms = self.noon_ms + minute * MINUTE_MS - now_ms();
-        self.clock.step_clock(ahead_ms.div_ceil(1_000).cast_signed()).unwrap();
-        self.site = Some(self.deployment.serve());
-        wait_until("the channels are up", || {
-            let status = self.deployment.status().unwrap();
-            status["channels"].as_array().unwrap().iter().all(|it| it["up"] == true)
-        });
+        self.deployment.set_time(self.noon_ms + minute * MINUTE_MS);
+        self.site = Some(self.deployment.serve_providers());
     }
 
     /// Destroys the site, restores its backup, and starts it twenty minutes after noon.
     fn restore(&mut self) {
         self.site = None;
-        fs::remove_dir_all(self.deployment.file("data/site-1")).unwrap();
-        done(&self.run("restore backups --like site-1.toml --dir new --data-dir data/site-1"));
-        let (old, new) =
-            (self.deployment.config(), self.read("new/site.toml").parse::<toml::Table>().unwrap());
-        self.deployment.edit(old["cluster"].as_str().unwrap(), new["cluster"].as_str().unwrap());
+        self.deployment.restore_in_place();
         self.start_at(20);
     }
 
     /// Repeats a request until it has an error or a state that lasts, and returns that.
     fn outcome(&self, method: &str, path: &str, body: &str) -> String {
-        let (address, bearer) = (self.deployment.http_address(), format!("Bearer {}", self.token));
-        let (path, mut word) = (format!("/v1/payments/M000001/{path}"), String::new());
-        wait_until(&format!("{method} {path}"), || {
-            let headers = [("Authorization", &*bearer), ("Prefer", "wait=1")];
-            let response = send(&address, method, &path, &headers, body).unwrap().json();
-            response["code"].as_str().or(response["state"].as_str()).unwrap().clone_into(&mut word);
-            !["PROCESSING", "WAIT_PAYER", "ORDER_NOT_FINAL", "RATE_LIMITED"].contains(&&*word)
-                && (word != UNAVAILABLE || !self.retries.get())
-        });
-        word
+        wait_for(&format!("{method} {path}"), || {
+            let response = self.caller.ask_with(method, path, &[("Prefer", "wait=1")], body).json();
+            let word = response["code"].as_str().or(response["state"].as_str()).unwrap();
+            let lasts = !["PROCESSING", "WAIT_PAYER", "ORDER_NOT_FINAL", "RATE_LIMITED"]
+                .contains(&word)
+                && (word != UNAVAILABLE || !self.retries.get());
+            lasts.then(|| word.to_owned())
+        })
     }
 
     /// Runs requests that are expected to get [`UNAVAILABLE`].
@@ -175,10 +113,9 @@ impl World {
             "amount": 1_000, "currency": "CNY", "method": "QR_CODE", "scene": "POS",
             "time_expire": self.noon_ms + life_ms,
         });
-        if let Some((.., start)) = barcode {
-            let end = order.bytes().map(u32::from).sum::<u32>() % 1_000;
-            (body["method"], body["payer_token"]) =
-                ("MICROPAY".into(), format!("{start}{end:03}").into());
+        if let Some(provider) = barcode {
+            let code = provider.barcode(order.bytes().map(u64::from).sum::<u64>() % 1_000);
+            (body["method"], body["payer_token"]) = ("MICROPAY".into(), code.into());
         }
         self.outcome("PUT", order, &body.to_string())
     }
@@ -188,8 +125,8 @@ impl World {
     }
 
     /// What a provider has charged and refunded.
-    fn moved(&self, (kind, ..): Provider) -> [i64; 2] {
-        let ledger = self.read(&format!("data/channel/{kind}.jsonl"));
+    fn moved(&self, provider: Provider) -> [i64; 2] {
+        let ledger = self.wallet(provider).ledger();
         ["charge", "refund"].map(|did| {
             let entries = ledger.lines().filter_map(|line| line.parse::<Value>().ok());
             let moved = entries.filter(|it| it["did"] == did && it["state"] == "SUCCESS");
@@ -204,13 +141,10 @@ impl World {
             books["state"] == "current"
                 && books["as_of"].as_u64() >= Some(self.noon_ms + 20 * MINUTE_MS)
         });
-        let (kind, account, day) =
-            (provider.0, self.account(provider), Day::local(self.noon_ms, BEIJING_MIN));
-        text(
-            &self.run(&format!(
-                "reconcile --service {kind} --account {account} --day {day} {options}"
-            )),
-        )
+        let (kind, day) = (provider.kind(), Day::local(self.noon_ms, BEIJING_MIN));
+        let account = self.wallet(provider).account(0);
+        let line = format!("reconcile --service {kind} --account {account} --day {day} {options}");
+        text(&self.run(&line))
     }
 }
 
@@ -241,7 +175,7 @@ fn a_lost_payment_is_never_reported_as_unpaid() {
         let report = world.reconcile(provider, "");
         assert!(report.contains(&format!("a charge of 10.00 CNY for \"{order}\"")), "{report}");
     }
-    drop(world.providers.pop());
+    drop(world.wallets.pop());
     assert_eq!(
         world.once(|| world.outcome("POST", "unclaimed-code/close", "")),
         UNAVAILABLE,
@@ -284,11 +218,12 @@ fn retries_at_unionpay_wait_for_the_import_and_move_no_money() {
     assert!(!world.run("admin restore finish 3").status.success(), "nothing is imported");
 
     let report = world.reconcile(UNIONPAY, "--lost lost.csv");
-    assert_eq!(world.read("lost.csv").lines().count(), 5, "{report}");
+    assert_eq!(world.deployment.read("lost.csv").lines().count(), 5, "{report}");
     world.reconcile(WECHAT, "--lost other.csv");
     let rejected = text(&world.run("admin restore import 3 other.csv"));
     assert!(rejected.contains("needs `unionpay`"), "{rejected}");
-    let (account, day) = (world.account(UNIONPAY), Day::local(world.noon_ms, BEIJING_MIN));
+    let (account, day) =
+        (world.wallet(UNIONPAY).account(0), Day::local(world.noon_ms, BEIJING_MIN));
     let early = format!("--day {} --lost early.csv", day.plus(-1));
     world.run(&format!("reconcile --service unionpay --account {account} {early}"));
     world.admin("restore import 3 early.csv");
@@ -325,7 +260,8 @@ fn no_request_moves_money_until_operators_resume() {
     // The hold survives a restart.
     world.start_at(21);
 
-    let own = std::mem::replace(&mut world.token, token["token"].as_str().unwrap().to_owned());
+    let revoked = Caller::at(&world.caller.address, token["token"].as_str().unwrap());
+    let own = std::mem::replace(&mut world.caller, revoked);
     let reversal = || world.outcome("POST", "old/reverse", "");
     assert_eq!(
         world.once(|| [world.refund("old/refunds/r-1"), reversal(), world.pay("new", None)]),
@@ -342,7 +278,7 @@ fn no_request_moves_money_until_operators_resume() {
     wait_until("the site is ready", || get(&admin, "/ready").unwrap().status == 200);
     assert_eq!(world.refund("old/refunds/r-1"), "UNAUTHORISED");
     assert!(!world.run(&by_staff("again")).status.success(), "the lost refunds are not imported");
-    world.token = own;
+    world.caller = own;
     assert_eq!(world.pay("new", None), "PAID");
     assert_eq!(world.moved(WECHAT), [2_000, 300]);
 }
@@ -365,26 +301,21 @@ fn a_forced_quorum_with_a_hold_adopts_what_it_lost_and_passes_the_audit() {
     world.admin("restore resume");
     assert_eq!(requests(&world), ["PAID", "PAID", "SUCCESS"]);
     assert_eq!(world.pay("new", None), "PAID");
-    fs::create_dir(world.deployment.file("acks")).unwrap();
-    let audit = text(&world.command("loadgen", "audit .").output().unwrap());
-    assert!(audit.contains(": clean\n") && audit.contains("log: paid 3000 "), "{audit}");
+    world.deployment.assert_audit_says("log: paid 3000 ");
 }
 
 #[test]
 fn the_callback_of_a_lost_offer_outlasts_the_window() {
     let mut world = World::new(&[WECHAT]);
-    fs::write(world.deployment.file("plan"), "--time-lapse=15\n--payers=600s").unwrap();
-    world.providers[1].signal("HUP");
-    world.providers[1].says("plan taken over");
+    world.wallets[0].replan("--time-lapse=15\n--payers=600s");
     done(&world.run("backup backups"));
     let body = json!({
         "amount": 1_000, "currency": "CNY", "method": "QR_CODE", "scene": "WEB",
         "time_expire": world.noon_ms + 60 * MINUTE_MS,
     });
-    let (address, bearer) = (world.deployment.http_address(), format!("Bearer {}", world.token));
-    let headers = [("Authorization", &*bearer), ("Prefer", "wait-for-offer=30")];
-    let offer = send(&address, "PUT", "/v1/payments/M000001/slow", &headers, &body.to_string());
-    assert_eq!(offer.unwrap().json()["state"], "WAIT_PAYER");
+    let prefer = [("Prefer", "wait-for-offer=30")];
+    let offer = world.caller.ask_with("PUT", "slow", &prefer, &body.to_string());
+    assert_eq!(offer.json()["state"], "WAIT_PAYER");
     world.restore();
     wait_until("the charge is listed", || {
         world.deployment.status().unwrap()["restore"]["lost"] == 1

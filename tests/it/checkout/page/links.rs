@@ -2,7 +2,7 @@
 
 use super::{SHOP, Scene};
 use serde_json::{Value, json};
-use tests::{done, wait_until};
+use tests::wait_until;
 
 #[test]
 #[ignore = "needs Chromium and ZBar: .ci/run tests"]
@@ -45,9 +45,7 @@ fn a_frozen_link_offers_only_wechat_and_is_shared(it: &mut Scene) {
 
 /// Pays it by its QR code, and returns its ID.
 fn staff_create_a_link(it: &mut Scene) -> String {
-    let login = done(&it.world.deployment.admin(&["--json", "console"]));
-    let login: Value = serde_json::from_str(&login).unwrap();
-    let console = it.browser.open_tab(login["url"].as_str().unwrap());
+    let console = it.browser.open_tab(&it.world.deployment.login_link("admin"));
     it.browser.shows(".who", "Log out");
     it.browser.value(&format!("location.hash = '#/merchant?mch={SHOP}'"));
     it.browser.click("New link");

@@ -1,6 +1,6 @@
 //! Who sees success, and how payers get on when a wallet fails. Each app has its own cookies.
 
-use super::super::{WECHAT, read};
+use super::super::WECHAT;
 use super::{SHOP, Scene, World};
 use serde_json::{Value, json};
 use tests::wait_until;
@@ -17,12 +17,7 @@ impl Scene {
     }
 
     fn plan_wechat(&self, options: &str) {
-        let (wallet, file) =
-            (&self.world.processes[1], self.world.deployment.file("wechatpay.plan"));
-        let before = wallet.printed();
-        std::fs::write(file, format!("--manual-payers\n{options}\n")).unwrap();
-        wallet.signal("HUP");
-        wait_until("the new plan", || wallet.printed() != before);
+        self.world.wallets[0].replan(&format!("--manual-payers\n{options}\n"));
     }
 
     /// The transaction ID on the success screen.
@@ -98,7 +93,7 @@ fn starting_over_shows_a_form_at_once(it: &mut Scene, code: &str) {
 #[ignore = "needs Chromium and ZBar: .ci/run tests"]
 fn a_failed_bridge_and_a_lost_callback_do_not_stall_the_payer() {
     // Without the callback, only the page can cause a query.
-    let mut it = Scene::of(World::with_wechat_options("", "payer_plan_ms = [600000]\n"));
+    let mut it = Scene::of(World::with(|it| it.set("channels[1].payer_plan_ms", [600_000])));
     it.plan_wechat("--notice-lost=100%");
     let link = it.world.link("a", Value::Null);
     it.scan("wechat", &link);
@@ -136,8 +131,7 @@ fn a_failed_bridge_and_a_lost_callback_do_not_stall_the_payer() {
 #[ignore = "needs Chromium and ZBar: .ci/run tests"]
 fn h5_is_not_offered_after_a_permanent_decline_or_when_switched_off() {
     let mut it = Scene::new();
-    let keys: toml::Table = read(&it.world.deployment, "channels/wechat.toml").parse().unwrap();
-    it.plan_wechat(&format!("--blocked={}", keys["accounts"][0]["mchid"].as_str().unwrap()));
+    it.plan_wechat(&format!("--blocked={}", it.world.wallets[0].account(0)));
     let link = it.world.link("a", Value::Null);
     it.scan("browser", &link);
     it.tap("pay-wechatpay");
