@@ -13,11 +13,15 @@ use tests::{Deployment, Ports};
 const NATIVE_ONLY: &str = "--mix=pay=80,query=15,refund=5";
 
 fn drill(args: &[&str]) -> Output {
-    let binaries = tests::binaries();
-    let payswitch = binaries.join("payswitch");
     // One drill's load fills a small machine.
     static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
     let _turn = TURN.lock();
+    without_load(args)
+}
+
+fn without_load(args: &[&str]) -> Output {
+    let binaries = tests::binaries();
+    let payswitch = binaries.join("payswitch");
     let mut command = Command::new(binaries.join("loadgen"));
     let ports = Ports::reserve();
     command.arg("drill").args(args).arg(ports.option());
@@ -200,7 +204,7 @@ fn mistakes_are_told_before_anything_starts() {
     let dir = tempfile::tempdir().unwrap();
     let plan = dir.path().join("bad.toml");
     std::fs::write(&plan, "rate = 1\ncolour = 2\n[[phases]]\nseconds = 3\n").unwrap();
-    let output = drill(&["--plan", plan.to_str().unwrap()]);
+    let output = without_load(&["--plan", plan.to_str().unwrap()]);
     let printed = tests::text(&output);
     assert_eq!(output.status.code(), Some(2), "{printed}");
     for line in ["bad.toml: rate: expected a number", "bad.toml: colour: unknown key"] {
@@ -211,18 +215,18 @@ fn mistakes_are_told_before_anything_starts() {
         (&["kill-site", "--minutes", "5"], "--minutes does not apply to kill-site"),
         (&["steady", "--minutes", "0"], "--minutes: expected 0.05 to"),
     ] {
-        let output = drill(args);
+        let output = without_load(args);
         assert_eq!(output.status.code(), Some(2), "{args:?}");
         assert!(tests::text(&output).contains(about), "{}", tests::text(&output));
     }
-    let output = drill(&["sabotage"]);
+    let output = without_load(&["sabotage"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(tests::text(&output).contains("drill list"), "{}", tests::text(&output));
 }
 
 #[test]
 fn the_list_explains_every_drill() {
-    let output = drill(&["list"]);
+    let output = without_load(&["list"]);
     let printed = tests::text(&output);
     assert!(output.status.success(), "{printed}");
     for name in ["kill-site", "fsync-error", "damaged-middle", "channel-outage", "overload"] {

@@ -48,7 +48,6 @@ pub fn released(archive: &str) -> Deployment {
     deployment.edit("shards = 12", &format!("shards = {}", config["shards"]));
     let level = config["log"].get("first_level").map(|level| format!("first_level = {level} "));
     deployment.edit("\nfirst_level = ", &format!("\n{}# ", level.unwrap_or_default()));
-    deployment.small_segments();
     deployment
 }
 
@@ -129,7 +128,7 @@ fn the_data_of_the_first_released_version_is_opened_whole_raised_and_opened_agai
     let deployment = released("level-1.tar.gz");
     let old = payments(&deployment);
     assert_eq!(old.len(), 153);
-    deployment.edit("[history]", "[history]\nrecent_mib = 0");
+    deployment.set("history.recent_mib", 0);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     assert_eq!(sum(&deployment, "orders"), 153);
@@ -161,8 +160,8 @@ fn the_data_of_the_first_released_version_is_opened_whole_raised_and_opened_agai
 fn with_history() -> Deployment {
     let deployment = released("level-4.tar.gz");
     // Its payments grow older with every day.
-    deployment.edit("[history]", "[history]\nrecent_mib = 0");
-    deployment.edit("[engine]", "[engine]\nrefund_window_h = 87600");
+    deployment.set("history.recent_mib", 0);
+    deployment.set("engine.refund_window_h", 87_600);
     deployment
 }
 

@@ -13,8 +13,8 @@ use crate::shop::Shop;
 #[test]
 fn stored_webhooks_leave_the_old_client_at_the_reload() {
     let (deployment, shop) = (Deployment::init(1), Shop::open());
-    deployment.edit("[engine]", "[engine]\nevent_retry_ms = 3600000");
-    deployment.edit("\n[http]", "\n[http]\nwebhook_networks = ['127.0.0.1']");
+    deployment.set("engine.event_retry_ms", 3_600_000);
+    deployment.set("http.webhook_networks", ["127.0.0.1"]);
     let (_channel, switch) = (deployment.channel(&["--payers", "600s"]), deployment.serve());
     done(&deployment.admin(&["merchant", "webhook", "set", "M000001", &shop.url()]));
     shop.answers("500 Internal Server Error");

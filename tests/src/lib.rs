@@ -237,9 +237,6 @@ impl Deployment {
         self.has_channel.store(false, Ordering::Relaxed);
     }
 
-    /// The default now.
-    pub fn small_segments(&self) {}
-
     /// Switches that start from now on obey plans of faults. Returns site 1's.
     pub fn with_faults(&self) -> SiteFaults {
         self.made.install_shim().and_then(|()| self.made.plan_of_faults(1)).unwrap()

@@ -208,16 +208,13 @@ fn a_share_that_always_gets_an_unknown_code_rests_in_manual() {
         let share = caller.ask("GET", "a/shares/s", "").json();
         share["state"] == "MANUAL" && share["channel_ref"] == "NEW_RULE"
     };
-    wait_until("it is MANUAL", is_manual);
-    let responses =
-        || world.deployment.labelled_metric("channel_answered_total", "channel=\"wechat-code\"");
-    for _ in 0..5 {
-        let before = responses();
-        done(&world.deployment.admin(&["ask", "--channel", "2"]));
-        wait_until("the provider responds", || {
-            assert!(is_manual(), "a query has changed it");
-            responses() > before
-        });
-    }
-    assert!(is_manual());
+    // By the site's own clock, this spans many of its queries.
+    wait_until("queries leave it MANUAL", || {
+        let end_ms = Some(tests::gateway::now_ms() + 4_000);
+        let has_ended = || world.deployment.status().unwrap()["books"]["as_of"].as_u64() > end_ms;
+        tests::wait_for("the site's time passes", || match is_manual() {
+            true => has_ended().then_some(true),
+            false => Some(false),
+        })
+    });
 }

@@ -24,7 +24,7 @@ fn with_cards() -> Deployment {
     let ports = format!("127.0.0.1:{}", deployment.port_base() / 100);
     fs::write(deployment.site_file(1), config.replace("127.0.0.1:275", &ports)).unwrap();
     // Its payments grow older with every day.
-    deployment.edit("[engine]", "[engine]\nrefund_window_h = 87600");
+    deployment.set("engine.refund_window_h", 87_600);
     let (host, listen) = (deployment.file("iso8583.toml"), format!("--listen={ports}40"));
     let config = format!("--config={}", host.display());
     done(&deployment.loadgen(&["channel", &config, "--init=iso8583", &listen]));
