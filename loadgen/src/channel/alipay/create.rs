@@ -9,7 +9,7 @@ use crate::channel::web::create::{Pair, Set, digits, failed};
 use crate::exit::Failure;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,
-    PKCS_ECDSA_P256_SHA256, PKCS_RSA_SHA256, SerialNumber,
+    PKCS_ECDSA_P256_SHA256, SerialNumber,
 };
 use std::net::SocketAddr;
 use std::path::Path;
@@ -31,7 +31,7 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
         ("channels/app_key.pem", "alipay/app_pub.pem"),
         ("alipay/platform.key", "channels/alipay_pub.pem"),
     ] {
-        let key = rsa().map_err(failed)?;
+        let key = set.rsa.take().map_err(failed)?;
         set.write(private, &key.serialize_pem())?;
         set.write(public, &key.public_key_pem())?;
     }
@@ -47,12 +47,12 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
 
 /// The files of certificate mode.
 fn write_certificates(set: &Set<'_>, app_id: &str) -> Result<(), Failure> {
-    let (roots, issuer) = authorities().map_err(failed)?;
+    let (roots, issuer) = authorities(set).map_err(failed)?;
     set.write("channels/alipay_root.pem", &roots)?;
-    let app = pair(app_id, &issuer).map_err(failed)?;
+    let app = pair(set, app_id, &issuer).map_err(failed)?;
     app.write(set, "channels/app_cert.pem", "channels/app_cert_key.pem")?;
     for number in 1..=2 {
-        let mut platform = pair("Simulated Alipay", &issuer).map_err(failed)?;
+        let mut platform = pair(set, "Simulated Alipay", &issuer).map_err(failed)?;
         // Alipay's own certificate comes with that of its issuer.
         platform.certificate += &issuer.pem();
         let certificate = format!("channels/alipay_cert_{number}.pem");
@@ -63,7 +63,7 @@ fn write_certificates(set: &Set<'_>, app_id: &str) -> Result<(), Failure> {
 
 /// The root file, and the authority below its last root. The file's first entry is not RSA, and two
 /// others are.
-fn authorities() -> Result<(String, Authority), rcgen::Error> {
+fn authorities(set: &Set<'_>) -> Result<(String, Authority), rcgen::Error> {
     let params = |name| {
         let mut params = named(name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -71,14 +71,15 @@ fn authorities() -> Result<(String, Authority), rcgen::Error> {
     };
     let curve = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let elliptic = CertifiedIssuer::self_signed(params("Simulated Root E1"), curve)?;
-    let unused = CertifiedIssuer::self_signed(params("Simulated Root R0"), rsa()?)?;
-    let root = CertifiedIssuer::self_signed(params("Simulated Root R1"), rsa()?)?;
-    let issuer = CertifiedIssuer::signed_by(params("Simulated Class 2 R1"), rsa()?, &root)?;
+    let unused = CertifiedIssuer::self_signed(params("Simulated Root R0"), set.rsa.take()?)?;
+    let root = CertifiedIssuer::self_signed(params("Simulated Root R1"), set.rsa.take()?)?;
+    let issuer =
+        CertifiedIssuer::signed_by(params("Simulated Class 2 R1"), set.rsa.take()?, &root)?;
     Ok(([elliptic.pem(), unused.pem(), root.pem()].join("\n"), issuer))
 }
 
-fn pair(name: &str, issuer: &Authority) -> Result<Pair, rcgen::Error> {
-    let key = rsa()?;
+fn pair(set: &Set<'_>, name: &str, issuer: &Authority) -> Result<Pair, rcgen::Error> {
+    let key = set.rsa.take()?;
     Ok(Pair { certificate: named(name).signed_by(&key, issuer)?.pem(), key: key.serialize_pem() })
 }
 
@@ -93,10 +94,6 @@ fn named(common_name: &str) -> CertificateParams {
     params.distinguished_name = name;
     params.serial_number = Some(SerialNumber::from(digits(16).into_bytes()));
     params
-}
-
-fn rsa() -> Result<KeyPair, rcgen::Error> {
-    KeyPair::generate_for(&PKCS_RSA_SHA256)
 }
 
 /// The keys file for a switch.

@@ -8,8 +8,7 @@ use crate::authority::{dated, years};
 use crate::channel::web::create::{Set, digits, failed};
 use crate::exit::Failure;
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, KeyUsagePurpose,
-    PKCS_RSA_SHA256, SerialNumber,
+    BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyUsagePurpose, SerialNumber,
 };
 use std::net::SocketAddr;
 use std::path::Path;
@@ -28,7 +27,7 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
     set.write("channels/unionpay.toml", &keys_file(listen, [&first, &second]))?;
     set.write(CA, &set.issuer.pem())?;
     set.https(listen).map_err(failed)?.write(&set, "unionpay/https.pem", "unionpay/https.key")?;
-    for (name, pem) in certificates([&first, &second]).map_err(failed)? {
+    for (name, pem) in certificates(&set, [&first, &second]).map_err(failed)? {
         set.write(&name, &pem)?;
     }
     Ok(format!(
@@ -41,8 +40,11 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
 }
 
 /// The files of all who sign, by name.
-fn certificates(merchants: [&str; 2]) -> Result<Vec<(String, String)>, rcgen::Error> {
-    let rsa = || KeyPair::generate_for(&PKCS_RSA_SHA256);
+fn certificates(
+    set: &Set<'_>,
+    merchants: [&str; 2],
+) -> Result<Vec<(String, String)>, rcgen::Error> {
+    let rsa = || set.rsa.take();
     let root = CertifiedIssuer::self_signed(authority("Simulated UnionPay Root"), rsa()?)?;
     let middle = CertifiedIssuer::signed_by(authority(MIDDLE), rsa()?, &root)?;
     let namesake = CertifiedIssuer::self_signed(authority(MIDDLE), rsa()?)?;

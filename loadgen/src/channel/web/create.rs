@@ -3,12 +3,10 @@
 //! Never overwrites a file. Tested by reading the services' sets back.
 
 use super::keys::random_hex;
+use super::rsa_keys::RsaKeys;
 use crate::authority::{dated, issuer, years};
 use crate::exit::Failure;
-use rcgen::{
-    CertificateParams, CertifiedIssuer, KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_RSA_SHA256,
-    SerialNumber,
-};
+use rcgen::{CertificateParams, CertifiedIssuer, KeyPair, PKCS_ECDSA_P256_SHA256, SerialNumber};
 use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
@@ -18,6 +16,7 @@ use std::path::Path;
 pub(crate) struct Set<'a> {
     folder: &'a Path,
     pub(crate) issuer: CertifiedIssuer<'static, KeyPair>,
+    pub(crate) rsa: RsaKeys,
 }
 
 /// A certificate and its key, PEM.
@@ -40,7 +39,8 @@ impl<'a> Set<'a> {
         write(config, text)?;
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256);
         let issuer = key.and_then(|key| issuer(authority, key)).map_err(failed)?;
-        Ok(Self { folder: config.parent().unwrap_or(Path::new(".")), issuer })
+        let folder = config.parent().unwrap_or(Path::new("."));
+        Ok(Self { folder, issuer, rsa: RsaKeys::of(authority) })
     }
 
     pub(crate) fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
@@ -65,7 +65,7 @@ impl<'a> Set<'a> {
         let mut params = dated(name, years(5));
         // As long as those of the real service.
         params.serial_number = Some(SerialNumber::from(random_hex::<10>().into_bytes()));
-        self.signed(params, KeyPair::generate_for(&PKCS_RSA_SHA256)?)
+        self.signed(params, self.rsa.take()?)
     }
 
     fn signed(&self, params: CertificateParams, key: KeyPair) -> Result<Pair, rcgen::Error> {

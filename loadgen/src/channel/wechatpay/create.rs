@@ -7,7 +7,6 @@ use super::request::PUBLIC_KEY;
 use crate::channel::web::create::{Set, digits, failed};
 use crate::channel::web::keys::random_hex;
 use crate::exit::Failure;
-use rcgen::{KeyPair, PKCS_RSA_SHA256};
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -34,7 +33,7 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
         pair.write(&set, &file("cert.pem"), &file("key.pem"))?;
         set.write(&file("apiv3.key"), &random_hex::<16>())?;
     }
-    let public = KeyPair::generate_for(&PKCS_RSA_SHA256).map_err(failed)?;
+    let public = set.rsa.take().map_err(failed)?;
     set.write("wechatpay/public.key", &public.serialize_pem())?;
     set.write("channels/wx_pub.pem", &public.public_key_pem())?;
     Ok(format!(
