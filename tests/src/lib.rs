@@ -53,7 +53,8 @@ pub fn binaries() -> &'static Path {
         if dir.file_name().is_some_and(|name| name == "release") {
             build.arg("--release");
         }
-        build.current_dir(env!("CARGO_MANIFEST_DIR"));
+        // tests/runner may set this, and it would make cargo rebuild most libraries.
+        build.env_remove("RUSTC_BOOTSTRAP").current_dir(env!("CARGO_MANIFEST_DIR"));
         let built = build.status().expect("cargo runs");
         assert!(built.success(), "the binaries do not build");
         dir
