@@ -65,6 +65,7 @@ def run(mutants: list[str], skipped_tests: list[str]) -> int:
     # Only the test program needs RUSTC_BOOTSTRAP, for `--fail-fast`.
     options += ["--", "--config=target.'cfg(unix)'.runner='env RUSTC_BOOTSTRAP=1'"]
     options += ["--", "-Zunstable-options", "--fail-fast"]
+    options += [] if skipped_tests else ["--include-ignored", "--skip=::long::"]
     return subprocess.call([*CARGO_MUTANTS, *options, *(f"--skip={it}" for it in skipped_tests)])
 
 

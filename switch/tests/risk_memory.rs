@@ -61,6 +61,7 @@ fn growth(work: impl FnOnce()) -> usize {
 }
 
 #[test]
+#[ignore = "slow: .ci/run tests"]
 fn memory_is_bounded() {
     let all: Vec<_> = (0..MERCHANTS).map(payment).collect();
     let mut watcher = Watcher::new(Rules::default(), SHARDS, RandomState::new());

@@ -182,11 +182,13 @@ fn kill_at_every_point(rounds: Range<u8>) {
 }
 
 #[test]
+#[ignore = "slow: .ci/run tests"]
 fn the_first_fold_survives_a_kill_at_every_step() {
     kill_at_every_point(0..6);
 }
 
 #[test]
+#[ignore = "slow: .ci/run tests"]
 fn a_later_fold_survives_a_kill_at_every_step() {
     kill_at_every_point(5..9);
 }

@@ -122,6 +122,7 @@ fn a_released_store_survives_a_kill_at_every_step() {
 
 /// The released store is too small to have several epochs, or a saved filter.
 #[test]
+#[ignore = "slow: .ci/run tests"]
 fn a_store_with_a_saved_filter_survives_a_kill_at_every_step() {
     let dir = dir();
     let history = open(dir.path());

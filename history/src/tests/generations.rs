@@ -50,6 +50,7 @@ fn reads_per_lookup(epochs: u64, in_generations: bool) -> f64 {
 }
 
 #[test]
+#[ignore = "slow: .ci/run tests"]
 fn a_lookup_at_100_epochs_takes_at_most_one_read_more_than_at_5() {
     let [few, many] = [5, 100].map(|epochs| reads_per_lookup(epochs, true));
     let legacy = reads_per_lookup(100, false);
@@ -259,6 +260,7 @@ fn a_new_table_with_the_number_of_a_deleted_one_is_no_damage() {
 
 /// Sealing deletes the tables, so a key that it skipped would pass for one that was never stored.
 #[test]
+#[ignore = "slow: .ci/run tests"]
 fn sealing_turns_no_damage_into_a_missing_payment() {
     let whole = dir();
     store(whole.path());
@@ -287,6 +289,7 @@ fn sealing_turns_no_damage_into_a_missing_payment() {
 
 /// Large tables have an index of several blocks, and most epochs end within a put.
 #[test]
+#[ignore = "slow: .ci/run tests"]
 fn large_tables_are_sealed_whole_while_the_sizes_change() {
     let (dir, mut next) = (dir(), 0);
     for (round, keys) in [GENERATION_KEYS, 500_000, 16_000, 1_000_000].into_iter().enumerate() {

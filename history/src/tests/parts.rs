@@ -31,6 +31,7 @@ fn pages_keep_states_of_any_length() {
 /// A small site pays 5 MB, and a filter that has grown still knows nearly all new digests, also
 /// when they came sorted, as they do at a start.
 #[test]
+#[ignore = "slow: .ci/run tests"]
 fn filter_grows_and_stays_sharp() {
     let filter = Filter::new();
     filter.reserve(1);

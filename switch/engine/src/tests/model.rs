@@ -2,6 +2,7 @@
 
 use crate::mutation::Mutation;
 use crate::testing::model::run_seed;
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use switch_channel::wechatpay::ORDER;
 
@@ -16,29 +17,47 @@ fn violation(seed: u64, mutation: Option<Mutation>, rogue: bool) -> Option<Strin
 }
 
 const SEEDS: u64 = 2_000;
+/// The ignored tests run the rest.
+const FIRST_SEEDS: u64 = 120;
 
-#[test]
-fn sound_rules_hold_under_every_seed() {
-    let from = std::env::var("ENGINE_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seeds = from.map_or(0..SEEDS, |seed: u64| seed..seed + 1);
-    for seed in seeds {
-        if let Some(violated) = violation(seed, None, false) {
+fn hold(seeds: Range<u64>, rogue: bool) {
+    for seed in seeds.clone() {
+        if let Some(violated) = violation(seed, None, rogue) {
             panic!("ENGINE_SEED={seed} violates {violated}");
         }
     }
+    // `.ci/run` looks for this line.
+    println!("seeds {seeds:?} hold");
+}
+
+/// The seed that `ENGINE_SEED` names, or else the first `count`.
+fn chosen_seeds(count: u64) -> Range<u64> {
+    let one = std::env::var("ENGINE_SEED").ok().and_then(|seed| seed.parse().ok());
+    one.map_or(0..count, |seed: u64| seed..seed + 1)
+}
+
+#[test]
+fn sound_rules_hold_under_every_seed() {
+    hold(chosen_seeds(FIRST_SEEDS), false);
+}
+
+#[test]
+#[ignore = "slow: .ci/run tests"]
+fn sound_rules_hold_under_the_remaining_seeds() {
+    hold(FIRST_SEEDS..SEEDS, false);
 }
 
 /// The switch refunds charges that appear after their attempt ended, and charges that the channel
 /// kept despite a reversal. No answer changes because of them.
 #[test]
 fn orphans_are_compensated_under_every_seed() {
-    let from = std::env::var("ENGINE_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seeds = from.map_or(0..SEEDS / 4, |seed: u64| seed..seed + 1);
-    for seed in seeds {
-        if let Some(violated) = violation(seed, None, true) {
-            panic!("ENGINE_SEED={seed} violates {violated}");
-        }
-    }
+    hold(chosen_seeds(FIRST_SEEDS / 4), true);
+}
+
+#[test]
+#[ignore = "slow: .ci/run tests"]
+fn orphans_are_compensated_under_the_remaining_seeds() {
+    hold(FIRST_SEEDS / 4..SEEDS / 4, true);
 }
 
 fn must_be_caught(mutation: Mutation) {

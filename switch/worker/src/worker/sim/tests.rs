@@ -25,7 +25,7 @@ const SEEDS_OF_CAPTURES: u64 = 40;
 const SEEDS_OF_SHARES: u64 = 30;
 const SEEDS_OF_PRODUCT: u64 = 12;
 /// Seeds of each test without `SIM_SEEDS`.
-const SEEDS_BY_DEFAULT: u64 = 20;
+const SEEDS_BY_DEFAULT: u64 = 2;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()

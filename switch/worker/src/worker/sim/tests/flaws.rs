@@ -137,6 +137,7 @@ fn each_broken_rule_of_captures_is_found() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run tests"]
 fn each_broken_rule_of_shares_is_found() {
     for (rule, by) in [
         (Mutation::NewNumberOnRefundRetry, "30: a share"),

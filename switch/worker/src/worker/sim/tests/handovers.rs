@@ -43,6 +43,7 @@ fn chain(cluster: &mut Cluster, step: u64) {
 }
 
 #[test]
+#[ignore = "slow: .ci/run tests"]
 fn undisturbed_handovers_lose_nothing() {
     let planned = |cluster: &mut Cluster, step| match step {
         0..30 => chain(cluster, step),
@@ -75,6 +76,7 @@ fn an_aborted_handover_loses_nothing() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run tests"]
 fn disturbed_handovers_hold_under_every_seed() {
     let disturbed = |cluster: &mut Cluster, step| match step {
         0 => cluster.become_unreliable(),
@@ -86,6 +88,7 @@ fn disturbed_handovers_hold_under_every_seed() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run tests"]
 fn a_crash_loses_card_purchases_but_no_order_with_an_offer() {
     let (victim, moment, tear) = (Victim::Site(1), Moment::After, Tear::Nothing);
     let crash = |cluster: &mut Cluster, step| {
