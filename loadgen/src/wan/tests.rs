@@ -5,7 +5,7 @@ use std::net::UdpSocket as StdUdp;
 use tokio::net::UdpSocket;
 
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Long enough for a packet to arrive if its path is not cut.
+/// How long a test watches for something that must not arrive. A stall can only make it miss that.
 const MOMENT: Duration = Duration::from_millis(200);
 
 /// A relay between two sites of which site 1 dials.
@@ -50,11 +50,14 @@ fn free() -> SocketAddr {
     }
 }
 
-async fn receive(socket: &UdpSocket) -> Option<(Vec<u8>, SocketAddr)> {
+async fn receive(socket: &UdpSocket) -> (Vec<u8>, SocketAddr) {
     let mut buffer = [0; 2_048];
-    let received = tokio::time::timeout(MOMENT, socket.recv_from(&mut buffer)).await;
-    let (count, from) = received.ok()?.unwrap();
-    Some((buffer[..count].to_vec(), from))
+    let (count, from) = socket.recv_from(&mut buffer).await.unwrap();
+    (buffer[..count].to_vec(), from)
+}
+
+async fn is_silent(socket: &UdpSocket) -> bool {
+    tokio::time::timeout(MOMENT, receive(socket)).await.is_err()
 }
 
 fn run(test: impl AsyncFnOnce()) {
@@ -71,14 +74,14 @@ fn datagrams_pass_and_answers_come_back() {
         let bench = Bench::new().await;
         let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         client.send_to(b"ask", bench.dial).await.unwrap();
-        let (bytes, from) = receive(&bench.server).await.unwrap();
+        let (bytes, from) = receive(&bench.server).await;
         assert_eq!(bytes, b"ask");
         bench.server.send_to(b"answer", from).await.unwrap();
-        assert_eq!(receive(&client).await.unwrap(), (b"answer".to_vec(), bench.dial));
+        assert_eq!(receive(&client).await, (b"answer".to_vec(), bench.dial));
         // The relay accepts replies only from the target.
         let stranger = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         stranger.send_to(b"lie", from).await.unwrap();
-        assert!(receive(&client).await.is_none());
+        assert!(is_silent(&client).await);
     });
 }
 
@@ -88,18 +91,18 @@ fn a_one_way_cut_stops_one_way() {
         let bench = Bench::new().await;
         let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         client.send_to(b"1", bench.dial).await.unwrap();
-        let (_, from) = receive(&bench.server).await.unwrap();
+        let (_, from) = receive(&bench.server).await;
         bench.command("cut 2>1");
         client.send_to(b"2", bench.dial).await.unwrap();
-        assert_eq!(receive(&bench.server).await.unwrap().0, b"2");
+        assert_eq!(receive(&bench.server).await.0, b"2");
         bench.server.send_to(b"3", from).await.unwrap();
-        assert!(receive(&client).await.is_none());
+        assert!(is_silent(&client).await);
         bench.command("heal");
         bench.command("cut 1>2");
         client.send_to(b"4", bench.dial).await.unwrap();
-        assert!(receive(&bench.server).await.is_none());
+        assert!(is_silent(&bench.server).await);
         bench.server.send_to(b"5", from).await.unwrap();
-        assert_eq!(receive(&client).await.unwrap().0, b"5");
+        assert_eq!(receive(&client).await.0, b"5");
     });
 }
 
@@ -132,10 +135,14 @@ fn a_share_of_datagrams_is_lost() {
             client.send_to(&[number], bench.dial).await.unwrap();
         }
         let mut came = 0;
-        while receive(&bench.server).await.is_some() {
+        while came < 50 {
+            receive(&bench.server).await;
             came += 1;
         }
-        assert!((50..150).contains(&came), "{came} of 200");
+        while !is_silent(&bench.server).await {
+            came += 1;
+        }
+        assert!(came < 150, "{came} of 200");
     });
 }
 

@@ -301,6 +301,7 @@ async fn no_answer_by_the_deadline_is_an_unknown_outcome() {
     assert_eq!(asked, Err(ClientError::OutcomeUnknown { last: None }));
     assert!(asked.unwrap_err().may_have_acted());
     // One connection, one copy: streams do not lose frames.
+    until(|| !cluster.sites[0].requests().is_empty()).await;
     assert_eq!(cluster.sites[0].requests().len(), 1);
     // A query changes nothing.
     let asked = client.query(&order(by_no()), &signer(), SHORT).await;
@@ -340,9 +341,9 @@ async fn hints_in_a_circle_end_at_the_deadline() {
         vec![always(Act::Refuse(Code::NotLeader, 2)), always(Act::Refuse(Code::NotLeader, 1))];
     let cluster = Cluster::start(circle);
     let client = cluster.client().await;
-    let asked = client.pay(&pay(), &signer(), SHORT).await;
+    let asked = client.pay(&pay(), &signer(), Duration::from_secs(2)).await;
     assert_eq!(asked, Err(ClientError::OutcomeUnknown { last: Some(Code::NotLeader) }));
-    // Ever more slowly: 5, 10, 20, ... ms.
+    // Ever more slowly: after 0, 5, 10, 20, ... 640 ms, which makes at most ten copies.
     let copies: usize = cluster.sites.iter().map(|site| site.requests().len()).sum();
     assert!((2..12).contains(&copies), "{copies} copies");
 }
@@ -467,6 +468,7 @@ async fn a_full_window_is_said_at_once() {
     assert_eq!(second, Err(ClientError::Full));
     // We gave up, the site has not: it still counts the request.
     assert_eq!(client.pay(&pay, &signer, WITHIN).await, Err(ClientError::Full));
+    until(|| !cluster.sites[0].requests().is_empty()).await;
     assert_eq!(cluster.sites[0].requests().len(), 1);
     // A new connection is a new window.
     cluster.sites[0].cut();

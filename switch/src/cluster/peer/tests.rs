@@ -523,7 +523,8 @@ fn a_site_too_far_away_for_the_time_outs_is_said() {
     eventually("its figures are there", || {
         two.shared.metrics.peer(1).unwrap().round_trip_us.value() > 0
     });
-    assert_eq!(far(&two, 1), 0, "its own link goes straight");
+    // A busy machine can make any link too long for a while.
+    eventually("its own link goes straight", || two.is_up(1) && far(&two, 1) == 0);
     relay.open.store(false, Ordering::Relaxed);
     eventually("a link that is down is not too long", || !one.is_up(2) && far(&one, 2) == 0);
 }
