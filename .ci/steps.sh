@@ -1,0 +1,63 @@
+# shellcheck shell=bash
+# Timed steps and background jobs for .ci/run. Their files are in target/ci.
+
+mkdir -p target/ci
+: >target/ci/steps
+declare -A running=()
+job='' current_step='' step_began=0 idle_before=0
+
+idle_ticks() { awk '/^cpu / { print $5 + $6; exit }' /proc/stat; }
+
+end_step() {
+  [ -n "$current_step" ] || return 0
+  local idle=$((($(idle_ticks) - idle_before) / $(getconf CLK_TCK)))
+  printf '%6d %8d %9d  %s\n' "$step_began" $((SECONDS - step_began)) "$idle" \
+    "${job:+(background) }$current_step" >>target/ci/steps
+  current_step=''
+}
+
+step() {
+  end_step
+  current_step=$* step_began=$SECONDS idle_before=$(idle_ticks)
+  printf '\n== %s (at %d s)\n' "$*" "$SECONDS"
+}
+
+# A job has its own process group, so that it can be ended with all its children.
+start() { # NAME FUNCTION [ARGUMENTS]
+  set -m
+  (
+    job=$1 current_step=''
+    "${@:2}"
+    end_step
+  ) </dev/null >"target/ci/$1.out" 2>&1 &
+  running[$1]=$!
+  set +m
+}
+
+# Prints a job's output, and fails if the job did.
+await() { # NAME
+  step "wait for $1"
+  local code=0
+  wait "${running[$1]}" || code=$?
+  unset "running[$1]"
+  cat "target/ci/$1.out"
+  return "$code"
+}
+
+finish() {
+  local code=$? last=$current_step name
+  for name in "${!running[@]}"; do
+    kill -- "-${running[$name]}" 2>/dev/null || true
+    echo "The job '$name' was not awaited. Its output is in target/ci/$name.out."
+    [ "$code" != 0 ] || code=1
+  done
+  end_step
+  printf '\n%6s %8s %9s  %s\n' start seconds 'idle CPU' step
+  sort -sn target/ci/steps
+  if [ "$code" = 0 ]; then echo "Passed in $SECONDS s."; else echo "FAILED after $SECONDS s: $last"; fi
+  exit "$code"
+}
+trap finish EXIT
+# Otherwise `finish` would see the status of the last command that ended.
+trap 'exit 130' INT
+trap 'exit 143' TERM HUP
