@@ -3,7 +3,8 @@
  * the plan below into a file, which is mapped here: a change counts from the next call on.
  *
  * PAYSWITCH_FAULT_NAMES, when set, is a file with lines of a name and an IP address: the
- * only names that the process finds, so that no name server is asked.
+ * only names that the process finds, so that no name server is asked. A first line "delay-ms N"
+ * slows every lookup.
  *
  * Only files under PAYSWITCH_FAULT_DIR are touched. A process that was started
  * with this library and cannot read its plan ends at once: a drill must
@@ -182,6 +183,9 @@ int getaddrinfo(const char *name, const char *service, const struct addrinfo *hi
     char known[256], address[64];
     int result = EAI_NONAME;
     FILE *table = fopen(path, "re");
+    unsigned delay_ms;
+    if (table && fscanf(table, "delay-ms %u", &delay_ms) == 1) usleep(delay_ms * 1000);
+    else if (table) rewind(table);
     while (table && result == EAI_NONAME && fscanf(table, "%255s %63s", known, address) == 2)
         if (strcmp(known, name) == 0) result = next(address, service, hints, found);
     if (table) fclose(table);

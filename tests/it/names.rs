@@ -1,5 +1,7 @@
 //! Names in place of addresses: sites and channels that move are found without a restart.
 
+mod wallet;
+
 use std::net::{TcpListener, UdpSocket};
 
 use protocol::code::OrderState;

@@ -7,7 +7,7 @@ mod public;
 pub use public::is_public;
 
 use crate::config::{Address, Proxy};
-use crate::lookup::Target;
+use crate::lookup::{PATIENCE, Target};
 use http_body_util::Empty;
 use hyper::body::Bytes;
 use hyper::client::conn::http1::handshake;
@@ -15,7 +15,9 @@ use hyper::{Request, header};
 use hyper_util::rt::TokioIo;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::{Pin, pin};
 use tokio::net::TcpStream;
+use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 
 /// The way to one host. It remembers which IP address served last.
@@ -110,18 +112,19 @@ impl Egress {
     where
         F: Future<Output = Result<T, String>>,
     {
-        let mut tried = 0;
+        let mut tried = Vec::new();
         loop {
-            let found = timeout_at(until, self.target.next()).await;
+            let patience = PATIENCE.min(until.saturating_duration_since(Instant::now()) / 4);
+            let found = timeout_at(until, self.target.next_within(patience)).await;
             let ip = found
                 .unwrap_or_else(|_| Err(format!("DNS lookup of {} timed out", self.target)))
                 .map_err(|why| EgressErrorKind::Lookup.with(why))?;
-            tried += 1;
-            let is_last = tried >= self.target.count();
+            tried.push(ip);
             let attempt = async {
                 greet(self.open(ip).await?).await.map_err(|why| EgressErrorKind::Other.with(why))
             };
-            let error = match timeout_at(share(until, is_last), attempt).await {
+            let outcome = self.within_share(until, &tried, pin!(attempt)).await;
+            let error = match outcome {
                 Ok(Ok(open)) => {
                     self.target.arrived();
                     return Ok(open);
@@ -129,13 +132,27 @@ impl Egress {
                 Ok(Err(error)) => error,
                 Err(_) => EgressErrorKind::Timeout.with("connection timed out"),
             };
-            if is_last {
+            if !self.target.has_other_than(&tried) {
                 let why = error.message;
                 return Err(error.kind.with(match &self.proxy {
                     Some(_) => format!("{} through the proxy {}: {why}", self.host, self.target),
                     None => format!("{}: {why}", self.target),
                 }));
             }
+        }
+    }
+
+    /// Runs an attempt. It leaves half of the time to other addresses, if any are known by then.
+    async fn within_share<F: Future>(
+        &self,
+        until: Instant,
+        tried: &[SocketAddr],
+        mut attempt: Pin<&mut F>,
+    ) -> Result<F::Output, Elapsed> {
+        let half = until - until.saturating_duration_since(Instant::now()) / 2;
+        match timeout_at(half, &mut attempt).await {
+            Err(_) if !self.target.has_other_than(tried) => timeout_at(until, attempt).await,
+            outcome => outcome,
         }
     }
 
@@ -154,11 +171,6 @@ impl Egress {
             None => Ok(tcp),
         }
     }
-}
-
-/// The deadline of one of several attempts: each but the last leaves half of the time to the rest.
-fn share(until: Instant, is_last: bool) -> Instant {
-    if is_last { until } else { until - until.saturating_duration_since(Instant::now()) / 2 }
 }
 
 /// Asks a proxy for a tunnel with CONNECT.
@@ -199,6 +211,7 @@ async fn tunnel(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lookup::FakeDns;
     use std::time::Duration;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
@@ -235,6 +248,25 @@ mod tests {
         assert!(asked.starts_with("CONNECT pay.invalid:443 HTTP/1.1\r\n"), "{asked}");
         assert!(asked.contains("proxy-authorization: Basic YTpi\r\n"), "{asked}");
         assert_eq!(echo, Ok(7));
+    }
+
+    #[tokio::test]
+    async fn a_late_lookup_rescues_a_connection_to_a_silent_address() {
+        let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let [old, new] = listeners.each_ref().map(|it| it.local_addr().unwrap());
+        let dns = &FakeDns::new();
+        dns.respond(&[old]).await;
+        dns.expire(PATIENCE);
+        let greet = |tcp: TcpStream| async move {
+            if tcp.peer_addr().unwrap() == old {
+                dns.respond(&[new]).await;
+                std::future::pending::<()>().await;
+            }
+            Ok(tcp.peer_addr().unwrap())
+        };
+        let mut egress = Egress { target: dns.target(), ..Egress::new("pay.test", 7, None) };
+        let until = Instant::now() + Duration::from_secs(4);
+        assert_eq!(egress.connect(until, greet).await, Ok(new));
     }
 
     #[tokio::test]

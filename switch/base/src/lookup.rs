@@ -1,44 +1,48 @@
-//! Resolves host names before every connection attempt, so that a host that has moved is found
-//! without a restart.
+//! Resolves host names for new connections, so that a host that has moved is found without a
+//! restart.
 //!
-//! The system's resolver blocks, so it runs on tokio's blocking pool. While a name server is down,
-//! the addresses found last are used, so hosts that have not moved stay reachable. The module knows
-//! nothing about the connections. Tested with names from the machine's hosts file.
+//! The system's resolver blocks, so it runs on tokio's blocking pool. While DNS is down or slow, the
+//! addresses found last are used, so hosts that have not moved stay reachable.
+
+mod cache;
+
+pub use cache::Names;
+#[cfg(test)]
+pub(crate) use cache::tests::FakeDns;
 
 use std::fmt;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
-
 use crate::config::Address;
+use cache::Name;
 
 /// Most addresses of one name that are tried.
 const ADDRESSES_MAX: usize = 16;
-/// How long the first answer is waited for.
-const FIRST_MAX: Duration = Duration::from_secs(5);
-/// The wait for a later answer, when addresses are already known. It is short because an attempt to
-/// reach a site that is known to be alive has only 50 ms.
+/// How long a TCP connection waits for a lookup although addresses are known. Those may be very
+/// old, and a pool would keep its connection to one of them.
+pub(crate) const PATIENCE: Duration = Duration::from_millis(250);
+/// The same for QUIC. An attempt to reach a site that is known to be alive has only 50 ms.
 const AGAIN_MAX: Duration = Duration::from_millis(20);
 
-/// Resolves `address`, in the resolver's order but with IPv4 first: on a dual-stack machine,
-/// servers are sure to listen on IPv4.
+/// Resolves `address` without the cache.
 ///
 /// # Errors
 /// The resolver's error.
 pub async fn look_up(address: &Address) -> io::Result<Vec<SocketAddr>> {
     match address {
         Address::Ip(address) => Ok(vec![*address]),
-        Address::Name { name, port } => begin(name, *port).await?,
+        Address::Name { name, port } => {
+            let (name, port) = (name.clone(), *port);
+            tokio::task::spawn_blocking(move || addresses(&name, port)).await?
+        }
     }
 }
 
-fn begin(name: &str, port: u16) -> JoinHandle<io::Result<Vec<SocketAddr>>> {
-    let name = name.to_owned();
-    tokio::task::spawn_blocking(move || addresses(&name, port))
-}
-
+/// In the resolver's order but with IPv4 first: on a dual-stack machine, servers are sure to listen
+/// on IPv4.
 fn addresses(name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let mut found: Vec<_> = (name, port).to_socket_addrs()?.collect();
     found.sort_by_key(SocketAddr::is_ipv6);
@@ -50,23 +54,24 @@ fn addresses(name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     }
 }
 
-/// A remote endpoint that is connected to repeatedly.
+/// A remote endpoint that is connected to repeatedly. All targets of a name share its lookups.
 pub struct Target {
     address: Address,
-    /// The addresses from the last successful lookup.
-    found: Vec<SocketAddr>,
+    /// `None` for an IP address.
+    name: Option<Arc<Name>>,
     /// The address of the last attempt, and whether it connected.
     tried: Option<(SocketAddr, bool)>,
-    /// The pending lookup. It survives a time-out, so at most one runs, however long it takes.
-    under_way: Option<JoinHandle<io::Result<Vec<SocketAddr>>>>,
-    /// Why the last lookup found nothing.
-    trouble: Option<String>,
 }
 
 impl Target {
     /// Nothing is looked up yet.
     pub fn new(address: Address) -> Self {
-        Self { address, found: Vec::new(), tried: None, under_way: None, trouble: None }
+        Self::among(Names::configured(), address)
+    }
+
+    fn among(names: &Names, address: Address) -> Self {
+        let name = matches!(address, Address::Name { .. }).then(|| names.entry(&address));
+        Self { address, name, tried: None }
     }
 
     /// Starts over if the configured address has changed.
@@ -82,21 +87,37 @@ impl Target {
     /// # Errors
     /// The name has never resolved. The text includes the resolver's error.
     pub async fn next(&mut self) -> Result<SocketAddr, String> {
-        if let Address::Ip(address) = &self.address {
-            return Ok(*address);
+        self.next_within(AGAIN_MAX).await
+    }
+
+    /// As [`Self::next`], waiting at most `patience` for a lookup if addresses are known.
+    pub(crate) async fn next_within(&mut self, patience: Duration) -> Result<SocketAddr, String> {
+        let name = match (&self.address, &self.name) {
+            (Address::Ip(address), _) => return Ok(*address),
+            (_, name) => name.as_ref().expect("a host name has its entry"),
+        };
+        if let Some((failed, false)) = self.tried {
+            name.update(|state| {
+                if state.found.contains(&failed) && !state.failing.contains(&failed) {
+                    state.failing.push(failed);
+                }
+            });
         }
-        self.look_up().await;
-        let Some(next) = choose(&self.found, self.tried) else {
-            let trouble = self.trouble.as_deref().unwrap_or("no DNS response yet");
-            return Err(format!("{} cannot be resolved: {trouble}", self.address));
+        name.refresh(patience).await;
+        let state = name.state.borrow();
+        let Some(next) = choose(&state.found, &state.failing, self.tried) else {
+            return Err(format!("{} cannot be resolved: {}", self.address, state.why_unknown()));
         };
         self.tried = Some((next, false));
         Ok(next)
     }
 
-    /// How many addresses the last lookup found; at least 1.
-    pub fn count(&self) -> usize {
-        self.found.len().max(1)
+    /// Whether an address besides these is worth an attempt. A late lookup can bring one.
+    pub(crate) fn has_other_than(&self, tried: &[SocketAddr]) -> bool {
+        let Some(name) = self.name.as_ref().filter(|_| tried.len() < ADDRESSES_MAX) else {
+            return false;
+        };
+        name.state.borrow().found.iter().any(|address| !tried.contains(address))
     }
 
     /// Records that the last attempt's address does not serve: the next attempt takes another.
@@ -108,33 +129,25 @@ impl Target {
 
     /// Records that the last attempt connected.
     pub fn arrived(&mut self) {
-        // A pending lookup's answer would be stale by the next attempt.
-        self.under_way = None;
-        if let Some((_, arrived)) = &mut self.tried {
+        if let (Some((address, arrived)), Some(name)) = (&mut self.tried, &self.name) {
             *arrived = true;
-        }
-    }
-
-    async fn look_up(&mut self) {
-        let Address::Name { name, port } = &self.address else { return };
-        let under_way = self.under_way.get_or_insert_with(|| begin(name, *port));
-        let patience = if self.found.is_empty() { FIRST_MAX } else { AGAIN_MAX };
-        let Ok(answer) = tokio::time::timeout(patience, under_way).await else { return };
-        self.under_way = None;
-        match answer.unwrap_or_else(|error| Err(error.into())) {
-            Ok(found) => (self.found, self.trouble) = (found, None),
-            Err(error) => self.trouble = Some(error.to_string()),
+            name.update(|state| state.failing.retain(|failing| failing != address));
         }
     }
 }
 
-/// The last address if it connected, or else the one after it.
-fn choose(found: &[SocketAddr], tried: Option<(SocketAddr, bool)>) -> Option<SocketAddr> {
+/// The last address if it connected, or else the one after it. Those that are `failing` come last.
+fn choose(
+    found: &[SocketAddr],
+    failing: &[SocketAddr],
+    tried: Option<(SocketAddr, bool)>,
+) -> Option<SocketAddr> {
     let at = tried.and_then(|(address, arrived)| {
         let at = found.iter().position(|found| *found == address)?;
         Some(at + usize::from(!arrived))
     });
-    found.get(at.unwrap_or(0)).or(found.first()).copied()
+    let (before, rest) = found.split_at(at.unwrap_or(0));
+    rest.iter().chain(before).min_by_key(|address| failing.contains(address)).copied()
 }
 
 /// The address, the IP address last tried and any lookup error, for log messages.
@@ -144,7 +157,7 @@ impl fmt::Display for Target {
         if let (Address::Name { .. }, Some((tried, _))) = (&self.address, self.tried) {
             write!(f, " ({})", tried.ip())?;
         }
-        match &self.trouble {
+        match self.name.as_ref().and_then(|name| name.state.borrow().trouble.clone()) {
             Some(trouble) => write!(f, ", cached; the latest DNS lookup failed: {trouble}"),
             None => Ok(()),
         }
@@ -167,6 +180,7 @@ mod tests {
     #[test]
     fn what_was_reached_is_tried_again_and_what_was_not_passed_over() {
         let [one, two, three] = [1, 2, 3].map(|host| SocketAddr::from(([10, 0, 0, host], 7)));
+        let choose = |found: &[SocketAddr], tried| choose(found, &[], tried);
         assert_eq!(choose(&[], None), None);
         assert_eq!(choose(&[], Some((one, true))), None);
         let found = [one, two];

@@ -5,7 +5,7 @@ mod leader;
 use super::super::problem::{BOOKS_UNAVAILABLE, NO_ANSWER, NO_BOOKS, NOT_IN_BOOKS, Problem};
 use super::{ANSWER_BYTES_MAX, CALLER};
 use crate::config::http::BooksSite;
-use crate::lookup::look_up;
+use crate::lookup::Names;
 use axum::http::header::HOST;
 use axum::http::{Request, Response, StatusCode};
 use bytes::Bytes;
@@ -204,7 +204,8 @@ impl Site {
         tls: Arc<ClientConfig>,
     ) -> Result<http1::SendRequest<Full<Bytes>>, Trouble> {
         let name = ServerName::try_from(self.entry.server_name.clone())?;
-        let stream = TcpStream::connect(&look_up(&self.entry.address).await?[..]).await?;
+        let addresses = Names::configured().addresses(&self.entry.address).await?;
+        let stream = TcpStream::connect(&addresses[..]).await?;
         stream.set_nodelay(true)?;
         let stream = TlsConnector::from(tls).connect(name, stream).await?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;

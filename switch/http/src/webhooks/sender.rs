@@ -12,8 +12,9 @@ use crate::config::webhooks::WebhookSection;
 use crate::config::{Address, Proxy};
 use crate::egress::{Egress, is_public};
 use crate::engine::merchant::AddressRange;
+use crate::lookup::Names;
 use crate::merchants::directory::{contains, mapped};
-use crate::{HttpError, lookup, open_files};
+use crate::{HttpError, open_files};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Body, Incoming};
@@ -27,7 +28,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -57,9 +58,8 @@ pub(crate) struct Sender {
 
 /// Where connections may go.
 pub(super) enum Reach {
-    /// To one host that the operator chose. Each unused [`Egress`] remembers its addresses, which
-    /// bridges a DNS outage.
-    Configured(Mutex<Vec<Egress>>),
+    /// To one host that the operator chose.
+    Configured,
     /// To the hosts that merchants chose.
     Filtered(Filter),
 }
@@ -106,7 +106,7 @@ impl Sender {
         let connections = open_files::for_webhooks(others).min(CONNECTIONS_MAX);
         let networks = config.http.webhook_networks.clone();
         Ok(Self {
-            reach: Reach::Filtered(Filter { resolve: Box::new(system_lookup), networks }),
+            reach: Reach::Filtered(Filter { resolve: Box::new(cached_lookup()), networks }),
             limits: Limits {
                 requests: connections - connections / 5,
                 response_time: RESPONSE_MAX,
@@ -123,7 +123,7 @@ impl Sender {
     /// For this webhook only.
     pub(super) fn of_file(section: &WebhookSection) -> Result<Self, HttpError> {
         Ok(Self {
-            reach: Reach::Configured(Mutex::default()),
+            reach: Reach::Configured,
             limits: Limits {
                 requests: REQUESTS_MAX,
                 response_time: RESPONSE_MAX,
@@ -193,12 +193,7 @@ impl Sender {
         let egress = |host: &str| Egress::new(host, origin.port, proxy);
         let failed = |error| Failure::connect(error, proxy.is_some());
         match &self.reach {
-            Reach::Configured(unused) => {
-                let mut known = lock(unused).pop().unwrap_or_else(|| egress(&origin.host));
-                let tcp = known.dial(until).await;
-                lock(unused).push(known);
-                tcp.map_err(failed)
-            }
+            Reach::Configured => egress(&origin.host).dial(until).await.map_err(failed),
             // The proxy resolves names, so it has to filter them.
             Reach::Filtered(_) if proxy.is_some() && origin.host.parse::<IpAddr>().is_err() => {
                 egress(&origin.host).dial(until).await.map_err(failed)
@@ -286,8 +281,12 @@ async fn discard(body: Incoming) -> bool {
     matches!(timeout(BODY_TIMEOUT, Limited::new(body, BODY_MAX).collect()).await, Ok(Ok(_)))
 }
 
-fn system_lookup(name: Address) -> Lookup {
-    Box::pin(async move { lookup::look_up(&name).await })
+fn cached_lookup() -> impl Fn(Address) -> Lookup {
+    let names = Arc::new(Names::of_merchants());
+    move |name: Address| -> Lookup {
+        let names = Arc::clone(&names);
+        Box::pin(async move { names.addresses(&name).await })
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
