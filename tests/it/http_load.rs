@@ -106,10 +106,12 @@ fn a_front_raises_its_limit_on_files_and_stays_below_it() {
 #[test]
 fn check_compares_the_front_s_needs_with_the_site_s_limits() {
     let deployment = with_threads(2);
-    assert!(!done(&deployment.check(1)).contains("the HTTP API server needs"));
+    assert!(!done(&deployment.check(1)).contains("but the HTTP API server"));
     deployment.set("gateway.connections_per_identity_max", 2).set("gateway.in_flight_max", 9);
     let said = done(&deployment.check(1));
-    for part in ["identity_max is 2, but the HTTP API server needs 5", "in_flight_max is 9"] {
+    for part in
+        ["identity_max is 2, but the HTTP API servers of all sites need 10", "in_flight_max is 9"]
+    {
         assert!(said.contains(part), "{said}");
     }
     for (key, value, refusal) in [
@@ -120,6 +122,30 @@ fn check_compares_the_front_s_needs_with_the_site_s_limits() {
         deployment.set("http.threads", 1).set(key, value);
         let said = deployment.check(1);
         assert!(!said.status.success() && text(&said).contains(refusal), "{}", text(&said));
+    }
+}
+
+/// `init` writes eight threads from 16 cores on.
+#[test]
+fn five_servers_of_eight_threads_share_a_certificate_also_during_a_reload() {
+    let mut cluster = tests::cluster::Cluster::init(2, 1);
+    cluster.start();
+    let deployment = &cluster.deployment;
+    let file = std::fs::read_to_string(deployment.file("http.toml")).unwrap();
+    let mut config: toml::Table = file.parse().unwrap();
+    config["http"]["threads"] = 8.into();
+    // A reload keeps the old connections while they have requests, so each server counts twice.
+    let mut servers = Vec::new();
+    for server in 1..=10 {
+        let (path, output) = (format!("http-{server}.toml"), format!("http-{server}.out"));
+        config["http"]["listen"] = "127.0.0.1:0".into();
+        std::fs::write(deployment.file(&path), config.to_string()).unwrap();
+        let mut command = Command::new(binaries().join("payswitch"));
+        command.args(["http", "--config"]).arg(deployment.file(&path));
+        servers.push(Process::start("payswitch http", command, &deployment.file(&output)));
+        wait_until(&format!("server {server} is connected"), || {
+            deployment.site_metric(1, "connections") == 8 * server
+        });
     }
 }
 

@@ -402,7 +402,7 @@ impl Front {
         if self.connections.all().len() >= self.config.gateway.connections_max as usize {
             return Err((CloseCode::TooManyConnections, "too many connections"));
         }
-        if same >= self.config.gateway.connections_per_identity_max as usize {
+        if same >= self.config.gateway.connections_of(gateway.is_http_server()) as usize {
             return Err((CloseCode::TooManyConnections, "too many connections from this gateway"));
         }
         if self.load.draining.get() {

@@ -152,7 +152,7 @@ impl Check<'_> {
         self.range("gateway.connections_max", gateway.connections_max, 1, 65_536);
         self.range(
             "gateway.connections_per_identity_max",
-            gateway.connections_per_identity_max,
+            gateway.connections_of(false),
             1,
             gateway.connections_max.max(1),
         );
@@ -291,7 +291,7 @@ impl Check<'_> {
                 server to the sites";
             self.refuse("http.gateway_cert", &http.http.gateway_cert, allowed);
         }
-        let most = config.gateway.connections_per_identity_max;
+        let most = config.gateway.connections_of(true);
         if http.http.threads > most.max(1) as usize {
             let allowed = format_args!("at most gateway.connections_per_identity_max, {most}");
             self.refuse("http.threads", http.http.threads, allowed);

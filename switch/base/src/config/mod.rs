@@ -377,6 +377,13 @@ impl Config {
         channels + listeners * each + each / 2
     }
 
+    /// The most connections to this site from the HTTP API servers of all sites, if they are
+    /// configured like its own. A reload opens new ones before the old ones close.
+    pub fn http_server_connections(&self) -> usize {
+        let servers = self.sites.iter().filter(|site| !site.witness).count();
+        self.http.as_ref().map_or(0, |http| 2 * servers * http.clients_max())
+    }
+
     /// The HTTP front that the site runs, if it does.
     pub fn http_front(&self) -> Option<http::HttpConfig> {
         http::HttpConfig::of_site(self)

@@ -68,9 +68,9 @@ pub struct GatewayConfig {
     /// Most connections.
     #[serde(default = "defaults::connections_max")]
     pub connections_max: u32,
-    /// Most connections of one gateway certificate name.
-    #[serde(default = "defaults::connections_per_identity_max")]
-    pub connections_per_identity_max: u32,
+    /// Most connections of one gateway certificate name. See [`Self::connections_of`].
+    #[serde(default)]
+    pub connections_per_identity_max: Option<u32>,
     /// Most open streams of one connection.
     #[serde(default = "defaults::streams_max")]
     pub streams_max: u32,
@@ -549,6 +549,22 @@ pub struct GatewayEntry {
     pub checkout_events: bool,
 }
 
+impl GatewayEntry {
+    /// Older generated files give the HTTP API server only its usual name, without `front`.
+    pub fn is_http_server(&self) -> bool {
+        self.front || self.name == super::http::FRONT_NAME
+    }
+}
+
+impl GatewayConfig {
+    /// The most connections of one certificate name. HTTP API servers get more by default: all of
+    /// them share a name, and each thread connects, during a reload twice.
+    pub fn connections_of(&self, is_http_server: bool) -> u32 {
+        let share = if is_http_server { self.connections_max / 4 } else { 0 };
+        self.connections_per_identity_max.unwrap_or(share.max(16))
+    }
+}
+
 /// `[keys]`
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -593,7 +609,6 @@ mod defaults {
     defaults! {
         voter: bool = true;
         connections_max: u32 = 1024;
-        connections_per_identity_max: u32 = 16;
         streams_max: u32 = 64;
         in_flight_max: u32 = 4096;
         handshakes_max: u32 = 64;

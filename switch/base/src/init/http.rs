@@ -67,7 +67,10 @@ threads = {threads}                         # each keeps a connection to every s
 }
 
 pub(super) fn threads() -> usize {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    threads_for(std::thread::available_parallelism().map_or(1, usize::from))
+}
+
+pub(super) fn threads_for(cores: usize) -> usize {
     (cores / 2).clamp(1, 8)
 }
 

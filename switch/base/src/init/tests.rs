@@ -244,3 +244,28 @@ fn early_data_is_refused_wherever_it_comes_from() {
             .is_err()
     );
 }
+
+#[test]
+fn production_files_admit_the_http_api_servers_of_all_sites() {
+    for (sites, cores) in (1..=5).flat_map(|sites| [2, 12, 16, 128].map(|cores| (sites, cores))) {
+        let cluster = NewCluster {
+            hosts: (1..=sites).map(|site| format!("127.0.0.{site}")).collect(),
+            port_base: 7_400,
+            providers: "wechatpay:code".parse().unwrap(),
+            operator: "alice".into(),
+            data_dir: "data".into(),
+            ..NewCluster::default()
+        };
+        let threads = |threads| format!("\nthreads = {threads}\n");
+        let new = site_file::site_toml(1, 1, &cluster, None);
+        assert!(new.contains(&threads(http::threads())) && new.contains("\nfront = true"));
+        let new = new.replace(&threads(http::threads()), &threads(http::threads_for(cores)));
+        let older = new.replace("\nfront = true", "\n");
+        for text in [new, older] {
+            let config = Config::parse(Path::new("site.toml"), &text).unwrap();
+            let most = config.gateway.connections_of(config.gateways[0].is_http_server());
+            assert!(config.http_server_connections() <= most as usize, "{sites}, {cores}");
+            assert_eq!(config.gateway.connections_of(false), 16, "other gateways");
+        }
+    }
+}

@@ -1,8 +1,8 @@
 //! Warns of HTTP fronts whose own address is judged in place of their callers', and of a site that
 //! has too little room for its front.
 
-use crate::config::Config;
 use crate::config::http::{FRONT_NAME, REQUESTS_PER_CLIENT};
+use crate::config::{Config, GatewayEntry};
 use crate::tls::identity;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
@@ -26,19 +26,26 @@ pub(super) fn judged_for_their_callers(config: &Config) -> Vec<String> {
 /// A warning for each limit of `[gateway]` that refuses callers before `http.connections_max` does.
 pub(super) fn short_of_room(config: &Config) -> Vec<String> {
     let (Some(http), gateway) = (&config.http, &config.gateway) else { return Vec::new() };
-    let callers = http.connections_max;
-    let limits = [
-        ("connections_per_identity_max", gateway.connections_per_identity_max, http.clients_max()),
-        ("in_flight_max", gateway.in_flight_max, callers.min(REQUESTS_PER_CLIENT)),
-    ];
-    let short = limits.into_iter().filter(|(_, is, needed)| (*is as usize) < *needed);
-    let warning = |(key, is, needed)| {
-        format!(
-            "gateway.{key} is {is}, but the HTTP API server needs {needed} for {callers} \
+    let own = own_front(config);
+    let entry = config.gateways.iter().find(|entry| Some(&entry.name) == own.as_ref());
+    let most = gateway.connections_of(entry.is_none_or(GatewayEntry::is_http_server));
+    let (callers, mut warnings) = (http.connections_max, Vec::new());
+    let needed = config.http_server_connections();
+    if (most as usize) < needed {
+        warnings.push(format!(
+            "gateway.connections_per_identity_max is {most}, but the HTTP API servers of all sites \
+             need {needed} during a reload. Raise it, or lower http.threads and \
+             http.connections_max"
+        ));
+    }
+    let (most, needed) = (gateway.in_flight_max, callers.min(REQUESTS_PER_CLIENT));
+    if (most as usize) < needed {
+        warnings.push(format!(
+            "gateway.in_flight_max is {most}, but the HTTP API server needs {needed} for {callers} \
              concurrent clients. Raise it, or lower http.connections_max"
-        )
-    };
-    short.map(warning).collect()
+        ));
+    }
+    warnings
 }
 
 /// A warning if the sites would reject the requests of this site's checkout.
