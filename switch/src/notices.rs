@@ -3,7 +3,7 @@
 //! A notice is evidence, but never the only source: the switch also queries the service. A notice
 //! counts once its signature is verified and it concerns a charge that the log knows. The site
 //! acknowledges it only when the log has its payment or refund; until then the service resends
-//! it. The server has its own thread, because untrusted clients can connect to it.
+//! it. The server has its own threads, because untrusted clients can connect to it.
 //!
 //! Tested with a fake link, and by the system tests with the simulated service.
 
@@ -19,7 +19,9 @@ use crate::engine::input::{Evidence, Operation, OperationId};
 use crate::engine::{ChargeView, Engine, Wanted};
 use crate::failure::ServeError;
 use crate::http::server::{Bounds, Port, ServerTls};
+use crate::http::threads::Thread;
 use crate::link::https::HttpLink;
+use crate::open_files;
 use crate::queues::exchange::Item;
 use crate::tls::Shown;
 use axum::Router;
@@ -35,18 +37,10 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-const BOUNDS: Bounds = Bounds {
-    connections_max: 256,
-    handshake: Duration::from_secs(5),
-    head: Duration::from_secs(10),
-    head_max: 16 << 10,
-    age: Duration::from_secs(600),
-};
 /// Longest notice, and how long it may take to arrive.
 const BODY_MAX: usize = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -74,6 +68,7 @@ pub struct NoticeServer {
     address: SocketAddr,
     tls: Option<ServerTls>,
     stop: watch::Sender<bool>,
+    _threads: Vec<Thread>,
 }
 
 impl NoticeServer {
@@ -95,23 +90,19 @@ impl NoticeServer {
         let tls = tls.map(|shown| ServerTls::new(shown.fit()));
         let listener = TcpListener::bind(section.listen).map_err(environment)?;
         let address = listener.local_addr().map_err(environment)?;
-        let runtime = runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(environment)?;
+        let thread = |index| Thread::named("notices", index);
+        let threads = (0..section.threads).map(thread).collect::<Result<Vec<_>, _>>();
+        let threads = threads.map_err(environment)?;
+        let runtimes: Vec<_> = threads.iter().map(|thread| thread.runtime.clone()).collect();
         let (stop, stopped) = watch::channel(false);
         let receiver = Receiver { services, shards, items, complained_us: AtomicU64::new(0) };
         let app = Router::new().fallback(answer).with_state(Arc::new(receiver));
-        let (port_tls, peers) = (tls.clone(), section.plain_from.peers());
-        let serve = move || {
-            runtime.block_on(async {
-                match Port::new(listener, port_tls, BOUNDS) {
-                    Ok(port) => port.only_from(peers).serve(app, stopped).await,
-                    Err(error) => warn!("callback listener failed: {error}"),
-                }
-            });
-        };
-        std::thread::Builder::new().name("notices".into()).spawn(serve).map_err(environment)?;
+        let _entered = runtimes[0].enter();
+        let port = Port::new(listener, tls.clone(), bounds(section)).map_err(environment)?;
+        let port = port.only_from(section.plain_from.peers()).shared_with(&runtimes[1..]);
+        runtimes[0].spawn(port.serve(app, stopped));
         info!("listening for provider callbacks on {address}");
-        Ok(Self { address, tls, stop })
+        Ok(Self { address, tls, stop, _threads: threads })
     }
 
     /// Where it listens.
@@ -129,6 +120,21 @@ impl NoticeServer {
     /// Stops accepting new notices.
     pub fn stop(&self) {
         self.stop.send_replace(true);
+    }
+}
+
+fn bounds(section: &NoticesSection) -> Bounds {
+    let wanted = section.connections_max;
+    let connections_max = open_files::for_callbacks(wanted);
+    if connections_max < wanted {
+        warn!("note: `ulimit -Hn` lowers notices.connections_max to {connections_max}");
+    }
+    Bounds {
+        connections_max,
+        handshake: Duration::from_secs(5),
+        head: Duration::from_secs(10),
+        head_max: 16 << 10,
+        age: Duration::from_secs(600),
     }
 }
 

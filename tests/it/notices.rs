@@ -25,6 +25,7 @@ fn a_site_passes_on_what_it_hears_of_payments_that_others_lead() {
     cluster.deployment.connect(&wallet, "order").set("payer_plan_ms", [3_600_000]);
     cluster.deployment.route(["QR_CODE"], [2]);
     cluster.deployment.receive_callbacks();
+    cluster.deployment.set("notices.threads", 3);
     cluster.start();
     cluster.deployment.wait_providers();
     wait_until("every site leads", || cluster.leads(1)[1..].iter().all(|shards| *shards > 0));

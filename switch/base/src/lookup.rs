@@ -1,8 +1,8 @@
 //! Resolves host names for new connections, so that a host that has moved is found without a
 //! restart.
 //!
-//! The system's resolver blocks, so it runs on tokio's blocking pool. While DNS is down or slow, the
-//! addresses found last are used, so hosts that have not moved stay reachable.
+//! The system's resolver blocks, so it runs on tokio's blocking pool. While DNS is down or slow,
+//! the addresses found last are used, so hosts that have not moved stay reachable.
 
 mod cache;
 

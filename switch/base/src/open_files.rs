@@ -28,7 +28,7 @@ pub fn for_callers(site_connections: u64) -> usize {
     left.try_into().unwrap_or(usize::MAX)
 }
 
-/// How many files are left for stored webhooks beside these other connections. They always get a
+/// How many files are left for webhooks beside these other connections. They always get a
 /// part of the reserve.
 pub fn for_webhooks(other_connections: u64) -> usize {
     let limit = limit();
@@ -38,9 +38,17 @@ pub fn for_webhooks(other_connections: u64) -> usize {
 
 /// How many connections each listener of the console may have. Payments need most of the files.
 pub fn for_console() -> usize {
-    // The hard limit, because the result is needed before `raise`.
-    let limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
-    (limit / 16).clamp(64, CONSOLE_MAX as u64) as usize
+    (hard_limit() / 16).clamp(64, CONSOLE_MAX as u64) as usize
+}
+
+/// How many of the `wanted` connections the callback listener may have.
+pub fn for_callbacks(wanted: usize) -> usize {
+    (hard_limit() / 8).max(256).min(wanted as u64) as usize
+}
+
+/// For results that are needed before [`raise`].
+fn hard_limit() -> u64 {
+    getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX)
 }
 
 fn limit() -> u64 {

@@ -30,7 +30,7 @@ mod signature;
 pub mod stream;
 #[cfg(test)]
 mod tests;
-mod threads;
+pub mod threads;
 mod throttle;
 mod trace;
 mod way;
@@ -61,7 +61,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 use way::Way;
-use webhooks::{Sender, Targets};
+use webhooks::{Budget, Sender, Targets};
 
 /// How long a connection may be idle. Load balancers keep one for 60 s. They must be the first to
 /// close it, or a request can cross the close.
@@ -147,7 +147,7 @@ impl Parties {
         Sender::stored(config)?;
         Ok(Self {
             tokens: config.tokens.clone(),
-            webhooks: Targets::read(&config.webhooks)?,
+            webhooks: Targets::read(config)?,
             checkout: checkout::Keys::read(config)?,
         })
     }
@@ -190,8 +190,9 @@ impl HttpServer {
         tls: FrontTls,
         is_ready: impl Fn() -> bool + Send + 'static,
     ) -> Result<Self, HttpError> {
-        let webhooks = Targets::read(&config.webhooks)?;
+        let webhooks = Targets::read(&config)?;
         let sender = Sender::stored(&config)?;
+        Budget::of(&config).warn_if_short();
         let listen = config.http.listen;
         let listener = TcpListener::bind(listen).map_err(|source| HttpError::Listen {
             key: "http.listen",
@@ -209,11 +210,11 @@ impl HttpServer {
             (0..config.http.threads).map(Thread::start).collect::<Result<Vec<_>, _>>()?;
         let runtimes: Vec<_> = threads.iter().map(|thread| thread.runtime.clone()).collect();
         // The first thread also accepts connections and sends webhooks.
-        let first = runtimes[0].clone();
+        let (first, others) = (runtimes[0].clone(), runtimes[1..].to_vec());
         let _entered = first.enter();
         let port = Port::new(listener, tls.clone(), bounds(&config))?
             .only_from(config.http.plain_from.peers())
-            .shared_with(&runtimes[1..]);
+            .shared_with(&others);
         let way = Way::open(client, &config.sites, runtimes, config.http.clients_max())?;
         let checkout = public.as_ref().map(|public| Arc::clone(&public.checkout));
         let front = Arc::new(Front::new(&config, way, books, webhooks, port.slots(), checkout));
@@ -229,6 +230,7 @@ impl HttpServer {
             while !is_ready() && !*stopped.borrow() && since.elapsed() < HELD_MAX {
                 sleep(READY_PAUSE).await;
             }
+            threads::offload_to(others);
             webhooks::start(&served, sender);
             serve(port, &served, stopped, &tell).await;
             drop(open);

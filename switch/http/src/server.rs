@@ -216,7 +216,8 @@ impl Port {
     }
 
     /// Deals connections out in turn, to these runtimes and to its own.
-    pub(super) fn shared_with(self, others: &[Handle]) -> Self {
+    #[must_use]
+    pub fn shared_with(self, others: &[Handle]) -> Self {
         Self { others: others.to_vec(), ..self }
     }
 

@@ -1,18 +1,22 @@
-//! The threads of a front. Each has a runtime of its own, so a connection and its requests stay on
+//! The threads of a listener. Each has its own runtime, so a connection and its requests stay on
 //! one core.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::io;
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 
 /// Each name lookup blocks a thread. Those of dead webhooks must leave room for the others.
 const LOOKUPS_MAX: usize = 4_096;
 
 thread_local! {
     static INDEX: Cell<usize> = const { Cell::new(0) };
+    /// The runtimes that take offloaded work, the next one first.
+    static HELPERS: RefCell<VecDeque<Handle>> = const { RefCell::new(VecDeque::new()) };
 }
 
 /// The calling thread's place among those of its front.
@@ -20,15 +24,44 @@ pub(super) fn current() -> usize {
     INDEX.get()
 }
 
+/// From now on, the calling thread offloads its work to these runtimes in turn.
+pub(super) fn offload_to(helpers: Vec<Handle>) {
+    HELPERS.set(helpers.into());
+}
+
+/// Runs CPU-heavy work on another thread, if there is one. Dropping the future cancels the work.
+pub(super) async fn offload<T: Send + 'static>(
+    work: impl Future<Output = io::Result<T>> + Send + 'static,
+) -> io::Result<T> {
+    let helper = HELPERS.with_borrow_mut(|helpers| {
+        let next = helpers.pop_front()?;
+        helpers.push_back(next.clone());
+        Some(next)
+    });
+    let Some(helper) = helper else { return work.await };
+    let mut task = JoinSet::new();
+    task.spawn_on(work, &helper);
+    task.join_next().await.expect("it has a task")?
+}
+
 /// A thread that runs the tasks of `runtime`, until it is dropped.
-pub(super) struct Thread {
-    pub(super) runtime: Handle,
+pub struct Thread {
+    /// Spawns tasks on it.
+    pub runtime: Handle,
     running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
 impl Thread {
     pub(super) fn start(index: usize) -> io::Result<Self> {
-        let name = if index == 0 { "http".to_owned() } else { format!("http-{index}") };
+        Self::named("http", index)
+    }
+
+    /// Starts the thread `name`, or `name-INDEX` after the first.
+    ///
+    /// # Errors
+    /// The system gives no thread or runtime.
+    pub fn named(name: &str, index: usize) -> io::Result<Self> {
+        let name = if index == 0 { name.to_owned() } else { format!("{name}-{index}") };
         let ((stop, stopped), (tell, told)) = (oneshot::channel(), mpsc::channel());
         // The caller may be on a runtime, where another one must not be dropped.
         let thread = thread::Builder::new().name(name).spawn(move || {
@@ -66,6 +99,23 @@ mod tests {
     use std::io::Write;
     use std::net::{TcpListener, TcpStream};
     use std::time::Duration;
+
+    #[tokio::test]
+    async fn offloaded_work_goes_to_the_helpers_in_turn_and_ends_with_its_caller() {
+        let place = async || offload(async { Ok(current()) }).await.unwrap();
+        assert_eq!(place().await, 0);
+        let helpers = [1, 2].map(|index| Thread::start(index).unwrap());
+        offload_to(helpers.iter().map(|thread| thread.runtime.clone()).collect());
+        assert_eq!([place().await, place().await, place().await], [1, 2, 1]);
+
+        let (held, released) = oneshot::channel::<()>();
+        let endless = offload(async move {
+            let _held = held;
+            std::future::pending::<io::Result<()>>().await
+        });
+        assert!(tokio::time::timeout(Duration::ZERO, endless).await.is_err());
+        assert!(released.await.is_err());
+    }
 
     #[test]
     fn connections_go_to_the_threads_in_turn() {

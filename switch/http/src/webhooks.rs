@@ -9,12 +9,13 @@
 //! | `courier` | the delivery loop of both |
 //! | `queues`, `pace` | which event is sent when |
 //! | `target` | a webhook's URL and keys; the signed request |
-//! | `sender`, `trust` | connections |
+//! | `sender`, `trust`, `budget` | connections |
 //! | `outcome` | how a request ended, and why |
 //! | `acks` | acknowledgements and reports to the sites |
 //! | `health`, `outage` | counters, log messages and stalls |
 
 mod acks;
+mod budget;
 mod courier;
 mod file;
 mod health;
@@ -29,6 +30,7 @@ mod target;
 mod tests;
 mod trust;
 
+pub(super) use budget::Budget;
 pub(super) use file::Targets;
 pub(super) use sender::Sender;
 

@@ -115,3 +115,20 @@ fn a_notice_that_names_another_second_is_about_another_charge() {
     let counts = |begun_s| is_about(&Notice { begun_s, ..genuine() }, &known, &service);
     assert_eq!([None, Some(7), Some(8)].map(counts), [true, true, false]);
 }
+
+#[test]
+fn more_than_256_connections_are_served_up_to_the_configured_limit() {
+    use std::io::{Read, Write};
+    open_files::raise(0);
+    let section = "listen = '127.0.0.1:0'\npublic = 'http://127.0.0.1'\n\
+                   connections_max = 300\nthreads = 3";
+    let section: NoticesSection = toml::from_str(section).unwrap();
+    let server = NoticeServer::start(&section, None, vec![], 12, mpsc::channel(1).0).unwrap();
+    let connect = |_| std::net::TcpStream::connect(server.address()).unwrap();
+    let mut all: Vec<_> = (0..301).map(connect).collect();
+    assert_eq!(all.pop().unwrap().read(&mut [0]).unwrap(), 0);
+    for mut tcp in all {
+        tcp.write_all(b"POST / HTTP/1.0\r\n\r\n").unwrap();
+        assert!(std::io::read_to_string(tcp).unwrap().contains("unknown callback URL"));
+    }
+}

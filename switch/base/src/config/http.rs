@@ -97,6 +97,12 @@ pub struct HttpSection {
     /// The HTTP proxy for stored webhooks.
     #[serde(default)]
     pub webhook_proxy: Option<super::Proxy>,
+    /// Concurrent requests to one stored webhook.
+    #[serde(default = "webhook_requests_max")]
+    pub webhook_requests_max: usize,
+    /// Connections of all stored webhooks. A fifth is for idle ones.
+    #[serde(default = "webhook_connections_max")]
+    pub webhook_connections_max: usize,
     /// In a site's file: the certificate chain that the front shows to the sites, PEM.
     #[serde(default)]
     pub gateway_cert: Option<PathBuf>,
@@ -139,6 +145,14 @@ fn threads() -> usize {
 
 fn connections_max() -> usize {
     16_384
+}
+
+fn webhook_requests_max() -> usize {
+    256
+}
+
+fn webhook_connections_max() -> usize {
+    5_120
 }
 
 pub(super) fn proxies<'de, D: Deserializer<'de>>(
@@ -388,6 +402,8 @@ impl HttpConfig {
             ("http.deadline_ms", *deadline_ms, 1_000, 240_000),
             ("http.threads", *threads as u64, 1, 64),
             ("http.connections_max", *connections_max as u64, 16, 65_536),
+            ("http.webhook_requests_max", self.http.webhook_requests_max as u64, 1, 8_192),
+            ("http.webhook_connections_max", self.http.webhook_connections_max as u64, 16, 65_536),
         ] {
             if !(least..=most).contains(&value) {
                 refuse(problems, key, format_args!("{value}; allowed: {least} to {most}"));
@@ -412,6 +428,10 @@ impl HttpConfig {
         for (at, webhook) in self.webhooks.iter().enumerate() {
             for key in webhook.without_https() {
                 refuse(problems, format_args!("webhooks[{at}].{key}"), "requires an https url");
+            }
+            if !(1..=8_192).contains(&webhook.requests_max) {
+                let why = format!("{}; allowed: 1 to 8192", webhook.requests_max);
+                refuse(problems, format_args!("webhooks[{at}].requests_max"), why);
             }
             let is_new = match &webhook.merchants {
                 Merchants::All => told.insert("*"),

@@ -368,13 +368,15 @@ impl Config {
         (u64::from(self.history.recent_mib) << 20) / PAYMENT_BYTES / u64::from(self.shards)
     }
 
-    /// The most connections that the channels and the admin server may have open.
+    /// The most connections that the channels, callbacks and the admin server may have open.
     pub fn site_connections(&self) -> u64 {
         let channels: u64 = self.channels.iter().map(|it| u64::from(it.connections)).sum();
         let each = crate::open_files::for_console() as u64;
         let listeners = 1 + u64::from(self.admin.console_listen.is_some());
+        let callbacks = self.notices.as_ref().map_or(0, |it| it.connections_max);
+        let callbacks = crate::open_files::for_callbacks(callbacks) as u64;
         // Half as many again for the requests that sites forward to each other.
-        channels + listeners * each + each / 2
+        channels + callbacks + listeners * each + each / 2
     }
 
     /// The most connections to this site from the HTTP API servers of all sites, if they are

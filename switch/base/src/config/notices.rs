@@ -28,6 +28,21 @@ pub struct NoticesSection {
     pub plain_from: PlainFrom,
     /// The URL that services are given: `https://HOST/PATH`. It must lead to `listen` of any site.
     pub public: WebhookUrl,
+    /// Connections at once: one more is closed.
+    #[serde(default = "connections_max")]
+    pub connections_max: usize,
+    /// Threads that serve them.
+    #[serde(default = "threads")]
+    pub threads: usize,
+}
+
+fn connections_max() -> usize {
+    4_096
+}
+
+/// Anybody can keep these threads busy with TLS handshakes, so most cores stay free of them.
+fn threads() -> usize {
+    (std::thread::available_parallelism().map_or(1, usize::from) / 4).clamp(1, 16)
 }
 
 /// The longest `public`. Services accept 255 characters, and channel and operation are appended.
@@ -56,6 +71,8 @@ impl NoticesSection {
             webhook_networks: Vec::new(),
             webhook_ca: None,
             webhook_proxy: None,
+            webhook_requests_max: 0,
+            webhook_connections_max: 0,
             gateway_cert: None,
             gateway_key: None,
         }
@@ -94,6 +111,14 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
     };
     if notices.cert.is_some() != notices.key.is_some() {
         refuse("notices.cert", "set both notices.cert and notices.key, or neither".into());
+    }
+    for (key, value, least, most) in [
+        ("notices.connections_max", notices.connections_max, 16, 65_536),
+        ("notices.threads", notices.threads, 1, 64),
+    ] {
+        if !(least..=most).contains(&value) {
+            refuse(key, format!("{value}; allowed: {least} to {most}"));
+        }
     }
     let public = &notices.public.0;
     if public.query().is_some() || public.to_string().len() > PUBLIC_MAX {

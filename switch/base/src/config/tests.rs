@@ -470,3 +470,31 @@ fn plain_http_beyond_loopback_needs_plain_from() {
         }
     }
 }
+
+#[test]
+fn limits_of_callbacks_and_webhooks_have_ranges() {
+    let secret = format!("whsec_{}", "A".repeat(32));
+    let text = format!(
+        "{}\n[notices]\nlisten = '127.0.0.1:1'\npublic = 'http://127.0.0.1:1'\n\
+         [http]\nlisten = '127.0.0.1:2'\ngateway_cert = 'a'\ngateway_key = 'b'\n\
+         [[webhooks]]\nname = 'a'\nurl = 'http://127.0.0.1:3'\nsecret = '{secret}'\n\
+         merchants = ['*']\n",
+        good()
+    );
+    let with = parse(&text).unwrap().site_connections();
+    let without = parse(&good()).unwrap().site_connections();
+    assert_eq!(with - without, crate::open_files::for_callbacks(4_096) as u64);
+    for (table, key) in [
+        ("[notices]", "threads"),
+        ("[notices]", "connections_max"),
+        ("[http]", "webhook_requests_max"),
+        ("[http]", "webhook_connections_max"),
+        ("[[webhooks]]", "requests_max"),
+    ] {
+        for value in [0, 65_537] {
+            let (from, to) = (format!("\n{table}\n"), format!("\n{table}\n{key} = {value}\n"));
+            let error = refused(&text, &from, &to);
+            assert!(error.contains(&format!(".{key}: {value}; allowed: ")), "{error}");
+        }
+    }
+}

@@ -36,6 +36,13 @@ pub struct WebhookSection {
     pub proxy: Option<Proxy>,
     /// The merchants whose events it gets. `["*"]`: all that no other webhook names.
     pub merchants: Merchants,
+    /// Concurrent requests from each server.
+    #[serde(default = "requests_max")]
+    pub requests_max: usize,
+}
+
+fn requests_max() -> usize {
+    1_024
 }
 
 /// An `https` address; `http` on a loopback address only.

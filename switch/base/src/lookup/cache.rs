@@ -1,6 +1,6 @@
 //! What is known about each host name, shared by all connections and threads.
 //!
-//! A name has at most one lookup at a time. Its result is kept even if nobody waits for it any more.
+//! A name has at most one lookup at a time. Its result is kept even if nobody waits for it.
 
 use crate::config::Address;
 use std::collections::HashMap;

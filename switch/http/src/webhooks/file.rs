@@ -5,9 +5,9 @@ use super::health::Health;
 use super::outcome::Outcome;
 use super::queues::{Job, Key, Queues};
 use super::target::Target;
-use super::{PAUSE, Webhooks, age};
+use super::{Budget, PAUSE, Webhooks, age};
 use crate::HttpError;
-use crate::config::http::Merchants;
+use crate::config::http::{HttpConfig, Merchants};
 use crate::config::webhooks::{WebhookSection, WebhookUrl};
 use crate::front::Front;
 use protocol::client::{Receipt, WithParts};
@@ -39,8 +39,12 @@ pub(super) struct Webhook {
 impl Targets {
     /// # Errors
     /// A webhook's CAs cannot be read.
-    pub(crate) fn read(sections: &[WebhookSection]) -> Result<Self, HttpError> {
-        sections.iter().map(Webhook::read).collect::<Result<_, _>>().map(Self)
+    pub(crate) fn read(config: &HttpConfig) -> Result<Self, HttpError> {
+        let budget = Budget::of(config);
+        let read = |it: &WebhookSection| {
+            Webhook::read(&WebhookSection { requests_max: budget.of_file(it), ..it.clone() })
+        };
+        config.webhooks.iter().map(read).collect::<Result<_, _>>().map(Self)
     }
 
     /// Across a reload, a name keeps its counters. With the same URL it also keeps its queue, and so

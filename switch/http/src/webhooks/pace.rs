@@ -1,11 +1,14 @@
 //! How fast a webhook gets events. A receiver that asks for a pause gets nothing until its end,
 //! then one request at a time, and one more at a time for each that it takes. Reads no clock.
+//!
+//! Beyond [`WINDOW`], concurrency grows only while events wait and the receiver responds promptly.
+//! More requests would only lengthen a saturated receiver's queue, until all of them time out.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Most requests in flight to one webhook.
-pub(super) const REQUESTS_MAX: usize = 64;
+/// The requests in flight that any receiver gets, unless its limit is lower.
+pub(super) const WINDOW: usize = 64;
 /// The pause of a receiver that names none. It doubles until the receiver takes an event.
 const GUESS_MIN: Duration = Duration::from_secs(1);
 const GUESS_MAX: Duration = Duration::from_secs(60);
@@ -16,13 +19,15 @@ const ASKED_MAX: Duration = Duration::from_secs(3_600);
 pub(super) struct Pace {
     /// Most requests in flight, outside of a pause.
     window: usize,
+    /// The configured bound of `window`.
+    limit: usize,
     paused_until: Option<Instant>,
     guess: Duration,
 }
 
 impl Default for Pace {
     fn default() -> Self {
-        Self { window: REQUESTS_MAX, paused_until: None, guess: GUESS_MIN }
+        Self { window: WINDOW, limit: WINDOW, paused_until: None, guess: GUESS_MIN }
     }
 }
 
@@ -30,6 +35,10 @@ impl Pace {
     /// One request at a time, until the receiver accepts events.
     pub(super) fn slowed(self) -> Self {
         Self { window: 1, ..self }
+    }
+
+    pub(super) fn set_limit(&mut self, limit: usize) {
+        (self.window, self.limit) = (self.window.min(limit), limit);
     }
 
     /// How many requests may be in flight.
@@ -49,8 +58,17 @@ impl Pace {
     pub(super) fn taken(&mut self) {
         // In a pause the request is one from before it, and says nothing about the time after it.
         if self.paused_until.is_none() {
-            self.window = (self.window + 1).min(REQUESTS_MAX);
+            self.window += usize::from(self.window < WINDOW.min(self.limit));
             self.guess = GUESS_MIN;
+        }
+    }
+
+    /// A request has ended. `wants_more`: it succeeded promptly, and other events wait.
+    pub(super) fn adapt(&mut self, wants_more: bool) {
+        if wants_more && self.window >= WINDOW {
+            self.window = (self.window + 1).min(self.limit);
+        } else if self.window > WINDOW {
+            self.window -= 1;
         }
     }
 
@@ -84,7 +102,7 @@ mod tests {
         pace.resume(now + 6 * SECOND);
         assert_eq!(pace.window(), 0);
         pace.resume(now + 7 * SECOND);
-        for window in (1..=REQUESTS_MAX).chain([REQUESTS_MAX]) {
+        for window in (1..=WINDOW).chain([WINDOW]) {
             assert_eq!(pace.window(), window);
             pace.taken();
         }

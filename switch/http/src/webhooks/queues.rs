@@ -24,7 +24,8 @@ const FILE_RETRIES: u8 = 3;
 pub(super) const EVENTS_MAX: usize = 262_144;
 /// A queue may hold this many even then.
 const GUARANTEED: usize = 8;
-/// A failure that takes this long puts its endpoint into [`Lane::Slow`].
+/// A failure that takes this long puts its endpoint into [`Lane::Slow`]. A success earns no larger
+/// window.
 const SLOW_MS: u32 = 2_000;
 /// A queue that gets no event for this long is emptied, because its webhook may have been removed.
 const STALE: Duration = Duration::from_secs(300);
@@ -143,10 +144,11 @@ impl<R> Queues<R> {
             is_slow: false,
             has_turn: [false; 3],
         });
-        queue.target = target;
         if !key.is_file() {
             (queue.pace, queue.is_slow) = (Pace::default().slowed(), false);
         }
+        queue.pace.set_limit(target.sender.limits.per_webhook);
+        queue.target = target;
         self.line_up(key);
     }
 
@@ -227,6 +229,8 @@ impl<R> Queues<R> {
         self.in_flight[lane as usize] -= 1;
         let queue = self.by_key.get_mut(&key)?;
         queue.in_flight.retain(|id| *id != event_id);
+        let is_prompt = outcome.is_delivered() && outcome.attempt.duration_ms < SLOW_MS;
+        queue.pace.adapt(is_prompt && !queue.waiting.is_empty());
         let mut is_queued = false;
         if outcome.is_delivered() {
             queue.is_slow = false;

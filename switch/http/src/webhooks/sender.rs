@@ -4,8 +4,8 @@
 //! so a merchant's URL never reuses an operator's connection to a private host. hyper's pool is not
 //! used, because it has no bound across hosts.
 
+use super::Budget;
 use super::outcome::Failure;
-use super::pace::REQUESTS_MAX;
 use super::trust::Trust;
 use crate::config::http::HttpConfig;
 use crate::config::webhooks::WebhookSection;
@@ -14,7 +14,7 @@ use crate::egress::{Egress, is_public};
 use crate::engine::merchant::AddressRange;
 use crate::lookup::Names;
 use crate::merchants::directory::{contains, mapped};
-use crate::{HttpError, open_files};
+use crate::{HttpError, threads};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Body, Incoming};
@@ -42,8 +42,6 @@ const CONNECT_MAX: Duration = Duration::from_secs(6);
 /// Limits for a response's body, which is read only so that the connection can be reused.
 const BODY_MAX: usize = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(1);
-/// For the stored webhooks' 2,048 requests and 512 idle connections.
-const CONNECTIONS_MAX: usize = 2_560;
 
 pub(super) type Lookup = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
@@ -74,6 +72,8 @@ pub(super) struct Filter {
 pub(super) struct Limits {
     /// Concurrent requests. The queues enforce it.
     pub(super) requests: usize,
+    /// Those to one webhook.
+    pub(super) per_webhook: usize,
     pub(super) response_time: Duration,
     head_bytes: usize,
     idle_connections: usize,
@@ -101,14 +101,14 @@ impl Sender {
     /// # Errors
     /// `http.webhook_ca` cannot be read.
     pub(crate) fn stored(config: &HttpConfig) -> Result<Self, HttpError> {
-        let incoming = config.http.connections_max + crate::checkout::connections_max(config);
-        let others = config.site_connections + incoming as u64;
-        let connections = open_files::for_webhooks(others).min(CONNECTIONS_MAX);
+        let budget = Budget::of(config);
+        let connections = budget.stored();
         let networks = config.http.webhook_networks.clone();
         Ok(Self {
             reach: Reach::Filtered(Filter { resolve: Box::new(cached_lookup()), networks }),
             limits: Limits {
                 requests: connections - connections / 5,
+                per_webhook: budget.each_stored(),
                 response_time: RESPONSE_MAX,
                 head_bytes: 32 << 10,
                 idle_connections: connections / 5,
@@ -125,10 +125,11 @@ impl Sender {
         Ok(Self {
             reach: Reach::Configured,
             limits: Limits {
-                requests: REQUESTS_MAX,
+                requests: section.requests_max,
+                per_webhook: section.requests_max,
                 response_time: RESPONSE_MAX,
                 head_bytes: 408 << 10,
-                idle_connections: REQUESTS_MAX,
+                idle_connections: section.requests_max,
                 idle_time: Duration::from_secs(90),
             },
             proxy: section.proxy.clone(),
@@ -183,7 +184,8 @@ impl Sender {
         let name = ServerName::try_from(origin.host.to_string())
             .map_err(|error| Failure::new(DeliveryResult::Tls, error))?;
         let connector = self.trust.connector().await.map_err(Failure::tls)?;
-        let tls = connector.connect(name, tcp).await.map_err(Failure::tls)?;
+        // A handshake costs many times as much as a request.
+        let tls = threads::offload(connector.connect(name, tcp)).await.map_err(Failure::tls)?;
         self.handshake(origin, tls).await
     }
 

@@ -37,7 +37,7 @@ fn endpoint(url: &str) -> Endpoint<'_> {
     Endpoint { url, key: [1; 32], old_key: [0; 32], old_until_ms: 0 }
 }
 
-fn section(url: &str) -> WebhookSection {
+pub(super) fn section(url: &str) -> WebhookSection {
     let secret = format!("whsec_{}", "A".repeat(32));
     let fields =
         serde_json::json!({ "name": "a", "url": url, "secret": secret, "merchants": ["*"] });

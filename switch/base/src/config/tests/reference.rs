@@ -132,6 +132,9 @@ fn meaning(file: &str, table: Table) -> String {
 fn writing_a_documented_default_equals_omitting_it() {
     let site = super::cards::with_channels(&["M/T"])
         + "[[routes]]\nchannels = [1]\n[http]\nlisten = '127.0.0.1:1'"
+        + "\n[notices]\nlisten = '127.0.0.1:3'\npublic = 'https://a.example'"
+        + "\n[[webhooks]]\nname = 'a'\nurl = 'https://a.example'\nmerchants = ['*']"
+        + "\nsecret = 'whsec_AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA'"
         + "\n[checkout]\nlisten = '127.0.0.1:2'\nurl = 'https://a.example'\nlink_key = 'k'";
     let mut compared = 0;
     for section in sections() {

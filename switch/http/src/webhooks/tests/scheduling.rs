@@ -20,6 +20,11 @@ fn paused(seconds: u32) -> Outcome {
     outcome
 }
 
+fn sender(requests_max: usize) -> Arc<Sender> {
+    let section = WebhookSection { requests_max, ..section("http://127.0.0.1/") };
+    Arc::new(Sender::of_file(&section).unwrap())
+}
+
 struct Bench {
     queues: Queues<()>,
     sender: Arc<Sender>,
@@ -28,9 +33,8 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        let sender = Arc::new(Sender::of_file(&section("http://127.0.0.1/")).unwrap());
         let now = Instant::now();
-        Self { queues: Queues::new(2_048, now), sender, now }
+        Self { queues: Queues::new(2_048, now), sender: sender(64), now }
     }
 
     fn set_target(&mut self, key: Key, url: &str) {
@@ -175,4 +179,45 @@ fn a_reload_keeps_requests_and_pauses_unless_the_webhook_moves() {
     assert!(bench.queues.finish(to_kept.remove(0), &delivered, bench.now).is_some());
     bench.queues.tick(bench.now + SECOND * 7);
     assert_eq!([(); 2].map(|()| bench.round(DeliveryResult::Delivered)), [1, 0]);
+}
+
+#[test]
+fn a_prompt_receiver_with_a_backlog_gets_more_requests_up_to_its_limit() {
+    let (mut bench, key) = (Bench { sender: sender(300), ..Bench::new() }, Key::File(0));
+    bench.add_to(key, 1, 0..2_000);
+    assert_eq!([(); 5].map(|()| bench.round(DeliveryResult::Delivered)), [64, 128, 256, 300, 300]);
+    assert_eq!([(); 2].map(|()| bench.round(DeliveryResult::Timeout)), [300, 64]);
+
+    bench.sender = sender(8);
+    bench.set_target(key, "first");
+    assert_eq!([(); 2].map(|()| bench.round(DeliveryResult::Delivered)), [8, 8]);
+}
+
+#[test]
+fn a_quiet_period_earns_no_larger_window() {
+    let (mut bench, key) = (Bench { sender: sender(300), ..Bench::new() }, Key::File(0));
+    bench.add_to(key, 1, 0..1_000);
+    while bench.round(DeliveryResult::Delivered) > 0 {}
+    for number in 1_000..1_300 {
+        bench.add_to(key, 1, number..number + 1);
+        bench.round(DeliveryResult::Delivered);
+    }
+    bench.add_to(key, 1, 2_000..3_000);
+    assert_eq!(bench.start().len(), 64);
+}
+
+/// The receiver handles 20 events a second, in order. With 200 in flight, they would time out.
+#[test]
+fn a_saturated_receiver_is_not_driven_into_timeouts() {
+    let mut bench = Bench { sender: sender(1_024), ..Bench::new() };
+    bench.add_to(Key::File(0), 1, 0..5_000);
+    let mut received = std::collections::VecDeque::new();
+    for now_ms in (50..200_000).step_by(50) {
+        received.extend(bench.start().into_iter().map(|job| (job, now_ms - 50)));
+        let (job, since_ms) = received.pop_front().unwrap();
+        let mut delivered = outcome(DeliveryResult::Delivered);
+        delivered.attempt.duration_ms = now_ms - since_ms;
+        assert!(delivered.attempt.duration_ms < 6_000);
+        bench.queues.finish(job, &delivered, bench.now);
+    }
 }
