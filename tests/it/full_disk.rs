@@ -169,6 +169,12 @@ fn a_disk_full_to_the_last_block_only_waits() {
     let stuck = run(async {
         let mut gateway = Gateway::open(&deployment).await;
         open(&mut gateway, &m, &numbers).await;
+        // Behind a stuck log, the records of their timeouts would fill the worker's open blocks.
+        wait_until("all charges have timed out", || {
+            let status = deployment.status().unwrap();
+            let shards = status["shards"].as_array().unwrap().iter();
+            shards.filter_map(|it| it["in_doubt"].as_u64()).sum::<u64>() == numbers.len() as u64
+        });
         wait_until("two segments are ready", || segments(&deployment) >= 3);
         faults.disk_capacity(Some(used_bytes(&deployment))).unwrap();
         wait_until("the full disk is noticed", || is_full(&deployment));

@@ -5,26 +5,23 @@ use std::ops::Range;
 use protocol::code::{Method, OrderState, Scene};
 use protocol::message::Pay;
 use tests::gateway::{merchant, pay, signed_pay};
-use tests::{Deployment, Process, done, wait_until};
-
-use crate::code_payments::{entry, first_account};
+use tests::{Deployment, Process, Provider, Wallet, wait_until};
 
 const NAME: &str = "localhost";
 
 /// Returns the wallet and its port.
-fn wallet(deployment: &Deployment) -> (Process, u16) {
-    let (wallet, url) = deployment.wechatpay("--latency=300ms\n");
-    deployment.edit("[[gateways]]", &entry(&url.replace("127.0.0.1", NAME)));
-    deployment.edit("[engine]", "[engine]\nsync_wait_ms = 20000");
-    (wallet, url.rsplit(':').next().unwrap().parse().unwrap())
+fn wallet(deployment: &Deployment) -> (Wallet, u16) {
+    let wallet = deployment.wallet(Provider::WeChat, "--latency=300ms\n");
+    deployment.connect(&wallet, "code").set("access", [wallet.url.replace("127.0.0.1", NAME)]);
+    deployment.route(["MICROPAY"], [2]);
+    deployment.set("engine.sync_wait_ms", 20_000);
+    let port = wallet.url.rsplit(':').next().unwrap().parse().unwrap();
+    (wallet, port)
 }
 
-fn serve(deployment: &Deployment) -> Process {
-    let switch = deployment.serve();
-    wait_until("the channel is up", || {
-        deployment.status().is_ok_and(|status| status["channels"][1]["up"] == true)
-    });
-    done(&deployment.admin(&["account", "*", "wechatpay", &first_account(deployment)]));
+fn serve(deployment: &Deployment, wallet: &Wallet) -> Process {
+    let switch = deployment.serve_providers();
+    deployment.assign("*", wallet);
     switch
 }
 
@@ -57,9 +54,9 @@ fn assert_paid(deployment: &Deployment, orders: Range<u64>) {
 #[test]
 fn a_pool_grows_while_dns_fails() {
     let deployment = Deployment::init(1);
-    let (_faults, _wallet) = (deployment.with_faults(), wallet(&deployment));
+    let (_faults, (wallet, _)) = (deployment.with_faults(), wallet(&deployment));
     deployment.names(&[(NAME, "127.0.0.1")]);
-    let switch = serve(&deployment);
+    let switch = serve(&deployment, &wallet);
     deployment.names(&[]);
     let mut round = 0;
     wait_until("the log names the lookup", || {
@@ -100,10 +97,10 @@ mod long {
     #[ignore = "waits for idle connections to close: .ci/run long"]
     fn a_wallet_that_moves_is_followed_with_lookups_of_40_ms() {
         let deployment = Deployment::init(1);
-        let (_faults, (_wallet, port)) = (deployment.with_faults(), wallet(&deployment));
+        let (_faults, (wallet, port)) = (deployment.with_faults(), wallet(&deployment));
         let at_old = old_address(port);
         deployment.names(&[("delay-ms", "40"), (NAME, "127.0.0.2")]);
-        let _switch = serve(&deployment);
+        let _switch = serve(&deployment, &wallet);
         assert_paid(&deployment, 0..20);
         deployment.names(&[("delay-ms", "40"), (NAME, "127.0.0.1")]);
         // Probes may keep one open.
@@ -119,9 +116,9 @@ mod long {
     #[ignore = "waits for slow lookups: .ci/run long"]
     fn a_channel_comes_up_with_lookups_of_4_s() {
         let deployment = Deployment::init(1);
-        let (_faults, _wallet) = (deployment.with_faults(), wallet(&deployment));
+        let (_faults, (wallet, _)) = (deployment.with_faults(), wallet(&deployment));
         deployment.names(&[("delay-ms", "4000"), (NAME, "127.0.0.1")]);
-        let _switch = serve(&deployment);
+        let _switch = serve(&deployment, &wallet);
         assert_paid(&deployment, 0..20);
     }
 }

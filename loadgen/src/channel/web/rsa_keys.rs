@@ -38,7 +38,7 @@ impl RsaKeys {
         }
         let key = generate()?;
         if let Err(error) = fs::create_dir_all(cache).and_then(|()| store(&path, &key)) {
-            eprintln!("warning: cannot cache a key in {}: {error}", cache.display());
+            println!("warning: cannot cache a key in {}: {error}", cache.display());
         }
         Ok(key)
     }
