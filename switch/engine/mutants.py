@@ -63,7 +63,8 @@ def run(mutants: list[str], skipped_tests: list[str]) -> int:
     options += ["--cargo-arg=--config=profile.dev.package.switch-engine.opt-level=0"]
     options += ["--cargo-arg=--lib", "--output=target", "--caught", "--unviable"]
     # Only the test program needs RUSTC_BOOTSTRAP, for `--fail-fast`.
-    options += ["--", "--config=target.'cfg(unix)'.runner='env RUSTC_BOOTSTRAP=1'"]
+    host = subprocess.check_output(["rustc", "--print=host-tuple"], text=True).strip()
+    options += ["--", f"--config=target.{host}.runner='env RUSTC_BOOTSTRAP=1'"]
     options += ["--", "-Zunstable-options", "--fail-fast"]
     options += [] if skipped_tests else ["--include-ignored", "--skip=::long::"]
     return subprocess.call([*CARGO_MUTANTS, *options, *(f"--skip={it}" for it in skipped_tests)])

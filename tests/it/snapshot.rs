@@ -273,6 +273,8 @@ mod long {
     #[ignore = "slow: .ci/run long"]
     fn a_site_catches_up_over_a_slow_line_while_payments_continue() {
         let mut cluster = sites(3, 3);
+        // A transfer must not delay heartbeats beyond production's timeouts.
+        cluster.deployment.unset("replication.election_ms");
         let [one, two, three] = [1, 11, 21].map(|offset| local(&cluster.deployment, offset));
         let links = [(1, 3, &*three), (2, 3, &*three), (3, 1, &*one), (3, 2, &*two)];
         let _wire = wire(&cluster.deployment, &links);

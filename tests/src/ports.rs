@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// The blocks lie below those of the load generator's own deployments.
 const FIRST: u16 = 10_000;
 const BLOCKS: u32 = 100;
-/// No program uses a block's last port. Whoever listens on it owns the block.
-const LOCK: u16 = 99;
+/// Each block has one port from here on. Whoever listens on it owns the block.
+const FIRST_LOCK: u16 = 9_900;
 
 /// A block that no test of any process gets until this is dropped, even while its ports are unused.
 pub struct Ports {
@@ -33,12 +33,12 @@ impl Ports {
 
     fn at(base: u16) -> Option<Self> {
         // The lock comes first, because probing another test's ports could fail its own bind.
-        let lock = TcpListener::bind(("127.0.0.1", base + LOCK)).ok()?;
+        let lock = TcpListener::bind(("127.0.0.1", FIRST_LOCK + (base - FIRST) / 100)).ok()?;
         let is_free = |port| {
             UdpSocket::bind(("127.0.0.1", port)).is_ok()
                 && TcpListener::bind(("127.0.0.1", port)).is_ok()
         };
-        (base..base + LOCK).all(is_free).then_some(Self { base, _lock: Some(lock) })
+        (base..base + 100).all(is_free).then_some(Self { base, _lock: Some(lock) })
     }
 
     /// The option that keeps a program within the block.
