@@ -8,7 +8,7 @@ x-image: &image
 x-site: &site
   <<: *image
   restart: unless-stopped
-  stop_grace_period: 60s
+  stop_grace_period: 90s
   read_only: true
   cap_drop: [ALL]
   security_opt: [no-new-privileges]

@@ -12,7 +12,7 @@ services:
     stdin_open: true
     cap_drop: [ALL]
     security_opt: [no-new-privileges]
-    stop_grace_period: 60s
+    stop_grace_period: 90s
     # Never publish these beyond loopback: the sandbox treats every caller as local.
     ports:
       - 127.0.0.1:7402:17402

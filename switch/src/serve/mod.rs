@@ -192,6 +192,7 @@ pub fn serve(config: Config, signals: Signals) -> Result<(), ServeError> {
         peering.peers.stop();
     }
     if let (Ok(()), Some(bookkeeper)) = (&outcome, bookkeeper) {
+        supervisor::extend_watchdog();
         bookkeeper.stop();
     }
     outcome

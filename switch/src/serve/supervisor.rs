@@ -28,6 +28,16 @@ pub fn started() -> io::Result<()> {
     socket.send(b"READY=1").map(drop)
 }
 
+/// Gives a stopping site time to flush its books. Its worker has ended, so nothing feeds the
+/// watchdog any more.
+pub fn extend_watchdog() {
+    if let Ok(Some(socket)) = socket()
+        && socket.set_nonblocking(true).is_ok()
+    {
+        drop(socket.send(b"WATCHDOG_USEC=30000000"));
+    }
+}
+
 /// Reports until the process ends, if the environment names a socket.
 pub async fn report(control: Arc<NodeControl>) {
     let Ok(Some(socket)) = socket() else { return };

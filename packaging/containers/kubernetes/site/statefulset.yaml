@@ -14,7 +14,7 @@ spec:
     metadata:
       labels: { app.kubernetes.io/name: payswitch }
     spec:
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 90
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
