@@ -15,8 +15,8 @@ use tracing::{info, warn};
 
 /// How long a result serves without a new lookup, so that a growing pool does not flood DNS.
 const FRESH: Duration = Duration::from_secs(1);
-/// How long a caller waits while no address is known.
-const FIRST_MAX: Duration = Duration::from_secs(5);
+/// How long a caller waits while no address is known. glibc tries its second name server after 5 s.
+const FIRST_MAX: Duration = Duration::from_secs(6);
 /// How long the addresses of a merchant's host outlive their last successful lookup.
 const MERCHANTS_KEPT: Duration = Duration::from_secs(600);
 const SWEEP: Duration = Duration::from_secs(60);
