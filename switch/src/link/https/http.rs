@@ -38,7 +38,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tracing::{error, info, warn};
 
@@ -98,6 +98,8 @@ enum Order {
 
 /// Consecutive stale answers that indicate clock skew. A single one may be a replay.
 const STALE_MAX: u32 = 3;
+/// Anybody can send callbacks, so only this many may wait for the pool ahead of a new charge.
+const CALLBACKS_MAX: usize = 256;
 
 /// Starts the link's thread, which ends with the process.
 ///
@@ -192,6 +194,7 @@ pub(super) struct Link {
     gate_moved: Notify,
     /// Stale answers since the last verified one.
     stale: Cell<u32>,
+    callbacks: Semaphore,
 }
 
 impl Link {
@@ -218,6 +221,7 @@ impl Link {
             gates: RefCell::default(),
             gate_moved: Notify::new(),
             stale: Cell::new(0),
+            callbacks: Semaphore::new(CALLBACKS_MAX),
         })
     }
 
@@ -246,12 +250,15 @@ impl Link {
                         drop(tell.send(link.call_account(&account, call).await));
                     });
                 }
-                Order::Notice(notice, tell) => {
+                Order::Notice(notice, mut tell) => {
                     let link = Rc::clone(&self);
-                    // The caller may have stopped waiting.
-                    tokio::task::spawn_local(
-                        async move { drop(tell.send(link.hear(notice).await)) },
-                    );
+                    tokio::task::spawn_local(async move {
+                        // The caller may stop waiting.
+                        tokio::select! {
+                            read = link.hear(notice) => drop(tell.send(read)),
+                            () = tell.closed() => {}
+                        }
+                    });
                 }
             }
         }
@@ -322,6 +329,7 @@ impl Link {
     }
 
     async fn hear(&self, notice: Answer) -> Result<Notice, Unverified> {
+        let _permit = self.callbacks.acquire().await;
         let adapter = self.adapter();
         let verify = move || notice.heard(|heard| adapter.notice(heard, host_time()));
         let read = self.pool.run(Priority::Low, verify).await;
