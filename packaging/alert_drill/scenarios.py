@@ -381,6 +381,13 @@ def channel_has_too_many_requests(it: Deployment) -> Steps:
     it.load(100)
 
 
+@causes("ChannelFull")
+def channel_exceeds_its_rate(it: Deployment) -> Steps:
+    it.up(channels="charges_per_second = 10")
+    yield
+    it.load(100)
+
+
 @causes("Overloaded")
 def too_many_payments_wait(it: Deployment) -> Steps:
     it.up(worker="outstanding_max = 16")

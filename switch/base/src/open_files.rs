@@ -38,9 +38,12 @@ pub fn for_webhooks(other_connections: u64) -> usize {
 
 /// How many connections each listener of the console may have. Payments need most of the files.
 pub fn for_console() -> usize {
-    // The hard limit, because the result is needed before `raise`.
-    let limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
-    (limit / 16).clamp(64, CONSOLE_MAX as u64) as usize
+    (hard_limit() / 16).clamp(64, CONSOLE_MAX as u64) as usize
+}
+
+/// The limit after [`raise`], for results that are needed before it.
+pub fn hard_limit() -> u64 {
+    getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX)
 }
 
 fn limit() -> u64 {

@@ -62,6 +62,8 @@ pub(super) const TOO_MANY_ASK: Refused = Refused(Code::Overloaded, BUSY_RETRY_MS
 
 /// Retry delay when a channel or queue is full or down, milliseconds.
 const BUSY_RETRY_MS: u32 = 200;
+/// The same when a channel has more traffic than it can carry. Retries add to that traffic.
+const FULL_RETRY_MS: u32 = 500;
 
 impl Engine {
     pub(super) fn pay(&mut self, pay: &PayInput<'_>, now: Now, out: &mut Outputs) {
@@ -147,8 +149,10 @@ impl Engine {
 
     /// The channel for a new payment.
     fn first_channel(&mut self, merchant: u32, pay: &PayInput<'_>) -> Result<u16, NotTaken> {
-        let choice = self.first_choice(merchant, &Wish::of(pay));
+        let mut choice = self.first_choice(merchant, &Wish::of(pay));
+        self.skip_full_channels(&mut choice, merchant, &pay.digest);
         self.take_choice(&choice, merchant, &pay.digest).ok_or_else(|| match choice.refusal() {
+            (code, _) if choice.lacks_capacity() => Refused(code, FULL_RETRY_MS).into(),
             (code @ Code::ChannelUnavailable, _) => Refused(code, BUSY_RETRY_MS).into(),
             (code, field) => NotTaken(code.into(), field),
         })
@@ -280,7 +284,8 @@ impl Engine {
             content: pay.content,
         };
         let sequence = self.orders.push(order_of(&begin, merchant));
-        self.orders[sequence].live.in_flight = true;
+        self.set_charge_in_flight(sequence, true);
+        self.take_capacity(channel, merchant);
         self.leading.payer_usage.opened_from(&self.orders[sequence], pay.client_ip);
         if pay.flags.has(PayFlags::AUTHORISE) {
             self.leading.authorisations.insert(sequence);

@@ -164,7 +164,7 @@ impl Engine {
             }
         }
         for channel in &mut self.channels {
-            channel.in_flight = 0;
+            (channel.in_flight, channel.charges) = (0, 0);
             channel.naming = false;
             channel.replies.clear();
             channel.ready.clear();

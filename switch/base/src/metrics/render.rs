@@ -7,6 +7,7 @@ use super::{
     CertificateEnds, ChannelMetrics, Counter, Gauge, Histogram, Metrics, OUTCOMES, Op, PeerMetrics,
     ShardMetrics,
 };
+use crate::engine::capacity::Bottleneck;
 use crate::engine::output::AlarmKind;
 use crate::engine::routing::Passed;
 use crate::risk::{Mode, Rule};
@@ -398,7 +399,19 @@ impl Metrics {
 
     fn channel_links(&self, page: &mut Page<'_>) {
         type Field = fn(&ChannelMetrics) -> u64;
-        let fields: [(&str, &str, &str, Field); 18] = [
+        let fields: [(&str, &str, &str, Field); 20] = [
+            (
+                "channel_load_percent",
+                "gauge",
+                "Usage of the channel's closest capacity limit.",
+                |c| c.load_percent.value(),
+            ),
+            (
+                "channel_full",
+                "gauge",
+                "1 if the channel lacked capacity for a payment in the last 10 s.",
+                |c| c.full.value(),
+            ),
             ("channel_up", "gauge", "1 if the channel can take requests.", |c| c.up.value()),
             ("channel_failing", "gauge", "1 if many requests fail or get no response.", |c| {
                 (c.failing_percent() > 0).into()
@@ -490,6 +503,14 @@ impl Metrics {
             for (why, n) in Passed::NAMES.iter().zip(channel.passed.values()) {
                 let labels = format!(",channel=\"{}\",why=\"{why}\"", escape(&channel.name));
                 page.sample(name, &labels, n);
+            }
+        }
+        let name = "channel_over_capacity_total";
+        page.head(name, "counter", "New payments that the channel could not carry, by limit.");
+        for channel in &self.channels {
+            for (limit, n) in Bottleneck::NAMES.iter().zip(&channel.over_capacity) {
+                let labels = format!(",channel=\"{}\",limit=\"{limit}\"", escape(&channel.name));
+                page.sample(name, &labels, n.value());
             }
         }
         let name = "channel_outcomes_total";

@@ -91,7 +91,7 @@ impl Engine {
         let attempt = self.orders[sequence].attempt;
         let id = self.first_send_id(sequence, Operation::Charge, attempt.ordinal);
         let is_expected = self.count_inherited(id, attempt.channel);
-        self.orders[sequence].live.in_flight = is_expected;
+        self.set_charge_in_flight(sequence, is_expected);
         is_expected
     }
 

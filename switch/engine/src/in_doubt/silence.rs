@@ -31,8 +31,8 @@ impl Engine {
         if !self.waits_for_reply(sequence, ordinal) {
             return;
         }
-        let order = &mut self.orders[sequence];
-        order.live.in_flight = false;
+        self.set_charge_in_flight(sequence, false);
+        let order = &self.orders[sequence];
         let (channel, ending, case) = (order.attempt.channel, order.live.ending, order.live.case);
         self.request_has_left(case, now);
         self.release_in_flight(channel);

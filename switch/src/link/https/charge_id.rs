@@ -24,7 +24,11 @@ impl Link {
         }
         let mut send = job.send.clone();
         Arc::make_mut(send.service.as_mut()?).channel_ref = charge.channel_ref;
-        match self.sign(&self.adapter(), &Job { send, ..*job }, nonce).await?.ok()? {
+        match self
+            .sign(&self.adapter(), &Job { send, charged_us: Default::default(), ..*job }, nonce)
+            .await?
+            .ok()?
+        {
             Call::Send(request) | Call::QueryFirst(request) => Some(request),
             Call::Reply(_) => None,
         }

@@ -14,12 +14,14 @@ pub(crate) mod grants;
 mod http;
 mod idle;
 mod keys;
+mod meter;
 pub(crate) mod offer_token;
 mod pool;
 mod queue;
 mod reload;
 #[cfg(test)]
 pub(crate) mod tests;
+mod throttling;
 mod transport;
 
 use super::health::{addresses, gate};

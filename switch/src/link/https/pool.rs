@@ -29,6 +29,7 @@ pub(super) struct Pool {
     /// By [`Priority`].
     queues: Mutex<[VecDeque<Work>; 2]>,
     filled: Condvar,
+    pub(super) threads: usize,
 }
 
 impl Pool {
@@ -45,7 +46,7 @@ impl Pool {
 
     /// Its threads end with the process.
     pub(super) fn start(threads: usize) -> io::Result<Arc<Self>> {
-        let pool = Arc::<Self>::default();
+        let pool = Arc::new(Self { threads, ..Self::default() });
         for number in 0..threads {
             let pool = Arc::clone(&pool);
             thread::Builder::new().name(format!("sign-{number}")).spawn(move || {

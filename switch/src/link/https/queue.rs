@@ -3,7 +3,7 @@
 use crate::engine::input::Operation;
 use crate::engine::output::Send;
 use crate::link::send_by::SendBy;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -22,11 +22,19 @@ pub(super) struct Job {
     /// The deadline for beginning its signature. In lasting overload the oldest request is always
     /// about to expire. Without this margin, every signature would come too late.
     pub(super) sign_by: SendBy,
+    /// When a charge left for the provider.
+    pub(super) charged_us: Cell<Option<u64>>,
 }
 
 impl Job {
     pub(super) fn new(send: Send, until: SendBy) -> Self {
-        Self { send, since: Instant::now(), until, sign_by: until.reserving(20) }
+        Self {
+            send,
+            since: Instant::now(),
+            until,
+            sign_by: until.reserving(20),
+            charged_us: Cell::new(None),
+        }
     }
 
     pub(super) fn is_charge(&self) -> bool {

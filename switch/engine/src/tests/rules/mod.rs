@@ -1,6 +1,7 @@
 //! The rules of docs/internals/state-machine.md, one check each; C3 and so on are their numbers.
 
 mod cancels;
+mod capacity;
 mod captures;
 mod cards;
 mod channels;
