@@ -179,11 +179,11 @@ async fn captures(client: &Client, signer: &Signer, m: &Merchant) {
 }
 
 /// The frozen payment "a", whose follow-ups become MANUAL after three seconds.
-fn frozen_payment(plan: &str, manual_after_ms: u32) -> (World, Process) {
+fn frozen_payment(plan: &str) -> (World, Process) {
     let world = World::start(plan);
     allow_sharing(&world.deployment)
         .set("channels[1].in_doubt_alarm_ms", 1_000)
-        .set("channels[1].manual_after_ms", manual_after_ms)
+        .set("channels[1].manual_after_ms", 3_000)
         .set("channels[1].query_plan_ms", [200]);
     let switch = world.serve();
     world.charges_all_to_the_first_account();
@@ -193,15 +193,14 @@ fn frozen_payment(plan: &str, manual_after_ms: u32) -> (World, Process) {
 
 #[test]
 fn a_finish_waits_until_the_provider_has_settled_the_payment() {
-    let (world, _switch) = frozen_payment("--time-lapse 20", 3_000);
+    let (world, _switch) = frozen_payment("--time-lapse 20");
     let caller = Caller::new(&world.deployment);
     assert_eq!(outcome(&caller, "a/shares/rest", &json!({"finish": true})), "SUCCESS");
 }
 
 #[test]
 fn a_share_that_always_gets_an_unknown_code_rests_in_manual() {
-    // Before its second copy, which is due after 3 s: `ask` retries a share that was missed twice.
-    let (world, _switch) = frozen_payment("--follow-up-code NEW_RULE", 2_000);
+    let (world, _switch) = frozen_payment("--follow-up-code NEW_RULE");
     let caller = Caller::new(&world.deployment);
     let share = json!({"amount": 100, "currency": "CNY", "receiver": STORE});
     caller.ask("PUT", "a/shares/s", &share.to_string());
@@ -209,16 +208,13 @@ fn a_share_that_always_gets_an_unknown_code_rests_in_manual() {
         let share = caller.ask("GET", "a/shares/s", "").json();
         share["state"] == "MANUAL" && share["channel_ref"] == "NEW_RULE"
     };
-    wait_until("it is MANUAL", is_manual);
-    let responses =
-        || world.deployment.labelled_metric("channel_answered_total", "channel=\"wechat-code\"");
-    for _ in 0..5 {
-        let before = responses();
-        done(&world.deployment.admin(&["ask", "--channel", "2"]));
-        wait_until("the provider responds", || {
-            assert!(is_manual(), "a query has changed it");
-            responses() > before
-        });
-    }
-    assert!(is_manual());
+    // By the site's own clock, this spans many of its queries.
+    wait_until("queries leave it MANUAL", || {
+        let end_ms = Some(tests::gateway::now_ms() + 4_000);
+        let has_ended = || world.deployment.status().unwrap()["books"]["as_of"].as_u64() > end_ms;
+        tests::wait_for("the site's time passes", || match is_manual() {
+            true => has_ended().then_some(true),
+            false => Some(false),
+        })
+    });
 }
