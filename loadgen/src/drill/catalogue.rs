@@ -531,6 +531,9 @@ mod tests {
         let others: Vec<_> = names.filter(concerns_drills).filter(|name| !drilled(name)).collect();
         let undrilled = [
             "test-values",          // Only for the sandbox.
+            "quota",                // In peak-day.
+            "log-requests",         // Not a fault.
+            "barcode-payers",       // In peak-day.
             "manual-payers",        // Not a fault.
             "decline-code",         // Only chooses the code of --decline.
             "follow-up-code",       // No refund or share could succeed.

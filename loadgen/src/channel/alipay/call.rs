@@ -12,6 +12,7 @@ use crate::channel::web::bill::Day;
 use crate::channel::web::book::Terms;
 use crate::channel::web::fold;
 use crate::channel::web::form::Form;
+use crate::channel::web::quota::Class;
 use serde::{Deserialize, Serialize};
 
 /// Longest time to pay.
@@ -195,6 +196,15 @@ impl Call {
         }
     }
 
+    pub(super) const fn class(&self) -> Class {
+        match self {
+            Self::Pay(_) => Class::Charges,
+            Self::Query(_) | Self::QueryRefund(..) => Class::Queries,
+            Self::Refund(_) => Class::Refunds,
+            _ => Class::Other,
+        }
+    }
+
     /// The number of the refund or trade that it is about.
     pub(super) fn number(&self) -> &str {
         match self {
@@ -243,6 +253,10 @@ impl Terms for Pay {
 
     fn total(&self) -> i64 {
         self.total
+    }
+
+    fn is_barcode(&self) -> bool {
+        self.product == Product::Code
     }
 }
 

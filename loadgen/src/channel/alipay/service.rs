@@ -152,6 +152,9 @@ impl Alipay {
         if let Some(Call::Pay(pay)) = call {
             self.frame.apply_test_value(&mut exchange, pay);
         }
+        if let Ok((account, Ok(call))) = &asked {
+            self.frame.meter(&mut exchange, call.class(), &account.app_id, call.number());
+        }
         let name = view::member_name(&method);
         let body = match asked {
             Ok((account, call)) => {

@@ -104,6 +104,10 @@ impl Terms for Purchase {
     fn total(&self) -> i64 {
         self.total
     }
+
+    fn is_barcode(&self) -> bool {
+        self.product == Product::Code
+    }
 }
 
 impl Call {

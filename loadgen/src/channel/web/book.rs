@@ -19,6 +19,8 @@ pub(crate) trait Terms: Clone + Serialize + DeserializeOwned {
     fn number(&self) -> &str;
     /// The amount, fen.
     fn total(&self) -> i64;
+    /// Whether the merchant has scanned the payer's barcode.
+    fn is_barcode(&self) -> bool;
 }
 
 /// An order or a code payment.

@@ -11,6 +11,7 @@ use super::ledger::Ledger;
 use super::message::{Answer, Notice, Now, Reply, Request};
 use super::offers::Offers;
 use super::plan::{WebFaults, hit, stream};
+use super::quota::{self, Class, Logged, Usage};
 use crate::channel::FaultArgs;
 use crate::channel::faults::{Fate, Faults, Rate};
 use crate::channel::test_values::TestValue;
@@ -44,7 +45,7 @@ pub(crate) struct Exchange {
     pub(crate) now_ms: u64,
     /// The service is away, and carries nothing out.
     pub(crate) unavailable: bool,
-    /// The request exceeds the rate limit, and is not carried out.
+    /// The request exceeds the rate limit or a quota, and is not carried out.
     pub(crate) limited: bool,
     /// Random bits that choose the flaw of the answer's signature.
     pub(crate) bad_signature: Option<u64>,
@@ -57,6 +58,8 @@ pub(crate) struct Exchange {
     /// Random bits of the number, for choices among the service's words.
     pub(crate) bits: u64,
     fate: Fate,
+    /// Since the fault plan was loaded.
+    elapsed: Duration,
     /// Whether the connection ends if the exchange is lost. Half of them do.
     ends: bool,
 }
@@ -79,6 +82,8 @@ pub(crate) struct Frame<T> {
     /// All arguments, for those that only one service has.
     pub(crate) args: FaultArgs,
     rate: Rate,
+    usage: Usage,
+    request_log: Option<Ledger>,
     start: Instant,
     /// Request counts by number.
     asked: HashMap<u64, u32>,
@@ -106,6 +111,7 @@ impl<T: Terms> Frame<T> {
     ) -> Result<Self, Failure> {
         let mut book = Book::new();
         let ledger = Ledger::open(dir, kind, |entry| book.apply(&entry))?;
+        let open_log = || Ledger::open(dir, &quota::log_name(kind), |_: Logged| {});
         Ok(Self {
             book,
             ledger,
@@ -113,6 +119,8 @@ impl<T: Terms> Frame<T> {
             plan: plan.web.clone(),
             args: plan.clone(),
             rate: Rate::default(),
+            usage: Usage::default(),
+            request_log: plan.web.log_requests.then(open_log).transpose()?,
             start: Instant::now(),
             asked: HashMap::new(),
             unfunded: HashMap::new(),
@@ -129,7 +137,7 @@ impl<T: Terms> Frame<T> {
     /// Switches to a new fault plan.
     pub(crate) fn replan(&mut self, plan: &FaultArgs, seed: u64) {
         (self.faults, self.plan) = (plan.faults(seed), plan.web.clone());
-        (self.args, self.start) = (plan.clone(), Instant::now());
+        (self.args, self.start, self.usage) = (plan.clone(), Instant::now(), Usage::default());
     }
 
     /// The service's address, as the sender of a request knows it.
@@ -157,7 +165,8 @@ impl<T: Terms> Frame<T> {
     pub(crate) fn flush(&mut self) -> bool {
         self.book.changes.drain(..).for_each(|entry| self.ledger.push(&entry));
         if self.failure.is_none() {
-            self.failure = self.ledger.flush().err();
+            let requests = self.request_log.as_mut().map_or(Ok(()), Ledger::flush);
+            self.failure = self.ledger.flush().and(requests).err();
         }
         self.failure.is_none()
     }
@@ -196,8 +205,19 @@ impl<T: Terms> Frame<T> {
             wrong_amount: fate.wrong_amount,
             bits: Stream::new(seed, stream::KINDS).draw(number),
             fate,
+            elapsed,
             ends,
         })
+    }
+
+    /// Counts a valid request about `id` against the account's quota.
+    pub(crate) fn meter(&mut self, exchange: &mut Exchange, class: Class, account: &str, id: &str) {
+        exchange.limited |= !exchange.unavailable
+            && self.usage.exceeds(&self.plan.quota, (class, account), exchange.elapsed);
+        if let Some(log) = &mut self.request_log {
+            let (at_ms, throttled) = (exchange.now_ms, exchange.limited);
+            log.push(&Logged { at_ms, class, id: id.to_owned(), throttled });
+        }
     }
 
     /// Loses the response to a new payment if its test value says so.

@@ -23,6 +23,7 @@ pub(crate) mod payer;
 pub(crate) mod plan;
 mod planted;
 pub(crate) mod post;
+pub(crate) mod quota;
 pub(crate) mod rsa_keys;
 pub(crate) mod server;
 pub(crate) mod service;

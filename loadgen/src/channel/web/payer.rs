@@ -5,6 +5,7 @@
 use super::book::Terms;
 use super::fold;
 use super::frame::Frame;
+use crate::channel::faults::Faults;
 use crate::channel::waiting::STEP_MS;
 use protocol::code::Reason;
 
@@ -27,10 +28,19 @@ impl<T: Terms> Frame<T> {
         if self.args.test_values { 1_000 } else { STEP_MS }
     }
 
+    /// The faults that decide what this payment's payer does.
+    pub(crate) fn payer_faults(&self, terms: &T) -> Faults {
+        let mut faults = self.faults.clone();
+        if let Some(payers) = self.plan.barcode_payers.filter(|_| terms.is_barcode()) {
+            (faults.payers, faults.payers_last, faults.payers_never) = (Some(payers), 0.0, 0.0);
+        }
+        faults.with_payer(self.args.test_value(terms.total()))
+    }
+
     /// Draws what the payer does within `left_ms`.
     pub(crate) fn act(&self, terms: &T, left_ms: u64) -> Act {
         let number = fold(terms.number().as_bytes());
-        let faults = self.faults.with_payer(self.args.test_value(terms.total()));
+        let faults = self.payer_faults(terms);
         let declines = faults.declines(number);
         match faults.payer(number, declines, left_ms) {
             None if declines => Act::FailsAtOnce,

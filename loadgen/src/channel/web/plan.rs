@@ -3,6 +3,7 @@
 //! Pure. Tested with the plans of all channels.
 
 use super::down::Down;
+use super::quota::Quota;
 use crate::channel::faults::Late;
 use crate::channel::waiting::Slow;
 use crate::goal::parse_percent;
@@ -38,6 +39,18 @@ pub(crate) struct WebFaults {
     /// `listen` and `also_listen`, or is `all`. WAY is refuse, hang or 502. May be repeated.
     #[arg(long, value_parser = Down::parse)]
     pub(crate) down: Vec<Down>,
+    /// WeChat Pay and Alipay: requests per second that each account or sub-merchant may send:
+    /// charges:N, queries:N or refunds:N. With :ACCOUNT, only that one. May be repeated.
+    #[arg(long, value_parser = Quota::parse)]
+    pub(crate) quota: Vec<Quota>,
+    /// WeChat Pay and Alipay: write each valid request to KIND-requests.jsonl, beside the ledger.
+    /// Read only at the start.
+    #[arg(long)]
+    pub(crate) log_requests: bool,
+    /// Barcode payments whose payer must confirm, and how long that takes: PERCENT:TIME.
+    /// --payers and its variants then apply only to other payments.
+    #[arg(long, value_parser = Slow::parse)]
+    pub(crate) barcode_payers: Option<Slow>,
     /// Do not simulate payers for payment links, so that you can pay them with `loadgen phone`.
     #[arg(long)]
     pub(crate) manual_payers: bool,

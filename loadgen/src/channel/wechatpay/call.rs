@@ -9,6 +9,7 @@ use super::refusal::{INVALID_REQUEST, PARAM_ERROR, RESOURCE_NOT_EXISTS, Refused}
 use super::request::Heard;
 use crate::channel::web::bill::Day;
 use crate::channel::web::book::RefundTerms;
+use crate::channel::web::quota::Class;
 use crate::channel::web::{fold, time};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -126,6 +127,15 @@ pub(super) enum Call {
 }
 
 impl Call {
+    pub(super) const fn class(&self) -> Class {
+        match self {
+            Self::Pay(_) => Class::Charges,
+            Self::Query(_) | Self::QueryRefund(_) => Class::Queries,
+            Self::Refund(_) => Class::Refunds,
+            _ => Class::Other,
+        }
+    }
+
     /// The order's or refund's number, as far as it has one.
     pub(super) fn number(&self) -> &str {
         match self {

@@ -127,7 +127,7 @@ impl WechatPay {
             (exchange.now_ms, pay.trade, fold(pay.out_trade_no.as_bytes()));
         let usual_ms = if trade == Trade::Micropay { CODE_MS } else { OFFER_MS };
         let until_ms = pay.expires_ms.unwrap_or(now_ms + usual_ms);
-        let faults = self.frame.faults.with_payer(self.frame.args.test_value(pay.total));
+        let faults = self.frame.payer_faults(pay);
         let declines = faults.declines(number);
         let wait = faults.payer(number, declines, until_ms.saturating_sub(taken_ms));
         let pays = wait.map_or(!declines, |wait| wait.detail == 0);

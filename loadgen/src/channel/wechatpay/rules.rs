@@ -34,6 +34,10 @@ impl Terms for Pay {
     fn total(&self) -> i64 {
         self.total
     }
+
+    fn is_barcode(&self) -> bool {
+        self.trade == Trade::Micropay
+    }
 }
 
 /// Finds an order that the party may see. A transaction id finds only paid orders.

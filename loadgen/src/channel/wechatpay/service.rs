@@ -100,6 +100,10 @@ impl Service for WechatPay {
         if let Ok((Call::Pay(pay), ..)) = &asked {
             self.frame.apply_test_value(&mut exchange, pay);
         }
+        if let Ok((call, party, _)) = &asked {
+            let merchant = party.sub_mchid.as_ref().unwrap_or(&party.mchid);
+            self.frame.meter(&mut exchange, call.class(), merchant, call.number());
+        }
         let done = asked.and_then(|asked| self.done(&asked, &exchange));
         let reply = self.reply(done, &heard, &exchange);
         self.frame.finish(&exchange, reply)

@@ -42,6 +42,16 @@ fn an_unavailable_or_limited_service_carries_nothing_out() {
 }
 
 #[test]
+fn a_quota_throttles_only_its_class_and_its_account() {
+    let mut it = Bench::new("--quota=charges:1");
+    assert_eq!(word(&it.ask("pay", &code("a"))), "10000");
+    assert_eq!(word(&it.ask("pay", &code("b"))), "isv.app-call-limited");
+    assert_eq!([it.status("a"), it.status("b")], ["TRADE_SUCCESS", NOT_EXIST]);
+    it.account = 1;
+    assert_eq!(word(&it.ask("pay", &code("c"))), "10000");
+}
+
+#[test]
 fn a_declined_code_leaves_no_trade_and_a_declined_payer_an_open_one() {
     let mut it = Bench::new("--decline=100%");
     assert_eq!(word(&it.ask("pay", &code("a"))), "ACQ.BUYER_BALANCE_NOT_ENOUGH");

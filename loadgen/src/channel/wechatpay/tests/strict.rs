@@ -1,6 +1,6 @@
 //! What the real service refuses, and a kinder one would let pass.
 
-use super::{Bench, SECOND, code, leaving, said};
+use super::{Bench, SECOND, code, leaving, ledger, said};
 use crate::channel::web::message::{Answer, Headers};
 use crate::channel::web::service::Service;
 use serde_json::{Value, json};
@@ -134,6 +134,34 @@ fn a_rate_limit_has_two_codes() {
     let answers: Vec<_> = (0..20).map(|n| bench.scan(&format!("no-{n}"), 100)).collect();
     let codes: std::collections::BTreeSet<_> = answers.iter().map(code).collect();
     assert_eq!(codes, [(429, "FREQUENCY_LIMITED"), (429, "RATELIMIT_EXCEEDED")].into());
+}
+
+#[test]
+fn a_quota_throttles_only_its_class_and_its_merchant() {
+    let mut bench = Bench::new("--quota=charges:1 --log-requests");
+    assert_eq!([bench.scan("no-1", 100).0, bench.scan("no-2", 100).0], [200, 429]);
+    assert_eq!([bench.state("no-1"), bench.state("no-2")], ["SUCCESS", "ORDER_NOT_EXIST"]);
+    assert_eq!(bench.refund("no-1", "back-1", 10).0, 200);
+    let mut log = Vec::new();
+    let line = |it: Value| log.push(format!("{} {} {}", it["class"], it["id"], it["throttled"]));
+    ledger::lines(bench.ledger_dir.path(), "wechatpay-requests", line).unwrap();
+    assert_eq!((log.len(), &*log[1]), (5, r#""charges" "no-2" true"#));
+    // A sub-merchant's quota is not its partner's.
+    let (partner, sub) = (bench.partner.mchid.clone(), bench.sub.clone());
+    let url = format!("/v3/pay/partner/transactions/out-trade-no/no-3?sp_mchid={partner}");
+    for (limited, status) in [(&partner, 404), (&sub, 429)] {
+        bench.plan(&format!("--quota=queries:0:{limited}"));
+        assert_eq!(bench.get(&format!("{url}&sub_mchid={sub}")).0, status);
+        assert_eq!(bench.state("no-1"), "REFUND");
+    }
+}
+
+#[test]
+fn barcodes_can_have_payers_of_their_own() {
+    let mut bench = Bench::new("--payers=1s --payers-never=100% --barcode-payers=100%:2s");
+    assert_eq!([bench.scan("no-1", 100).0, bench.order("order-2").0], [202, 200]);
+    bench.passes(SECOND * 2);
+    assert_eq!([bench.state("no-1"), bench.state("order-2")], ["SUCCESS", "NOTPAY"]);
 }
 
 #[test]
