@@ -4,6 +4,7 @@
 //! waits, and its latency counts from its planned time, as over QUIC. Tested against a mock
 //! front (`tests/http.rs`), and by the system tests against the real one.
 
+mod client;
 mod json;
 mod pool;
 
@@ -22,12 +23,14 @@ use crate::plan::{Op, Plan};
 use crate::schedule::Schedule;
 use bytes::Bytes;
 use clap::Args;
+pub(crate) use client::Client;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use json::Call;
+pub(crate) use json::event;
 pub(crate) use pool::connections;
 use pool::{Pool, Slot};
 use protocol::code::Code;
@@ -65,6 +68,7 @@ pub(crate) struct Front {
     address: SocketAddr,
     authorization: HeaderValue,
     notify: bool,
+    prefer: Option<HeaderValue>,
 }
 
 type Connection = SendRequest<Full<Bytes>>;
@@ -82,7 +86,7 @@ impl HttpArgs {
         let authorization = format!("Bearer {}", token.trim()).parse();
         let authorization =
             authorization.map_err(|_| unusable(&"it contains invalid characters"))?;
-        Ok(Some(Front { address, authorization, notify: self.notify }))
+        Ok(Some(Front { address, authorization, notify: self.notify, prefer: None }))
     }
 }
 
@@ -110,6 +114,9 @@ impl Front {
         request.headers_mut().insert(AUTHORIZATION, self.authorization.clone());
         if let Some(signature) = &call.signature {
             request.headers_mut().insert("payswitch-signature", signature.clone());
+        }
+        if let Some(prefer) = &self.prefer {
+            request.headers_mut().insert("prefer", prefer.clone());
         }
         connection.ready().await?;
         let answer = connection.send_request(request).await?;

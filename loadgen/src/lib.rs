@@ -35,6 +35,7 @@ mod machine;
 mod measure;
 mod null;
 mod pace;
+mod peak;
 mod phone;
 mod plan;
 mod report;

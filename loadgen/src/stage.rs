@@ -96,6 +96,8 @@ pub(crate) struct Gear<'a> {
     pub(crate) settings: &'a [(String, String)],
     /// The simulated HTTPS services.
     pub(crate) services: &'a [Served],
+    /// As `settings`, for the services' channels and routes.
+    pub(crate) tuning: &'a [(String, String)],
     /// Changes the sites' configurations once they have the services' channels.
     pub(crate) configure: Option<Configure>,
     /// The provider that the sites reach through a relay.
@@ -116,6 +118,8 @@ pub(crate) struct Gear<'a> {
     pub(crate) one_account: bool,
     /// The drill assigns the accounts itself.
     pub(crate) no_accounts: bool,
+    /// Abandoned orders outlast the run, so nothing waits for them and the audit allows them.
+    pub(crate) leaves_open: bool,
     /// The merchants of the load; `None`: [`MERCHANTS`].
     pub(crate) merchants: Option<u32>,
     /// So many further merchants come first, and get no load.
@@ -139,6 +143,7 @@ pub(crate) struct Stage {
     joined: Cell<bool>,
     /// All events had come when the load last settled.
     delivered: Cell<bool>,
+    leaves_open: bool,
     switches: Switches,
     rate: f64,
     /// Last, because the processes above write there.
@@ -192,6 +197,7 @@ impl Stage {
         if cast.gear.checkout {
             deployment.add_checkout(cast.gear.services)?;
         }
+        cast.gear.tuning.iter().try_for_each(|(from, to)| deployment.configure(from, to))?;
         cast.gear.configure.map_or(Ok(()), |configure| configure(&deployment))?;
         let relay = match cast.relay {
             true => Some(deployment.relay(args.seed).await?),
@@ -252,6 +258,7 @@ impl Stage {
             out: Cell::new(0),
             joined: Cell::new(false),
             delivered: Cell::new(false),
+            leaves_open: cast.gear.leaves_open,
             switches,
             rate: cast.rate,
         };
@@ -533,6 +540,9 @@ impl Stage {
         let watch = Watch::new();
         let left = self.session.settle(bound, stop).await?;
         watch.check("the wait for open payments")?;
+        if self.leaves_open {
+            return Ok(left);
+        }
         let settled = async { Ok(self.deployment.settled(bound).await) };
         let open = watch.unless_told("the wait for open payments", settled).await?;
         // A refund's event may come long after its payment's. The sites know both.
@@ -548,7 +558,8 @@ impl Stage {
 
     /// Audits beside the running sites.
     pub(crate) fn audit(&self) -> Result<Audit, Failure> {
-        let moment = Moment { settled: true, events: self.events_due(), at_rest: false };
+        let moment =
+            Moment { settled: !self.leaves_open, events: self.events_due(), at_rest: false };
         audit::audit(&self.evidence(), moment)
     }
 
@@ -591,7 +602,8 @@ impl Stage {
     /// As [`Self::end`]. If a site does not end as it should, the audit still runs, and allows open
     /// payments.
     pub(crate) async fn ended(self) -> (Result<Audit, Failure>, Result<(), Failure>) {
-        self.ended_as(true).await
+        let settled = !self.leaves_open;
+        self.ended_as(settled).await
     }
 
     /// As [`Self::ended`]. Unless everything has `settled`, the audit allows open payments.

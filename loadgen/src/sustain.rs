@@ -1,5 +1,6 @@
 //! `loadgen sustain`: whether a new deployment with the defaults of `init` holds a rate.
 
+mod wallets;
 mod webhooks;
 
 use crate::audit::{self, EventsDue, Evidence, Moment, Source};
@@ -49,6 +50,10 @@ pub(crate) struct SustainArgs {
     /// Receive a webhook event for every payment, and fail if one is missing.
     #[arg(long, requires = "http")]
     webhooks: bool,
+    /// Send the ordinary traffic of `drill peak-day`: QR orders and barcodes at two wallets, over
+    /// HTTP and with webhooks.
+    #[arg(long, conflicts_with_all = ["goals", "label", "report", "tick_us"])]
+    wallets: bool,
     /// How long the provider takes: 300ms, uniform:100ms..500ms or exp:300ms.
     #[arg(long, value_parser = parse_latency)]
     latency: Option<String>,
@@ -127,6 +132,9 @@ pub(crate) async fn run(args: &SustainArgs, stop: &Stop) -> Result<(), Failure> 
     }
     let payments = f64::from(args.rate) * f64::from(args.duration);
     space::check(args.story.dir.as_deref(), space::of_payments(payments, args.sites))?;
+    if args.wallets {
+        return wallets::run(args).await;
+    }
     let deployment = Deployment::init(Setup {
         payswitch: args.story.payswitch.clone().map_or_else(audit::payswitch_beside, Ok)?,
         dir: args.story.dir.clone(),

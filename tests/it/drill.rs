@@ -232,6 +232,6 @@ fn the_list_explains_every_drill() {
     for name in ["kill-site", "fsync-error", "damaged-middle", "channel-outage", "overload"] {
         assert!(printed.lines().any(|line| line.starts_with(name)), "{name}: {printed}");
     }
-    assert_eq!(printed.matches("measures  ").count(), 50);
-    assert_eq!(printed.matches("passes    ").count(), 50);
+    assert_eq!(printed.matches("measures  ").count(), 51);
+    assert_eq!(printed.matches("passes    ").count(), 51);
 }

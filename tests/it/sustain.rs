@@ -36,6 +36,25 @@ mod long {
     fn three_sites_deliver_a_webhook_for_every_payment() {
         super::pay_with_webhooks(3);
     }
+
+    #[test]
+    #[ignore = "slow: payers take up to 20 s"]
+    fn wallet_sales_are_paid_or_abandoned_and_audited() {
+        let unused = super::Deployment::init(1);
+        let ports = format!("--port-base={}", unused.port_base());
+        let json = format!("--json={}", unused.file("run.json").display());
+        let load = ["sustain", "--wallets", "--rate=20", "--duration=8", &ports, &json];
+        let output = unused.loadgen(&load);
+        let (text, result) = (tests::text(&output), super::result(&unused));
+        assert!(matches!(output.status.code(), Some(1 | 5)), "too short to count: {text}");
+        let ordinary = &result["wallets"]["phases"][1];
+        let count = |name: &str| ordinary["bystanders"][name].as_u64().unwrap();
+        assert!(count("completed") > 80 && count("abandoned") > 0, "{text}");
+        assert_eq!(count("completed") + count("abandoned"), count("offered"), "{text}");
+        assert!(ordinary["requests_per_qr_order"].as_f64() > Some(1.0), "{text}");
+        assert_eq!(result["wallets"]["missing_events"], 0, "{text}");
+        assert_eq!(result["audit"]["violation_count"], 0, "{text}");
+    }
 }
 
 fn pay_with_webhooks(sites: u8) {

@@ -268,6 +268,8 @@ pub(super) enum Course {
     Restore,
     /// Tabs that race for payment links, and a kill of their leader.
     Checkout,
+    /// Wallet traffic, overloads of one merchant, a drain and a kill.
+    PeakDay(super::peak_day::Options),
     /// Faults with their times, and the load's length and shape.
     Planned {
         /// They may overlap.
@@ -292,7 +294,7 @@ impl Course {
             | Self::Risk
             | Self::Checkout
             | Self::Restore => 0,
-            Self::Lifecycle => 0,
+            Self::Lifecycle | Self::PeakDay(_) => 0,
             Self::Planned { faults, .. } => {
                 faults.iter().filter(|fault| fault.action == Action::DamagedMiddle).count()
             }
@@ -301,7 +303,8 @@ impl Course {
 
     /// Whether it can be played only once.
     pub(super) fn is_for_good(&self) -> bool {
-        self.left_out() > 0 || matches!(self, Self::Upgrade | Self::Risk | Self::Restore)
+        self.left_out() > 0
+            || matches!(self, Self::Upgrade | Self::Risk | Self::Restore | Self::PeakDay(_))
     }
 
     /// The prerequisites of all its faults.
@@ -313,6 +316,7 @@ impl Course {
             Self::Checkout => super::checkout::needs(),
             Self::Restore => super::restore::needs(),
             Self::Lifecycle => super::lifecycle::needs(),
+            Self::PeakDay(_) => super::peak_day::needs(),
             Self::Second => Action::Kill.needs(),
             Self::Steady(_) => Needs::default(),
             Self::Planned { faults, .. } => {

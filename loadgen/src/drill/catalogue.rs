@@ -428,6 +428,7 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
 all.push(super::checkout::case());
     all.push(super::lifecycle::case());
 all.push(super::restore::case());
+    all.push(super::peak_day::case());
     all
 }
 
@@ -452,6 +453,9 @@ fn adapted(mut case: Case, args: &DrillArgs) -> Case {
         let (settings, section) = (&mut case.needs.settings, "[replication]");
         settings.retain(|(_, line)| !line.contains("round_trip_ms"));
         settings.push((section.to_owned(), format!("{section}\nround_trip_ms = {ms}")));
+    }
+    if let Course::PeakDay(options) = &mut case.course {
+        (options.sales, options.is_quick) = (args.sales, args.quick);
     }
     if let Some(earlier) = &mut case.needs.earlier {
         *earlier = args.from.clone().unwrap_or_default();

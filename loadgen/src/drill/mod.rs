@@ -16,6 +16,7 @@ mod lifecycle;
 mod losses;
 mod maximum;
 pub(crate) mod operators;
+mod peak_day;
 mod plan;
 mod providers;
 mod restore;
@@ -98,6 +99,9 @@ pub(crate) struct DrillArgs {
     /// Minutes without a fault (steady). Default: 30, or 0.1 with --quick.
     #[arg(long, conflicts_with = "plan")]
     minutes: Option<f64>,
+    /// Ordinary sales per second (peak-day). Default: a hundredth of this host's RSA signatures.
+    #[arg(long, conflicts_with = "plan", value_parser = clap::value_parser!(u32).range(1..=2_000))]
+    sales: Option<u32>,
     /// Weights of the operations. Default: pay=80,query=15,refund=5; for steady
     /// pay=10,query=88,refund=2. With this option, site drills use only the native channel and do
     /// not count lost payments.
@@ -189,6 +193,9 @@ pub(crate) async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
             if args.history.is_some() && !matches!(case.before, Before::History(_)) {
                 return Err(Failure::usage(format_args!("--history does not apply to {name}")));
             }
+            if args.sales.is_some() && !matches!(case.course, Course::PeakDay(_)) {
+                return Err(Failure::usage(format_args!("--sales does not apply to {name}")));
+            }
             if args.from.is_some() && case.needs.earlier.is_none() {
                 return Err(Failure::usage(format_args!("--from does not apply to {name}")));
             }
@@ -243,8 +250,8 @@ async fn told(setting: &Setting<'_>, report: &mut Report, stop: &Stop) -> Result
     case.needs.check()?;
     if args.repeat > 1 && case.course.is_for_good() {
         let text = "--repeat: this drill can run only once, because it changes the cluster \
-             permanently (it uses the spare site, raises the format level or freezes a \
-             merchant)";
+             permanently (it uses the spare site, raises the format level, freezes a \
+             merchant or teaches the sites a quota)";
         return Err(Failure::usage(text));
     }
     let faults: Vec<&str> = case.channel.iter().map(String::as_str).collect();
@@ -271,6 +278,13 @@ async fn told(setting: &Setting<'_>, report: &mut Report, stop: &Stop) -> Result
     if case.course == Course::Lifecycle {
         gear.configure = Some(lifecycle::configure);
         gear.is_deaf = true;
+    }
+    let tuning;
+    if let Course::PeakDay(options) = case.course {
+        tuning = peak_day::Scale::new(options)?.tuning();
+        gear.tuning = &tuning;
+        gear.configure = Some(peak_day::configure);
+        (gear.is_deaf, gear.one_account, gear.leaves_open) = (true, true, options.is_quick);
     }
     if case.course == Course::Risk {
         (gear.merchants, gear.idle_merchants) = (Some(risk::ORDINARY), risk::SHOPS);
@@ -423,7 +437,8 @@ async fn play(
     let Driven { outcome, phase, told } = drive(stage, &case.course, script, load, stop).await?;
     let mut told = told?;
     // After a site fault alone, every payment must end without operators.
-    let has_operators = !case.needs.services.is_empty() && case.targets.losses.is_none();
+    let has_operators =
+        !case.needs.services.is_empty() && case.targets.losses.is_none() && !case.targets.peak_day;
     let unsettled = tokio::select! {
         unsettled = stage.settle(stop) => unsettled?,
         never = services::attend(stage), if has_operators => match never {},

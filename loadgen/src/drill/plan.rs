@@ -429,6 +429,7 @@ fn goals_of(table: Table, mistakes: &mut Vec<String>) -> Targets {
         freezes: false,
         restores: false,
         links: false,
+        peak_day: false,
     };
     goals.end();
     targets

@@ -127,6 +127,9 @@ pub(super) struct Found {
     /// What became of the payment links.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) links: Option<super::checkout::Links>,
+    /// What became of each phase's sales.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) peak_day: Option<super::peak_day::PeakDay>,
 }
 
 /// When a drill's own faults begin, and how long they last.
@@ -246,6 +249,11 @@ impl<'a> Script<'a> {
                 faults
             }
             Course::Lifecycle => self.lifecycle().await?,
+            Course::PeakDay(options) => {
+                let (faults, day) = self.peak_day(*options).await?;
+                found.peak_day = Some(day);
+                faults
+            }
             Course::Risk => {
                 tokio::time::sleep(lead).await;
                 let (fault, planted) = self.risk(self.victim(0).await?).await?;

@@ -57,6 +57,8 @@ pub(super) struct Targets {
     pub(super) restores: bool,
     /// No payment link is paid twice, and each paid one stays PAID and is reported.
     pub(super) links: bool,
+    /// The goals of each phase of a peak day.
+    pub(super) peak_day: bool,
 }
 
 impl fmt::Display for Targets {
@@ -104,6 +106,7 @@ impl fmt::Display for Targets {
         parts.extend(self.restores.then(|| restores.to_owned()));
         let links = "no link is paid twice, a try paid while it is abandoned stays PAID";
         parts.extend(self.links.then(|| links.to_owned()));
+        parts.extend(self.peak_day.then(|| super::peak_day::GOALS.to_owned()));
         parts.push("every payment is final".to_owned());
         f.write_str(&parts.join(", "))
     }

@@ -11,7 +11,7 @@ use hyper::header::HeaderValue;
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::message::Auth;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// A request, without the caller's token.
 pub(super) struct Call {
@@ -81,6 +81,15 @@ pub(super) fn call(
     });
     let body = body.unwrap_or_default().into();
     Call { method, path, body, signature }
+}
+
+/// Reads a webhook event's `data` as the response to a query of its payment or refund.
+pub(crate) fn event(data: &Value) -> Option<Answer> {
+    let (mut body, mut op) = (data.clone(), Op::Query);
+    if let Some(state) = data.get("refund_state") {
+        (body["state"], op) = (state.clone(), Op::Refund);
+    }
+    told(op, body.to_string().as_bytes())
 }
 
 /// Parses the answer to `op`; `None` if it does not give an outcome.

@@ -61,7 +61,7 @@ impl Pool {
 }
 
 /// Without enough files, the generator's own failures to connect would count against the server.
-fn allow_files(connections: u64) -> Result<(), Failure> {
+pub(super) fn allow_files(connections: u64) -> Result<(), Failure> {
     let (limit, needed) = (getrlimit(Resource::Nofile), connections + OTHER_FILES);
     let wanted = (needed + RECEIVER_FILES).min(limit.maximum.unwrap_or(u64::MAX)).max(needed);
     let current = limit.current.map(|current| current.max(wanted));

@@ -254,3 +254,17 @@ fn captures_voids_and_shares_survive_a_kill_in_each_state() {
         assert!(result["audit"]["checked"][count].as_u64().unwrap() > 5, "{count}: {printed}");
     }
 }
+
+#[test]
+#[ignore = "a long drill: .ci/run long"]
+fn a_peak_day_meets_the_goals_of_every_phase() {
+    let (printed, result) = played(&["peak-day", "--quick"]);
+    let phases = result["repetitions"][0]["peak_day"]["phases"].as_array().unwrap();
+    let phase = |name: &str| phases.iter().find(|it| it["name"] == name).unwrap();
+    for name in ["flash sale", "configured rate", "slow provider", "quota"] {
+        let rejected = phase(name)["busy_merchant"]["rejected"].as_u64().unwrap();
+        assert!(rejected > 0, "{name} was no overload: {printed}");
+    }
+    assert!(phase("quota")["throttled_requests"].as_u64().unwrap() > 0, "{printed}");
+    assert_eq!(result["passed"], true, "{printed}");
+}

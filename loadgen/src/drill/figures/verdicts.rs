@@ -3,6 +3,7 @@
 use super::super::cards::CardGoal;
 use super::super::losses::LossGoal;
 use super::super::maximum::Distance;
+use super::super::peak_day::{Goal, PeakDay};
 use super::super::wallet_down::{MOVED_IN_MS, Wallets};
 use super::repetition::Affected;
 use super::{NO_DATA, Repetition, Report, Spread, Verdict};
@@ -129,6 +130,7 @@ impl Report {
         }));
         verdicts.extend(self.restores());
         verdicts.extend(self.links());
+        verdicts.extend(self.peak_day());
         if wanted.wallets {
             verdicts.extend(self.wallets());
         }
@@ -157,6 +159,16 @@ impl Report {
             measured: if met { fewest.to_string() } else { format!("{NO_DATA}: only {fewest}") },
         });
         verdicts
+    }
+
+    fn peak_day(&self) -> impl Iterator<Item = Verdict> {
+        let days = self.repetitions.iter().filter_map(|one| one.found.peak_day.as_ref());
+        days.flat_map(PeakDay::goals).map(|Goal { what, is_minimum, bound, value }| Verdict {
+            target: format!("{what} {} {bound}", if is_minimum { ">=" } else { "<=" }),
+            met: value.is_some_and(|it| if is_minimum { it >= bound } else { it <= bound }),
+            has_data: value.is_some(),
+            measured: value.map_or_else(|| NO_DATA.to_owned(), |it| format!("{it:.1}")),
+        })
     }
 
     /// The checks of payment links. A race that never happened has no data.

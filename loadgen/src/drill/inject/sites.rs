@@ -67,7 +67,7 @@ impl Script<'_> {
         Ok(fault)
     }
 
-    pub(super) async fn drain(&self, site: u8, hold: Duration) -> Result<Fault, Failure> {
+    pub(in crate::drill) async fn drain(&self, site: u8, hold: Duration) -> Result<Fault, Failure> {
         let mut fault = self.begin(site, format!("drain of site {site}")).await;
         let number = site.to_string();
         let deployment = &self.stage.deployment;

@@ -1,0 +1,75 @@
+//! Single requests of a plan, for callers that decide their next request by the response.
+
+use super::json;
+use super::pool::allow_files;
+use super::{Connection, Front, HttpArgs};
+use crate::cluster::Deployment;
+use crate::config::Merchant;
+use crate::drive::Answer;
+use crate::exit::Failure;
+use crate::plan::{Op, Plan};
+use hyper::header::HeaderValue;
+use serde::Deserialize;
+use std::cell::RefCell;
+
+/// Callers wait for seconds, so they need about as many as their peak rate.
+const CONNECTIONS: u64 = 3_500;
+
+/// Keeps its connections to a deployment's HTTP API server.
+pub(crate) struct Client {
+    front: Front,
+    idle: RefCell<Vec<Connection>>,
+}
+
+/// The fields of an error response that tell a caller what to do.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Problem {
+    pub(crate) code: String,
+    money: String,
+    again: String,
+    pub(crate) retry_after_ms: u64,
+}
+
+impl Problem {
+    pub(crate) fn is_retryable(&self) -> bool {
+        self.again == "same"
+    }
+
+    /// The request had no effect, and may be retried.
+    pub(crate) fn is_rejection(&self) -> bool {
+        self.is_retryable() && self.money == "no"
+    }
+}
+
+impl Client {
+    pub(crate) fn new(deployment: &Deployment) -> Result<Self, Failure> {
+        allow_files(CONNECTIONS)?;
+        let args = HttpArgs { http: Some(deployment.front_address()), token: None, notify: true };
+        let front = args.front(&deployment.file("gateway.toml"))?.expect("it has an address");
+        let prefer = Some(HeaderValue::from_static("wait-for-offer=5"));
+        Ok(Self { front: Front { prefer, ..front }, idle: RefCell::default() })
+    }
+
+    /// Sends request `n`, which does `op` to payment `k`, once. `None`: there was no response.
+    pub(crate) async fn send(
+        &self,
+        (plan, merchant): (&Plan, &Merchant),
+        (n, op, k): (u64, Op, u64),
+        expire_ms: u64,
+    ) -> Option<Result<Answer, Problem>> {
+        let call = json::call(plan, merchant, (n, op, k), (0, expire_ms), true);
+        // The server closes idle connections.
+        let open = std::iter::from_fn(|| self.idle.borrow_mut().pop()).find(|it| !it.is_closed());
+        let mut connection = match open {
+            Some(open) => open,
+            None => self.front.connect().await.ok()?,
+        };
+        let (status, body) = self.front.ask(&mut connection, &call).await.ok()?;
+        self.idle.borrow_mut().push(connection);
+        match status.is_success() {
+            true => json::told(op, &body).map(Ok),
+            false => serde_json::from_slice(&body).ok().map(Err),
+        }
+    }
+}

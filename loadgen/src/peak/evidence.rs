@@ -1,0 +1,53 @@
+//! What the simulated wallets know about each payment, from their ledgers and request logs.
+
+use super::WALLETS;
+use crate::channel::number::Number;
+use crate::channel::web::entry::{Did, Entry, State};
+use crate::channel::web::ledger;
+use crate::channel::web::quota::{self, Class, Logged};
+use crate::exit::Failure;
+use serde::de::IgnoredAny;
+use std::collections::HashMap;
+use std::path::Path;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Seen {
+    /// Its charges, queries and closes, without those of its refunds.
+    pub(super) requests: u64,
+    pub(super) throttled: u64,
+    /// When a wallet first executed its charge.
+    pub(super) charged_ms: Option<u64>,
+    /// Its payer has paid, or means to.
+    pub(super) has_payer: bool,
+    /// When its payer pays, if that is not at once.
+    pub(super) confirmed_ms: Option<u64>,
+}
+
+/// By the payment's digest.
+pub(super) type Evidence = HashMap<[u8; 16], Seen>;
+
+pub(super) fn read(dir: &Path) -> Result<Evidence, Failure> {
+    let mut all = Evidence::new();
+    let charge = |id: &str| Number::parse_text(id.as_bytes()).filter(|id| id.kind == b'P');
+    for wallet in WALLETS {
+        ledger::lines(dir, wallet.name, |entry: Entry<IgnoredAny>| {
+            let later = entry.next.iter().find(|next| next.1 == State::Success).map(|next| next.0);
+            let pays =
+                entry.did == Did::Charge && (later.is_some() || entry.state == State::Success);
+            if let Some(id) = charge(&entry.out_trade_no).filter(|_| pays) {
+                let seen = all.entry(id.digest).or_default();
+                (seen.has_payer, seen.confirmed_ms) = (true, seen.confirmed_ms.or(later));
+            }
+        })?;
+        ledger::lines(dir, &quota::log_name(wallet.name), |request: Logged| {
+            let Some(id) = charge(&request.id) else { return };
+            let seen = all.entry(id.digest).or_default();
+            seen.requests += 1;
+            seen.throttled += u64::from(request.throttled);
+            if request.class == Class::Charges && !request.throttled {
+                seen.charged_ms.get_or_insert(request.at_ms);
+            }
+        })?;
+    }
+    Ok(all)
+}

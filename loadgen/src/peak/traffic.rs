@@ -1,0 +1,359 @@
+//! The merchants of a peak day. Each sale is a task that behaves as a till does: it retries while
+//! the outcome is unknown, waits for the offer, and learns the rest from the webhook.
+//!
+//! Every response and event about a payment goes into an acknowledgement log, for the audit.
+
+use super::evidence;
+use super::figures::{Capacity, Day, Kill, PATIENCE_MS, Phase, Product, Refund, Sale};
+use super::now_ms;
+use crate::acks::{AckWriter, flag};
+use crate::cluster::Process;
+use crate::config::Merchant;
+use crate::drive::{Answer, cpu_of_stat};
+use crate::exit::Failure;
+use crate::http::{self, Client};
+use crate::measure::Business;
+use crate::plan::{Mix, Op, Params, Plan};
+use crate::sandbox::webhook::Webhook;
+use crate::schedule::{Arrival, Schedule};
+use crate::stage::Stage;
+use protocol::channel::order_digest;
+use protocol::code::{Code, Method, OrderState, RefundState};
+use serde_json::Value;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use tokio::task::spawn_local;
+use tokio::time::{sleep, sleep_until, timeout};
+
+/// With this `lag` and a `reach` of 1, a plan's first requests are all payments, and request
+/// `k + REFUND_OFFSET` is the refund of payment `k`.
+const REFUND_OFFSET: u64 = 1 << 32;
+/// Bystanders refund one sale in so many.
+const REFUNDED_ONE_IN: u64 = 20;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// A sale that is sent later than this shows that the generator is overloaded.
+const LATE: Duration = Duration::from_millis(250);
+/// Longest wait for the last payers and refunds. A throttled refund is retried after a minute.
+const EVENTS_MAX: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_millis(250);
+
+/// The sales of one plan.
+pub(crate) struct Stream {
+    shared: Rc<Shared>,
+    plan: Plan,
+    merchants: Vec<Merchant>,
+    is_bystanders: bool,
+    acks: RefCell<AckWriter>,
+    /// By their request numbers.
+    sales: RefCell<Vec<Sale>>,
+}
+
+struct Shared {
+    client: Client,
+    start: Instant,
+    shards: u16,
+    /// From an order's creation to its `time_expire`.
+    life: Duration,
+    phase: Cell<usize>,
+    /// Sales without a result, whose tasks still run.
+    in_flight: Cell<u64>,
+    late: Cell<u64>,
+    is_over: Cell<bool>,
+}
+
+/// All merchants, and the HTTP API server that they use.
+pub(crate) struct Traffic<'a> {
+    stage: &'a Stage,
+    shared: Rc<Shared>,
+    streams: Rc<RefCell<Vec<Rc<Stream>>>>,
+    phases: RefCell<Vec<Phase>>,
+    /// Each site's process ID and CPU seconds when the current phase began.
+    cpu: RefCell<Vec<Option<(u32, f64)>>>,
+    _server: Option<Process>,
+}
+
+impl<'a> Traffic<'a> {
+    /// Starts the webhook receiver and the HTTP API server.
+    pub(crate) async fn open(stage: &'a Stage, life: Duration) -> Result<Self, Failure> {
+        let deployment = &stage.deployment;
+        let shared = Rc::new(Shared {
+            client: Client::new(deployment)?,
+            start: Instant::now(),
+            shards: deployment.gateway.shards,
+            life,
+            phase: Cell::new(0),
+            in_flight: Cell::new(0),
+            late: Cell::new(0),
+            is_over: Cell::new(false),
+        });
+        let streams: Rc<RefCell<Vec<Rc<Stream>>>> = Rc::default();
+        let receivers = Rc::downgrade(&streams);
+        let webhook = Webhook::listen_with(move |body| {
+            let event: Value = serde_json::from_slice(body).unwrap_or_default();
+            if let Some(streams) = receivers.upgrade() {
+                streams.borrow().iter().find_map(|stream| stream.receive(&event["data"]));
+            }
+        })
+        .await?;
+        deployment.add_webhook("peak", "*", &webhook.url, &webhook.secret)?;
+        let server = match deployment.places().count() {
+            // A single site serves HTTP itself.
+            1 => stage.reload(1, async || Ok(())).await.map(|()| None)?,
+            _ => Some(deployment.front().await?),
+        };
+        let (phases, cpu) = Default::default();
+        Ok(Self { stage, shared, streams, phases, cpu, _server: server })
+    }
+
+    /// All merchants but the first: six QR orders for two barcodes at each wallet.
+    pub(crate) fn bystanders(&self) -> Result<Rc<Stream>, Failure> {
+        self.stream(true, Mix { qr: 6, code: 2, alipay_code: 2, ..Mix::of(0, 0, 0) })
+    }
+
+    /// The first merchant, selling one product.
+    pub(crate) fn busy_merchant(&self, product: Product) -> Result<Rc<Stream>, Failure> {
+        let [qr, code, alipay_code] =
+            [Product::QrOrder, Product::WechatBarcode, Product::AlipayBarcode]
+                .map(|it| u32::from(it == product));
+        self.stream(false, Mix { qr, code, alipay_code, ..Mix::of(0, 0, 0) })
+    }
+
+    fn stream(&self, is_bystanders: bool, mix: Mix) -> Result<Rc<Stream>, Failure> {
+        let deployment = &self.stage.deployment;
+        let mut first = deployment.gateway.load_merchants()?;
+        let others = first.split_off(1);
+        let merchants = if is_bystanders { others } else { first };
+        let (base, run_id) = (self.stage.plan.params(), self.streams.borrow().len() as u64 + 1);
+        let params = Params {
+            seed: base.seed.wrapping_add(run_id),
+            run_id,
+            mix: Mix { refund: u32::MAX, ..mix },
+            duplicates_ppm: 0,
+            conflicts_ppm: 0,
+            // Events are recorded as responses, and `Day` counts the missing ones.
+            notify: false,
+            tags: false,
+            lag: REFUND_OFFSET,
+            reach: 1,
+            merchants: merchants.iter().map(|merchant| merchant.id.to_string()).collect(),
+            ..base.clone()
+        };
+        let acks = RefCell::new(AckWriter::create(&deployment.file("acks"), &params)?);
+        let plan = Plan::new(params).ok_or_else(|| Failure::usage("invalid load parameters"))?;
+        let (shared, sales) = (Rc::clone(&self.shared), RefCell::default());
+        let stream = Rc::new(Stream { shared, plan, merchants, is_bystanders, acks, sales });
+        self.streams.borrow_mut().push(Rc::clone(&stream));
+        Ok(stream)
+    }
+
+    /// Counts the sales from now on for a new phase.
+    pub(crate) fn begin(&self, name: &'static str, capacity: Option<Capacity>) {
+        self.end_phase();
+        let mut phases = self.phases.borrow_mut();
+        self.shared.phase.set(phases.len());
+        phases.push(Phase { name, from_ms: now_ms(), cpu_s: None, capacity });
+    }
+
+    fn end_phase(&self) {
+        let of_site = |site| {
+            let id = self.stage.process_id(site).ok()?;
+            Some((id, cpu_of_stat(&std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?)?))
+        };
+        let before = self.cpu.replace(self.stage.deployment.sites().map(of_site).collect());
+        if let Some(phase) = self.phases.borrow_mut().last_mut() {
+            let now = self.cpu.borrow();
+            let both = before.into_iter().zip(now.iter()).map(|(before, now)| before.zip(*now));
+            let spent = both.map(|it| it.filter(|(a, b)| a.0 == b.0).map(|(a, b)| b.1 - a.1));
+            phase.cpu_s = spent.sum();
+        }
+    }
+
+    /// Waits for the last payers and refunds, and counts. Abandoned orders and payments in doubt
+    /// get `open_max` to end too.
+    pub(crate) async fn finish(
+        self,
+        kill: Option<Kill>,
+        open_max: Option<Duration>,
+    ) -> Result<Day, Failure> {
+        let (deployment, started) = (&self.stage.deployment, Instant::now());
+        self.end_phase();
+        self.shared.is_over.set(true);
+        while self.shared.in_flight.get() > 0 {
+            sleep(POLL).await;
+        }
+        let streams = self.streams.borrow().clone();
+        let payers = evidence::read(&deployment.gateway.channel_ledger_dir)?;
+        let waits =
+            |it: &Sale| it.awaits_event(payers.get(&it.digest).copied().unwrap_or_default());
+        let is_waiting = || streams.iter().any(|stream| stream.sales.borrow().iter().any(waits));
+        while is_waiting() && started.elapsed() < EVENTS_MAX {
+            sleep(POLL).await;
+        }
+        if let Some(bound) = open_max {
+            deployment.settled(bound).await;
+            deployment.delivered(EVENTS_MAX).await;
+        }
+        self.streams.take();
+        streams.iter().try_for_each(|stream| stream.acks.borrow_mut().flush())?;
+        let sales: Vec<_> = streams.iter().flat_map(|it| it.sales.borrow().clone()).collect();
+        let evidence = evidence::read(&deployment.gateway.channel_ledger_dir)?;
+        let phases = self.phases.take();
+        Ok(Day::new((&phases, &sales), &evidence, kill.as_ref(), self.shared.late.get()))
+    }
+}
+
+impl Stream {
+    /// Begins sales at random times, at `rate` per second.
+    pub(crate) async fn sell(self: &Rc<Self>, rate: f64, length: Duration) {
+        let start = Instant::now();
+        let seed = self.plan.params().seed ^ self.sales.borrow().len() as u64;
+        for at_ns in Schedule::new(Arrival::Poisson, rate, length, seed) {
+            let due = start + Duration::from_nanos(at_ns);
+            sleep_until(due.into()).await;
+            self.shared.late.update(|late| late + u64::from(due.elapsed() > LATE));
+            self.shared.in_flight.update(|count| count + 1);
+            let (stream, k) = (Rc::clone(self), self.new_sale());
+            spawn_local(async move {
+                let paid = timeout(Duration::from_millis(PATIENCE_MS), stream.pay(k)).await;
+                if paid.is_err() && stream.with(k, |sale| sale.state == OrderState::None) {
+                    stream.record(k, &Answer::bare(Code::Ok), flag::UNKNOWN);
+                }
+                stream.shared.in_flight.update(|count| count - 1);
+            });
+        }
+        sleep_until((start + length).into()).await;
+    }
+
+    /// Refunds every paid sale, at `rate` per second.
+    pub(crate) async fn refund_all(self: &Rc<Self>, rate: f64) {
+        let mut pace = tokio::time::interval(Duration::from_secs_f64(1.0 / rate));
+        let count = self.sales.borrow().len() as u64;
+        for k in (0..count).filter(|k| self.with(*k, |sale| sale.state == OrderState::Paid)) {
+            pace.tick().await;
+            self.start_refund(k);
+        }
+    }
+
+    fn merchant(&self, k: u64) -> &Merchant {
+        &self.merchants[self.plan.merchant(k) as usize]
+    }
+
+    fn with<T>(&self, k: u64, change: impl FnOnce(&mut Sale) -> T) -> T {
+        change(&mut self.sales.borrow_mut()[k as usize])
+    }
+
+    fn new_sale(&self) -> u64 {
+        let mut sales = self.sales.borrow_mut();
+        let k = sales.len() as u64;
+        let product = match self.plan.method(k) {
+            Method::QrCode => Product::QrOrder,
+            _ if self.plan.is_alipay_code(k) => Product::AlipayBarcode,
+            _ => Product::WechatBarcode,
+        };
+        let merchant = &self.merchant(k).id;
+        sales.push(Sale {
+            phase: self.shared.phase.get(),
+            is_bystander: self.is_bystanders,
+            product,
+            shard: merchant.shard(self.shared.shards),
+            digest: order_digest(merchant, &self.plan.out_trade_no(k)),
+            sent_ms: now_ms(),
+            responded_ms: None,
+            state: OrderState::None,
+            error: None,
+            is_reported: false,
+            refund: None,
+        });
+        k
+    }
+
+    /// Returns once the sale has an offer, a result or an error.
+    async fn pay(&self, k: u64) {
+        let expire_ms = now_ms() + self.shared.life.as_millis() as u64;
+        let (mut op, mut is_first) = (Op::Pay, true);
+        while self.with(k, |sale| sale.responded_ms.is_none()) {
+            let request = (&self.plan, self.merchant(k));
+            match self.shared.client.send(request, (k, op, k), expire_ms).await {
+                Some(Ok(answer)) => {
+                    self.learn(k, &answer, if op == Op::Pay { 0 } else { flag::REQUERY });
+                    op = Op::Query;
+                }
+                // After a request with an unknown outcome, a rejection proves nothing.
+                Some(Err(it)) if is_first && it.is_rejection() || !it.is_retryable() => {
+                    let error = Some((it.code.as_str().into(), it.is_rejection()));
+                    self.with(k, |sale| (sale.error, sale.responded_ms) = (error, Some(now_ms())));
+                }
+                _ => sleep(RETRY_PAUSE).await,
+            }
+            is_first = false;
+        }
+    }
+
+    fn start_refund(self: &Rc<Self>, k: u64) {
+        // A plan draws a payment instead once in a billion requests.
+        if self.plan.op(k + REFUND_OFFSET) == Op::Refund {
+            let (phase, stream) = (self.shared.phase.get(), Rc::clone(self));
+            let refund = Refund { phase, state: RefundState::None, reported_ms: None };
+            self.with(k, |sale| sale.refund = Some(refund));
+            spawn_local(async move { timeout(EVENTS_MAX, stream.refund(k)).await });
+        }
+    }
+
+    /// Retries until the refund is accepted.
+    async fn refund(&self, k: u64) {
+        let (n, request) = (k + REFUND_OFFSET, (&self.plan, self.merchant(k)));
+        loop {
+            let pause_ms = match self.shared.client.send(request, (n, Op::Refund, k), 0).await {
+                Some(Ok(answer)) => return self.record(n, &answer, 0),
+                Some(Err(it)) if !it.is_retryable() => {
+                    return self.end_refund(k, RefundState::Failed, None);
+                }
+                Some(Err(it)) => it.retry_after_ms,
+                None => 0,
+            };
+            sleep(Duration::from_millis(pause_ms).max(RETRY_PAUSE)).await;
+        }
+    }
+
+    fn end_refund(&self, k: u64, state: RefundState, reported_ms: Option<u64>) {
+        self.with(k, |sale| {
+            sale.refund = sale.refund.map(|it| Refund { state, reported_ms, ..it })
+        });
+    }
+
+    fn record(&self, n: u64, answer: &Answer, flags: u8) {
+        let at_ns = self.shared.start.elapsed().as_nanos() as u64;
+        self.acks.borrow_mut().push(&answer.ack(n, at_ns, flags));
+    }
+
+    fn learn(&self, k: u64, answer: &Answer, flags: u8) {
+        self.record(k, answer, flags);
+        let Business::Order(state) = answer.state else { return };
+        // An event can overtake the response.
+        self.with(k, |sale| sale.state = if sale.state.is_final() { sale.state } else { state });
+        if state != OrderState::Processing {
+            self.with(k, |sale| sale.responded_ms = sale.responded_ms.or(Some(now_ms())));
+        }
+    }
+
+    /// Takes a webhook event. `None`: it is not about a sale of this stream.
+    fn receive(self: &Rc<Self>, data: &Value) -> Option<()> {
+        let k = self.plan.request_of(data["out_trade_no"].as_str()?.as_bytes())?;
+        self.sales.borrow().get(k as usize)?;
+        let answer = http::event(data)?;
+        if let Business::Refund(state) = answer.state {
+            self.record(k + REFUND_OFFSET, &answer, 0);
+            self.end_refund(k, state, Some(now_ms()));
+            return Some(());
+        }
+        self.learn(k, &answer, flag::REQUERY);
+        let is_new = !self.with(k, |sale| std::mem::replace(&mut sale.is_reported, true));
+        let is_returned = self.is_bystanders && k.is_multiple_of(REFUNDED_ONE_IN);
+        let is_paid = answer.state == Business::Order(OrderState::Paid);
+        if is_new && is_paid && is_returned && !self.shared.is_over.get() {
+            self.start_refund(k);
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,81 @@
+//! `loadgen sustain --wallets`: the ordinary traffic of a peak day, at one rate.
+
+use super::{SETTLE_MAX, SustainArgs, keep_mib};
+use crate::backlog::{Load, Monitor, Scope, Sustained};
+use crate::drill::weighed;
+use crate::exit::{Exit, Failure};
+use crate::interrupt::Watch;
+use crate::peak::{self, ABANDONED, Day, LATENCY, Traffic};
+use crate::report;
+use crate::stage::{Cast, Gear, MIX, Stage};
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+/// The usual time for which a QR order can be paid.
+const ORDER_LIFE: Duration = Duration::from_secs(30 * 60);
+
+pub(super) async fn run(args: &SustainArgs) -> Result<(), Failure> {
+    let gear = Gear {
+        services: &peak::wallets(),
+        configure: Some(peak::configure),
+        port_base: args.port_base,
+        is_deaf: true,
+        one_account: true,
+        leaves_open: true,
+        ..Gear::default()
+    };
+    let (sites, rate) = (args.sites, args.rate.into());
+    let cast = Cast { sites, relay: false, rate, mix: MIX, expire: None, faults: &[], gear };
+    let stage = Stage::build(&args.story, &cast).await?;
+    let (day, sustained) = Watch::new().unless_told("the load", sell(args, &stage)).await?;
+    println!("{day}");
+    sustained.print();
+    let kept = args.story.dir.as_ref().map(|dir| dir.join("result.json"));
+    let (audit, ended) = stage.ended().await;
+    let audit = audit?;
+    audit.print();
+    let result = json!({ "rate": rate, "wallets": day, "sustained": sustained, "audit": audit });
+    let path = args.json.clone().or(kept);
+    let written = path.map_or(Ok(()), |path| report::write_json(&result, &path));
+    weighed(audit.verdict().and(complete(&day)).and(sustained.require()), ended.and(written))
+}
+
+async fn sell(args: &SustainArgs, stage: &Stage) -> Result<(Day, Sustained), Failure> {
+    let latency = args.latency.as_deref().unwrap_or(LATENCY);
+    for wallet in peak::WALLETS {
+        peak::set_wallet(stage, wallet, (latency, ABANDONED), None).await?;
+    }
+    stage.deployment.balanced(SETTLE_MAX).await?;
+    let traffic = Traffic::open(stage, ORDER_LIFE).await?;
+    let [warmup, all] = [args.warmup, args.duration].map(|it| Duration::from_secs(it.into()));
+    let merchants = traffic.bystanders()?;
+    let monitor = Monitor::start(&stage.deployment.gateway.sites, all)?;
+    for (phase, length) in [("warm-up", warmup), ("ordinary", all - warmup)] {
+        traffic.begin(phase, None);
+        merchants.sell(args.rate.into(), length).await;
+    }
+    let rounds = monitor.finish(Instant::now());
+    let day = traffic.finish(None, None).await?;
+    let sales = day.phases[1].bystanders;
+    let keep_mib = keep_mib(&stage.deployment)?.and_then(|mib| mib.try_into().ok());
+    let load = Load {
+        duration_s: all.as_secs_f64(),
+        ok: sales.completed + sales.abandoned,
+        failed: sales.rejected + sales.failed,
+        is_valid: day.is_valid(),
+        scope: Scope { keep_mib, events: true },
+    };
+    Ok((day, Sustained::evaluate(rounds, load)))
+}
+
+fn complete(day: &Day) -> Result<(), Failure> {
+    let refunds: u64 = day.phases.iter().map(|it| it.refunds - it.refunds_succeeded).sum();
+    match (day.missing_events, refunds) {
+        (0, 0) => Ok(()),
+        (events, refunds) => {
+            let text =
+                format_args!("{events} events are missing; {refunds} refunds did not succeed");
+            Err(Failure::new(Exit::Missed, text))
+        }
+    }
+}
