@@ -209,6 +209,15 @@ groups:
           summary: "refunds are blocked at the provider and need manual action"
           command: "payswitch admin in-doubt"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#refund-stuck
+      - alert: PayswitchBacklogOld
+        expr: "sum(payswitch_backlog_overdue) > 0"
+        for: 0s
+        labels:
+          severity: ticket
+        annotations:
+          summary: "refunds or polls of unpaid orders have waited too long for capacity at a provider"
+          command: "curl -sS 127.0.0.1:7402/metrics | grep -E 'backlog|channel_timeouts'"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#backlog-old
       - alert: PayswitchInDoubtTooLong
         expr: "increase(payswitch_alarms_total{kind=\"in_doubt_too_long\"}[10m]) > 0"
         for: 0s

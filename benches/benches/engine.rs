@@ -37,6 +37,7 @@ fn config() -> EngineConfig {
         event_tries_max: 10,
         event_batch_max: 1_024,
         webhook_attempts_max: 1_024,
+        takeover_slice: 512,
         checkout_gateways: Vec::new(),
         gateways: Vec::new(),
         channels: vec![ChannelConfig {
@@ -51,6 +52,7 @@ fn config() -> EngineConfig {
             first_query_after_us: SECOND,
             query_plan_us: vec![SECOND],
             payer_plan_us: vec![SECOND],
+            slow_poll_us: 0,
             reverse_after_us: 0,
             authorise_max_us: 0,
             sharing: false,
@@ -58,6 +60,7 @@ fn config() -> EngineConfig {
             in_doubt_alarm_us: 60 * SECOND,
             manual_after_us: 7200 * SECOND,
             in_flight_max: 1 << 20,
+            bulk_in_flight_max: u32::MAX,
             resolver_per_second: 500,
             refund_plan_us: Vec::new(),
             rules: Rules::NATIVE,

@@ -337,6 +337,16 @@ def merchant_cannot_pay_a_refund(it: Deployment) -> Steps:
     it.refund()
 
 
+@causes("BacklogOld")
+def refunds_queue_at_a_slow_channel(it: Deployment) -> Steps:
+    it.up(channels=f"{SOON_MANUAL}\nin_flight_max = 4")
+    it.pay()
+    yield
+    it.channel_faults("--drop-reply=100%")
+    for number in range(5):
+        it.put(f"{PAYMENT}/refunds/{number}", '{"amount": 1, "currency": "CNY"}')
+
+
 @causes("OrphanSuccess")
 def charge_appears_after_the_decision(it: Deployment) -> Steps:
     it.up(channels=SOON_MANUAL)

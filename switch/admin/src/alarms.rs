@@ -156,6 +156,10 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
     }
     let sum = |of: fn(&super::api::ShardStatus) -> u64| status.shards.iter().map(of).sum::<u64>();
     let gauges = status.shards.iter().filter_map(|shard| metrics.shard(shard.shard));
+    let overdue = gauges.clone().filter(|shard| shard.backlog_overdue.value() > 0);
+    if let Some(age_s) = overdue.map(|shard| shard.backlog_age_s.value()).max() {
+        raise(Alarm::BacklogOld, &[], &format_args!("for {age_s} s"));
+    }
     for (alarm, count) in [
         (Alarm::Manual, sum(|shard| shard.manual)),
         (Alarm::RefundStuck, gauges.map(|shard| shard.stuck_refunds.value()).sum()),

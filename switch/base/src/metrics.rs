@@ -275,6 +275,12 @@ pub struct ShardMetrics {
     pub manual: Gauge,
     /// Refunds that cannot go on without a person; only at the leader.
     pub stuck_refunds: Gauge,
+    /// Bulk work that waits for its turn; only at the leader.
+    pub backlog: Gauge,
+    /// The age of the oldest of it, seconds.
+    pub backlog_age_s: Gauge,
+    /// The channels at which it has waited too long.
+    pub backlog_overdue: Gauge,
     /// Requests waiting for an outcome.
     pub waiters: Gauge,
     /// Undelivered events.
@@ -353,7 +359,7 @@ impl ChannelMetrics {
         match evidence {
             Evidence::NotSent => self.not_sent.add(1),
             Evidence::Lost => self.lost.add(1),
-            Evidence::RefundedTotal { .. } => {}
+            Evidence::RefundedTotal { .. } | Evidence::Throttled { by_provider: false } => {}
             _ => self.answered.add(1),
         }
     }

@@ -162,6 +162,11 @@ pub enum Evidence {
     },
     /// An acquirer has seen this reversal or refund before, and does not say what became of it.
     Duplicate,
+    /// A bulk request or a follow-up was not executed for lack of capacity.
+    Throttled {
+        /// The provider's quota was exceeded. Otherwise the request was never sent.
+        by_provider: bool,
+    },
     /// Proof that not one byte was handed to the transport, in this process's life.
     NotSent,
     /// Something may have been sent and no answer will come on this path

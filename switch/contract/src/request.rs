@@ -21,10 +21,30 @@ pub struct Send {
     pub term: u64,
     /// When the engine emitted it, monotonic microseconds. Its message life counts from then.
     pub since_us: u64,
+    /// Its class in a link's queues.
+    pub priority: Priority,
     /// The request.
     pub request: ChannelRequest,
     /// Extra data for a channel that receives payer details.
     pub service: Option<Arc<ServiceRequest>>,
+}
+
+/// The classes of requests that compete for a link's connections and signatures.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Priority {
+    /// It resolves money in doubt, or undoes a charge.
+    Urgent,
+    /// Charges, and what may delay them no more than another charge would.
+    Normal,
+    /// Nothing is lost if it is late. A busy link returns it as [`crate::Evidence::Throttled`].
+    Bulk,
+}
+
+impl Priority {
+    /// The class of a request that is not routine work.
+    pub fn of(operation: crate::Operation) -> Self {
+        if operation == crate::Operation::Charge { Self::Normal } else { Self::Urgent }
+    }
 }
 
 /// The extra data of a request to a payment service.

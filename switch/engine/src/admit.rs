@@ -126,6 +126,7 @@ impl Engine {
             return Err(Code::CapacityReached.into());
         }
         self.require_lease()?;
+        self.require_counts(pay)?;
         let channel = self.first_channel(merchant, pay)?;
         self.take_pay_rate(merchant, pay, now)?;
         self.begin((merchant, channel, before), pay, now, out);

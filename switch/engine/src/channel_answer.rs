@@ -69,6 +69,9 @@ impl Engine {
         if let Evidence::RefundedTotal { charge_no, total } = *evidence {
             return self.note_refunded_total(operation.sequence, (charge_no, total), now, out);
         }
+        if operation.operation != Operation::Charge && self.pace(operation, evidence, now, out) {
+            return;
+        }
         match operation.operation {
             Operation::Charge => self.charge_evidence(operation, Asked::Charge, evidence, now, out),
             Operation::Query => self.charge_evidence(operation, Asked::Query, evidence, now, out),
@@ -91,6 +94,9 @@ impl Engine {
     ) {
         let (sequence, ordinal) = (operation.sequence, operation.ordinal);
         let newest = self.orders[sequence].attempt.ordinal == ordinal;
+        if newest {
+            self.score_callbacks((sequence, operation.operation), evidence, now);
+        }
         // Other leaders may have sent copies of an inherited charge.
         let is_inherited = self.take_inherited(operation);
         let first_life = newest && self.answered(operation, evidence, now) && !is_inherited;
@@ -164,6 +170,7 @@ impl Engine {
             | Evidence::Duplicate
             | Evidence::RefundedTotal { .. }
             | Evidence::Lost
+            | Evidence::Throttled { .. }
             | Evidence::TurnedAway { .. }
             | Evidence::Stuck { .. } => {
                 return Some(Statement::plain(Class::Silent, Reason::None));

@@ -56,6 +56,8 @@ pub struct EngineConfig {
     pub event_batch_max: usize,
     /// The most delivery attempts of stored webhooks that the leader keeps.
     pub webhook_attempts_max: usize,
+    /// The open payments that a new leader takes over in one step.
+    pub takeover_slice: usize,
     /// Names of the gateways, indexed by `Origin::gateway` - 1: merchants name
     /// the gateways that get their events.
     pub gateways: Vec<ShortText>,
@@ -95,6 +97,9 @@ pub struct ChannelConfig {
     pub query_plan_us: Vec<u64>,
     /// Delays between queries while the payer must act, microseconds; the last repeats.
     pub payer_plan_us: Vec<u64>,
+    /// The delay between polls of an unpaid offer while callbacks work, microseconds; 0: the plan
+    /// always applies.
+    pub slow_poll_us: u64,
     /// In-doubt attempts are reversed after this, microseconds; 0: only at expiry.
     pub reverse_after_us: u64,
     /// How long it keeps an amount reserved, microseconds; 0: it takes no authorisations.
@@ -109,6 +114,8 @@ pub struct ChannelConfig {
     pub manual_after_us: u64,
     /// Most operations without answer on this channel, per shard.
     pub in_flight_max: u32,
+    /// Most bulk requests among them. They also never exceed a quarter.
+    pub bulk_in_flight_max: u32,
     /// Resolver operations per second and shard (the channel's query budget).
     pub resolver_per_second: u32,
     /// Delays between queries about a refund, microseconds; the last repeats. Empty: those of

@@ -31,6 +31,10 @@ impl Engine {
     /// The time of a case's next deadline.
     fn next_deadline(&self, open: &Case, now: Now) -> u64 {
         let channel = self.contract(open.channel);
+        if self.is_paused(open) {
+            // Its clock will run again if the channel goes down.
+            return now.mono_us + channel.in_doubt_alarm_us.max(1_000_000);
+        }
         let clock_us = self.clock_us(open, now);
         let after = |delay_us: u64| clock_us.saturating_add(delay_us);
         let mut moments =
@@ -49,8 +53,8 @@ impl Engine {
     /// The time from which a case's deadlines count. An attempt that awaits its payer is not in
     /// doubt while the payer has time. A pending refund is not in doubt while the channel answers,
     /// nor is one that was turned away before its repeat.
-    fn clock_us(&self, open: &Case, now: Now) -> u64 {
-        match open.subject {
+    pub(super) fn clock_us(&self, open: &Case, now: Now) -> u64 {
+        let start_us = match open.subject {
             Subject::Attempt(sequence)
                 if self.orders[sequence].attempt.state == AttemptState::Awaiting =>
             {
@@ -61,7 +65,8 @@ impl Engine {
                 unheard_us => unheard_us,
             },
             _ => open.since_us.max(open.repeat_us),
-        }
+        };
+        self.after_waits(open, start_us, now)
     }
 
     /// The order's expiry on the monotonic clock.

@@ -2,16 +2,19 @@
 //!
 //! A case is the volatile work on one open attempt or refund. Its moments live in
 //! a heap; when a case wants to ask it queues at its channel, oldest doubt first,
-//! and asks when the channel is up, has room, and the budget allows. Deadlines
-//! are in `deadline.rs`. Nothing here is replicated: a new leader
-//! opens its own cases.
+//! and asks when the channel is up, has room, and the budget allows. Routine work queues in the
+//! channel's backlog instead. Deadlines are in `deadline.rs`. Nothing here is replicated: a new
+//! leader opens its own cases.
 
 mod ask;
+mod backlog;
+mod bulk;
 mod codes;
 mod held_up;
 mod inherited;
 mod manual;
 mod missing;
+mod polls;
 mod quiet;
 mod repeats;
 mod silence;
@@ -27,6 +30,7 @@ use super::record::Record;
 use super::refund::REFUSAL_HOLDS_US;
 use super::store::slab::{NIL, Slab};
 use super::timer::Heap;
+pub(super) use backlog::Backlog;
 pub use inherited::FirstSend;
 pub(super) use manual::Recovery;
 use protocol::channel::ChannelStatus;
@@ -126,7 +130,11 @@ pub(super) struct Case {
     /// The next question is an extra one: it takes no step of the plan.
     extra: bool,
     pub(super) alarmed: bool,
+    /// It waits in its channel's `ready` queue, or in a lane of its backlog.
     queued: bool,
+    bulk: bulk::Bulk,
+    /// Until when polls are skipped while callbacks work.
+    rests_until_us: u64,
 }
 
 pub(super) struct Resolver {
@@ -140,6 +148,7 @@ pub(super) struct Resolver {
     resting: BTreeSet<u32>,
     /// When a follow-up last succeeded.
     succeeded_us: BTreeMap<missing::Endpoint, u64>,
+    callbacks: BTreeMap<super::Target, polls::Callbacks>,
 }
 
 /// Refused reversals after which the success or failure that the channel still reports is taken as
@@ -150,6 +159,13 @@ const STALE_TIMERS: usize = 64;
 /// Where pauses grow they double up to this.
 const PAUSE_MAX_US: u64 = 3_600_000_000;
 
+impl Case {
+    /// Whether its next request is neither in flight nor queued as urgent.
+    fn can_hurry(&self) -> bool {
+        self.asked.is_none() && (!self.queued || self.bulk.lane.is_some())
+    }
+}
+
 impl Resolver {
     pub(super) fn new() -> Self {
         Self {
@@ -159,6 +175,7 @@ impl Resolver {
             advice: BTreeMap::new(),
             resting: BTreeSet::new(),
             succeeded_us: BTreeMap::new(),
+            callbacks: BTreeMap::new(),
         }
     }
 
@@ -262,6 +279,8 @@ impl Engine {
             extra: false,
             alarmed: false,
             queued: false,
+            bulk: bulk::Bulk::default(),
+            rests_until_us: 0,
         });
         self.link_case(subject, case);
         self.leading.resolver.schedule(case, due_us);
@@ -281,11 +300,13 @@ impl Engine {
 
     /// Closes a case; its queue entries go stale.
     pub(super) fn close_case(&mut self, case: u32) {
+        let Some(open) = self.leading.resolver.cases.get(case) else { return };
+        if open.asked.is_some() {
+            self.release_request(case, open.channel);
+        }
+        self.leave_backlog(case);
         let Some(closed) = self.leading.resolver.cases.remove(case) else { return };
         self.leading.resolver.per_channel.entry(closed.channel).and_modify(|count| *count -= 1);
-        if closed.asked.is_some() {
-            self.release_in_flight(closed.channel);
-        }
         self.link_case(closed.subject, NIL);
         self.leading.resolver.resting.remove(&case);
         self.leading.resolver.advice.remove(&case);
@@ -311,7 +332,7 @@ impl Engine {
             }
             open.end_request();
             let channel = open.channel;
-            self.release_in_flight(channel);
+            self.release_request(case, channel);
         }
     }
 
@@ -405,6 +426,7 @@ impl Engine {
         }
         let owed = self.owes_question(case, now);
         let delay = if owed { 0 } else { self.pause(open, now) };
+        self.end_wait(case, now);
         let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
         if !std::mem::take(&mut open.extra) || owed || open.plan_us <= now.mono_us {
             open.step = open.step.saturating_add(1);
@@ -482,13 +504,7 @@ impl Engine {
     /// and would not be looked at before the next moment of its deadlines.
     pub(super) fn look_again(&mut self, sequence: u64, now: Now) {
         let case = self.orders[sequence].live.case;
-        if self
-            .leading
-            .resolver
-            .cases
-            .get(case)
-            .is_some_and(|open| open.asked.is_none() && !open.queued)
-        {
+        if self.leading.resolver.cases.get(case).is_some_and(Case::can_hurry) {
             self.leading.resolver.schedule(case, now.mono_us);
         }
     }
@@ -497,7 +513,7 @@ impl Engine {
     pub(super) fn ask_soon(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let case = self.orders[sequence].live.case;
         let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
-        if open.asked.is_none() && !open.queued {
+        if open.can_hurry() {
             open.extra = true;
             let channel = open.channel;
             self.queue(case, now);
@@ -536,9 +552,12 @@ impl Engine {
     pub(super) fn await_payer(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let case = self.restart_case(sequence, now.mono_us, now);
         let Some(open) = self.leading.resolver.cases.get(case) else { return };
-        let first_us = now.mono_us.saturating_add(self.pause(open, now));
+        let pause_us = self.pause(open, now);
+        // Most payers are done by then, and their callbacks make the first poll unnecessary.
+        let rest_us = (pause_us + pause_us / 2).min(self.contract(open.channel).slow_poll_us);
         if let Some(open) = self.leading.resolver.cases.get_mut(case) {
-            (open.step, open.plan_us) = (1, first_us);
+            (open.step, open.plan_us) = (1, now.mono_us.saturating_add(pause_us));
+            open.rests_until_us = now.mono_us + rest_us;
         }
         self.judge(case, now, out);
         self.schedule_next(case, now);
@@ -548,10 +567,9 @@ impl Engine {
     /// First sends do not count in the resolver's budget.
     pub(super) fn start_now(&mut self, case: u32, now: Now, out: &mut Outputs) {
         let Some(open) = self.leading.resolver.cases.get(case) else { return };
-        if self.has_room(open.channel) {
-            self.ask(case, now, out);
-        } else {
-            self.queue(case, now);
+        match self.starts_as_bulk(case, open.channel, now) {
+            Some(is_bulk) => self.ask(case, is_bulk, now, out),
+            None => self.queue(case, now),
         }
     }
 
@@ -633,8 +651,10 @@ impl Engine {
         if order.is_authorisation() && !order.state.is_final() {
             self.leading.authorisations.insert(sequence);
         }
-        match order.attempt.state {
+        let state = order.attempt.state;
+        match state {
             AttemptState::Awaiting if self.is_capturing(sequence) => {}
+            AttemptState::Awaiting if self.resume_polls(sequence, now) => {}
             AttemptState::Started => self.take_over_started(sequence, now, out),
             AttemptState::Unknown
             | AttemptState::Awaiting
@@ -643,7 +663,7 @@ impl Engine {
                 self.open_case(Subject::Attempt(sequence), now.mono_us, now);
             }
             AttemptState::Succeeded | AttemptState::Declined | AttemptState::Void => {
-                if order.state == OrderState::Processing {
+                if self.orders[sequence].state == OrderState::Processing {
                     self.advance(sequence, now, out);
                 }
             }

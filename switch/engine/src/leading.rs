@@ -5,14 +5,14 @@
 use super::agreements::Unlogged;
 use super::checkout::PayerUsage;
 use super::deferred::Deferred;
-use super::in_doubt::Resolver;
+use super::in_doubt::{Backlog, Resolver};
 use super::input::Now;
 use super::late_answer::Contradictions;
 use super::merchants::limit::Gcra;
 use super::order::Live;
 use super::output::{NotDone, Outputs, Reply};
 use super::postponed::Postponed;
-use super::store::slab::NIL;
+use super::store::slab::{NIL, Snapshot};
 use super::traces::Traces;
 use super::waiter::Waiters;
 use super::window::Probes;
@@ -27,6 +27,8 @@ pub(super) struct Leading {
     pub(super) waiters: Waiters,
     pub(super) resolver: Resolver,
     pub(super) probes: Probes,
+    /// The open payments that this leader has yet to take over.
+    pub(super) untouched: Snapshot,
     /// The packed IDs of requests whose response a former leader will forward.
     pub(super) inherited: BTreeSet<u64>,
     /// Payments whose offer was due at a former leader, unless the provider has responded since.
@@ -72,6 +74,7 @@ impl Leading {
             waiters: Waiters::new(),
             resolver: Resolver::new(),
             probes: Probes::default(),
+            untouched: Snapshot::default(),
             inherited: BTreeSet::new(),
             interrupted: BTreeSet::new(),
             authorisations: BTreeSet::new(),
@@ -117,10 +120,7 @@ impl Engine {
         self.merchants.forget_admitted();
         self.leading.traces = self.traces.clone();
         self.compare_channels(now, out);
-        let busy: Vec<u64> = self.orders.busy.ones().collect();
-        for sequence in busy {
-            self.take_over(sequence, now, out);
-        }
+        self.begin_takeover(now, out);
         // A new leader does not know who has which event: all of them are offered.
         self.outbox.look_again();
         self.work_due(now, out);
@@ -163,8 +163,10 @@ impl Engine {
                 at = refund.next;
             }
         }
-        for channel in &mut self.channels {
+        for (channel, config) in self.channels.iter_mut().zip(&self.config.channels) {
+            channel.backlog = Backlog::new(config);
             channel.in_flight = 0;
+            channel.silent_us = None;
             channel.naming = false;
             channel.replies.clear();
             channel.ready.clear();

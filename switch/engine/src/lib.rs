@@ -30,6 +30,7 @@
 //! | `decision` | what operators say about money, judged and applied |
 //! | `routing`, `send` | which channel a payment goes to; requests to channels |
 //! | `leading` | what only a leader holds; how leadership begins and ends |
+//! | `takeover` | a new leader's walk over the open payments |
 //! | `channel_answer`, `attempt` | channel statements; the transition table |
 //! | `deferred`, `late_answer`, `overheard` | statements that cross an outcome, come after it, or reach a follower |
 //! | `in_doubt`, `deadline`, `timer` | what is open: what is asked, what time decides, what is due when |
@@ -119,6 +120,7 @@ mod signers;
 mod staff_action;
 mod staff_refund;
 mod store;
+mod takeover;
 pub mod testing;
 #[cfg(test)]
 mod tests;
@@ -282,7 +284,10 @@ struct Channel {
     replies: Fifo<(u64, u8)>,
     /// Cases that want to ask, oldest doubt first.
     ready: Heap<(u32, u32)>,
+    backlog: in_doubt::Backlog,
     budget: Budget,
+    /// How much of that this leader has used.
+    spent: u64,
     /// Attempts that ended while this site led: approved, declined, void.
     ended: [u64; 3],
     /// Requests whose answer did not come in time.
@@ -306,7 +311,9 @@ impl Engine {
             in_flight: 0,
             replies: Fifo::new(),
             ready: Heap::new(),
+            backlog: in_doubt::Backlog::new(channel),
             budget: Budget::new(channel.resolver_per_second),
+            spent: 0,
             ended: [0; 3],
             timeouts: 0,
             passed: Default::default(),
@@ -365,6 +372,9 @@ impl Engine {
     ) -> Result<(), ApplyError> {
         let (before, replied) = (out.sends.len(), out.replies.len());
         self.now = now;
+        if !self.leading.untouched.is_empty() {
+            self.take_over_named(&input, now, out);
+        }
         let is_screened = self.window.since_ms().is_some() && self.screen(&input, now, out);
         let taken = if is_screened { Ok(()) } else { self.take(input, now, out) };
         offers::withhold_ended(&mut out.replies[replied..], now);
@@ -515,19 +525,25 @@ impl Engine {
     /// When [`Input::Tick`] is wanted next, monotonic microseconds.
     pub fn next_due(&self) -> Option<u64> {
         self.term?;
+        if !self.leading.untouched.is_empty() {
+            return Some(self.now.mono_us);
+        }
         let replies = self.channels.iter().filter_map(|channel| channel.replies.front());
         // Where there is no room the next answer makes some.
-        let ready = self.channels.iter().zip(&self.config.channels).filter(|(channel, config)| {
-            let room = channel.up && channel.fits && channel.in_flight < config.in_flight_max;
-            room && channel.ready.first().is_some()
-        });
+        let ready =
+            self.channels.iter().zip(&self.config.channels).filter_map(|(channel, config)| {
+                let room = channel.up && channel.fits && channel.in_flight < config.in_flight_max;
+                let due_us =
+                    channel.ready.first().map(|_| 0).or_else(|| channel.backlog.next_due());
+                due_us.filter(|_| room).map(|due_us| due_us.max(channel.budget.ready_at()))
+            });
         let (waiters, outbox) = (self.leading.waiters.next_due(), self.outbox.next_due());
         [waiters, outbox, self.leading.resolver.next_due(), self.leading.contradictions.next_due()]
             .into_iter()
             .flatten()
             .chain(self.probes_due())
             .chain(replies.map(|(due, _)| due))
-            .chain(ready.map(|(channel, _)| channel.budget.ready_at()))
+            .chain(ready)
             .min()
     }
 
@@ -535,6 +551,7 @@ impl Engine {
         if self.term.is_none() {
             return;
         }
+        self.continue_takeover(now, out);
         self.waits_over(now, out);
         self.reply_timeouts(now, out);
         self.work_due(now, out);

@@ -13,7 +13,7 @@ use protocol::message::{
 use std::sync::Arc;
 
 pub use super::context::Labels;
-pub use switch_contract::{CardRequest, Payer, Send, ServiceRequest};
+pub use switch_contract::{CardRequest, Payer, Priority, Send, ServiceRequest};
 
 /// Outputs of one or more `handle` calls.
 ///

@@ -9,7 +9,7 @@ use super::input::{
 };
 use super::mutation::Mutation;
 use super::order::{CancelCause, Class, FollowUp, FollowUpKind, REVERSAL_ORDINAL};
-use super::output::{AlarmKind, Outputs, Reply, Send};
+use super::output::{AlarmKind, Outputs, Priority, Reply, Send};
 use super::postponed::Postponed;
 use super::record::{Record, RefundOutcome, RefundStart, RefundedBy};
 use super::store::slab::NIL;
@@ -188,7 +188,8 @@ impl Engine {
         if self.collides(sequence, FollowUpKind::Merchant, &input.out_refund_no) {
             return Err(Code::IdempotencyConflict.into());
         }
-        self.judge_channel(sequence, now)
+        self.judge_channel(sequence, now)?;
+        self.admit_follow_up(sequence)
     }
 
     /// Whether the provider or operators would take a new refund or share for another one.
@@ -344,6 +345,7 @@ impl Engine {
             // `Engine::handle` fills in these two for all sends of an input.
             term: 0,
             since_us: 0,
+            priority: Priority::Urgent,
             operation: OperationId {
                 shard: self.config.shard,
                 sequence: refund.sequence,

@@ -2,7 +2,7 @@
 
 use super::Engine;
 use super::input::{Operation, OperationId, Phase};
-use super::output::{Outputs, Send};
+use super::output::{Outputs, Priority, Send};
 use protocol::channel::{ChannelRequest, kind};
 use protocol::money::Amount;
 
@@ -49,6 +49,7 @@ impl Engine {
             // `Engine::handle` fills in these two for all sends of an input.
             term: 0,
             since_us: 0,
+            priority: Priority::of(operation),
             operation: OperationId {
                 shard: self.config.shard,
                 sequence,

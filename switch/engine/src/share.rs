@@ -87,6 +87,7 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<u32, Refused> {
         self.judge_channel(sequence, now)?;
+        self.admit_follow_up(sequence)?;
         self.take_refund_rate(self.orders[sequence].merchant, now)?;
         let order = &self.orders[sequence];
         // Record F needs an amount. Only the provider knows how much a finish unfreezes.

@@ -33,6 +33,12 @@ pub struct Stats {
     pub manual: u64,
     /// Refunds that cannot go on without a person. Only a leader knows them.
     pub stuck_refunds: u64,
+    /// Polls, closes, refunds and shares that wait for their turn at a channel that is up.
+    pub backlog: u64,
+    /// For how long the oldest of them has waited, seconds.
+    pub backlog_age_s: u64,
+    /// The channels at which that is longer than ten times their `in_doubt_alarm_ms`.
+    pub backlog_overdue: u64,
     /// Requests that wait for an outcome.
     pub waiters: u64,
     /// Events not delivered.
@@ -340,7 +346,15 @@ impl Engine {
     pub fn stats(&self) -> Stats {
         let channels = self.channels.iter().zip(&self.config.channels);
         let manual = self.counters.manual_attempts + self.counters.manual_refunds;
+        let backlogs = channels.clone().filter(|(live, _)| live.up && live.fits);
+        let ages = backlogs.clone().filter_map(|(live, config)| {
+            let age_us = self.now.mono_us.saturating_sub(live.backlog.oldest_us()?);
+            Some((age_us, age_us / 10 > config.in_doubt_alarm_us))
+        });
         Stats {
+            backlog: backlogs.map(|(live, _)| live.backlog.len() as u64).sum(),
+            backlog_age_s: ages.clone().map(|(age_us, _)| age_us / 1_000_000).max().unwrap_or(0),
+            backlog_overdue: ages.filter(|(_, is_overdue)| *is_overdue).count() as u64,
             orders: self.orders.committed - 1,
             markers: self.counters.markers,
             held: self.orders.load(),

@@ -1358,6 +1358,7 @@ export const CODES = {
   "alarm.Integrity": "渠道返回的金额、币种或单号与请求不符",
   "alarm.Manual": "有交易等待人工处理",
   "alarm.RefundStuck": "有退款受阻，需到支付机构处理",
+  "alarm.BacklogOld": "退款或未支付订单的查询排队过久",
   "alarm.InDoubtTooLong": "渠道长时间未返回支付结果",
   "alarm.OrphanSuccess": "出现延迟扣款，正在退回",
   "alarm.Conflict": "渠道返回的结果前后矛盾",

@@ -22,6 +22,28 @@ const RECALLED_STAYS_US: u64 = 10 * SECOND;
 const EVENT_BATCHES_MAX: usize = 16_384;
 /// The delivery attempts that all shards keep together.
 const WEBHOOK_ATTEMPTS_MAX: usize = 200_000;
+/// All shards may take a slice in the same turn of the worker.
+const TAKEOVER_SLICE: usize = 512;
+const SLOW_POLL_MS: u64 = 300_000;
+/// In flight at one card channel, per shard.
+const CARD_REFUNDS_MAX: u32 = 128;
+
+impl ChannelSection {
+    fn slow_poll_us(&self) -> u64 {
+        let is_faster = self.payer_plan_ms.iter().all(|delay| *delay < SLOW_POLL_MS);
+        if is_faster && !self.states_payer_plan { SLOW_POLL_MS * MS } else { 0 }
+    }
+
+    /// A native channel's connections are multiplexed, so they limit nothing. A card channel's go
+    /// to its vault.
+    fn bulk_in_flight_max(&self) -> u32 {
+        match (&self.cards, self.service()) {
+            (Some(_), _) => CARD_REFUNDS_MAX,
+            (None, Some(_)) => u32::from(self.connections) / 2,
+            (None, None) => u32::MAX,
+        }
+    }
+}
 
 impl Config {
     /// The settings of `shard`'s engine.
@@ -48,6 +70,7 @@ impl Config {
             event_tries_max: engine.event_tries_max.unwrap_or(0),
             event_batch_max: (EVENT_BATCHES_MAX / usize::from(self.shards)).min(1_024),
             webhook_attempts_max: WEBHOOK_ATTEMPTS_MAX / usize::from(self.shards),
+            takeover_slice: TAKEOVER_SLICE,
             gateways: self
                 .gateways
                 .iter()
@@ -85,6 +108,7 @@ impl Config {
             first_query_after_us: section.first_query_after_ms * MS,
             query_plan_us: section.query_plan_ms.iter().map(|delay| delay * MS).collect(),
             payer_plan_us: section.payer_plan_ms.iter().map(|delay| delay * MS).collect(),
+            slow_poll_us: section.slow_poll_us(),
             reverse_after_us: section.reverse_after_ms * MS,
             authorise_max_us: section.authorise_max_h * HOUR,
             sharing: section.sharing,
@@ -92,6 +116,7 @@ impl Config {
             in_doubt_alarm_us: section.in_doubt_alarm_ms * MS,
             manual_after_us: section.manual_after_ms * MS,
             in_flight_max: section.in_flight_max,
+            bulk_in_flight_max: section.bulk_in_flight_max(),
             resolver_per_second: section.resolver_per_second,
             refund_plan_us: section.refund_plan_ms.iter().map(|delay| delay * MS).collect(),
             rules: Rules { hashed_refund_numbers: section.hashed_refund_numbers, ..Rules::NATIVE },

@@ -450,6 +450,9 @@ pub struct ChannelSection {
     /// Delays between queries while the payer must act; the last repeats.
     #[serde(default = "defaults::payer_plan_ms")]
     pub payer_plan_ms: Vec<u64>,
+    /// The file states `payer_plan_ms`.
+    #[serde(skip)]
+    pub states_payer_plan: bool,
     /// Of a payment service: delays between queries about a refund; the last repeats.
     #[serde(default)]
     pub refund_plan_ms: Vec<u64>,
@@ -473,10 +476,11 @@ pub struct ChannelSection {
 impl<'de> Deserialize<'de> for ChannelSection {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut entry = toml::Table::deserialize(deserializer)?;
+        let states_payer_plan = entry.contains_key("payer_plan_ms");
         let cards = super::cards::take(&mut entry).map_err(D::Error::custom)?;
         super::services::complete(&mut entry).map_err(D::Error::custom)?;
         Self::deserialize(toml::Value::Table(entry))
-            .map(|section| Self { cards, ..section })
+            .map(|section| Self { cards, states_payer_plan, ..section })
             .map_err(|error| D::Error::custom(error.message()))
     }
 }

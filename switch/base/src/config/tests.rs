@@ -332,9 +332,12 @@ channels = [2]
     assert!(!channel.rules.offers);
     let notices = "[notices]\nlisten = \"127.0.0.1:7480\"\npublic = \"https://pay.example.com\"\n";
     let orders = text.replace("\"code\"", "\"order\"").replace("MICROPAY", "QR_CODE");
+    let stated = orders.replace("product =", "payer_plan_ms = [10000, 30000]\nproduct =");
+    assert_eq!(parse(&(stated + notices)).unwrap().engine(0).channels[1].slow_poll_us, 0);
     let channel = &parse(&(orders + notices)).unwrap().engine(0).channels[1];
     assert!(channel.rules.offers);
     assert_eq!(channel.payer_plan_us, [10_000_000, 30_000_000]);
+    assert_eq!(channel.slow_poll_us, 300_000_000);
     let cases = [
         ("\"code\"", "\"refund\"", "channels[1]: product: \"refund\"; allowed: code, order"),
         ("\"code\"", "\"order\"", "notices: missing; channel \"wechat-code\" with product"),

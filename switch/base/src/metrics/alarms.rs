@@ -164,6 +164,10 @@ alarms! {
         "sum(max by (shard) (payswitch_refunds_stuck)) > 0"
         "refunds are blocked at the provider and need manual action"
         "payswitch admin in-doubt"
+    BacklogOld Ticket 0
+        "sum(payswitch_backlog_overdue) > 0"
+        "refunds or polls of unpaid orders have waited too long for capacity at a provider"
+        "curl -sS 127.0.0.1:7402/metrics | grep -E 'backlog|channel_timeouts'"
     InDoubtTooLong Ticket 0
         "increase(payswitch_alarms_total{kind=\"in_doubt_too_long\"}[10m]) > 0"
         "a provider is overdue with the results of some payments; payswitch keeps querying it"

@@ -350,7 +350,7 @@ impl Metrics {
 
     fn shard_gauges(&self, page: &mut Page<'_>) {
         type Field = fn(&ShardMetrics) -> &Gauge;
-        let fields: [(&str, &str, Field); 24] = [
+        let fields: [(&str, &str, Field); 27] = [
             ("shard_leader", "1 if this site leads the shard.", |s| &s.leader),
             ("shard_term", "Raft term.", |s| &s.term),
             ("shard_commit_index", "Last committed Raft index.", |s| &s.commit_index),
@@ -365,6 +365,9 @@ impl Metrics {
             ("orders_in_doubt", "Payments and refunds with no result yet.", |s| &s.in_doubt),
             ("orders_manual", "Payments and refunds needing a manual decision.", |s| &s.manual),
             ("refunds_stuck", "Refunds blocked at the provider.", |s| &s.stuck_refunds),
+            ("backlog", "Polls, closes, refunds and shares awaiting their turn.", |s| &s.backlog),
+            ("backlog_age_seconds", "Longest wait in the backlog.", |s| &s.backlog_age_s),
+            ("backlog_overdue", "Channels whose backlog is too old.", |s| &s.backlog_overdue),
             ("waiters", "Requests waiting for a payment or refund result.", |s| &s.waiters),
             ("outbox_events", "Undelivered events.", |s| &s.outbox),
             ("outbox_events_max", "Limit on undelivered events.", |s| &s.outbox_max),

@@ -106,7 +106,8 @@ mod tests {
             currency: Currency::new(*b"CNY").unwrap(),
             time_expire_ms: 0,
         };
-        Send { channel: 1, operation, term: 5, since_us, request, service: None }
+        let priority = crate::engine::output::Priority::Normal;
+        Send { channel: 1, operation, term: 5, since_us, priority, request, service: None }
     }
 
     fn settled(gate: &mut LeaseGate, cluster_view: &ClusterView, now_us: u64) -> Vec<(u64, Fate)> {

@@ -71,7 +71,9 @@ pub fn send(operation: Operation, trace: u32, again: bool) -> Send {
     };
     let operation =
         OperationId { shard: 0, sequence: trace.into(), operation, ordinal: 1, phase: Phase::Open };
-    Send { channel: 1, operation, term: 1, since_us: 0, request, service: Some(service.into()) }
+    let (priority, service) =
+        (switch_contract::Priority::of(operation.operation), Some(service.into()));
+    Send { channel: 1, operation, term: 1, since_us: 0, priority, request, service }
 }
 
 pub fn fields_of(message: &Message<'_>) -> Fields {

@@ -182,6 +182,7 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<(), ApplyError> {
         let (sequence, ordinal) = (outcome.sequence, outcome.attempt);
+        debug_assert!(!self.leading.untouched.has(sequence));
         let unknown = ApplyError::UnknownPayment { sequence, ordinal };
         if self.orders.committed(sequence).is_none() {
             return Err(unknown);
@@ -443,6 +444,7 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<(), ApplyError> {
         let sequence = cancel.sequence;
+        debug_assert!(!self.leading.untouched.has(sequence));
         let outranks = self.level.keeps_offers() && cancel.cause == CancelCause::Merchant;
         let is_excluded = self.excludes_void(sequence);
         let order = self.committed_mut(sequence, cancel.attempt)?;

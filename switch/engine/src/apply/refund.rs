@@ -21,6 +21,7 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<(), ApplyError> {
         let (sequence, ordinal) = (start.sequence, start.ordinal);
+        debug_assert!(!self.leading.untouched.has(sequence));
         if !self.make_ready(sequence, start.state).ok_or(ApplyError::Impossible { sequence })? {
             self.counters.ignored_records += 1;
             return Ok(());
@@ -123,6 +124,7 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<(), ApplyError> {
         let (sequence, ordinal) = (outcome.sequence, outcome.ordinal);
+        debug_assert!(!self.leading.untouched.has(sequence));
         self.committed_mut(sequence, ordinal)?;
         let place = self.committed_refund(sequence, ordinal)?;
         self.settle_refund(place, outcome, at);

@@ -12,6 +12,8 @@ const HELD: &str = "its channel is held since a restore: if the provider's bill 
     money was already refunded, decide it as moved; only then release the channel \
     (docs/providers/setup.md#held-channels)";
 const NOT_RESUMED: &str = "it is sent after `payswitch admin restore resume`";
+/// Bulk work gets at least one request in so many of a channel's budget.
+const BULK_EVERY: u64 = 10;
 
 impl Engine {
     /// Queues the cases that are due, then asks as many as the channels can take.
@@ -43,7 +45,7 @@ impl Engine {
             if let Some(live) = self.live_channel(channel) {
                 live.timeouts += 1;
             }
-            self.release_in_flight(channel);
+            self.release_request(case, channel);
             self.channel_is_silent(channel, now);
             self.follow_up_is_unanswered(case, operation == Operation::QueryRefund, now);
             self.judge(case, now, out);
@@ -58,7 +60,7 @@ impl Engine {
             // Silence is followed up by the plan from its start.
             (open.step, open.plan_us) = (0, now.mono_us);
         }
-        if open.plan_us <= now.mono_us {
+        if open.plan_us <= now.mono_us && (owed || !self.skip_poll(case, now)) {
             self.queue(case, now);
         } else {
             self.schedule_next(case, now);
@@ -69,6 +71,10 @@ impl Engine {
         if self.update_resting(case, now) {
             return self.schedule_deadline(case, now);
         }
+        let lane = self.waiting_lane(case, now);
+        if lane.is_none() {
+            self.end_wait(case, now);
+        }
         let generation = self.leading.resolver.cases.generation(case);
         let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
         if !std::mem::replace(&mut open.queued, true) {
@@ -77,7 +83,9 @@ impl Engine {
             if let Subject::Attempt(sequence) = subject {
                 since += self.leading.payer_usage.yield_us(&self.orders[sequence]);
             }
-            if let Some(channel) = self.live_channel(number) {
+            if let Some(lane) = lane {
+                self.begin_wait(case, lane, now);
+            } else if let Some(channel) = self.live_channel(number) {
                 channel.ready.push(since, (case, generation));
             }
         }
@@ -86,29 +94,39 @@ impl Engine {
 
     pub(super) fn run_ready(&mut self, number: u16, now: Now, out: &mut Outputs) {
         while self.has_room(number) {
-            let Some(channel) = self.live_channel(number) else { return };
-            let Some((_, (case, generation))) = channel.ready.first() else { return };
-            let waits =
-                self.leading.resolver.cases.live(case, generation).is_some_and(|open| open.queued);
-            let Some(channel) = self.live_channel(number) else { return };
-            if waits && !channel.budget.take(now.mono_us) {
+            let channel = &mut self.channels[usize::from(number) - 1];
+            let first = channel.ready.first().map(|(_, entry)| entry);
+            let open = first.and_then(|(case, of)| self.leading.resolver.cases.live(case, of));
+            if first.is_some() && !open.is_some_and(|it| it.queued && it.bulk.lane.is_none()) {
+                channel.ready.pop();
+                continue;
+            }
+            let has_bulk = channel.backlog.next_due().is_some_and(|due| due <= now.mono_us);
+            if first.is_none() && !has_bulk || !channel.budget.take(now.mono_us) {
                 return;
             }
-            channel.ready.pop();
-            if waits {
-                self.ask(case, now, out);
+            channel.spent += 1;
+            let is_bulk = has_bulk && (first.is_none() || channel.spent.is_multiple_of(BULK_EVERY));
+            let next = match is_bulk {
+                true => channel.backlog.pop(now.mono_us),
+                false => channel.ready.pop().map(|(_, (case, _))| case),
+            };
+            if let Some(case) = next {
+                self.ask(case, is_bulk, now, out);
             }
         }
     }
 
     /// Asks the channel what this case needs next.
-    pub(super) fn ask(&mut self, case: u32, now: Now, out: &mut Outputs) {
+    pub(super) fn ask(&mut self, case: u32, is_bulk: bool, now: Now, out: &mut Outputs) {
+        let due_us = self.end_wait(case, now).unwrap_or(now.mono_us);
+        let (lane, before) = (self.lane_of(case, now), out.sends.len());
         let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
         open.queued = false;
         let (subject, number) = (open.subject, open.channel);
         // The earlier question is superseded; its late answer still counts.
         if open.asked.take().is_some() {
-            self.release_in_flight(number);
+            self.release_request(case, number);
         }
         if let Subject::Refund(place) = subject
             && self.settle_by_list(place, now, out)
@@ -167,6 +185,8 @@ impl Engine {
             live.in_flight += 1;
         }
         self.leading.resolver.schedule(case, now.mono_us + timeout);
+        let priority = self.take_slot(case, (lane, is_bulk, due_us));
+        self.poll_is_sent(case, now);
         match subject {
             Subject::Attempt(sequence) => {
                 let order = &self.orders[sequence];
@@ -178,6 +198,7 @@ impl Engine {
             }
             Subject::Refund(place) => self.send_refund(number, place, operation, again, out),
         }
+        out.sends[before..].iter_mut().for_each(|send| send.priority = priority);
     }
 
     /// `None` when the case has nothing to ask now.

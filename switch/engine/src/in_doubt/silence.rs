@@ -1,6 +1,6 @@
 //! Requests that get no answer: reply time-outs, lost links, channels that are away and return.
 
-use super::{Case, Recovery};
+use super::{Case, Recovery, Subject};
 use crate::attempt::Asked;
 use crate::channel_answer::Statement;
 use crate::input::Now;
@@ -12,7 +12,7 @@ use protocol::code::Reason;
 use std::sync::Arc;
 
 /// A channel that gave no answer for this long was away.
-const AWAY_US: u64 = 10_000_000;
+pub(super) const AWAY_US: u64 = 10_000_000;
 
 impl Engine {
     /// First sends whose answer is overdue.
@@ -85,7 +85,7 @@ impl Engine {
             if let Some(open) = self.leading.resolver.cases.get_mut(case) {
                 open.asked = None;
             }
-            self.release_in_flight(number);
+            self.release_request(case, number);
             self.next_step(case, now);
         }
     }
@@ -154,10 +154,15 @@ impl Engine {
                 open.recovery = Some(recovery);
             }
         }
-        let cases = self.cases_of(number, |open| open.asked.is_none() && !open.queued);
+        let is_routine = |open: &Case| {
+            recovery != Recovery::Declared
+                && matches!(open.subject, Subject::Attempt(it) if self.keeps_its_turn(it, now))
+        };
+        let cases =
+            self.cases_of(number, |open| open.asked.is_none() && !open.queued && !is_routine(open));
         for &case in &cases {
             if let Some(open) = self.leading.resolver.cases.get_mut(case) {
-                (open.step, open.plan_us) = (0, now.mono_us);
+                (open.step, open.plan_us, open.rests_until_us) = (0, now.mono_us, 0);
             }
             self.queue(case, now);
         }

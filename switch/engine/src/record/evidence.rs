@@ -24,7 +24,7 @@ type Charge = (ChannelNo, i64, Currency, ShortText);
 pub fn write_evidence(b: &mut Vec<u8>, evidence: &Evidence) {
     match *evidence {
         Evidence::Lost | Evidence::Stuck { .. } => b.push(LOST),
-        Evidence::NotSent => b.push(NOT_SENT),
+        Evidence::NotSent | Evidence::Throttled { by_provider: false } => b.push(NOT_SENT),
         Evidence::Answered {
             status,
             detail,
@@ -56,7 +56,7 @@ pub fn write_evidence(b: &mut Vec<u8>, evidence: &Evidence) {
             b.push(NEEDS_REVERSAL);
             put_u16(b, detail);
         }
-        Evidence::TurnedAway { .. } => b.push(TURNED_AWAY),
+        Evidence::TurnedAway { .. } | Evidence::Throttled { .. } => b.push(TURNED_AWAY),
         Evidence::Duplicate => b.push(DUPLICATE),
         Evidence::RefundedTotal { charge_no, total } => {
             b.push(REFUNDED_TOTAL);

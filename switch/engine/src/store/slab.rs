@@ -248,17 +248,58 @@ impl Bitmap {
         }
     }
 
+    pub(crate) fn snapshot(&self) -> Snapshot {
+        let words = self.words.iter().map(|(at, word)| (*at, *word));
+        let mut words = Vec::from_iter(words.chain(Some(self.last).filter(|last| last.1 != 0)));
+        words.sort_unstable_by_key(|(at, _)| std::cmp::Reverse(*at));
+        Snapshot { words }
+    }
+
     /// Set bits, ascending.
-    pub(crate) fn ones(&self) -> impl Iterator<Item = u64> + '_ {
-        let mut words: Vec<_> = self.words.iter().chain([(&self.last.0, &self.last.1)]).collect();
-        words.sort_unstable();
-        words.into_iter().flat_map(|(at, word)| ones_of(*at, *word))
+    pub(crate) fn ones(&self) -> impl Iterator<Item = u64> + use<> {
+        let mut rest = self.snapshot();
+        std::iter::from_fn(move || rest.pop_first())
     }
 }
 
-/// The set bits of the word at this place.
-fn ones_of(at: u64, word: u64) -> impl Iterator<Item = u64> {
-    (0..64).filter(move |bit| word >> bit & 1 == 1).map(move |bit| at * 64 + bit)
+/// The set bits of a [`Bitmap`] at one moment, from which bits can only be removed.
+#[derive(Default)]
+pub(crate) struct Snapshot {
+    /// Positions and words, descending. The last word is never zero.
+    words: Vec<(u64, u64)>,
+}
+
+impl Snapshot {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.words.is_empty()
+    }
+
+    pub(crate) fn has(&self, index: u64) -> bool {
+        self.find(index).is_some_and(|at| self.words[at].1 >> (index & 63) & 1 == 1)
+    }
+
+    fn find(&self, index: u64) -> Option<usize> {
+        self.words.binary_search_by(|(at, _)| (index >> 6).cmp(at)).ok()
+    }
+
+    /// Returns whether the bit was set.
+    pub(crate) fn remove(&mut self, index: u64) -> bool {
+        self.find(index).is_some_and(|at| self.clear(at, index))
+    }
+
+    pub(crate) fn pop_first(&mut self) -> Option<u64> {
+        let (at, word) = *self.words.last()?;
+        let index = at * 64 + u64::from(word.trailing_zeros());
+        self.clear(self.words.len() - 1, index).then_some(index)
+    }
+
+    fn clear(&mut self, at: usize, index: u64) -> bool {
+        let (word, bit) = (&mut self.words[at].1, 1 << (index & 63));
+        let was_set = std::mem::replace(word, *word & !bit) & bit != 0;
+        while self.words.pop_if(|(_, word)| *word == 0).is_some() {}
+        was_set
+    }
 }
 
 #[cfg(test)]
@@ -324,6 +365,17 @@ mod tests {
             (bits.count(), bits.has(64), bits.has(65), bits.has(99_999)),
             (3, true, false, false)
         );
+    }
+
+    #[test]
+    fn a_snapshot_gives_each_bit_once() {
+        let mut bits = Bitmap::default();
+        [3, 5, 64, 1000, 70_000].into_iter().for_each(|i| bits.put(i, true));
+        let mut rest = bits.snapshot();
+        assert_eq!([64, 64, 4, 500].map(|i| rest.remove(i)), [true, false, false, false]);
+        assert_eq!([3, 64].map(|i| rest.has(i)), [true, false]);
+        assert_eq!([(); 3].map(|()| rest.pop_first()), [Some(3), Some(5), Some(1000)]);
+        assert!(rest.remove(70_000) && rest.is_empty());
     }
 
     #[test]

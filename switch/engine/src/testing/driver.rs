@@ -46,6 +46,7 @@ pub fn channel(number: u16) -> ChannelConfig {
         first_query_after_us: SECOND,
         query_plan_us: vec![SECOND, 2 * SECOND, 4 * SECOND],
         payer_plan_us: vec![10 * SECOND, 30 * SECOND],
+        slow_poll_us: 0,
         reverse_after_us: 0,
         authorise_max_us: 0,
         sharing: false,
@@ -53,6 +54,7 @@ pub fn channel(number: u16) -> ChannelConfig {
         in_doubt_alarm_us: 60 * SECOND,
         manual_after_us: 7200 * SECOND,
         in_flight_max: 1000,
+        bulk_in_flight_max: u32::MAX,
         resolver_per_second: 1000,
         refund_plan_us: Vec::new(),
         rules: Rules::NATIVE,
@@ -80,6 +82,7 @@ pub fn config(channels: Vec<ChannelConfig>) -> EngineConfig {
         event_tries_max: 3,
         event_batch_max: 1_024,
         webhook_attempts_max: 1_024,
+        takeover_slice: 512,
         checkout_gateways: Vec::new(),
         gateways: vec![ShortText::new(b"gw-1").expect("short")],
         default_route: channels.iter().map(|c| c.number).collect(),
@@ -385,9 +388,10 @@ impl World {
                 Some(due) if due <= end => {
                     self.jump(due.max(self.now.mono_us));
                     let (before, at) = (self.out.sends.len(), self.now.mono_us);
+                    let takes_over = !self.engine.leading.untouched.is_empty();
                     self.give(Input::Tick);
                     self.settle();
-                    let moved = self.engine.next_due() != Some(due);
+                    let moved = takes_over || self.engine.next_due() != Some(due);
                     if !moved && self.out.sends.len() == before {
                         assert!(at < end || due < end, "time stands still at {due}");
                         self.jump((at + 1000).min(end));

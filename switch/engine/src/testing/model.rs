@@ -19,7 +19,7 @@ use crate::input::{
 };
 use crate::mutation::Mutation;
 use crate::order::{AttemptState, FollowUpKind};
-use crate::output::{AlarmKind, Fields, Outputs, Reply, ReplyBody, Send};
+use crate::output::{AlarmKind, Fields, Outputs, Priority, Reply, ReplyBody, Send};
 use crate::record::{Begin, Record, Records};
 use crate::{Engine, Level, Now};
 use protocol::channel::ChannelStatus;
@@ -170,6 +170,12 @@ impl Model {
             brings_offers(channel, orders);
         }
         let mut config = config(channels);
+        if mutation.is_none() && Random(seed ^ 0xb01c).percent(30) {
+            config.takeover_slice = 1;
+            for channel in &mut config.channels {
+                (channel.bulk_in_flight_max, channel.slow_poll_us) = (1, 120 * SECOND);
+            }
+        }
         config.sync_wait_us = 3 * SECOND;
         config.event_tries_max = 200;
         // A separate generator, so that the other seeds' runs do not depend on it.
@@ -611,6 +617,10 @@ impl Model {
         let charge = send.operation.operation == Operation::Charge;
         match fate {
             0..=5 => return,
+            90.. if send.priority == Priority::Bulk && self.world.config.takeover_slice == 1 => {
+                let evidence = Evidence::Throttled { by_provider: fate % 2 == 0 };
+                return self.plan(1000, Happening::Reply(send.operation, evidence));
+            }
             6..=8 => {
                 let evidence = Evidence::NotSent;
                 return self.plan(1000, Happening::Reply(send.operation, evidence));
@@ -913,6 +923,7 @@ impl Model {
             "16-18: {stats:?} {:?}",
             self.keys.iter().map(|k| self.shadow.order_view(&mch(), &no(k))).collect::<Vec<_>>()
         );
+        assert_eq!(stats.backlog, 0, "waiting for ever: {stats:?}");
         assert!(stats.channels.iter().all(|c| c.in_flight == 0), "in flight for ever: {stats:?}");
         assert_eq!(self.world.engine.state_hash(), self.shadow.state_hash(), "replicas differ");
         for key in &self.keys {

@@ -385,6 +385,7 @@ impl Engine {
             channel,
             term: 0,
             since_us: 0,
+            priority: crate::output::Priority::Normal,
             operation: OperationId { shard, sequence, operation, ordinal: ORDINAL, phase },
             request: ChannelRequest {
                 kind,

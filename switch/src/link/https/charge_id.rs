@@ -24,7 +24,8 @@ impl Link {
         }
         let mut send = job.send.clone();
         Arc::make_mut(send.service.as_mut()?).channel_ref = charge.channel_ref;
-        match self.sign(&self.adapter(), &Job { send, ..*job }, nonce).await?.ok()? {
+        let refund = Job { send, sign_by: job.until.reserving(20), ..*job };
+        match self.sign(&self.adapter(), &refund, nonce).await?.ok()? {
             Call::Send(request) | Call::QueryFirst(request) => Some(request),
             Call::Reply(_) => None,
         }

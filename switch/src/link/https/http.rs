@@ -1,8 +1,7 @@
 //! The link to a payment service. Its own thread serves the connections, and leaves all signing and
 //! verifying to the [`Pool`].
 //!
-//! Each task has one connection and runs one request at a time: queries, reversals and refunds
-//! first. A quarter of the tasks take no new charges, so slow charges never block a query. A
+//! Each task has one connection and runs one request at a time, which the [`Queue`] chooses. A
 //! request that waits too long is dropped and counts as not sent. The guarantee that a replaced
 //! leader stops sending depends on this.
 //!
@@ -13,7 +12,7 @@ use super::addresses::Addresses;
 use super::connection::Answer;
 use super::gate::{Gate, Sign, WAITED_MAX};
 use super::grants;
-use super::pool::{Pool, Priority};
+use super::pool::Pool;
 use super::queue::{Job, Queue};
 use super::transport::{Line, Sent};
 use crate::channel::{
@@ -23,7 +22,7 @@ use crate::channel::{
 use crate::clock;
 use crate::config::{Access, Proxy};
 use crate::engine::input::{Evidence, Operation, OperationId};
-use crate::engine::output::{Send, ServiceRequest};
+use crate::engine::output::{Priority, Send, ServiceRequest};
 use crate::engine::payer::PayerDetails;
 use crate::engine::{LinkHealth, Verdicts, signer};
 use crate::link::health::reporter::{REPORT_EVERY, Reporter};
@@ -207,10 +206,10 @@ impl Link {
         settings.state.use_files(&keys.broken, &keys.certificates);
         Rc::new(Self {
             addresses: RefCell::new(Addresses::new(settings.access.len())),
+            queue: Queue::new(settings.connections),
             settings,
             service: RefCell::new(keys.adapter.into()),
             news,
-            queue: Queue::default(),
             pool,
             proven: RefCell::default(),
             suspects: RefCell::default(),
@@ -226,10 +225,8 @@ impl Link {
     }
 
     async fn run(self: Rc<Self>, mut orders: mpsc::UnboundedReceiver<Order>) {
-        let tasks = self.settings.connections;
-        for task in 0..tasks {
-            let takes_charges = task < tasks - tasks / 4;
-            tokio::task::spawn_local(Rc::clone(&self).work(takes_charges));
+        for _ in 0..self.settings.connections {
+            tokio::task::spawn_local(Rc::clone(&self).work());
         }
         let (fresh, replacements) = mpsc::unbounded_channel();
         tokio::task::spawn_local(Rc::clone(&self).keep_keys(replacements));
@@ -332,7 +329,7 @@ impl Link {
         let _permit = self.callbacks.acquire().await;
         let adapter = self.adapter();
         let verify = move || notice.heard(|heard| adapter.notice(heard, host_time()));
-        let read = self.pool.run(Priority::Low, verify).await;
+        let read = self.pool.run(Priority::Normal, None, verify).await;
         if let Err(why) = read {
             self.settings.state.refused_notice(why);
         }
@@ -352,15 +349,15 @@ impl Link {
         if let Some(request) = job.send.service.as_ref().filter(|_| job.is_charge()) {
             self.sees(signer(&request.account), Sign::Waited);
         }
-        self.tell(LinkEvent::Evidence(job.send.operation, Evidence::NotSent));
+        self.tell(LinkEvent::Evidence(job.send.operation, job.too_late()));
     }
 
     /// One task with its connection.
-    async fn work(self: Rc<Self>, takes_charges: bool) {
+    async fn work(self: Rc<Self>) {
         let mut line = Line::new(&self.settings);
         loop {
-            let arrived = self.queue.arrived(takes_charges);
-            let Some(job) = self.queue.pop(takes_charges) else {
+            let arrived = self.queue.arrived();
+            let Some(job) = self.queue.pop() else {
                 match line.idle_until() {
                     None => arrived.await,
                     Some(until) => {
@@ -387,7 +384,7 @@ impl Link {
         }
         let (adapter, nonce) = (self.adapter(), nonce()?);
         let Some(signed) = self.sign(&adapter, job, nonce).await else {
-            return Some(Evidence::NotSent);
+            return Some(job.too_late());
         };
         let request = match signed {
             Ok(Call::Send(request)) => request,
@@ -420,7 +417,10 @@ impl Link {
                         Evidence::RefundedTotal { charge_no: asked.request.charge_no, total };
                     self.tell(LinkEvent::Evidence(job.send.operation, total));
                 }
-                return Some(reply.evidence(&asked));
+                return Some(match job.is_throttled(&reply) {
+                    true => Evidence::Throttled { by_provider: true },
+                    false => reply.evidence(&asked),
+                });
             }
             Sent::Never => Some(Evidence::NotSent),
             Sent::Lost => Some(Evidence::Lost),
@@ -444,9 +444,8 @@ impl Link {
         if !is_in_time() {
             return None;
         }
-        let priority = if job.is_charge() { Priority::Low } else { Priority::High };
         let kek = Arc::clone(&self.settings.kek);
-        let signed = self.pool.run(priority, move || {
+        let signed = self.pool.run(job.send.priority, Some(sign_by), move || {
             let asked = asked(&send).filter(|_| is_in_time())?;
             Some(match &send.service.as_ref()?.grant {
                 Some(wrapped) => grants::sign(&kek, &*adapter, asked, wrapped, &nonce),
@@ -469,7 +468,7 @@ impl Link {
             let asked = asked(&send)?;
             Some(answer.heard(|it| (adapter.answer(&asked, it, now, &nonce), adapter.remark(it))))
         };
-        self.pool.run(Priority::High, read).await
+        self.pool.run_first(read).await
     }
 
     /// Has an account's keys confirmed again, which also fetches the provider's new ones.
@@ -503,6 +502,8 @@ impl Link {
         // Keys have their own verdicts, and another site would be throttled too.
         self.record(job, signer, (has_erred || reply.failed) && !doubts_keys && !reply.slow);
         let sign = match reply {
+            // Those quotas are not the charges'.
+            reply if job.is_throttled(reply) => return,
             reply if reply.slow => Sign::Slow,
             reply if reply.failed => Sign::Failed,
             _ => Sign::Answered,

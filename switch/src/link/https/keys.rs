@@ -6,7 +6,6 @@
 
 use super::connection::Answer;
 use super::http::{Link, LinkEvent, host_time, nonce};
-use super::pool::Priority;
 use super::transport::{Line, Sent};
 use crate::channel::{Adapter, HttpRequest, Loaded, Unproven};
 use crate::engine::{Verdicts, signer};
@@ -271,7 +270,7 @@ impl Link {
         work: impl FnOnce(&dyn Adapter, &str) -> T + Send + 'static,
     ) -> T {
         let (service, account) = (Arc::clone(service), account.to_owned());
-        self.pool.run(Priority::High, move || work(&*service, &account)).await
+        self.pool.run_first(move || work(&*service, &account)).await
     }
 
     /// Returns the answer, and the place of the address that gave it. Unlike a payment, such a

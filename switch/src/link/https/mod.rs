@@ -18,6 +18,7 @@ pub(crate) mod offer_token;
 mod pool;
 mod queue;
 mod reload;
+mod shares;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transport;

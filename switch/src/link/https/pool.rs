@@ -3,6 +3,9 @@
 //! An RSA signature takes several times as long as the rest of a payment. The pool knows nothing of
 //! what it runs. Its queues are as long as the number of tasks that wait for it.
 
+use super::shares::Shares;
+use crate::engine::output::Priority;
+use crate::link::send_by::SendBy;
 use std::collections::VecDeque;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -13,21 +16,18 @@ use tokio::sync::oneshot;
 /// The worker goes first, because leases depend on it. Background work, at 10 and more, goes after.
 const NICENESS: i32 = 5;
 
-/// Which queue a piece of work joins.
-#[derive(Clone, Copy)]
-pub(super) enum Priority {
-    /// It settles what has begun: an answer that is read too late leaves a payment in doubt.
-    High,
-    /// New charges, and notices, which anybody can send.
-    Low,
-}
-
 type Work = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
+struct Queues {
+    first: VecDeque<Work>,
+    /// Each with the time from which it returns at once.
+    others: Shares<(Option<SendBy>, Work)>,
+}
+
+#[derive(Default)]
 pub(super) struct Pool {
-    /// By [`Priority`].
-    queues: Mutex<[VecDeque<Work>; 2]>,
+    queues: Mutex<Queues>,
     filled: Condvar,
 }
 
@@ -60,10 +60,28 @@ impl Pool {
     }
 
     /// Queues `work` at once. It is skipped if the future is dropped before its turn. Its panic is
-    /// the caller's, and costs the pool no thread.
+    /// the caller's, and costs the pool no thread. After its `deadline`, it must do nothing slow.
     pub(super) fn run<T: Send + 'static>(
         &self,
         priority: Priority,
+        deadline: Option<SendBy>,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> {
+        self.add(move |queues, work| queues.others.push(priority, (deadline, work)), work)
+    }
+
+    /// As [`Self::run`], ahead of all that. A response that is read too late leaves a payment in
+    /// doubt, and the requests in flight bound this work.
+    pub(super) fn run_first<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> {
+        self.add(|queues, work| queues.first.push_back(work), work)
+    }
+
+    fn add<T: Send + 'static>(
+        &self,
+        push: impl FnOnce(&mut Queues, Work),
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = T> {
         let (tell, told) = oneshot::channel();
@@ -72,7 +90,7 @@ impl Pool {
                 drop(tell.send(catch_unwind(AssertUnwindSafe(work))));
             }
         });
-        self.queues()[priority as usize].push_back(work);
+        push(&mut self.queues(), work);
         self.filled.notify_one();
         async {
             let done = told.await.expect("the pool runs all work that is waited for");
@@ -83,14 +101,16 @@ impl Pool {
     fn next(&self) -> Work {
         let mut queues = self.queues();
         loop {
-            if let Some(work) = queues.iter_mut().find_map(VecDeque::pop_front) {
+            let Queues { first, others } = &mut *queues;
+            let mut other = || others.pop(|_| true, |it| it.0.is_some_and(SendBy::has_passed));
+            if let Some(work) = first.pop_front().or_else(|| other().map(|it| it.1)) {
                 return work;
             }
             queues = self.filled.wait(queues).unwrap_or_else(PoisonError::into_inner);
         }
     }
 
-    fn queues(&self) -> MutexGuard<'_, [VecDeque<Work>; 2]> {
+    fn queues(&self) -> MutexGuard<'_, Queues> {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -104,24 +124,27 @@ mod tests {
     async fn high_priority_overtakes_and_abandoned_work_is_skipped() {
         let pool = Pool::start(1).unwrap();
         let ((release, held), (note, noted)) = (mpsc::channel(), mpsc::channel());
-        let _busy = pool.run(Priority::High, move || held.recv());
+        let _busy = pool.run_first(move || held.recv());
         let queue = |priority, name: &'static str| {
             let note = note.clone();
-            pool.run(priority, move || note.send(name).unwrap())
+            pool.run(priority, None, move || note.send(name).unwrap())
         };
-        drop(queue(Priority::High, "abandoned"));
-        let (charge, _answer) = (queue(Priority::Low, "charge"), queue(Priority::High, "answer"));
+        let (poll, _charge) = (queue(Priority::Bulk, "poll"), queue(Priority::Normal, "charge"));
+        let _reversal = queue(Priority::Urgent, "reversal");
+        drop(queue(Priority::Urgent, "abandoned"));
+        let first = note.clone();
+        let _answer = pool.run_first(move || first.send("answer").unwrap());
         release.send(()).unwrap();
-        charge.await;
-        assert_eq!(noted.try_iter().collect::<Vec<_>>(), ["answer", "charge"]);
+        poll.await;
+        assert_eq!(noted.try_iter().collect::<Vec<_>>(), ["answer", "reversal", "charge", "poll"]);
     }
 
     #[tokio::test]
     async fn a_panic_reaches_the_caller_and_the_thread_goes_on() {
         let pool = Pool::start(1).unwrap();
         let same = Arc::clone(&pool);
-        let caller = async move { same.run::<()>(Priority::Low, || panic!("on purpose")).await };
+        let caller = async move { same.run_first::<()>(|| panic!("on purpose")).await };
         assert!(tokio::spawn(caller).await.unwrap_err().is_panic());
-        assert_eq!(pool.run(Priority::Low, || 7).await, 7);
+        assert_eq!(pool.run_first(|| 7).await, 7);
     }
 }

@@ -1,10 +1,14 @@
-//! The requests that wait for a connection: queries, reversals and refunds before new charges.
+//! The requests that wait for a connection, by priority.
 
-use crate::engine::input::Operation;
-use crate::engine::output::Send;
+use super::shares::Shares;
+use crate::channel::ServiceReply;
+use crate::engine::input::{Evidence, Operation};
+use crate::engine::output::{Priority, Send};
 use crate::link::send_by::SendBy;
-use std::cell::RefCell;
+use protocol::channel::ChannelStatus;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::ops::Deref;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -12,6 +16,8 @@ use tokio::time::{Instant, sleep};
 
 /// How often the deadlines of waiting requests are checked.
 const SWEEP: Duration = Duration::from_millis(50);
+/// Bulk work that waits longer goes back to the engine, where it has no deadline.
+const BULK_WAIT: Duration = Duration::from_secs(1);
 
 /// A request of the engine.
 pub(super) struct Job {
@@ -26,7 +32,26 @@ pub(super) struct Job {
 
 impl Job {
     pub(super) fn new(send: Send, until: SendBy) -> Self {
-        Self { send, since: Instant::now(), until, sign_by: until.reserving(20) }
+        let mut sign_by = until.reserving(20);
+        if send.priority == Priority::Bulk {
+            sign_by = sign_by.min(SendBy::after(BULK_WAIT));
+        }
+        Self { send, since: Instant::now(), until, sign_by }
+    }
+
+    /// The evidence that it has waited for too long.
+    pub(super) fn too_late(&self) -> Evidence {
+        match self.send.priority {
+            Priority::Bulk => Evidence::Throttled { by_provider: false },
+            _ => Evidence::NotSent,
+        }
+    }
+
+    /// Whether the reply should slow the engine's backlog.
+    pub(super) fn is_throttled(&self, reply: &ServiceReply) -> bool {
+        let is_paced = self.send.priority == Priority::Bulk
+            || self.send.operation.operation == Operation::Refund;
+        is_paced && reply.slow && reply.status == ChannelStatus::Unavailable
     }
 
     pub(super) fn is_charge(&self) -> bool {
@@ -34,47 +59,86 @@ impl Job {
     }
 }
 
-#[derive(Default)]
 pub(super) struct Queue {
-    /// Index 1 for new charges, index 0 for the rest.
-    waiting: RefCell<[VecDeque<Job>; 2]>,
-    /// Wake-ups: index 0 for tasks that take no new charges, index 1 for the others.
-    arrived: [Notify; 2],
+    waiting: RefCell<Shares<Job>>,
+    connections: usize,
+    /// The connections in use, by [`Priority`].
+    busy: [Cell<usize>; 3],
+    arrived: Notify,
     filled: Notify,
 }
 
+/// A request that holds a connection until it is dropped.
+pub(super) struct Running<'a> {
+    job: Job,
+    busy: &'a Cell<usize>,
+}
+
+impl Deref for Running<'_> {
+    type Target = Job;
+
+    fn deref(&self) -> &Job {
+        &self.job
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.busy.update(|count| count - 1);
+    }
+}
+
 impl Queue {
+    pub(super) fn new(connections: u16) -> Self {
+        let (waiting, busy, arrived, filled) = Default::default();
+        Self { waiting, connections: connections.into(), busy, arrived, filled }
+    }
+
     pub(super) fn push(&self, job: Job) {
         // The most recently idle task is the most likely to have an open connection.
-        self.arrived[1].notify_last();
-        if !job.is_charge() {
-            self.arrived[0].notify_last();
-        }
+        self.arrived.notify_last();
         self.filled.notify_one();
-        self.waiting.borrow_mut()[usize::from(job.is_charge())].push_back(job);
+        self.waiting.borrow_mut().push(job.send.priority, job);
     }
 
-    pub(super) fn pop(&self, takes_charges: bool) -> Option<Job> {
-        let [others, charges] = &mut *self.waiting.borrow_mut();
-        others.pop_front().or_else(|| charges.pop_front_if(|_| takes_charges))
+    pub(super) fn pop(&self) -> Option<Running<'_>> {
+        let mut waiting = self.waiting.borrow_mut();
+        let job = waiting.pop(|class| self.may_start(class), |job| job.sign_by.has_passed())?;
+        let busy = &self.busy[job.send.priority as usize];
+        busy.update(|count| count + 1);
+        // The connection that came free may have made room for two classes.
+        if waiting.queues.iter().any(|jobs| !jobs.is_empty()) {
+            self.arrived.notify_last();
+        }
+        Some(Running { job, busy })
     }
 
-    pub(super) fn arrived(&self, takes_charges: bool) -> Notified<'_> {
-        self.arrived[usize::from(takes_charges)].notified()
+    /// A request cannot be interrupted, so the less urgent classes leave connections free.
+    fn may_start(&self, priority: Priority) -> bool {
+        let ([urgent, normal, bulk], all) = (self.busy.each_ref().map(Cell::get), self.connections);
+        match priority {
+            Priority::Urgent => true,
+            Priority::Normal => normal < all - all / 4,
+            Priority::Bulk => bulk < (all.saturating_sub(urgent + normal) / 2).max(all / 10).max(1),
+        }
+    }
+
+    pub(super) fn arrived(&self) -> Notified<'_> {
+        self.arrived.notified()
     }
 
     /// Gives up each request at its deadline, although no connection is free. The engine must hear
     /// of that before its own time-out, or the charge is in doubt. Never returns.
     pub(super) async fn sweep(&self, give_up: impl Fn(&Job)) {
         loop {
-            if self.waiting.borrow().iter().all(VecDeque::is_empty) {
+            if self.waiting.borrow().queues.iter().all(VecDeque::is_empty) {
                 self.filled.notified().await;
             }
             sleep(SWEEP).await;
             let now = SendBy::after(Duration::ZERO);
-            for jobs in &mut *self.waiting.borrow_mut() {
-                jobs.iter().filter(|job| job.until <= now).for_each(&give_up);
-                jobs.retain(|job| now < job.until);
+            for jobs in &mut self.waiting.borrow_mut().queues {
+                jobs.iter().filter(|job| job.sign_by <= now).for_each(&give_up);
+                jobs.retain(|job| now < job.sign_by);
             }
         }
     }

@@ -16,7 +16,7 @@ use crate::channel::{Call, Loaded, Remark, Unproven};
 use crate::config::Access;
 use crate::engine::Verdicts;
 use crate::engine::input::{Evidence, Operation, OperationId};
-use crate::engine::output::{Payer, Send, ServiceRequest};
+use crate::engine::output::{Payer, Priority, Send, ServiceRequest};
 use crate::engine::payer::PayerDetails;
 use crate::link::send_by::SendBy;
 use crate::link::send_by::testing::Machine;
@@ -315,6 +315,10 @@ impl World {
     }
 
     fn ask_within(&self, operation: Operation, sequence: u64, hold: Duration) {
+        self.ask_as(Priority::of(operation), operation, sequence, hold);
+    }
+
+    fn ask_as(&self, priority: Priority, operation: Operation, sequence: u64, hold: Duration) {
         let (amount, currency) = (Amount::new(100).unwrap(), Currency::new(*b"CNY").unwrap());
         let request = ChannelRequest {
             kind: if operation == Operation::Charge { kind::CHARGE } else { kind::QUERY },
@@ -352,7 +356,7 @@ impl World {
             phase: crate::engine::input::Phase::Open,
         };
         let service = Some(Arc::new(service));
-        let send = Send { channel: 1, operation, term: 1, since_us: 0, request, service };
+        let send = Send { channel: 1, operation, term: 1, since_us: 0, priority, request, service };
         assert!(self.link.send(&send, SendBy::after(hold)));
     }
 
@@ -501,6 +505,23 @@ fn a_service_that_is_away_says_nothing_against_the_keys() {
         let verdicts = World::unconfirmed(&played, vec![stranger.access], 1).verdicts().await;
         assert_eq!((verdicts.confirmed.len(), verdicts.open.len()), (0, 1));
     });
+}
+
+#[tokio::test]
+async fn bulk_work_leaves_connections_to_charges_and_returns_what_waits() {
+    let played = play().await;
+    let mut world = World::new(&played, vec![played.access.clone()], 4).await;
+    let hold = Duration::from_secs(600);
+    (0..6).for_each(|_| world.ask_as(Priority::Bulk, Operation::Query, WAITS, hold));
+    world.ask(Operation::Charge, ANSWERS);
+    let mut heard = Vec::new();
+    while heard.len() < 5 {
+        heard.push(world.heard().await);
+    }
+    heard.sort_by_key(|(sequence, _)| *sequence != ANSWERS);
+    assert!(matches!(heard[0], (ANSWERS, Evidence::Answered { .. })), "{heard:?}");
+    let is_returned = |it: &(u64, _)| matches!(it.1, Evidence::Throttled { by_provider: false });
+    assert!(heard[1..].iter().all(is_returned), "{heard:?}");
 }
 
 #[test]

@@ -38,7 +38,8 @@ fn charge(sequence: u64) -> Send {
         time_expire_ms: 0,
     };
     let since_us = clock::mono_us();
-    Send { channel: 1, operation, term: 5, since_us, request, service: None }
+    let priority = crate::engine::output::Priority::Normal;
+    Send { channel: 1, operation, term: 5, since_us, priority, request, service: None }
 }
 
 /// A channel that takes 16 KiB per stream unread.

@@ -41,6 +41,9 @@ impl NodeControl {
             gauges.in_doubt.set(shard.engine.in_doubt);
             gauges.manual.set(shard.engine.manual);
             gauges.stuck_refunds.set(shard.engine.stuck_refunds);
+            gauges.backlog.set(shard.engine.backlog);
+            gauges.backlog_age_s.set(shard.engine.backlog_age_s);
+            gauges.backlog_overdue.set(shard.engine.backlog_overdue);
             gauges.waiters.set(shard.engine.waiters);
             gauges.outbox.set(shard.engine.outbox);
             gauges.outbox_age_s.set(age_s(shard.engine.outbox_since_ms));

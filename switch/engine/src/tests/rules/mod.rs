@@ -1,5 +1,6 @@
 //! The rules of docs/internals/state-machine.md, one check each; C3 and so on are their numbers.
 
+mod bulk;
 mod cancels;
 mod captures;
 mod cards;
@@ -21,6 +22,7 @@ mod namespace;
 mod offers;
 mod overtaken;
 mod own_service;
+mod polls;
 mod proposals;
 mod refunds;
 mod refusals;
@@ -30,6 +32,7 @@ mod routes;
 mod services;
 mod shares;
 mod shut;
+mod slices;
 mod slow;
 mod spacing;
 mod staff_refunds;

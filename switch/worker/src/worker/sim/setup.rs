@@ -216,6 +216,8 @@ pub(super) struct Setup {
     pub(super) recent_payments: u64,
     pub(super) shares: bool,
     pub(super) authorises: bool,
+    /// Bulk work waits and is throttled, and a takeover has many slices.
+    pub(super) is_tight: bool,
 }
 
 impl Setup {
@@ -236,6 +238,7 @@ impl Setup {
             mixed: shape.mixed,
             authorises: shape.authorises,
             shares: shape.shares,
+            is_tight: shape.varied && flaw.is_none() && random.fork().fork().percent(35),
             priorities: shape.priorities,
             timing,
             far_us,
@@ -283,6 +286,9 @@ impl Setup {
             setup.draw_sharing_channel(&mut random.fork());
         } else if shape.varied {
             setup.vary(shape.product.and_then(|at| products().nth(at)), &mut random.fork());
+        }
+        for channel in setup.channels.iter_mut().filter(|_| setup.is_tight) {
+            (channel.bulk_in_flight_max, channel.slow_poll_us) = (1, 3 * SECOND);
         }
         setup
     }
@@ -423,6 +429,7 @@ impl Setup {
             event_tries_max: 250,
             event_batch_max: 1_024,
             webhook_attempts_max: 1_024,
+            takeover_slice: if self.is_tight { 1 } else { 512 },
             checkout_gateways: Vec::new(),
             gateways: vec![ShortText::new(b"gw-1").unwrap()],
             channels: self.channels.clone(),
@@ -496,6 +503,7 @@ fn channel(number: u16, own_us: u64, patient: bool, random: &mut Random) -> Chan
         first_query_after_us: 100 * MS,
         query_plan_us: vec![100 * MS, 200 * MS, 400 * MS],
         payer_plan_us: vec![500 * MS, 1000 * MS],
+        slow_poll_us: 0,
         reverse_after_us: if random.percent(50) { SECOND } else { 0 },
         authorise_max_us: 0,
         sharing: false,
@@ -503,6 +511,7 @@ fn channel(number: u16, own_us: u64, patient: bool, random: &mut Random) -> Chan
         in_doubt_alarm_us: 3_600 * SECOND,
         manual_after_us: if patient { 86_400 * SECOND } else { random.between(300, 1_500) * MS },
         in_flight_max: 1_000,
+        bulk_in_flight_max: u32::MAX,
         resolver_per_second: 50,
         refund_plan_us: Vec::new(),
         rules: Rules::NATIVE,

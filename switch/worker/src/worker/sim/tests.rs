@@ -66,6 +66,7 @@ fn hold(name: &str, shape: Shape, count: u64) {
     let (mut crashes, mut terms, mut answers, mut virtual_us) = (0, 0, 0, 0);
     let (mut installed, mut raised, mut recalled, mut gaps) = (0, 0, 0, 0);
     let (mut refused_parts, mut products, mut killed_in) = (0, 0_u64, 0_u8);
+    let mut throttled = 0;
     for seed in seeds {
         match outcome(seed, shape) {
             Ok(summary) => {
@@ -77,6 +78,7 @@ fn hold(name: &str, shape: Shape, count: u64) {
                 raised += summary.raised;
                 recalled += summary.recalled;
                 gaps += summary.gaps;
+                throttled += summary.throttled;
                 refused_parts += summary.refused_parts;
                 products |= summary.products;
                 killed_in |= summary.killed_in;
@@ -95,12 +97,13 @@ fn hold(name: &str, shape: Shape, count: u64) {
         "{ran} seeds of {sites} sites in {:.1} s: {} s simulated, {crashes} crashes, \
          {terms} terms, {answers} answers, {installed} states sent, {raised} levels raised, \
          {recalled} looks for payments, {gaps} histories copied, \
-         {refused_parts} split blocks refused, products {products:b}",
+         {refused_parts} split blocks refused, {throttled} throttled, products {products:b}",
         started.elapsed().as_secs_f64(),
         virtual_us / 1_000_000,
     );
     assert!(installed > 0 || ran < 200, "no site ever needed a state");
     assert!(recalled > 0 || ran < 200, "no payment ever left memory");
+    assert!(throttled > 0 || ran < 200, "no bulk request was ever throttled");
     assert!(gaps > 0 || ran < 200, "no site ever lost its history");
     assert!(raised > 0 || shape.level.is_some() || ran < 200, "no level ever rose under way");
     let is_fixed = shape.authorises || shape.shares;

@@ -183,6 +183,7 @@ pub(super) struct Cluster {
     pub(super) crashes: u64,
     /// Moments in which requests waited for a lease.
     held_back: u64,
+    throttled: u64,
     killed_in: u8,
 }
 
@@ -206,6 +207,8 @@ pub(super) struct Summary {
     pub(super) raised: u64,
     /// Moments in which requests to channels waited for a lease.
     pub(super) held_back: u64,
+    /// Bulk requests that were not executed.
+    pub(super) throttled: u64,
     /// The states of captures and shares in which their leader was killed, a bit for each.
     pub(super) killed_in: u8,
     /// Split blocks that consensus refused.
@@ -247,6 +250,7 @@ impl Cluster {
             verbose,
             crashes: 0,
             held_back: 0,
+            throttled: 0,
             killed_in: 0,
             random,
             setup,
@@ -347,6 +351,7 @@ impl Cluster {
             recalled: self.sites.iter().map(Site::recalled).sum(),
             gaps: self.sites.iter().map(|site| site.gaps).sum(),
             held_back: self.held_back,
+            throttled: self.throttled,
             killed_in: self.killed_in,
             raised: self.checker.raised,
             refused_parts: self.sites.iter().map(Site::refused_parts).sum(),
@@ -525,11 +530,12 @@ fn at_rest(stats: &Stats) -> Result<(), String> {
         stats.proposed,
         stats.manual,
         stats.stuck_refunds,
+        stats.backlog,
         stats.in_doubt,
         stats.outbox,
     ];
     let in_flight = stats.channels.iter().any(|channel| channel.in_flight > 0);
-    match left == [0; 6] && stats.waiters == 0 && !in_flight {
+    match left == [0; 7] && stats.waiters == 0 && !in_flight {
         true => Ok(()),
         false => Err(format!("{stats:?}")),
     }

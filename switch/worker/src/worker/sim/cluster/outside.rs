@@ -10,7 +10,7 @@ use crate::engine::Existing;
 use crate::engine::Input;
 use crate::engine::input::{AdminCommand, AdminInput, Evidence, Operation, Word};
 use crate::engine::order::{AttemptState, FollowUpKind};
-use crate::engine::output::{Fields, ReplyBody, Send};
+use crate::engine::output::{Fields, Priority, ReplyBody, Send};
 use crate::engine::text::Note;
 use crate::queues::exchange::{Item, OutBatch};
 use crate::queues::lease_gate::Fate;
@@ -220,6 +220,10 @@ impl Cluster {
                 let channel = &self.setup.channels[usize::from(send.channel) - 1];
                 let repeats = operation.operation != Operation::Charge || channel.idempotent_pay;
                 copies += u32::from(repeats && channel.cards().is_none());
+            }
+            16..=40 if self.setup.is_tight && send.priority == Priority::Bulk => {
+                self.throttled += 1;
+                (copies, said) = (0, Some(Evidence::Throttled { by_provider: fate % 2 == 0 }));
             }
             _ => {}
         }

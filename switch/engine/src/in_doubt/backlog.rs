@@ -1,0 +1,193 @@
+//! One channel's bulk work that waits for its turn.
+//!
+//! Each merchant has a lane for each kind of work, and lanes take turns. A provider that throttles a
+//! lane slows only that one. A link that cannot keep up shrinks the window, which all lanes share.
+
+use crate::config::ChannelConfig;
+use crate::timer::Heap;
+use std::collections::{BTreeMap, BTreeSet};
+
+const SECOND_US: u64 = 1_000_000;
+/// The first and the longest gap between a throttled lane's requests.
+const GAP_US: (u64, u64) = (10_000, SECOND_US);
+/// A lane that has been idle for this long forgets its gap.
+const IDLE_US: u64 = 60 * SECOND_US;
+/// The responses that widen the window by one. One dropped request takes that back.
+const GROWTH: u64 = 32;
+/// The follow-ups that a merchant may have in flight before further ones are bulk work.
+const FEW: u32 = 4;
+
+/// Providers have separate quotas for follow-ups and queries. Strangers can flood links and codes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Work {
+    Offers,
+    Links,
+    Codes,
+    FollowUps,
+    FollowUpQueries,
+}
+
+/// A merchant's index, and its kind of work.
+pub(super) type LaneId = (u32, Work);
+/// Since when a case has been due, and its index.
+pub(super) type Entry = (u64, u32);
+
+#[derive(Default)]
+struct Lane {
+    waiting: BTreeSet<Entry>,
+    in_flight: u32,
+    has_turn: bool,
+    /// The least time between two requests, and when the next one may leave.
+    gap_us: u64,
+    next_us: u64,
+    /// Until when the gap does not grow, and until when it does not shrink.
+    grows_us: u64,
+    shrinks_us: u64,
+}
+
+pub(crate) struct Backlog {
+    /// Only those that have work or a gap.
+    lanes: BTreeMap<LaneId, Lane>,
+    turns: Heap<LaneId>,
+    /// The cases in all lanes, and the throttled ones that will return to theirs.
+    due: BTreeSet<Entry>,
+    /// Requests in flight: bulk ones, and those of a lane that did not have to wait.
+    bulk: u32,
+    direct: u32,
+    /// The limit on `bulk`, times [`GROWTH`].
+    window: u64,
+    max: u32,
+}
+
+impl Backlog {
+    pub(crate) fn new(channel: &ChannelConfig) -> Self {
+        let max = channel.bulk_in_flight_max.min(channel.in_flight_max / 4).max(1);
+        // All shards share an adapter's connections and signing threads.
+        let first = if channel.service.is_some() { max.div_ceil(16) } else { max };
+        let (lanes, turns, due) = (BTreeMap::new(), Heap::new(), BTreeSet::new());
+        Self { lanes, turns, due, bulk: 0, direct: 0, window: u64::from(first) * GROWTH, max }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.due.len()
+    }
+
+    /// Since when the oldest case has been due.
+    pub(crate) fn oldest_us(&self) -> Option<u64> {
+        self.due.first().map(|(since_us, _)| *since_us)
+    }
+
+    /// When [`Self::pop`] is worth calling.
+    pub(crate) fn next_due(&self) -> Option<u64> {
+        self.turns.first().filter(|_| self.has_room()).map(|(due_us, _)| due_us)
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        u64::from(self.bulk) < self.window / GROWTH
+    }
+
+    pub(super) fn waiting_in(&self, id: LaneId) -> usize {
+        self.lanes.get(&id).map_or(0, |lane| lane.waiting.len())
+    }
+
+    fn is_clear(&self, id: LaneId) -> bool {
+        self.lanes.get(&id).is_none_or(|lane| lane.waiting.is_empty() && lane.gap_us == 0)
+    }
+
+    /// Whether a follow-up is among its merchant's first few, after `more` others.
+    pub(super) fn is_among_first(&self, id: LaneId, more: u32) -> bool {
+        let in_flight = self.lanes.get(&id).map_or(0, |lane| lane.in_flight);
+        self.is_clear(id) && in_flight + more < FEW.min(self.max)
+    }
+
+    /// Whether a bulk request would overtake nothing.
+    pub(super) fn is_free(&self, id: LaneId) -> bool {
+        self.has_room() && self.turns.first().is_none() && self.is_clear(id)
+    }
+
+    /// Whether the channel takes a follow-up that cannot wait, after `more` others.
+    pub(super) fn takes_direct(&self, more: u32) -> bool {
+        self.direct + more < self.max
+    }
+
+    pub(super) fn push(&mut self, id: LaneId, entry: Entry, now_us: u64) {
+        self.due.insert(entry);
+        let lane = self.lanes.entry(id).or_default();
+        if now_us > lane.next_us + IDLE_US {
+            lane.gap_us = 0;
+        }
+        lane.waiting.insert(entry);
+        if !std::mem::replace(&mut lane.has_turn, true) {
+            self.turns.push(lane.next_us.max(now_us), id);
+        }
+    }
+
+    /// Counts a case as due while it is in no lane.
+    pub(super) fn keep(&mut self, entry: Entry) {
+        self.due.insert(entry);
+    }
+
+    pub(super) fn remove(&mut self, id: Option<LaneId>, entry: Entry) {
+        self.due.remove(&entry);
+        if let Some(lane) = id.and_then(|id| self.lanes.get_mut(&id)) {
+            lane.waiting.remove(&entry);
+        }
+    }
+
+    /// The oldest case of the lane whose turn it is. `None`: that lane has become empty.
+    pub(super) fn pop(&mut self, now_us: u64) -> Option<u32> {
+        let id = self.turns.pop_due(now_us)?;
+        let lane = self.lanes.get_mut(&id)?;
+        let entry = lane.waiting.pop_first();
+        (lane.next_us, lane.has_turn) = (now_us + lane.gap_us, !lane.waiting.is_empty());
+        if lane.has_turn {
+            self.turns.push(lane.next_us, id);
+        }
+        self.tidy(id);
+        entry.map(|(_, case)| case)
+    }
+
+    pub(super) fn start(&mut self, id: LaneId, is_bulk: bool) {
+        *(if is_bulk { &mut self.bulk } else { &mut self.direct }) += 1;
+        self.lanes.entry(id).or_default().in_flight += 1;
+    }
+
+    pub(super) fn end(&mut self, id: LaneId, is_bulk: bool) {
+        *(if is_bulk { &mut self.bulk } else { &mut self.direct }) -= 1;
+        self.lanes.entry(id).and_modify(|lane| lane.in_flight -= 1);
+        self.tidy(id);
+    }
+
+    fn tidy(&mut self, id: LaneId) {
+        if self.lanes.get(&id).is_some_and(|it| !it.has_turn && it.in_flight == 0 && it.gap_us == 0)
+        {
+            self.lanes.remove(&id);
+        }
+    }
+
+    /// The link has dropped a request.
+    pub(super) fn shrink(&mut self) {
+        self.window = (self.window - GROWTH).max(GROWTH);
+    }
+
+    /// The provider has throttled a request. Quotas count seconds, so the rate halves once in each.
+    pub(super) fn slow_down(&mut self, id: LaneId, now_us: u64) {
+        if let Some(lane) = self.lanes.get_mut(&id).filter(|lane| lane.grows_us <= now_us) {
+            lane.gap_us = (2 * lane.gap_us).clamp(GAP_US.0, GAP_US.1);
+            lane.next_us = now_us + lane.gap_us;
+            (lane.grows_us, lane.shrinks_us) = (now_us + SECOND_US, now_us + SECOND_US);
+        }
+    }
+
+    /// The provider has served a request.
+    pub(super) fn speed_up(&mut self, id: LaneId, now_us: u64) {
+        // A window that holds nothing back has not been tested.
+        if !self.has_room() {
+            self.window = (self.window + 1).min(u64::from(self.max) * GROWTH);
+        }
+        if let Some(lane) = self.lanes.get_mut(&id).filter(|lane| lane.shrinks_us <= now_us) {
+            lane.gap_us = if lane.gap_us < GAP_US.0 / 10 { 0 } else { lane.gap_us / 8 * 7 };
+            lane.shrinks_us = now_us + SECOND_US;
+        }
+    }
+}

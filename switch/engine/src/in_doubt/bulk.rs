@@ -1,0 +1,272 @@
+//! Which requests are bulk work, and what their wait means (docs/internals/state-machine.md, C26).
+//!
+//! The wait is ours and says nothing about the provider, so a case's clock stands still meanwhile.
+//! Tested in `tests/rules/bulk.rs`.
+
+use super::backlog::{Backlog, LaneId, Work};
+use super::silence::AWAY_US;
+use super::{Case, Subject};
+use crate::Engine;
+use crate::admit::Refused;
+use crate::channel_answer::is_answer;
+use crate::config::ChannelConfig;
+use crate::input::{Evidence, Now, Operation, OperationId};
+use crate::order::{AttemptState, CancelCause, FollowUpKind, PayFlags};
+use crate::output::{Outputs, Priority};
+use protocol::code::{Code, RefundState};
+
+const FULL: Refused = Refused(Code::ChannelUnavailable, 1_000);
+
+/// A case's part in its channel's backlog.
+#[derive(Default)]
+pub(super) struct Bulk {
+    /// Since when its request has been due, unless that is in flight.
+    due_us: Option<u64>,
+    /// The lane in which it waits.
+    pub(super) lane: Option<LaneId>,
+    /// Since when its clock has stood still.
+    paused_us: Option<u64>,
+    /// The start of its clock, moved on by earlier waits.
+    clock_us: u64,
+    slot: Option<Slot>,
+}
+
+/// A lane's request in flight.
+#[derive(Clone, Copy)]
+struct Slot {
+    lane: LaneId,
+    is_bulk: bool,
+    due_us: u64,
+}
+
+/// A new leader assumes that all follow-ups were sent. Unless a query can refute that, a backlog of
+/// them could become MANUAL.
+fn follow_ups_may_wait(channel: &ChannelConfig) -> bool {
+    channel.queryable && !channel.rules.may_miss_refunds
+}
+
+impl Engine {
+    /// The lane of a case's next request; `None`: it is not routine work.
+    pub(super) fn lane_of(&self, case: u32, now: Now) -> Option<LaneId> {
+        let open = self.leading.resolver.cases.get(case)?;
+        let channel = self.channel(open.channel)?;
+        let order = match open.subject {
+            Subject::Attempt(_) if !channel.rules.offers || open.extra => return None,
+            Subject::Attempt(sequence) => &self.orders[sequence],
+            Subject::Refund(place) => {
+                let it = self.orders.refunds.get(place)?;
+                let executes = open.resend && it.state != RefundState::Manual || !channel.queryable;
+                let work = if executes { Work::FollowUps } else { Work::FollowUpQueries };
+                let is_routine = it.kind == FollowUpKind::Merchant || it.kind.is_sharing();
+                return is_routine.then(|| (self.orders[it.sequence].merchant, work));
+            }
+        };
+        let is_routine = match order.attempt.state {
+            AttemptState::Awaiting => {
+                !self.wants_close(order) || open.reversal_left && !open.ask_charge
+            }
+            // A payer's close is an early expiry, and that payer waits for it.
+            AttemptState::Reversing => {
+                order.cancel == CancelCause::Expired && order.expired(now.wall_us)
+            }
+            _ => false,
+        };
+        let work = match order.flags {
+            flags if flags.has(PayFlags::CODE) => Work::Codes,
+            flags if flags.has(PayFlags::CHECKOUT) => Work::Links,
+            _ => Work::Offers,
+        };
+        is_routine.then_some((order.merchant, work))
+    }
+
+    /// The lane in which a case may wait.
+    pub(super) fn waiting_lane(&self, case: u32, now: Now) -> Option<LaneId> {
+        let channel = self.leading.resolver.cases.get(case)?.channel;
+        let channel = self.contract(channel);
+        self.lane_of(case, now).filter(|(_, work)| match work {
+            Work::FollowUps => follow_ups_may_wait(channel),
+            _ => channel.queryable,
+        })
+    }
+
+    fn backlog(&self, channel: u16) -> Option<&Backlog> {
+        self.channels.get(usize::from(channel).checked_sub(1)?).map(|it| &it.backlog)
+    }
+
+    fn with_backlog(&mut self, case: u32) -> Option<(&mut Case, &mut Backlog)> {
+        let open = self.leading.resolver.cases.get_mut(case)?;
+        let channel = self.channels.get_mut(usize::from(open.channel).checked_sub(1)?)?;
+        Some((open, &mut channel.backlog))
+    }
+
+    /// Rejects a merchant's refund or share that could neither leave nor wait.
+    pub(crate) fn admit_follow_up(&self, sequence: u64) -> Result<(), Refused> {
+        let key = |it: u64| (self.orders[it].attempt.channel, self.orders[it].merchant);
+        let (number, merchant) = key(sequence);
+        let (channel, lane) = (self.contract(number), (merchant, Work::FollowUps));
+        let Some(backlog) = self.backlog(number) else { return Ok(()) };
+        let proposed = &self.leading.proposed_refunds;
+        let fits = if follow_ups_may_wait(channel) {
+            backlog.waiting_in(lane) < channel.in_flight_max as usize
+        } else {
+            let keys = || proposed.iter().map(|(it, _)| key(*it)).filter(|it| it.0 == number);
+            backlog.takes_direct(proposed.len() as u32)
+                || backlog.takes_direct(keys().count() as u32)
+                || backlog.is_among_first(lane, keys().filter(|it| it.1 == merchant).count() as u32)
+        };
+        if fits { Ok(()) } else { Err(FULL) }
+    }
+
+    /// Whether a case's request would leave as bulk work; `None`: it must queue.
+    pub(super) fn starts_as_bulk(&self, case: u32, channel: u16, now: Now) -> Option<bool> {
+        let backlog = self.backlog(channel).filter(|_| self.has_room(channel))?;
+        match self.waiting_lane(case, now) {
+            None => Some(false),
+            Some(lane @ (_, Work::FollowUps)) if backlog.is_among_first(lane, 0) => Some(false),
+            // Behind queries they would share their budget, which a native channel's rate may exceed.
+            Some((_, Work::FollowUps)) if self.contract(channel).service.is_none() => {
+                backlog.has_room().then_some(true)
+            }
+            Some(lane) => backlog.is_free(lane).then_some(true),
+        }
+    }
+
+    pub(super) fn begin_wait(&mut self, case: u32, lane: LaneId, now: Now) {
+        let Some((Case { bulk, .. }, backlog)) = self.with_backlog(case) else { return };
+        bulk.lane = Some(lane);
+        bulk.paused_us.get_or_insert(now.mono_us);
+        backlog.push(lane, (*bulk.due_us.get_or_insert(now.mono_us), case), now.mono_us);
+    }
+
+    /// Takes a case out of the backlog, and restarts its clock. Returns since when it was due.
+    pub(super) fn end_wait(&mut self, case: u32, now: Now) -> Option<u64> {
+        let open = self.leading.resolver.cases.get(case)?;
+        let (due_us, clock_us) = (open.bulk.due_us?, self.clock_us(open, now));
+        self.leave_backlog(case);
+        if let Some(open) = self.leading.resolver.cases.get_mut(case)
+            && clock_us <= now.mono_us
+        {
+            open.bulk.clock_us = clock_us;
+        }
+        Some(due_us)
+    }
+
+    pub(super) fn leave_backlog(&mut self, case: u32) {
+        if let Some((open, backlog)) = self.with_backlog(case)
+            && let Some(due_us) = open.bulk.due_us.take()
+        {
+            open.queued &= open.bulk.lane.is_none();
+            open.bulk.paused_us = None;
+            backlog.remove(open.bulk.lane.take(), (due_us, case));
+        }
+    }
+
+    /// Whether a case's clock stands still. It runs while the channel is down.
+    pub(crate) fn is_paused(&self, open: &Case) -> bool {
+        open.bulk.paused_us.is_some() && self.is_up(open.channel)
+    }
+
+    /// The start of a case's clock, moved on by its time in the backlog.
+    pub(crate) fn after_waits(&self, open: &Case, start_us: u64, now: Now) -> u64 {
+        let start_us = start_us.max(open.bulk.clock_us);
+        let Some(paused_us) = open.bulk.paused_us else { return start_us };
+        let until_us = match self.is_up(open.channel) {
+            true => now.mono_us,
+            false => self.channels[usize::from(open.channel) - 1].missed_us.saturating_sub(AWAY_US),
+        };
+        start_us.saturating_add(until_us.saturating_sub(paused_us)).min(until_us).max(start_us)
+    }
+
+    /// Counts a request in its lane, if it has one, and returns its priority.
+    pub(super) fn take_slot(
+        &mut self,
+        case: u32,
+        (lane, is_bulk, due_us): (Option<LaneId>, bool, u64),
+    ) -> Priority {
+        let open = self.leading.resolver.cases.get(case);
+        let is_normal = open.is_some_and(|open| {
+            open.asked == Some(Operation::Charge) || open.extra && self.unpaid_offer(open).is_some()
+        });
+        let (Some(lane), Some((open, backlog))) = (lane, self.with_backlog(case)) else {
+            return if is_normal { Priority::Normal } else { Priority::Urgent };
+        };
+        // An idempotent channel may get the charge of an unpaid offer again.
+        let is_bulk = is_bulk && !is_normal;
+        open.bulk.slot = Some(Slot { lane, is_bulk, due_us });
+        backlog.start(lane, is_bulk);
+        if is_bulk { Priority::Bulk } else { Priority::Normal }
+    }
+
+    /// A case's request is no longer in flight.
+    pub(super) fn release_request(&mut self, case: u32, channel: u16) {
+        self.release_in_flight(channel);
+        if let Some((open, backlog)) = self.with_backlog(case)
+            && let Some(slot) = open.bulk.slot.take()
+        {
+            backlog.end(slot.lane, slot.is_bulk);
+        }
+    }
+
+    /// Adapts the backlog's pace to a response. Returns whether nothing else follows from it.
+    pub(crate) fn pace(
+        &mut self,
+        id: OperationId,
+        evidence: &Evidence,
+        now: Now,
+        out: &mut Outputs,
+    ) -> bool {
+        let case = self.case_of(id);
+        let found = self.with_backlog(case).filter(|(open, _)| open.asked == Some(id.operation));
+        let slot = found.and_then(|(open, backlog)| {
+            let slot = open.bulk.slot?;
+            match evidence {
+                Evidence::Throttled { by_provider: false } => backlog.shrink(),
+                Evidence::Throttled { .. } => backlog.slow_down(slot.lane, now.mono_us),
+                _ if is_answer(evidence) => backlog.speed_up(slot.lane, now.mono_us),
+                _ => {}
+            }
+            Some(slot)
+        });
+        let Evidence::Throttled { by_provider } = *evidence else { return false };
+        if by_provider && id.operation == Operation::Refund {
+            self.refund_evidence(id, &Evidence::TurnedAway { advice: None }, now, out);
+        } else if let Some(slot) = slot.filter(|slot| slot.is_bulk) {
+            self.wait_again(case, slot.due_us, now);
+        }
+        true
+    }
+
+    fn case_of(&self, id: OperationId) -> u32 {
+        let order = &self.orders[id.sequence];
+        let case = match id.operation {
+            Operation::Refund | Operation::QueryRefund => (self.orders.refunds_of(id.sequence))
+                .find_map(|(_, it)| (it.ordinal == id.ordinal).then_some(it.case)),
+            _ => (order.attempt.ordinal == id.ordinal).then_some(order.live.case),
+        };
+        case.unwrap_or(crate::store::slab::NIL)
+    }
+
+    /// Takes back a request that was not executed. Its wait goes on, at first outside its lane, so
+    /// that an order which is always throttled blocks no other.
+    fn wait_again(&mut self, case: u32, due_us: u64, now: Now) {
+        let channel = self.leading.resolver.cases.get(case).map_or(0, |open| open.channel);
+        let pause_us = 2 * self.contract(channel).reply_timeout_us;
+        // A late response may have queued it while its request was in flight.
+        self.leave_backlog(case);
+        let Some((open, backlog)) = self.with_backlog(case) else { return };
+        match open.asked.take() {
+            Some(Operation::Refund) => (open.resend, open.sent) = (true, open.repeated),
+            Some(Operation::Reverse) => (open.ask_charge, open.reversal_left) = (false, false),
+            Some(Operation::Query) => open.ask_charge = open.has_reversed,
+            _ => {}
+        }
+        if open.unheard_us == open.asked_us {
+            open.unheard_us = 0;
+        }
+        (open.bulk.due_us, open.bulk.paused_us) = (Some(due_us), Some(open.asked_us));
+        (open.plan_us, open.rests_until_us) = (now.mono_us + pause_us, 0);
+        backlog.keep((due_us, case));
+        self.release_request(case, channel);
+        self.schedule_next(case, now);
+    }
+}

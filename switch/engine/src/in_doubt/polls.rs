@@ -1,0 +1,154 @@
+//! When unpaid offers are polled (docs/internals/state-machine.md, C27).
+//!
+//! A case keeps the timer of its plan, and skips polls while callbacks work. So the plan applies
+//! again as soon as they fail, or a caller waits. Tested in `tests/rules/polls.rs`.
+
+use super::{Case, Subject};
+use crate::input::{Evidence, Now, Operation};
+use crate::order::{AttemptState, Order};
+use crate::store::slab::NIL;
+use crate::{Engine, Target, signer};
+use protocol::channel::ChannelStatus;
+
+/// How long a callback proves anything.
+const PROOF_US: u64 = 1_800_000_000;
+const SCORE_MAX: i8 = 6;
+/// What a missing callback costs after one of the first polls, which may merely have overtaken it.
+const EARLY_MISS: i8 = 3;
+/// Polls of this many orders are no burst.
+const FEW: u32 = 8;
+
+/// The record of one account's callbacks.
+#[derive(Default)]
+pub(super) struct Callbacks {
+    /// Positive while they work.
+    score: i8,
+    last_us: u64,
+}
+
+/// The time from `now_us` to an order's next moment in a series with this period. Every leader
+/// finds the same moments, so that repeated handovers cannot postpone them.
+fn until_turn(order: &Order, period_us: u64, now_us: u64) -> u64 {
+    let [a, b, c, d, e, f, ..] = order.digest;
+    let (phase, period_us) = (u64::from_le_bytes([a, b, c, d, e, f, 0, 0]), period_us.max(1));
+    (phase % period_us + period_us - now_us % period_us) % period_us
+}
+
+impl Engine {
+    pub(super) fn unpaid_offer(&self, open: &Case) -> Option<&Order> {
+        let Subject::Attempt(sequence) = open.subject else { return None };
+        Some(&self.orders[sequence]).filter(|order| self.is_unpaid_offer(order))
+    }
+
+    #[inline]
+    fn is_unpaid_offer(&self, order: &Order) -> bool {
+        order.attempt.state == AttemptState::Awaiting && self.brings_offers(order.attempt.channel)
+    }
+
+    fn account_of(&self, order: &Order) -> Target {
+        (order.attempt.channel, signer(self.accounts.text(order.attempt.account)))
+    }
+
+    /// Notes whether a callback or a poll is the first to report that an offer is paid.
+    #[inline]
+    pub(crate) fn score_callbacks(
+        &mut self,
+        (sequence, operation): (u64, Operation),
+        evidence: &Evidence,
+        now: Now,
+    ) {
+        let order = &self.orders[sequence];
+        let is_paid = matches!(evidence, Evidence::Answered { status: ChannelStatus::Success, .. });
+        if !self.is_unpaid_offer(order) || !is_paid || order.live.ending {
+            return;
+        }
+        let Some(open) = self.leading.resolver.cases.get(order.live.case) else { return };
+        let is_early = usize::from(open.step) <= self.contract(open.channel).payer_plan_us.len();
+        let change = match operation {
+            Operation::Charge => 1,
+            // A caller refreshes just when the payer has paid.
+            _ if open.extra => return,
+            _ if is_early => -EARLY_MISS,
+            _ => -2 * SCORE_MAX,
+        };
+        let account = self.account_of(order);
+        let record = self.leading.resolver.callbacks.entry(account).or_default();
+        record.score = (record.score + change).clamp(-SCORE_MAX, SCORE_MAX);
+        if change > 0 {
+            record.last_us = now.mono_us;
+        }
+    }
+
+    /// Postpones a poll that callbacks make unnecessary. Returns whether it did.
+    pub(super) fn skip_poll(&mut self, case: u32, now: Now) -> bool {
+        let Some(open) = self.leading.resolver.cases.get(case) else { return false };
+        let rests = now.mono_us < open.rests_until_us && !open.queued;
+        let Some(order) = self.unpaid_offer(open).filter(|_| rests) else { return false };
+        let record = self.leading.resolver.callbacks.get(&self.account_of(order));
+        let work = record.is_some_and(|it| it.score > 0 && now.mono_us < it.last_us + PROOF_US);
+        if !work || order.live.waiters != NIL || order.expired(now.wall_us) {
+            return false;
+        }
+        let next_us = now.mono_us.saturating_add(self.pause(open, now));
+        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+            open.plan_us = next_us.min(open.rests_until_us);
+        }
+        true
+    }
+
+    /// Sets the time until which polls may be skipped, once the plan has reached its last step.
+    pub(super) fn poll_is_sent(&mut self, case: u32, now: Now) {
+        let Some(open) = self.leading.resolver.cases.get(case) else { return };
+        let channel = self.contract(open.channel);
+        let is_slow = usize::from(open.step) >= channel.payer_plan_us.len();
+        let until_us = now.mono_us + if is_slow { channel.slow_poll_us } else { 0 };
+        // A later turn stays, because it keeps a new leader's polls apart.
+        if let Some(open) = self.leading.resolver.cases.get_mut(case)
+            && (open.rests_until_us <= now.mono_us || !is_slow)
+        {
+            open.rests_until_us = until_us;
+        }
+    }
+
+    /// Whether an order's poll is routine, and would be part of a burst if all were due at once.
+    pub(super) fn keeps_its_turn(&self, sequence: u64, now: Now) -> bool {
+        let order = &self.orders[sequence];
+        let few = FEW.min(self.contract(order.attempt.channel).bulk_in_flight_max);
+        self.is_unpaid_offer(order)
+            && !order.cancel.is_cancel()
+            && !order.expired(now.wall_us)
+            && !self.may_have_been_paid(sequence)
+            && self.orders.busy.count() > u64::from(few)
+    }
+
+    /// Opens a new leader's case for an unpaid offer, due at its turn within one interval of its
+    /// plan. Returns `false` if it should be queried at once.
+    pub(super) fn resume_polls(&mut self, sequence: u64, now: Now) -> bool {
+        let order = &self.orders[sequence];
+        let channel = self.contract(order.attempt.channel);
+        if !self.keeps_its_turn(sequence, now) {
+            return false;
+        }
+        let (plan, mut done) = (&channel.payer_plan_us, 0);
+        let mut poll_us = order.attempt.began_ms.max(order.created_ms) * 1000;
+        while done < plan.len() && poll_us + plan[done] <= now.wall_us {
+            (poll_us, done) = (poll_us + plan[done], done + 1);
+        }
+        let Some(&interval_us) = plan.get(done).or(plan.last()) else { return false };
+        let wait_us = match done {
+            0 => (poll_us + interval_us - now.wall_us).min(interval_us),
+            _ => until_turn(order, interval_us, now.wall_us),
+        };
+        let rest_us = match done == plan.len() {
+            true => until_turn(order, channel.slow_poll_us, now.wall_us),
+            false => 0,
+        };
+        let left_us = order.time_expire_ms.saturating_mul(1000).saturating_sub(now.wall_us);
+        let due_us = now.mono_us + wait_us.min(left_us);
+        let case = self.open_case(Subject::Attempt(sequence), due_us, now);
+        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+            (open.step, open.rests_until_us) = (done as u16 + 1, now.mono_us + rest_us);
+        }
+        true
+    }
+}

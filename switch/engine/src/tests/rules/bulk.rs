@@ -1,0 +1,250 @@
+//! Priorities, and the wait of bulk work (docs/internals/state-machine.md, C26).
+
+use super::offers::orders;
+use super::polls::{unpaid, wallet};
+use super::services::{next, service, world_with};
+use super::*;
+use crate::input::{Input, PayInput, RefundInput};
+use crate::merchant::Merchant;
+use crate::output::Priority::{self, Bulk, Normal, Urgent};
+use protocol::channel::ChannelStatus::{NotFound, Pending, Success};
+use protocol::channel::order_digest;
+use protocol::code::{OrderState, RefundState};
+use protocol::id::MchId;
+use std::mem::take;
+
+const BY_LINK: Evidence = Evidence::Throttled { by_provider: false };
+const BY_PROVIDER: Evidence = Evidence::Throttled { by_provider: true };
+
+/// The shop requests so many refunds at once, five for each payment. Returns how many were rejected.
+fn batch(world: &mut World, count: usize) -> usize {
+    for at in 0..count.div_ceil(5) {
+        world.paid(&format!("p{at}"), 100);
+    }
+    for at in 0..count {
+        world.refund(&format!("p{}", at / 5), &format!("r{at}"), 10);
+        if at % 3 == 2 {
+            world.settle();
+        }
+    }
+    world.settle();
+    take(&mut world.out.replies).iter().filter(|it| it.code() == Code::ChannelUnavailable).count()
+}
+
+/// Another merchant takes a payment and refunds it. Returns the refund's request.
+fn bystander(world: &mut World) -> Send {
+    let (mch_id, held) = (MchId::parse(b"other").unwrap(), take(&mut world.out.sends));
+    world.put_merchant(Merchant { mch_id, ..merchant() });
+    world.settle();
+    if world.config.channels[0].service.is_some() {
+        world.put_account(Some(mch_id), "1900000110").unwrap();
+    }
+    let digest = order_digest(&mch_id, &no("a"));
+    let mut pay = PayInput { digest, ..world.pay_input("a", 100) };
+    pay.origin.mch_id = mch_id;
+    world.give(Input::Pay(pay));
+    world.settle();
+    let charge = world.sent(Operation::Charge);
+    world.answer(&charge, Success);
+    let mut refund = RefundInput { digest, ..world.refund_input("a", "r", 10, "") };
+    refund.origin.mch_id = mch_id;
+    world.give(Input::Refund(refund));
+    world.settle();
+    let refund = world.sent(Operation::Refund);
+    world.out.sends = held;
+    refund
+}
+
+fn narrow(bulk_in_flight_max: u32) -> World {
+    world_with(vec![ChannelConfig { bulk_in_flight_max, in_flight_max: 20_000, ..service(1) }])
+}
+
+fn priorities(world: &World) -> Vec<Priority> {
+    world.out.sends.iter().map(|send| send.priority).collect()
+}
+
+fn refunded(world: &World, count: usize) -> usize {
+    let refunds = (0..count.div_ceil(5)).flat_map(|at| world.view(&format!("p{at}")).refunds);
+    refunds.filter(|it| it.state == RefundState::Success).count()
+}
+
+#[test]
+fn each_request_has_the_priority_of_its_purpose() {
+    let world = &mut world_with(vec![service(1)]);
+    assert_eq!(in_doubt(world, "a").1.priority, Normal);
+    let query = next(world, Operation::Query);
+    world.answer(&query, Pending);
+    let confirming = next(world, Operation::Query);
+    world.answer(&confirming, Success);
+    world.reverse("a");
+    world.settle();
+    let reversal = world.sent(Operation::Refund);
+    assert_eq!([query, confirming, reversal].map(|it| it.priority), [Urgent; 3]);
+
+    let world = &mut world_with(vec![orders(1)]);
+    unpaid(world, "closed", 600);
+    world.close("closed");
+    world.settle();
+    assert_eq!(priorities(world), [Urgent]);
+
+    let world = &mut world_with(vec![orders(1)]);
+    unpaid(world, "expires", 5);
+    let last = next(world, Operation::Query);
+    world.answer(&last, Pending);
+    assert_eq!([last, next(world, Operation::Reverse)].map(|it| it.priority), [Bulk; 2]);
+
+    let world = &mut narrow(32);
+    batch(world, 10);
+    assert_eq!(priorities(world), [Normal, Normal, Normal, Normal, Bulk, Bulk]);
+}
+
+#[test]
+fn a_batch_of_refunds_leaves_room_for_others_and_finishes() {
+    let world = &mut narrow(64);
+    assert_eq!(batch(world, 10_000), 0);
+    assert_eq!(bystander(world).priority, Normal);
+    while !world.out.sends.is_empty() {
+        assert!(world.engine.stats().channels[0].in_flight <= 64 + 4 + 1);
+        for send in take(&mut world.out.sends) {
+            world.says(&send, Success);
+        }
+        world.settle();
+        world.pass(SECOND / 3);
+    }
+    assert_eq!((refunded(world, 10_000), world.engine.stats().backlog), (10_000, 0));
+}
+
+#[test]
+fn polls_fill_only_a_quarter_of_a_channel_and_a_close_overtakes_them() {
+    let world = &mut world_with(vec![ChannelConfig { in_flight_max: 8, ..wallet() }]);
+    for at in 0..50 {
+        unpaid(world, &format!("o{at}"), 600);
+    }
+    world.pass(11 * SECOND);
+    assert!((1..=2).contains(&take(&mut world.out.sends).len()));
+    world.charged("new", 100);
+    world.close("o49");
+    world.settle();
+    assert_eq!(world.sent(Operation::Reverse).priority, Urgent);
+}
+
+#[test]
+fn merchants_take_turns() {
+    let world = &mut narrow(1);
+    batch(world, 100);
+    let other = bystander(world);
+    world.answer(&other, Pending);
+    // Its query waits behind 98 refunds, none of which gets a response.
+    for _ in 0..5 {
+        world.pass(5 * SECOND);
+    }
+    assert!(world.out.sends.iter().any(|it| it.operation.sequence == other.operation.sequence));
+}
+
+#[test]
+fn no_wait_is_taken_for_the_providers_silence() {
+    let world = &mut narrow(1);
+    batch(world, 20);
+    let first = world.sent(Operation::Refund);
+    world.answer(&first, Success);
+    while world.now.mono_us < 3 * 3_600 * SECOND {
+        take(&mut world.out.sends).iter().for_each(|it| world.evidence(it.operation, BY_LINK));
+        world.pass(SECOND);
+    }
+    let stats = world.engine.stats();
+    assert_eq!((stats.manual, stats.backlog_overdue), (0, 1));
+    assert!(stats.backlog_age_s > 10_000 && !has_alarm(world, AlarmKind::InDoubtTooLong));
+    for _ in 0..40 {
+        for send in take(&mut world.out.sends) {
+            assert!(!send.service.as_ref().unwrap().again, "no copy has ever left");
+            world.answer(&send, Success);
+        }
+        world.pass(SECOND);
+    }
+    assert_eq!((refunded(world, 20), world.engine.stats().backlog_overdue), (20, 0));
+    assert!(!has_alarm(world, AlarmKind::InDoubtTooLong));
+}
+
+#[test]
+fn an_expired_order_outlasts_a_quota() {
+    let world = &mut world_with(vec![wallet()]);
+    unpaid(world, "a", 60);
+    while world.now.mono_us < 3 * 3_600 * SECOND {
+        take(&mut world.out.sends).iter().for_each(|it| world.evidence(it.operation, BY_PROVIDER));
+        world.pass(SECOND);
+    }
+    assert_eq!(world.view("a").state, OrderState::WaitPayer);
+    let query = next(world, Operation::Query);
+    world.answer(&query, Success);
+    assert!(world.view("a").state == OrderState::Paid && world.out.alarms.is_empty());
+}
+
+#[test]
+fn the_clock_runs_while_the_channel_is_down() {
+    let world = &mut narrow(1);
+    batch(world, 10);
+    world.give(Input::ChannelUp { channel: 1, up: false });
+    world.pass(7_300 * SECOND);
+    assert_eq!(world.engine.stats().manual, 10);
+}
+
+#[test]
+fn a_backlog_survives_its_leader() {
+    let world = &mut narrow(4);
+    batch(world, 200);
+    world.crash_at(world.log.len());
+    for _ in 0..400 {
+        for send in take(&mut world.out.sends) {
+            let is_refund = send.operation.operation == Operation::Refund;
+            world.answer(&send, if is_refund { Success } else { NotFound });
+        }
+        world.pass(SECOND);
+    }
+    assert!(refunded(world, 200) == 200 && world.out.alarms.is_empty());
+}
+
+#[test]
+fn a_throttled_merchant_uses_most_of_its_quota_and_slows_no_other() {
+    const QUOTA: u64 = 33;
+    let world = &mut narrow(128);
+    batch(world, 3_000);
+    let (start_us, mut throttled, mut done) = (world.now.mono_us, 0, 0);
+    while done < 3_000 {
+        let mut left = QUOTA;
+        for _ in 0..20 {
+            for send in take(&mut world.out.sends) {
+                if let Some(rest) = left.checked_sub(1) {
+                    (left, done) = (rest, done + 1);
+                    world.answer(&send, Success);
+                } else {
+                    throttled += 1;
+                    world.evidence(send.operation, BY_PROVIDER);
+                }
+            }
+            world.pass(SECOND / 20);
+        }
+        if (1_000..1_000 + QUOTA - left).contains(&done) {
+            let other = bystander(world);
+            world.answer(&other, Success);
+        }
+    }
+    // The last throttled refund is repeated after a minute.
+    let seconds = (world.now.mono_us - start_us) / SECOND - 60;
+    println!("{throttled} throttled, {seconds} s");
+    assert!(throttled < 600 && seconds < 3_000 / QUOTA * 3 / 2, "{throttled} in {seconds} s");
+}
+
+#[test]
+fn the_backlog_of_a_merchant_is_bounded() {
+    let world = &mut world_with(vec![ChannelConfig { in_flight_max: 30, ..service(1) }]);
+    assert!((60..=66).contains(&batch(world, 100)));
+    assert_eq!(bystander(world).priority, Normal);
+}
+
+#[test]
+fn follow_ups_without_queries_are_rejected_instead_of_waiting() {
+    let world = &mut world_of(|it| (it.queryable, it.bulk_in_flight_max) = (false, 8));
+    assert_eq!(batch(world, 100), 92);
+    assert_eq!((priorities(world), world.engine.stats().refunds), (vec![Normal; 8], 8));
+    bystander(world);
+}

@@ -1,0 +1,211 @@
+//! When unpaid offers are polled (docs/internals/state-machine.md, C27).
+
+use super::offers::{orders, qr_code};
+use super::services::world_with;
+use super::*;
+use crate::input::{Input, OrderInput, PayInput};
+use crate::testing::Random;
+use protocol::channel::ChannelStatus::{Pending, Reversed, Success, Unavailable};
+use protocol::code::OrderState;
+use protocol::message::kind;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// WeChat Pay's QR orders with the default settings.
+pub(super) fn wallet() -> ChannelConfig {
+    ChannelConfig { slow_poll_us: 300 * SECOND, ..orders(1) }
+}
+
+/// An order with an offer. Returns its charge.
+pub(super) fn unpaid(world: &mut World, id: &str, life_s: u64) -> Send {
+    let time_expire_ms = (world.now.wall_us + life_s * SECOND) / 1000;
+    let pay = PayInput { time_expire_ms, notify: false, ..world.pay_input(id, 100) };
+    world.give(Input::Pay(pay));
+    world.settle();
+    let charge = world.out.sends.pop().unwrap();
+    let offered = Evidence::Offered { charge_no: charge.request.charge_no, offer: qr_code(id) };
+    world.evidence(charge.operation, offered);
+    world.out.replies.clear();
+    charge
+}
+
+/// A provider, and the requests that it got after the charges.
+struct Provider {
+    world: World,
+    second: u64,
+    paid: BTreeSet<u64>,
+    closed: BTreeSet<u64>,
+    /// The seconds of each order's requests.
+    heard: BTreeMap<u64, Vec<u64>>,
+}
+
+impl Provider {
+    fn of(channel: ChannelConfig) -> Self {
+        let (paid, closed, heard) = Default::default();
+        Self { world: world_with(vec![channel]), second: 0, paid, closed, heard }
+    }
+
+    fn run(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            self.world.pass(SECOND);
+            self.second += 1;
+            while let Some(send) = self.world.out.sends.pop() {
+                let sequence = send.operation.sequence;
+                self.heard.entry(sequence).or_default().push(self.second);
+                let status = match send.operation.operation {
+                    Operation::Reverse if self.closed.insert(sequence) => Unavailable,
+                    _ if self.closed.contains(&sequence) => Reversed,
+                    _ if self.paid.contains(&sequence) => Success,
+                    _ => Pending,
+                };
+                self.world.answer(&send, status);
+                self.world.pass(0);
+            }
+        }
+    }
+
+    fn calls_back(&mut self, id: &str) {
+        let charge = unpaid(&mut self.world, id, 1_800);
+        self.world.answer(&charge, Success);
+    }
+
+    fn open(&mut self, id: &str) -> u64 {
+        unpaid(&mut self.world, id, 1_800).operation.sequence
+    }
+
+    /// So many orders that are past their first polls.
+    fn with_unpaid(count: usize) -> Self {
+        let mut it = Self::of(ChannelConfig { in_flight_max: 65_536, ..wallet() });
+        for at in 0..count {
+            it.open(&format!("o{at}"));
+        }
+        it.run(100);
+        it.heard.clear();
+        it
+    }
+
+    fn most_in_a_second(&self) -> usize {
+        let mut counts = BTreeMap::<u64, usize>::new();
+        self.heard.values().flatten().for_each(|second| *counts.entry(*second).or_default() += 1);
+        counts.into_values().max().unwrap()
+    }
+}
+
+#[test]
+fn an_abandoned_order_costs_eight_queries_while_callbacks_work() {
+    let requests = |channel, calls_back| {
+        let mut it = Provider::of(channel);
+        if calls_back {
+            it.calls_back("paid");
+        }
+        let order = it.open("a");
+        it.run(1_810);
+        assert_eq!(it.world.view("a").state, OrderState::Closed);
+        it.heard.remove(&order).unwrap()
+    };
+    // The close and its confirmation come last.
+    assert_eq!(requests(wallet(), true), [15, 45, 345, 645, 945, 1245, 1545, 1800, 1800, 1801]);
+    assert_eq!(requests(wallet(), false).len(), 63);
+    assert_eq!(requests(orders(1), true).len(), 63);
+}
+
+#[test]
+fn an_order_costs_at_most_two_and_a_half_requests() {
+    let (mut it, mut random, mut payers) = (Provider::of(wallet()), Random(1), Vec::new());
+    for second in 0..2_900 {
+        if second < 1_000 {
+            let charge = unpaid(&mut it.world, &format!("o{second}"), 1_800);
+            if second % 10 != 9 {
+                payers.push((second + 3 + random.below(18), charge));
+            }
+        }
+        for (pays_s, charge) in &payers {
+            if *pays_s == second {
+                it.paid.insert(charge.operation.sequence);
+            } else if pays_s + 1 == second {
+                it.world.answer(charge, Success);
+            }
+        }
+        it.run(1);
+    }
+    let requests = 1_000 + it.heard.values().map(Vec::len).sum::<usize>();
+    println!("{requests} requests for 1,000 orders");
+    assert!(requests <= 2_500 && it.world.engine.stats().open == 0, "{requests}");
+}
+
+#[test]
+fn missing_callbacks_bring_back_the_plan_for_every_order() {
+    let mut it = Provider::of(wallet());
+    (0..20).for_each(|at| it.calls_back(&format!("c{at}")));
+    let old = it.open("old");
+    it.run(100);
+    it.paid.insert(old);
+    for (id, state) in [("overtaken", OrderState::WaitPayer), ("missed", OrderState::Paid)] {
+        let new = it.open(id);
+        it.paid.insert(new);
+        it.run(45);
+        assert_eq!([id, "old"].map(|id| it.world.view(id).state), [OrderState::Paid, state]);
+    }
+}
+
+#[test]
+fn one_slow_poll_that_finds_a_payment_is_enough() {
+    let mut it = Provider::of(wallet());
+    (0..20).for_each(|at| it.calls_back(&format!("c{at}")));
+    let first = it.open("first");
+    it.run(200);
+    let second = it.open("second");
+    it.run(100);
+    it.paid.extend([first, second]);
+    it.run(75);
+    assert_eq!(it.world.view("second").state, OrderState::Paid);
+}
+
+#[test]
+fn an_order_for_which_a_caller_waits_keeps_the_plan() {
+    let mut it = Provider::of(wallet());
+    it.calls_back("paid");
+    let order = it.open("a");
+    for _ in 0..21 {
+        let watch = OrderInput { watch: true, ..it.world.order_input("a", kind::QUERY) };
+        it.world.give(Input::Query(watch));
+        it.run(5);
+    }
+    assert_eq!(it.heard[&order], [10, 40, 70, 100]);
+}
+
+#[test]
+fn a_new_leader_spreads_its_polls_and_they_stay_spread() {
+    let mut it = Provider::with_unpaid(900);
+    it.world.hand_over(false);
+    it.run(30);
+    assert_eq!(it.heard.len(), 900);
+    it.run(90);
+    assert!(it.most_in_a_second() <= 60, "{}", it.most_in_a_second());
+
+    it.heard.clear();
+    it.calls_back("paid");
+    it.run(30);
+    it.world.hand_over(false);
+    it.calls_back("again");
+    it.heard.clear();
+    it.run(300);
+    assert_eq!(it.heard.len(), 900);
+    it.run(600);
+    assert!(it.most_in_a_second() <= 15, "{}", it.most_in_a_second());
+}
+
+#[test]
+fn repeated_handovers_starve_no_order() {
+    for (calls_back, seconds) in [(false, 30), (true, 300)] {
+        let mut it = Provider::with_unpaid(200);
+        for second in 0..seconds {
+            it.world.hand_over(false);
+            if calls_back {
+                it.calls_back(&format!("c{second}"));
+            }
+            it.run(1);
+        }
+        assert_eq!(it.heard.len(), 200);
+        assert!(it.heard.values().all(|seconds| seconds.len() == 1));
+    }
+}

@@ -1,0 +1,107 @@
+//! A takeover in slices (docs/internals/state-machine.md, C7).
+
+use super::polls::{unpaid, wallet};
+use super::services::world_with;
+use super::*;
+use crate::Action;
+use crate::input::{Input, PayInput};
+use crate::order::PayFlags;
+use protocol::channel::ChannelStatus::Success;
+use protocol::code::OrderState;
+use std::time::Instant;
+
+fn with_unpaid(count: usize, slice: usize) -> (World, Send) {
+    let mut world = world_with(vec![wallet()]);
+    (world.engine.config.takeover_slice, world.engine.config.orders_max) = (slice, 2_000_000);
+    let last = (0..count).map(|at| unpaid(&mut world, &format!("o{at}"), 1_800)).last();
+    (world, last.unwrap())
+}
+
+#[test]
+fn each_step_takes_over_one_slice() {
+    let (mut world, _) = with_unpaid(25, 10);
+    world.hand_over(false);
+    for count in [10, 20, 25] {
+        assert_eq!(world.engine.stats().in_doubt, count);
+        assert_eq!(world.engine.next_due() == Some(world.now.mono_us), count < 25);
+        world.give(Input::Tick);
+    }
+}
+
+#[test]
+fn an_input_takes_over_its_payment_first() {
+    let (mut world, last) = with_unpaid(25, 1);
+    world.hand_over(false);
+    world.answer(&last, Success);
+    assert_eq!(world.view("o24").state, OrderState::Paid);
+    world.close("o23");
+    world.settle();
+    world.sent(Operation::Reverse);
+    world.act("o22", Action::Close).unwrap();
+    world.sent(Operation::Reverse);
+    world.pass(SECOND);
+    assert_eq!(world.engine.stats().in_doubt, 24);
+    world.nothing_sent();
+}
+
+#[test]
+fn a_forwarded_response_is_expected_from_the_start() {
+    let (mut world, _) = with_unpaid(25, 1);
+    let charge = world.charged("a", 100);
+    world.give(Input::StepDown);
+    world.engine.expect_responses([charge.operation].into_iter());
+    world.term += 1;
+    world.lead();
+    assert_eq!(world.engine.stats().channels[0].in_flight, 1);
+}
+
+#[test]
+fn limits_that_count_open_payments_hold_meanwhile() {
+    let mut config = config(vec![ChannelConfig { authorise_max_us: 3_600 * SECOND, ..channel(1) }]);
+    (config.orders_max, config.takeover_slice) = (12, 1);
+    let mut world = World::with(config);
+    let authorise = |world: &mut World, id: &str| {
+        let pay = PayInput { flags: PayFlags::AUTHORISE, ..world.pay_input(id, 100) };
+        world.give(Input::Pay(pay));
+        world.settle();
+        world.order_reply(pay.origin.waiter.correlation).map(|reply| reply.code)
+    };
+    assert_eq!(["a", "b", "c"].map(|id| authorise(&mut world, id)), [None; 3]);
+    world.hand_over(false);
+    assert_eq!(authorise(&mut world, "d"), Some(Code::NotLeader));
+    world.out.sends.clear();
+    world.charged("ordinary", 100);
+    world.pass(SECOND / 10);
+    assert_eq!(authorise(&mut world, "d"), Some(Code::CapacityReached));
+}
+
+mod long {
+    use super::*;
+
+    /// Prints the longest steps, with `--nocapture`.
+    #[test]
+    #[ignore = "needs 500 MB"]
+    fn half_a_million_open_orders_change_their_leader() {
+        let (mut world, _) = with_unpaid(500_000, 0);
+        // Old open orders are kept apart, where a walk over them is slowest.
+        world.forget();
+        let timed = |world: &mut World, step: &dyn Fn(&mut World)| {
+            let start = Instant::now();
+            step(world);
+            start.elapsed()
+        };
+        for slice in [512, 512, usize::MAX] {
+            world.engine.config.takeover_slice = slice;
+            let list = timed(&mut world, &|it| drop(it.engine.first_sends(it.now)));
+            let step_down = timed(&mut world, &|it| it.give(Input::StepDown));
+            world.term += 1;
+            let mut steps = vec![timed(&mut world, &World::lead)];
+            while world.engine.stats().in_doubt < 500_000 {
+                steps.push(timed(&mut world, &|it| it.give(Input::Tick)));
+            }
+            assert_eq!(steps.len(), 500_000_usize.div_ceil(slice));
+            let (longest, all) = (steps.iter().max(), steps.iter().sum::<std::time::Duration>());
+            println!("list {list:?}, step-down {step_down:?}, takeover {all:?}, step {longest:?}");
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! A queue for each [`Priority`], and their shares of whatever serves them. Pure.
+
+use crate::engine::output::Priority::{self, Bulk, Normal, Urgent};
+use std::collections::VecDeque;
+
+/// Whose turn it is. A turn that its class cannot use goes to the most urgent one that can.
+const TURNS: [Priority; 10] =
+    [Urgent, Urgent, Normal, Urgent, Urgent, Normal, Urgent, Urgent, Normal, Bulk];
+
+pub(super) struct Shares<T> {
+    pub(super) queues: [VecDeque<T>; 3],
+    turn: usize,
+}
+
+impl<T> Default for Shares<T> {
+    fn default() -> Self {
+        Self { queues: Default::default(), turn: 0 }
+    }
+}
+
+impl<T> Shares<T> {
+    pub(super) fn push(&mut self, priority: Priority, item: T) {
+        self.queues[priority as usize].push_back(item);
+    }
+
+    /// The next item of a class that `may_start`. One that `is_late` costs no turn: in lasting
+    /// overload, a class would otherwise spend its whole share on those.
+    pub(super) fn pop(
+        &mut self,
+        may_start: impl Fn(Priority) -> bool,
+        is_late: impl Fn(&T) -> bool,
+    ) -> Option<T> {
+        let mut classes = [TURNS[self.turn], Urgent, Normal, Bulk].into_iter();
+        let item =
+            classes.find_map(|it| self.queues[it as usize].pop_front_if(|_| may_start(it)))?;
+        if !is_late(&item) {
+            self.turn = (self.turn + 1) % TURNS.len();
+        }
+        Some(item)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How 100 turns are divided. Every second bulk item is late.
+    fn served(classes: &[Priority]) -> [usize; 3] {
+        let mut shares = Shares::default();
+        for (at, &class) in (0..200).flat_map(|at| classes.iter().map(move |it| (at, it))) {
+            shares.push(class, (class, class == Bulk && at % 2 == 0));
+        }
+        let all = std::iter::from_fn(|| shares.pop(|_| true, |it| it.1));
+        let all = Vec::from_iter(all.filter(|it| !it.1).take(100));
+        [Urgent, Normal, Bulk].map(|class| all.iter().filter(|it| it.0 == class).count())
+    }
+
+    #[test]
+    fn urgent_work_goes_first_and_no_class_starves() {
+        assert_eq!(served(&[Urgent, Normal, Bulk]), [60, 30, 10]);
+        assert_eq!(served(&[Urgent, Normal]), [70, 30, 0]);
+        assert_eq!(served(&[Normal, Bulk]), [0, 90, 10]);
+        assert_eq!(served(&[Bulk]), [0, 0, 100]);
+    }
+}
