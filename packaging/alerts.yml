@@ -173,6 +173,15 @@ groups:
           summary: "site {{ $labels.site }} is overloaded and is rejecting or throttling payments"
           command: "vmstat 1 5"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#overloaded
+      - alert: PayswitchChannelFull
+        expr: "payswitch_channel_full == 1"
+        for: 30s
+        labels:
+          severity: page
+        annotations:
+          summary: "channel {{ $labels.channel }} has more traffic than it can carry at site {{ $labels.site }}, so new payments are rerouted or rejected"
+          command: "curl -sS 127.0.0.1:7402/metrics | grep -E 'channel_over_capacity|channel_load'"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#channel-full
       - alert: PayswitchNoPayments
         expr: "sum(increase(payswitch_channel_outcomes_total[5m])) == 0 and sum(increase(payswitch_channel_outcomes_total[1h] offset 5m)) > 0"
         for: 0s

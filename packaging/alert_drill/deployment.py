@@ -24,7 +24,6 @@ product = "code"
 keys = "channels/wechat.toml"
 access = ["https://{address}"]
 ca = "channels/wechat-ca.pem"
-{more}
 
 [[routes]]
 methods = ["MICROPAY"]
@@ -135,14 +134,14 @@ class Deployment(Processes):
         self.reload("channel")
         wait_until("the channel has its plan", lambda: self.output("channel") != said)
 
-    def up_with_wechat(self, *faults: str, channel: str = "") -> None:
+    def up_with_wechat(self, *faults: str) -> None:
         """A site whose `pay` goes to the simulated WeChat Pay."""
         self.init()
         listen = address(self.port(WECHAT))
         service = [str(self.loadgen), "channel", "--config=wechatpay.toml"]
         self.run(*service, "--init=wechatpay", f"--listen={listen}")
         self.start("wechat", *service, *faults)
-        self.edit("site-1.toml", r"^\[keys\]", WECHAT_CHANNEL.format(address=listen, more=channel))
+        self.edit("site-1.toml", r"^\[keys\]", WECHAT_CHANNEL.format(address=listen))
         self.start_all()
         self.wait_for("channel_up", 2)
         keys = tomllib.loads((self.folder / "channels/wechat.toml").read_text())

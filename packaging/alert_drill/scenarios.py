@@ -10,7 +10,6 @@ import secrets
 import shutil
 import tomllib
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from http.client import HTTPConnection
@@ -231,12 +230,11 @@ def channel_dies(it: Deployment) -> Steps:
 
 
 @causes("NotSent")
-def wechat_has_too_few_connections(it: Deployment) -> Steps:
-    it.up_with_wechat("--latency=800ms", channel="connections = 1")
-    it.pay()
+def wechat_throttles_every_charge(it: Deployment) -> Steps:
+    it.up_with_wechat("--quota=charges:0")
     yield
-    with ThreadPoolExecutor(40) as pool:
-        list(pool.map(it.pay, (f"lost-{number}" for number in range(240))))
+    for number in range(240):
+        it.pay(f"lost-{number}")
 
 
 @causes("AccountMissing")
@@ -388,6 +386,13 @@ def channel_has_too_many_requests(it: Deployment) -> Steps:
     it.up(channels="in_flight_max = 4")
     yield
     it.channel_faults("--latency=800ms")
+    it.load(100)
+
+
+@causes("ChannelFull")
+def channel_exceeds_its_rate(it: Deployment) -> Steps:
+    it.up(channels="charges_per_second = 10")
+    yield
     it.load(100)
 
 

@@ -8,6 +8,7 @@ mod bad_input;
 mod bills;
 mod books;
 mod browser;
+mod capacity;
 mod captures;
 mod card_hosts;
 mod cells;

@@ -140,6 +140,9 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
                 raise(Alarm::OnStandby, &labels, &"");
             }
         }
+        if let Some(load) = channel.load.as_ref().filter(|load| load.full) {
+            raise(Alarm::ChannelFull, &labels, &format_args!("limited by {}", load.limit));
+        }
         if let Some(why) = past.now.notices_fail(at, past.ten_minutes_ago) {
             raise(Alarm::NoticesRefused, &labels, &why);
         }

@@ -25,6 +25,7 @@ pub use reading::Reading;
 pub use stalls::Stalls;
 
 use crate::config::{Config, PerSite};
+use crate::engine::capacity::{Bottleneck, ChannelLoad};
 use crate::engine::input::Evidence;
 use crate::engine::routing::Passed;
 use protocol::code::{Code, OrderState, RefundState};
@@ -271,6 +272,8 @@ pub struct ShardMetrics {
     pub open: Gauge,
     /// Payments in doubt.
     pub in_doubt: Gauge,
+    /// Those of them that merely wait for their payer.
+    pub unpaid: Gauge,
     /// Payments and refunds that wait for an operator.
     pub manual: Gauge,
     /// Refunds that cannot go on without a person; only at the leader.
@@ -344,6 +347,12 @@ pub struct ChannelMetrics {
     pub outcomes: Table<{ OUTCOMES.len() }>,
     /// Payments that passed it over in shards led here, by [`Passed::NAMES`].
     pub passed: Table<{ Passed::NAMES.len() }>,
+    /// How much of its closest capacity limit is in use.
+    pub load_percent: Gauge,
+    /// 1 while it rejects new payments for lack of capacity.
+    pub full: Gauge,
+    /// New payments that it could not carry, by [`Bottleneck::NAMES`].
+    pub over_capacity: [Gauge; Bottleneck::NAMES.len()],
     /// What its link knows of a payment service.
     pub service: Arc<ServiceState>,
 }
@@ -352,6 +361,14 @@ impl ChannelMetrics {
     /// The failure rate of the channel or its worst account, in percent; 0 while it is healthy.
     pub fn failing_percent(&self) -> u64 {
         self.failing.value().max(100 * self.silent.value())
+    }
+
+    /// `None`: it has no limits.
+    pub fn set_load(&self, load: Option<&ChannelLoad>) {
+        self.load_percent.set(load.map_or(0, |it| it.percent.into()));
+        self.full.set(load.is_some_and(|it| it.is_full).into());
+        let rejected = load.into_iter().flat_map(|it| it.rejected);
+        self.over_capacity.iter().zip(rejected).for_each(|(total, count)| total.set(count));
     }
 
     /// Counts the outcome of a request.
@@ -769,6 +786,9 @@ impl ChannelMetrics {
             unmatched: Counter::default(),
             outcomes: Table::default(),
             passed: Table::default(),
+            load_percent: Gauge::default(),
+            full: Gauge::default(),
+            over_capacity: Default::default(),
             service: Arc::default(),
         }
     }

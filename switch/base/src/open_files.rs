@@ -46,8 +46,8 @@ pub fn for_callbacks(wanted: usize) -> usize {
     (hard_limit() / 8).max(256).min(wanted as u64) as usize
 }
 
-/// For results that are needed before [`raise`].
-fn hard_limit() -> u64 {
+/// The limit after [`raise`], for results that are needed before it.
+pub fn hard_limit() -> u64 {
     getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX)
 }
 

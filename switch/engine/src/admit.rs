@@ -5,6 +5,7 @@
 //! (a refused request uses no rate).
 
 use super::Engine;
+use super::capacity::FULL_RETRY_MS;
 use super::input::{Now, OrderInput, Origin, PayInput, Waiter};
 use super::markers::Requester;
 use super::merchant::MerchantStatus;
@@ -148,8 +149,10 @@ impl Engine {
 
     /// The channel for a new payment.
     fn first_channel(&mut self, merchant: u32, pay: &PayInput<'_>) -> Result<u16, NotTaken> {
-        let choice = self.first_choice(merchant, &Wish::of(pay));
+        let mut choice = self.first_choice(merchant, &Wish::of(pay));
+        self.skip_full_channels(&mut choice, merchant, pay);
         self.take_choice(&choice, merchant, &pay.digest).ok_or_else(|| match choice.refusal() {
+            (code, _) if choice.lacks_capacity() => Refused(code, FULL_RETRY_MS).into(),
             (code @ Code::ChannelUnavailable, _) => Refused(code, BUSY_RETRY_MS).into(),
             (code, field) => NotTaken(code.into(), field),
         })
@@ -281,7 +284,8 @@ impl Engine {
             content: pay.content,
         };
         let sequence = self.orders.push(order_of(&begin, merchant));
-        self.orders[sequence].live.in_flight = true;
+        self.set_charge_in_flight(sequence, true);
+        self.take_capacity(channel, merchant);
         self.leading.payer_usage.opened_from(&self.orders[sequence], pay.client_ip);
         if pay.flags.has(PayFlags::AUTHORISE) {
             self.leading.authorisations.insert(sequence);

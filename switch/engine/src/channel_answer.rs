@@ -127,11 +127,11 @@ impl Engine {
     /// Marks an operation in flight as answered. Returns whether it is the charge's first send,
     /// within its time-out.
     fn answered(&mut self, operation: OperationId, evidence: &Evidence, now: Now) -> bool {
-        let order = &mut self.orders[operation.sequence];
+        let order = &self.orders[operation.sequence];
         let (channel, case) = (order.attempt.channel, order.live.case);
         let first = operation.operation == Operation::Charge && order.live.in_flight;
         if first {
-            order.live.in_flight = false;
+            self.set_charge_in_flight(operation.sequence, false);
             self.request_has_left(case, now);
             self.release_in_flight(channel);
         } else {

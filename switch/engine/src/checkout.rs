@@ -156,6 +156,25 @@ impl Engine {
         pay: &PayInput<'_>,
         now: Now,
     ) -> Result<(), Refused> {
+        match self.pay_rate(merchant, pay, now) {
+            Ok((rate, per_minute, burst)) => rate.take(now.wall_us, per_minute, burst),
+            Err(retry) => return Err(self.rate_limited(merchant, "pay_per_minute", retry, now)),
+        }
+        let entry = self.merchants.at_mut(merchant);
+        let limits = entry.merchant.limits_at(now.wall_us / 1000);
+        entry.admitted.daily.add(now.wall_us, (pay.amount.minor(), pay.currency), limits);
+        Ok(())
+    }
+
+    /// The rate that a new payment counts towards, with its limit and burst, if that has room.
+    /// Otherwise the delay for a retry.
+    #[inline]
+    pub(super) fn pay_rate(
+        &mut self,
+        merchant: u32,
+        pay: &PayInput<'_>,
+        now: Now,
+    ) -> Result<(&mut Gcra, u32, u32), u32> {
         let entry = self.merchants.at_mut(merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
         let (rate, spare, burst) = if pay.flags.has(PayFlags::CHECKOUT) {
@@ -168,12 +187,8 @@ impl Engine {
         } else {
             (&mut entry.admitted.pay, 0, limits.burst)
         };
-        if let Err(retry) = rate.check_leaving(spare, now.wall_us, limits.pay_per_minute, burst) {
-            return Err(self.rate_limited(merchant, "pay_per_minute", retry, now));
-        }
-        rate.take(now.wall_us, limits.pay_per_minute, burst);
-        entry.admitted.daily.add(now.wall_us, (pay.amount.minor(), pay.currency), limits);
-        Ok(())
+        rate.check_leaving(spare, now.wall_us, limits.pay_per_minute, burst)?;
+        Ok((rate, limits.pay_per_minute, burst))
     }
 
     /// Keeps the checkout from reading or closing other payments.

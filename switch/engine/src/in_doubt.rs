@@ -135,6 +135,8 @@ pub(super) struct Case {
     bulk: bulk::Bulk,
     /// Until when polls are skipped while callbacks work.
     rests_until_us: u64,
+    /// Its payer has an offer, and still has time. Nothing is in doubt.
+    is_unpaid: bool,
 }
 
 pub(super) struct Resolver {
@@ -149,6 +151,8 @@ pub(super) struct Resolver {
     /// When a follow-up last succeeded.
     succeeded_us: BTreeMap<missing::Endpoint, u64>,
     callbacks: BTreeMap<super::Target, polls::Callbacks>,
+    /// The cases that are merely unpaid.
+    pub(super) unpaid: u64,
 }
 
 /// Refused reversals after which the success or failure that the channel still reports is taken as
@@ -176,6 +180,7 @@ impl Resolver {
             resting: BTreeSet::new(),
             succeeded_us: BTreeMap::new(),
             callbacks: BTreeMap::new(),
+            unpaid: 0,
         }
     }
 
@@ -281,6 +286,7 @@ impl Engine {
             queued: false,
             bulk: bulk::Bulk::default(),
             rests_until_us: 0,
+            is_unpaid: false,
         });
         self.link_case(subject, case);
         self.leading.resolver.schedule(case, due_us);
@@ -307,6 +313,7 @@ impl Engine {
         self.leave_backlog(case);
         let Some(closed) = self.leading.resolver.cases.remove(case) else { return };
         self.leading.resolver.per_channel.entry(closed.channel).and_modify(|count| *count -= 1);
+        self.leading.resolver.unpaid -= u64::from(closed.is_unpaid);
         self.link_case(closed.subject, NIL);
         self.leading.resolver.resting.remove(&case);
         self.leading.resolver.advice.remove(&case);
@@ -526,6 +533,7 @@ impl Engine {
     pub(super) fn restart_case(&mut self, sequence: u64, due_us: u64, now: Now) -> u32 {
         let case = self.open_case(Subject::Attempt(sequence), due_us, now);
         self.update_resting(case, now);
+        self.count_unpaid(case, now);
         if let Some(open) = self.leading.resolver.cases.get_mut(case) {
             (open.since_us, open.step, open.plan_us) = (now.mono_us, 0, due_us);
             (open.alarmed, open.resend, open.ask_charge) = (false, false, false);

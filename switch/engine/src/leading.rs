@@ -165,7 +165,7 @@ impl Engine {
         }
         for (channel, config) in self.channels.iter_mut().zip(&self.config.channels) {
             channel.backlog = Backlog::new(config);
-            channel.in_flight = 0;
+            (channel.in_flight, channel.charges) = (0, 0);
             channel.silent_us = None;
             channel.naming = false;
             channel.replies.clear();

@@ -28,6 +28,7 @@
 //! | `offers` | QR codes and other data that payers must act on |
 //! | `cards`, `traces` | purchases at an acquirer's host; their trace numbers |
 //! | `decision` | what operators say about money, judged and applied |
+//! | `capacity` | which new payments a channel can carry |
 //! | `routing`, `send` | which channel a payment goes to; requests to channels |
 //! | `leading` | what only a leader holds; how leadership begins and ends |
 //! | `takeover` | a new leader's walk over the open payments |
@@ -58,6 +59,7 @@
 // A running site's logging must never block on a reader: see `messages`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+pub mod capacity;
 pub mod config;
 pub mod input;
 pub mod order;
@@ -239,6 +241,8 @@ pub struct Engine {
     /// The term this replica leads in.
     term: Option<u64>,
     channels: Vec<Channel>,
+    /// The site's, while the worker lends it.
+    capacity: capacity::Capacity,
     demand: demand::Demand,
     leading: Leading,
     /// Successes that came while this replica did not lead, about what is still open.
@@ -280,6 +284,10 @@ struct Channel {
     naming: bool,
     /// Operations without answer, reservations of proposals included.
     in_flight: u32,
+    /// Those of them that are the first request of an attempt.
+    charges: u32,
+    /// Attempts after a payment's first that the site's capacity has not counted yet.
+    later_attempts: u32,
     /// Time-outs of first sends.
     replies: Fifo<(u64, u8)>,
     /// Cases that want to ask, oldest doubt first.
@@ -309,6 +317,8 @@ impl Engine {
             fits: true,
             naming: false,
             in_flight: 0,
+            charges: 0,
+            later_attempts: 0,
             replies: Fifo::new(),
             ready: Heap::new(),
             backlog: in_doubt::Backlog::new(channel),
@@ -347,6 +357,7 @@ impl Engine {
             applied: 0,
             last_suspension: 0,
             term: None,
+            capacity: capacity::Capacity::default(),
             demand: demand::Demand::default(),
             leading: Leading::new(),
             overheard: VecDeque::new(),

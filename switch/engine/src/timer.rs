@@ -112,6 +112,11 @@ impl Budget {
         enough
     }
 
+    /// Returns the token that was just taken.
+    pub(super) fn give_back(&mut self) {
+        self.credit += 1_000_000;
+    }
+
     /// When the next token is there.
     pub(super) fn ready_at(&self) -> u64 {
         let missing = 1_000_000_u64.saturating_sub(self.credit);

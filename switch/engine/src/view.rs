@@ -29,6 +29,8 @@ pub struct Stats {
     pub open: u64,
     /// Attempts and refunds in doubt, being undone or waiting for the payer.
     pub in_doubt: u64,
+    /// Those of them whose payer has an offer, and still has time.
+    pub unpaid: u64,
     /// MANUAL attempts and refunds.
     pub manual: u64,
     /// Refunds that cannot go on without a person. Only a leader knows them.
@@ -70,6 +72,8 @@ pub struct ChannelStats {
     pub up: bool,
     /// Operations without answer.
     pub in_flight: u32,
+    /// Those of them that count towards the channel's capacity.
+    pub charges: u32,
     /// Whether this leader has an open payment or refund there.
     pub has_work: bool,
     /// The mismatch with the log's channel names, if any. This site then sends nothing over it.
@@ -361,6 +365,7 @@ impl Engine {
             proposed: self.proposed(),
             open: self.orders.busy.count(),
             in_doubt: u64::from(self.leading.resolver.count()).saturating_sub(manual),
+            unpaid: self.leading.resolver.unpaid,
             manual,
             stuck_refunds: self.leading.resolver.stuck() as u64,
             waiters: u64::from(self.leading.waiters.count()),
@@ -380,6 +385,7 @@ impl Engine {
                     number: config.number,
                     up: live.up && live.fits,
                     in_flight: live.in_flight,
+                    charges: live.charges,
                     has_work: live.in_flight > 0
                         || self.leading.resolver.has_case_at(config.number),
                     misfit: if live.fits { None } else { self.misfit(config) },

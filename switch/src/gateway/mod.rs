@@ -546,7 +546,8 @@ impl Front {
         self.metrics.throttles.add(span.is_overload.into());
         for connection in connections {
             let taken = connection.taken.take().max(mean);
-            if span.is_overload {
+            // An HTTP API server would reject all of its merchants alike.
+            if span.is_overload && !connection.peer.is_front {
                 let round_trip_us = connection.quic.min_rtt().as_micros() as u64;
                 let throttle = span.throttle(connection.in_flight.get(), taken, round_trip_us);
                 connection.throttle.set(Some(throttle));

@@ -26,7 +26,8 @@ use crate::gateway::{Connection, Front};
 use crate::merchants::directory::Peer;
 use crate::metrics::Op;
 use crate::queues::exchange::Item;
-use crate::queues::requests::{Delivery, belongs};
+use crate::queues::overload::Caller;
+use crate::queues::requests::{Delivery, belongs, merchant_of};
 
 thread_local! {
     static CANONICAL: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
@@ -39,6 +40,7 @@ struct Context<'a> {
     waiter: Waiter,
     /// The time since the frame was read.
     waited_us: u64,
+    caller: Caller,
     /// By the host's clock.
     now: Now,
 }
@@ -93,7 +95,8 @@ pub fn frame(
         kind: header.kind,
         correlation: header.correlation,
     };
-    let context = Context { front, connection, stream, waiter, waited_us, now };
+    let mut context =
+        Context { front, connection, stream, waiter, waited_us, caller: Caller::default(), now };
     if let Some(op) = Op::from_kind(header.kind) {
         front.metrics.requests.of(op).add(1);
     }
@@ -123,16 +126,18 @@ pub fn frame(
 }
 
 impl Context<'_> {
-    fn request(&self, body: &[u8]) -> Result<(), Refusal> {
+    fn request(&mut self, body: &[u8]) -> Result<(), Refusal> {
         if self.front.load.draining.get() && !kind::is_query(self.waiter.kind) {
             return Err(Code::Draining.into());
         }
         if self.connection.in_flight.get() >= self.front.config.gateway.in_flight_max {
             return Err(Code::TooManyInFlight.into());
         }
-        let own = self.connection.of_gateway.get();
-        if own >= self.connection.of_gateway_max
-            || self.front.load.is_overloaded(self.waited_us, self.now.mono_us)
+        let (load, now_us) = (&self.front.load, self.now.mono_us);
+        self.caller = load.caller(|| merchant_of(self.waiter.kind, body), self.waited_us, now_us);
+        let own = (self.connection.of_gateway.get(), self.connection.of_gateway_max);
+        if load.reaches(own, &self.caller, now_us)
+            || load.is_overloaded(&self.caller, self.waited_us, now_us)
         {
             return Err(Code::Overloaded.into());
         }
@@ -272,7 +277,7 @@ impl Context<'_> {
         };
         let Some(forward) = &self.front.forward else { return Ok(Some(here(waiter))) };
         let incoming = Incoming { waiter, mch_id, authority, gateway, shard, second };
-        Ok(match forward.take(incoming, wait_ms, body)? {
+        Ok(match forward.take(incoming, &self.caller, wait_ms, body)? {
             Placed::Here(waiter) => Some(here(waiter)),
             Placed::Elsewhere => None,
         })
@@ -426,7 +431,11 @@ impl Context<'_> {
     fn shard(&self, mch_id: &MchId) -> Result<u16, Code> {
         let shard = self.front.requests.shard(mch_id);
         let own = self.connection.of_gateway.get();
-        if self.front.load.is_congested(shard, own) { Err(Code::Overloaded) } else { Ok(shard) }
+        if self.front.load.is_congested(shard, own, &self.caller) {
+            Err(Code::Overloaded)
+        } else {
+            Ok(shard)
+        }
     }
 
     fn shard_of_order(&self, mch_id: &MchId, order: &OrderRef) -> Result<u16, Code> {
@@ -440,7 +449,7 @@ impl Context<'_> {
         self.connection.in_flight.set(self.connection.in_flight.get() + 1);
         self.connection.of_gateway.set(self.connection.of_gateway.get() + 1);
         self.connection.taken.update(|taken| taken + 1);
-        self.front.load.taken();
+        self.front.load.taken(&self.caller);
     }
 
     fn refuse(&self, refusal: &Refusal) -> bool {

@@ -413,6 +413,28 @@ fn a_loaded_site_refuses_new_requests_and_lets_in_who_has_little() {
     });
 }
 
+/// All HTTP callers are one gateway.
+#[test]
+fn a_loaded_site_sheds_a_gateways_busy_merchant_before_its_small_one() {
+    with_room(800, 1, async |site| {
+        let connection = site.registered(&[1]).await.remove(0);
+        let stream = connection.streams.open().unwrap();
+        let (other, mut small) = (MchId::parse(b"small").unwrap(), Vec::new());
+        Pay { mch_id: other, ..pay("token", Method::Wallet) }.encode_frame(0, &mut small);
+        site.front.merchants.directory.borrow_mut().put(&Merchant { mch_id: other, ..merchant() });
+        let now = clock::now();
+        let takes = |frame: &[u8]| !site.take_at(&connection, &stream, frame, now);
+        let flood = |count| (0..count).filter(|_| takes(&query(1))).count();
+        assert!(flood(600) == 600 && takes(&small));
+
+        site.exchange.room.store(1_000, Ordering::Relaxed);
+        site.exchange.begun.store(1_100, Ordering::Relaxed);
+        assert!(flood(1) == 0 && takes(&small), "the worker's queue is full");
+        site.exchange.begun.store(0, Ordering::Relaxed);
+        assert!(flood(300) == 98 && takes(&small), "too many requests are open");
+    });
+}
+
 #[test]
 fn an_acknowledgement_counts_only_where_events_flow() {
     with_site(async |site| {

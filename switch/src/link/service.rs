@@ -223,6 +223,7 @@ impl ServiceLink {
                     }));
                     self.tried.notify_one();
                 }
+                LinkEvent::Capacity(report) => inbox.push(0, Item::Link(self.number, report)),
                 LinkEvent::KeysRefused => {
                     self.fingerprint.set(None);
                     reloads_refused.add(1);

@@ -98,6 +98,9 @@ fn status(mut status: Status) -> Status {
         HIDDEN.clone_into(reason);
     }
     status.limited_merchants.clear();
+    for load in status.channels.iter_mut().filter_map(|channel| channel.load.as_mut()) {
+        (load.merchants, load.quotas) = (Vec::new(), Vec::new());
+    }
     status.alarms = status.alarms.map(alarms);
     // It would confirm a guessed token.
     status.tokens_digest = None;
@@ -137,7 +140,9 @@ fn sentence(alarm: Alarm, labels: &BTreeMap<String, String>) -> Option<String> {
 mod tests {
     use super::*;
     use crate::alarms::Raised;
-    use crate::api::{CertificateStatus, LimitedMerchant};
+    use crate::api::{
+        AccountQuota, CertificateStatus, ChannelStatus, LimitedMerchant, LoadStatus, MerchantLoad,
+    };
 
     #[test]
     fn no_text_of_this_site_or_another_names_a_merchant() {
@@ -150,7 +155,13 @@ mod tests {
             [current, RaisedAlarm { labels: None, ..reworded.clone() }, reworded]
         });
         let (shown_to, file) = ("channel wallet".to_owned(), "M77.pem".to_owned());
+        let load = Some(LoadStatus {
+            quotas: vec![AccountQuota { account: "M77".into(), per_second: 1 }],
+            merchants: vec![MerchantLoad { mch: "M77".into(), ..Default::default() }],
+            ..Default::default()
+        });
         let status = Status {
+            channels: vec![ChannelStatus { load, ..Default::default() }],
             reason: "M77".to_owned(),
             alarms: Some(alarms.collect()),
             limited_merchants: vec![LimitedMerchant { mch: "M77".into(), ..Default::default() }],

@@ -204,8 +204,11 @@ pub struct ShardStatus {
     pub orders: u64,
     /// Payments without a final state.
     pub open: u64,
-    /// Payments in doubt.
+    /// Payments in doubt, including unpaid orders.
     pub in_doubt: u64,
+    /// Those of them that merely wait for their payer.
+    #[serde(default)]
+    pub unpaid: u64,
     /// Payments that need a manual decision.
     pub manual: u64,
     /// Events that no gateway has acknowledged yet.
@@ -259,6 +262,48 @@ pub struct ChannelStatus {
     /// Present while the channel is drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drained: Option<DrainStatus>,
+    /// How full it is at this site; absent if nothing limits it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<LoadStatus>,
+}
+
+/// How full a channel is at one site.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct LoadStatus {
+    /// The limit that rejects payments, or else the closest one: `connections`, `signing`, `quota`
+    /// or `rate`.
+    pub limit: String,
+    /// How much of the closest limit is in use.
+    pub percent: u32,
+    /// Whether it has lacked capacity in the last 10 seconds.
+    pub full: bool,
+    /// The busiest accounts that the provider throttles.
+    pub quotas: Vec<AccountQuota>,
+    /// The busiest merchants.
+    pub merchants: Vec<MerchantLoad>,
+}
+
+/// A quota that was learnt from the provider's throttling.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct AccountQuota {
+    /// The provider account.
+    pub account: String,
+    /// The charges per second that this site admits.
+    pub per_second: u32,
+}
+
+/// A merchant's use of a channel.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct MerchantLoad {
+    /// Merchant ID.
+    pub mch: String,
+    /// New payments per second that ask for the channel.
+    pub requested: u32,
+    /// Those of them that it takes.
+    pub admitted: u32,
 }
 
 /// A certificate that a site presents.

@@ -13,6 +13,7 @@ import { redraw } from "./redraw.js";
  * @typedef {{ site: number, links: Link[], unreachable_channels: string[], gateways: number, gateways_missing: boolean }} Reach
  * @typedef {{ shard: number, leader: number, orders: number, open: number, in_doubt: number, manual: number }} Shard
  * @typedef {{ number: number, name: string, up: boolean, in_flight: number, unanswered: number, misfit?: string,
+ *   load?: { limit: string, percent: number, full: boolean, merchants: { mch: string, requested: number, admitted: number }[] },
  *   drained?: { operator: string, since_ms: number } }} Channel
  * @typedef {{ shown_to: string, ends_at_ms: number | null, authority_ends_at_ms: number | null }} Certificate
  * @typedef {{ site: number, cluster?: string, version: string, uptime_s: number, ready: boolean, reason: string, sites: SiteState[],

@@ -34,6 +34,25 @@ function takings({ groups }) {
     ], rows)}</div>`)}`;
 }
 
+/** What limits a channel. @type {Record<string, string>} */
+const LIMITS = {
+  connections: t("Limited by connections"),
+  signing: t("Limited by signing speed"),
+  quota: t("Limited by the provider's quota"),
+  rate: t("Limited by the configured rate"),
+};
+
+/** A channel's load at its fullest site. @param {Channel[]} links */
+function capacity(links) {
+  const loads = links.flatMap(({ load }) => (load ? [load] : []));
+  const [load] = loads.sort((a, b) => Number(b.full) - Number(a.full) || b.percent - a.percent);
+  if (!load) return "–";
+  if (!load.full && load.percent < 50) return percent(load.percent / 100);
+  const user = (/** @type {typeof load.merchants[0]} */ { mch, requested, admitted }) =>
+    aside(t("{mch}: {requested}/s requested, {admitted}/s admitted", { mch, requested: number(requested), admitted: number(admitted) }));
+  return html`${load.full ? badge(t("Full"), "bad") : percent(load.percent / 100)}${aside(LIMITS[load.limit] ?? load.limit)}${load.merchants.slice(0, 3).map(user)}`;
+}
+
 function channel_table() {
   const fresh = [...samples.values()].filter(({ status }) => is_fresh(status.site));
   const links = (/** @type {Channel} */ { name }) =>
@@ -53,6 +72,7 @@ function channel_table() {
   return table([
     { name: t("Channel"), cell: ({ name }) => name },
     { name: t("State"), cell: health },
+    { name: t("Capacity used"), cell: channel => capacity(links(channel)) },
     { name: t("Approved, last 5 minutes"), cell: approved("recent"), kind: "n" },
     { name: t("Previous hour"), cell: approved("hour_before"), kind: "n more" },
     { name: t("Awaiting response"), cell: sum("in_flight"), kind: "n more" },

@@ -424,6 +424,9 @@ impl Check<'_> {
         let connections_max = if channel.service().is_some() { 8_192 } else { 64 };
         self.range(format_args!("{at}.connections"), channel.connections, 1, connections_max);
         self.range(format_args!("{at}.in_flight_max"), channel.in_flight_max, 1, 1 << 22);
+        if let Some(rate) = channel.charges_per_second {
+            self.range(format_args!("{at}.charges_per_second"), rate, 1, 1_000_000);
+        }
         let life_ms = channel.max_msg_life_ms;
         let idle_ms = channel.link_idle_ms();
         if life_ms != 0 && !(idle_ms..=DAY_MS * 7).contains(&life_ms) {

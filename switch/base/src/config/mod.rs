@@ -240,6 +240,7 @@ impl Config {
         }
         config.resolve_paths(path.parent().unwrap_or(Path::new("")));
         notices::spread(&mut config);
+        services::size_pools(&mut config.channels, crate::open_files::hard_limit());
         Ok(config)
     }
 

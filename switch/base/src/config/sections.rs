@@ -399,6 +399,12 @@ pub struct ChannelSection {
     /// Parallel connections.
     #[serde(default = "defaults::channel_connections")]
     pub connections: u16,
+    /// Of a payment service: `connections` is not in the file.
+    #[serde(skip)]
+    pub has_default_pool: bool,
+    /// Most new payments per second, for the whole cluster.
+    #[serde(default)]
+    pub charges_per_second: Option<u32>,
     /// Most operations without answer, per shard.
     #[serde(default = "defaults::channel_in_flight_max")]
     pub in_flight_max: u32,
@@ -478,9 +484,10 @@ impl<'de> Deserialize<'de> for ChannelSection {
         let mut entry = toml::Table::deserialize(deserializer)?;
         let states_payer_plan = entry.contains_key("payer_plan_ms");
         let cards = super::cards::take(&mut entry).map_err(D::Error::custom)?;
+        let has_default_pool = entry.contains_key("product") && !entry.contains_key("connections");
         super::services::complete(&mut entry).map_err(D::Error::custom)?;
         Self::deserialize(toml::Value::Table(entry))
-            .map(|section| Self { cards, states_payer_plan, ..section })
+            .map(|section| Self { cards, states_payer_plan, has_default_pool, ..section })
             .map_err(|error| D::Error::custom(error.message()))
     }
 }

@@ -23,6 +23,17 @@ const NATIVE: [&str; 11] = [
 /// Keys that only a payment service has.
 const SERVICE: [&str; 3] = ["product", "keys", "access"];
 
+/// The default `connections`: at least, and where the limit on open files allows it.
+const POOL: (u16, u16) = (256, 2_048);
+
+/// Sizes the pools that the file leaves open. Together they get a quarter of the open files, so
+/// that storage and listeners keep the rest.
+pub(super) fn size_pools(channels: &mut [super::ChannelSection], open_files: u64) {
+    let pools = Vec::from_iter(channels.iter_mut().filter(|it| it.has_default_pool));
+    let each = (open_files / 4 / pools.len().max(1) as u64).clamp(POOL.0.into(), POOL.1.into());
+    pools.into_iter().for_each(|channel| channel.connections = each as u16);
+}
+
 /// Completes the entry of a payment service; leaves others alone.
 ///
 /// # Errors
@@ -91,7 +102,7 @@ fn defaults(product: &Product) -> [(&'static str, Value); 16] {
         ("max_msg_life_ms", (contract.max_msg_life_ms as i64).into()),
         // A request holds a connection until it is answered, or for all of `reply_timeout_ms` if it
         // is lost. Connections are opened on demand.
-        ("connections", 256.into()),
+        ("connections", i64::from(POOL.0).into()),
         ("first_query_after_ms", (contract.query_plan_ms[0] as i64).into()),
         ("query_plan_ms", plan(contract.query_plan_ms)),
         ("payer_plan_ms", plan(contract.payer_plan_ms)),

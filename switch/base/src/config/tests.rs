@@ -330,6 +330,13 @@ channels = [2]
     assert!(channel.service.is_some() && !channel.idempotent_pay && channel.queryable);
     assert_eq!(channel.reverse_after_us, 45_000_000);
     assert!(!channel.rules.offers);
+    let stated = parse(&text.replace("product =", "connections = 7\nproduct =")).unwrap();
+    for (open_files, each) in [(1_024, 256), (8_000, 1_000), (u64::MAX, 2_048)] {
+        let mut channels =
+            [&config.channels[..], &config.channels[1..], &stated.channels[1..]].concat();
+        super::services::size_pools(&mut channels, open_files);
+        assert_eq!(Vec::from_iter(channels.iter().map(|it| it.connections)), [1, each, each, 7]);
+    }
     let notices = "[notices]\nlisten = \"127.0.0.1:7480\"\npublic = \"https://pay.example.com\"\n";
     let orders = text.replace("\"code\"", "\"order\"").replace("MICROPAY", "QR_CODE");
     let stated = orders.replace("product =", "payer_plan_ms = [10000, 30000]\nproduct =");

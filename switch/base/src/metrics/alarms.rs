@@ -148,6 +148,10 @@ alarms! {
         "sum by (site) (rate(payswitch_refusals_total{code=\"OVERLOADED\"}[1m])) > 0 or sum by (site) (rate(payswitch_throttles_total[1m])) > 0"
         "site {site} is overloaded and is rejecting or throttling payments"
         "vmstat 1 5"
+    ChannelFull Page 30
+        "payswitch_channel_full == 1"
+        "channel {channel} has more traffic than it can carry at site {site}, so new payments are rerouted or rejected"
+        "curl -sS 127.0.0.1:7402/metrics | grep -E 'channel_over_capacity|channel_load'"
     NoPayments Ticket 0
         "sum(increase(payswitch_channel_outcomes_total[5m])) == 0 and sum(increase(payswitch_channel_outcomes_total[1h] offset 5m)) > 0"
         "payment traffic has stopped for 5 minutes, after activity in the previous hour"

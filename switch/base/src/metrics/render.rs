@@ -7,6 +7,7 @@ use super::{
     CertificateEnds, ChannelMetrics, Counter, Gauge, Histogram, Metrics, OUTCOMES, Op, PeerMetrics,
     ShardMetrics,
 };
+use crate::engine::capacity::Bottleneck;
 use crate::engine::output::AlarmKind;
 use crate::engine::routing::Passed;
 use crate::risk::{Mode, Rule};
@@ -350,7 +351,7 @@ impl Metrics {
 
     fn shard_gauges(&self, page: &mut Page<'_>) {
         type Field = fn(&ShardMetrics) -> &Gauge;
-        let fields: [(&str, &str, Field); 27] = [
+        let fields: [(&str, &str, Field); 28] = [
             ("shard_leader", "1 if this site leads the shard.", |s| &s.leader),
             ("shard_term", "Raft term.", |s| &s.term),
             ("shard_commit_index", "Last committed Raft index.", |s| &s.commit_index),
@@ -363,6 +364,7 @@ impl Metrics {
             ("orders_max", "Limit on payments in memory.", |s| &s.orders_max),
             ("orders_open", "Payments without a final state.", |s| &s.open),
             ("orders_in_doubt", "Payments and refunds with no result yet.", |s| &s.in_doubt),
+            ("orders_unpaid", "Orders in doubt that merely await their payer.", |s| &s.unpaid),
             ("orders_manual", "Payments and refunds needing a manual decision.", |s| &s.manual),
             ("refunds_stuck", "Refunds blocked at the provider.", |s| &s.stuck_refunds),
             ("backlog", "Polls, closes, refunds and shares awaiting their turn.", |s| &s.backlog),
@@ -401,7 +403,19 @@ impl Metrics {
 
     fn channel_links(&self, page: &mut Page<'_>) {
         type Field = fn(&ChannelMetrics) -> u64;
-        let fields: [(&str, &str, &str, Field); 18] = [
+        let fields: [(&str, &str, &str, Field); 20] = [
+            (
+                "channel_load_percent",
+                "gauge",
+                "Usage of the channel's closest capacity limit.",
+                |c| c.load_percent.value(),
+            ),
+            (
+                "channel_full",
+                "gauge",
+                "1 if the channel has lacked capacity in the last 10 s.",
+                |c| c.full.value(),
+            ),
             ("channel_up", "gauge", "1 if the channel can take requests.", |c| c.up.value()),
             ("channel_failing", "gauge", "1 if many requests fail or get no response.", |c| {
                 (c.failing_percent() > 0).into()
@@ -493,6 +507,14 @@ impl Metrics {
             for (why, n) in Passed::NAMES.iter().zip(channel.passed.values()) {
                 let labels = format!(",channel=\"{}\",why=\"{why}\"", escape(&channel.name));
                 page.sample(name, &labels, n);
+            }
+        }
+        let name = "channel_over_capacity_total";
+        page.head(name, "counter", "New payments that the channel could not carry, by limit.");
+        for channel in &self.channels {
+            for (limit, n) in Bottleneck::NAMES.iter().zip(&channel.over_capacity) {
+                let labels = format!(",channel=\"{}\",limit=\"{limit}\"", escape(&channel.name));
+                page.sample(name, &labels, n.value());
             }
         }
         let name = "channel_outcomes_total";

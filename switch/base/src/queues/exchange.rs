@@ -26,6 +26,8 @@ pub enum Item {
     Pay(PayInput<'static>, Range<u32>),
     /// Any other input of the engine.
     Input(Input<'static>),
+    /// What the link of this channel has learnt about its capacity.
+    Link(u16, crate::engine::capacity::LinkReport),
     /// Leadership transfer: ticket of the answer, and site.
     Transfer(u64, u16),
     /// A final refusal that waits in the worker for proof that its shard still leads.

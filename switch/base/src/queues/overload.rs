@@ -1,11 +1,15 @@
 //! Load shedding: which new requests a site refuses before it spends work on them. The worker sets
 //! how many may wait (`worker/load.rs`).
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::hash::RandomState;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use protocol::id::MchId;
+
+use crate::engine::capacity::FairShares;
 use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::Exchange;
@@ -61,7 +65,28 @@ impl Patience {
     }
 }
 
+/// Merchants are told apart for this long after the site was near a limit, microseconds.
+const WATCH_US: u64 = 1_000_000;
+/// Small merchants together use at most this part of the site's throughput. If all counted as
+/// small, nobody would be shed first.
+const SMALL_PART: f32 = 0.75;
+
+/// A request's merchant, while the site is near a limit.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Caller {
+    merchant: Option<MchId>,
+    /// It asks for less than a fair share, and is shed last.
+    is_small: bool,
+}
+
 pub struct Load {
+    /// Callers choose the keys, and are not authenticated yet.
+    shares: RefCell<FairShares<RandomState>>,
+    /// The last request found a limit near.
+    is_filling: Cell<bool>,
+    watch_until_us: Cell<u64>,
+    /// Until when room is kept for small merchants.
+    reserve_until_us: Cell<u64>,
     patience: Patience,
     settings: LoadSettings,
     exchange: Arc<Exchange>,
@@ -83,10 +108,48 @@ impl Load {
         let (outstanding, draining) = (Cell::new(0), Cell::new(false));
         let patience =
             Patience { wait_us: settings.queue_delay_max_ms * 1_000, ..Patience::default() };
-        Rc::new(Self { patience, settings, exchange, cluster_view, inbox, outstanding, draining })
+        Rc::new(Self {
+            shares: RefCell::default(),
+            is_filling: Cell::new(false),
+            watch_until_us: Cell::new(0),
+            reserve_until_us: Cell::new(0),
+            patience,
+            settings,
+            exchange,
+            cluster_view,
+            inbox,
+            outstanding,
+            draining,
+        })
     }
 
-    pub fn taken(&self) {
+    /// Counts a request towards its merchant. That costs nothing while the site has room.
+    #[inline]
+    pub fn caller(
+        &self,
+        merchant: impl FnOnce() -> Option<MchId>,
+        waited_us: u64,
+        now_us: u64,
+    ) -> Caller {
+        if self.is_filling.take() || self.is_late(2 * waited_us) {
+            self.watch_until_us.set(now_us + WATCH_US);
+        }
+        let is_watched = now_us < self.watch_until_us.get();
+        let Some(merchant) = is_watched.then(merchant).flatten() else { return Caller::default() };
+        let mut shares = self.shares.borrow_mut();
+        let (asked, throughput) = (shares.ask(&merchant, now_us).asked, shares.throughput());
+        let is_small = asked <= shares.fair_share(throughput * SMALL_PART);
+        if is_small {
+            self.reserve_until_us.set(now_us + WATCH_US);
+        }
+        Caller { merchant: Some(merchant), is_small }
+    }
+
+    #[inline]
+    pub fn taken(&self, caller: &Caller) {
+        if let Some(merchant) = &caller.merchant {
+            self.shares.borrow_mut().admit(merchant);
+        }
         self.outstanding.set(self.outstanding.get() + 1);
     }
 
@@ -96,13 +159,27 @@ impl Load {
     }
 
     /// Whether a new request of any kind must be refused. `waited_us`: since it was read.
-    pub fn is_overloaded(&self, waited_us: u64, now_us: u64) -> bool {
-        self.patience.refuses(waited_us, now_us) || self.is_full()
+    pub fn is_overloaded(&self, caller: &Caller, waited_us: u64, now_us: u64) -> bool {
+        let is_late = self.patience.refuses(waited_us, now_us)
+            && !(caller.is_small && waited_us <= self.patience.wait_us);
+        is_late || self.is_full(caller, now_us)
     }
 
     /// Whether there is no room for another unanswered request.
-    pub fn is_full(&self) -> bool {
-        self.outstanding.get() >= self.settings.outstanding_max
+    pub fn is_full(&self, caller: &Caller, now_us: u64) -> bool {
+        self.reaches((self.outstanding.get(), self.settings.outstanding_max), caller, now_us)
+    }
+
+    /// Whether a limit on unanswered requests is reached for a caller. While small merchants are
+    /// active, the others leave them an eighth.
+    #[inline]
+    pub fn reaches(&self, (used, limit): (usize, usize), caller: &Caller, now_us: u64) -> bool {
+        if used < limit / 2 {
+            return false;
+        }
+        self.is_filling.set(true);
+        let yields = !caller.is_small && now_us < self.reserve_until_us.get();
+        used >= if yields { limit - limit / 8 } else { limit }
     }
 
     /// Whether requests that were read `waited_us` ago will be refused.
@@ -112,8 +189,8 @@ impl Load {
 
     /// Whether a new request for a shard must be refused. `own` are the unanswered requests of its
     /// gateway: one with less than half an equal share gets a little more room, so that a busy
-    /// gateway cannot starve the others.
-    pub fn is_congested(&self, shard: u16, own: usize) -> bool {
+    /// gateway cannot starve the others. A small merchant gets as much again.
+    pub fn is_congested(&self, shard: u16, own: usize, caller: &Caller) -> bool {
         // Another site's worker has its own limit.
         if self.cluster_view.sites() > 1
             && self.cluster_view.leader(shard) != self.cluster_view.site()
@@ -123,8 +200,10 @@ impl Load {
         let room = self.exchange.room.load(Ordering::Relaxed);
         let parts = 2 * self.settings.gateways.max(1);
         let is_modest = own.saturating_mul(parts) < self.outstanding.get();
-        let room = if is_modest { room.saturating_add(room / 4) } else { room };
-        self.exchange.load() > room || self.inbox.is_full()
+        let extra = room / 4 * (u64::from(is_modest) + u64::from(caller.is_small));
+        let load = self.exchange.load();
+        self.is_filling.update(|was| was || load > room / 2);
+        load > room.saturating_add(extra) || self.inbox.is_full()
     }
 
     /// Unanswered requests that one gateway may have: half of all, where there are other gateways.

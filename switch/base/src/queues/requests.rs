@@ -283,6 +283,19 @@ fn signed_ms(auth: &Auth<'_>) -> u64 {
     if auth.key_id == 0 || auth.signature.is_empty() { 0 } else { auth.timestamp_ms }
 }
 
+/// The merchant that a request of this kind names; `None` if it is malformed.
+pub fn merchant_of(request: u8, body: &[u8]) -> Option<MchId> {
+    match request {
+        kind::PAY | kind::AUTHORISE | kind::LINK => Pay::decode(body).map(|it| it.mch_id),
+        kind::CAPTURE => Capture::decode(body).map(|it| it.mch_id),
+        kind::REFUND => Refund::decode(body).map(|it| it.mch_id),
+        kind::SHARE => Share::decode_with_parts(body).map(|(it, _)| it.mch_id),
+        kind::QUERY_REFUND | kind::QUERY_SHARE => QueryRefund::decode(body).map(|it| it.mch_id),
+        _ => OrderRequest::decode(body).map(|it| it.mch_id),
+    }
+    .ok()
+}
+
 /// Refuses a transaction of another shard: it cannot be this merchant's.
 pub fn belongs(order: &OrderRef, shard: u16) -> Result<(), Code> {
     match order {

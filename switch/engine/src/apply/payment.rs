@@ -115,7 +115,7 @@ impl Engine {
         let up = self.is_up(number);
         let is_lost = self.may_have_been_paid(sequence);
         if unwanted || !up || is_lost {
-            self.orders[sequence].live.in_flight = false;
+            self.set_charge_in_flight(sequence, false);
             self.release_in_flight(number);
             if is_lost {
                 return self.resume_lost_attempt(sequence, now, out);
@@ -163,7 +163,7 @@ impl Engine {
             (next.hashed_refunds, new_attempt(next.ordinal, next.channel));
         order.attempt = Attempt { account, began_ms, hashed_refunds, ..started };
         order.live.starting = false;
-        order.live.in_flight = at.leads;
+        self.set_charge_in_flight(next.sequence, at.leads);
         self.forget_offer(next.sequence);
         if let Some((trace, token)) = next.purchase {
             self.orders.purchases.insert(next.sequence, Purchase { trace, token: token.into() });
@@ -329,7 +329,7 @@ impl Engine {
         if self.orders[sequence].live.in_flight && state.is_definitive() {
             // Settled by another path while the first send was unanswered.
             let channel = self.orders[sequence].attempt.channel;
-            self.orders[sequence].live.in_flight = false;
+            self.set_charge_in_flight(sequence, false);
             self.release_in_flight(channel);
         }
         self.answer_settled(sequence, now, out);
@@ -374,6 +374,7 @@ impl Engine {
         self.orders[sequence].live.starting = true;
         if let Some(live) = self.live_channel(channel) {
             live.in_flight += 1;
+            live.later_attempts = live.later_attempts.saturating_add(1);
         }
         let is_sent = !self.may_have_been_paid(sequence);
         let trace = is_sent.then(|| self.take_trace(channel, sequence, now, out)).flatten();

@@ -71,6 +71,7 @@ impl Engine {
         if self.update_resting(case, now) {
             return self.schedule_deadline(case, now);
         }
+        self.count_unpaid(case, now);
         let lane = self.waiting_lane(case, now);
         if lane.is_none() {
             self.end_wait(case, now);
@@ -112,6 +113,10 @@ impl Engine {
                 false => channel.ready.pop().map(|(_, (case, _))| case),
             };
             if let Some(case) = next {
+                // The budget is for queries and retries.
+                if is_bulk && self.leading.resolver.cases.get(case).is_some_and(|it| !it.sent) {
+                    channel.budget.give_back();
+                }
                 self.ask(case, is_bulk, now, out);
             }
         }

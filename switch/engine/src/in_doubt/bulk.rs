@@ -16,6 +16,8 @@ use crate::output::{Outputs, Priority};
 use protocol::code::{Code, RefundState};
 
 const FULL: Refused = Refused(Code::ChannelUnavailable, 1_000);
+/// A lane adapts to a quota in seconds. So many throttled requests in a row are about the order.
+const THROTTLED_MAX: u8 = 12;
 
 /// A case's part in its channel's backlog.
 #[derive(Default)]
@@ -29,6 +31,8 @@ pub(super) struct Bulk {
     /// The start of its clock, moved on by earlier waits.
     clock_us: u64,
     slot: Option<Slot>,
+    /// Its requests that the provider has throttled since its last response.
+    throttled: u8,
 }
 
 /// A lane's request in flight.
@@ -217,12 +221,22 @@ impl Engine {
     ) -> bool {
         let case = self.case_of(id);
         let found = self.with_backlog(case).filter(|(open, _)| open.asked == Some(id.operation));
+        let mut is_hopeless = false;
         let slot = found.and_then(|(open, backlog)| {
             let slot = open.bulk.slot?;
             match evidence {
                 Evidence::Throttled { by_provider: false } => backlog.shrink(),
-                Evidence::Throttled { .. } => backlog.slow_down(slot.lane, now.mono_us),
-                _ if is_answer(evidence) => backlog.speed_up(slot.lane, now.mono_us),
+                Evidence::Throttled { .. } if open.bulk.throttled == THROTTLED_MAX => {
+                    is_hopeless = true
+                }
+                Evidence::Throttled { .. } => {
+                    open.bulk.throttled += 1;
+                    backlog.slow_down(slot.lane, now.mono_us);
+                }
+                _ if is_answer(evidence) => {
+                    open.bulk.throttled = 0;
+                    backlog.speed_up(slot.lane, now.mono_us);
+                }
                 _ => {}
             }
             Some(slot)
@@ -230,6 +244,9 @@ impl Engine {
         let Evidence::Throttled { by_provider } = *evidence else { return false };
         if by_provider && id.operation == Operation::Refund {
             self.refund_evidence(id, &Evidence::TurnedAway { advice: None }, now, out);
+        } else if is_hopeless {
+            // Its clock must run, so that it reaches an operator.
+            self.evidence(id, &Evidence::Lost, now, out);
         } else if let Some(slot) = slot.filter(|slot| slot.is_bulk) {
             self.wait_again(case, slot.due_us, now);
         }

@@ -91,7 +91,7 @@ impl Engine {
         let attempt = self.orders[sequence].attempt;
         let id = self.first_send_id(sequence, Operation::Charge, attempt.ordinal);
         let is_expected = self.count_inherited(id, attempt.channel);
-        self.orders[sequence].live.in_flight = is_expected;
+        self.set_charge_in_flight(sequence, is_expected);
         is_expected
     }
 
@@ -153,13 +153,14 @@ impl Engine {
             let Some(open) = open.filter(|open| open.is_inherited) else { return };
             open.repeated = !is_only_copy;
         }
-        let is_unsent = matches!(evidence, Evidence::NotSent);
-        self.evidence(
-            id,
-            if is_unsent && !is_only_copy { &Evidence::Lost } else { evidence },
-            now,
-            out,
-        );
+        let is_unsent =
+            matches!(evidence, Evidence::NotSent | Evidence::Throttled { by_provider: false });
+        let evidence = match is_unsent {
+            true if is_only_copy => &Evidence::NotSent,
+            true => &Evidence::Lost,
+            false => evidence,
+        };
+        self.evidence(id, evidence, now, out);
         if is_unsent && is_only_copy {
             self.start_now(case, now, out);
         }

@@ -45,6 +45,18 @@ impl Engine {
         order.attempt.state == AttemptState::Awaiting && self.brings_offers(order.attempt.channel)
     }
 
+    /// Brings the count of unpaid orders up to date for a case.
+    pub(super) fn count_unpaid(&mut self, case: u32, now: Now) {
+        let Some(open) = self.leading.resolver.cases.get(case) else { return };
+        let is_unpaid = (self.unpaid_offer(open))
+            .is_some_and(|order| !order.cancel.is_cancel() && !order.expired(now.wall_us));
+        let resolver = &mut self.leading.resolver;
+        if let Some(open) = resolver.cases.get_mut(case) {
+            let was_unpaid = std::mem::replace(&mut open.is_unpaid, is_unpaid);
+            resolver.unpaid = resolver.unpaid + u64::from(is_unpaid) - u64::from(was_unpaid);
+        }
+    }
+
     fn account_of(&self, order: &Order) -> Target {
         (order.attempt.channel, signer(self.accounts.text(order.attempt.account)))
     }
@@ -82,7 +94,7 @@ impl Engine {
     /// Postpones a poll that callbacks make unnecessary. Returns whether it did.
     pub(super) fn skip_poll(&mut self, case: u32, now: Now) -> bool {
         let Some(open) = self.leading.resolver.cases.get(case) else { return false };
-        let rests = now.mono_us < open.rests_until_us && !open.queued;
+        let rests = now.mono_us < open.rests_until_us && !open.queued && open.unheard_us == 0;
         let Some(order) = self.unpaid_offer(open).filter(|_| rests) else { return false };
         let record = self.leading.resolver.callbacks.get(&self.account_of(order));
         let work = record.is_some_and(|it| it.score > 0 && now.mono_us < it.last_us + PROOF_US);
@@ -149,6 +161,7 @@ impl Engine {
         if let Some(open) = self.leading.resolver.cases.get_mut(case) {
             (open.step, open.rests_until_us) = (done as u16 + 1, now.mono_us + rest_us);
         }
+        self.count_unpaid(case, now);
         true
     }
 }

@@ -31,8 +31,8 @@ impl Engine {
         if !self.waits_for_reply(sequence, ordinal) {
             return;
         }
-        let order = &mut self.orders[sequence];
-        order.live.in_flight = false;
+        self.set_charge_in_flight(sequence, false);
+        let order = &self.orders[sequence];
         let (channel, ending, case) = (order.attempt.channel, order.live.ending, order.live.case);
         self.request_has_left(case, now);
         self.release_in_flight(channel);
@@ -154,17 +154,18 @@ impl Engine {
                 open.recovery = Some(recovery);
             }
         }
-        let is_routine = |open: &Case| {
-            recovery != Recovery::Declared
-                && matches!(open.subject, Subject::Attempt(it) if self.keeps_its_turn(it, now))
-        };
-        let cases =
-            self.cases_of(number, |open| open.asked.is_none() && !open.queued && !is_routine(open));
+        let cases = self.cases_of(number, |open| open.asked.is_none() && !open.queued);
         for &case in &cases {
-            if let Some(open) = self.leading.resolver.cases.get_mut(case) {
-                (open.step, open.plan_us, open.rests_until_us) = (0, now.mono_us, 0);
+            let subject = self.leading.resolver.cases.get(case).map(|open| open.subject);
+            let keeps_its_turn = recovery != Recovery::Declared
+                && matches!(subject, Some(Subject::Attempt(it)) if self.keeps_its_turn(it, now));
+            let Some(open) = self.leading.resolver.cases.get_mut(case) else { continue };
+            // Its callback may have been lost meanwhile.
+            open.rests_until_us = 0;
+            if !keeps_its_turn {
+                (open.step, open.plan_us) = (0, now.mono_us);
+                self.queue(case, now);
             }
-            self.queue(case, now);
         }
         cases.len()
     }

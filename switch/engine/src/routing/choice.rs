@@ -26,7 +26,7 @@ pub enum Passed {
     Down,
     /// Too many of its requests are without an answer.
     Full,
-    /// Its service fails or asks for a pause. It is chosen only if no other channel is left.
+    /// Its service fails. It is chosen only if no other channel is left.
     Unhealthy,
     /// The shard has used its trace numbers for purchases in this period.
     NoTrace,
@@ -34,11 +34,13 @@ pub enum Passed {
     Handover,
     /// It does not offer the operation, such as an authorisation.
     Unsupported,
+    /// It cannot carry another new payment of this merchant.
+    Capacity,
 }
 
 impl Passed {
     /// The reasons' names in metrics and for operators.
-    pub const NAMES: [&'static str; 14] = [
+    pub const NAMES: [&'static str; 15] = [
         "tried",
         "unwanted",
         "other_payer",
@@ -53,6 +55,7 @@ impl Passed {
         "no_trace",
         "handover",
         "unsupported",
+        "capacity",
     ];
 
     /// The field that the channel cannot take, if that is the reason.
@@ -80,6 +83,7 @@ impl Passed {
             Self::NoTrace => 11,
             Self::Handover => 12,
             Self::Unsupported => 13,
+            Self::Capacity => 14,
         }
     }
 }
@@ -132,6 +136,8 @@ impl Choice {
     /// The channel that gets all payments where no weights share them.
     fn first(&self) -> Option<u16> {
         let last = || self.candidates().iter().find(|it| it.passed == Some(Passed::Unhealthy));
+        // The excess of a full channel is better rejected than failed.
+        let last = || last().filter(|_| !self.lacks_capacity());
         self.healthy().next().or_else(last).map(|candidate| candidate.channel)
     }
 
@@ -154,13 +160,26 @@ impl Choice {
         })
     }
 
+    /// Takes a channel out of the choice, because it cannot carry the payment.
+    pub(crate) fn skip_full(&mut self, channel: u16) {
+        for candidate in self.candidates.iter_mut().filter(|it| it.channel == channel) {
+            candidate.passed = Some(Passed::Capacity);
+        }
+    }
+
+    pub(crate) fn lacks_capacity(&self) -> bool {
+        self.candidates().iter().any(|it| it.passed == Some(Passed::Capacity))
+    }
+
     /// The picked channel, and those that a site without faults might have picked instead.
     pub(crate) fn wanted(&self, picked: Option<u16>) -> impl Iterator<Item = u16> {
         let all = self.candidates().iter().enumerate();
         let served = all.clone().find(|(_, it)| Some(it.channel) == picked && it.passed.is_none());
         all.filter_map(move |(place, it)| {
-            let has_fault =
-                matches!(it.passed, Some(Passed::Down | Passed::Full | Passed::Unhealthy));
+            let has_fault = matches!(
+                it.passed,
+                Some(Passed::Down | Passed::Full | Passed::Capacity | Passed::Unhealthy)
+            );
             let is_preferred =
                 it.weight > 0 || served.is_none_or(|(at, by)| by.weight == 0 && place < at);
             (Some(it.channel) == picked || has_fault && is_preferred).then_some(it.channel)
@@ -181,12 +200,18 @@ impl Choice {
     pub fn refusal(&self) -> (Code, Option<&'static str>) {
         let reasons = || self.candidates().iter().filter_map(|candidate| candidate.passed);
         let field = reasons().find_map(Passed::field);
-        if reasons().any(|it| {
-            matches!(
-                it,
-                Passed::Drained | Passed::Down | Passed::Full | Passed::NoTrace | Passed::Handover
-            )
-        }) {
+        if self.lacks_capacity()
+            || reasons().any(|it| {
+                matches!(
+                    it,
+                    Passed::Drained
+                        | Passed::Down
+                        | Passed::Full
+                        | Passed::NoTrace
+                        | Passed::Handover
+                )
+            })
+        {
             (Code::ChannelUnavailable, None)
         } else if field.is_some() {
             (Code::InvalidField, field)

@@ -924,7 +924,10 @@ impl Model {
             self.keys.iter().map(|k| self.shadow.order_view(&mch(), &no(k))).collect::<Vec<_>>()
         );
         assert_eq!(stats.backlog, 0, "waiting for ever: {stats:?}");
-        assert!(stats.channels.iter().all(|c| c.in_flight == 0), "in flight for ever: {stats:?}");
+        assert!(
+            stats.channels.iter().all(|c| c.in_flight + c.charges == 0),
+            "in flight for ever: {stats:?}"
+        );
         assert_eq!(self.world.engine.state_hash(), self.shadow.state_hash(), "replicas differ");
         for key in &self.keys {
             let Some(view) = self.shadow.order_view(&mch(), &no(key)) else { continue };

@@ -225,7 +225,7 @@ impl Visit {
             let detail = format!("{mch_id} cannot use {wallet}{}", field.unwrap_or_default());
             self.browser.public.warn(code.name(), &detail);
         }
-        let rejection = Rejection::of_pay(code);
+        let rejection = Rejection::of_pay(code, sent.reply.retry_after_ms);
         // The next status then shows what the leader knows, such as a revocation.
         if matches!(rejection, Rejection::Expired | Rejection::Suspended | Rejection::WalletDown) {
             self.forget_profile();

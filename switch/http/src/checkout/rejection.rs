@@ -1,5 +1,6 @@
 //! Errors for payers. They reveal nothing about the deployment, and the page has their texts.
 
+use crate::engine::capacity::FULL_RETRY_MS;
 use crate::problem::Problem;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -50,8 +51,9 @@ impl Rejection {
     }
 
     /// For a site's rejection of a new try.
-    pub(super) fn of_pay(code: Code) -> Self {
+    pub(super) fn of_pay(code: Code, retry_after_ms: u32) -> Self {
         match code {
+            Code::ChannelUnavailable if retry_after_ms == FULL_RETRY_MS => Self::Busy,
             Code::ChannelUnavailable | Code::NoRoute => Self::WalletDown,
             Code::InvalidField => Self::Withdrawn,
             Code::SingleLimitExceeded | Code::DailyCapExceeded | Code::SecondSignatureRequired => {
@@ -80,5 +82,17 @@ impl From<ClientError> for Rejection {
 impl IntoResponse for Rejection {
     fn into_response(self) -> Response {
         (self.status(), crate::reply::json(true, 0, &json!({ "error": self }))).into_response()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_channel_is_busy_and_not_down() {
+        let rejections =
+            [FULL_RETRY_MS, 200].map(|ms| Rejection::of_pay(Code::ChannelUnavailable, ms));
+        assert_eq!(rejections, [Rejection::Busy, Rejection::WalletDown]);
     }
 }

@@ -2,7 +2,10 @@
 
 use super::certificate::certificates;
 use super::show::{table, time};
-use crate::admin::api::{BooksStatus, RaisedAlarm, ShardStatus, SiteState, SiteStatus, Status};
+use crate::admin::api::{
+    BooksStatus, ChannelStatus, MerchantLoad, RaisedAlarm, ShardStatus, SiteState, SiteStatus,
+    Status,
+};
 use crate::engine::{RECOVERY, RESTORE};
 use crate::metrics::alarms::{Severity, runbook_entry};
 use std::fmt::Write as _;
@@ -134,6 +137,7 @@ fn figures(status: &Status) -> String {
         "events_queued",
         "oldest_event_s",
         "events_abandoned",
+        "unpaid",
     ];
     let rows: Vec<_> = status.shards.iter().map(shard_row).collect();
     let head = format!("\n{}\n", table(&head, &rows));
@@ -150,7 +154,23 @@ fn figures(status: &Status) -> String {
             row
         })
         .collect();
-    text + &table(&head, &rows) + &routes(status) + &certificates(&status.certificates)
+    text += &table(&head, &rows);
+    text.extend(status.channels.iter().filter_map(load));
+    text + &routes(status) + &certificates(&status.certificates)
+}
+
+/// How full a channel in use is, what limits it, and who uses it.
+fn load(ChannelStatus { number, load, .. }: &ChannelStatus) -> Option<String> {
+    let load = load.as_ref().filter(|it| it.full || it.percent > 0 || !it.quotas.is_empty())?;
+    let state = if load.full { "full".to_owned() } else { format!("{}% used", load.percent) };
+    let mut text = format!("channel {number} is {state}, limited by {}\n", load.limit);
+    for quota in &load.quotas {
+        let _ = writeln!(text, "  account {}: quota {}/s", quota.account, quota.per_second);
+    }
+    for MerchantLoad { mch, requested, admitted } in &load.merchants {
+        let _ = writeln!(text, "  merchant {mch}: {requested}/s requested, {admitted}/s admitted");
+    }
+    Some(text)
 }
 
 fn books(books: &BooksStatus) -> String {
@@ -192,11 +212,12 @@ fn shard_row(shard: &ShardStatus) -> Vec<String> {
         shard.applied,
         shard.orders,
         shard.open,
-        shard.in_doubt,
+        shard.in_doubt.saturating_sub(shard.unpaid),
         shard.manual,
         shard.events,
         shard.events_age_s,
         shard.events_given_up,
+        shard.unpaid,
     ];
     row.extend(numbers.map(|number| number.to_string()));
     row
@@ -205,7 +226,7 @@ fn shard_row(shard: &ShardStatus) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::api::{ChannelStatus, DrainStatus};
+    use crate::admin::api::DrainStatus;
 
     fn site(site: u16, state: SiteState, away_since_ms: Option<u64>, leads: u64) -> SiteStatus {
         SiteStatus { site, state, away_since_ms, leads, leader_priority: 0 }

@@ -6,11 +6,12 @@ use protocol::message::kind;
 
 use super::envelope::{Answer, Malformed, Request};
 use super::{ASKED_MAX, Around, Forwarder, SITE_BIT, Site, notice};
+use crate::clock;
 use crate::engine::Input;
 use crate::engine::input::Waiter;
 use crate::engine::output::Reply;
 use crate::queues::exchange::Item;
-use crate::queues::requests::Delivery;
+use crate::queues::requests::{Delivery, merchant_of};
 
 /// Packets of responses that may wait for one site's link before its requests are dropped. Even a
 /// rejection takes memory, so a site that sends but does not read gets none. It times them out.
@@ -100,6 +101,8 @@ impl Forwarder {
             term: request.term,
         };
         let Around { load, merchants, requests, .. } = &self.around;
+        let now_us = clock::mono_us();
+        let caller = load.caller(|| merchant_of(request.kind, request.body), 0, now_us);
         let admitted = requests.deliver(&delivery, request.body, |shard, mch_id| {
             // This site knows every committed merchant. If the other site knows other keys,
             // gateways or addresses, its check does not count.
@@ -111,14 +114,15 @@ impl Forwarder {
                 return Err(Code::NotLeader);
             }
             // This site does not know how many requests the gateway has unanswered.
-            let congested = load.is_full() || load.is_congested(shard, usize::MAX);
-            let room = site.taken.get() < ASKED_MAX && !congested;
+            let congested =
+                load.is_full(&caller, now_us) || load.is_congested(shard, usize::MAX, &caller);
+            let room = !congested && !load.reaches((site.taken.get(), ASKED_MAX), &caller, now_us);
             if room { Ok(()) } else { Err(Code::Overloaded) }
         });
         match admitted {
             Ok(()) => {
                 site.taken.set(site.taken.get() + 1);
-                load.taken();
+                load.taken(&caller);
             }
             Err(code) => {
                 let retry_ms = if code.retryable() { load.retry_after_ms() } else { 0 };

@@ -38,7 +38,7 @@ use crate::metrics::Metrics;
 use crate::queues::cluster_view::{ClusterView, Refused};
 use crate::queues::copies::Copies;
 use crate::queues::inbox::Inbox;
-use crate::queues::overload::Load;
+use crate::queues::overload::{Caller, Load};
 use crate::queues::peer_inbox::{Arrival, PeerInbox};
 use crate::queues::requests::Requests;
 use envelope::{Answer, Request};
@@ -201,17 +201,25 @@ impl Forwarder {
 
     /// Holds a request, and forwards it unless this site leads. [`Code::Overloaded`] when a bound
     /// is reached. `wait_ms` 0: its gateway waits as long as the engine lets it.
-    pub fn take(&self, incoming: Incoming, wait_ms: u32, body: &[u8]) -> Result<Placed, Code> {
-        let target = self.target(incoming.shard);
+    pub fn take(
+        &self,
+        incoming: Incoming,
+        caller: &Caller,
+        wait_ms: u32,
+        body: &[u8],
+    ) -> Result<Placed, Code> {
+        let (target, now_us) = (self.target(incoming.shard), clock::mono_us());
         let shed = match target {
             Target::Here => false,
-            Target::Site(site) => !self.has_room(site),
+            Target::Site(site) => {
+                let asked = self.site(site).map_or(0, |site| site.asked.get());
+                self.around.load.reaches((asked, ASKED_MAX), caller, now_us) || !self.has_room(site)
+            }
             Target::Nobody => self.waiting.borrow().len() >= WAITING_MAX,
         };
         if shed || self.held.borrow().full() {
             return Err(Code::Overloaded);
         }
-        let now_us = clock::mono_us();
         let wait_us = match u64::from(wait_ms) * 1000 {
             0 => self.sync_wait_us,
             wait_us => wait_us.min(self.sync_wait_us),

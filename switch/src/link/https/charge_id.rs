@@ -24,8 +24,7 @@ impl Link {
         }
         let mut send = job.send.clone();
         Arc::make_mut(send.service.as_mut()?).channel_ref = charge.channel_ref;
-        let refund = Job { send, sign_by: job.until.reserving(20), ..*job };
-        match self.sign(&self.adapter(), &refund, nonce).await?.ok()? {
+        match self.sign(&self.adapter(), &job.step(send), nonce).await?.ok()? {
             Call::Send(request) | Call::QueryFirst(request) => Some(request),
             Call::Reply(_) => None,
         }
@@ -42,7 +41,7 @@ impl Link {
         (service.begun_ms, send.request.amount) = (service.charge_begun_ms, service.total);
         (send.request.kind, send.request.refund_no) = (kind::QUERY, None);
         send.operation.operation = Operation::Query;
-        let (adapter, query) = (self.adapter(), Job { send, ..*refund });
+        let (adapter, query) = (self.adapter(), refund.step(send));
         let Ok(Call::Send(request)) = self.sign(&adapter, &query, nonce).await? else {
             return None;
         };

@@ -10,8 +10,9 @@
 
 use super::addresses::Addresses;
 use super::connection::Answer;
-use super::gate::{Gate, Sign, WAITED_MAX};
+use super::gate::{Gate, Sign};
 use super::grants;
+use super::meter::Meter;
 use super::pool::Pool;
 use super::queue::{Job, Queue};
 use super::transport::{Line, Sent};
@@ -21,6 +22,7 @@ use crate::channel::{
 };
 use crate::clock;
 use crate::config::{Access, Proxy};
+use crate::engine::capacity::{LinkReport, Throttling};
 use crate::engine::input::{Evidence, Operation, OperationId};
 use crate::engine::output::{Priority, Send, ServiceRequest};
 use crate::engine::payer::PayerDetails;
@@ -75,6 +77,8 @@ pub enum LinkEvent {
     Reached(bool),
     /// How well requests are served.
     Health(Arc<LinkHealth>),
+    /// How many charges the link or an account can take.
+    Capacity(LinkReport),
     /// Whether an account's gate is open, so that its new charges may go to this service first.
     Open(ShortText, bool),
     /// Whether the service's answers fail verification only because of their timestamps.
@@ -188,6 +192,8 @@ pub(super) struct Link {
     pub(super) addresses: RefCell<Addresses>,
     pub(super) address_moved: Notify,
     health: RefCell<Reporter>,
+    meter: RefCell<Meter>,
+    throttling: RefCell<Throttling>,
     /// The gates of accounts with recent trouble.
     gates: RefCell<BTreeMap<ShortText, Gate>>,
     gate_moved: Notify,
@@ -205,6 +211,12 @@ impl Link {
     ) -> Rc<Self> {
         settings.state.use_files(&keys.broken, &keys.certificates);
         Rc::new(Self {
+            meter: RefCell::new(Meter::new(
+                settings.connections,
+                pool.threads,
+                settings.reply_timeout,
+            )),
+            throttling: RefCell::default(),
             addresses: RefCell::new(Addresses::new(settings.access.len())),
             queue: Queue::new(settings.connections),
             settings,
@@ -225,9 +237,6 @@ impl Link {
     }
 
     async fn run(self: Rc<Self>, mut orders: mpsc::UnboundedReceiver<Order>) {
-        for _ in 0..self.settings.connections {
-            tokio::task::spawn_local(Rc::clone(&self).work());
-        }
         let (fresh, replacements) = mpsc::unbounded_channel();
         tokio::task::spawn_local(Rc::clone(&self).keep_keys(replacements));
         tokio::task::spawn_local(Rc::clone(&self).watch_addresses());
@@ -236,9 +245,16 @@ impl Link {
         tokio::task::spawn_local(Rc::clone(&self).watch_health());
         let link = Rc::clone(&self);
         tokio::task::spawn_local(async move { link.queue.sweep(|job| link.give_up(job)).await });
+        let mut tasks = 0;
         while let Some(order) = orders.recv().await {
             match order {
-                Order::Request(job) => self.queue.push(*job),
+                Order::Request(job) => {
+                    self.queue.push(*job);
+                    if tasks < self.queue.connections_wanted() {
+                        tasks += 1;
+                        tokio::task::spawn_local(Rc::clone(&self).work());
+                    }
+                }
                 // The key task runs as long as the link does.
                 Order::Replace(keys) => drop(fresh.send(keys)),
                 Order::Account(account, call, tell) => {
@@ -266,7 +282,7 @@ impl Link {
         Arc::clone(&self.service.borrow())
     }
 
-    /// Opens the gates that failures have closed. A pause that the service wants goes on.
+    /// Opens the gates that failures have closed.
     pub(super) fn open_gates(&self) {
         let now = Instant::now();
         self.gates.borrow_mut().values_mut().for_each(|gate| gate.sees(Sign::Answered, now));
@@ -295,7 +311,13 @@ impl Link {
     }
 
     async fn watch_health(self: Rc<Self>) {
+        let mut reported = None;
         loop {
+            let capacity = self.meter.borrow_mut().capacity(self.queue.busy(), clock::mono_us());
+            if reported.replace(capacity) != Some(capacity) {
+                self.tell(LinkEvent::Capacity(LinkReport::Capacity(capacity)));
+            }
+            self.throttling.borrow_mut().forget_old(clock::mono_us());
             tokio::time::sleep(REPORT_EVERY).await;
             self.report_health(self.addresses.borrow().is_down());
         }
@@ -346,9 +368,6 @@ impl Link {
 
     /// Reports a request whose time in the queue is over.
     fn give_up(&self, job: &Job) {
-        if let Some(request) = job.send.service.as_ref().filter(|_| job.is_charge()) {
-            self.sees(signer(&request.account), Sign::Waited);
-        }
         self.tell(LinkEvent::Evidence(job.send.operation, job.too_late()));
     }
 
@@ -366,7 +385,11 @@ impl Link {
                 }
                 continue;
             };
-            if let Some(evidence) = self.carry_out(&job, &mut line).await {
+            let evidence = self.carry_out(&job, &mut line).await;
+            if let Some(sent_us) = job.charged_us.get() {
+                self.meter.borrow_mut().end_request(sent_us, clock::mono_us());
+            }
+            if let Some(evidence) = evidence {
                 self.tell(LinkEvent::Evidence(job.send.operation, evidence));
             }
         }
@@ -379,11 +402,8 @@ impl Link {
         if job.is_charge() && !self.proven.borrow().contains(&signer) {
             return Some(Evidence::NotSent);
         }
-        if job.is_charge() && job.since.elapsed() > WAITED_MAX {
-            self.sees(signer, Sign::Waited);
-        }
         let (adapter, nonce) = (self.adapter(), nonce()?);
-        let Some(signed) = self.sign(&adapter, job, nonce).await else {
+        let Some(signed) = self.sign_metered(&adapter, job, nonce).await else {
             return Some(job.too_late());
         };
         let request = match signed {
@@ -404,6 +424,7 @@ impl Link {
                 return Some(Evidence::NotSent);
             }
         };
+        self.meter_charge(job);
         let evidence = match self.send(&request, job.until, line).await {
             Sent::Answered(answer, at) => {
                 let status = answer.status;
@@ -429,6 +450,40 @@ impl Link {
         self.sees(signer, Sign::Failed);
         self.record(job, signer, true);
         evidence
+    }
+
+    /// As [`Self::sign`], which for a charge counts towards the link's capacity.
+    async fn sign_metered(
+        &self,
+        adapter: &Arc<dyn Adapter>,
+        job: &Job,
+        nonce: [u8; 16],
+    ) -> Option<Result<Call, Unsent>> {
+        if !job.is_charge() {
+            return self.sign(adapter, job, nonce).await;
+        }
+        self.meter.borrow_mut().begin_signing(clock::mono_us());
+        let signed = self.sign(adapter, job, nonce).await;
+        self.meter.borrow_mut().end_signing(signed.is_some(), clock::mono_us());
+        signed
+    }
+
+    /// Counts a charge that is about to leave.
+    fn meter_charge(&self, job: &Job) {
+        let Some(request) = job.send.service.as_ref().filter(|_| job.is_charge()) else { return };
+        let now_us = clock::mono_us();
+        job.charged_us.set(Some(now_us));
+        self.meter.borrow_mut().begin_request(job.since.elapsed(), now_us);
+        self.throttling.borrow_mut().sent(&request.account, now_us);
+    }
+
+    /// Reports a throttled charge. Queries and refunds have other quotas.
+    fn report_throttling(&self, job: &Job) {
+        if let Some((request, sent_us)) = job.send.service.as_ref().zip(job.charged_us.get())
+            && let Some(it) = self.throttling.borrow_mut().throttled(&request.account, sent_us)
+        {
+            self.tell(LinkEvent::Capacity(LinkReport::Throttled(it)));
+        }
     }
 
     /// Has a request written and signed. Returns `None` at its deadline, however busy the pool is.
@@ -501,14 +556,10 @@ impl Link {
         }
         // Keys have their own verdicts, and another site would be throttled too.
         self.record(job, signer, (has_erred || reply.failed) && !doubts_keys && !reply.slow);
-        let sign = match reply {
-            // Those quotas are not the charges'.
-            reply if job.is_throttled(reply) => return,
-            reply if reply.slow => Sign::Slow,
-            reply if reply.failed => Sign::Failed,
-            _ => Sign::Answered,
-        };
-        self.sees(signer, sign);
+        match reply.slow {
+            true => self.report_throttling(job),
+            false => self.sees(signer, if reply.failed { Sign::Failed } else { Sign::Answered }),
+        }
     }
 
     /// Keeps the service's own words for `admin explain`. Errors of requests that move money are

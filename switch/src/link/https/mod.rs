@@ -14,11 +14,12 @@ pub(crate) mod grants;
 mod http;
 mod idle;
 mod keys;
+mod meter;
 pub(crate) mod offer_token;
 mod pool;
+mod priority_queues;
 mod queue;
 mod reload;
-mod shares;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transport;

@@ -3,7 +3,7 @@
 //! An RSA signature takes several times as long as the rest of a payment. The pool knows nothing of
 //! what it runs. Its queues are as long as the number of tasks that wait for it.
 
-use super::shares::Shares;
+use super::priority_queues::PriorityQueues;
 use crate::engine::output::Priority;
 use crate::link::send_by::SendBy;
 use std::collections::VecDeque;
@@ -22,13 +22,14 @@ type Work = Box<dyn FnOnce() + Send>;
 struct Queues {
     first: VecDeque<Work>,
     /// Each with the time from which it returns at once.
-    others: Shares<(Option<SendBy>, Work)>,
+    others: PriorityQueues<(Option<SendBy>, Work)>,
 }
 
 #[derive(Default)]
 pub(super) struct Pool {
     queues: Mutex<Queues>,
     filled: Condvar,
+    pub(super) threads: usize,
 }
 
 impl Pool {
@@ -45,7 +46,7 @@ impl Pool {
 
     /// Its threads end with the process.
     pub(super) fn start(threads: usize) -> io::Result<Arc<Self>> {
-        let pool = Arc::<Self>::default();
+        let pool = Arc::new(Self { threads, ..Self::default() });
         for number in 0..threads {
             let pool = Arc::clone(&pool);
             thread::Builder::new().name(format!("sign-{number}")).spawn(move || {

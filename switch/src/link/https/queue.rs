@@ -1,13 +1,14 @@
-//! The requests that wait for a connection, by priority.
+//! The requests that wait for a connection, by priority. Among new charges, merchants take turns.
 
-use super::shares::Shares;
+use super::priority_queues::PriorityQueues;
 use crate::channel::ServiceReply;
 use crate::engine::input::{Evidence, Operation};
 use crate::engine::output::{Priority, Send};
 use crate::link::send_by::SendBy;
 use protocol::channel::ChannelStatus;
+use protocol::id::MchId;
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::ops::Deref;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -28,6 +29,10 @@ pub(super) struct Job {
     /// The deadline for beginning its signature. In lasting overload the oldest request is always
     /// about to expire. Without this margin, every signature would come too late.
     pub(super) sign_by: SendBy,
+    /// When a charge left for the provider.
+    pub(super) charged_us: Cell<Option<u64>>,
+    /// Of a request of normal priority: each round has at most one charge of each merchant.
+    round: u64,
 }
 
 impl Job {
@@ -36,7 +41,12 @@ impl Job {
         if send.priority == Priority::Bulk {
             sign_by = sign_by.min(SendBy::after(BULK_WAIT));
         }
-        Self { send, since: Instant::now(), until, sign_by }
+        Self { send, since: Instant::now(), until, sign_by, charged_us: Cell::new(None), round: 0 }
+    }
+
+    /// A further request that this one needs. It has a connection, so it never goes back.
+    pub(super) fn step(&self, send: Send) -> Self {
+        Self { sign_by: self.until.reserving(20), ..Self::new(send, self.until) }
     }
 
     /// The evidence that it has waited for too long.
@@ -60,7 +70,9 @@ impl Job {
 }
 
 pub(super) struct Queue {
-    waiting: RefCell<Shares<Job>>,
+    waiting: RefCell<PriorityQueues<Job>>,
+    /// The round of each merchant's last charge that waits, and of its last other request.
+    rounds: RefCell<HashMap<(MchId, bool), u64>>,
     connections: usize,
     /// The connections in use, by [`Priority`].
     busy: [Cell<usize>; 3],
@@ -90,15 +102,43 @@ impl Drop for Running<'_> {
 
 impl Queue {
     pub(super) fn new(connections: u16) -> Self {
-        let (waiting, busy, arrived, filled) = Default::default();
-        Self { waiting, connections: connections.into(), busy, arrived, filled }
+        let (waiting, rounds, busy, arrived, filled) = Default::default();
+        Self { waiting, rounds, connections: connections.into(), busy, arrived, filled }
     }
 
     pub(super) fn push(&self, job: Job) {
         // The most recently idle task is the most likely to have an open connection.
         self.arrived.notify_last();
         self.filled.notify_one();
-        self.waiting.borrow_mut().push(job.send.priority, job);
+        match job.send.service.as_ref().filter(|_| job.send.priority == Priority::Normal) {
+            Some(request) => self.push_in_turn(request.mch_id, job),
+            None => self.waiting.borrow_mut().push(job.send.priority, job),
+        }
+    }
+
+    /// When a provider slows down, what was admitted at its old speed waits for too long. That must
+    /// hit the merchants who filled the queue.
+    fn push_in_turn(&self, merchant: MchId, job: Job) {
+        let (mut waiting, mut rounds) = (self.waiting.borrow_mut(), self.rounds.borrow_mut());
+        let jobs = &mut waiting.queues[Priority::Normal as usize];
+        let first = jobs.front().map_or(0, |job| job.round);
+        if jobs.is_empty() {
+            rounds.clear();
+        }
+        let round = rounds.entry((merchant, job.is_charge())).or_default();
+        *round = first.max(*round) + 1;
+        jobs.insert(jobs.partition_point(|it| it.round <= *round), Job { round: *round, ..job });
+    }
+
+    /// How many connections could be in use now.
+    pub(super) fn connections_wanted(&self) -> usize {
+        let waiting: usize = self.waiting.borrow().queues.iter().map(VecDeque::len).sum();
+        (waiting + self.busy()).min(self.connections)
+    }
+
+    /// The connections in use.
+    pub(super) fn busy(&self) -> usize {
+        self.busy.iter().map(Cell::get).sum()
     }
 
     pub(super) fn pop(&self) -> Option<Running<'_>> {
@@ -140,6 +180,9 @@ impl Queue {
                 jobs.iter().filter(|job| job.sign_by <= now).for_each(&give_up);
                 jobs.retain(|job| now < job.sign_by);
             }
+            let jobs = &self.waiting.borrow().queues[Priority::Normal as usize];
+            let first = jobs.front().map_or(u64::MAX, |job| job.round);
+            self.rounds.borrow_mut().retain(|_, round| *round > first);
         }
     }
 }

@@ -253,6 +253,47 @@ fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
+fn request(priority: Priority, operation: Operation, sequence: u64, merchant: &str) -> Send {
+    let (amount, currency) = (Amount::new(100).unwrap(), Currency::new(*b"CNY").unwrap());
+    let request = ChannelRequest {
+        kind: if operation == Operation::Charge { kind::CHARGE } else { kind::QUERY },
+        charge_no: charge_number(&[7; 16], 1),
+        refund_no: None,
+        amount,
+        currency,
+        time_expire_ms: 0,
+    };
+    let payer =
+        Payer { client_ip: [0; 16], content: content("134567890123456789", "", &[]).into() };
+    let service = ServiceRequest {
+        card: None,
+        account: "1900000109/19".into(),
+        grant: None,
+        total: amount,
+        begun_ms: 0,
+        charge_begun_ms: 0,
+        freezes: false,
+        receiver: None,
+        method: Method::Micropay,
+        scene: Scene::Pos,
+        channel_ref: protocol::id::ShortText::EMPTY,
+        reason: None,
+        mch_id: MchId::parse(merchant.as_bytes()).unwrap(),
+        out_trade_no: OutTradeNo::parse(b"a").unwrap(),
+        again: false,
+        payer: Some((Method::Micropay, Scene::Pos, Arc::new(payer))),
+    };
+    let operation = OperationId {
+        shard: 0,
+        sequence,
+        operation,
+        ordinal: 1,
+        phase: crate::engine::input::Phase::Open,
+    };
+    let service = Some(Arc::new(service));
+    Send { channel: 1, operation, term: 1, since_us: 0, priority, request, service }
+}
+
 struct World {
     link: HttpLink,
     state: Arc<ServiceState>,
@@ -319,44 +360,7 @@ impl World {
     }
 
     fn ask_as(&self, priority: Priority, operation: Operation, sequence: u64, hold: Duration) {
-        let (amount, currency) = (Amount::new(100).unwrap(), Currency::new(*b"CNY").unwrap());
-        let request = ChannelRequest {
-            kind: if operation == Operation::Charge { kind::CHARGE } else { kind::QUERY },
-            charge_no: charge_number(&[7; 16], 1),
-            refund_no: None,
-            amount,
-            currency,
-            time_expire_ms: 0,
-        };
-        let payer =
-            Payer { client_ip: [0; 16], content: content("134567890123456789", "", &[]).into() };
-        let service = ServiceRequest {
-            card: None,
-            account: "1900000109/19".into(),
-            grant: None,
-            total: amount,
-            begun_ms: 0,
-            charge_begun_ms: 0,
-            freezes: false,
-            receiver: None,
-            method: Method::Micropay,
-            scene: Scene::Pos,
-            channel_ref: protocol::id::ShortText::EMPTY,
-            reason: None,
-            mch_id: MchId::parse(b"m").unwrap(),
-            out_trade_no: OutTradeNo::parse(b"a").unwrap(),
-            again: false,
-            payer: Some((Method::Micropay, Scene::Pos, Arc::new(payer))),
-        };
-        let operation = OperationId {
-            shard: 0,
-            sequence,
-            operation,
-            ordinal: 1,
-            phase: crate::engine::input::Phase::Open,
-        };
-        let service = Some(Arc::new(service));
-        let send = Send { channel: 1, operation, term: 1, since_us: 0, priority, request, service };
+        let send = request(priority, operation, sequence, "m");
         assert!(self.link.send(&send, SendBy::after(hold)));
     }
 
@@ -505,6 +509,20 @@ fn a_service_that_is_away_says_nothing_against_the_keys() {
         let verdicts = World::unconfirmed(&played, vec![stranger.access], 1).verdicts().await;
         assert_eq!((verdicts.confirmed.len(), verdicts.open.len()), (0, 1));
     });
+}
+
+#[test]
+fn merchants_take_turns_for_a_connection() {
+    let queue = super::queue::Queue::new(1);
+    let push = |sequence, merchant| {
+        let send = request(Priority::Normal, Operation::Charge, sequence, merchant);
+        queue.push(super::queue::Job::new(send, SendBy::after(Duration::from_secs(600))));
+    };
+    let pop = || queue.pop().map(|job| job.send.operation.sequence);
+    (1..=6).for_each(|sequence| push(sequence, "busy"));
+    assert_eq!(pop(), Some(1));
+    [(10, "a"), (20, "b"), (11, "a")].into_iter().for_each(|(at, merchant)| push(at, merchant));
+    assert_eq!(Vec::from_iter(std::iter::from_fn(pop)), [2, 3, 10, 20, 4, 11, 5, 6]);
 }
 
 #[tokio::test]

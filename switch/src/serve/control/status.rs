@@ -4,11 +4,13 @@ use std::sync::atomic::Ordering;
 
 use super::NodeControl;
 use crate::admin::api::{
-    BooksStatus, ChannelStatus, DrainStatus, LevelStatus, LimitedMerchant, LogStatus,
-    RestoreStatus, RiskStatus, ShardStatus, Status, WindowStatus,
+    AccountQuota, BooksStatus, ChannelStatus, DrainStatus, LevelStatus, LimitedMerchant,
+    LoadStatus, LogStatus, MerchantLoad, RestoreStatus, RiskStatus, ShardStatus, Status,
+    WindowStatus,
 };
 use crate::admin::control::Work;
 use crate::clock;
+use crate::engine::capacity::ChannelLoad;
 use crate::inspect::{reach, sites};
 use crate::messages;
 use crate::metrics::books::BooksMetrics;
@@ -39,6 +41,7 @@ impl NodeControl {
             gauges.held.set(shard.engine.held);
             gauges.open.set(shard.engine.open);
             gauges.in_doubt.set(shard.engine.in_doubt);
+            gauges.unpaid.set(shard.engine.unpaid);
             gauges.manual.set(shard.engine.manual);
             gauges.stuck_refunds.set(shard.engine.stuck_refunds);
             gauges.backlog.set(shard.engine.backlog);
@@ -128,6 +131,7 @@ impl NodeControl {
             orders: shard.engine.orders,
             open: shard.engine.open,
             in_doubt: shard.engine.in_doubt,
+            unpaid: shard.engine.unpaid,
             manual: shard.engine.manual,
             events: shard.engine.outbox,
             events_age_s: age_s(shard.engine.outbox_since_ms),
@@ -146,6 +150,11 @@ impl NodeControl {
                 operator: drain.operator.to_string(),
                 since_ms: drain.since_ms,
             }),
+            load: report
+                .channel_loads
+                .get(usize::from(number) - 1)
+                .and_then(Option::as_ref)
+                .map(load_status),
             misfit: report
                 .shards
                 .iter()
@@ -216,6 +225,25 @@ fn limited_merchants(report: &Report) -> Vec<LimitedMerchant> {
         at_ms: hit.at_ms,
     });
     recent.collect()
+}
+
+fn load_status(load: &ChannelLoad) -> LoadStatus {
+    let quotas = load.quotas.iter().map(|(account, per_second)| AccountQuota {
+        account: account.to_string(),
+        per_second: *per_second,
+    });
+    let merchants = load.merchants.iter().map(|&(mch, requested, admitted)| MerchantLoad {
+        mch: mch.to_string(),
+        requested,
+        admitted,
+    });
+    LoadStatus {
+        limit: load.bottleneck.name().to_owned(),
+        percent: load.percent,
+        full: load.is_full,
+        quotas: quotas.collect(),
+        merchants: merchants.collect(),
+    }
 }
 
 fn restore_status(Report { window, .. }: &Report) -> Option<RestoreStatus> {

@@ -61,12 +61,15 @@ impl<D: Disk> Worker<D> {
                         handle(shard, item, &batch.arena, now);
                     }
                 }
+                Item::Link(channel, report) => self.capacity.report(*channel, report, now),
                 Item::RaiseLevel(ticket, operator) => self.ask_for_level(*ticket, *operator),
                 _ => match (self.shards.get_mut(usize::from(*shard)), item.waiter()) {
                     (Some(shard), Some(waiter)) if shard.is_blocked(block_max) => {
                         shard.out.replies.push(Reply::refusal(waiter, Code::Overloaded, retry_ms));
                     }
-                    (Some(shard), _) => route(shard, item, &batch.arena, self.alone, now),
+                    (Some(shard), _) => shard.with_capacity(&mut self.capacity, |shard| {
+                        route(shard, item, &batch.arena, self.alone, now);
+                    }),
                     (None, _) => debug_assert!(false, "the front knows the number of shards"),
                 },
             }
@@ -175,8 +178,8 @@ pub(super) fn handle(shard: &mut Shard, item: &Item, arena: &[u8], now: Now) {
         }
         Item::Input(input) => input.clone(),
         Item::Transfer(ticket, site) => return transfer(shard, *ticket, *site),
-        // The worker handles this itself.
-        Item::RaiseLevel(..) => return,
+        // The worker handles these itself.
+        Item::RaiseLevel(..) | Item::Link(..) => return,
         Item::Refusal(reply) => return shard.out.replies.push(reply.clone()),
         Item::Reach(reach) => {
             if let Some(reach) = reach.take() {

@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `run` | the loop around the turns |
 //! | `feed` | from the inbox to the engines |
+//! | `channel_rates` | each site's part of the channels' configured rates |
 //! | `parking` | requests that wait for a payment to be loaded from the history |
 //! | `output` | from the engines to consensus, the log and the network thread |
 //! | `proposal` | an open block: split, parsed and handed to consensus |
@@ -48,6 +49,7 @@ mod backup;
 mod backup_ages;
 mod books;
 mod catchup;
+mod channel_rates;
 mod checkpoint;
 mod feed;
 mod fixed;
@@ -91,6 +93,7 @@ use storage::{FileDisk, Log, LogError, Lsn};
 use tracing::info;
 
 use crate::config::{Config, LevelSettings};
+use crate::engine::capacity::Capacity;
 use crate::engine::record::DecodeError;
 use crate::engine::{ApplyError, ChannelNames, EngineConfig, Input, Misfit, Now};
 use crate::metrics::Metrics;
@@ -101,6 +104,7 @@ use archive::Archiver;
 pub use backup::{CopyError, copy_history};
 pub(crate) use backup::{store_settled, write_checkpoint};
 use catchup::CatchUp;
+use channel_rates::ChannelRates;
 use checkpoint::Checkpointer;
 pub use fixed::Unfit;
 use level::Levels;
@@ -148,6 +152,8 @@ pub struct WorkerSettings {
     pub blocks_bytes_max: usize,
     /// One engine per shard.
     pub engines: Vec<EngineConfig>,
+    /// The channels that have a limit on the cluster's charges per second, with that limit.
+    pub channel_rates: Vec<(u16, u32)>,
     /// Payments that stay in each shard's memory although they are settled.
     pub recent_payments: u64,
     /// Number of sites.
@@ -186,6 +192,9 @@ impl WorkerSettings {
             commit_interval_us: config.log.commit_interval_us,
             blocks_bytes_max: config.worker.block_max_bytes as usize,
             engines: (0..config.shards).map(|shard| config.engine(shard)).collect(),
+            channel_rates: (config.channels.iter())
+                .filter_map(|it| Some((it.number, it.charges_per_second?)))
+                .collect(),
             recent_payments: config.recent_payments(),
             sites: config.sites.len() as u64,
             voters: config.first_voters(),
@@ -300,6 +309,9 @@ pub struct Worker<D: Disk = FileDisk> {
     proposals: Pace,
     rounds: Rounds,
     load: LoadLimit,
+    /// Lent to an engine for each pay request.
+    capacity: Capacity,
+    channel_rates: ChannelRates,
     peer_outbox: PeerOutbox,
     probes: Probes,
     /// `None` where no other site can be behind.
@@ -412,6 +424,8 @@ impl<D: Disk> Worker<D> {
             rounds: Rounds::new(settings.commit_interval_us),
             probes: Probes::new(&settings),
             load: LoadLimit::new(settings.queue_delay_max_us),
+            capacity: Capacity::new(settings.engines.first().map_or(0, |it| it.channels.len())),
+            channel_rates: ChannelRates::new(settings.channel_rates.clone()),
             peer_outbox: PeerOutbox::new(Arc::clone(&shared.cluster_view)),
             levels: Levels::new(settings.levels, &shared.cluster_view),
             reach: Reach::new(
@@ -482,8 +496,10 @@ impl<D: Disk> Worker<D> {
         if !self.rising {
             self.share_channel_names(now);
             self.share_drains();
+            self.channel_rates.run(&mut self.capacity, &self.shared.cluster_view, now);
+            self.capacity.count(self.shards.iter_mut().map(|shard| &mut shard.engine), now);
             if let Some(looks) = &mut self.looks {
-                looks.run(&mut self.shards, &self.shared, now);
+                looks.run(&mut self.shards, &mut self.capacity, &self.shared, now);
             }
             taken += self.drain_inbox(now);
         }
@@ -544,6 +560,12 @@ impl<D: Disk> Worker<D> {
             if handover::is_handover(&bytes) {
                 taken += 1;
                 let is_refused = self.receive_requests(packet.from, &bytes, now).is_none();
+                self.shared.metrics.packets_refused.add(is_refused.into());
+                continue;
+            }
+            if channel_rates::is_demand(&bytes) {
+                taken += 1;
+                let is_refused = self.channel_rates.receive(packet.from, &bytes, now).is_none();
                 self.shared.metrics.packets_refused.add(is_refused.into());
                 continue;
             }

@@ -27,6 +27,7 @@ use super::jobs::{JobQueue, NotTaken, Runner};
 use super::shard::Shard;
 use super::{Shared, feed};
 use crate::engine::Input;
+use crate::engine::capacity::Capacity;
 use crate::engine::input::{AdminCommand, OrderInput, Origin, QueryRefundInput};
 use crate::engine::output::Reply;
 use crate::engine::{Ground, Now, Wanted, digest_of};
@@ -477,7 +478,13 @@ impl Lookups {
     }
 
     /// Handles finished lookups and submits new ones.
-    pub(super) fn run(&mut self, shards: &mut [Shard], shared: &Shared, now: Now) {
+    pub(super) fn run(
+        &mut self,
+        shards: &mut [Shard],
+        capacity: &mut Capacity,
+        shared: &Shared,
+        now: Now,
+    ) {
         let (metrics, full) = (&shared.metrics, shared.storage_full.load(Ordering::Relaxed));
         while let Some((look, row)) = self.lanes.iter_mut().find_map(Readers::take) {
             let Some(shard) = shards.get_mut(look.at) else { continue };
@@ -491,7 +498,9 @@ impl Lookups {
                 continue;
             }
             let gone_on = row.and_then(|row| {
-                shard.go_on(look.wanted, row, full, now).then_some(()).ok_or(Damage::Row.into())
+                let is_read =
+                    shard.with_capacity(capacity, |it| it.go_on(look.wanted, row, full, now));
+                is_read.then_some(()).ok_or(Damage::Row.into())
             });
             if let Err(error) = &gone_on {
                 if error.is_damage() {

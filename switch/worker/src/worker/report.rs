@@ -11,6 +11,7 @@ use super::Worker;
 use super::checkpoint::Last;
 use super::level::Outlook;
 use super::limits::{Limit, News};
+use crate::engine::capacity::ChannelLoad;
 use crate::engine::output::AlarmKind;
 use crate::engine::settings::{Owner, Settings};
 use crate::engine::{Drains, Engine, EngineConfig, Misfit, Namespace, Now, Window};
@@ -44,6 +45,8 @@ pub struct Report {
     pub namespace: Option<Namespace>,
     /// The leadership priorities in force.
     pub priorities: replica::Priorities,
+    /// How full each channel is, by its number - 1; `None`: it has no limits.
+    pub channel_loads: Vec<Option<ChannelLoad>>,
     /// Log figures.
     pub log: Option<LogStats>,
 }
@@ -132,6 +135,11 @@ impl<D: Disk> Worker<D> {
             for (channel, timeouts) in shard.engine.take_timeouts() {
                 self.shared.metrics.channel(channel).inspect(|it| it.timeouts.add(timeouts));
             }
+        }
+        report.channel_loads.clear();
+        report.channel_loads.extend(self.capacity.loads(now));
+        for (metrics, load) in self.shared.metrics.channels().iter().zip(&report.channel_loads) {
+            metrics.set_load(load.as_ref());
         }
         report.shards.clear();
         let checkpoints = &self.checkpoints;

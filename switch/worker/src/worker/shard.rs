@@ -14,6 +14,7 @@ use super::lapse::Lapse;
 use super::parking::Parking;
 use super::rise::Rise;
 use super::rows::Gap;
+use crate::engine::capacity::Capacity;
 use crate::engine::input::{AdminInput, Waiter};
 use crate::engine::mutation::Mutation;
 use crate::engine::output::{Outputs, Reply};
@@ -185,6 +186,19 @@ impl Shard {
             true => u64::MAX,
             false => self.replica.may_act_until(),
         }
+    }
+
+    /// Runs `work`, which may feed pay requests, while the engine has the site's capacity.
+    #[inline]
+    pub(super) fn with_capacity<T>(
+        &mut self,
+        capacity: &mut Capacity,
+        work: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        self.engine.swap_capacity(capacity);
+        let result = work(self);
+        self.engine.swap_capacity(capacity);
+        result
     }
 
     /// Lets a query wait for the next read barrier.

@@ -166,17 +166,44 @@ fn no_wait_is_taken_for_the_providers_silence() {
 }
 
 #[test]
-fn an_expired_order_outlasts_a_quota() {
+fn an_expired_order_outlasts_a_busy_link() {
     let world = &mut world_with(vec![wallet()]);
     unpaid(world, "a", 60);
     while world.now.mono_us < 3 * 3_600 * SECOND {
-        take(&mut world.out.sends).iter().for_each(|it| world.evidence(it.operation, BY_PROVIDER));
+        take(&mut world.out.sends).iter().for_each(|it| world.evidence(it.operation, BY_LINK));
         world.pass(SECOND);
     }
     assert_eq!(world.view("a").state, OrderState::WaitPayer);
     let query = next(world, Operation::Query);
     world.answer(&query, Success);
     assert!(world.view("a").state == OrderState::Paid && world.out.alarms.is_empty());
+}
+
+/// UnionPay has one code for "too frequent" and for "too many queries of this order".
+#[test]
+fn an_order_that_is_always_throttled_reaches_an_operator() {
+    let world = &mut world_with(vec![wallet()]);
+    unpaid(world, "a", 60);
+    while world.now.mono_us < 3 * 3_600 * SECOND {
+        take(&mut world.out.sends).iter().for_each(|it| world.evidence(it.operation, BY_PROVIDER));
+        world.pass(SECOND + 1);
+    }
+    assert_eq!((world.engine.stats().manual, world.engine.stats().backlog), (1, 0));
+}
+
+#[test]
+fn a_batch_of_refunds_does_not_wait_for_the_budget_of_queries() {
+    let world = &mut world_with(vec![ChannelConfig {
+        resolver_per_second: 1,
+        bulk_in_flight_max: 16,
+        ..service(1)
+    }]);
+    batch(world, 50);
+    for _ in 0..50 {
+        take(&mut world.out.sends).iter().for_each(|it| world.answer(it, Success));
+        world.pass(SECOND / 20);
+    }
+    assert_eq!(refunded(world, 50), 50);
 }
 
 #[test]
@@ -247,4 +274,61 @@ fn follow_ups_without_queries_are_rejected_instead_of_waiting() {
     assert_eq!(batch(world, 100), 92);
     assert_eq!((priorities(world), world.engine.stats().refunds), (vec![Normal; 8], 8));
     bystander(world);
+}
+
+/// After a handover, a refund that a query may miss could only become MANUAL.
+#[test]
+fn follow_ups_that_a_query_may_miss_are_rejected_instead_of_waiting() {
+    let mut channel = ChannelConfig { bulk_in_flight_max: 8, ..service(1) };
+    channel.rules.may_miss_refunds = true;
+    let world = &mut world_with(vec![channel]);
+    assert_eq!((batch(world, 100), world.engine.stats().backlog), (92, 0));
+}
+
+#[test]
+fn a_duplicate_response_leaves_nothing_in_the_backlog() {
+    let world = &mut narrow(1);
+    batch(world, 2);
+    world.crash_at(world.log.len());
+    let mut queries = Vec::new();
+    let bulk = loop {
+        let Some(send) = world.out.sends.pop() else {
+            world.pass(SECOND / 10);
+            continue;
+        };
+        match (send.operation.operation, send.priority) {
+            (Operation::Refund, Bulk) => break send,
+            (Operation::Refund, _) => {}
+            _ => {
+                world.answer(&send, NotFound);
+                queries.push(send);
+            }
+        }
+    };
+    world.pass(SECOND / 10);
+    let query = queries.iter().find(|it| it.operation.ordinal == bulk.operation.ordinal).unwrap();
+    world.answer(query, NotFound);
+    world.evidence(bulk.operation, BY_LINK);
+    for _ in 0..100 {
+        take(&mut world.out.sends).iter().for_each(|it| world.answer(it, Success));
+        world.pass(SECOND);
+    }
+    assert_eq!((refunded(world, 2), world.engine.stats().backlog), (2, 0));
+}
+
+#[test]
+fn new_native_refunds_do_not_wait_behind_a_new_leaders_queries() {
+    let world = &mut world_of(|it| it.resolver_per_second = 1);
+    batch(world, 30);
+    for at in 0..10 {
+        world.out.sends.clear();
+        world.paid(&format!("q{at}"), 100);
+    }
+    world.crash_at(world.log.len());
+    for at in 0..10 {
+        world.out.sends.clear();
+        world.refund(&format!("q{at}"), "new", 1);
+        world.settle();
+        world.sent(Operation::Refund);
+    }
 }

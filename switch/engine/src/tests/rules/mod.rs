@@ -2,6 +2,7 @@
 
 mod bulk;
 mod cancels;
+mod capacity;
 mod captures;
 mod cards;
 mod channels;

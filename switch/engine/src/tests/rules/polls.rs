@@ -209,3 +209,56 @@ fn repeated_handovers_starve_no_order() {
         assert!(it.heard.values().all(|seconds| seconds.len() == 1));
     }
 }
+
+#[test]
+fn after_an_outage_all_orders_are_polled_within_one_interval_and_not_at_once() {
+    let mut it = Provider::with_unpaid(900);
+    it.world.hand_over(false);
+    it.calls_back("paid");
+    it.run(60);
+    for _ in 0..20 {
+        it.world.pass(SECOND);
+        it.world.out.sends.clear();
+    }
+    it.heard.clear();
+    it.run(10);
+    assert!((1..600).contains(&it.heard.len()), "{}", it.heard.len());
+    it.run(35);
+    assert_eq!(it.heard.len(), 900);
+}
+
+#[test]
+fn an_order_counts_as_unpaid_only_while_its_payer_may_pay() {
+    let world = &mut world_with(vec![wallet()]);
+    let counts = |world: &World| (world.engine.stats().in_doubt, world.engine.stats().unpaid);
+    let paid = unpaid(world, "paid", 600);
+    for (id, life_s) in [("closed", 600), ("expires", 60), ("stays", 600)] {
+        unpaid(world, id, life_s);
+    }
+    assert_eq!(counts(world), (4, 4));
+    world.answer(&paid, Success);
+    world.close("closed");
+    world.settle();
+    assert_eq!(counts(world), (3, 2));
+    world.hand_over(false);
+    assert_eq!(counts(world), (3, 2));
+    (0..70).for_each(|_| world.pass(SECOND));
+    assert_eq!(counts(world), (3, 1));
+}
+
+#[test]
+fn a_slow_poll_without_a_response_is_repeated_by_the_plan() {
+    let mut it = Provider::with_unpaid(20);
+    it.calls_back("paid");
+    it.run(60);
+    let lost = loop {
+        it.world.pass(SECOND);
+        if let Some(poll) = it.world.out.sends.pop() {
+            break poll;
+        }
+    };
+    it.world.evidence(lost.operation, Evidence::Lost);
+    it.heard.clear();
+    it.run(35);
+    assert!(it.heard.contains_key(&lost.operation.sequence));
+}

@@ -29,6 +29,7 @@ fn settings(engine: EngineConfig) -> WorkerSettings {
         commit_interval_us: 0,
         blocks_bytes_max: 48 << 10,
         engines: vec![engine],
+        channel_rates: Vec::new(),
         recent_payments: 0,
         sites: 1,
         voters: vec![1],

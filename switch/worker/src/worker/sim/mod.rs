@@ -18,6 +18,7 @@
 //! |---|---|
 //! | `cluster` | the agenda; `sites`, `members`, what is `outside`, `payers`, and `trouble` |
 //! | `cluster/availability` | whether merchants can pay during a long fault |
+//! | `cluster/congestion` | full links, providers' quotas and flash sales |
 //! | `faults` | which faults, when |
 //! | `setup` | the parameters that a seed picks at the start |
 //! | `site`, `disk` | a site across restarts, its disk in virtual time |

@@ -69,6 +69,8 @@ pub(super) struct Shape {
     pub(super) mixed: bool,
     /// The leadership priorities of the first sites.
     pub(super) priorities: &'static [u8],
+    /// The charges per second that each channel is configured for.
+    pub(super) rate: Option<u32>,
 }
 
 impl Shape {
@@ -92,6 +94,7 @@ impl Shape {
             compacts: false,
             mixed: false,
             priorities: &[],
+            rate: None,
         }
     }
 
@@ -179,6 +182,7 @@ pub(super) struct Setup {
     pub(super) sites: u8,
     pub(super) voters: u8,
     pub(super) witness: Option<u8>,
+    rate: Option<u32>,
     mixed: bool,
     priorities: &'static [u8],
     pub(super) timing: Timing,
@@ -235,6 +239,7 @@ impl Setup {
             sites,
             voters,
             witness: witness.then_some(voters),
+            rate: shape.rate,
             mixed: shape.mixed,
             authorises: shape.authorises,
             shares: shape.shares,
@@ -446,6 +451,11 @@ impl Setup {
             commit_interval_us: 400,
             blocks_bytes_max: self.blocks_bytes_max,
             engines: (0..self.shards).map(|shard| self.engine(shard)).collect(),
+            channel_rates: self
+                .channels
+                .iter()
+                .filter_map(|it| Some((it.number, self.rate?)))
+                .collect(),
             recent_payments: self.recent_payments,
             sites: u64::from(self.sites),
             voters: (1..=u64::from(self.voters)).collect(),

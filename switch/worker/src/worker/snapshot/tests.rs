@@ -138,6 +138,7 @@ fn restarted(disk: &SimDisk, engine: &EngineConfig) -> Result<u64, String> {
         commit_interval_us: 0,
         blocks_bytes_max: 48 << 10,
         engines: vec![engine.clone()],
+        channel_rates: Vec::new(),
         recent_payments: 0,
         sites: 3,
         voters: vec![1, 2, 3],

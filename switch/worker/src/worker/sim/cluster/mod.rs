@@ -2,6 +2,7 @@
 
 mod availability;
 mod captures;
+mod congestion;
 mod degraded;
 mod forwarding;
 mod handovers;
@@ -164,6 +165,7 @@ pub(super) struct Cluster {
     detours: BTreeMap<(u8, u8), links::Detour>,
     down: BTreeMap<(u8, u16), u32>,
     flaky: Vec<providers::Flaky>,
+    congestion: Option<congestion::Congestion>,
     /// The charges whose offer no payer has seen yet, by the offer's text.
     unseen: BTreeMap<String, Send>,
     /// When the last of the channels' late answers arrives.
@@ -237,6 +239,7 @@ impl Cluster {
             detours: BTreeMap::new(),
             down: BTreeMap::new(),
             flaky: Vec::new(),
+            congestion: None,
             unseen: BTreeMap::new(),
             late_until_us: 0,
             latency_us: 0,
@@ -534,7 +537,7 @@ fn at_rest(stats: &Stats) -> Result<(), String> {
         stats.in_doubt,
         stats.outbox,
     ];
-    let in_flight = stats.channels.iter().any(|channel| channel.in_flight > 0);
+    let in_flight = stats.channels.iter().any(|channel| channel.in_flight + channel.charges > 0);
     match left == [0; 7] && stats.waiters == 0 && !in_flight {
         true => Ok(()),
         false => Err(format!("{stats:?}")),

@@ -196,7 +196,10 @@ impl Cluster {
             if fate == Fate::Sent && !self.fails(site, &send) {
                 let lease_us = self.setup.lease_us(self.checker.shadow(operation.shard).level());
                 self.checker.sends(operation.shard, send.term, now_us, lease_us);
-                self.transmit(site, life, send);
+                match self.throttle(site, &send) {
+                    Some(evidence) => self.reply(site, life, &send, evidence),
+                    None => self.transmit(site, life, send),
+                }
             } else {
                 let evidence = Box::new(Evidence::NotSent);
                 self.plan(MS, Event::Evidence { site, life, operation, evidence });

@@ -7,18 +7,18 @@ use std::collections::VecDeque;
 const TURNS: [Priority; 10] =
     [Urgent, Urgent, Normal, Urgent, Urgent, Normal, Urgent, Urgent, Normal, Bulk];
 
-pub(super) struct Shares<T> {
+pub(super) struct PriorityQueues<T> {
     pub(super) queues: [VecDeque<T>; 3],
     turn: usize,
 }
 
-impl<T> Default for Shares<T> {
+impl<T> Default for PriorityQueues<T> {
     fn default() -> Self {
         Self { queues: Default::default(), turn: 0 }
     }
 }
 
-impl<T> Shares<T> {
+impl<T> PriorityQueues<T> {
     pub(super) fn push(&mut self, priority: Priority, item: T) {
         self.queues[priority as usize].push_back(item);
     }
@@ -46,11 +46,11 @@ mod tests {
 
     /// How 100 turns are divided. Every second bulk item is late.
     fn served(classes: &[Priority]) -> [usize; 3] {
-        let mut shares = Shares::default();
+        let mut queues = PriorityQueues::default();
         for (at, &class) in (0..200).flat_map(|at| classes.iter().map(move |it| (at, it))) {
-            shares.push(class, (class, class == Bulk && at % 2 == 0));
+            queues.push(class, (class, class == Bulk && at % 2 == 0));
         }
-        let all = std::iter::from_fn(|| shares.pop(|_| true, |it| it.1));
+        let all = std::iter::from_fn(|| queues.pop(|_| true, |it| it.1));
         let all = Vec::from_iter(all.filter(|it| !it.1).take(100));
         [Urgent, Normal, Bulk].map(|class| all.iter().filter(|it| it.0 == class).count())
     }

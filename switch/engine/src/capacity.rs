@@ -1,0 +1,331 @@
+//! Admission of new payments by what their channel can carry (docs/providers/capacity.md).
+//!
+//! A site has one [`Capacity`] for all of its shards. The worker lends it to an engine for each pay
+//! request. It is the leader's decision alone, and applies only to new payments: whatever is in the
+//! log must be able to end.
+
+mod fair_shares;
+mod quota;
+mod rate;
+#[cfg(test)]
+mod tests;
+mod throttling;
+
+pub use fair_shares::{FairShares, fair_level};
+pub use throttling::{Extent, Throttled, Throttling};
+
+use super::Engine;
+use super::input::{Now, PayInput};
+use super::routing::Choice;
+use protocol::id::MchId;
+use quota::Quota;
+use rate::Rate;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A channel counts as full for this long after it has lacked capacity, microseconds.
+const FULL_US: u64 = 10_000_000;
+/// The retry delay of a payment that no channel can carry, milliseconds. It is longer than for a
+/// channel that is down, because retries add to the traffic. The checkout tells the two apart by it.
+pub const FULL_RETRY_MS: u32 = 500;
+/// The merchants and accounts that a [`ChannelLoad`] names.
+const NAMED_MAX: usize = 5;
+/// The part of a fair share that is guaranteed. The rest repays what the guarantee has borrowed.
+const GUARANTEED: f32 = 0.9;
+/// The part of a rate's reserve that is open to merchants who ask for more than their share.
+const FLOOD_RESERVE: f32 = 0.25;
+
+/// What limits a channel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bottleneck {
+    /// Its connections, at the provider's current response time.
+    Connections,
+    /// The site's time for signatures.
+    Signing,
+    /// The provider's quota for an account.
+    Quota,
+    /// `charges_per_second`.
+    Rate,
+}
+
+impl Bottleneck {
+    /// The names in metrics and for operators, in the order of the variants.
+    pub const NAMES: [&'static str; 4] = ["connections", "signing", "quota", "rate"];
+
+    /// Its entry in [`Self::NAMES`].
+    pub fn name(self) -> &'static str {
+        Self::NAMES[self as usize]
+    }
+}
+
+/// What a link can carry now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LinkCapacity {
+    /// With more charges in flight, a new one would wait too long.
+    pub charges_max: u32,
+    /// Its throughput when it is full.
+    pub per_second: u32,
+    /// Why it is no more.
+    pub bottleneck: Bottleneck,
+}
+
+/// What a link has learnt about its channel.
+#[derive(Clone, Debug)]
+pub enum LinkReport {
+    /// Its capacity has changed.
+    Capacity(LinkCapacity),
+    /// The provider has throttled a charge.
+    Throttled(Throttled),
+}
+
+/// How full a channel is at this site.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ChannelLoad {
+    /// The limit that has recently rejected a payment, or else the closest one.
+    pub bottleneck: Bottleneck,
+    /// How much of that limit is in use.
+    pub percent: u32,
+    /// It has recently rejected more than a few payments, or let them wait for too long.
+    pub is_full: bool,
+    /// Payments that it has rejected since the start, by [`Bottleneck`].
+    pub rejected: [u64; Bottleneck::NAMES.len()],
+    /// The busiest accounts that have a learnt quota, with that quota per second.
+    pub quotas: Vec<(Arc<str>, u32)>,
+    /// The busiest merchants, with their payments per second: requested, and admitted.
+    pub merchants: Vec<(MchId, u32, u32)>,
+}
+
+/// A site's account of its channels' capacity.
+#[derive(Default)]
+pub struct Capacity {
+    /// By channel number - 1.
+    channels: Vec<Limits>,
+}
+
+#[derive(Default)]
+struct Limits {
+    link: Option<LinkCapacity>,
+    /// Charges without a response in all shards, including proposed ones.
+    in_flight: u32,
+    /// This site's part of the configured rate.
+    rate: Option<Rate>,
+    quotas: BTreeMap<Arc<str>, Quota>,
+    shares: FairShares,
+    rejected: [u64; Bottleneck::NAMES.len()],
+    last_full: Option<(Bottleneck, u64)>,
+}
+
+impl Capacity {
+    /// So many channels, without limits.
+    pub fn new(channels: usize) -> Self {
+        Self { channels: (0..channels).map(|_| Limits::default()).collect() }
+    }
+
+    fn channel(&mut self, number: u16) -> Option<&mut Limits> {
+        self.channels.get_mut(usize::from(number).checked_sub(1)?)
+    }
+
+    /// Takes a link's report.
+    pub fn report(&mut self, channel: u16, report: &LinkReport, now: Now) {
+        let Some(limits) = self.channel(channel) else { return };
+        match report {
+            LinkReport::Capacity(link) => limits.link = Some(*link),
+            LinkReport::Throttled(throttled) => match limits.quotas.get_mut(&throttled.account) {
+                Some(quota) => quota.throttled(throttled, now.mono_us),
+                None if throttled.extent > Extent::Sporadic => {
+                    let quota = Quota::new(throttled, now.mono_us);
+                    limits.quotas.insert(Arc::clone(&throttled.account), quota);
+                }
+                None => {}
+            },
+        }
+    }
+
+    /// Sets this site's part of a channel's configured rate. Bursts are allowed while the cluster
+    /// is far below that rate.
+    pub fn set_rate(&mut self, channel: u16, per_second: f32, allows_bursts: bool, now: Now) {
+        if let Some(limits) = self.channel(channel) {
+            let rate = limits.rate.get_or_insert_default();
+            rate.set(per_second, now.mono_us);
+            rate.allows_bursts = allows_bursts;
+        }
+    }
+
+    /// The new payments per second that have recently asked for a channel, admitted or not.
+    pub fn demand(&mut self, channel: u16, now: Now) -> f32 {
+        self.channel(channel).map_or(0.0, |limits| limits.shares.demand(now.mono_us))
+    }
+
+    /// Counts the charges of all the site's engines anew.
+    pub fn count<'a>(&mut self, engines: impl Iterator<Item = &'a mut Engine>, now: Now) {
+        if !self.channels.iter().any(Limits::applies) {
+            return;
+        }
+        self.channels.iter_mut().for_each(|limits| limits.in_flight = 0);
+        for engine in engines {
+            for (limits, channel) in self.channels.iter_mut().zip(&mut engine.channels) {
+                limits.in_flight += channel.charges;
+                let later_attempts = std::mem::take(&mut channel.later_attempts);
+                if let Some(rate) = limits.rate.as_mut().filter(|_| later_attempts > 0) {
+                    rate.take(later_attempts, now.mono_us);
+                }
+            }
+        }
+    }
+
+    /// The load of each channel; `None` for one without limits. Call it a few times a second,
+    /// because it also drops the quotas that no longer hold.
+    pub fn loads(&mut self, now: Now) -> impl Iterator<Item = Option<ChannelLoad>> {
+        self.channels.iter_mut().map(move |limits| {
+            limits.quotas.retain(|_, quota| !quota.has_expired(now.mono_us));
+            limits.load(now.mono_us)
+        })
+    }
+}
+
+impl Limits {
+    fn applies(&self) -> bool {
+        self.link.is_some() || self.rate.is_some() || !self.quotas.is_empty()
+    }
+
+    /// Counts a request, and returns whether the channel can carry its charge.
+    fn admits(&mut self, merchant: &MchId, account: &str, now_us: u64) -> bool {
+        let Some(bottleneck) = self.reached(merchant, account, now_us) else { return true };
+        self.rejected[bottleneck as usize] += 1;
+        if self.shares.is_short() {
+            self.last_full = Some((bottleneck, now_us));
+        }
+        false
+    }
+
+    /// A merchant below its fair share may exceed each limit a little. The others then wait until
+    /// that is repaid.
+    fn reached(&mut self, merchant: &MchId, account: &str, now_us: u64) -> Option<Bottleneck> {
+        let usage = self.shares.ask(merchant, now_us);
+        let is_owed = |shares: &mut FairShares, admitted: f32, per_second| {
+            admitted + 1.0 <= GUARANTEED * shares.fair_share(per_second)
+        };
+        let reserve = |shares: &mut FairShares, per_second| {
+            if shares.is_occasional(usage) || is_owed(shares, usage.asked - 1.0, per_second) {
+                1.0
+            } else if is_owed(shares, usage.admitted, per_second) {
+                FLOOD_RESERVE
+            } else {
+                0.0
+            }
+        };
+        if let Some(quota) = self.quotas.get_mut(account) {
+            quota.ask(merchant, now_us);
+            if !quota.rate.has_room(now_us, |it| reserve(&mut quota.shares, it)) {
+                return Some(Bottleneck::Quota);
+            }
+        }
+        if let Some(rate) = &mut self.rate
+            && !rate.has_room(now_us, |it| reserve(&mut self.shares, it))
+        {
+            return Some(Bottleneck::Rate);
+        }
+        let full = self.link.filter(|link| self.in_flight >= link.charges_max)?;
+        // The link carries less than it estimates, so the shares must shrink.
+        let is_overfull = self.in_flight - full.charges_max > full.per_second / 2;
+        let admitted = usage.admitted * if is_overfull { 3.0 } else { 1.0 };
+        (!is_owed(&mut self.shares, admitted, full.per_second as f32)).then_some(full.bottleneck)
+    }
+
+    fn take(&mut self, merchant: &MchId, account: &str, now_us: u64) {
+        self.in_flight += 1;
+        self.shares.admit(merchant);
+        let quota = self.quotas.get_mut(account).map(|quota| &mut quota.rate);
+        quota.into_iter().chain(&mut self.rate).for_each(|rate| rate.take(1, now_us));
+    }
+
+    fn load(&mut self, now_us: u64) -> Option<ChannelLoad> {
+        if let Some(full) = self.link.filter(|link| self.in_flight > link.charges_max) {
+            self.last_full = Some((full.bottleneck, now_us));
+        }
+        let link = (self.link)
+            .map(|link| (link.bottleneck, self.in_flight as f32 / link.charges_max.max(1) as f32));
+        let rate = self.rate.as_mut().map(|rate| (Bottleneck::Rate, rate.usage(now_us)));
+        let quotas = self.quotas.values_mut().map(|it| (Bottleneck::Quota, it.usage(now_us)));
+        let closest = quotas.chain(link).chain(rate).max_by(|a, b| a.1.total_cmp(&b.1))?;
+        let full = self.last_full.filter(|(_, at_us)| now_us < at_us + FULL_US);
+        let mut quotas = Vec::from_iter(self.quotas.iter_mut().filter(|it| !it.1.is_futile()).map(
+            |(account, quota)| {
+                (quota.shares.demand(now_us), Arc::clone(account), quota.rate.per_second() as u32)
+            },
+        ));
+        quotas.sort_by(|a, b| b.0.total_cmp(&a.0));
+        Some(ChannelLoad {
+            bottleneck: full.map_or(closest.0, |(bottleneck, _)| bottleneck),
+            percent: (closest.1.min(1.0) * 100.0) as u32,
+            is_full: full.is_some(),
+            rejected: self.rejected,
+            quotas: quotas.into_iter().take(NAMED_MAX).map(|it| (it.1, it.2)).collect(),
+            merchants: self.shares.busiest(NAMED_MAX, now_us),
+        })
+    }
+}
+
+impl Engine {
+    /// Borrows the site's capacity, or returns it. Without it, no channel has a limit.
+    #[inline]
+    pub fn swap_capacity(&mut self, capacity: &mut Capacity) {
+        std::mem::swap(&mut self.capacity, capacity);
+    }
+
+    /// Skips the channels of a new payment's route that cannot carry it, until one can.
+    #[inline]
+    pub(super) fn skip_full_channels(
+        &mut self,
+        choice: &mut Choice,
+        merchant: u32,
+        pay: &PayInput<'_>,
+    ) {
+        // What exceeds the merchant's own limit is rejected anyway, and must not count as demand.
+        if !self.capacity.channels.iter().any(Limits::applies)
+            || self.pay_rate(merchant, pay, self.now).is_err()
+        {
+            return;
+        }
+        while let Some(channel) = choice.pick(&pay.digest)
+            && self.with_limits(channel, merchant, Limits::admits) == Some(false)
+        {
+            choice.skip_full(channel);
+        }
+    }
+
+    /// Counts a new payment towards its channel's limits.
+    #[inline]
+    pub(super) fn take_capacity(&mut self, channel: u16, merchant: u32) {
+        self.with_limits(channel, merchant, Limits::take);
+    }
+
+    /// `None`: the channel has no limits.
+    #[inline]
+    fn with_limits<T>(
+        &mut self,
+        channel: u16,
+        merchant: u32,
+        work: impl FnOnce(&mut Limits, &MchId, &str, u64) -> T,
+    ) -> Option<T> {
+        self.capacity.channel(channel).filter(|limits| limits.applies())?;
+        let mut capacity = std::mem::take(&mut self.capacity);
+        let account = self.account(merchant, channel).map_or("", |account| &**account);
+        let mch_id = &self.merchants.at(merchant).merchant.mch_id;
+        let result =
+            capacity.channel(channel).map(|it| work(it, mch_id, account, self.now.mono_us));
+        self.capacity = capacity;
+        result
+    }
+
+    /// Sets whether the charge of a payment's newest attempt awaits its response.
+    #[inline]
+    pub(super) fn set_charge_in_flight(&mut self, sequence: u64, in_flight: bool) {
+        let order = &mut self.orders[sequence];
+        let (was, number) =
+            (std::mem::replace(&mut order.live.in_flight, in_flight), order.attempt.channel);
+        if let Some(channel) = self.live_channel(number) {
+            channel.charges = (channel.charges + u32::from(in_flight)).saturating_sub(was.into());
+        }
+    }
+}

@@ -1,0 +1,274 @@
+//! The limits against seeded random arrivals, in virtual time.
+
+use super::*;
+use std::collections::VecDeque;
+
+const MS: u64 = 1_000;
+
+struct Site {
+    capacity: Capacity,
+    now: Now,
+    random: u64,
+    /// The provider's quota for the account `a`, in a sliding second, and what it has accepted.
+    quota: usize,
+    accepted: VecDeque<u64>,
+    /// Of a thousand charges, it throttles so many whatever their rate.
+    sporadic: u64,
+    throttling: Throttling,
+}
+
+/// What became of a merchant's payments.
+#[derive(Clone, Copy, Debug, Default)]
+struct Counts {
+    sold: u32,
+    rejected: u32,
+    failed: u32,
+}
+
+fn merchant(number: usize) -> MchId {
+    MchId::parse(format!("m{number}").as_bytes()).unwrap()
+}
+
+impl Site {
+    fn new(seed: u64, quota: usize) -> Self {
+        let (accepted, throttling) = Default::default();
+        let (capacity, now) = (Capacity::new(1), Now { mono_us: 5_000 * MS, wall_us: 0 });
+        Self { capacity, now, random: seed + 1, quota, accepted, sporadic: 0, throttling }
+    }
+
+    fn chance(&mut self, per_thousand: u64) -> bool {
+        self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.random >> 33) % 1_000 < per_thousand
+    }
+
+    /// Merchants pay at these accounts and rates.
+    fn run(&mut self, seconds: u64, merchants: &[(&str, u64)]) -> Vec<Counts> {
+        let mut counts = vec![Counts::default(); merchants.len()];
+        for step in 0..seconds * 1_000 {
+            self.now.mono_us += MS;
+            for (at, (account, per_second)) in merchants.iter().enumerate() {
+                if self.chance(*per_second) {
+                    self.pay(&merchant(at), account, &mut counts[at]);
+                }
+            }
+            if step % 200 == 0 {
+                self.load();
+                self.throttling.forget_old(self.now.mono_us);
+            }
+        }
+        counts
+    }
+
+    fn pay(&mut self, merchant: &MchId, account: &str, counts: &mut Counts) {
+        let (limits, now_us) = (&mut self.capacity.channels[0], self.now.mono_us);
+        if !limits.admits(merchant, account, now_us) {
+            return counts.rejected += 1;
+        }
+        limits.take(merchant, account, now_us);
+        self.throttling.sent(&account.into(), now_us);
+        self.accepted.retain(|at_us| now_us < at_us + 1_000 * MS);
+        if account != "a" || self.accepted.len() < self.quota && !self.chance(self.sporadic) {
+            self.accepted.extend((account == "a").then_some(now_us));
+            return counts.sold += 1;
+        }
+        counts.failed += 1;
+        let throttled = self.throttling.throttled(&account.into(), now_us).unwrap();
+        self.capacity.report(1, &LinkReport::Throttled(throttled), self.now);
+    }
+
+    fn load(&mut self) -> Option<ChannelLoad> {
+        self.capacity.loads(self.now).next().unwrap()
+    }
+}
+
+#[test]
+fn a_configured_rate_is_used_and_kept_and_small_merchants_notice_nothing() {
+    for seed in 0..20 {
+        let mut site = Site::new(seed, 115);
+        site.capacity.set_rate(1, 100.0, false, site.now);
+        let calm = site.run(5, &[("a", 5), ("a", 10), ("a", 2)]);
+        let sale = site.run(30, &[("a", 900), ("a", 10), ("a", 2)]);
+        assert_eq!(calm.iter().chain(&sale[1..]).map(|it| it.rejected).sum::<u32>(), 0, "{seed}");
+        let (sold, failed) =
+            sale.iter().fold((0, 0), |all, it| (all.0 + it.sold, all.1 + it.failed));
+        assert!((2_850..=3_075).contains(&sold) && failed == 0, "{seed}: {sale:?}");
+        let load = site.load().unwrap();
+        assert_eq!((load.bottleneck, load.is_full), (Bottleneck::Rate, true));
+        assert_eq!(load.merchants[0].0, merchant(0));
+    }
+}
+
+#[test]
+fn floods_of_different_sizes_get_similar_shares() {
+    let mut site = Site::new(0, usize::MAX);
+    site.capacity.set_rate(1, 90.0, false, site.now);
+    for counts in site.run(30, &[("a", 1_000), ("a", 200), ("a", 60)]) {
+        assert!(counts.sold >= 700, "{counts:?}");
+    }
+}
+
+#[test]
+fn a_quota_is_learnt_and_mostly_used_and_slows_no_other_account() {
+    for seed in 0..20 {
+        let mut site = Site::new(seed, 33);
+        let learning = site.run(10, &[("a", 60), ("b", 60)]);
+        let learnt = site.run(120, &[("a", 60), ("b", 60)]);
+        assert!(learning[0].failed <= 60 - 33, "{seed}: {learning:?}");
+        assert!(learnt[0].failed <= 40 && learnt[0].sold >= 120 * 28, "{seed}: {learnt:?}");
+        assert_eq!(learning[1].rejected + learnt[1].rejected, 0);
+    }
+}
+
+#[test]
+fn a_quota_that_no_longer_holds_is_dropped() {
+    let mut site = Site::new(0, 33);
+    site.run(30, &[("a", 200)]);
+    assert_eq!(site.load().unwrap().quotas[0].0.as_ref(), "a");
+    site.quota = usize::MAX;
+    site.run(101, &[("a", 200)]);
+    assert_eq!(site.load(), None);
+}
+
+#[test]
+fn a_provider_that_throttled_everything_soon_gets_all_payments_again() {
+    let mut site = Site::new(0, 0);
+    assert!(site.run(30, &[("a", 200)])[0].failed < 100);
+    site.quota = usize::MAX;
+    site.run(6, &[("a", 200)]);
+    assert_eq!(site.run(5, &[("a", 200)])[0].rejected, 0);
+}
+
+#[test]
+fn a_second_of_throttling_is_soon_forgotten() {
+    for before in [usize::MAX, 150] {
+        let mut site = Site::new(0, before);
+        site.run(30, &[("a", 200)]);
+        site.quota = 0;
+        site.run(1, &[("a", 200)]);
+        site.quota = before;
+        site.run(8, &[("a", 200)]);
+        assert!(site.run(10, &[("a", 200)])[0].sold > 1_300, "{before}");
+    }
+}
+
+#[test]
+fn occasional_payers_get_nearly_all_of_a_rate_that_a_flood_exceeds() {
+    let (mut site, [mut flood, mut others]) = (Site::new(0, usize::MAX), [Counts::default(); 2]);
+    site.capacity.set_rate(1, 30.0, false, site.now);
+    for step in 1..60_000 {
+        site.now.mono_us += MS;
+        for (per_second, number, counts) in [(200, 0, &mut flood), (22, step, &mut others)] {
+            if site.chance(per_second) {
+                site.pay(&merchant(number), "a", counts);
+            }
+        }
+    }
+    assert!(
+        others.rejected < others.sold / 50 && flood.sold + others.sold <= 61 * 30,
+        "{others:?}"
+    );
+}
+
+#[test]
+fn a_few_rejections_do_not_make_a_channel_full() {
+    let (mut site, mut counts) = (Site::new(0, usize::MAX), Counts::default());
+    site.capacity.set_rate(1, 10.0, true, site.now);
+    for (payments, is_full) in [(12, false), (3, true)] {
+        (0..payments).for_each(|_| site.pay(&merchant(0), "a", &mut counts));
+        assert_eq!(site.load().unwrap().is_full, is_full);
+    }
+}
+
+#[test]
+fn sporadic_throttling_is_no_quota() {
+    let mut site = Site::new(0, usize::MAX);
+    site.run(5, &[("a", 500)]);
+    site.sporadic = 5;
+    let counts = site.run(60, &[("a", 500)])[0];
+    assert!(counts.failed > 0 && counts.rejected == 0, "{counts:?}");
+}
+
+#[test]
+fn throttling_that_no_rate_ends_does_not_ratchet_the_quota_down() {
+    for per_second in [40, 500] {
+        let mut site = Site::new(0, usize::MAX);
+        site.sporadic = 30;
+        let counts = site.run(600, &[("a", per_second)])[0];
+        assert!(counts.rejected < counts.sold / 6, "{counts:?}");
+    }
+}
+
+#[test]
+fn a_quota_that_shrinks_is_followed() {
+    for quota in [92, 80, 30] {
+        let mut site = Site::new(0, 100);
+        site.run(30, &[("a", 300)]);
+        site.quota = quota;
+        site.run(10, &[("a", 300)]);
+        let counts = site.run(120, &[("a", 300)])[0];
+        assert!(counts.sold as usize >= 100 * quota, "{quota}: {counts:?}");
+        assert!(counts.failed < counts.sold / 50, "{quota}: {counts:?}");
+    }
+}
+
+#[test]
+fn a_burst_passes_while_the_cluster_is_far_below_its_rate() {
+    let (mut site, mut counts) = (Site::new(0, usize::MAX), Counts::default());
+    site.capacity.set_rate(1, 10.0, true, site.now);
+    (0..12).for_each(|_| site.pay(&merchant(0), "a", &mut counts));
+    assert_eq!((counts.sold, counts.rejected), (10, 2));
+}
+
+#[test]
+fn a_full_link_takes_only_merchants_below_their_share() {
+    let mut site = Site::new(0, usize::MAX);
+    let link =
+        LinkCapacity { charges_max: 72, per_second: 24, bottleneck: Bottleneck::Connections };
+    site.capacity.report(1, &LinkReport::Capacity(link), site.now);
+    // No response arrives, so the link stays full.
+    assert_eq!(site.run(1, &[("a", 200)])[0].sold, 72);
+    let counts = site.run(10, &[("a", 200), ("a", 1), ("a", 2)]);
+    assert_eq!((counts[1].rejected, counts[2].rejected), (0, 0));
+    assert!(counts.iter().map(|it| it.sold).sum::<u32>() < 240, "{counts:?}");
+}
+
+#[test]
+fn two_floods_do_not_overfill_a_link_that_is_slower_than_its_estimate() {
+    let mut site = Site::new(0, usize::MAX);
+    let link = LinkCapacity { charges_max: 100, per_second: 80, bottleneck: Bottleneck::Signing };
+    site.capacity.report(1, &LinkReport::Capacity(link), site.now);
+    for _ in 0..60 {
+        site.run(1, &[("a", 200), ("a", 200)]);
+        let in_flight = &mut site.capacity.channels[0].in_flight;
+        assert!(*in_flight < 180, "{in_flight}");
+        *in_flight -= 40;
+    }
+}
+
+#[test]
+fn many_small_merchants_cannot_overfill_a_link() {
+    let mut limits = Limits {
+        link: Some(LinkCapacity {
+            charges_max: 72,
+            per_second: 24,
+            bottleneck: Bottleneck::Signing,
+        }),
+        ..Limits::default()
+    };
+    for number in 0..40_000 {
+        if limits.admits(&merchant(number), "a", MS) {
+            limits.take(&merchant(number), "a", MS);
+        }
+    }
+    assert_eq!(limits.in_flight, 72);
+    assert!(limits.load(3_000 * MS).unwrap().merchants.is_empty(), "they are forgotten");
+}
+
+#[test]
+fn the_fair_level_leaves_unused_shares_to_the_others() {
+    let level = |demands: &[f32]| fair_level(100.0, demands.iter().copied());
+    assert_eq!(level(&[500.0, 10.0, 20.0]), 70.0);
+    assert_eq!(level(&[500.0, 10.0, 60.0]), 45.0);
+    assert_eq!(level(&[f32::INFINITY, 0.0]), 100.0);
+    assert_eq!((level(&[30.0, 60.0]), level(&[])), (f32::INFINITY, f32::INFINITY));
+}

@@ -1,0 +1,116 @@
+//! New payments at a channel that is full (docs/providers/capacity.md).
+
+use super::*;
+use crate::capacity::{Bottleneck, Capacity, LinkCapacity, LinkReport};
+use crate::input::{Evidence, Input};
+use crate::merchant::{Limits, Merchant};
+
+/// Two channels on one route, whose links take so many charges.
+fn world_with(charges_max: [u32; 2]) -> World {
+    let mut world = World::with(config(vec![channel(1), channel(2)]));
+    let mut capacity = Capacity::new(2);
+    for (channel, charges_max) in (1..).zip(charges_max) {
+        let link = LinkCapacity { charges_max, per_second: 0, bottleneck: Bottleneck::Signing };
+        capacity.report(channel, &LinkReport::Capacity(link), world.now);
+    }
+    world.engine.swap_capacity(&mut capacity);
+    world
+}
+
+/// As the worker does before each batch.
+fn count(world: &mut World) {
+    let mut capacity = Capacity::default();
+    world.engine.swap_capacity(&mut capacity);
+    capacity.count([&mut world.engine].into_iter(), world.now);
+    world.engine.swap_capacity(&mut capacity);
+}
+
+fn channels(world: &World) -> Vec<u16> {
+    world.out.sends.iter().map(|send| send.channel).collect()
+}
+
+#[test]
+fn the_excess_takes_the_next_channel_and_is_then_rejected_without_a_record() {
+    let mut world = world_with([2, 1]);
+    for number in ["a", "b", "c"] {
+        world.pay(number, 100);
+    }
+    let (logged, asked) = (world.out.block_records, world.pay("d", 100));
+    let reply = world.order_reply(asked).unwrap();
+    assert_eq!((reply.code, world.out.block_records), (Code::ChannelUnavailable, logged));
+    assert!(reply.retry_after_ms > 0);
+    world.settle();
+    assert_eq!(channels(&world), [1, 1, 2]);
+
+    let first = world.out.sends.remove(0);
+    world.give(Input::Evidence { operation: first.operation, evidence: success(&first, 100) });
+    count(&mut world);
+    world.pay("d", 100);
+    world.settle();
+    assert_eq!(channels(&world), [1, 2, 1], "its order ID is still free");
+}
+
+#[test]
+fn retries_later_attempts_and_refunds_are_never_rejected_for_capacity() {
+    let mut world = world_with([1, 0]);
+    world.pay("a", 100);
+    world.settle();
+    let first = world.out.sends.remove(0);
+    world.give(Input::Evidence { operation: first.operation, evidence: Evidence::NotSent });
+    world.settle();
+    let second = world.out.sends.remove(0);
+    assert_eq!(second.channel, 2);
+    world.give(Input::Evidence { operation: second.operation, evidence: success(&second, 100) });
+    world.settle();
+    let asked = world.pay("a", 100);
+    assert_eq!(world.order_reply(asked).unwrap().code, Code::Ok);
+    world.refund("a", "r", 100);
+    world.settle();
+    assert_eq!(channels(&world), [2]);
+}
+
+#[test]
+fn a_timeout_and_a_step_down_free_their_capacity() {
+    for steps_down in [false, true] {
+        let mut world = world_with([1, 0]);
+        world.pay("a", 100);
+        world.settle();
+        if steps_down {
+            world.hand_over(false)
+        } else {
+            world.pass(5 * SECOND)
+        }
+        count(&mut world);
+        let asked = world.pay("b", 100);
+        assert!(world.order_reply(asked).is_none(), "it waits for its charge");
+    }
+}
+
+#[test]
+fn what_exceeds_a_merchants_own_limit_is_no_demand() {
+    let mut world = world_with([1, 0]);
+    let limits = Limits { pay_per_minute: 1, burst: 1, ..limits() };
+    world.put_merchant(Merchant { limits, ..merchant() });
+    world.settle();
+    world.pay("a", 100);
+    for number in ["b", "c", "d"] {
+        let asked = world.pay(number, 100);
+        assert_eq!(world.order_reply(asked).unwrap().code, Code::RateLimited);
+    }
+    let mut capacity = Capacity::default();
+    world.engine.swap_capacity(&mut capacity);
+    assert!(capacity.demand(1, world.now) < 2.0);
+}
+
+#[test]
+fn the_excess_is_not_sent_to_a_channel_that_fails() {
+    let mut world = world_with([1, 100]);
+    world.give(Input::ChannelOpen {
+        channel: 2,
+        signer: protocol::id::ShortText::EMPTY,
+        open: false,
+    });
+    world.pay("a", 100);
+    let asked = world.pay("b", 100);
+    assert_eq!(world.order_reply(asked).unwrap().code, Code::ChannelUnavailable);
+}

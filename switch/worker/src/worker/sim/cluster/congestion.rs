@@ -1,0 +1,98 @@
+//! Links with few connections, providers with quotas, and more payments than those can carry.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use protocol::code::OrderState;
+
+use super::super::setup::{MS, SECOND};
+use super::Cluster;
+use crate::engine::capacity::{Bottleneck, Extent, LinkCapacity, LinkReport, Throttled};
+use crate::engine::input::{Evidence, Operation};
+use crate::engine::output::{Priority, Send};
+use crate::queues::exchange::Item;
+
+/// The limits last to the end of a run, so that all work has to end in spite of them.
+pub(super) struct Congestion {
+    link: LinkCapacity,
+    /// Requests per second, for each channel and operation.
+    quota: usize,
+    /// When the requests of the last second were accepted.
+    accepted: BTreeMap<(u16, u8), VecDeque<u64>>,
+    throttled: u64,
+}
+
+impl Cluster {
+    /// Draws the limits, and runs a flash sale. Returns how many payments found a channel full, and
+    /// how many requests were throttled.
+    pub(in crate::worker::sim) fn flash_sale(&mut self) -> (u64, u64) {
+        let (charges_max, per_second) = (self.random.between(1, 6) as u32, 20);
+        let link = LinkCapacity { charges_max, per_second, bottleneck: Bottleneck::Connections };
+        let quota = self.random.between(10, 30) as usize;
+        self.congestion = Some(Congestion { link, quota, accepted: BTreeMap::new(), throttled: 0 });
+        let start_us = self.random.between(SECOND, 4 * SECOND);
+        self.run_until(start_us);
+        for _ in 0..50 {
+            let key = self.start_payment(0, 100, false);
+            self.setup.keys[key].time_expire_ms -= 50_000;
+            self.run_until(self.now() + 20 * MS);
+        }
+        self.run_until(self.now() + SECOND);
+        let processes = self.sites.iter().filter_map(|site| site.process.as_ref());
+        let rejected = processes.map(|process| {
+            let report = process.shared.report.lock().unwrap();
+            report.channel_loads.iter().flatten().flat_map(|load| load.rejected).sum::<u64>()
+        });
+        (rejected.sum(), self.congestion.as_ref().map_or(0, |it| it.throttled))
+    }
+
+    /// The provider's response, if it throttles the request.
+    pub(super) fn throttle(&mut self, site: u8, send: &Send) -> Option<Evidence> {
+        let (now_us, operation) = (self.now(), send.operation.operation);
+        let congestion = self.congestion.as_mut()?;
+        let link = Item::Link(send.channel, LinkReport::Capacity(congestion.link));
+        let accepted = congestion.accepted.entry((send.channel, operation as u8)).or_default();
+        accepted.retain(|at_us| now_us < at_us + SECOND);
+        if accepted.len() < congestion.quota {
+            accepted.push_back(now_us);
+            self.give(site, [(0, link)]);
+            return None;
+        }
+        congestion.throttled += 1;
+        if operation == Operation::Charge {
+            let account = send.service.as_ref().map_or_else(|| "".into(), |it| it.account.clone());
+            let charge =
+                Throttled { account, accepted: accepted.len() as u32, extent: Extent::Heavy };
+            self.give(site, [(0, Item::Link(send.channel, LinkReport::Throttled(charge)))]);
+        }
+        let is_wallet = send.service.as_ref().is_some_and(|it| it.card.is_none());
+        Some(match operation {
+            Operation::Charge => Evidence::NotSent,
+            _ if is_wallet
+                && (operation == Operation::Refund || send.priority == Priority::Bulk) =>
+            {
+                Evidence::Throttled { by_provider: true }
+            }
+            _ => Evidence::NotSent,
+        })
+    }
+
+    /// Offers 100 payments a second to the shards in turn, or only to shard 0. Returns how many
+    /// were paid, and asserts that all others were rejected without a record.
+    pub(in crate::worker::sim) fn sell(&mut self, seconds: u64, is_spread: bool) -> usize {
+        self.channels.approves = true;
+        self.run_until(self.now().max(3 * SECOND));
+        let first = self.setup.keys.len();
+        for step in 0..seconds * 100 {
+            let shard = if is_spread { step as u16 % self.setup.shards } else { 0 };
+            self.start_payment(shard, 100, false);
+            // Its caller does not retry.
+            self.clients.calls.last_mut().unwrap().done = true;
+            self.run_until(self.now() + 10 * MS);
+        }
+        self.run_until(self.now() + 200 * MS);
+        let keys = first..self.setup.keys.len();
+        let logged = Vec::from_iter(keys.filter_map(|key| self.checker.view(&self.setup, key)));
+        assert!(logged.iter().all(|view| view.state == OrderState::Paid));
+        logged.len()
+    }
+}

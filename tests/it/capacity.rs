@@ -1,0 +1,77 @@
+//! A wallet gets more payments than its connections, its quota or a configured rate allow.
+
+use serde_json::Value;
+use tests::caller::{Caller, barcode, payment};
+use tests::{Deployment, Process, Settings, Wallet, done, text, wait_until};
+
+use crate::code_payments::add_till;
+
+const BYSTANDER: &str = "M000002/bystander";
+
+/// A site whose pays return before the wallet responds. The bystander has its own account.
+fn shop(plan: &str, configure: impl FnOnce(&Settings)) -> (Deployment, Wallet, Process) {
+    let deployment = Deployment::init(2);
+    let (wallet, channel) = add_till(&deployment, plan);
+    configure(&channel);
+    deployment.set("engine.sync_wait_ms", 10);
+    let site = deployment.serve_providers();
+    deployment.assign("*", &wallet);
+    done(&deployment.admin(&["account", "M000002", "wechatpay", &wallet.partner().join("/")]));
+    (deployment, wallet, site)
+}
+
+fn code(number: u64) -> Value {
+    barcode(&format!("134567890{number:09}"))
+}
+
+/// Sells until the status shows the channel as full. Returns the accepted sales, and the rejected.
+fn flood(deployment: &Deployment, limit: &str) -> (Vec<u64>, Vec<u64>) {
+    let (caller, mut accepted, mut rejected) = (Caller::new(deployment), Vec::new(), Vec::new());
+    for number in 0..5_000 {
+        let response = caller.call("PUT", &format!("sale-{number}"), &payment(code(number)));
+        if response.status != 503 {
+            accepted.push(number);
+            continue;
+        }
+        assert!(response.body.contains("CHANNEL_UNAVAILABLE"), "{}", response.body);
+        rejected.push(number);
+        if rejected.len().is_multiple_of(20) {
+            // Only the first of these begins a payment.
+            assert_ne!(caller.call("PUT", BYSTANDER, &payment(code(9_999))).status, 503);
+            let status = text(&deployment.admin(&["status"]));
+            if status.contains(&format!("channel 2 is full, limited by {limit}")) {
+                assert!(status.contains("has more traffic than it can carry"), "{status}");
+                return (accepted, rejected);
+            }
+        }
+    }
+    panic!("the channel has taken {} payments, and is not full", accepted.len());
+}
+
+#[test]
+fn a_full_channel_rejects_the_busy_merchant_before_logging_and_serves_the_others() {
+    for (limit, key, value) in
+        [("connections", "connections", 4), ("rate", "charges_per_second", 10)]
+    {
+        let (deployment, _wallet, _site) = shop("--latency=300ms", |it| {
+            it.set(key, value);
+        });
+        let caller = Caller::new(&deployment);
+        let (accepted, rejected) = flood(&deployment, limit);
+        caller.ends(BYSTANDER, "PAID");
+        for number in accepted {
+            caller.ends(&format!("sale-{number}"), "PAID");
+        }
+        let id = format!("sale-{}", rejected[0]);
+        assert_eq!(caller.ask("GET", &id, "").status, 404);
+        wait_until("it is accepted", || caller.pay(&id, code(rejected[0]))["state"].is_string());
+        caller.ends(&id, "PAID");
+    }
+}
+
+#[test]
+fn a_learnt_quota_rejects_payments_of_its_account_only() {
+    let (deployment, _wallet, _site) = shop("--latency=100ms --quota=charges:3", |_| {});
+    flood(&deployment, "quota");
+    Caller::new(&deployment).ends(BYSTANDER, "PAID");
+}
