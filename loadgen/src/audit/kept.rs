@@ -91,6 +91,10 @@ fn read(payswitch: &Path, data: &Path, books: &mut Books, watch: Watch) -> Resul
     export
         .args(["books", "export", "--format", "jsonl", "--from", "2000-01-01", "--dir"])
         .arg(&dir);
+    if !is_at_rest {
+        // It would warn that the site is running, which the report says too.
+        export.stderr(std::process::Stdio::null());
+    }
     let mut stop = None;
     let exported = log::printed("books export", &mut export, &dir, &mut |number, text| {
         watch.check(AUDIT).inspect_err(|stopped| stop = Some(stopped.clone()))?;

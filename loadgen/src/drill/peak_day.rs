@@ -258,8 +258,10 @@ impl Script<'_> {
             stage.insist(1, &["account", BUSY_MERCHANT, wallet.name, &account]).await?;
         }
         stage.deployment.balanced(super::providers::BALANCED_MAX).await?;
-        // Unpaid orders must outlive the drain and the kill, and Alipay requires a minute.
-        let traffic = Traffic::open(stage, (4 * length).max(Duration::from_secs(70))).await?;
+        // Unpaid orders must outlive the drain and the kill. If the drill does not wait for their
+        // end, they must not expire during the audit either.
+        let life = if options.is_quick { peak::ORDER_LIFE } else { 4 * length };
+        let traffic = Traffic::open(stage, life).await?;
         let (scene, bystanders) =
             (Scene { script: self, traffic: &traffic, scale, length }, traffic.bystanders()?);
         traffic.begin(ORDINARY, None);

@@ -24,6 +24,8 @@ pub(crate) const LATENCY: &str = "uniform:200ms..400ms";
 pub(crate) const LATENCY_S: f64 = 0.3;
 /// The share of QR orders that nobody pays.
 pub(crate) const ABANDONED: &str = "10%";
+/// The usual time for which a QR order can be paid.
+pub(crate) const ORDER_LIFE: Duration = Duration::from_secs(30 * 60);
 /// A switch needs this long to notice a change of a provider's capacity.
 pub(crate) const LEARNING: Duration = Duration::from_secs(2);
 

@@ -11,9 +11,6 @@ use crate::stage::{Cast, Gear, MIX, Stage};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-/// The usual time for which a QR order can be paid.
-const ORDER_LIFE: Duration = Duration::from_secs(30 * 60);
-
 pub(super) async fn run(args: &SustainArgs) -> Result<(), Failure> {
     let gear = Gear {
         services: &peak::wallets(),
@@ -46,7 +43,7 @@ async fn sell(args: &SustainArgs, stage: &Stage) -> Result<(Day, Sustained), Fai
         peak::set_wallet(stage, wallet, (latency, ABANDONED), None).await?;
     }
     stage.deployment.balanced(SETTLE_MAX).await?;
-    let traffic = Traffic::open(stage, ORDER_LIFE).await?;
+    let traffic = Traffic::open(stage, peak::ORDER_LIFE).await?;
     let [warmup, all] = [args.warmup, args.duration].map(|it| Duration::from_secs(it.into()));
     let merchants = traffic.bystanders()?;
     let monitor = Monitor::start(&stage.deployment.gateway.sites, all)?;
