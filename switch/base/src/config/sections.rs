@@ -456,7 +456,7 @@ pub struct ChannelSection {
     /// Delays between queries while the payer must act; the last repeats.
     #[serde(default = "defaults::payer_plan_ms")]
     pub payer_plan_ms: Vec<u64>,
-    /// The file states `payer_plan_ms`.
+    /// Of a payment service: the file states `payer_plan_ms`.
     #[serde(skip)]
     pub states_payer_plan: bool,
     /// Of a payment service: delays between queries about a refund; the last repeats.
@@ -482,9 +482,10 @@ pub struct ChannelSection {
 impl<'de> Deserialize<'de> for ChannelSection {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut entry = toml::Table::deserialize(deserializer)?;
-        let states_payer_plan = entry.contains_key("payer_plan_ms");
+        let is_service = entry.contains_key("product");
+        let states_payer_plan = is_service && entry.contains_key("payer_plan_ms");
         let cards = super::cards::take(&mut entry).map_err(D::Error::custom)?;
-        let has_default_pool = entry.contains_key("product") && !entry.contains_key("connections");
+        let has_default_pool = is_service && !entry.contains_key("connections");
         super::services::complete(&mut entry).map_err(D::Error::custom)?;
         Self::deserialize(toml::Value::Table(entry))
             .map(|section| Self { cards, states_payer_plan, has_default_pool, ..section })
