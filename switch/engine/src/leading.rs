@@ -9,10 +9,9 @@ use super::in_doubt::{Backlog, Resolver};
 use super::input::Now;
 use super::late_answer::Contradictions;
 use super::merchants::limit::Gcra;
-use super::order::Live;
 use super::output::{NotDone, Outputs, Reply};
 use super::postponed::Postponed;
-use super::store::slab::{NIL, Snapshot};
+use super::store::slab::Snapshot;
 use super::traces::Traces;
 use super::waiter::Waiters;
 use super::window::Probes;
@@ -114,6 +113,7 @@ impl Engine {
     /// from what the log says.
     pub(super) fn lead(&mut self, term: u64, now: Now, out: &mut Outputs) {
         debug_assert_eq!(self.orders.len(), self.orders.committed);
+        self.clear_leader_fields(usize::MAX);
         self.term = Some(term);
         // A leader asks about everything that is open.
         self.overheard.clear();
@@ -153,16 +153,8 @@ impl Engine {
             }
         }
         while self.orders.pop_proposed().is_some() {}
-        let busy: Vec<u64> = self.orders.busy.ones().collect();
-        for sequence in busy {
-            self.orders[sequence].live = Live::NONE;
-            let mut at = self.orders[sequence].refunds;
-            while let Some(refund) = self.orders.refunds.get_mut(at) {
-                (refund.case, refund.ending, refund.becomes) = (NIL, false, None);
-                (refund.waiters, refund.waiter_count) = (NIL, 0);
-                at = refund.next;
-            }
-        }
+        self.uncleared = self.orders.busy.snapshot();
+        self.clear_leader_fields(self.config.takeover_slice);
         for (channel, config) in self.channels.iter_mut().zip(&self.config.channels) {
             channel.backlog = Backlog::new(config);
             (channel.in_flight, channel.charges) = (0, 0);

@@ -31,7 +31,7 @@
 //! | `capacity` | which new payments a channel can carry |
 //! | `routing`, `send` | which channel a payment goes to; requests to channels |
 //! | `leading` | what only a leader holds; how leadership begins and ends |
-//! | `takeover` | a new leader's walk over the open payments |
+//! | `takeover` | the walks over the open payments when leadership begins and ends |
 //! | `channel_answer`, `attempt` | channel statements; the transition table |
 //! | `deferred`, `late_answer`, `overheard` | statements that cross an outcome, come after it, or reach a follower |
 //! | `in_doubt`, `deadline`, `timer` | what is open: what is asked, what time decides, what is due when |
@@ -245,6 +245,8 @@ pub struct Engine {
     capacity: capacity::Capacity,
     demand: demand::Demand,
     leading: Leading,
+    /// The payments that still hold the fields of this replica's last leadership.
+    uncleared: store::slab::Snapshot,
     /// Successes that came while this replica did not lead, about what is still open.
     overheard: VecDeque<input::OperationId>,
     /// Which payments the site's history store has.
@@ -360,6 +362,7 @@ impl Engine {
             capacity: capacity::Capacity::default(),
             demand: demand::Demand::default(),
             leading: Leading::new(),
+            uncleared: Default::default(),
             overheard: VecDeque::new(),
             stored: Stored::nothing(),
             freeze: None,
@@ -535,10 +538,10 @@ impl Engine {
 
     /// When [`Input::Tick`] is wanted next, monotonic microseconds.
     pub fn next_due(&self) -> Option<u64> {
-        self.term?;
-        if !self.leading.untouched.is_empty() {
+        if self.is_walking() {
             return Some(self.now.mono_us);
         }
+        self.term?;
         let replies = self.channels.iter().filter_map(|channel| channel.replies.front());
         // Where there is no room the next answer makes some.
         let ready =
@@ -560,7 +563,7 @@ impl Engine {
 
     fn tick(&mut self, now: Now, out: &mut Outputs) {
         if self.term.is_none() {
-            return;
+            return self.clear_leader_fields(self.config.takeover_slice);
         }
         self.continue_takeover(now, out);
         self.waits_over(now, out);

@@ -1,12 +1,13 @@
-//! A new leader's walk over the open payments (docs/internals/state-machine.md, C7).
+//! The walks over the open payments when leadership begins and ends (docs/internals/state-machine.md, C7).
 //!
-//! It runs in slices, because one long step would cost the leader its lease. An input that names a
-//! payment moves that payment to the front. Tested in `tests/rules/slices.rs`.
+//! They run in slices, because one long step would cost the site its leases. An input that names a
+//! payment moves it to the front of a takeover. Tested in `tests/rules/slices.rs`.
 
 use super::Engine;
 use super::input::{AdminCommand, Input, Now, OperationId, PayInput};
-use super::order::PayFlags;
+use super::order::{Live, PayFlags};
 use super::output::Outputs;
+use super::store::slab::NIL;
 use super::window::named;
 use protocol::channel::order_digest;
 use protocol::code::Code;
@@ -26,6 +27,27 @@ impl Engine {
             let Some(sequence) = self.leading.untouched.pop_first() else { return };
             self.take_over(sequence, now, out);
         }
+    }
+
+    /// Clears what a former leadership has left in so many payments. A follower ignores it meanwhile.
+    pub(super) fn clear_leader_fields(&mut self, count: usize) {
+        for _ in 0..count {
+            let Some(sequence) = self.uncleared.pop_first() else { return };
+            let Some(order) = self.orders.get_mut(sequence) else { continue };
+            order.live = Live::NONE;
+            let mut at = order.refunds;
+            while let Some(refund) = self.orders.refunds.get_mut(at) {
+                (refund.case, refund.ending, refund.becomes) = (NIL, false, None);
+                (refund.waiters, refund.waiter_count) = (NIL, 0);
+                at = refund.next;
+            }
+        }
+    }
+
+    /// Whether a walk is unfinished.
+    #[inline]
+    pub(super) fn is_walking(&self) -> bool {
+        !(self.leading.untouched.is_empty() && self.uncleared.is_empty())
     }
 
     fn touch(&mut self, sequence: u64, now: Now, out: &mut Outputs) {

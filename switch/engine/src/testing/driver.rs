@@ -388,7 +388,7 @@ impl World {
                 Some(due) if due <= end => {
                     self.jump(due.max(self.now.mono_us));
                     let (before, at) = (self.out.sends.len(), self.now.mono_us);
-                    let takes_over = !self.engine.leading.untouched.is_empty();
+                    let takes_over = self.engine.is_walking();
                     self.give(Input::Tick);
                     self.settle();
                     let moved = takes_over || self.engine.next_due() != Some(due);

@@ -29,6 +29,20 @@ fn each_step_takes_over_one_slice() {
 }
 
 #[test]
+fn a_step_down_clears_one_slice_a_step_and_the_rest_before_it_leads_again() {
+    let (mut world, _) = with_unpaid(35, 10);
+    let with_case =
+        |it: &World| (1..=35).filter(|at| it.engine.orders[*at].live.case != u32::MAX).count();
+    world.give(Input::StepDown);
+    assert_eq!((with_case(&world), world.engine.next_due()), (25, Some(world.now.mono_us)));
+    world.give(Input::Tick);
+    assert_eq!(with_case(&world), 15);
+    world.term += 1;
+    world.lead();
+    assert_eq!((with_case(&world), world.engine.stats().in_doubt), (10, 10));
+}
+
+#[test]
 fn an_input_takes_over_its_payment_first() {
     let (mut world, last) = with_unpaid(25, 1);
     world.hand_over(false);
@@ -94,6 +108,9 @@ mod long {
             world.engine.config.takeover_slice = slice;
             let list = timed(&mut world, &|it| drop(it.engine.first_sends(it.now)));
             let step_down = timed(&mut world, &|it| it.give(Input::StepDown));
+            while world.engine.next_due().is_some() {
+                world.give(Input::Tick);
+            }
             world.term += 1;
             let mut steps = vec![timed(&mut world, &World::lead)];
             while world.engine.stats().in_doubt < 500_000 {
