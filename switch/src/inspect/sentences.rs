@@ -449,7 +449,10 @@ fn why_not_sent(reason: Reason) -> &'static str {
     match reason {
         Reason::Cancelled => " before the payment was cancelled",
         Reason::Expired => " before the payment expired",
-        _ => ": the channel was down, or the site could not send the request",
+        _ => {
+            ": the channel was down or full, or the site could not send the request. A request \
+              that the provider throttled also counts as not sent"
+        }
     }
 }
 

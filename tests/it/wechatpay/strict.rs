@@ -166,7 +166,11 @@ fn a_failed_code_payment_is_reversed_once_and_a_limited_one_leaves_no_doubt() {
     // Half of them get RATELIMIT_EXCEEDED. One in doubt could not end, for no query is answered.
     world.wallet.replan("--rate-limit=0\n");
     for n in 0..8 {
-        world.scan(&format!("limited-{n}"), "FAILED");
+        // The site soon takes this for a quota, and rejects some.
+        let id = format!("limited-{n}");
+        let pay = || world.caller.pay(&id, barcode("134567890123456789"));
+        wait_until("it is accepted", || pay()["state"].is_string());
+        world.caller.ends(&id, "FAILED");
     }
     assert!(world.wallet.process.stop().success());
     let told = world.deployment.read("wechatpay.out");

@@ -32,6 +32,7 @@ pub(super) struct Quota {
     /// The last throttled charge that counted, and the last of all.
     throttled_us: u64,
     seen_us: u64,
+    latency_us: u64,
     /// The rate at which the last episode began.
     hit_at: f32,
     /// How far mild throttling may lower the quota; `None`: that did not end it.
@@ -47,6 +48,7 @@ impl Quota {
             per_second,
             throttled_us: now_us,
             seen_us: now_us,
+            latency_us: first.latency_us,
             hit_at: f32::INFINITY,
             floor: Some(per_second * FUTILE),
         }
@@ -74,7 +76,7 @@ impl Quota {
         let accepted = (charge.accepted as f32).min(self.hit_at).max(QUOTA_MIN);
         let is_chance = charge.extent == Extent::Sporadic;
         self.per_second = if is_chance { accepted.max(self.per_second) } else { accepted };
-        self.throttled_us = now_us;
+        (self.throttled_us, self.latency_us) = (now_us, charge.latency_us);
     }
 
     /// Counts a request, and brings the rate up to date for it.
@@ -104,11 +106,12 @@ impl Quota {
         self.per_second * (USED + (1.0 - USED) * progress.powi(3))
     }
 
-    /// A first or a deep drop may be a fault of the provider, which can end at any moment.
+    /// A first or a deep drop may be a fault of the provider, which can end at any moment. But the
+    /// rate must not run away before the provider has responded.
     fn probe_us(&self) -> u64 {
         let is_confirmed = !self.is_futile()
             && self.per_second > QUOTA_MIN
             && self.per_second >= CONFIRMED * self.hit_at;
-        if is_confirmed { PROBE_US.1 } else { PROBE_US.0 }
+        if is_confirmed { PROBE_US.1 } else { PROBE_US.0 + 2 * self.latency_us }
     }
 }

@@ -15,6 +15,9 @@ struct Site {
     /// Of a thousand charges, it throttles so many whatever their rate.
     sporadic: u64,
     throttling: Throttling,
+    /// How long its responses take, and when the throttled charges without one were sent.
+    latency_us: u64,
+    throttled: VecDeque<u64>,
 }
 
 /// What became of a merchant's payments.
@@ -31,9 +34,19 @@ fn merchant(number: usize) -> MchId {
 
 impl Site {
     fn new(seed: u64, quota: usize) -> Self {
-        let (accepted, throttling) = Default::default();
+        let (accepted, throttling, latency_us, throttled) = Default::default();
         let (capacity, now) = (Capacity::new(1), Now { mono_us: 5_000 * MS, wall_us: 0 });
-        Self { capacity, now, random: seed + 1, quota, accepted, sporadic: 0, throttling }
+        Self {
+            capacity,
+            now,
+            random: seed + 1,
+            quota,
+            accepted,
+            sporadic: 0,
+            throttling,
+            latency_us,
+            throttled,
+        }
     }
 
     fn chance(&mut self, per_thousand: u64) -> bool {
@@ -51,6 +64,7 @@ impl Site {
                     self.pay(&merchant(at), account, &mut counts[at]);
                 }
             }
+            self.report_throttling();
             if step % 200 == 0 {
                 self.load();
                 self.throttling.forget_old(self.now.mono_us);
@@ -72,8 +86,16 @@ impl Site {
             return counts.sold += 1;
         }
         counts.failed += 1;
-        let throttled = self.throttling.throttled(&account.into(), now_us).unwrap();
-        self.capacity.report(1, &LinkReport::Throttled(throttled), self.now);
+        self.throttled.push_back(now_us);
+    }
+
+    fn report_throttling(&mut self) {
+        let now_us = self.now.mono_us;
+        while let Some(sent_us) = self.throttled.pop_front_if(|it| *it + self.latency_us <= now_us)
+        {
+            let throttled = self.throttling.throttled(&"a".into(), sent_us, now_us).unwrap();
+            self.capacity.report(1, &LinkReport::Throttled(throttled), self.now);
+        }
     }
 
     fn load(&mut self) -> Option<ChannelLoad> {
@@ -116,6 +138,16 @@ fn a_quota_is_learnt_and_mostly_used_and_slows_no_other_account() {
         assert!(learning[0].failed <= 60 - 33, "{seed}: {learning:?}");
         assert!(learnt[0].failed <= 40 && learnt[0].sold >= 120 * 28, "{seed}: {learnt:?}");
         assert_eq!(learning[1].rejected + learnt[1].rejected, 0);
+    }
+}
+
+#[test]
+fn a_slow_providers_quota_is_learnt_once() {
+    for (seed, latency_ms) in (0..).zip([300, 1_000, 2_000, 2_000, 4_000]) {
+        let mut site = Site { latency_us: latency_ms * MS, ..Site::new(seed, 33) };
+        site.run(2 + latency_ms / 1_000, &[("a", 100)]);
+        let counts = site.run(120, &[("a", 100)])[0];
+        assert!(counts.failed < 80 && counts.sold >= 120 * 28, "{latency_ms}: {counts:?}");
     }
 }
 

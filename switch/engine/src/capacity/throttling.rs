@@ -22,6 +22,8 @@ pub struct Throttled {
     pub accepted: u32,
     /// How many others it has throttled.
     pub extent: Extent,
+    /// How long its response took, microseconds.
+    pub latency_us: u64,
 }
 
 /// How many of an account's recent charges were throttled.
@@ -53,7 +55,12 @@ impl Throttling {
     }
 
     /// Counts by the time of sending, because rejections come faster than other responses.
-    pub fn throttled(&mut self, account: &Arc<str>, sent_us: u64) -> Option<Throttled> {
+    pub fn throttled(
+        &mut self,
+        account: &Arc<str>,
+        sent_us: u64,
+        now_us: u64,
+    ) -> Option<Throttled> {
         let charges = self.0.get_mut(account)?;
         charges.sent_us.front().filter(|oldest_us| **oldest_us <= sent_us)?;
         let at = charges.throttled_us.partition_point(|it| *it <= sent_us);
@@ -76,7 +83,12 @@ impl Throttling {
             Extent::Sporadic
         };
         let accepted = second[0].saturating_sub(second[1]) as u32;
-        Some(Throttled { account: Arc::clone(account), accepted, extent })
+        Some(Throttled {
+            account: Arc::clone(account),
+            accepted,
+            extent,
+            latency_us: now_us.saturating_sub(sent_us),
+        })
     }
 
     /// Call it a few times a second.
@@ -102,10 +114,13 @@ mod tests {
             throttling.sent(&other, at_us);
         }
         let reports = [1_500_000, 1_510_000, 1_490_000, 1_520_000]
-            .map(|sent_us| throttling.throttled(&account, sent_us).unwrap())
+            .map(|sent_us| throttling.throttled(&account, sent_us, sent_us).unwrap())
             .map(|it| (it.accepted, it.extent == Extent::Mild));
         assert_eq!(reports, [(99, false), (98, false), (99, false), (96, true)]);
         throttling.forget_old(2 * KEPT_US);
-        assert!(throttling.0.is_empty() && throttling.throttled(&account, 1_530_000).is_none());
+        assert!(
+            throttling.0.is_empty()
+                && throttling.throttled(&account, 1_530_000, 1_530_000).is_none()
+        );
     }
 }

@@ -162,8 +162,12 @@ fn figures(status: &Status) -> String {
 /// How full a channel in use is, what limits it, and who uses it.
 fn load(ChannelStatus { number, load, .. }: &ChannelStatus) -> Option<String> {
     let load = load.as_ref().filter(|it| it.full || it.percent > 0 || !it.quotas.is_empty())?;
-    let state = if load.full { "full".to_owned() } else { format!("{}% used", load.percent) };
-    let mut text = format!("channel {number} is {state}, limited by {}\n", load.limit);
+    let mut text = match load.full {
+        true => format!("channel {number} is full, limited by {}\n", load.limit),
+        false => {
+            format!("channel {number} uses {}% of its limit on {}\n", load.percent, load.limit)
+        }
+    };
     for quota in &load.quotas {
         let _ = writeln!(text, "  account {}: quota {}/s", quota.account, quota.per_second);
     }

@@ -480,7 +480,8 @@ impl Link {
     /// Reports a throttled charge. Queries and refunds have other quotas.
     fn report_throttling(&self, job: &Job) {
         if let Some((request, sent_us)) = job.send.service.as_ref().zip(job.charged_us.get())
-            && let Some(it) = self.throttling.borrow_mut().throttled(&request.account, sent_us)
+            && let Some(it) =
+                self.throttling.borrow_mut().throttled(&request.account, sent_us, clock::mono_us())
         {
             self.tell(LinkEvent::Capacity(LinkReport::Throttled(it)));
         }

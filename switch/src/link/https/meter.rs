@@ -9,10 +9,10 @@ const WAIT_MAX_S: f32 = 1.0;
 /// After charges have waited for so long, it is overload and no burst, and a third of the wait is
 /// enough to keep the link busy. Microseconds.
 const STANDING_US: u64 = 2_000_000;
-/// The response time before the first response, seconds.
-const FIRST_LATENCY_S: f32 = 0.2;
-/// The weight of a new response time in their average.
-const LATENCY_WEIGHT: f32 = 1.0 / 16.0;
+/// The response time before the first response, seconds. A site may start on a bad day.
+const FIRST_LATENCY_S: f32 = 1.0;
+/// About so many response times make their average.
+const LATENCIES: u8 = 16;
 /// Signatures per second and thread while none wait: half of what an idle core makes.
 const IDLE_SIGNING_RATE: f32 = 500.0;
 /// With fewer charges at the signing threads, their rate shows scheduling and not throughput.
@@ -32,6 +32,7 @@ pub(super) struct Meter {
     /// Charges at the provider, and the sum of the times at which they left.
     sent: (u64, u64),
     latency_s: f32,
+    latencies: u8,
     /// The longest wait of a charge that has left since the last estimate.
     waited: Option<Duration>,
     queue_since_us: Option<u64>,
@@ -49,6 +50,7 @@ impl Meter {
             at_us: 0,
             sent: (0, 0),
             latency_s: FIRST_LATENCY_S,
+            latencies: 0,
             waited: None,
             queue_since_us: None,
         }
@@ -74,7 +76,8 @@ impl Meter {
     /// Its connection is free again, with or without a response.
     pub(super) fn end_request(&mut self, sent_us: u64, now_us: u64) {
         self.sent = (self.sent.0 - 1, self.sent.1 - sent_us);
-        self.latency_s += (seconds(now_us - sent_us) - self.latency_s) * LATENCY_WEIGHT;
+        self.latencies = (self.latencies + 1).min(LATENCIES);
+        self.latency_s += (seconds(now_us - sent_us) - self.latency_s) / f32::from(self.latencies);
     }
 
     /// Call it a few times a second, with the connections that all requests use.
@@ -210,7 +213,12 @@ mod tests {
     fn connections_that_other_requests_hold_carry_no_charges() {
         let per_second =
             |busy| Meter::new(40, 1, Duration::from_secs(5)).capacity(busy, 0).per_second;
-        assert_eq!([0, 10, 20, 40].map(per_second), [150, 150, 100, 50]);
+        assert_eq!([0, 10, 20, 40].map(per_second), [30, 30, 20, 10]);
+    }
+
+    #[test]
+    fn a_flood_at_the_start_does_not_outlast_its_deadline() {
+        assert!(Model::new(48, 1).run(10, 5, 2_000).1 < 3_000);
     }
 
     #[test]

@@ -60,8 +60,12 @@ impl Cluster {
         congestion.throttled += 1;
         if operation == Operation::Charge {
             let account = send.service.as_ref().map_or_else(|| "".into(), |it| it.account.clone());
-            let charge =
-                Throttled { account, accepted: accepted.len() as u32, extent: Extent::Heavy };
+            let charge = Throttled {
+                account,
+                accepted: accepted.len() as u32,
+                extent: Extent::Heavy,
+                latency_us: 0,
+            };
             self.give(site, [(0, Item::Link(send.channel, LinkReport::Throttled(charge)))]);
         }
         let is_wallet = send.service.as_ref().is_some_and(|it| it.card.is_none());
