@@ -232,9 +232,14 @@ def channel_dies(it: Deployment) -> Steps:
 @causes("NotSent")
 def wechat_throttles_every_charge(it: Deployment) -> Steps:
     it.up_with_wechat("--quota=charges:0")
+    partner = tomllib.loads((it.folder / "channels/wechat.toml").read_text())["accounts"][1]
     yield
-    for number in range(240):
-        it.pay(f"lost-{number}")
+    # One account soon gets too few charges for rules that run in fast motion.
+    for number in range(60):
+        it.admin("account", MERCHANT, "wechatpay", f"{partner['mchid']}/{1900000000 + number}")
+        for attempt in range(3):
+            it.pay(f"lost-{number}-{attempt}")
+        pause(0.1)
 
 
 @causes("AccountMissing")
@@ -337,7 +342,9 @@ def merchant_cannot_pay_a_refund(it: Deployment) -> Steps:
 
 @causes("BacklogOld")
 def refunds_queue_at_a_slow_channel(it: Deployment) -> Steps:
-    it.up(channels=f"{SOON_MANUAL}\nin_flight_max = 4")
+    it.init(channels="in_doubt_alarm_ms = 200\nin_flight_max = 4")
+    it.edit("site-1.toml", "^reply_timeout_ms = .*", "reply_timeout_ms = 30000")
+    it.start_all()
     it.pay()
     yield
     it.channel_faults("--drop-reply=100%")
