@@ -226,7 +226,10 @@ impl Cluster {
             }
             16..=40 if self.setup.is_tight && send.priority == Priority::Bulk => {
                 self.throttled += 1;
-                (copies, said) = (0, Some(Evidence::Throttled { by_provider: fate % 2 == 0 }));
+                // Only an adapter reports a quota.
+                let is_wallet = send.service.as_ref().is_some_and(|it| it.card.is_none());
+                let by_provider = is_wallet && fate % 2 == 0;
+                (copies, said) = (0, Some(Evidence::Throttled { by_provider }));
             }
             _ => {}
         }
