@@ -15,13 +15,14 @@ from itertools import groupby
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-MODULES = """accounts admit apply attempt authorise cancel capture cards channel_answer checkout
-    deadline decision deferred external follow_up in_doubt invariants late_answer markers
-    merchants/daily offers postponed refund restored share shut staff_action staff_refund window"""
+MODULES = """leader/cancel leader/checkout leader/invariants leader/pay leader/postponed
+    leader/queries leader/refund leader/resolve leader/response leader/restore state/apply
+    leader/staff/action leader/staff/decision leader/staff/refund state/merchants/daily
+    state/proposals state/restore state/tombstones"""
 # Filters for the tests that take most of the time.
 SLOW_TESTS = """::model:: a_day_of_any_fault whenever_the_leader_dies fill_no_memory tests::codec::
-    store:: outbox:: merchants::limit:: settings:: ten_thousand events::a_backlog_ forged_items
-    noise_is_refused every_flipped_bit leave_no_timers while_replies_come_twice"""
+    slab:: index:: outbox:: merchants::limit:: settings:: ten_thousand events::a_backlog_
+    forged_items noise_is_refused every_flipped_bit leave_no_timers while_replies_come_twice"""
 CARGO_MUTANTS = ["cargo", "mutants", "--package=switch-engine", "--no-shuffle", "--colors=never"]
 
 

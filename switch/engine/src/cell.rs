@@ -1,7 +1,7 @@
 //! A cluster's number among the clusters of one platform (docs/operate/cells.md). It keeps their
 //! ids apart.
 
-use super::ids::IDS_END;
+use crate::state::IDS_END;
 use protocol::id::TransactionId;
 
 /// A cell's number. A cluster that names none is cell 0.
@@ -57,14 +57,14 @@ impl Cell {
 
     /// The shard of an event. For another cell's event it is one that does not exist.
     pub fn event_shard(self, event_id: u64) -> u16 {
-        super::outbox::event_prefix(event_id).wrapping_sub(self.event_prefix(0))
+        crate::state::outbox::event_prefix(event_id).wrapping_sub(self.event_prefix(0))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outbox::event_id;
+    use crate::state::outbox::event_id;
     use proptest::prelude::*;
 
     proptest! {

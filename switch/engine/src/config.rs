@@ -1,10 +1,10 @@
 //! The engine's settings: resolved and checked by `config`, the same
 //! on every replica of a shard.
 
-use super::routing::RouteRule;
-use protocol::id::ShortText;
-
 pub use switch_contract::{CardRefunds, Contract, Rules};
+
+use crate::routing::RouteRule;
+use protocol::id::ShortText;
 
 /// The most shares of one payment, not counting failed ones. This is WeChat Pay's limit.
 pub const SHARES_MAX: u8 = 20;
@@ -12,7 +12,7 @@ pub const SHARES_MAX: u8 = 20;
 pub const FINISHES_MIN: u8 = 5;
 /// The most refunds of one payment that leave ordinals for all of those.
 pub const REFUNDS_MAX_WITH_SHARING: u8 =
-    super::order::REVERSAL_ORDINAL - 1 - SHARES_MAX - FINISHES_MIN;
+    crate::order::REVERSAL_ORDINAL - 1 - SHARES_MAX - FINISHES_MIN;
 
 /// Settings of one engine.
 #[derive(Clone, Debug)]
@@ -20,7 +20,7 @@ pub struct EngineConfig {
     /// This shard.
     pub shard: u16,
     /// The cell of its cluster.
-    pub cell: super::Cell,
+    pub cell: crate::Cell,
     /// Longest a pay, close, reverse or refund waits before the early answer
     /// PROCESSING, microseconds.
     pub sync_wait_us: u64,

@@ -1,15 +1,15 @@
 //! The engine's inputs. They are plain values: the runtime builds them from frames, channel replies
 //! and operator requests.
 
-use super::order::PayFlags;
-use super::text::{Note, WireReason};
+pub use switch_contract::{Discount, Evidence, Operation, OperationId, Phase};
+
+use crate::order::PayFlags;
+use crate::text::{Note, WireReason};
 use protocol::code::{Method, Scene};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
 use protocol::message::{Checkout, OrderRef};
 use protocol::money::{Amount, Currency};
 use std::sync::Arc;
-
-pub use switch_contract::{Discount, Evidence, Operation, OperationId, Phase};
 
 /// Time as the runtime hands it in. The engine never reads a clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -208,12 +208,12 @@ pub enum AdminCommand {
     /// Create or replace a merchant.
     PutMerchant {
         /// The record.
-        merchant: super::merchant::Merchant,
+        merchant: crate::merchant::Merchant,
         /// How to treat an existing entry.
-        existing: super::Existing,
+        existing: crate::Existing,
     },
     /// Change settings and accounts, or create a merchant with them.
-    EditSettings(Box<super::settings::Edit>),
+    EditSettings(Box<crate::settings::Edit>),
     /// Suspend or resume a merchant.
     SuspendMerchant {
         /// The merchant.
@@ -247,7 +247,7 @@ pub enum AdminCommand {
         /// The merchant.
         mch_id: MchId,
         /// The changes.
-        change: super::merchant::LimitsChange,
+        change: crate::merchant::LimitsChange,
         /// When the previous limits come back; 0: never.
         until_ms: u64,
     },
@@ -268,7 +268,7 @@ pub enum AdminCommand {
         member: bool,
     },
     /// Send events again that were given up.
-    SendEventsAgain(super::GivenUpEvents),
+    SendEventsAgain(crate::GivenUpEvents),
     /// Query every open attempt and refund at a channel, within its budget.
     AskChannel {
         /// Number.
@@ -289,14 +289,14 @@ pub enum AdminCommand {
         note: Note,
     },
     /// Record a payment link. The response is its time of creation, Unix milliseconds.
-    CreateLink(Box<super::StaffLink>),
+    CreateLink(Box<crate::StaffLink>),
     /// Refund a payment for its merchant. The response comes when the refund is durable.
-    Refund(Box<super::StaffRefund>),
+    Refund(Box<crate::StaffRefund>),
     /// Close, capture or finish a payment, or resend its event. The response comes when that is
     /// durable.
-    Act(Box<super::StaffAction>),
+    Act(Box<crate::StaffAction>),
     /// Record money that went back outside payswitch, or only describe the effect.
-    Returned(Box<super::Returned>),
+    Returned(Box<crate::Returned>),
     /// Rename a channel's service. Kept by shard 0, valid for all.
     RenameChannel {
         /// Its number.
@@ -321,9 +321,9 @@ pub enum AdminCommand {
         /// The channel that made them.
         channel: u16,
         /// At most [`super::IMPORT_BATCH_MAX`].
-        entries: Vec<super::LostEntry>,
+        entries: Vec<crate::LostEntry>,
         /// What the whole list covers.
-        periods: Vec<super::ListPeriod>,
+        periods: Vec<crate::ListPeriod>,
         /// No further batch follows.
         is_complete: bool,
     },
@@ -485,7 +485,7 @@ pub enum Input<'a> {
         /// Channel number.
         channel: u16,
         /// The verdicts on all of this site's keys.
-        verdicts: std::sync::Arc<super::Verdicts>,
+        verdicts: std::sync::Arc<crate::Verdicts>,
     },
     /// Whether a channel can take requests now (link state, back-pressure).
     ChannelUp {
@@ -506,10 +506,10 @@ pub enum Input<'a> {
         /// Channel number.
         channel: u16,
         /// Its link's report.
-        health: Arc<super::LinkHealth>,
+        health: Arc<crate::LinkHealth>,
     },
     /// This site's routing table from now on.
-    Routes(Arc<super::routing::Routes>),
+    Routes(Arc<crate::routing::Routes>),
     /// An operator's command. Leader only.
     Admin(AdminInput),
     /// Time passed: run the timers that are due.

@@ -2,6 +2,8 @@
 //! (docs/internals/state-machine.md, C12). In a release build every rule is in force and the checks
 //! cost nothing.
 
+use crate::Engine;
+
 /// A mutated rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)] // Reason: a name states the broken rule.
@@ -53,7 +55,7 @@ pub enum Mutation {
     OpenSharesDoNotCount,
 }
 
-impl super::Engine {
+impl Engine {
     /// Selects the rule to break, or none.
     pub fn break_rule(&mut self, rule: Option<Mutation>) {
         self.mutation = rule;

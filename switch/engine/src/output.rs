@@ -1,8 +1,11 @@
 //! The engine's outputs. The runtime clears and reuses one `Outputs` per batch, so that a payment
 //! costs no allocation.
 
-use super::input::{Discount, Waiter};
-use super::merchant::Merchant;
+pub use crate::state::orders::context::Labels;
+pub use switch_contract::{CardRequest, Payer, Priority, Send, ServiceRequest};
+
+use crate::input::{Discount, Waiter};
+use crate::merchant::Merchant;
 use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::id::ShortText;
 use protocol::message::{
@@ -11,9 +14,6 @@ use protocol::message::{
     WithoutH5, kind,
 };
 use std::sync::Arc;
-
-pub use super::context::Labels;
-pub use switch_contract::{CardRequest, Payer, Priority, Send, ServiceRequest};
 
 /// Outputs of one or more `handle` calls.
 ///
@@ -100,7 +100,7 @@ pub enum NotDone {
     Moved,
     /// The command was refused for this reason.
     #[error("{0}")]
-    Refused(super::Rejection),
+    Refused(crate::Rejection),
 }
 
 /// A stage of a payment that ends with a durable record.
@@ -342,4 +342,8 @@ pub enum AlarmKind {
     LimitReached,
     /// The leader rejected its own record, which would have violated a money invariant.
     InvariantViolated,
+}
+
+pub(super) fn raise(out: &mut Outputs, kind: AlarmKind, sequence: u64, ordinal: u8) {
+    out.alarms.push(Alarm { kind, sequence, ordinal });
 }

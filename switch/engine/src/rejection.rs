@@ -1,7 +1,7 @@
 //! Why an operator's command is rejected: a code for programs and translations, and a message.
 
-use super::admit::Refused;
-use super::output::NotDone;
+use crate::NotDone;
+use crate::leader::Refused;
 use protocol::code::Code;
 
 /// A rejected command has had no effect.

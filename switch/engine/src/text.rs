@@ -2,7 +2,8 @@
 //! people is shown to operators.
 
 use protocol::text::REASON_MAX;
-use std::fmt::{self, Display, Write};
+use std::fmt;
+use std::fmt::{Display, Write};
 
 /// Up to `MAX` bytes of UTF-8, kept inline so that requests and records need no allocation.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -11,8 +11,8 @@
 //!
 //! Rules of the leader alone (refusals, when a channel is asked) need no level.
 
-use super::rejection::{Ground, Rejection};
-use super::text::Note;
+use crate::text::Note;
+use crate::{Ground, Rejection};
 
 /// A format level. It never falls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -62,7 +62,7 @@ impl Level {
 
     /// An attempt or refund that is MANUAL for lack of an answer reopens when the channel answers
     /// again.
-    pub(super) fn reopens(self) -> bool {
+    pub(crate) fn reopens(self) -> bool {
         self.0 >= 2
     }
 
@@ -78,38 +78,38 @@ impl Level {
     }
 
     /// Events that are given up stay in a list, and operators send them again.
-    pub(super) fn lists_given_up_events(self) -> bool {
+    pub(crate) fn lists_given_up_events(self) -> bool {
         self.0 >= 2
     }
 
     /// The log says which service each channel's number means.
-    pub(super) fn names_channels(self) -> bool {
+    pub(crate) fn names_channels(self) -> bool {
         self.0 >= 2
     }
 
     /// Attempts keep when they began and what was charged.
-    pub(super) fn dates_attempts(self) -> bool {
+    pub(crate) fn dates_attempts(self) -> bool {
         self.0 >= 2
     }
 
     /// A number that is cancelled before its payment comes is shut.
-    pub(super) fn shuts_numbers(self) -> bool {
+    pub(crate) fn shuts_numbers(self) -> bool {
         self.0 >= 2
     }
 
     /// MANUAL attempts and refunds keep the channel's last statement. Decisions record how much
     /// moved and whether it is refunded.
-    pub(super) fn keeps_what_moved(self) -> bool {
+    pub(crate) fn keeps_what_moved(self) -> bool {
         self.0 >= 2
     }
 
     /// Merchants have accounts at payment services, and attempts keep theirs.
-    pub(super) fn names_accounts(self) -> bool {
+    pub(crate) fn names_accounts(self) -> bool {
         self.0 >= 3
     }
 
     /// An attempt stores its offer, and a merchant's cancel overrides an expiry.
-    pub(super) fn keeps_offers(self) -> bool {
+    pub(crate) fn keeps_offers(self) -> bool {
         self.0 >= 3
     }
 
@@ -140,13 +140,13 @@ impl Level {
     }
 
     /// Operators' "moved" makes an order PAID that had only expired, as the service's success does.
-    pub(super) fn pays_expired_orders(self) -> bool {
+    pub(crate) fn pays_expired_orders(self) -> bool {
         self.0 >= 5
     }
 
     /// A payment that ends unpaid frees its amount in the day that counted it, also after the
     /// merchant's UTC offset has changed.
-    pub(super) fn frees_caps_where_counted(self) -> bool {
+    pub(crate) fn frees_caps_where_counted(self) -> bool {
         self.0 >= 5
     }
 
@@ -156,25 +156,25 @@ impl Level {
     }
 
     /// Tags, reasons and notes may hold any UTF-8, and refunds keep their reason.
-    pub(super) fn keeps_texts(self) -> bool {
+    pub(crate) fn keeps_texts(self) -> bool {
         self.0 >= 6
     }
 
     /// Checks that this level can record an operator's note.
-    pub(super) fn judge_note(self, note: &Note) -> Result<(), Rejection> {
+    pub(crate) fn judge_note(self, note: &Note) -> Result<(), Rejection> {
         let needed = if note.as_bytes().is_ascii() { 1 } else { 6 };
         self.require(needed)
             .map_err(|remedy| Ground::Level.because(format!("the note is not ASCII: {remedy}")))
     }
 
     /// Checks that a refund's record can name the member of staff who requested it.
-    pub(super) fn check_staff_refunds(self) -> Result<(), Rejection> {
+    pub(crate) fn check_staff_refunds(self) -> Result<(), Rejection> {
         self.require(8)
     }
 
     /// Checks that records can name the staff who close, capture or finish a payment, and can
     /// resend a delivered event.
-    pub(super) fn check_staff_actions(self) -> Result<(), Rejection> {
+    pub(crate) fn check_staff_actions(self) -> Result<(), Rejection> {
         self.require(9)
     }
 
@@ -185,32 +185,32 @@ impl Level {
     }
 
     /// Records take trace numbers, and a purchase keeps its token.
-    pub(super) fn takes_cards(self) -> bool {
+    pub(crate) fn takes_cards(self) -> bool {
         self.0 >= 7
     }
 
     /// The code of a declined attempt may end in retry advice.
-    pub(super) fn keeps_retry_advice(self) -> bool {
+    pub(crate) fn keeps_retry_advice(self) -> bool {
         self.0 >= 8
     }
 
     /// A new period of trace numbers keeps the count of the nearest period, not of the last used.
-    pub(super) fn keeps_nearest_trace_period(self) -> bool {
+    pub(crate) fn keeps_nearest_trace_period(self) -> bool {
         self.0 >= 8
     }
 
     /// A record limits a card channel to a range of trace numbers.
-    pub(super) fn has_trace_ranges(self) -> bool {
+    pub(crate) fn has_trace_ranges(self) -> bool {
         self.0 >= 8
     }
 
     /// Record B of a recurring wallet payment has no payer token.
-    pub(super) fn omits_agreements(self) -> bool {
+    pub(crate) fn omits_agreements(self) -> bool {
         self.0 >= 9
     }
 
     /// Payments keep their tags and discount, and events their refunded total.
-    pub(super) fn keeps_context(self) -> bool {
+    pub(crate) fn keeps_context(self) -> bool {
         self.0 >= 9
     }
 
@@ -230,7 +230,7 @@ impl Level {
     }
 
     /// An operator's suspension replaces a risk rule's freeze.
-    pub(super) fn replaces_freezes(self) -> bool {
+    pub(crate) fn replaces_freezes(self) -> bool {
         self.0 >= 8
     }
 
@@ -248,39 +248,39 @@ impl Level {
     }
 
     /// Payments of the hosted checkout take no API rate, and have no event unless they are paid.
-    pub(super) fn has_checkout(self) -> bool {
+    pub(crate) fn has_checkout(self) -> bool {
         self.0 >= 8
     }
 
     /// Record B may be a marker, and checkpoints count those.
-    pub(super) fn records_links(self) -> bool {
+    pub(crate) fn records_links(self) -> bool {
         self.0 >= 9
     }
 
     /// An order whose offer was lost with its leader is retried, which a restore must allow for.
-    pub(super) fn retries_lost_offers(self) -> bool {
+    pub(crate) fn retries_lost_offers(self) -> bool {
         self.0 >= 9
     }
 
     /// A MANUAL follow-up that cannot be queried records whether it resumes after an outage.
-    pub(super) fn resumes_without_queries(self) -> bool {
+    pub(crate) fn resumes_without_queries(self) -> bool {
         self.0 >= 9
     }
 
     /// Refunds that were made outside payswitch are recorded.
-    pub(super) fn has_external_refunds(self) -> bool {
+    pub(crate) fn has_external_refunds(self) -> bool {
         self.0 >= 9
     }
 
     /// Operators drain channels.
-    pub(super) fn drains_channels(self) -> bool {
+    pub(crate) fn drains_channels(self) -> bool {
         self >= Self::DRAINS
     }
 
     /// Daily caps apply per currency, and payments that end unpaid free their amount. Limits have a
     /// UTC offset and per-currency amounts. Records hold changes to limits, not the resulting
     /// limits.
-    pub(super) fn tells_currencies_apart(self) -> bool {
+    pub(crate) fn tells_currencies_apart(self) -> bool {
         self.0 >= 2
     }
 }

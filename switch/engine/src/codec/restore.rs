@@ -1,9 +1,9 @@
 //! The bytes of Q records, and of the window in checkpoints.
 
-use super::{ChannelWindow, LostEntry, RestoreRecord, RestoreStep};
-use crate::Engine;
-use crate::record::{Body, put_text, put_u16, put_u64};
-use protocol::id::OutTradeNo;
+use super::record::{Body, put_text, put_u16, put_u64};
+use crate::state::Replicated;
+use crate::state::restore::{ChannelWindow, LostEntry};
+use protocol::id::{OutTradeNo, ShortText};
 use protocol::money::Currency;
 use std::sync::Arc;
 
@@ -12,6 +12,44 @@ const HEAD: u8 = 0;
 const CHANNEL: u8 = 1;
 const ENTRY: u8 = 2;
 const CANCELLED: u8 = 3;
+
+/// Q: a step of a restore.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoreRecord {
+    /// Empty for a callback.
+    pub operator: ShortText,
+    /// The step's channel; 0: all. With [`RestoreStep::Open`], the highest one.
+    pub channel: u16,
+    /// What changes.
+    pub step: RestoreStep,
+}
+
+/// What a Q record does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RestoreStep {
+    /// Starts the hold, and opens a window for every channel.
+    Open {
+        /// The start of the lost period, Unix milliseconds.
+        lost_from_ms: u64,
+        /// Whether the log predates hashed refund IDs.
+        has_sequential_refunds: bool,
+    },
+    /// Ends the hold.
+    Resume,
+    /// Ends the hold, and accepts what only a complete list would make safe.
+    Release,
+    /// Changes the list.
+    Lost(Box<LostEntry>),
+    /// Ends a batch of an import that has more.
+    Importing,
+    /// Ends an import.
+    Imported {
+        /// Until when the channel's imports have no gap, Unix milliseconds.
+        covered_ms: u64,
+    },
+    /// Ends a window.
+    Finish,
+}
 
 impl RestoreStep {
     /// Its byte in records, and its name in dumps.
@@ -47,7 +85,7 @@ impl RestoreRecord {
     pub(crate) fn read(b: &mut Body<'_>) -> Option<Self> {
         let (operator, channel) = (b.short()?, b.u16()?);
         let step = match b.u8()? {
-            1 => RestoreStep::Open { lost_from_ms: b.u64()?, has_sequential_refunds: flag(b)? },
+            1 => RestoreStep::Open { lost_from_ms: b.u64()?, has_sequential_refunds: b.flag()? },
             2 => RestoreStep::Resume,
             3 => RestoreStep::Release,
             4 => RestoreStep::Lost(Box::new(LostEntry::read(b)?)),
@@ -73,9 +111,9 @@ impl LostEntry {
 
     fn read(b: &mut Body<'_>) -> Option<Self> {
         Some(Self {
-            is_refund: flag(b)?,
-            is_imported: flag(b)?,
-            order: if flag(b)? { Some(b.array()?) } else { None },
+            is_refund: b.flag()?,
+            is_imported: b.flag()?,
+            order: if b.flag()? { Some(b.array()?) } else { None },
             amount: b.i64()?,
             currency: Currency::new(b.array()?)?,
             id: b.short()?,
@@ -85,14 +123,10 @@ impl LostEntry {
     }
 }
 
-fn flag(b: &mut Body<'_>) -> Option<bool> {
-    b.u8().filter(|byte| *byte <= 1).map(|byte| byte == 1)
-}
-
-impl Engine {
+impl Replicated {
     /// Passes on the window's items for a checkpoint. A log that was never restored has none.
     pub(crate) fn encode_window(&self, mut item: impl FnMut(&dyn Fn(&mut Vec<u8>))) {
-        let window = &*self.window;
+        let window = &*self.restore;
         let Some(since_ms) = window.since_ms() else { return };
         item(&|b| {
             b.extend([HEAD, u8::from(window.is_held)]);
@@ -115,7 +149,7 @@ impl Engine {
                 entry.write(b);
             });
         }
-        for (digest, order) in &self.shut.since_restore {
+        for (digest, order) in &self.tombstones.since_restore {
             item(&|b| {
                 b.push(CANCELLED);
                 b.extend_from_slice(digest);
@@ -125,18 +159,18 @@ impl Engine {
     }
 
     /// Reads one item of [`Self::encode_window`].
-    pub(crate) fn read_window(&mut self, b: &mut Body<'_>) -> Option<()> {
-        let window = Arc::make_mut(&mut self.window);
+    pub(super) fn read_window(&mut self, b: &mut Body<'_>) -> Option<()> {
+        let window = Arc::make_mut(&mut self.restore);
         match b.u8()? {
             HEAD => {
-                (window.is_held, window.since_ms) = (flag(b)?, b.u64()?);
-                (window.follows_unlisted, window.listed_ms) = (flag(b)?, b.u64()?);
-                window.has_sequential_refunds = flag(b)?;
+                (window.is_held, window.since_ms) = (b.flag()?, b.u64()?);
+                (window.follows_unlisted, window.listed_ms) = (b.flag()?, b.u64()?);
+                window.has_sequential_refunds = b.flag()?;
             }
             CHANNEL => {
                 let open = ChannelWindow {
-                    is_imported: flag(b)?,
-                    is_released: flag(b)?,
+                    is_imported: b.flag()?,
+                    is_released: b.flag()?,
                     covered_ms: b.u64()?,
                 };
                 window.channels.insert(b.u16()?, open);
@@ -146,7 +180,8 @@ impl Engine {
                 window.lost.insert((entry.order, channel, entry.is_refund, entry.id), entry);
             }
             CANCELLED => {
-                self.shut.since_restore.insert(b.array()?, OutTradeNo::parse(b.text()?).ok()?);
+                let (digest, id) = (b.array()?, OutTradeNo::parse(b.text()?).ok()?);
+                self.tombstones.since_restore.insert(digest, id);
             }
             _ => return None,
         }

@@ -1,7 +1,10 @@
-//! The data structures that hold a shard's payments in memory.
+//! Containers and timer queues. They know nothing about payments.
 
-pub(super) mod hasher;
-pub(super) mod index;
-pub(super) mod orders;
+pub(crate) mod hasher;
 pub mod prefetch;
-pub(super) mod slab;
+mod slab;
+mod timer;
+
+pub(crate) use hasher::FoldHasher;
+pub(crate) use slab::{Bitmap, Chunked, NIL, Slab, Snapshot};
+pub(crate) use timer::{Budget, Fifo, Heap};

@@ -4,8 +4,8 @@
 //! no insert ever stalls on copying what is already there. Tested beside the
 //! code.
 
-use super::hasher::FoldHasher;
 use super::prefetch::prefetch;
+use crate::FoldHasher;
 use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
 
@@ -135,11 +135,13 @@ pub(crate) struct Slab<T> {
     used: u32,
 }
 
-impl<T> Slab<T> {
-    pub(crate) fn new() -> Self {
+impl<T> Default for Slab<T> {
+    fn default() -> Self {
         Self { slots: Chunked::new(), free: NIL, used: 0 }
     }
+}
 
+impl<T> Slab<T> {
     /// Records held.
     pub(crate) fn used(&self) -> u32 {
         self.used
@@ -340,7 +342,7 @@ mod tests {
 
     #[test]
     fn slab_reuses_slots_and_tells_generations_apart() {
-        let mut slab = Slab::new();
+        let mut slab = Slab::default();
         let a = slab.insert('a');
         let old = slab.generation(a);
         assert_eq!(slab.remove(a), Some('a'));

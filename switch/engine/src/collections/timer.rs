@@ -6,89 +6,89 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
 /// Entries with one constant delay.
-pub(super) struct Fifo<T> {
+#[derive(Default)]
+pub(crate) struct Fifo<T> {
     entries: VecDeque<(u64, T)>,
 }
 
 impl<T: Copy> Fifo<T> {
-    pub(super) fn new() -> Self {
-        Self { entries: VecDeque::new() }
-    }
-
-    pub(super) fn push(&mut self, due_us: u64, entry: T) {
+    pub(crate) fn push(&mut self, due_us: u64, entry: T) {
         debug_assert!(self.entries.back().is_none_or(|(last, _)| *last <= due_us));
         self.entries.push_back((due_us, entry));
     }
 
-    pub(super) fn front(&self) -> Option<(u64, T)> {
+    pub(crate) fn front(&self) -> Option<(u64, T)> {
         self.entries.front().copied()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, T)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, T)> {
         self.entries.iter().copied()
     }
 
-    pub(super) fn pop(&mut self) -> Option<(u64, T)> {
+    pub(crate) fn pop(&mut self) -> Option<(u64, T)> {
         self.entries.pop_front()
     }
 
-    pub(super) fn pop_due(&mut self, now_us: u64) -> Option<T> {
+    pub(crate) fn pop_due(&mut self, now_us: u64) -> Option<T> {
         let (due, _) = self.entries.front()?;
         if *due > now_us { None } else { self.entries.pop_front().map(|(_, entry)| entry) }
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.entries.clear();
     }
 }
 
 /// Entries with any delay, earliest first; equal times in the order of entry.
-pub(super) struct Heap<T> {
+pub(crate) struct Heap<T> {
     entries: BinaryHeap<Reverse<(u64, u64, T)>>,
     made: u64,
 }
 
-impl<T: Copy + Ord> Heap<T> {
-    pub(super) fn new() -> Self {
+impl<T: Ord> Default for Heap<T> {
+    fn default() -> Self {
         Self { entries: BinaryHeap::new(), made: 0 }
     }
+}
 
+impl<T: Copy + Ord> Heap<T> {
     /// Returns a number that no other entry has.
-    pub(super) fn push(&mut self, key: u64, entry: T) -> u64 {
+    pub(crate) fn push(&mut self, key: u64, entry: T) -> u64 {
         self.made += 1;
         self.entries.push(Reverse((key, self.made, entry)));
         self.made
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
     /// Keeps the entries that `keep` wants, given the number from [`Self::push`].
-    pub(super) fn retain(&mut self, keep: impl Fn(u64, T) -> bool) {
+    pub(crate) fn retain(&mut self, keep: impl Fn(u64, T) -> bool) {
         self.entries.retain(|Reverse((_, number, entry))| keep(*number, *entry));
     }
 
-    pub(super) fn first(&self) -> Option<(u64, T)> {
+    pub(crate) fn first(&self) -> Option<(u64, T)> {
         self.entries.peek().map(|Reverse((key, _, entry))| (*key, *entry))
     }
 
-    pub(super) fn pop(&mut self) -> Option<(u64, T)> {
+    pub(crate) fn pop(&mut self) -> Option<(u64, T)> {
         self.entries.pop().map(|Reverse((key, _, entry))| (key, entry))
     }
 
-    pub(super) fn pop_due(&mut self, now_us: u64) -> Option<T> {
+    pub(crate) fn pop_due(&mut self, now_us: u64) -> Option<T> {
         let (due, _) = self.first()?;
         if due > now_us { None } else { self.pop().map(|(_, entry)| entry) }
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.entries.clear();
     }
 }
 
 /// A token bucket that refills at a constant rate and holds at most one second's worth.
-pub(super) struct Budget {
+#[derive(Default)]
+pub(crate) struct Budget {
     per_second: u32,
     /// Credit in millionths of a token.
     credit: u64,
@@ -96,11 +96,11 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    pub(super) fn new(per_second: u32) -> Self {
+    pub(crate) fn new(per_second: u32) -> Self {
         Self { per_second, credit: u64::from(per_second.max(1)) * 1_000_000, at_us: 0 }
     }
 
-    pub(super) fn take(&mut self, now_us: u64) -> bool {
+    pub(crate) fn take(&mut self, now_us: u64) -> bool {
         let full = u64::from(self.per_second.max(1)) * 1_000_000;
         let gained = now_us.saturating_sub(self.at_us).saturating_mul(u64::from(self.per_second));
         self.credit = self.credit.saturating_add(gained).min(full);
@@ -113,12 +113,12 @@ impl Budget {
     }
 
     /// Returns the token that was just taken.
-    pub(super) fn give_back(&mut self) {
+    pub(crate) fn give_back(&mut self) {
         self.credit += 1_000_000;
     }
 
     /// When the next token is there.
-    pub(super) fn ready_at(&self) -> u64 {
+    pub(crate) fn ready_at(&self) -> u64 {
         let missing = 1_000_000_u64.saturating_sub(self.credit);
         self.at_us + missing.div_ceil(u64::from(self.per_second.max(1)))
     }
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn fifo_gives_what_is_due_in_order() {
-        let mut fifo = Fifo::new();
+        let mut fifo = Fifo::default();
         fifo.push(10, 'a');
         fifo.push(20, 'b');
         assert_eq!(fifo.pop_due(9), None);
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn heap_keeps_entry_order_among_equals() {
-        let mut heap = Heap::new();
+        let mut heap = Heap::default();
         heap.push(5, 9);
         heap.push(5, 1);
         heap.push(3, 7);

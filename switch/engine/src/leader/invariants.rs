@@ -1,14 +1,13 @@
 //! The last check before the leader proposes a refund or another attempt (invariants 7 and 8).
 //!
-//! Only a bug can fail it, so it derives its facts again instead of trusting its callers. It runs in
-//! release builds, and rejects one operation: a committed violation would move money wrongly, or stop
-//! every replica at every start. Tested in `tests/rules/invariants.rs`.
+//! Only a bug can fail it, so it derives its facts again instead of trusting its callers. It runs
+//! in release builds, and rejects one operation: a committed violation would move money wrongly, or
+//! stop every replica at every start. Tested in `tests/rules/requests/invariants.rs`.
 
-use super::Engine;
-use super::admit::Refused;
-use super::channel_answer::raise;
-use super::order::{AttemptState, CancelCause, FollowUpKind, PayFlags};
-use super::output::{AlarmKind, Outputs};
+use super::Refused;
+use crate::Engine;
+use crate::order::{AttemptState, CancelCause, FollowUpKind, PayFlags};
+use crate::output::{AlarmKind, Outputs, raise};
 use protocol::code::{Code, RefundState};
 use protocol::money::Amount;
 
@@ -20,7 +19,7 @@ impl Engine {
         ordinal: u8,
         out: &mut Outputs,
     ) -> Result<Amount, Refused> {
-        let is_new = self.orders.refunds_of(sequence).all(|(_, it)| it.ordinal != ordinal);
+        let is_new = self.refunds_of(sequence).all(|(_, it)| it.ordinal != ordinal);
         let fits = i128::from(minor) <= self.refundable(sequence, kind, attempt);
         let amount = Amount::new(minor).filter(|_| is_new && fits || self.is_mutated());
         amount.ok_or_else(|| violated(sequence, ordinal, out))
@@ -28,13 +27,13 @@ impl Engine {
 
     /// What is left of a charge after all its refunds, including proposed ones.
     fn refundable(&self, sequence: u64, kind: FollowUpKind, attempt: u8) -> i128 {
-        let order = &self.orders[sequence];
-        let refunds = self.orders.refunds_of(sequence).map(|(_, refund)| refund);
+        let order = &self.state.orders[sequence];
+        let refunds = self.refunds_of(sequence).map(|(_, refund)| refund);
         let refunds = refunds.filter(|it| it.attempt == attempt && it.state != RefundState::Failed);
         let refunds = refunds.filter(|it| it.kind.is_refund());
         let listed: i128 = refunds.map(|refund| i128::from(refund.amount)).sum();
         let is_frozen = order.flags.has(PayFlags::SHARING);
-        match (kind, self.orders.attempt(sequence, attempt).map(|it| it.state)) {
+        match (kind, self.state.orders.attempt(sequence, attempt).map(|it| it.state)) {
             (FollowUpKind::Capture, Some(AttemptState::Awaiting))
                 if order.is_authorised()
                     && !order.live.ending
@@ -52,7 +51,7 @@ impl Engine {
                 Some(AttemptState::Succeeded),
             ) => {
                 // Replicas validate the record against these totals.
-                let totals = [order.refunded, order.reserved, order.live.reserving];
+                let totals = [order.refunded, order.reserved, order.reserving];
                 i128::from(order.counted()) - listed.max(totals.into_iter().map(i128::from).sum())
             }
             (FollowUpKind::Share, Some(AttemptState::Succeeded)) if is_frozen => {
@@ -75,8 +74,9 @@ impl Engine {
         ordinal: u8,
         out: &mut Outputs,
     ) -> Result<(), Refused> {
-        let order = &self.orders[sequence];
-        let mut earlier = (1..order.attempt.ordinal).map(|at| self.orders.attempt(sequence, at));
+        let order = &self.state.orders[sequence];
+        let mut earlier =
+            (1..order.attempt.ordinal).map(|at| self.state.orders.attempt(sequence, at));
         let holds = earlier.all(|attempt| attempt.is_some_and(|it| is_unpaid(it.state)))
             && order.attempt.state != AttemptState::Succeeded
             && is_unpaid(order.live.becomes.unwrap_or(order.attempt.state))
@@ -85,7 +85,7 @@ impl Engine {
     }
 
     /// Mutations must get past these checks, to test the independent ones of model and simulation.
-    pub(super) fn is_mutated(&self) -> bool {
+    pub(crate) fn is_mutated(&self) -> bool {
         self.mutation.is_some_and(|rule| self.mutated(rule))
     }
 }

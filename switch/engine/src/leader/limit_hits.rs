@@ -1,9 +1,8 @@
 //! Finds the merchants that keep hitting a limit. This is volatile state of the leader, and it
 //! allocates nothing, because a merchant can cause any number of rejections.
 
-use crate::Engine;
-use crate::admit::Refused;
-use crate::input::Now;
+use super::Refused;
+use crate::{Engine, Now};
 use protocol::code::Code;
 use protocol::id::MchId;
 
@@ -54,7 +53,7 @@ pub type LimitHits = [Option<LimitHit>; 4];
 
 impl Engine {
     /// Rejects a request that exceeds a rate.
-    pub(crate) fn rate_limited(
+    pub(super) fn rate_limited(
         &mut self,
         merchant: u32,
         limit: &'static str,
@@ -66,7 +65,7 @@ impl Engine {
     }
 
     /// Notes a rejected payment if a limit on amounts is the cause.
-    pub(crate) fn note_amount_limit(&mut self, merchant: u32, code: Code, now: Now) {
+    pub(super) fn note_amount_limit(&mut self, merchant: u32, code: Code, now: Now) {
         match code {
             Code::DailyCapExceeded => self.note_hit(merchant, "daily_cap", now),
             Code::SingleLimitExceeded => self.note_hit(merchant, "single_max", now),
@@ -76,13 +75,13 @@ impl Engine {
 
     #[cold]
     fn note_hit(&mut self, merchant: u32, limit: &'static str, now: Now) {
-        let (entry, at_ms) = (self.merchants.at_mut(merchant), now.wall_us / 1000);
+        let (entry, at_ms) = (self.state.admission(merchant), now.wall_us / 1000);
         if !entry.hits.add(at_ms) {
             return;
         }
         let mch_id = entry.merchant.mch_id;
         // Its own slot, or else an empty one, or else the oldest.
-        let slot = self.leading.limit_hits.iter_mut().min_by_key(|slot| match slot {
+        let slot = self.leader.limit_hits.iter_mut().min_by_key(|slot| match slot {
             Some(hit) => (hit.mch_id != mch_id, hit.at_ms),
             None => (true, 0),
         });

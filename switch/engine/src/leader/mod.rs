@@ -1,28 +1,58 @@
-//! What only a leader holds, and how leadership begins and ends.
+//! Request handlers, and the data that ends with a leadership.
 //!
-//! Tested in `tests/rules/step_downs.rs` and `tests/rules/takeovers.rs`.
+//! Handlers read the committed state and the leader's own proposals. They change [`Leader`], the
+//! site's counters and the outputs. To change the state they propose a record; `state/apply/` calls
+//! them again once it commits. Tested in `tests/rules/`.
 
-use super::agreements::Unlogged;
-use super::checkout::PayerUsage;
-use super::deferred::Deferred;
-use super::in_doubt::{Backlog, Resolver};
-use super::input::Now;
-use super::late_answer::Contradictions;
-use super::merchants::limit::Gcra;
-use super::output::{NotDone, Outputs, Reply};
-use super::postponed::Postponed;
-use super::store::slab::Snapshot;
-use super::traces::Traces;
-use super::waiter::Waiters;
-use super::window::Probes;
-use super::{Engine, LimitHits, mutation};
+mod cancel;
+mod channels;
+pub(crate) mod checkout;
+pub(crate) mod events;
+mod invariants;
+pub(crate) mod limit_hits;
+pub(crate) mod pay;
+mod postponed;
+mod queries;
+pub(crate) mod refund;
+pub(crate) mod resolve;
+pub(crate) mod response;
+pub(crate) mod restore;
+mod send;
+pub(crate) mod staff;
+mod takeover;
+mod waiter;
+
+pub(crate) use postponed::Postponed;
+pub(crate) use response::transitions::{Asked, Facts, Step};
+pub(crate) use response::{Statement, decline_reason, is_answer};
+pub(crate) use restore::screen::named;
+pub(crate) use waiter::Owner;
+
+use crate::collections::Snapshot;
+use crate::input::{Now, Origin, Waiter};
+use crate::output::{NotDone, Outputs, Reply};
+use crate::record::Record;
+use crate::state::{Gcra, Traces};
+use crate::{Engine, Level, Mutation, Namespace};
+use cancel::tombstones::ProposedTombstone;
+use checkout::PayerUsage;
+use limit_hits::LimitHits;
+use pay::agreements::Unlogged;
 use protocol::code::Code;
 use protocol::id::MchId;
+use protocol::message::OrderRef;
+use resolve::{Backlog, Resolver};
+use response::deferred::Deferred;
+use response::late::Contradictions;
+use restore::probe::Probes;
+use staff::merchants::ProposedEntry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use waiter::Waiters;
 
 /// The state that ends with a leadership. A step-down replaces it whole, so that no field can be
 /// forgotten.
-pub(super) struct Leading {
+#[derive(Default)]
+pub(super) struct Leader {
     pub(super) waiters: Waiters,
     pub(super) resolver: Resolver,
     pub(super) probes: Probes,
@@ -45,8 +75,9 @@ pub(super) struct Leading {
     pub(super) suspensions: u32,
     /// The owners of proposed O records, in log order.
     pub(super) edits: VecDeque<Option<MchId>>,
-    /// Refunds whose F record is proposed, in log order.
-    pub(super) proposed_refunds: VecDeque<(u64, u32)>,
+    /// Merchants' entries that are proposed, in log order.
+    pub(super) entries: VecDeque<ProposedEntry>,
+    pub(super) tombstones: BTreeMap<[u8; 16], ProposedTombstone>,
     /// Operators waiting for their record, in log order.
     pub(super) tickets: VecDeque<u64>,
     /// Statements that came while another outcome of their attempt or refund
@@ -67,62 +98,56 @@ pub(super) struct Leading {
     lacks_lease: bool,
 }
 
-impl Leading {
-    pub(super) fn new() -> Self {
-        Self {
-            waiters: Waiters::new(),
-            resolver: Resolver::new(),
-            probes: Probes::default(),
-            untouched: Snapshot::default(),
-            inherited: BTreeSet::new(),
-            interrupted: BTreeSet::new(),
-            authorisations: BTreeSet::new(),
-            payer_usage: PayerUsage::default(),
-            link_rates: BTreeMap::new(),
-            limit_hits: LimitHits::default(),
-            unlogged: Unlogged::default(),
-            draining: 0,
-            suspensions: 0,
-            edits: VecDeque::new(),
-            proposed_refunds: VecDeque::new(),
-            tickets: VecDeque::new(),
-            deferred: Vec::new(),
-            postponed: Vec::new(),
-            refunded_totals: BTreeMap::new(),
-            contradictions: Contradictions::new(),
-            traces: Traces::default(),
-            at_host: VecDeque::new(),
-            winds_down: false,
-            lacks_lease: false,
-        }
+/// A refusal code and the retry delay in milliseconds (0: a retry does not help, or the delay is
+/// unknown).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Refused(pub(crate) Code, pub(crate) u32);
+
+impl From<Code> for Refused {
+    fn from(code: Code) -> Self {
+        Self(code, 0)
     }
 }
+
+impl Refused {
+    /// The refusal as an answer.
+    pub(super) fn reply(self, waiter: Waiter) -> Reply {
+        Reply::refusal(waiter, self.0, self.1)
+    }
+}
+
+/// The refusal for a request about a record that is not durable yet, if the request cannot wait for
+/// the commit: too many requests wait already, or the record is another request's.
+pub(super) const TOO_MANY_ASK: Refused = Refused(Code::Overloaded, BUSY_RETRY_MS);
+
+/// Retry delay when a channel or queue is full or down, milliseconds.
+pub(super) const BUSY_RETRY_MS: u32 = 200;
 
 impl Engine {
     /// While a leader lacks its lease, it rejects new payments and refunds.
     pub fn set_lacks_lease(&mut self, lacks_lease: bool) {
-        self.leading.lacks_lease = lacks_lease;
+        self.leader.lacks_lease = lacks_lease;
     }
 
     /// Sites and clients retry `NOT_LEADER` by themselves, here or at the next leader.
-    pub(super) fn require_lease(&self) -> Result<(), Code> {
-        if self.leading.lacks_lease { Err(Code::NotLeader) } else { Ok(()) }
+    fn require_lease(&self) -> Result<(), Code> {
+        if self.leader.lacks_lease { Err(Code::NotLeader) } else { Ok(()) }
     }
 
     /// Leadership begins: everything open is in doubt, volatile views start
     /// from what the log says.
     pub(super) fn lead(&mut self, term: u64, now: Now, out: &mut Outputs) {
-        debug_assert_eq!(self.orders.len(), self.orders.committed);
-        self.clear_leader_fields(usize::MAX);
+        debug_assert_eq!(self.state.orders.len(), self.state.orders.committed);
+        self.state.clear_leader_fields(usize::MAX);
         self.term = Some(term);
         // A leader asks about everything that is open.
-        self.overheard.clear();
-        self.merchants.forget_admitted();
-        self.leading.traces = self.traces.clone();
+        self.site.late_successes.clear();
+        self.state.reset_admission();
+        self.leader.traces = self.state.traces.clone();
         self.compare_channels(now, out);
         self.begin_takeover(now, out);
         // A new leader does not know who has which event: all of them are offered.
-        self.outbox.look_again();
+        self.rescan_events();
         self.work_due(now, out);
     }
 
@@ -131,31 +156,20 @@ impl Engine {
         if self.term.take().is_none() {
             return;
         }
-        self.leading
+        self.leader
             .waiters
             .drain_all(|waiter| out.replies.push(Reply::refusal(waiter, Code::NotLeader, 0)));
         self.forget_proposed_shut(out);
         self.refuse_postponed(out);
-        self.leading.probes.step_down(out);
+        self.leader.probes.step_down(out);
         self.give_up_deferred(out);
         self.give_up_contradictions(out);
-        if self.mutated(mutation::Mutation::StepDownKeepsProposals) {
+        if self.mutated(Mutation::StepDownKeepsProposals) {
             return;
         }
-        for (sequence, place) in self.leading.proposed_refunds.drain(..).rev() {
-            if let Some(refund) = self.orders.refunds.remove(place)
-                && let Some(order) = self.orders.get_mut(sequence)
-            {
-                debug_assert_eq!(order.refunds, place);
-                order.refunds = refund.next;
-                order.refund_count -= u8::from(refund.kind.takes_next_ordinal());
-                order.live.reserving = 0;
-            }
-        }
-        while self.orders.pop_proposed().is_some() {}
-        self.uncleared = self.orders.busy.snapshot();
-        self.clear_leader_fields(self.config.takeover_slice);
-        for (channel, config) in self.channels.iter_mut().zip(&self.config.channels) {
+        self.state.roll_back();
+        self.state.clear_leader_fields(self.config.takeover_slice);
+        for (channel, config) in self.site.channels.iter_mut().zip(&self.config.channels) {
             channel.backlog = Backlog::new(config);
             (channel.in_flight, channel.charges) = (0, 0);
             channel.silent_us = None;
@@ -163,8 +177,89 @@ impl Engine {
             channel.replies.clear();
             channel.ready.clear();
         }
-        self.outbox.forget_offers();
-        let ended = std::mem::replace(&mut self.leading, Leading::new());
+        self.forget_offers();
+        let ended = std::mem::take(&mut self.leader);
         out.admin.extend(ended.tickets.into_iter().map(|ticket| (ticket, Err(NotDone::Moved))));
+    }
+
+    /// The merchant's index in the directory. Fails unless this replica leads in the request's term.
+    pub(super) fn merchant_of(&self, origin: &Origin) -> Result<u32, Refused> {
+        // The leader of a term in between may have rejected another copy of the request.
+        let is_stale = origin.term != 0 && self.term != Some(origin.term);
+        if self.term.is_none() || is_stale && !self.mutated(Mutation::StaleForwardExecutes) {
+            return Err(Code::NotLeader.into());
+        }
+        if origin.checkout.is_some() && !self.state.level.has_checkout() {
+            return Err(Code::NoRoute.into());
+        }
+        self.state.merchants.find(&origin.mch_id).ok_or(Code::UnknownMerchant.into())
+    }
+
+    /// A merchant's order by either number.
+    pub(super) fn find_order(
+        &self,
+        merchant: u32,
+        order: &OrderRef,
+        digest: &[u8; 16],
+    ) -> Result<u64, Refused> {
+        let found = match order {
+            OrderRef::OutTradeNo(no) => self.state.orders.find(digest, merchant, no),
+            OrderRef::TransactionId(id) => self.sequence_of(*id).filter(|sequence| {
+                self.state.orders.get(*sequence).is_some_and(|order| order.merchant == merchant)
+            }),
+        };
+        found.ok_or(Code::OrderNotFound.into())
+    }
+
+    /// Proposes a higher level. Its record must be alone in its block, and nothing
+    /// else may be proposed until it is applied: what was decided by the rules of
+    /// one level is never applied by those of another.
+    pub fn raise_level(&mut self, level: Level, namespace: Namespace, now: Now, out: &mut Outputs) {
+        debug_assert!(out.block.is_empty(), "a new level is alone in its block");
+        self.propose(now, &Record::Level(level.number(), namespace), out);
+    }
+
+    /// When [`crate::Input::Tick`] is wanted next, monotonic microseconds.
+    pub fn next_due(&self) -> Option<u64> {
+        if self.is_walking() {
+            return Some(self.now.mono_us);
+        }
+        self.term?;
+        let replies = self.site.channels.iter().filter_map(|channel| channel.replies.front());
+        // Where there is no room the next answer makes some.
+        let ready =
+            self.site.channels.iter().zip(&self.config.channels).filter_map(|(channel, config)| {
+                let room = channel.up && channel.fits && channel.in_flight < config.in_flight_max;
+                let due_us =
+                    channel.ready.first().map(|_| 0).or_else(|| channel.backlog.next_due());
+                due_us.filter(|_| room).map(|due_us| due_us.max(channel.budget.ready_at()))
+            });
+        let (waiters, outbox) = (self.leader.waiters.next_due(), self.events_due());
+        [waiters, outbox, self.leader.resolver.next_due(), self.leader.contradictions.next_due()]
+            .into_iter()
+            .flatten()
+            .chain(self.probes_due())
+            .chain(replies.map(|(due, _)| due))
+            .chain(ready)
+            .min()
+    }
+
+    pub(crate) fn tick(&mut self, now: Now, out: &mut Outputs) {
+        if self.term.is_none() {
+            return self.state.clear_leader_fields(self.config.takeover_slice);
+        }
+        self.continue_takeover(now, out);
+        self.waits_over(now, out);
+        self.reply_timeouts(now, out);
+        self.work_due(now, out);
+        self.ask_again_due(now, out);
+        self.deliver_due(now, out);
+        self.run_probes(now, out);
+    }
+
+    fn propose(&self, now: Now, record: &Record<'_>, out: &mut Outputs) {
+        debug_assert!(self.term.is_some(), "only a leader proposes");
+        crate::record::append(&mut out.block, now.wall_us, record);
+        out.block_records += 1;
     }
 }

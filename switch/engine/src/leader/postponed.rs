@@ -4,20 +4,18 @@
 //!
 //! Volatile state of the leader. Tested in `tests/settled.rs`.
 
-use super::Engine;
-use super::admit::Refused;
-use super::channel_answer::raise;
-use super::input::{CaptureInput, Now, OrderInput, RefundInput, ShareInput};
-use super::markers::Requester;
-use super::mutation::Mutation;
-use super::output::{AlarmKind, NotDone, Outputs, Reply};
-use super::staff_action::PendingAction;
-use super::staff_refund::Pending;
+use super::Refused;
 use super::waiter::Wait;
+use crate::input::{CaptureInput, Now, OrderInput, RefundInput, ShareInput};
+use crate::leader::checkout::links::Requester;
+use crate::leader::staff::action::PendingAction;
+use crate::leader::staff::refund::Pending;
+use crate::output::{AlarmKind, NotDone, Outputs, Reply, raise};
+use crate::{Engine, Mutation};
 use protocol::code::Code;
 
 /// Work that is retried after the next commit.
-pub(super) enum Postponed {
+pub(crate) enum Postponed {
     Capture(CaptureInput),
     Refund(RefundInput),
     Share(ShareInput),
@@ -41,10 +39,11 @@ impl Engine {
     /// Whether an outcome is proposed that may settle the payment.
     pub(super) fn is_settling(&self, sequence: u64) -> bool {
         let settles = || {
-            let mut refunds = self.orders.refunds_of(sequence);
-            self.orders[sequence].live.settling || refunds.any(|(_, refund)| refund.ending)
+            let mut refunds = self.refunds_of(sequence);
+            self.state.orders[sequence].live.settling
+                || refunds.any(|(_, refund)| refund.live.ending)
         };
-        self.level.forgets() && settles() && !self.mutated(Mutation::RefundsDoNotWait)
+        self.state.level.forgets() && settles() && !self.mutated(Mutation::RefundsDoNotWait)
     }
 
     /// Whether a refusal may rest on a refund or reversal that is only proposed.
@@ -57,12 +56,12 @@ impl Engine {
                 | Code::RefundTooMany
                 | Code::IdempotencyConflict
         );
-        counts_refunds && self.orders.refunds_of(sequence).any(|(_, refund)| refund.proposed)
+        counts_refunds && self.refunds_of(sequence).any(|(_, refund)| refund.proposed)
     }
 
     /// Retries the postponed work.
-    pub(super) fn hear_postponed(&mut self, now: Now, out: &mut Outputs) {
-        for postponed in std::mem::take(&mut self.leading.postponed) {
+    pub(crate) fn hear_postponed(&mut self, now: Now, out: &mut Outputs) {
+        for postponed in std::mem::take(&mut self.leader.postponed) {
             match postponed {
                 Postponed::Capture(capture) => self.capture(&capture, now, out),
                 Postponed::Refund(refund) => self.refund(&refund, now, out),
@@ -70,7 +69,7 @@ impl Engine {
                 Postponed::StaffAction(request) => self.staff_action(request, now, out),
                 Postponed::Marker(sequence, to) => self.report_marker(sequence, to, out),
                 Postponed::Share(share) => self.share(&share, now, out),
-                Postponed::Reverse(reverse) => self.reverse(&reverse, now, out),
+                Postponed::Reverse(reverse) => self.cancel(&reverse, now, out),
                 Postponed::Waited(sequence, wait) => {
                     self.reverse_settled(sequence, wait, now, out);
                 }
@@ -87,7 +86,7 @@ impl Engine {
 
     /// Answers postponed requests with `NotLeader` on step-down.
     pub(super) fn refuse_postponed(&mut self, out: &mut Outputs) {
-        for postponed in std::mem::take(&mut self.leading.postponed) {
+        for postponed in std::mem::take(&mut self.leader.postponed) {
             let waiter = match postponed {
                 Postponed::Capture(capture) => capture.origin.waiter,
                 Postponed::Refund(refund) => refund.origin.waiter,

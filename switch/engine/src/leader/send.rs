@@ -1,15 +1,15 @@
 //! Requests to a channel about an attempt.
 
-use super::Engine;
-use super::input::{Operation, OperationId, Phase};
-use super::output::{Outputs, Priority, Send};
+use crate::Engine;
+use crate::input::{Operation, OperationId, Phase};
+use crate::output::{Outputs, Priority, Send};
 use protocol::channel::{ChannelRequest, kind};
 use protocol::money::Amount;
 
 impl Engine {
     /// Sends the first request of the newest attempt.
     pub(super) fn send_charge(&self, sequence: u64, out: &mut Outputs) {
-        let attempt = &self.orders[sequence].attempt;
+        let attempt = &self.state.orders[sequence].attempt;
         self.send(attempt.channel, sequence, Operation::Charge, attempt.ordinal, out);
     }
 
@@ -34,7 +34,7 @@ impl Engine {
         operation: Operation,
         out: &mut Outputs,
     ) {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let Some(amount) = Amount::new(order.amount) else { return };
         let kind = match operation {
             Operation::Charge if order.is_authorisation() => kind::AUTHORISE,
@@ -59,7 +59,7 @@ impl Engine {
             },
             request: ChannelRequest {
                 kind,
-                charge_no: self.orders.charge_number(sequence, ordinal),
+                charge_no: self.state.orders.charge_number(sequence, ordinal),
                 refund_no: None,
                 amount,
                 currency: order.currency,

@@ -2,19 +2,17 @@
 //!
 //! This module knows payments only as owners of waiters. Tested through the engine.
 
-use super::Engine;
-use super::input::{Now, Waiter};
-use super::order::FollowUp;
-use super::output::{Outputs, Reply, ReplyBody};
-use super::store::orders::Orders;
-use super::store::slab::{NIL, Slab};
-use super::timer::{Fifo, Heap};
+use crate::Engine;
+use crate::collections::{Fifo, Heap, NIL, Slab};
+use crate::input::{Now, Waiter};
+use crate::output::{Outputs, Reply, ReplyBody};
+use crate::state::State;
 use protocol::code::Code;
 use protocol::message::kind;
 
 /// The payment or refund whose outcome a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Owner {
+pub(crate) enum Owner {
     /// A payment.
     Order(u64),
     /// A refund, by its slab index.
@@ -22,23 +20,24 @@ pub(super) enum Owner {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Wait {
-    pub(super) waiter: Waiter,
-    pub(super) replayed: bool,
+pub(crate) struct Wait {
+    pub(crate) waiter: Waiter,
+    pub(crate) replayed: bool,
     /// Answer it as soon as the record that it waits for is durable.
-    pub(super) overdue: bool,
+    pub(crate) overdue: bool,
     owner: Owner,
     next: u32,
 }
 
 impl Wait {
     /// Whether it asked for a close or a reverse.
-    pub(super) fn is_cancel(&self) -> bool {
+    pub(crate) fn is_cancel(&self) -> bool {
         matches!(self.waiter.kind, kind::CLOSE | kind::REVERSE)
     }
 }
 
-pub(super) struct Waiters {
+#[derive(Default)]
+pub(crate) struct Waiters {
     waits: Slab<Wait>,
     /// Deadlines of the waits that last for the engine's bound.
     ends: Fifo<(u32, u32)>,
@@ -47,21 +46,17 @@ pub(super) struct Waiters {
 }
 
 impl Waiters {
-    pub(super) fn new() -> Self {
-        Self { waits: Slab::new(), ends: Fifo::new(), other_ends: Heap::new() }
-    }
-
-    pub(super) fn count(&self) -> u32 {
+    pub(crate) fn count(&self) -> u32 {
         self.waits.used()
     }
 
-    pub(super) fn next_due(&self) -> Option<u64> {
+    pub(crate) fn next_due(&self) -> Option<u64> {
         let ends = self.ends.front().map(|(due, _)| due);
         ends.into_iter().chain(self.other_ends.first().map(|(due, _)| due)).min()
     }
 
     /// Forgets every waiter, telling `each` of it.
-    pub(super) fn drain_all(&mut self, mut each: impl FnMut(Waiter)) {
+    pub(crate) fn drain_all(&mut self, mut each: impl FnMut(Waiter)) {
         let all: Vec<u32> = self.waits.indexes().collect();
         for index in all {
             if let Some(wait) = self.waits.remove(index) {
@@ -74,7 +69,7 @@ impl Waiters {
 
     /// Removes the entries of ended waits from the front, so that the queue is
     /// as long as the oldest wait and no longer.
-    pub(super) fn trim(&mut self) {
+    pub(crate) fn trim(&mut self) {
         while let Some((_, (index, generation))) = self.ends.front()
             && self.waits.live(index, generation).is_none()
         {
@@ -83,9 +78,9 @@ impl Waiters {
     }
 
     /// Takes `index` out of its owner's list without an answer.
-    fn unlink(&mut self, index: u32, orders: &mut Orders) {
+    fn unlink(&mut self, index: u32, state: &mut State) {
         let Some(gone) = self.waits.remove(index) else { return };
-        let Some((head, count)) = head_of(orders, gone.owner) else { return };
+        let Some((head, count)) = head_of(state, gone.owner) else { return };
         *count = count.saturating_sub(1);
         if *head == index {
             *head = gone.next;
@@ -102,15 +97,13 @@ impl Waiters {
     }
 }
 
-fn head_of(orders: &mut Orders, owner: Owner) -> Option<(&mut u32, &mut u8)> {
+fn head_of(state: &mut State, owner: Owner) -> Option<(&mut u32, &mut u8)> {
     match owner {
         Owner::Order(sequence) => {
-            let live = &mut orders.get_mut(sequence)?.live;
-            Some((&mut live.waiters, &mut live.waiter_count))
+            state.find_live_mut(sequence).map(|(it, _)| (&mut it.waiters, &mut it.waiter_count))
         }
         Owner::Refund(place) => {
-            let refund: &mut FollowUp = orders.refunds.get_mut(place)?;
-            Some((&mut refund.waiters, &mut refund.waiter_count))
+            state.follow_up_live_mut(place).map(|it| (&mut it.waiters, &mut it.waiter_count))
         }
     }
 }
@@ -119,14 +112,14 @@ impl Engine {
     /// Whether the owner has room for one more waiter.
     pub(super) fn may_wait(&mut self, owner: Owner) -> bool {
         let most = self.config.waiters_per_order_max;
-        head_of(&mut self.orders, owner).is_some_and(|(_, count)| *count < most)
+        head_of(&mut self.state, owner).is_some_and(|(_, count)| *count < most)
     }
 
     /// Whether the owner has room for one more query that watches. Those leave half of the room to
     /// requests that act.
     pub(super) fn may_watch(&mut self, owner: Owner) -> bool {
         let most = self.config.waiters_per_order_max / 2;
-        head_of(&mut self.orders, owner).is_some_and(|(_, count)| *count < most)
+        head_of(&mut self.state, owner).is_some_and(|(_, count)| *count < most)
     }
 
     /// Lets a request wait; `false` when the owner has its maximum of waiters.
@@ -141,9 +134,9 @@ impl Engine {
         let Some(entry) = self.link_waiter(owner, waiter, replayed) else { return false };
         let bound = self.config.sync_wait_us;
         if wait_us == 0 || wait_us >= bound {
-            self.leading.waiters.ends.push(now.mono_us + bound, entry);
+            self.leader.waiters.ends.push(now.mono_us + bound, entry);
         } else {
-            self.leading.waiters.other_ends.push(now.mono_us + wait_us, entry);
+            self.leader.waiters.other_ends.push(now.mono_us + wait_us, entry);
         }
         true
     }
@@ -151,7 +144,7 @@ impl Engine {
     /// As [`Self::attach`], without the engine's bound on the wait.
     pub(super) fn attach_until(&mut self, owner: Owner, waiter: Waiter, due_us: u64) -> bool {
         let Some(entry) = self.link_waiter(owner, waiter, false) else { return false };
-        let Waiters { waits, other_ends, .. } = &mut self.leading.waiters;
+        let Waiters { waits, other_ends, .. } = &mut self.leader.waiters;
         // Waits that end early leave their deadlines behind.
         if other_ends.len() > 2 * waits.used() as usize {
             other_ends.retain(|_, (index, generation)| waits.live(index, generation).is_some());
@@ -163,20 +156,20 @@ impl Engine {
     /// Adds a waiter to its owner's list, and returns its index and generation.
     #[inline]
     fn link_waiter(&mut self, owner: Owner, waiter: Waiter, replayed: bool) -> Option<(u32, u32)> {
-        let (head, count) = head_of(&mut self.orders, owner)?;
+        let (head, count) = head_of(&mut self.state, owner)?;
         if *count >= self.config.waiters_per_order_max {
             return None;
         }
         *count += 1;
-        let waits = &mut self.leading.waiters.waits;
+        let waits = &mut self.leader.waiters.waits;
         *head = waits.insert(Wait { waiter, replayed, overdue: false, owner, next: *head });
         Some((*head, waits.generation(*head)))
     }
 
     pub(super) fn end_oldest_watch(&mut self, owner: Owner, out: &mut Outputs) {
-        let mut at = head_of(&mut self.orders, owner).map_or(NIL, |(head, _)| *head);
+        let mut at = head_of(&mut self.state, owner).map_or(NIL, |(head, _)| *head);
         let mut oldest = NIL;
-        while let Some(wait) = self.leading.waiters.waits.get(at) {
+        while let Some(wait) = self.leader.waiters.waits.get(at) {
             if kind::is_query(wait.waiter.kind) {
                 oldest = at;
             }
@@ -185,8 +178,8 @@ impl Engine {
         self.end_watch(oldest, out);
     }
 
-    pub(super) fn end_watches(&mut self, out: &mut Outputs) {
-        let all: Vec<u32> = self.leading.waiters.waits.indexes().collect();
+    pub(crate) fn end_watches(&mut self, out: &mut Outputs) {
+        let all: Vec<u32> = self.leader.waiters.waits.indexes().collect();
         for index in all {
             self.end_watch(index, out);
         }
@@ -194,20 +187,20 @@ impl Engine {
 
     /// If this waiter is a query, it gets the current state as soon as that is durable.
     fn end_watch(&mut self, index: u32, out: &mut Outputs) {
-        let wait = self.leading.waiters.waits.get(index).copied();
+        let wait = self.leader.waiters.waits.get(index).copied();
         let Some(wait) = wait.filter(|it| kind::is_query(it.waiter.kind)) else { return };
         if !self.is_durable(wait.owner) {
             return self.set_overdue(index, wait.owner);
         }
-        self.leading.waiters.unlink(index, &mut self.orders);
+        self.leader.waiters.unlink(index, &mut self.state);
         out.replies.push(Reply { waiter: wait.waiter, body: self.as_it_stands(&wait) });
     }
 
     /// Prefetches a payment's first waiter.
     #[inline]
-    pub(super) fn warm_waiter(&self, sequence: u64) {
-        if let Some(order) = self.orders.get(sequence) {
-            self.leading.waiters.waits.warm(order.live.waiters);
+    pub(crate) fn warm_waiter(&self, sequence: u64) {
+        if let Some(order) = self.state.orders.get(sequence) {
+            self.leader.waiters.waits.warm(order.live.waiters);
         }
     }
 
@@ -218,7 +211,7 @@ impl Engine {
         if !self.attach(owner, waiter, 0, replayed, now) {
             return false;
         }
-        if let Some((head, _)) = head_of(&mut self.orders, owner) {
+        if let Some((head, _)) = head_of(&mut self.state, owner) {
             let newest = *head;
             self.set_overdue(newest, owner);
         }
@@ -226,26 +219,27 @@ impl Engine {
     }
 
     fn set_overdue(&mut self, index: u32, owner: Owner) {
-        if let Some(wait) = self.leading.waiters.waits.get_mut(index) {
+        if let Some(wait) = self.leader.waiters.waits.get_mut(index) {
             wait.overdue = true;
         }
         if let Owner::Order(sequence) = owner
-            && let Some(order) = self.orders.get_mut(sequence)
+            && let Some((live, _)) = self.state.find_live_mut(sequence)
         {
-            order.live.overdue = true;
+            live.overdue = true;
         }
     }
 
     /// Whether the record that made an owner is committed.
-    pub(super) fn is_durable(&self, owner: Owner) -> bool {
+    pub(crate) fn is_durable(&self, owner: Owner) -> bool {
+        let orders = &self.state.orders;
         match owner {
-            Owner::Order(sequence) => self.orders.committed(sequence).is_some(),
-            Owner::Refund(place) => self.orders.refunds.get(place).is_none_or(|r| !r.proposed),
+            Owner::Order(sequence) => orders.committed(sequence).is_some(),
+            Owner::Refund(place) => orders.refunds.get(place).is_none_or(|r| !r.proposed),
         }
     }
 
     /// Answers the requests that waited only for the owner to become durable.
-    pub(super) fn answer_overdue(&mut self, owner: Owner, out: &mut Outputs) {
+    pub(crate) fn answer_overdue(&mut self, owner: Owner, out: &mut Outputs) {
         let forgettable = match owner {
             Owner::Order(sequence) => !self.cancel_is_durable(sequence),
             Owner::Refund(_) => false,
@@ -269,7 +263,7 @@ impl Engine {
 
     /// The reply about a follow-up. A reverse or capture gets the payment's state instead.
     pub(super) fn follow_up_body(&self, place: u32, request: u8, replayed: bool) -> ReplyBody {
-        match self.orders.refunds.get(place) {
+        match self.state.orders.refunds.get(place) {
             Some(it) if matches!(request, kind::REVERSE | kind::CAPTURE) => {
                 self.order_body(it.sequence, Code::Ok, replayed)
             }
@@ -279,8 +273,8 @@ impl Engine {
 
     /// Takes the first waiter of an owner.
     pub(super) fn take_waiter(&mut self, owner: Owner) -> Option<Wait> {
-        let (head, count) = head_of(&mut self.orders, owner)?;
-        let wait = self.leading.waiters.waits.remove(*head)?;
+        let (head, count) = head_of(&mut self.state, owner)?;
+        let wait = self.leader.waiters.waits.remove(*head)?;
         *head = wait.next;
         *count -= 1;
         Some(wait)
@@ -288,7 +282,7 @@ impl Engine {
 
     /// Takes the whole list, to be answered or attached again one by one.
     pub(super) fn take_waiters(&mut self, owner: Owner) -> u32 {
-        head_of(&mut self.orders, owner).map_or(NIL, |(head, count)| {
+        head_of(&mut self.state, owner).map_or(NIL, |(head, count)| {
             *count = 0;
             std::mem::replace(head, NIL)
         })
@@ -303,16 +297,16 @@ impl Engine {
     ) -> Option<Wait> {
         loop {
             let index = *list;
-            let wait = *self.leading.waiters.waits.get(index)?;
+            let wait = *self.leader.waiters.waits.get(index)?;
             *list = wait.next;
             if !keep(&wait) {
-                self.leading.waiters.waits.remove(index);
+                self.leader.waiters.waits.remove(index);
                 return Some(wait);
             }
-            let (head, count) = head_of(&mut self.orders, wait.owner)?;
+            let (head, count) = head_of(&mut self.state, wait.owner)?;
             *count += 1;
             let rest = std::mem::replace(head, index);
-            if let Some(wait) = self.leading.waiters.waits.get_mut(index) {
+            if let Some(wait) = self.leader.waiters.waits.get_mut(index) {
                 wait.next = rest;
             }
         }
@@ -320,7 +314,7 @@ impl Engine {
 
     /// Whether an owner has a waiter of one of these request kinds.
     pub(super) fn has_waiter(&self, mut head: u32, kinds: &[u8]) -> bool {
-        while let Some(wait) = self.leading.waiters.waits.get(head) {
+        while let Some(wait) = self.leader.waiters.waits.get(head) {
             if kinds.contains(&wait.waiter.kind) {
                 return true;
             }
@@ -333,7 +327,7 @@ impl Engine {
     /// the answer depends on.
     pub(super) fn waits_over(&mut self, now: Now, out: &mut Outputs) {
         loop {
-            let waiters = &mut self.leading.waiters;
+            let waiters = &mut self.leader.waiters;
             let Some((index, generation)) = waiters
                 .ends
                 .pop_due(now.mono_us)
@@ -350,22 +344,22 @@ impl Engine {
                 self.set_overdue(index, wait.owner);
                 continue;
             }
-            self.leading.waiters.unlink(index, &mut self.orders);
+            self.leader.waiters.unlink(index, &mut self.state);
             let body = self.as_it_stands(&wait);
             out.replies.push(Reply { waiter: wait.waiter, body });
         }
     }
 
     /// A gateway connection ended.
-    pub(super) fn connection_closed(&mut self, connection: u64) {
-        self.outbox.unsubscribe_all(connection);
-        let waits = &self.leading.waiters.waits;
+    pub(crate) fn connection_closed(&mut self, connection: u64) {
+        self.unsubscribe_all(connection);
+        let waits = &self.leader.waiters.waits;
         let gone: Vec<u32> = waits
             .indexes()
             .filter(|&i| waits.get(i).is_some_and(|w| w.waiter.connection == connection))
             .collect();
         for index in gone {
-            self.leading.waiters.unlink(index, &mut self.orders);
+            self.leader.waiters.unlink(index, &mut self.state);
         }
     }
 }

@@ -5,12 +5,11 @@
 //! and gets a line of its own. So a line is the same whenever it is read from the state. Tags and
 //! blocks are not in the state: the bookkeeper adds them. Tested in `bookkeeper/tests.rs`.
 
-use super::Engine;
-use super::order::{Attempt, AttemptState, FollowUp, FollowUpKind};
-use super::store::index::Index;
+use crate::Engine;
+use crate::order::{Attempt, AttemptState, FollowUp, FollowUpKind};
 use books::{Kind, Line, State};
 use protocol::code::{OrderState, RefundState};
-use protocol::id::{MchId, ShortText, TransactionId};
+use protocol::id::{MchId, ShortText};
 
 /// A payment or refund that has become final.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,71 +21,46 @@ pub struct Ended {
 }
 
 impl Engine {
-    /// Makes this the bookkeeper's engine, which notes what becomes final and must take no request.
-    /// It drops the index of order IDs: its blocks have passed a serving engine's duplicate check,
-    /// and records name payments by sequence. The replicated state stays the same.
-    pub fn keep_books(&mut self) {
-        self.ended.get_or_insert_default();
-        self.orders.index = Index::disabled();
-    }
-
-    /// What has become final since the last call, in the order of the log.
-    pub fn take_endings(&mut self) -> impl Iterator<Item = Ended> {
-        self.ended.iter_mut().flat_map(|ended| ended.drain(..))
-    }
-
-    #[inline]
-    pub(super) fn note_ending(&mut self, sequence: u64, ordinal: u8) {
-        if let Some(ended) = &mut self.ended {
-            ended.push(Ended { sequence, ordinal });
-        }
-    }
-
     /// The line of a payment in memory, or of one of its refunds.
     #[inline]
     pub fn line(&self, sequence: u64, ordinal: u8) -> Option<Line> {
         if ordinal == 0 {
             return self.payment_line(sequence);
         }
-        let mut refunds = self.orders.refunds_of(sequence).map(|(_, refund)| refund);
+        let mut refunds = self.refunds_of(sequence).map(|(_, refund)| refund);
         self.refund_line(refunds.find(|refund| refund.ordinal == ordinal)?)
     }
 
     /// The lines of a payment in memory and of all its refunds, final or not.
     pub fn lines(&self, sequence: u64) -> impl Iterator<Item = Line> {
-        let refunds = self.orders.refunds_of(sequence);
+        let refunds = self.refunds_of(sequence);
         let refunds = refunds.filter_map(|(_, refund)| self.refund_line(refund));
         self.payment_line(sequence).into_iter().chain(refunds)
     }
 
     /// The payments that are not final, or have an open refund.
     pub fn unfinished(&self) -> impl Iterator<Item = u64> {
-        self.orders.busy.ones()
+        self.state.orders.busy.ones()
     }
 
     /// Whether a payment is among [`Self::unfinished`].
     pub fn is_unfinished(&self, sequence: u64) -> bool {
-        self.orders.busy.has(sequence)
+        self.state.orders.busy.has(sequence)
     }
 
     /// The sequence of the next payment.
     pub fn next_sequence(&self) -> u64 {
-        self.orders.committed
-    }
-
-    /// The sequence of the payment with this id, if it has begun.
-    pub fn begun_as(&self, id: TransactionId) -> Option<u64> {
-        self.sequence_of(id).filter(|sequence| (1..self.orders.committed).contains(sequence))
+        self.state.orders.committed
     }
 
     /// How far a merchant's day is ahead of UTC, minutes.
     pub fn utc_offset_min(&self, mch_id: &MchId) -> Option<i16> {
-        Some(self.merchants.at(self.merchants.find(mch_id)?).merchant.limits.utc_offset_min)
+        Some(self.merchant(mch_id)?.limits.utc_offset_min)
     }
 
     #[inline]
     fn payment_line(&self, sequence: u64) -> Option<Line> {
-        let order = self.orders.payment(sequence)?;
+        let order = self.state.orders.payment(sequence)?;
         let moved = match order.attempt.state {
             AttemptState::Succeeded => order.counted(),
             _ => 0,
@@ -98,7 +72,7 @@ impl Engine {
             created_at: order.created_ms,
             transaction_id: self.transaction_id(sequence),
             ordinal: 0,
-            mch_id: self.merchants.at(order.merchant).merchant.mch_id,
+            mch_id: self.state.merchants.at(order.merchant).merchant.mch_id,
             out_trade_no: order.out_trade_no,
             out_refund_no: None,
             state: State::of_order(order.state)?,
@@ -125,7 +99,7 @@ impl Engine {
     }
 
     fn refund_line(&self, refund: &FollowUp) -> Option<Line> {
-        let order = self.orders.committed(refund.sequence).filter(|_| !refund.proposed)?;
+        let order = self.state.orders.committed(refund.sequence).filter(|_| !refund.proposed)?;
         let amount = refund.reported_amount();
         let moved = if refund.state == RefundState::Success { amount } else { 0 };
         // Orphans and the charges of cancelled payments never counted, so their return does not.
@@ -149,7 +123,7 @@ impl Engine {
             amount,
             moved,
             net: if counted { -moved } else { 0 },
-            refund_no: (!refund.kind.is_foreign()).then(|| self.orders.refund_number(refund)),
+            refund_no: (!refund.kind.is_foreign()).then(|| self.state.orders.refund_number(refund)),
             channel_ref: named(refund.channel_ref),
             capture_ref: None,
             refund_reason: refund.reason_text.clone(),
@@ -157,18 +131,18 @@ impl Engine {
             origin: refund.kind.origin(),
             ..self.payment_line(refund.sequence)?
         };
-        let attempt = self.orders.attempt(refund.sequence, refund.attempt)?;
+        let attempt = self.state.orders.attempt(refund.sequence, refund.attempt)?;
         Some(self.at_attempt(line, refund.sequence, attempt))
     }
 
     /// The line with an attempt's channel, account and number.
     #[inline(always)]
     fn at_attempt(&self, line: Line, sequence: u64, attempt: &Attempt) -> Line {
-        let account = self.accounts.text(attempt.account);
+        let account = self.state.accounts.text(attempt.account);
         Line {
             channel: Some(attempt.channel).filter(|channel| *channel > 0),
             account: (!account.is_empty()).then(|| account.clone()),
-            charge_no: Some(self.orders.charge_number(sequence, attempt.ordinal)),
+            charge_no: Some(self.state.orders.charge_number(sequence, attempt.ordinal)),
             ..line
         }
     }

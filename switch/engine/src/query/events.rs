@@ -1,8 +1,11 @@
-//! A payment's events, for operators.
+//! A payment's events, for subscribers and operators.
 
-use super::{Stage, event_id, oldest_held};
 use crate::Engine;
-use protocol::id::OutRefundNo;
+use crate::leader::events::webhooks::Audience;
+use crate::output::EventParts;
+use crate::state::{Stage, UndeliveredEvent, event_id, oldest_held};
+use protocol::id::{MchId, OutRefundNo, ShortText};
+use protocol::message::{Event, Moved, PayerAmount};
 
 /// An event that a payment has had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,27 +36,74 @@ pub struct HeldEvent {
 impl Engine {
     /// The events of a committed payment in memory, oldest first.
     pub fn event_views(&self, sequence: u64) -> Vec<EventView> {
-        let events = self.orders.committed(sequence).map_or(0, |order| order.events);
+        let events = self.state.orders.committed(sequence).map_or(0, |order| order.events);
         (oldest_held(events)..=events).map(|number| self.event_view(sequence, number)).collect()
     }
 
     fn event_view(&self, sequence: u64, number: u32) -> EventView {
-        let outbox = &self.outbox;
+        let outbox = &self.state.outbox;
         let logged_id = event_id(outbox.prefix, sequence, number);
         let event = outbox.places.get(&logged_id).and_then(|place| outbox.events.get(*place));
         let held = event.map(|event| {
-            let refund = event.refund.and_then(|place| self.orders.refunds.get(place));
+            let refund = event.refund.and_then(|place| self.state.orders.refunds.get(place));
             HeldEvent {
                 next_retry_ms: self.next_retry_ms(event),
                 is_given_up: event.stage == Stage::GivenUp,
                 out_refund_no: refund.map(|refund| refund.out_refund_no),
             }
         });
-        let plain_id = Some(logged_id).filter(|_| !self.ids.have_moved());
+        let plain_id = Some(logged_id).filter(|_| !self.state.ids.have_moved());
         let shown_id = event.map(|event| outbox.shown_id(event)).or(plain_id);
         let refund = number.checked_sub(2).and_then(|at| {
             Some(self.refunds_with_events(sequence)?.get(at as usize)?.out_refund_no)
         });
         EventView { number, logged_id, shown_id, refund, held }
+    }
+
+    pub(crate) fn parts_of(&self, event: &UndeliveredEvent, audience: Audience) -> EventParts {
+        let order = &self.state.orders[event.payment];
+        let refund = event.refund.and_then(|place| self.state.orders.refunds.get(place));
+        EventParts {
+            moved: order.other_amount().filter(|_| event.refund.is_none()).map(Moved),
+            channel_ref: refund.map_or_else(|| order.attempt.reference().0, |it| it.channel_ref),
+            origin: refund.and_then(|it| it.kind.origin()),
+            needs_endpoint: audience == Audience::Webhooks,
+            labels: self.state.orders.labels(event.payment),
+            link_id: order.link_id(),
+            refunded: event.refunded,
+            payer_amount: self.state.orders.payer_amount(event.payment).map(PayerAmount),
+        }
+    }
+
+    pub(crate) fn event_of(&self, event: &UndeliveredEvent) -> Event {
+        let order = &self.state.orders[event.payment];
+        let refund = event.refund.and_then(|place| self.state.orders.refunds.get(place));
+        Event {
+            event_id: self.state.outbox.shown_id(event),
+            sequence: event.number,
+            mch_id: self.state.merchants.at(order.merchant).merchant.mch_id,
+            out_trade_no: order.out_trade_no,
+            transaction_id: self.transaction_id(event.payment),
+            state: event.state,
+            reason: event.reason,
+            out_refund_no: refund
+                .map(|refund| ShortText::from(refund.out_refund_no))
+                .unwrap_or_default(),
+            refund_state: event.refund_state,
+            amount: refund.map_or(order.counted(), |refund| refund.amount),
+            currency: order.currency,
+            // An event is created when its payment or refund ends.
+            at_ms: refund.map_or(order.finished_ms, |refund| refund.finished_ms),
+        }
+    }
+
+    /// The given-up events and when each was given up (Unix milliseconds), newest first.
+    pub fn given_up_events(&self, of: Option<&MchId>, limit: usize) -> Vec<(Event, u64)> {
+        let merchant = of.map(|mch_id| self.state.merchants.find(mch_id));
+        let wanted = |event: &&UndeliveredEvent| {
+            merchant.is_none_or(|merchant| merchant == Some(event.merchant))
+        };
+        let events = self.state.outbox.given_up().filter(wanted).take(limit);
+        events.map(|event| (self.event_of(event), event.since_ms)).collect()
     }
 }

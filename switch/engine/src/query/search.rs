@@ -2,11 +2,10 @@
 //! their use of their limits. They run on the worker's thread, so none walks all payments or all
 //! merchants. Tested through `admin explain` and `admin merchant list` in `tests/it/lookup.rs`.
 
-use super::Engine;
-use super::merchant::Merchant;
-use super::merchants::daily::until_tomorrow_ms;
-use super::settings::{Owner, Settings};
-use super::view::OrderView;
+use crate::merchant::Merchant;
+use crate::settings::{Owner, Settings};
+use crate::state::until_tomorrow_ms;
+use crate::{Engine, OrderView};
 use protocol::channel::is_part_of_card_ref;
 use protocol::code::Method;
 use protocol::id::{MchId, ShortText, TransactionId};
@@ -52,18 +51,18 @@ pub struct DailyUse {
 impl Engine {
     /// The merchants in order of creation, which is the same at all sites, after skipping some.
     pub fn merchants_from(&self, first: usize) -> impl Iterator<Item = &Merchant> {
-        self.merchants.entries().iter().skip(first).map(|entry| &entry.merchant)
+        self.state.merchants.entries().iter().skip(first).map(|entry| &entry.merchant)
     }
 
     /// The sequence of the committed payment with this id, which may have left memory.
     pub fn sequence_by_id(&self, id: TransactionId) -> Option<u64> {
-        self.sequence_of(id).filter(|sequence| (1..self.orders.committed).contains(sequence))
+        self.sequence_of(id).filter(|sequence| (1..self.state.orders.committed).contains(sequence))
     }
 
     /// The committed payment in memory that has this digest.
     pub fn view_by_digest(&self, digest: &[u8; 16]) -> Option<OrderView> {
-        let is_it = |sequence| self.orders[sequence].digest == *digest;
-        self.view(self.orders.index.find(digest, is_it)?)
+        let is_it = |sequence| self.state.orders[sequence].digest == *digest;
+        self.view(self.state.orders.index.find(digest, is_it)?)
     }
 
     /// As [`Self::view_by_digest`], if one of its attempts has `sent` in its IDs. Another
@@ -71,7 +70,7 @@ impl Engine {
     pub fn view_sent_as(&self, digest: &[u8; 16], sent: &[u8; 16]) -> Option<OrderView> {
         self.view_by_digest(digest).filter(|view| {
             let mut attempts = view.attempts.iter();
-            attempts.any(|it| self.orders.provider_digest(view.sequence, it.ordinal) == *sent)
+            attempts.any(|it| self.state.orders.provider_digest(view.sequence, it.ordinal) == *sent)
         })
     }
 
@@ -84,11 +83,12 @@ impl Engine {
         recent: u64,
         limit: usize,
     ) -> Vec<OrderView> {
-        let merchant = of.map(|mch_id| self.merchants.find(mch_id));
-        let newest = self.orders.committed.saturating_sub(recent)..self.orders.committed;
-        let older = self.orders.busy.ones().filter(|sequence| *sequence < newest.start);
+        let merchant = of.map(|mch_id| self.state.merchants.find(mch_id));
+        let newest =
+            self.state.orders.committed.saturating_sub(recent)..self.state.orders.committed;
+        let older = self.state.orders.busy.ones().filter(|sequence| *sequence < newest.start);
         let has_it = |sequence: &u64| {
-            self.orders.payment(*sequence).is_some_and(|order| {
+            self.state.orders.payment(*sequence).is_some_and(|order| {
                 merchant.is_none_or(|merchant| merchant == Some(order.merchant))
                     && self.has_number(*sequence, number)
             })
@@ -98,10 +98,11 @@ impl Engine {
     }
 
     fn has_number(&self, sequence: u64, number: &ShortText) -> bool {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let attempts = 1..=order.attempt.ordinal;
-        let mut attempts = attempts.filter_map(|ordinal| self.orders.attempt(sequence, ordinal));
-        let mut refunds = self.orders.refunds_of(sequence).filter(|(_, refund)| !refund.proposed);
+        let mut attempts =
+            attempts.filter_map(|ordinal| self.state.orders.attempt(sequence, ordinal));
+        let mut refunds = self.refunds_of(sequence).filter(|(_, refund)| !refund.proposed);
         let matches = |reference: ShortText| {
             reference == *number
                 || order.method == Method::Card
@@ -116,7 +117,7 @@ impl Engine {
 
     /// How many merchants the shard has. A merchant keeps its place among them for ever.
     pub fn merchant_count(&self) -> usize {
-        self.merchants.entries().len()
+        self.state.merchants.entries().len()
     }
 
     /// The merchants at these places that are wanted, and whose id or an own account fits.
@@ -126,7 +127,7 @@ impl Engine {
         is_wanted: impl Fn(&Merchant) -> bool,
         fits: impl Fn(&str) -> bool,
     ) -> Vec<MchId> {
-        let entries = self.merchants.entries().iter().skip(places.start).take(places.len());
+        let entries = self.state.merchants.entries().iter().skip(places.start).take(places.len());
         let found = entries.filter(|entry| {
             is_wanted(&entry.merchant)
                 && (fits(entry.merchant.mch_id.as_str())
@@ -138,26 +139,26 @@ impl Engine {
 
     /// Up to `limit` merchants that have this account as their own.
     pub fn account_holders(&self, kind: &ShortText, account: &str, limit: usize) -> Vec<MchId> {
-        let entries = self.merchants.may_hold(account);
+        let entries = self.state.merchants.may_hold(account);
         let found = entries.filter(|it| it.accounts.of(kind).is_some_and(|own| &**own == account));
         found.take(limit).map(|entry| entry.merchant.mch_id).collect()
     }
 
     /// The settings that may have a proposed account: the shard's, and those of some merchants.
     pub fn settings_with_proposals(&self) -> Vec<(Owner, Settings)> {
-        let merchants = self.merchants.with_proposals.iter().map(|place| {
-            let merchant = &self.merchants.at(*place).merchant;
+        let merchants = self.state.merchants.with_proposals.iter().map(|place| {
+            let merchant = &self.state.merchants.at(*place).merchant;
             (Owner::Merchant(merchant.mch_id), merchant.settings.clone())
         });
-        merchants.chain([(Owner::Shard(self.shard()), self.settings.clone())]).collect()
+        merchants.chain([(Owner::Shard(self.shard()), self.state.settings.clone())]).collect()
     }
 
     /// A merchant as committed, with its use of its limits at this time, Unix microseconds.
     pub fn merchant_use(&self, mch_id: &MchId, wall_us: u64) -> Option<MerchantUse> {
-        let entry = self.merchants.at(self.merchants.find(mch_id)?);
+        let entry = self.state.merchants.at(self.state.merchants.find(mch_id)?);
         let limits = entry.merchant.limits_at(wall_us / 1000);
         let shared =
-            self.accounts_of_all.iter().filter(|(kind, _)| entry.accounts.of(kind).is_none());
+            self.state.accounts_of_all.iter().filter(|(kind, _)| entry.accounts.of(kind).is_none());
         let accounts =
             entry.accounts.iter().map(|it| (it, true)).chain(shared.map(|it| (it, false)));
         let daily = |(currency, used): (Option<Currency>, i64)| DailyUse {

@@ -1,12 +1,10 @@
 //! Read-only views of the state: reply bodies, statistics, the explain view.
 
-use super::Engine;
-use super::admit::{Refused, TOO_MANY_ASK};
-use super::channels::Misfit;
-use super::input::{Origin, Waiter};
-use super::order::{Attempt, AttemptState, Class, FollowUp, FollowUpKind, PayFlags};
-use super::output::{Fields, Reply, ReplyBody};
-use super::waiter::Owner;
+use crate::input::{Origin, Waiter};
+use crate::leader::{Owner, Refused, TOO_MANY_ASK};
+use crate::order::{Attempt, AttemptState, Class, FollowUp, FollowUpKind, PayFlags};
+use crate::output::{Fields, Reply, ReplyBody};
+use crate::{Engine, Misfit};
 use protocol::channel::order_digest;
 use protocol::code::{Code, Method, OrderState, Reason, RefundState, Scene};
 use protocol::id::{ChannelNo, MchId, OutRefundNo, OutTradeNo, ShortText, TransactionId};
@@ -58,7 +56,7 @@ pub struct Stats {
     /// Channel statements about payments that do not exist here.
     pub unmatched: u64,
     /// Merchants that keep hitting a limit. Only a leader knows them.
-    pub limit_hits: super::LimitHits,
+    pub limit_hits: crate::LimitHits,
     /// By channel, in the order of the configuration.
     pub channels: Vec<ChannelStats>,
 }
@@ -243,8 +241,8 @@ pub struct RefundView {
 impl Engine {
     /// Reply about a payment as it stands.
     #[inline]
-    pub(super) fn order_body(&self, sequence: u64, code: Code, replayed: bool) -> ReplyBody {
-        let order = &self.orders[sequence];
+    pub(crate) fn order_body(&self, sequence: u64, code: Code, replayed: bool) -> ReplyBody {
+        let order = &self.state.orders[sequence];
         let (state, offer) = self.state_and_offer(sequence);
         let (channel_ref, advice) = order.attempt.reference();
         let fields = Fields::Order(OrderReply {
@@ -272,7 +270,7 @@ impl Engine {
             wallet,
             retry_advice,
             moved: order.other_amount().map(Moved),
-            discount: self.orders.discount(sequence),
+            discount: self.state.orders.discount(sequence),
             authorised: self
                 .awaits_capture(sequence, self.now.wall_us)
                 .then_some(Authorised(order.amount)),
@@ -281,12 +279,12 @@ impl Engine {
     }
 
     /// Reply about a refund as it stands.
-    pub(super) fn refund_body(&self, place: u32, code: Code, replayed: bool) -> ReplyBody {
-        let Some(refund) = self.orders.refunds.get(place) else {
+    pub(crate) fn refund_body(&self, place: u32, code: Code, replayed: bool) -> ReplyBody {
+        let Some(refund) = self.state.orders.refunds.get(place) else {
             let nobody = Waiter { kind: kind::REFUND, ..Waiter::default() };
             return Reply::refusal(nobody, code, 0).body;
         };
-        let order = &self.orders[refund.sequence];
+        let order = &self.state.orders[refund.sequence];
         let fields = Fields::Refund(RefundReply {
             code,
             retry_after_ms: 0,
@@ -300,14 +298,14 @@ impl Engine {
             refunding: order.reserved,
             finished_at_ms: refund.finished_ms,
             leader_hint: 0,
-            channel_ref: self.or_code(refund.channel_ref, refund.case),
+            channel_ref: self.or_code(refund.channel_ref, refund.live.case),
         });
         fields.into()
     }
 
     /// Refuses a request that names its payment by either number, and includes that payment's
     /// state, so that the refusal does not read as "no such payment".
-    pub(super) fn refusal(
+    pub(crate) fn refusal(
         &self,
         origin: &Origin,
         (order, digest): (&OrderRef, &[u8; 16]),
@@ -332,7 +330,7 @@ impl Engine {
             }
             // There is no refund to report, so report the payment's sums.
             Fields::Refund(fields) => {
-                let order = &self.orders[sequence];
+                let order = &self.state.orders[sequence];
                 fields.transaction_id = Some(self.transaction_id(sequence));
                 fields.currency = Some(order.currency);
                 (fields.refunded, fields.refunding) = (order.refunded, order.reserved);
@@ -343,13 +341,13 @@ impl Engine {
 
     /// Payments whose first record is not committed yet.
     pub fn proposed(&self) -> u64 {
-        self.orders.len() - self.orders.committed
+        self.state.orders.len() - self.state.orders.committed
     }
 
     /// Figures for metrics and status.
     pub fn stats(&self) -> Stats {
-        let channels = self.channels.iter().zip(&self.config.channels);
-        let manual = self.counters.manual_attempts + self.counters.manual_refunds;
+        let channels = self.site.channels.iter().zip(&self.config.channels);
+        let manual = self.state.counters.manual_attempts + self.state.counters.manual_refunds;
         let backlogs = channels.clone().filter(|(live, _)| live.up && live.fits);
         let ages = backlogs.clone().filter_map(|(live, config)| {
             let age_us = self.now.mono_us.saturating_sub(live.backlog.oldest_us()?);
@@ -359,35 +357,34 @@ impl Engine {
             backlog: backlogs.map(|(live, _)| live.backlog.len() as u64).sum(),
             backlog_age_s: ages.clone().map(|(age_us, _)| age_us / 1_000_000).max().unwrap_or(0),
             backlog_overdue: ages.filter(|(_, is_overdue)| *is_overdue).count() as u64,
-            orders: self.orders.committed - 1,
-            markers: self.counters.markers,
-            held: self.orders.load(),
+            orders: self.state.orders.committed - 1,
+            markers: self.state.counters.markers,
+            held: self.state.orders.load(),
             proposed: self.proposed(),
-            open: self.orders.busy.count(),
-            in_doubt: u64::from(self.leading.resolver.count()).saturating_sub(manual),
-            unpaid: self.leading.resolver.unpaid,
+            open: self.state.orders.busy.count(),
+            in_doubt: u64::from(self.leader.resolver.count()).saturating_sub(manual),
+            unpaid: self.leader.resolver.unpaid,
             manual,
-            stuck_refunds: self.leading.resolver.stuck() as u64,
-            waiters: u64::from(self.leading.waiters.count()),
-            outbox: self.outbox.len() as u64,
-            outbox_since_ms: self.outbox.oldest_ms().unwrap_or_default(),
+            stuck_refunds: self.leader.resolver.stuck() as u64,
+            waiters: u64::from(self.leader.waiters.count()),
+            outbox: self.state.outbox.len() as u64,
+            outbox_since_ms: self.state.outbox.oldest_ms().unwrap_or_default(),
             events_unsubscribed: self.events_unsubscribed(),
-            events_given_up: match self.level.lists_given_up_events() {
-                true => self.outbox.given_up_count as u64,
-                false => self.outbox.given_up_total,
+            events_given_up: match self.state.level.lists_given_up_events() {
+                true => self.state.outbox.given_up_count as u64,
+                false => self.state.outbox.given_up_total,
             },
-            refunds: u64::from(self.orders.refunds.used()),
-            ignored_records: self.counters.ignored_records,
-            unmatched: self.counters.unmatched,
-            limit_hits: self.leading.limit_hits,
+            refunds: u64::from(self.state.orders.refunds.used()),
+            ignored_records: self.state.counters.ignored_records,
+            unmatched: self.site.unmatched,
+            limit_hits: self.leader.limit_hits,
             channels: channels
                 .map(|(live, config)| ChannelStats {
                     number: config.number,
                     up: live.up && live.fits,
                     in_flight: live.in_flight,
                     charges: live.charges,
-                    has_work: live.in_flight > 0
-                        || self.leading.resolver.has_case_at(config.number),
+                    has_work: live.in_flight > 0 || self.leader.resolver.has_case_at(config.number),
                     misfit: if live.fits { None } else { self.misfit(config) },
                 })
                 .collect(),
@@ -396,29 +393,29 @@ impl Engine {
 
     /// A payment's merchant and the merchant's number for it.
     pub fn names(&self, sequence: u64) -> Option<(&MchId, &OutTradeNo)> {
-        let order = self.orders.get(sequence).filter(|_| sequence > 0)?;
-        Some((&self.merchants.at(order.merchant).merchant.mch_id, &order.out_trade_no))
+        let order = self.state.orders.get(sequence).filter(|_| sequence > 0)?;
+        Some((&self.state.merchants.at(order.merchant).merchant.mch_id, &order.out_trade_no))
     }
 
     /// A committed payment by the merchant's number.
     pub fn order_view(&self, mch_id: &MchId, out_trade_no: &OutTradeNo) -> Option<OrderView> {
-        let merchant = self.merchants.find(mch_id)?;
+        let merchant = self.state.merchants.find(mch_id)?;
         let digest = order_digest(mch_id, out_trade_no);
-        self.view(self.orders.find(&digest, merchant, out_trade_no)?)
+        self.view(self.state.orders.find(&digest, merchant, out_trade_no)?)
     }
 
     /// An attempt of a committed payment.
     pub fn charge_view(&self, sequence: u64, ordinal: u8) -> Option<ChargeView> {
-        self.orders.payment(sequence)?;
-        let attempt = self.orders.attempt(sequence, ordinal)?;
-        let mut refunds = self.orders.refunds_of(sequence);
+        self.state.orders.payment(sequence)?;
+        let attempt = self.state.orders.attempt(sequence, ordinal)?;
+        let mut refunds = self.refunds_of(sequence);
         let goes_back = refunds.any(|(_, refund)| {
             refund.kind.is_refund() && refund.attempt == ordinal && !refund.proposed
         });
         Some(ChargeView {
             channel: attempt.channel,
-            account: Arc::clone(self.accounts.text(attempt.account)),
-            charge_no: self.orders.charge_number(sequence, ordinal),
+            account: Arc::clone(self.state.accounts.text(attempt.account)),
+            charge_no: self.state.orders.charge_number(sequence, ordinal),
             began_ms: attempt.began_ms,
             is_paid: attempt.state == AttemptState::Succeeded || goes_back,
             refunded: self.recorded_total(sequence, ordinal),
@@ -427,9 +424,8 @@ impl Engine {
 
     /// A committed payment in memory.
     pub fn view(&self, sequence: u64) -> Option<OrderView> {
-        let order = self.orders.payment(sequence)?;
+        let order = self.state.orders.payment(sequence)?;
         let mut refunds: Vec<_> = self
-            .orders
             .refunds_of(sequence)
             .filter(|(_, refund)| !refund.proposed)
             .map(|(_, refund)| self.refund_view(refund))
@@ -437,7 +433,7 @@ impl Engine {
         refunds.reverse();
         Some(OrderView {
             transaction_id: self.transaction_id(sequence),
-            mch_id: self.merchants.at(order.merchant).merchant.mch_id,
+            mch_id: self.state.merchants.at(order.merchant).merchant.mch_id,
             out_trade_no: order.out_trade_no,
             sequence,
             state: order.state,
@@ -446,7 +442,7 @@ impl Engine {
             scene: order.scene,
             flags: order.flags,
             amount: order.amount,
-            payer_amount: self.orders.payer_amount(sequence),
+            payer_amount: self.state.orders.payer_amount(sequence),
             currency: order.currency,
             refunded: order.refunded,
             reserved: order.reserved,
@@ -454,7 +450,7 @@ impl Engine {
             finished_at_ms: order.finished_ms,
             time_expire_ms: order.time_expire_ms,
             attempts: (1..=order.attempt.ordinal)
-                .filter_map(|ordinal| self.orders.attempt(sequence, ordinal))
+                .filter_map(|ordinal| self.state.orders.attempt(sequence, ordinal))
                 .map(|attempt| self.attempt_view(sequence, attempt))
                 .collect(),
             refunds,
@@ -464,12 +460,12 @@ impl Engine {
     /// Attempts and refunds that are in doubt, await the payer, are being reversed or are MANUAL:
     /// oldest payment first, at most `limit`.
     pub fn doubt_views(&self, limit: usize) -> Vec<DoubtView> {
-        self.orders.busy.ones().flat_map(|sequence| self.doubts_of(sequence)).take(limit).collect()
+        self.unfinished().flat_map(|sequence| self.doubts_of(sequence)).take(limit).collect()
     }
 
     /// The same of one payment, which must be in memory.
     pub fn doubts_of(&self, sequence: u64) -> impl Iterator<Item = DoubtView> {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let open = !order.attempt.state.is_definitive()
             && !self.awaits_capture(sequence, self.now.wall_us)
             && !self.is_capturing(sequence);
@@ -477,9 +473,9 @@ impl Engine {
             let state = order.attempt.state.name();
             self.doubt_of((sequence, 0, order.attempt.ordinal), state, order.live.case)
         });
-        let refunds = self.orders.refunds_of(sequence).filter(|(_, r)| r.is_open() && !r.proposed);
+        let refunds = self.refunds_of(sequence).filter(|(_, r)| r.is_open() && !r.proposed);
         let refunds = refunds.map(move |(_, r)| {
-            self.doubt_of((sequence, r.ordinal, r.attempt), r.state.name(), r.case)
+            self.doubt_of((sequence, r.ordinal, r.attempt), r.state.name(), r.live.case)
         });
         attempt.into_iter().chain(refunds).flatten()
     }
@@ -492,13 +488,13 @@ impl Engine {
         state: &'static str,
         case: u32,
     ) -> Option<DoubtView> {
-        let since = self.leading.resolver.since_us(case);
+        let since = self.leader.resolver.since_us(case);
         if since.is_none() && self.term.is_some() && state == AttemptState::Started.name() {
             return None;
         }
         let order = self.view(sequence)?;
-        let channel = self.orders.attempt(sequence, attempt).map_or(0, |of| of.channel);
-        let live = self.channels.get(usize::from(channel).wrapping_sub(1));
+        let channel = self.state.orders.attempt(sequence, attempt).map_or(0, |of| of.channel);
+        let live = self.site.channels.get(usize::from(channel).wrapping_sub(1));
         Some(DoubtView {
             ordinal,
             state,
@@ -507,8 +503,8 @@ impl Engine {
             channel_is_up: live.is_some_and(|live| live.up && live.fits),
             since_us: since.unwrap_or(order.created_at_ms.saturating_mul(1000)),
             monotonic: since.is_some(),
-            is_cancelled: self.orders[sequence].cancel.is_cancel(),
-            progress: self.leading.resolver.progress(case),
+            is_cancelled: self.state.orders[sequence].cancel.is_cancel(),
+            progress: self.leader.resolver.progress(case),
             order,
         })
     }
@@ -520,12 +516,12 @@ impl Engine {
             out_refund_no: refund.out_refund_no,
             reason_text: refund.reason_text.clone(),
             receiver: refund.receiver.clone(),
-            refund_no: self.orders.refund_number(refund),
+            refund_no: self.state.orders.refund_number(refund),
             trace: refund.trace,
             state: refund.state,
             reason: refund.reason,
             class: refund.class,
-            channel_ref: self.or_code(refund.channel_ref, refund.case),
+            channel_ref: self.or_code(refund.channel_ref, refund.live.case),
             amount: refund.reported_amount(),
             attempt: refund.attempt,
             created_at_ms: refund.created_ms,
@@ -534,13 +530,13 @@ impl Engine {
     }
 
     fn attempt_view(&self, sequence: u64, attempt: &Attempt) -> AttemptView {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         AttemptView {
             ordinal: attempt.ordinal,
             channel: attempt.channel,
-            account: Arc::clone(self.accounts.text(attempt.account)),
-            charge_no: self.orders.charge_number(sequence, attempt.ordinal),
-            trace: self.orders.purchase(sequence, attempt.ordinal).map(|it| it.trace),
+            account: Arc::clone(self.state.accounts.text(attempt.account)),
+            charge_no: self.state.orders.charge_number(sequence, attempt.ordinal),
+            trace: self.state.orders.purchase(sequence, attempt.ordinal).map(|it| it.trace),
             began_ms: attempt.began_ms,
             state: attempt.state,
             reason: attempt.reason,

@@ -1,9 +1,9 @@
 //! What a shard's recent requests needed, which decides where it is led. It is not in the log,
 //! because rejected requests count too.
 
-use super::Engine;
-use super::in_doubt::Subject;
 use super::routing::Choice;
+use crate::Engine;
+use crate::leader::resolve::Subject;
 use protocol::id::ShortText;
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ const RETRY_SLOTS: usize = 8_192;
 const RETRY_MEMORY_S: u64 = 600;
 
 #[derive(Default)]
-pub(super) struct Demand {
+pub(crate) struct Demand {
     weights: BTreeMap<Target, f64>,
     /// Fingerprints of counted orders. Callers retry rejections, which would otherwise make the
     /// payments that a site cannot serve outweigh those that it can.
@@ -46,20 +46,20 @@ impl Demand {
 impl Engine {
     /// The weight of each target that the shard has needed in about the last hour.
     pub fn demand(&self) -> impl ExactSizeIterator<Item = (Target, f64)> {
-        self.demand.weights.iter().map(|(target, weight)| (*target, *weight))
+        self.site.demand.weights.iter().map(|(target, weight)| (*target, *weight))
     }
 
     /// Raises a target's weight to at least this one.
     pub fn raise_demand(&mut self, target: Target, weight: f64) {
         if self.is_configured(target.0) {
-            let known = self.demand.weight(target);
+            let known = self.site.demand.weight(target);
             *known = known.max(weight);
         }
     }
 
     /// Call it once a second.
     pub fn age_demand(&mut self) {
-        let mut demand = std::mem::take(&mut self.demand);
+        let mut demand = std::mem::take(&mut self.site.demand);
         demand.weights.retain(|(channel, _), weight| {
             // Past payments predict nothing for a channel that gets no new ones.
             let max = if self.is_routed(*channel) { f64::MAX } else { 1.0 };
@@ -70,7 +70,7 @@ impl Engine {
         if demand.age_s.is_multiple_of(RETRY_MEMORY_S) {
             demand.counted.clear();
         }
-        self.demand = demand;
+        self.site.demand = demand;
     }
 
     /// Counts a charge, which is rejected if no channel was `picked`.
@@ -81,43 +81,44 @@ impl Engine {
         choice: &Choice,
         picked: Option<u16>,
     ) {
-        if picked.is_none() && self.demand.is_retry(digest) {
+        if picked.is_none() && self.site.demand.is_retry(digest) {
             return;
         }
         for channel in choice.wanted(picked) {
             if let Some(target) = self.target(channel, || Some(self.account(merchant, channel)?)) {
-                *self.demand.weight(target) += 1.0;
+                *self.site.demand.weight(target) += 1.0;
             }
         }
     }
 
     /// Counts a refund, capture, share or reversal, whether or not it is accepted.
-    pub(super) fn count_follow_up(&mut self, sequence: u64) {
-        let order = &self.orders[sequence];
-        let account = || Some(&**self.accounts.text(order.attempt.account));
+    pub(crate) fn count_follow_up(&mut self, sequence: u64) {
+        let order = &self.state.orders[sequence];
+        let account = || Some(&**self.state.accounts.text(order.attempt.account));
         if let Some(target) = self.target(order.attempt.channel, account)
-            && !self.demand.is_retry(&order.digest)
+            && !self.site.demand.is_retry(&order.digest)
         {
-            *self.demand.weight(target) += 1.0;
+            *self.site.demand.weight(target) += 1.0;
         }
     }
 
     /// Keeps the target of an operation in doubt in demand. Its many queries add no weight.
-    pub(super) fn count_doubt(&mut self, subject: Subject) {
+    pub(crate) fn count_doubt(&mut self, subject: Subject) {
         let attempt = match subject {
-            Subject::Attempt(sequence) => Some(&self.orders[sequence].attempt),
-            Subject::Refund(place) => (self.orders.refunds.get(place))
-                .and_then(|refund| self.orders.attempt(refund.sequence, refund.attempt)),
+            Subject::Attempt(sequence) => Some(&self.state.orders[sequence].attempt),
+            Subject::Refund(place) => (self.state.orders.refunds.get(place))
+                .and_then(|refund| self.state.orders.attempt(refund.sequence, refund.attempt)),
         };
-        if let Some(target) =
-            attempt.and_then(|it| self.target(it.channel, || Some(self.accounts.text(it.account))))
+        if let Some(target) = attempt
+            .and_then(|it| self.target(it.channel, || Some(self.state.accounts.text(it.account))))
         {
             self.raise_demand(target, 1.0);
         }
     }
 
     fn target<'a>(&self, channel: u16, account: impl Fn() -> Option<&'a str>) -> Option<Target> {
-        let has_keys = self.channels.get(usize::from(channel).checked_sub(1)?)?.signers.has_keys();
-        Some((channel, if has_keys { super::signer(account()?) } else { ShortText::EMPTY }))
+        let has_keys =
+            self.site.channels.get(usize::from(channel).checked_sub(1)?)?.signers.has_keys();
+        Some((channel, if has_keys { crate::signer(account()?) } else { ShortText::EMPTY }))
     }
 }

@@ -1,6 +1,6 @@
 //! What this site can serve, which decides where shards are led.
 
-use super::{Engine, Target};
+use crate::{Engine, Target};
 use protocol::id::ShortText;
 
 /// The failure rate of something that serves no request, in percent.
@@ -26,16 +26,16 @@ impl LinkHealth {
 impl Engine {
     /// The channels that new payments may be routed to, ascending.
     pub fn routed_channels(&self) -> impl Iterator<Item = u16> {
-        (1..=self.channels.len() as u16).filter(|number| self.is_routed(*number))
+        (1..=self.site.channels.len() as u16).filter(|number| self.is_routed(*number))
     }
 
     pub(super) fn is_routed(&self, number: u16) -> bool {
-        self.routes.names(number) && !self.is_drained(number)
+        self.site.routes.names(number) && !self.is_drained(number)
     }
 
     /// The failure rates that the links report, in percent. A target may appear twice.
     pub fn link_failures(&self) -> impl Iterator<Item = (Target, u8)> {
-        (1..).zip(&self.channels).flat_map(|(number, channel)| {
+        (1..).zip(&self.site.channels).flat_map(|(number, channel)| {
             let is_down = !channel.up || !channel.fits || channel.health.is_down;
             let down = is_down.then_some((ShortText::EMPTY, ALL_FAIL));
             let all = channel.health.failing.iter().copied().chain(down);
@@ -46,13 +46,13 @@ impl Engine {
     /// The signers in demand for which this site has no confirmed keys, at channels that are up.
     pub fn unconfirmed_demand(&self) -> impl Iterator<Item = Target> {
         self.demand().map(|(target, _)| target).filter(|(number, signer)| {
-            let channel = &self.channels[usize::from(*number) - 1];
+            let channel = &self.site.channels[usize::from(*number) - 1];
             channel.up && !signer.is_empty() && channel.signers.is_unconfirmed(signer.as_str())
         })
     }
 
     /// Whether this site has confirmed keys for all of the shard's accounts.
     pub fn has_all_keys(&self) -> bool {
-        self.channels.iter().all(|channel| channel.signers.has_all())
+        self.site.channels.iter().all(|channel| channel.signers.has_all())
     }
 }

@@ -4,11 +4,10 @@
 //! its shard needs starts nothing under that account, and lets another site lead. The same holds
 //! while the service has not confirmed the site's keys, after a restart for example.
 //!
-//! Tested in `tests/rules/services.rs`.
+//! Tested in `tests/rules/providers/services.rs`.
 
-use super::Engine;
-use super::input::Now;
-use super::payer::PayerDetails;
+use crate::payer::PayerDetails;
+use crate::{Engine, Now};
 use protocol::id::ShortText;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,7 +48,7 @@ pub fn signer(account: &str) -> ShortText {
 
 /// The state of one channel's signers, as its link reports it.
 #[derive(Default)]
-pub(super) struct Signers {
+pub(crate) struct Signers {
     /// `None`: the channel needs no keys, or has not been tried.
     verdicts: Option<Arc<Verdicts>>,
     /// Signers whose new charges go to another channel if possible.
@@ -63,11 +62,11 @@ pub(super) struct Signers {
 }
 
 impl Signers {
-    pub(super) fn judge(&mut self, verdicts: Arc<Verdicts>) {
+    pub(crate) fn judge(&mut self, verdicts: Arc<Verdicts>) {
         (self.verdicts, self.look_us) = (Some(verdicts), Some(0));
     }
 
-    pub(super) fn set_open(&mut self, signer: ShortText, open: bool) {
+    pub(crate) fn set_open(&mut self, signer: ShortText, open: bool) {
         match open {
             true => self.paused.remove(&signer),
             false => self.paused.insert(signer),
@@ -75,26 +74,26 @@ impl Signers {
     }
 
     /// Takes over from a replaced engine, and checks again: the new state may need other accounts.
-    pub(super) fn inherit(&mut self, from: &mut Self) {
+    pub(crate) fn inherit(&mut self, from: &mut Self) {
         *self = Self { look_us: Some(0), ..std::mem::take(from) };
     }
 
-    pub(super) fn has_keys(&self) -> bool {
+    pub(crate) fn has_keys(&self) -> bool {
         self.verdicts.is_some()
     }
 
-    pub(super) fn is_unconfirmed(&self, account: &str) -> bool {
+    pub(crate) fn is_unconfirmed(&self, account: &str) -> bool {
         self.verdicts.as_ref().is_some_and(|it| !it.confirmed.contains(&signer(account)))
     }
 
     /// Whether the account can charge this payer; the error names the request's field at fault.
-    pub(super) fn fits(&self, account: &str, payer: &PayerDetails<'_>) -> Result<(), &'static str> {
+    pub(crate) fn fits(&self, account: &str, payer: &PayerDetails<'_>) -> Result<(), &'static str> {
         let fits = self.verdicts.as_ref().and_then(|verdicts| verdicts.fits.as_ref());
         fits.map_or(Ok(()), |fits| fits(account, payer))
     }
 
     /// The site has no keys for it, or the service refuses them.
-    pub(super) fn lacks(&self, account: &str) -> bool {
+    pub(crate) fn lacks(&self, account: &str) -> bool {
         self.is_unconfirmed(account) && !self.is_awaited(account)
     }
 
@@ -102,23 +101,23 @@ impl Signers {
         self.verdicts.as_ref().is_some_and(|it| it.open.contains(&signer(account)))
     }
 
-    pub(super) fn is_paused(&self, account: &str) -> bool {
+    pub(crate) fn is_paused(&self, account: &str) -> bool {
         !self.paused.is_empty() && self.paused.contains(&signer(account))
     }
 
-    pub(super) fn has_all(&self) -> bool {
+    pub(crate) fn has_all(&self) -> bool {
         self.missing.is_none() && !self.awaited
     }
 
     /// The shard needs this account from now on.
-    pub(super) fn needs(&mut self, account: &str) {
+    pub(crate) fn needs(&mut self, account: &str) {
         if self.lacks(account) || !self.awaited && self.is_awaited(account) {
             self.look_us.get_or_insert(0);
         }
     }
 
     /// Notes that a refund was refused for lack of this account's keys.
-    pub(super) fn refused(&mut self, account: &str, now: Now) {
+    pub(crate) fn refused(&mut self, account: &str, now: Now) {
         (self.missing, self.look_us) = (Some(signer(account)), Some(now.mono_us + REFUSED_US));
     }
 }
@@ -127,33 +126,34 @@ impl Engine {
     /// Channels whose keys file lacks an account that this shard needs, each with such an account.
     /// Walks over all merchants when keys have changed, or while some are missing or awaited.
     pub fn missing_keys(&mut self, now: Now) -> impl Iterator<Item = (u16, ShortText)> {
-        for at in 0..self.channels.len() {
-            if self.channels[at].signers.look_us.is_some_and(|due| due <= now.mono_us) {
+        for at in 0..self.site.channels.len() {
+            if self.site.channels[at].signers.look_us.is_some_and(|due| due <= now.mono_us) {
                 let missing = self.find_needed(at, Signers::lacks);
                 let awaited = self.find_needed(at, Signers::is_awaited).is_some();
-                let signers = &mut self.channels[at].signers;
+                let signers = &mut self.site.channels[at].signers;
                 (signers.missing, signers.awaited) = (missing, awaited);
                 let pause_us = missing.map(|_| LOOK_US).or(awaited.then_some(LOOK_AWAITED_US));
                 signers.look_us = pause_us.map(|pause_us| now.mono_us + pause_us);
             }
         }
-        let channels = (1..).zip(&self.channels);
+        let channels = (1..).zip(&self.site.channels);
         channels.filter_map(|(number, channel)| Some((number, channel.signers.missing?)))
     }
 
     /// Marks a refunded attempt's account as needed: the next leader must be able to query it.
-    pub(super) fn need_keys_of(&mut self, sequence: u64, ordinal: u8) {
-        let Some(attempt) = self.orders.attempt(sequence, ordinal) else { return };
-        if let Some(channel) = self.channels.get_mut(usize::from(attempt.channel).wrapping_sub(1)) {
-            channel.signers.needs(self.accounts.text(attempt.account));
+    pub(crate) fn need_keys_of(&mut self, sequence: u64, ordinal: u8) {
+        let Some(attempt) = self.state.orders.attempt(sequence, ordinal) else { return };
+        let at = usize::from(attempt.channel).wrapping_sub(1);
+        if let Some(channel) = self.site.channels.get_mut(at) {
+            channel.signers.needs(self.state.accounts.text(attempt.account));
         }
     }
 
     /// Marks the default accounts as needed, because a new merchant uses them.
-    pub(super) fn need_keys_of_all(&mut self) {
-        for (channel, config) in self.channels.iter_mut().zip(&self.config.channels) {
+    pub(crate) fn need_keys_of_all(&mut self) {
+        for (channel, config) in self.site.channels.iter_mut().zip(&self.config.channels) {
             let service = config.service.as_ref();
-            if let Some(account) = service.and_then(|it| self.accounts_of_all.of(&it.kind)) {
+            if let Some(account) = service.and_then(|it| self.state.accounts_of_all.of(&it.kind)) {
                 channel.signers.needs(account);
             }
         }
@@ -163,17 +163,17 @@ impl Engine {
     fn find_needed(&self, at: usize, is: fn(&Signers, &str) -> bool) -> Option<ShortText> {
         let number = self.config.channels[at].number;
         self.service(number)?;
-        let attempts = self.orders.busy.ones().flat_map(|sequence| {
-            let refunds = self.orders.refunds_of(sequence).filter(|(_, refund)| refund.is_open());
+        let attempts = self.state.orders.busy.ones().flat_map(|sequence| {
+            let refunds = self.refunds_of(sequence).filter(|(_, refund)| refund.is_open());
             let earlier =
-                refunds.filter_map(move |(_, it)| self.orders.attempt(sequence, it.attempt));
-            earlier.chain([&self.orders[sequence].attempt])
+                refunds.filter_map(move |(_, it)| self.state.orders.attempt(sequence, it.attempt));
+            earlier.chain([&self.state.orders[sequence].attempt])
         });
         let open = attempts.filter(|attempt| attempt.channel == number);
-        let open = open.map(|attempt| self.accounts.text(attempt.account));
-        let merchants = 0..self.merchants.entries().len() as u32;
+        let open = open.map(|attempt| self.state.accounts.text(attempt.account));
+        let merchants = 0..self.state.merchants.entries().len() as u32;
         let mut needed = open.chain(merchants.filter_map(|place| self.account(place, number)));
-        let signers = &self.channels[at].signers;
+        let signers = &self.site.channels[at].signers;
         needed
             .find(|account| !account.is_empty() && is(signers, account))
             .map(|account| signer(account))

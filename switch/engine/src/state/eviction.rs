@@ -10,14 +10,13 @@
 //! The worker owns the store. Tested in `tests/settled.rs` and, with random eviction, in
 //! `tests/model.rs`.
 
-use super::Engine;
+use super::Replicated;
 use super::checkpoint::Aside;
-use super::input::Now;
-use super::level::Level;
-use super::mutation::Mutation;
-use super::order::{Class, Order};
-use super::record::{Body, Record, put_u16, put_u64};
-use super::store::slab::NIL;
+use crate::collections::NIL;
+use crate::order::{Class, Order};
+use crate::record::{Body, Record, put_u16, put_u64};
+use crate::state::orders::index::Index;
+use crate::{Engine, Level, Mutation, Now};
 use protocol::id::{MchId, OutTradeNo};
 use protocol::message::OrderRef;
 use std::collections::{BTreeSet, VecDeque};
@@ -26,10 +25,10 @@ use std::collections::{BTreeSet, VecDeque};
 const UNSTORED_MAX: u64 = 1 << 18;
 
 /// A walk over payments in order prefetches so many ahead.
-pub(super) const WARM_AHEAD: u64 = 8;
+pub(crate) const WARM_AHEAD: u64 = 8;
 
 /// Tracks which payments this replica's store holds. Not replicated.
-pub(super) struct Stored {
+pub(crate) struct Stored {
     /// The store has the current state of all payments before this one, except the `missing`.
     before: u64,
     missing: BTreeSet<u64>,
@@ -50,13 +49,13 @@ struct Next {
 }
 
 impl Stored {
-    pub(super) fn nothing() -> Self {
+    pub(crate) fn nothing() -> Self {
         let (missing, leaving) = (BTreeSet::new(), VecDeque::new());
         Self { before: 1, missing, next: None, leaving, edition: 0 }
     }
 
     /// The state after a restore: the store has all payments before `before`, except `missing`.
-    pub(super) fn all_but(missing: BTreeSet<u64>, before: u64) -> Self {
+    pub(crate) fn all_but(missing: BTreeSet<u64>, before: u64) -> Self {
         Self { before, missing, ..Self::nothing() }
     }
 
@@ -66,18 +65,18 @@ impl Stored {
     }
 
     /// The payments that the store lacks: these, and all from the second value on.
-    pub(super) fn lacks(&self) -> (Vec<u64>, u64) {
+    pub(crate) fn lacks(&self) -> (Vec<u64>, u64) {
         (self.missing.iter().copied().collect(), self.before)
     }
 
     /// Tracks a checkpoint of all payments before `before`; `None`: no checkpoint runs.
-    pub(super) fn expect(&mut self, before: Option<u64>) {
+    pub(crate) fn expect(&mut self, before: Option<u64>) {
         let next = |before| Next { before, missing: BTreeSet::new(), rows: Vec::new() };
         self.next = before.map(next);
     }
 
     /// Collects the results of a checkpoint slice.
-    pub(super) fn put_aside(&mut self, aside: Aside) {
+    pub(crate) fn put_aside(&mut self, aside: Aside) {
         if let Some(next) = &mut self.next {
             match next.rows.is_empty() {
                 true => next.rows = aside.rows,
@@ -88,7 +87,7 @@ impl Stored {
     }
 
     /// Invalidates the store reads that were made for the replaced engine.
-    pub(super) fn follow(&mut self, before: &Self) {
+    pub(crate) fn follow(&mut self, before: &Self) {
         self.edition = before.edition + 1;
     }
 
@@ -136,40 +135,40 @@ impl Engine {
         (out_trade_no, digest): (&OutTradeNo, &[u8; 16]),
         perhaps: impl FnOnce(&[u8; 16]) -> bool,
     ) -> Option<Wanted> {
-        if !self.level.forgets() || !perhaps(digest) {
+        if !self.state.level.forgets() || !perhaps(digest) {
             return None;
         }
-        let merchant = self.merchants.find(mch_id)?;
-        let known = self.orders.find(digest, merchant, out_trade_no).is_some();
+        let merchant = self.state.merchants.find(mch_id)?;
+        let known = self.state.orders.find(digest, merchant, out_trade_no).is_some();
         (!known).then_some(Wanted::Number(*digest))
     }
 
     /// As [`Self::wants`], for a payment's sequence.
     #[inline]
     pub fn wants_payment(&self, sequence: u64) -> Option<Wanted> {
-        self.orders.has_left(sequence).then_some(Wanted::Payment(sequence))
+        self.state.orders.has_left(sequence).then_some(Wanted::Payment(sequence))
     }
 
     /// The store's version: a read stays valid while this number is unchanged.
     pub fn stored_edition(&self) -> u64 {
-        self.stored.edition
+        self.state.stored.edition
     }
 
     /// Payments that only the store has.
     pub fn left(&self) -> u64 {
-        self.orders.len() - 1 - self.orders.held()
+        self.state.orders.len() - 1 - self.state.orders.held()
     }
 
     /// Calls `look` with the payment temporarily loaded from its row. Also works on a follower.
     /// Returns `false` if the row cannot be read.
     pub fn show(&mut self, sequence: u64, state: &[u8], look: impl FnOnce(&Self)) -> bool {
-        let has_left = self.orders.has_left(sequence);
-        if has_left && !self.take_back(sequence, state) {
+        let has_left = self.state.inner.orders.has_left(sequence);
+        if has_left && !self.state.inner.take_back(sequence, state) {
             return false;
         }
         look(self);
         if has_left {
-            self.orders.drop_older(sequence);
+            self.state.inner.orders.drop_older(sequence);
         }
         true
     }
@@ -177,57 +176,60 @@ impl Engine {
     /// Loads a payment from its row back into memory; `false` if the row cannot be read. Call it
     /// only when all committed blocks are applied: the row may be ahead of this replica's log.
     pub fn recall(&mut self, sequence: u64, state: &[u8], now: Now) -> bool {
-        if !self.orders.has_left(sequence) {
+        if !self.state.inner.orders.has_left(sequence) {
             return true;
         }
-        self.stored.leaving.push_back((now.mono_us, sequence));
-        self.take_back(sequence, state)
+        self.state.stored.leaving.push_back((now.mono_us, sequence));
+        self.state.inner.take_back(sequence, state)
     }
 
     /// Settled payments for the store since the last call, as [`rows`] reads them. They have to
     /// be durable there before the checkpoint may count.
     pub fn checkpoint_rows(&mut self) -> Vec<u8> {
-        self.stored.next.as_mut().map(|next| std::mem::take(&mut next.rows)).unwrap_or_default()
+        let next = self.state.stored.next.as_mut();
+        next.map(|next| std::mem::take(&mut next.rows)).unwrap_or_default()
     }
 
     /// Notes that the last completed checkpoint and its rows are durable.
     pub fn checkpoint_is_durable(&mut self, now: Now) {
-        let Some(next) = self.stored.next.take() else { return };
-        self.stored.edition += 1;
-        self.stored.before = next.before;
-        let before = std::mem::replace(&mut self.stored.missing, next.missing);
-        let floor = self.orders.floor();
-        let stored = before.difference(&self.stored.missing);
+        let Some(next) = self.state.stored.next.take() else { return };
+        self.state.stored.edition += 1;
+        self.state.stored.before = next.before;
+        let before = std::mem::replace(&mut self.state.stored.missing, next.missing);
+        let floor = self.state.inner.orders.floor();
+        let stored = before.difference(&self.state.stored.missing);
         let older = stored.filter(|sequence| **sequence < floor);
-        self.stored.leaving.extend(older.map(|sequence| (now.mono_us, *sequence)));
+        self.state.stored.leaving.extend(older.map(|sequence| (now.mono_us, *sequence)));
     }
 
     /// The payments that no store is known to have, ascending. All of them are in memory.
     pub fn unstored(&self) -> impl Iterator<Item = u64> + use<> {
-        let (early, next) = self.stored.lacks();
-        early.into_iter().chain(next..self.orders.committed)
+        let (early, next) = self.state.stored.lacks();
+        early.into_iter().chain(next..self.state.orders.committed)
     }
 
     /// Evicts every settled payment, for an engine that only follows the log and has no store.
     pub fn forget_settled(&mut self) {
-        if !self.level.forgets() {
+        if !self.state.level.forgets() {
             return;
         }
-        let warmed = self.unstored().inspect(|sequence| self.orders.warm(sequence + WARM_AHEAD));
-        let missing = warmed.filter(|sequence| !self.is_settled(*sequence)).collect();
-        self.stored.next = Some(Next { before: self.orders.committed, missing, rows: Vec::new() });
+        let warmed =
+            self.unstored().inspect(|sequence| self.state.inner.orders.warm(sequence + WARM_AHEAD));
+        let missing = warmed.filter(|sequence| !self.state.is_evictable(*sequence)).collect();
+        self.state.stored.next =
+            Some(Next { before: self.state.inner.orders.committed, missing, rows: Vec::new() });
         self.checkpoint_is_durable(Now::default());
         while self.release(0, u32::MAX, Now { mono_us: u64::MAX, ..Now::default() }) {}
     }
 
     /// Payments in memory.
     pub fn held(&self) -> u64 {
-        self.orders.held()
+        self.state.orders.held()
     }
 
     /// Most payments that a leader allows in memory, at the average size of the current ones.
     pub fn held_max(&self) -> u64 {
-        let (held, load) = (self.orders.held(), self.orders.load());
+        let (held, load) = (self.state.orders.held(), self.state.orders.load());
         if held == load {
             return self.config.orders_max;
         }
@@ -236,20 +238,20 @@ impl Engine {
 
     /// Whether there is no memory for another payment.
     #[inline]
-    pub(super) fn is_full(&self) -> bool {
-        self.orders.load() >= self.config.orders_max
+    pub(crate) fn is_full(&self) -> bool {
+        self.state.orders.load() >= self.config.orders_max
     }
 
     /// Whether so many payments await a checkpoint that one is needed to free memory.
     pub fn has_many_unstored(&self) -> bool {
         let many = UNSTORED_MAX.min(self.held_max() / 4);
-        self.level.forgets() && self.orders.committed - self.stored.before > many
+        self.state.level.forgets() && self.state.orders.committed - self.state.stored.before > many
     }
 
     /// Whether the shard is half full of payments that were open at the last checkpoint and may
     /// have settled since.
     pub fn is_crowded(&self) -> bool {
-        self.stored.missing.len() as u64 > self.held_max() / 2
+        self.state.stored.missing.len() as u64 > self.held_max() / 2
     }
 
     /// Evicts at most `count` payments while more than `keep` are in memory. Returns whether it
@@ -260,15 +262,16 @@ impl Engine {
         for _ in 0..count {
             let stays_us = self.config.recalled_stays_us;
             let over = |since_us: u64| since_us.saturating_add(stays_us) <= now.mono_us;
-            if let Some((_, sequence)) = self.stored.leaving.pop_front_if(|(at, _)| over(*at)) {
+            if let Some((_, sequence)) = self.state.stored.leaving.pop_front_if(|(at, _)| over(*at))
+            {
                 self.release_older(sequence, now);
-            } else if self.orders.held() > keep && self.orders.floor() < self.stored.before {
-                let sequence = self.orders.floor();
-                let (has, used) = (self.stored.has(sequence), self.is_used(sequence));
+            } else if self.held() > keep && self.state.orders.floor() < self.state.stored.before {
+                let sequence = self.state.orders.floor();
+                let (has, used) = (self.state.stored.has(sequence), self.is_used(sequence));
                 if has && used {
-                    self.stored.leaving.push_back((now.mono_us, sequence));
+                    self.state.stored.leaving.push_back((now.mono_us, sequence));
                 }
-                self.orders.raise_floor(!has || used);
+                self.state.inner.orders.raise_floor(!has || used);
             } else {
                 return false;
             }
@@ -278,44 +281,97 @@ impl Engine {
 
     fn release_older(&mut self, sequence: u64, now: Now) {
         // It changed meanwhile: the checkpoint that stores it will queue it again.
-        if !self.stored.has(sequence) || self.orders.get(sequence).is_none() {
+        if !self.state.stored.has(sequence) || self.state.inner.orders.get(sequence).is_none() {
             return;
         }
         if self.is_used(sequence) {
-            self.stored.leaving.push_back((now.mono_us, sequence));
+            self.state.stored.leaving.push_back((now.mono_us, sequence));
         } else {
-            self.orders.drop_older(sequence);
+            self.state.inner.orders.drop_older(sequence);
         }
     }
 
     /// Whether this leader still has work or waiters on a settled payment. Deferred statements and
     /// postponed work wait for a proposal about their payment.
     fn is_used(&self, sequence: u64) -> bool {
-        let Some(Order { live, digest, .. }) = self.orders.get(sequence) else { return false };
-        let refunds = &mut self.orders.refunds_of(sequence);
+        let orders = &self.state.orders;
+        let Some(Order { live, digest, .. }) = orders.get(sequence) else { return false };
+        let refunds = &mut self.refunds_of(sequence);
         live.waiters != NIL
             || live.case != NIL
             || live.in_flight
             || live.ending
-            || refunds.any(|(_, r)| r.proposed || r.ending || r.waiters != NIL || r.case != NIL)
-            || self.leading.contradictions.is_about(sequence)
-            || self.leading.probes.is_about(digest)
-    }
-
-    /// Whether the payment is settled, as committed.
-    pub(super) fn is_settled(&self, sequence: u64) -> bool {
-        !self.orders.busy.has(sequence)
-            && !self.outbox.has_events(sequence, self.orders[sequence].events)
+            || refunds.any(|(_, r)| {
+                r.proposed || r.live.ending || r.live.waiters != NIL || r.live.case != NIL
+            })
+            || self.leader.contradictions.is_about(sequence)
+            || self.leader.probes.is_about(digest)
     }
 
     /// The copy of the payment that a refund's record carries; empty if the payment is sure to be
     /// open when the record is applied.
     pub fn brought_along(&self, sequence: u64) -> Vec<u8> {
         let mut state = Vec::new();
-        if self.level.forgets() && !self.orders.busy.has(sequence) {
-            self.pack(&mut state, sequence);
+        if self.state.level.forgets() && !self.state.orders.busy.has(sequence) {
+            self.state.pack(&mut state, sequence);
         }
         state
+    }
+
+    /// Replaces a settled payment in memory with the record's copy, to match replicas that evicted
+    /// it. The two differ only after a forced quorum: the leader's row may have a refund of the
+    /// lost log, which a replica that has read the surviving log lacks.
+    fn replace(&mut self, sequence: u64, state: &[u8]) -> bool {
+        let own = self.brought_along(sequence);
+        if self.config.compares_rows && !self.mutated(Mutation::RowAheadOfLog) {
+            debug_assert_eq!(own, state, "payment {sequence}");
+        }
+        // The leader keeps its own copy, because its proposal and waiters refer to it.
+        if own == state || self.refunds_of(sequence).any(|(_, refund)| refund.proposed) {
+            return true;
+        }
+        self.state.inner.orders.vacate(sequence);
+        self.state.inner.take_back(sequence, state)
+    }
+
+    /// Prepares a refund or resent event: loads the payment and marks its stored row as stale.
+    /// `Some(false)`: the record changes nothing on any replica. `None`: the record's copy of the
+    /// payment cannot be read.
+    pub(super) fn make_ready(&mut self, sequence: u64, state: &[u8]) -> Option<bool> {
+        let orders = &self.state.orders;
+        let (has_left, begun) = (orders.has_left(sequence), sequence < orders.committed);
+        if !self.state.level.forgets() || !begun {
+            return Some(true);
+        }
+        let is_settled = has_left || self.state.is_evictable(sequence);
+        if is_settled && state.is_empty() {
+            return Some(false);
+        }
+        if has_left {
+            self.state.inner.take_back(sequence, state).then_some(())?;
+        } else if is_settled {
+            self.replace(sequence, state).then_some(())?;
+        }
+        if !self.mutated(Mutation::LeavesUnstored) {
+            self.state.stored.changes(sequence);
+        }
+        Some(true)
+    }
+
+    /// Makes this the bookkeeper's engine, which notes what becomes final and must take no request.
+    /// It drops the index of order IDs: its blocks have passed a serving engine's duplicate check,
+    /// and records name payments by sequence. The replicated state stays the same.
+    pub fn keep_books(&mut self) {
+        self.site.ended.get_or_insert_default();
+        self.state.inner.orders.index = Index::disabled();
+    }
+}
+
+impl Replicated {
+    /// Whether the payment is settled, as committed, so that it may leave memory once it is stored.
+    pub(crate) fn is_evictable(&self, sequence: u64) -> bool {
+        !self.orders.busy.has(sequence)
+            && !self.outbox.has_events(sequence, self.orders[sequence].events)
     }
 
     /// Encodes a settled payment for a row or a record.
@@ -325,7 +381,7 @@ impl Engine {
     }
 
     /// Adds a settled payment to the rows for the store.
-    pub(super) fn add_row(&self, rows: &mut Vec<u8>, sequence: u64) {
+    pub(crate) fn add_row(&self, rows: &mut Vec<u8>, sequence: u64) {
         put_u64(rows, sequence);
         let at = rows.len();
         put_u16(rows, 0);
@@ -346,22 +402,6 @@ impl Engine {
         taken
     }
 
-    /// Replaces a settled payment in memory with the record's copy, to match replicas that evicted
-    /// it. The two differ only after a forced quorum: the leader's row may have a refund of the
-    /// lost log, which a replica that has read the surviving log lacks.
-    fn replace(&mut self, sequence: u64, state: &[u8]) -> bool {
-        let own = self.brought_along(sequence);
-        if self.config.compares_rows && !self.mutated(Mutation::RowAheadOfLog) {
-            debug_assert_eq!(own, state, "payment {sequence}");
-        }
-        // The leader keeps its own copy, because its proposal and waiters refer to it.
-        if own == state || self.orders.refunds_of(sequence).any(|(_, refund)| refund.proposed) {
-            return true;
-        }
-        self.orders.vacate(sequence);
-        self.take_back(sequence, state)
-    }
-
     /// Whether a record is about a payment that this replica has evicted. Ignoring it is safe: it
     /// changes nothing on replicas that still have the payment in memory either.
     #[inline]
@@ -377,29 +417,6 @@ impl Engine {
             _ => None,
         };
         is_about_one.is_some_and(|sequence| self.orders.has_left(sequence))
-    }
-
-    /// Prepares a refund or resent event: loads the payment and marks its stored row as stale.
-    /// `Some(false)`: the record changes nothing on any replica. `None`: the record's copy of the
-    /// payment cannot be read.
-    pub(super) fn make_ready(&mut self, sequence: u64, state: &[u8]) -> Option<bool> {
-        let (has_left, begun) = (self.orders.has_left(sequence), sequence < self.orders.committed);
-        if !self.level.forgets() || !begun {
-            return Some(true);
-        }
-        let is_settled = has_left || self.is_settled(sequence);
-        if is_settled && state.is_empty() {
-            return Some(false);
-        }
-        if has_left {
-            self.take_back(sequence, state).then_some(())?;
-        } else if is_settled {
-            self.replace(sequence, state).then_some(())?;
-        }
-        if !self.mutated(Mutation::LeavesUnstored) {
-            self.stored.changes(sequence);
-        }
-        Some(true)
     }
 }
 

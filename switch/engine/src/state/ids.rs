@@ -5,12 +5,12 @@
 //! again, so an I record moves all later ids beyond any that the lost part can have issued. Records
 //! keep naming payments and events by sequence. Tested in `tests/restores.rs`.
 
-use super::Engine;
-use super::record::{Body, put_u16, put_u64};
+use crate::Engine;
+use crate::record::{Body, put_u16, put_u64};
 use protocol::id::TransactionId;
 
 /// All ids of a shard stay below this. The bits above it tell cells apart.
-pub(super) const IDS_END: u64 = 1 << 44;
+pub(crate) const IDS_END: u64 = 1 << 44;
 /// 2026-01-01, Unix milliseconds.
 const EPOCH_MS: u64 = 1_767_225_600_000;
 /// Ids that a shard may use in a millisecond, on average since its last I record. At this rate they
@@ -35,7 +35,7 @@ struct Run {
 
 /// What a shard's I records have said.
 #[derive(Default)]
-pub(super) struct Ids {
+pub(crate) struct Ids {
     /// Ascending in both fields. Payments before the first have their sequence as id.
     runs: Vec<Run>,
     /// The id of the next event; 0: events are named by payment and number.
@@ -44,7 +44,7 @@ pub(super) struct Ids {
 
 impl Ids {
     /// Applies an I record that stands before payment `sequence`. Ids never go back.
-    pub(super) fn begin_at(&mut self, first: u64, sequence: u64) {
+    pub(crate) fn begin_at(&mut self, first: u64, sequence: u64) {
         let id = first.max(self.id(sequence));
         self.runs.pop_if(|unused| unused.sequence == sequence);
         self.runs.push(Run { sequence, id });
@@ -52,23 +52,23 @@ impl Ids {
     }
 
     /// Whether a part of the log has ever been lost.
-    pub(super) fn have_moved(&self) -> bool {
+    pub(crate) fn have_moved(&self) -> bool {
         !self.runs.is_empty()
     }
 
     /// Whether a payment began before the newest restore.
     #[inline]
-    pub(super) fn predates_restore(&self, sequence: u64) -> bool {
+    pub(crate) fn predates_restore(&self, sequence: u64) -> bool {
         self.runs.last().is_some_and(|run| sequence < run.sequence)
     }
 
     /// The first id after the newest restore, which is the same in all shards; 0: there was none.
-    pub(super) fn newest_restore(&self) -> u64 {
+    pub(crate) fn newest_restore(&self) -> u64 {
         self.runs.last().map_or(0, |run| run.id)
     }
 
     /// The time of the newest restore, Unix microseconds: the inverse of [`first_id`].
-    pub(super) fn restored_us(&self) -> Option<u64> {
+    pub(crate) fn restored_us(&self) -> Option<u64> {
         self.runs.last().map(|run| (EPOCH_MS + run.id / IDS_PER_MS) * 1000)
     }
 
@@ -93,13 +93,13 @@ impl Ids {
     /// The alias of a new event; 0: it needs none. An old payment may have had an event of the same
     /// number in the lost log, so events are counted by themselves.
     #[inline]
-    pub(super) fn take_alias(&mut self) -> u64 {
+    pub(crate) fn take_alias(&mut self) -> u64 {
         let alias = self.next_event;
         self.next_event += u64::from(alias > 0);
         alias
     }
 
-    pub(super) fn encode(&self, b: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, b: &mut Vec<u8>) {
         put_u64(b, self.next_event);
         put_u16(b, self.runs.len() as u16);
         for run in &self.runs {
@@ -108,7 +108,7 @@ impl Ids {
         }
     }
 
-    pub(super) fn read(b: &mut Body<'_>) -> Option<Self> {
+    pub(crate) fn read(b: &mut Body<'_>) -> Option<Self> {
         let number = |b: &mut Body<'_>| b.u64().filter(|number| *number < IDS_END);
         let next_event = number(b)?;
         let count = b.u16()?;
@@ -121,28 +121,29 @@ impl Ids {
 
 impl Engine {
     #[inline]
-    pub(super) fn transaction_id(&self, sequence: u64) -> TransactionId {
-        self.config.cell.transaction_id(self.config.shard, self.ids.id(sequence))
+    pub(crate) fn transaction_id(&self, sequence: u64) -> TransactionId {
+        self.config.cell.transaction_id(self.config.shard, self.state.ids.id(sequence))
     }
 
     /// The sequence that a payment with this id has or would get.
-    pub(super) fn sequence_of(&self, id: TransactionId) -> Option<u64> {
-        self.ids.sequence(self.config.cell.own_id(id)?).filter(|_| id.shard() == self.config.shard)
+    pub(crate) fn sequence_of(&self, id: TransactionId) -> Option<u64> {
+        let sequence = self.state.ids.sequence(self.config.cell.own_id(id)?);
+        sequence.filter(|_| id.shard() == self.config.shard)
     }
 
     /// Whether a restore has skipped the ID, so that it may be a lost payment's.
-    pub(super) fn is_skipped(&self, id: TransactionId) -> bool {
+    pub(crate) fn is_skipped(&self, id: TransactionId) -> bool {
         let own = self.config.cell.own_id(id).filter(|_| id.shard() == self.config.shard);
-        own.is_some_and(|own| self.ids.sequence(own).is_none())
+        own.is_some_and(|own| self.state.ids.sequence(own).is_none())
     }
 
     /// The first ID after the newest restore or forced quorum; 0: there was none.
     pub fn newest_restore(&self) -> u64 {
-        self.ids.newest_restore()
+        self.state.ids.newest_restore()
     }
 
     /// No id of a payment or an event has reached this number.
     pub fn next_id(&self) -> u64 {
-        self.ids.next(self.orders.committed)
+        self.state.ids.next(self.state.orders.committed)
     }
 }

@@ -3,10 +3,10 @@
 //! They derive from the order's digest. Two deployments that share a provider account would
 //! therefore act on each other's payments, unless each masks the digest with a random value of its
 //! own. Unlike a salted hash, XOR leads back from an ID to the key of the index and the history.
-//! Tested in `tests/rules/namespace.rs`.
+//! Tested in `tests/rules/requests/namespace.rs`.
 
-use super::Engine;
-use super::store::orders::Orders;
+use super::orders::Orders;
+use crate::Engine;
 use protocol::channel::charge_number;
 use protocol::id::ChannelNo;
 use std::fmt;
@@ -27,7 +27,7 @@ impl Namespace {
         Self(u128::from_be_bytes(bytes))
     }
 
-    pub(super) fn to_bytes(self) -> [u8; 16] {
+    pub(crate) fn to_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
     }
 
@@ -83,13 +83,13 @@ impl FromStr for Namespace {
 impl Engine {
     /// The namespace of this shard's log.
     pub fn namespace(&self) -> Namespace {
-        self.orders.namespace
+        self.state.orders.namespace
     }
 
     /// Whether the shard's next level record can still bring a namespace. The IDs of its merchants
     /// must never change.
     pub fn accepts_namespace(&self) -> bool {
-        !self.level.has_namespace() && self.merchants.entries().is_empty()
+        !self.state.level.has_namespace() && self.state.merchants.entries().is_empty()
     }
 }
 

@@ -6,9 +6,9 @@
 //!
 //! The log holds each channel's range. It changes only before a shard's first number of a period.
 
-use super::config::{CardConfig, TracePeriod, TraceRange};
-use super::level::Level;
-use super::record::{Body, put_u16, put_u64};
+use crate::Level;
+use crate::config::{CardConfig, TracePeriod, TraceRange};
+use crate::record::{Body, put_u16, put_u64};
 use std::collections::BTreeMap;
 
 /// The highest trace number of a purchase or refund. Network messages use those above it.
@@ -16,7 +16,7 @@ pub const TRACE_MAX: u32 = 990_000;
 
 /// The counts of a shard, by channel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Traces(BTreeMap<u16, Count>);
+pub(crate) struct Traces(BTreeMap<u16, Count>);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Count {
@@ -38,7 +38,7 @@ struct Start {
 
 impl TracePeriod {
     /// The number of the period that holds this Unix time.
-    pub(super) fn at(self, wall_us: u64) -> u64 {
+    pub(crate) fn at(self, wall_us: u64) -> u64 {
         match self {
             Self::Hour => wall_us / 3_600_000_000,
             Self::Day => wall_us / 86_400_000_000,
@@ -80,11 +80,11 @@ impl TraceRange {
         u64::from(self.last - self.first + 1) / u64::from(shards)
     }
 
-    pub(super) fn encode(self, b: &mut Vec<u8>) {
+    pub(crate) fn encode(self, b: &mut Vec<u8>) {
         b.extend([self.first, self.last].map(u32::to_le_bytes).as_flattened());
     }
 
-    pub(super) fn read(b: &mut Body<'_>) -> Option<Self> {
+    pub(crate) fn read(b: &mut Body<'_>) -> Option<Self> {
         Self::new(b.u32()?, b.u32()?)
     }
 }
@@ -94,11 +94,11 @@ impl TraceRange {
 pub struct TraceUsage {
     /// How many are used.
     pub used: u64,
-    pub(super) share: u64,
+    pub(crate) share: u64,
     /// The range to record before the next number is taken.
-    pub(super) new_range: Option<TraceRange>,
+    pub(crate) new_range: Option<TraceRange>,
     /// Each attempt may need a second number for its capture.
-    pub(super) has_captures: bool,
+    pub(crate) has_captures: bool,
 }
 
 impl TraceUsage {
@@ -108,7 +108,7 @@ impl TraceUsage {
     }
 
     /// The same for merchants' refunds. The rest is for the switch's own, which cannot be refused.
-    pub(super) fn refunds_max(self) -> u64 {
+    pub(crate) fn refunds_max(self) -> u64 {
         self.share * 99 / 100
     }
 }
@@ -116,7 +116,7 @@ impl TraceUsage {
 impl Traces {
     /// The shard's next number at a channel. A number belongs to the same shard in every range, so
     /// shards can change ranges at different times.
-    pub(super) fn next(&self, channel: u16, shard: u16, shards: u16) -> u32 {
+    pub(crate) fn next(&self, channel: u16, shard: u16, shards: u16) -> u32 {
         let Count { taken, range, .. } = self.0.get(&channel).copied().unwrap_or_default();
         let (round, shards) = ((taken % range.share(shards)) as u32, u32::from(shards));
         let offset = (u32::from(shard) + shards - (range.first - 1) % shards) % shards;
@@ -124,13 +124,13 @@ impl Traces {
     }
 
     /// Takes all later numbers from this range.
-    pub(super) fn set_range(&mut self, channel: u16, range: TraceRange) {
+    pub(crate) fn set_range(&mut self, channel: u16, range: TraceRange) {
         let count = self.0.entry(channel).or_default();
         (count.range, count.before_range) = (range, count.taken);
     }
 
     /// Counts a number that a record of this time takes.
-    pub(super) fn take(&mut self, channel: u16, level: Level, wall_us: u64) {
+    pub(crate) fn take(&mut self, channel: u16, level: Level, wall_us: u64) {
         let count = self.0.entry(channel).or_default();
         for length in [TracePeriod::Hour, TracePeriod::Day] {
             let (period, starts) = (length.at(wall_us), &mut count.starts[length as usize]);
@@ -145,7 +145,7 @@ impl Traces {
     }
 
     /// The usage in the period that holds this time.
-    pub(super) fn usage(
+    pub(crate) fn usage(
         &self,
         channel: u16,
         config: &CardConfig,
@@ -168,7 +168,7 @@ impl Traces {
     }
 
     /// Appends them to a checkpoint's head.
-    pub(super) fn encode(&self, level: Level, b: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, level: Level, b: &mut Vec<u8>) {
         put_u16(b, self.0.len() as u16);
         for (channel, count) in &self.0 {
             put_u16(b, *channel);
@@ -185,7 +185,7 @@ impl Traces {
     }
 
     /// Reads what [`Self::encode`] wrote.
-    pub(super) fn read(level: Level, b: &mut Body<'_>) -> Option<Self> {
+    pub(crate) fn read(level: Level, b: &mut Body<'_>) -> Option<Self> {
         let mut all = BTreeMap::new();
         for _ in 0..b.u16()? {
             let last = all.last_key_value().map_or(0, |(last, _)| *last);

@@ -7,15 +7,12 @@ use crate::input::{
     Origin, PayInput, QueryRefundInput, RefundInput, Waiter, Word,
 };
 use crate::merchant::{Limits, LimitsChange, Merchant, MerchantStatus};
-use crate::mutation::Mutation;
-use crate::namespace::Namespace;
-use crate::output::{Fields, Outputs, ReplyBody, Send};
+use crate::output::{Fields, NotDone, Outputs, ReplyBody, Send};
 use crate::record::{ChannelDrain, Record, split_off};
 use crate::text::{Note, WireReason};
-use crate::{Action, Ground, NotDone, StaffAction};
 use crate::{
-    Engine, Existing, Level, LostEntry, OrderView, RestoreRecord, RestoreStep, Slice, Wanted,
-    digest_of, first_id, rows,
+    Action, Engine, Existing, Ground, Level, LostEntry, Mutation, Namespace, OrderView,
+    RestoreRecord, RestoreStep, Slice, StaffAction, Wanted, digest_of, first_id, rows,
 };
 use protocol::channel::{ChannelStatus, charge_number, order_digest};
 use protocol::code::{Method, Scene};
@@ -116,6 +113,10 @@ pub fn merchant() -> Merchant {
         suspended: None,
         settings: Default::default(),
     }
+}
+
+pub fn short(text: &str) -> ShortText {
+    ShortText::new(text.as_bytes()).expect("short")
 }
 
 pub fn note(text: &str) -> Note {
@@ -715,7 +716,7 @@ impl World {
         }
         self.crash_at(self.log.len());
         // This shard stands in for shard 0.
-        self.engine.restore_of_first = self.engine.newest_restore();
+        self.engine.site.shard0.newest_restore = self.engine.newest_restore();
     }
 
     /// Commits an operator's command, and returns the response.

@@ -13,15 +13,17 @@ mod windows;
 
 use super::driver::*;
 use super::replicas::Replicas;
+use crate::Engine;
 use crate::config::{ChannelConfig, Contract};
+use crate::input::Now;
 use crate::input::{
     AdminCommand, AdminInput, Evidence, Input, Operation, OperationId, PayInput, Waiter, Word,
 };
+use crate::level::Level;
 use crate::mutation::Mutation;
 use crate::order::{AttemptState, FollowUpKind};
 use crate::output::{AlarmKind, Fields, Outputs, Priority, Reply, ReplyBody, Send};
 use crate::record::{Begin, Record, Records};
-use crate::{Engine, Level, Now};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::id::{OutRefundNo, ShortText};
@@ -509,7 +511,7 @@ impl Model {
     }
 
     fn key_of(&self, sequence: u64) -> String {
-        self.shadow.orders[sequence].out_trade_no.to_string()
+        self.shadow.state.orders[sequence].out_trade_no.to_string()
     }
 
     fn commit(&mut self) {

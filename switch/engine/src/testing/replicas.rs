@@ -22,9 +22,9 @@ pub struct Replicas {
 /// The settled payments of an engine that has all of them in memory, as rows.
 fn settled(engine: &Engine) -> Vec<u8> {
     let mut rows = Vec::new();
-    for sequence in 1..engine.orders.committed {
-        if engine.level.forgets() && engine.is_settled(sequence) {
-            engine.add_row(&mut rows, sequence);
+    for sequence in 1..engine.state.orders.committed {
+        if engine.state.level.forgets() && engine.state.is_evictable(sequence) {
+            engine.state.add_row(&mut rows, sequence);
         }
     }
     rows

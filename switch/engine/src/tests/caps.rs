@@ -1,8 +1,8 @@
 //! Daily caps: which payments count against them, and on which day.
 
 use super::driver::*;
-use crate::Level;
 use crate::input::{Input, Operation};
+use crate::level::Level;
 use crate::merchant::{Limits, LimitsChange, Merchant};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};

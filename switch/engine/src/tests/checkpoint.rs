@@ -3,7 +3,7 @@
 
 use super::driver::*;
 use super::replicas::chunks;
-use crate::checkpoint::testing::sealed;
+use crate::codec::checkpoint::testing::sealed;
 use crate::input::{Input, Operation};
 use crate::merchant::{AddressRange, Amounts, KeyKind, LimitsChange, MerchantKey};
 use crate::record::Record;
@@ -238,14 +238,14 @@ fn a_state_is_written_by_its_level_and_a_higher_one_keeps_it() {
     world.paid("a", 100);
     let version = |world: &World| chunks(&world.engine)[0][4];
     assert_eq!(version(&world), 1);
-    assert_eq!(world.engine.orders[1].attempt.began_ms, 0, "has no place in version 1");
+    assert_eq!(world.engine.state.orders[1].attempt.began_ms, 0, "has no place in version 1");
     let old = restored(&world);
     world.engine.begin_checkpoint(&mut |_| ());
     world.raise(Level::NEWEST);
     assert_eq!(world.engine.checkpoint_slice(1, &mut |_| ()), Slice::None, "by the old level");
     assert_eq!(u16::from(version(&world)), Level::NEWEST.number());
     world.paid("b", 100);
-    assert_eq!(world.engine.orders[2].attempt.charged, 100);
+    assert_eq!(world.engine.state.orders[2].attempt.charged, 100);
     // A replica restored from the old checkpoint reaches the same state.
     world.assert_follower_agrees();
     let (mut out, blocks) = (Default::default(), world.log.len() as u64);

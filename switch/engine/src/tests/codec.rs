@@ -295,7 +295,7 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
         (0..1_u64 << 44).prop_map(Record::FirstId),
         (short(), any::<(u16, Option<[u8; 16]>, bool, i64)>(), 0..7_usize).prop_map(
             |(operator, (channel, order, is_refund, amount), at)| {
-                use crate::RestoreStep::*;
+                use crate::codec::restore::RestoreStep::*;
                 let entry =
                     crate::LostEntry { order, ..super::driver::lost(operator, is_refund, amount) };
                 let steps = [

@@ -19,10 +19,6 @@ use protocol::message::kind;
 const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
 
-fn short(text: &str) -> ShortText {
-    ShortText::new(text.as_bytes()).expect("short")
-}
-
 fn on(connection: u64) -> Waiter {
     Waiter { connection, stream: 1, kind: kind::SUBSCRIBE, correlation: 5 }
 }
@@ -594,7 +590,7 @@ fn the_list_holds_the_newest_ten_thousand() {
     let list = given_up(&world.engine);
     assert_eq!((list.len(), list[0].as_str()), (10_000, "10001"));
     assert_eq!(list.last().map(String::as_str), Some("2"));
-    assert_eq!(world.engine.outbox.given_up_total, 10_002);
+    assert_eq!(world.engine.state.outbox.given_up_total, 10_002);
     assert_eq!(world.engine.stats().events_given_up, 10_000);
 
     // The payment of an event that leaves the list is settled, but not for a checkpoint under way.

@@ -1,8 +1,8 @@
 //! Limits: exact at admission, exact again after a restart.
 
 use super::driver::*;
-use crate::Level;
 use crate::input::Input;
+use crate::level::Level;
 use crate::merchant::{Amounts, Limits, LimitsChange, Merchant, MerchantStatus, TEMPORARY_MAX};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};

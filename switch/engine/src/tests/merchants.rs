@@ -6,11 +6,7 @@ use crate::merchant::{KeyKind, Limits, Merchant, MerchantKey, MerchantStatus};
 use crate::{Effect, Engine, Existing, NotDone};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
-use protocol::id::{MchId, ShortText};
-
-fn short(text: &str) -> ShortText {
-    ShortText::new(text.as_bytes()).expect("short")
-}
+use protocol::id::MchId;
 
 /// Runs an operator's command and returns the answer.
 fn say(world: &mut World, operator: &str, command: AdminCommand) -> Result<String, String> {

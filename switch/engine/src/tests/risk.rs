@@ -1,10 +1,13 @@
 //! What the engine does for the risk rules: freezes, and payers' addresses in the log.
 
 use super::driver::*;
+use crate::Engine;
 use crate::input::{AdminCommand, AdminInput, Input, PayInput};
+use crate::level::Level;
+use crate::output::NotDone;
 use crate::record::{ForService, Record, Records};
+use crate::rejection::Ground;
 use crate::routing::Routes;
-use crate::{Engine, Ground, Level, NotDone};
 use protocol::code::Scene;
 use protocol::id::ShortText;
 use std::sync::Arc;
@@ -99,7 +102,7 @@ fn the_log_keeps_an_address_for_the_rule_and_the_leader_keeps_nothing() {
             is_logged.then_some(ForService { account: "", client_ip, trace: None })
         );
         world.apply(&block);
-        assert_eq!((world.out.sends.len(), world.engine.payers.capacity()), (1, 0));
+        assert_eq!((world.out.sends.len(), world.engine.site.payers.capacity()), (1, 0));
         world.assert_follower_agrees();
     }
 }

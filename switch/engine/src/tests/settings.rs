@@ -1,19 +1,14 @@
 //! Record O: settings, and merchants that are created with them.
 
 use super::driver::*;
-use crate::Ground;
 use crate::input::{AdminCommand, AdminInput, Input};
 use crate::merchant::{KeyKind, Merchant, MerchantKey};
 use crate::record::Records;
 use crate::settings::{Change, Edit, Kind, Owner, RewrappedKeys, Settings};
-use crate::{Engine, Existing, Level};
-use protocol::id::{MchId, ShortText};
+use crate::{Engine, Existing, Ground, Level};
+use protocol::id::MchId;
 
 const CONFLICT: &str = Ground::Conflict.message();
-
-fn short(text: &str) -> ShortText {
-    ShortText::new(text.as_bytes()).unwrap()
-}
 
 /// Submits an edit without committing it.
 fn send(world: &mut World, edit: Edit) -> Result<(), String> {

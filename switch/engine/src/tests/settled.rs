@@ -2,11 +2,10 @@
 //! replica, whether or not it has them in memory.
 
 use super::driver::{SECOND, World, channel, config, mch, no, note, success};
-use crate::input::{Now, Operation};
-use crate::mutation::Mutation;
+use crate::input::{Input, Now, Operation};
 use crate::order::{AttemptState, CancelCause, Class};
-use crate::record::{self, CancelStart, Decision, NextAttempt, Outcome, Record, RefundOutcome};
-use crate::{Engine, Input, Level, Outputs, rows};
+use crate::record::{CancelStart, Decision, NextAttempt, Outcome, Record, RefundOutcome};
+use crate::{Engine, Level, Mutation, Outputs, record, rows};
 use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::id::ShortText;
 

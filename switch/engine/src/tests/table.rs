@@ -1,7 +1,7 @@
 //! A snapshot of the whole transition table of an attempt, illegal pairs included. A change to a
 //! rule shows which cells move.
 
-use crate::attempt::{Asked, Facts, Step, step};
+use crate::leader::response::transitions::{Asked, Facts, Step, step};
 use crate::order::{AttemptState, Class};
 use std::fmt::Write;
 

@@ -85,7 +85,7 @@ fn search(site: &Site, shard: u16, files: &[Listed]) -> Result<(u64, Option<Day>
 /// Whether the site's state gives this line.
 fn holds(site: &Site, shard: u16, line: &Line) -> Result<bool, Error> {
     let engine = &mut site.view.ledger(shard).engine;
-    let Some(sequence) = engine.begun_as(line.transaction_id) else { return Ok(false) };
+    let Some(sequence) = engine.sequence_by_id(line.transaction_id) else { return Ok(false) };
     let unreadable = || Error::Row { shard, sequence };
     let row = match engine.wants_payment(sequence) {
         Some(_) => site.history.state(shard, sequence)?.ok_or_else(unreadable)?,

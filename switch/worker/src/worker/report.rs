@@ -14,7 +14,7 @@ use super::limits::{Limit, News};
 use crate::engine::capacity::ChannelLoad;
 use crate::engine::output::AlarmKind;
 use crate::engine::settings::{Owner, Settings};
-use crate::engine::{Drains, Engine, EngineConfig, Misfit, Namespace, Now, Window};
+use crate::engine::{Drains, Engine, EngineConfig, Misfit, Namespace, Now, RestoreWindow};
 use crate::metrics::Metrics;
 use crate::metrics::alarms::Alarm;
 use crate::replica;
@@ -34,7 +34,7 @@ pub struct Report {
     /// Channels that get no new charges.
     pub drained_channels: Arc<Drains>,
     /// The restore window.
-    pub window: Arc<Window>,
+    pub window: Arc<RestoreWindow>,
     /// The cluster's settings; `None`: this is not a worker's report yet.
     pub settings: Option<Settings>,
     /// The settings contain all that was committed by this time, monotonic microseconds.

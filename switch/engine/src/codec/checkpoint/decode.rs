@@ -1,31 +1,22 @@
 //! Restores a checkpoint. Every length, number and reference is checked, so that only a complete
 //! and unaltered checkpoint becomes a state.
 
-use super::sum_of;
-use super::{CHUNK_BYTES_MAX, HEADER_LEN, Kind, MAGIC, SUMMED_LEN};
-use crate::accounts::{AccountTexts, Accounts};
-use crate::cards::Purchase;
-use crate::context::ContextFlags;
-use crate::ids::{IDS_END, Ids};
-use crate::level::Level;
+use super::{CHUNK_BYTES_MAX, HEADER_LEN, Kind, MAGIC, SUMMED_LEN, sum_of};
+use crate::collections::NIL;
 use crate::merchant::{Merchant, Suspension, Temporary};
-use crate::merchants::daily::{Daily, DailySum, Sum, Sums};
-use crate::merchants::directory::Entry;
-use crate::merchants::limit::{Gcra, Usage};
-use crate::namespace::Namespace;
 use crate::order::{
-    Attempt, AttemptState, CancelCause, Class, EarlierAttempt, FollowUp, FollowUpKind, Live, Order,
-    PayFlags,
+    Attempt, AttemptState, CancelCause, Class, EarlierAttempt, FollowUp, FollowUpKind,
+    FollowUpLive, Live, Order, PayFlags, Purchase, kept_reason,
 };
-use crate::outbox::{UndeliveredEvent, oldest_held};
 use crate::record::{Body, read_channel_name, read_limits, read_merchant, read_own_limits};
-use crate::refund::kept_reason;
 use crate::settings::Settings;
-use crate::settled::Stored;
-use crate::shut::Number;
-use crate::store::slab::NIL;
-use crate::traces::Traces;
-use crate::{ChannelNames, Drains, Engine, EngineConfig};
+use crate::state::merchants::daily::{Daily, DailySum, Sum, Sums};
+use crate::state::orders::context::ContextFlags;
+use crate::state::{
+    AccountTexts, Accounts, Entry, Gcra, IDS_END, Ids, Replicated, State, Stored, Tombstone,
+    Traces, UndeliveredEvent, Usage, oldest_held,
+};
+use crate::{ChannelNames, Drains, Engine, EngineConfig, Level, Namespace};
 use protocol::code::{Method, OrderState, RefundState, Scene};
 use protocol::id::{OutRefundNo, OutTradeNo};
 use protocol::message::Offer;
@@ -81,7 +72,8 @@ enum Stage {
 
 /// A state that is being restored, chunk by chunk.
 pub struct Restore {
-    engine: Engine,
+    config: EngineConfig,
+    state: Replicated,
     stage: Stage,
     number: u32,
     sum: [u8; 32],
@@ -106,9 +98,8 @@ pub fn checkpoint_namespace(first_chunk: &[u8]) -> Option<Namespace> {
 impl Restore {
     /// Nothing restored yet.
     pub fn new(config: EngineConfig) -> Self {
-        let engine = Engine::new(config);
-        let (stage, open) = (Stage::Head, BTreeSet::new());
-        Self { engine, stage, number: 0, sum: [0; 32], merchants: 0, payments: 0, open }
+        let (state, stage, open) = (Replicated::new(&config), Stage::Head, BTreeSet::new());
+        Self { config, state, stage, number: 0, sum: [0; 32], merchants: 0, payments: 0, open }
     }
 
     /// Takes the next chunk.
@@ -126,7 +117,7 @@ impl Restore {
 
     /// The shard being restored.
     pub fn shard(&self) -> u16 {
-        self.engine.config.shard
+        self.config.shard
     }
 
     /// Whether the last chunk was taken.
@@ -139,7 +130,14 @@ impl Restore {
     /// # Errors
     /// [`RestoreError::Incomplete`] unless the last chunk was taken.
     pub fn finish(self) -> Result<Engine, RestoreError> {
-        if self.is_complete() { Ok(self.engine) } else { Err(RestoreError::Incomplete) }
+        self.is_complete().then_some(()).ok_or(RestoreError::Incomplete)?;
+        let stored = match self.state.level.forgets() {
+            true => Stored::all_but(self.open, self.payments + 1),
+            false => Stored::nothing(),
+        };
+        let mut engine = Engine::with_state(self.config, State::new(self.state, stored));
+        engine.look_at_channels();
+        Ok(engine)
     }
 
     fn take(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
@@ -166,16 +164,16 @@ impl Restore {
             return Err(RestoreError::Chunk { chunk: number });
         }
         let first = self.stage == Stage::Head;
-        let follows = (level, applied) == (self.engine.level, self.engine.applied);
-        if shard != self.engine.config.shard || !first && !follows {
+        let follows = (level, applied) == (self.state.level, self.state.applied);
+        if shard != self.config.shard || !first && !follows {
             return Err(RestoreError::Foreign { chunk: number });
         }
         let sum = sum_of(&self.sum, chunk);
         if nth != number || sum != header[SUMMED_LEN..] {
             return Err(RestoreError::Altered { chunk: number });
         }
-        (self.sum, self.engine.applied, self.engine.level) = (sum, applied, level);
-        self.engine.last_suspension = applied;
+        (self.sum, self.state.applied, self.state.level) = (sum, applied, level);
+        self.state.last_suspension = applied;
         self.items(kind, items, body)
     }
 
@@ -183,48 +181,29 @@ impl Restore {
         let bad = RestoreError::Item { chunk: self.number };
         let mut b = Body(body);
         let known = |of: Kind| kind == of as u8;
+        let mut each = |this: &mut Self, read: fn(&mut Self, &mut Body<'_>) -> Option<()>| {
+            (0..items).try_for_each(|_| read(this, &mut b)).ok_or(bad)
+        };
         match self.stage {
             Stage::Head if known(Kind::Head) && items == 1 => {
-                self.head(&mut b).ok_or(bad)?;
+                each(self, Self::head)?;
                 self.stage = Stage::Items;
             }
-            Stage::Items if known(Kind::Window) && self.engine.level >= Level::WINDOWS => {
-                for _ in 0..items {
-                    self.engine.read_window(&mut b).ok_or(bad)?;
-                }
+            Stage::Items if known(Kind::Window) && self.state.level >= Level::WINDOWS => {
+                each(self, |this, b| this.state.read_window(b))?
             }
-            Stage::Items if known(Kind::Merchants) => {
-                for _ in 0..items {
-                    self.merchant(&mut b).ok_or(bad)?;
-                }
-            }
-            Stage::Items if known(Kind::Shut) => {
-                for _ in 0..items {
-                    self.shut(&mut b).ok_or(bad)?;
-                }
-            }
-            Stage::Items if known(Kind::Payments) => {
-                for _ in 0..items {
-                    self.payment(&mut b).ok_or(bad)?;
-                }
-            }
-            Stage::Items if known(Kind::GivenUp) => {
-                for _ in 0..items {
-                    self.given_up(&mut b).ok_or(bad)?;
-                }
-            }
+            Stage::Items if known(Kind::Merchants) => each(self, Self::merchant)?,
+            Stage::Items if known(Kind::Shut) => each(self, Self::shut)?,
+            Stage::Items if known(Kind::Payments) => each(self, Self::payment)?,
+            Stage::Items if known(Kind::GivenUp) => each(self, Self::given_up)?,
             Stage::Items if known(Kind::End) && items == 0 => {
-                let merchants = self.engine.merchants.entries().len();
-                if self.engine.orders.committed - 1 != self.payments
+                let merchants = self.state.merchants.entries().len();
+                if self.state.orders.committed - 1 != self.payments
                     || merchants != self.merchants as usize
                 {
                     return Err(RestoreError::Incomplete);
                 }
-                if self.engine.level.forgets() {
-                    let open = std::mem::take(&mut self.open);
-                    self.engine.stored = Stored::all_but(open, self.payments + 1);
-                }
-                self.engine.outbox.restored();
+                self.state.outbox.restored();
                 self.stage = Stage::Ended;
             }
             _ => return Err(bad),
@@ -235,58 +214,58 @@ impl Restore {
     fn head(&mut self, b: &mut Body<'_>) -> Option<()> {
         self.payments = b.u64().filter(|payments| *payments < PAYMENTS_MAX)?;
         self.merchants = b.u32()?;
-        let counters = &mut self.engine.counters;
+        let counters = &mut self.state.counters;
         counters.ignored_records = b.u64()?;
         counters.manual_attempts = b.u64()?;
         counters.manual_refunds = b.u64()?;
-        self.engine.drained = b.u64()?;
-        if self.engine.level.has_namespace() {
-            self.engine.orders.namespace = Namespace::from_bytes(b.array()?);
+        self.state.drained = b.u64()?;
+        if self.state.level.has_namespace() {
+            self.state.orders.namespace = Namespace::from_bytes(b.array()?);
         }
-        if self.engine.level.records_links() {
-            self.engine.counters.markers = b.u64().filter(|count| *count <= self.payments)?;
+        if self.state.level.records_links() {
+            self.state.counters.markers = b.u64().filter(|count| *count <= self.payments)?;
         }
-        if self.engine.level.lists_given_up_events() {
-            self.engine.outbox.given_up_total = b.u64()?;
+        if self.state.level.lists_given_up_events() {
+            self.state.outbox.given_up_total = b.u64()?;
         }
-        if self.engine.level.names_channels() {
+        if self.state.level.names_channels() {
             let mut names = ChannelNames::default();
             for _ in 0..b.u16()? {
                 read_channel_name(b).filter(|name| names.push(*name))?;
             }
-            self.engine.restore_channel_names(names);
+            self.state.names = Arc::new(names);
         }
-        if self.engine.level.names_accounts() {
-            self.engine.accounts_of_all = read_accounts(b)?;
+        if self.state.level.names_accounts() {
+            self.state.accounts_of_all = read_accounts(b)?;
         }
-        if self.engine.level.survives_restores() {
-            self.engine.ids = Ids::read(b)?;
+        if self.state.level.survives_restores() {
+            self.state.ids = Ids::read(b)?;
         }
-        if self.engine.level.drains_channels() {
-            self.engine.drains = Arc::new(Drains::read(b)?);
+        if self.state.level.drains_channels() {
+            self.state.drains = Arc::new(Drains::read(b)?);
         }
-        if self.engine.level.takes_cards() {
-            self.engine.traces = Traces::read(self.engine.level, b)?;
+        if self.state.level.takes_cards() {
+            self.state.traces = Traces::read(self.state.level, b)?;
         }
-        if self.engine.level.has_settings() {
-            self.engine.settings = Settings::read(b)?;
+        if self.state.level.has_settings() {
+            self.state.settings = Settings::read(b)?;
         }
-        if self.engine.level.forgets() {
-            self.engine.orders.begin_at(self.payments + 1);
+        if self.state.level.forgets() {
+            self.state.orders.begin_at(self.payments + 1);
         }
         Some(())
     }
 
     fn merchant(&mut self, b: &mut Body<'_>) -> Option<()> {
-        let by_currency = self.engine.level.tells_currencies_apart();
+        let by_currency = self.state.level.tells_currencies_apart();
         let mut merchant = read_merchant(b)?;
         if by_currency {
             read_temporary(b, &mut merchant)?;
-            if flag(b)? {
+            if b.flag()? {
                 let (operator, note, since_ms) = (b.short()?, b.note()?, b.u64()?);
                 merchant.suspended = Some(Box::new(Suspension { operator, note, since_ms }));
             }
-        } else if flag(b)? {
+        } else if b.flag()? {
             let limits = std::mem::replace(&mut merchant.limits, read_limits(b)?);
             merchant.temporary.push(Temporary { until_ms: b.u64()?, limits });
         }
@@ -300,58 +279,58 @@ impl Restore {
             },
         };
         let mut entry = Entry::restored(merchant, applied);
-        if self.engine.level.names_accounts() {
+        if self.state.level.names_accounts() {
             entry.accounts = read_accounts(b)?;
         }
-        if self.engine.level.has_settings() {
+        if self.state.level.has_settings() {
             entry.merchant.settings = Settings::read(b)?;
         }
-        self.engine.merchants.add(entry)
+        self.state.merchants.add(entry)
     }
 
     fn shut(&mut self, b: &mut Body<'_>) -> Option<()> {
         let digest = b.array()?;
-        let number = Number {
+        let number = Tombstone {
             merchant: b.u32()?,
             signed_ms: b.u64()?,
             since_ms: b.u64()?,
             until_ms: b.u64()?,
         };
-        let sound = (number.merchant as usize) < self.engine.merchants.entries().len()
-            && self.engine.shut.last().is_none_or(|last| *last < digest)
-            && self.engine.orders.held() == 0;
-        sound.then(|| self.engine.shut.put(digest, number))
+        let sound = (number.merchant as usize) < self.state.merchants.entries().len()
+            && self.state.tombstones.last().is_none_or(|last| *last < digest)
+            && self.state.orders.held() == 0;
+        sound.then(|| self.state.tombstones.put(digest, number))
     }
 
     fn payment(&mut self, b: &mut Body<'_>) -> Option<()> {
-        let level = self.engine.level;
+        let level = self.state.level;
         if level.forgets() {
             let sequence = b.u64()?;
             let follows = self.open.last().is_none_or(|last| *last < sequence);
             (follows && (1..=self.payments).contains(&sequence)).then_some(())?;
             self.open.insert(sequence);
-            return self.engine.read_payment(b, sequence, level);
+            return self.state.read_payment(b, sequence, level);
         }
-        let sequence = self.engine.orders.committed;
+        let sequence = self.state.orders.committed;
         (sequence <= self.payments).then_some(())?;
-        self.engine.read_payment(b, sequence, level)?;
-        self.engine.orders.committed += 1;
+        self.state.read_payment(b, sequence, level)?;
+        self.state.orders.committed += 1;
         Some(())
     }
 
     fn given_up(&mut self, b: &mut Body<'_>) -> Option<()> {
         let payment = b.u64()?;
-        let order = self.engine.orders.committed(payment)?;
-        let refunds = self.engine.committed_refunds(payment);
-        let event = read_event(b, payment, order, &refunds, self.engine.level)?;
-        let sound = self.engine.level.lists_given_up_events()
+        let order = self.state.orders.committed(payment)?;
+        let refunds = self.state.committed_refunds(payment);
+        let event = read_event(b, payment, order, &refunds, self.state.level)?;
+        let sound = self.state.level.lists_given_up_events()
             && (1..=order.events).contains(&event.number)
-            && self.engine.outbox.restore_given_up(event);
+            && self.state.outbox.restore_given_up(event);
         sound.then_some(())
     }
 }
 
-impl Engine {
+impl Replicated {
     /// Reads a payment into memory: the next in sequence, or one that is not in memory.
     pub(crate) fn read_payment(
         &mut self,
@@ -451,6 +430,7 @@ fn read_order(b: &mut Body<'_>, level: Level) -> Option<Order> {
         amount: b.i64()?,
         refunded: b.i64()?,
         reserved: b.i64()?,
+        reserving: 0,
         time_expire_ms: b.u64()?,
         created_ms: b.u64()?,
         finished_ms: b.u64()?,
@@ -472,7 +452,7 @@ fn read_order(b: &mut Body<'_>, level: Level) -> Option<Order> {
         earlier: NIL,
         refunds: NIL,
         refund_count: 0,
-        attempt: crate::admit::new_attempt(1, 0),
+        attempt: crate::order::new_attempt(1, 0),
         live: Live::NONE,
     })
 }
@@ -550,11 +530,7 @@ fn read_refund(b: &mut Body<'_>, sequence: u64, level: Level) -> Option<FollowUp
         class: Class::Silent,
         next: NIL,
         proposed: false,
-        ending: false,
-        becomes: None,
-        case: NIL,
-        waiters: NIL,
-        waiter_count: 0,
+        live: FollowUpLive::NONE,
     };
     if level.keeps_what_moved() {
         refund.class = Class::from_wire(b.u8()?)?;
@@ -593,12 +569,4 @@ fn read_event(
         event.refunded = (refunded >= 0).then_some(refunded);
     }
     Some(event)
-}
-
-fn flag(b: &mut Body<'_>) -> Option<bool> {
-    match b.u8()? {
-        0 => Some(false),
-        1 => Some(true),
-        _ => None,
-    }
 }

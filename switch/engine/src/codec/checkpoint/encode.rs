@@ -1,23 +1,18 @@
-//! Encodes the items of a checkpoint. `restore.rs` reads the same fields in the same order.
+//! Encodes the items of a checkpoint. `decode.rs` reads the same fields in the same order.
 
-use super::Engine;
-use crate::accounts::Accounts;
-use crate::cards::Purchase;
-use crate::level::Level;
+use crate::Level;
 use crate::merchant::{Merchant, Suspension};
-use crate::merchants::daily::{Daily, Sum};
-use crate::merchants::directory::Entry;
-use crate::order::{Attempt, FollowUp};
-use crate::outbox::UndeliveredEvent;
+use crate::order::{Attempt, FollowUp, Purchase};
 use crate::record::{
     put_text, put_u16, put_u64, write_channel_name, write_limits, write_merchant, write_own_limits,
 };
-use crate::shut::Number;
+use crate::state::merchants::daily::{Daily, Sum};
+use crate::state::{Accounts, Entry, Replicated, Tombstone, UndeliveredEvent};
 use protocol::message::Offer;
 use protocol::money::Currency;
 
-impl Engine {
-    pub(super) fn encode_head(&self, b: &mut Vec<u8>) {
+impl Replicated {
+    pub(crate) fn encode_head(&self, b: &mut Vec<u8>) {
         let counters = &self.counters;
         put_u64(b, self.orders.committed - 1);
         b.extend_from_slice(&(self.merchants.entries().len() as u32).to_le_bytes());
@@ -26,7 +21,7 @@ impl Engine {
         put_u64(b, counters.manual_refunds);
         put_u64(b, self.drained);
         if self.level.has_namespace() {
-            b.extend_from_slice(&self.namespace().to_bytes());
+            b.extend_from_slice(&self.orders.namespace.to_bytes());
         }
         if self.level.records_links() {
             put_u64(b, counters.markers);
@@ -59,7 +54,7 @@ impl Engine {
 
     /// Encodes a payment with its attempts, refunds and undelivered events, as committed: proposals
     /// are left out.
-    pub(super) fn encode_payment(&self, b: &mut Vec<u8>, sequence: u64) {
+    pub(crate) fn encode_payment(&self, b: &mut Vec<u8>, sequence: u64) {
         self.encode_without_events(b, sequence);
         self.encode_events(b, sequence);
     }
@@ -199,7 +194,7 @@ impl Engine {
         b[count_at..count_at + 2].copy_from_slice(&count.to_le_bytes());
     }
 
-    pub(super) fn encode_given_up(&self, b: &mut Vec<u8>, event: &UndeliveredEvent) {
+    pub(crate) fn encode_given_up(&self, b: &mut Vec<u8>, event: &UndeliveredEvent) {
         put_u64(b, event.payment);
         self.encode_event(b, event);
     }
@@ -239,7 +234,7 @@ fn accounts(b: &mut Vec<u8>, accounts: &Accounts) {
     }
 }
 
-pub(super) fn merchant(b: &mut Vec<u8>, entry: &Entry, level: Level) {
+pub(crate) fn merchant(b: &mut Vec<u8>, entry: &Entry, level: Level) {
     let (merchant, used) = (&entry.merchant, &entry.applied);
     match &used.daily {
         Daily::OfAll(sum) => {
@@ -305,7 +300,7 @@ fn daily_sums(b: &mut Vec<u8>, sums: &[Sum]) {
     }
 }
 
-pub(super) fn shut(b: &mut Vec<u8>, digest: &[u8; 16], number: &Number) {
+pub(crate) fn shut(b: &mut Vec<u8>, digest: &[u8; 16], number: &Tombstone) {
     b.extend_from_slice(digest);
     b.extend_from_slice(&number.merchant.to_le_bytes());
     for value in [number.signed_ms, number.since_ms, number.until_ms] {

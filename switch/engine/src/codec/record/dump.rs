@@ -1,12 +1,12 @@
 //! Records as JSON for dumps and time lines. Tests check that the payer's content never appears.
 
-use super::members;
-use super::{Begin, Decision, Members, Money, Outcome, Record, RefundStart, SettingsPut, Stamped};
+use super::{
+    Begin, Decision, Members, Money, Outcome, Record, RefundStart, SettingsPut, Stamped, members,
+};
 use crate::merchant::{Amounts, Limits, LimitsChange};
-use crate::namespace::Namespace;
 use crate::order::{AttemptState, Class};
 use crate::text::Harmless;
-use crate::window::{RestoreRecord, RestoreStep};
+use crate::{Namespace, RestoreRecord, RestoreStep};
 use protocol::code::{OrderState, RefundState};
 use protocol::id::MchId;
 use std::fmt::Write;

@@ -22,25 +22,23 @@ mod staff;
 mod write;
 
 pub use evidence::{read_evidence, write_evidence};
-pub(super) use read::{
+pub(crate) use read::{
     Body, Sequences, read_channel_name, read_limits, read_merchant, read_own_limits,
 };
 pub use read::{Records, is_members};
 pub use settings::{EDIT_ITEMS_MAX, SettingsPut};
 pub use staff::{PastEvent, StaffRecord};
 pub use write::{append, split_off};
-pub(super) use write::{
+pub(crate) use write::{
     put_text, put_u16, put_u64, write_channel_name, write_limits, write_merchant, write_own_limits,
 };
 
-use super::channels::ChannelName;
-use super::config::TraceRange;
-use super::input::Discount;
-use super::merchant::{Limits, LimitsChange, Merchant};
-use super::namespace::Namespace;
-use super::order::{AttemptState, CancelCause, Class, FollowUpKind, PayFlags};
-use super::text::Note;
-use super::window::RestoreRecord;
+use crate::config::TraceRange;
+use crate::input::Discount;
+use crate::merchant::{Limits, LimitsChange, Merchant};
+use crate::order::{AttemptState, CancelCause, Class, FollowUpKind, PayFlags};
+use crate::text::Note;
+use crate::{ChannelName, Namespace, RestoreRecord};
 use protocol::code::{Method, OrderState, Reason, RefundState, Scene};
 use protocol::id::{ChannelNo, MchId, OutRefundNo, OutTradeNo, ShortText};
 use protocol::message::Offer;
@@ -627,6 +625,7 @@ pub const KEYS_MAX: usize = 2;
 pub const KEY_MATERIAL_MAX: usize = 128;
 /// Most gateway names, and most address ranges, of a merchant.
 pub const RANGES_MAX: usize = 16;
+
 impl Record<'_> {
     /// The channel and the trace number that it takes there.
     #[inline]
@@ -705,7 +704,7 @@ impl Record<'_> {
             Self::Decision(r) => Some(r.sequence),
             Self::Doubt { sequence, .. } => Some(*sequence),
             Self::Delivered { event_id, .. } | Self::SentAgain { event_id, .. } => {
-                Some(super::outbox::event_payment(*event_id))
+                Some(crate::state::outbox::event_payment(*event_id))
             }
             Self::MerchantPut(_)
             | Self::LimitsPut(_)

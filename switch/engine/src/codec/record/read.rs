@@ -1,30 +1,24 @@
 //! Decodes the records of a block, checking every length and number. Tested by round trips, by
 //! truncation at every byte and by random bytes.
 
-use super::kind;
-use super::members;
 use super::{
     AccountPut, Begin, CancelStart, ChannelDrain, ChannelNamed, Confirmation, Decision,
     DecodeError, ForService, HEADER_LEN, KEY_MATERIAL_MAX, KEYS_MAX, LimitsEdit, LimitsPut,
     Members, MerchantPut, Money, NextAttempt, Outcome, RANGES_MAX, Record, RefundOutcome,
     RefundStart, RefundedBy, SITES_END, STAMP_LEN, SettingsPut, Shut, SiteDrain, SiteMember,
-    Stamped, Suspend,
+    Stamped, Suspend, kind, members,
 };
-use crate::accounts::is_account;
-use crate::channels::ChannelName;
 use crate::config::TraceRange;
-use crate::ids::IDS_END;
 use crate::input::Discount;
 use crate::merchant::{
     AddressRange, Amounts, CURRENCIES_MAX, KeyKind, Limits, LimitsChange, Merchant, MerchantKey,
     MerchantStatus,
 };
-use crate::namespace::Namespace;
 use crate::order::{AttemptState, CancelCause, Class, FollowUpKind, PayFlags};
 use crate::routing::ATTEMPTS_MAX;
+use crate::state::IDS_END;
 use crate::text::Note;
-use crate::traces::TRACE_MAX;
-use crate::window::RestoreRecord;
+use crate::{ChannelName, Namespace, RestoreRecord, TRACE_MAX, is_account};
 use protocol::code::{Method, OrderState, Reason, RefundState, Scene};
 use protocol::id::{ChannelNo, MchId, OutRefundNo, OutTradeNo, ShortText};
 use protocol::message::{Offer, Parts};
@@ -203,6 +197,10 @@ impl<'a> Body<'a> {
 
     pub(crate) fn u8(&mut self) -> Option<u8> {
         self.array::<1>().map(|[byte]| byte)
+    }
+
+    pub(crate) fn flag(&mut self) -> Option<bool> {
+        self.u8().filter(|byte| *byte <= 1).map(|byte| byte == 1)
     }
 
     pub(crate) fn u16(&mut self) -> Option<u16> {

@@ -1,8 +1,7 @@
 //! Encodes records into a block. Tested together with decoding.
 
-use super::kind;
-use super::{Begin, HEADER_LEN, Record, RefundStart, STAMP_LEN};
-use crate::channels::ChannelName;
+use super::{Begin, HEADER_LEN, Record, RefundStart, STAMP_LEN, kind};
+use crate::ChannelName;
 use crate::input::Discount;
 use crate::merchant::{Amounts, Limits, LimitsChange, Merchant, MerchantKey};
 use crate::order::PayFlags;

@@ -1,31 +1,27 @@
 //! Cancellation: close, reverse and expiry (docs/internals/state-machine.md, C10).
 //!
 //! A cancel is durable before the leader sends anything for it. It never changes an outcome that
-//! was already reported: a paid order is refunded under a separate number, and stays PAID.
+//! was already reported: a paid order is refunded under a separate number, and stays PAID. This
+//! folder owns the proposed cancels and tombstones.
 
-use super::Engine;
-use super::admit::{Refused, TOO_MANY_ASK};
-use super::input::{Now, OrderInput};
-use super::mutation::Mutation;
-use super::order::{AttemptState, CancelCause, FollowUpKind};
-use super::output::{Outputs, Reply};
-use super::postponed::Postponed;
-use super::record::{CancelStart, Record};
-use super::store::slab::NIL;
-use super::waiter::Owner;
+pub(crate) mod tombstones;
+
+use super::{Owner, Postponed, Refused, TOO_MANY_ASK};
+use crate::collections::NIL;
+use crate::input::{Now, OrderInput};
+use crate::order::{AttemptState, CancelCause, FollowUpKind};
+use crate::output::{Outputs, Reply};
+use crate::record::{CancelStart, Record};
+use crate::{Engine, Mutation};
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::message::{Checkout, kind};
 
 impl Engine {
-    pub(super) fn close(&mut self, close: &OrderInput, now: Now, out: &mut Outputs) {
-        if let Err(refused) = self.try_cancel(close, now, out) {
-            let named = (&close.order, &close.digest);
-            out.replies.push(self.refusal(&close.origin, named, refused));
+    /// Handles a close or a reverse.
+    pub(crate) fn cancel(&mut self, input: &OrderInput, now: Now, out: &mut Outputs) {
+        if let Err(refused) = self.try_cancel(input, now, out) {
+            out.replies.push(self.refusal(&input.origin, (&input.order, &input.digest), refused));
         }
-    }
-
-    pub(super) fn reverse(&mut self, reverse: &OrderInput, now: Now, out: &mut Outputs) {
-        self.close(reverse, now, out);
     }
 
     fn try_cancel(
@@ -46,11 +42,11 @@ impl Engine {
         };
         self.require_try(&input.origin, sequence)?;
         let (waiter, owner) = (input.origin.waiter, Owner::Order(sequence));
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         if order.state == OrderState::Paid && waiter.kind == kind::REVERSE {
             let started = self.reverse_paid(sequence, Some(input), now, out);
             if started.is_err_and(|refused| self.rests_on_proposal(sequence, refused)) {
-                self.leading.postponed.push(Postponed::Reverse(*input));
+                self.leader.postponed.push(Postponed::Reverse(*input));
                 return Ok(());
             }
             return started;
@@ -97,13 +93,13 @@ impl Engine {
 
     /// Whether the order's cancel or final state is committed, so that a crash cannot lose it.
     pub(super) fn cancel_is_durable(&self, sequence: u64) -> bool {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         self.goes_back(order, order.cancel) || order.state.is_final()
     }
 
     /// Takes one operation of the rate that refunds, closes and reverses share.
     pub(super) fn take_refund_rate(&mut self, merchant: u32, now: Now) -> Result<(), Refused> {
-        let entry = self.merchants.at_mut(merchant);
+        let entry = self.state.admission(merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
         if let Err(retry) =
             entry.admitted.refund.check(now.wall_us, limits.refund_per_minute, limits.burst)
@@ -123,7 +119,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let known = order.cancel_wish();
         // A merchant's cancel does not wait for a proposed outcome: it follows it in the log.
         let waits = order.live.ending && cause != CancelCause::Merchant;
@@ -146,7 +142,7 @@ impl Engine {
         let is_first = order.live.cancelling == CancelCause::None;
         let reversing = open && reversible && !ends && is_first;
         let attempt = order.attempt.ordinal;
-        let live = &mut self.orders[sequence].live;
+        let live = self.state.live_mut(sequence);
         live.cancelling = cause;
         live.reversing |= reversing;
         let record = CancelStart { sequence, attempt, cause, reversing, counted };
@@ -154,16 +150,15 @@ impl Engine {
     }
 
     /// Reverses a paid order: a full refund with its own number.
-    pub(super) fn reverse_paid(
+    fn reverse_paid(
         &mut self,
         sequence: u64,
         input: Option<&OrderInput>,
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Refused> {
-        let order = &self.orders[sequence];
-        let reversal =
-            self.orders.refunds_of(sequence).find(|(_, r)| r.kind == FollowUpKind::Reversal);
+        let order = &self.state.orders[sequence];
+        let reversal = self.refunds_of(sequence).find(|(_, r)| r.kind == FollowUpKind::Reversal);
         if let Some((place, refund)) = reversal {
             let running = refund.state == RefundState::Processing;
             if let Some(input) = input {
@@ -181,7 +176,6 @@ impl Engine {
         }
         if order.refunds != NIL && !self.mutated(Mutation::CancelIgnoresRefunds) {
             let merchants = self
-                .orders
                 .refunds_of(sequence)
                 .any(|(_, r)| r.kind.has_refund_id() || r.kind == FollowUpKind::Share);
             if merchants {
@@ -195,20 +189,15 @@ impl Engine {
         if let Some(input) = input
             && self.is_settling(sequence)
         {
-            self.leading.postponed.push(Postponed::Reverse(*input));
+            self.leader.postponed.push(Postponed::Reverse(*input));
             return Ok(());
         }
         self.judge_channel(sequence, now)?;
         if input.is_some() {
             self.take_refund_rate(merchant, now)?;
         }
-        let place = self.propose_refund(
-            (sequence, FollowUpKind::Reversal, attempt, amount),
-            None,
-            input.is_some(),
-            now,
-            out,
-        )?;
+        let what = (sequence, FollowUpKind::Reversal, attempt, amount);
+        let place = self.propose_refund((None, ""), what, None, input.is_some(), now, out)?;
         if let Some(input) = input {
             let origin = &input.origin;
             self.attach(Owner::Refund(place), origin.waiter, origin.wait_us, false, now);
@@ -217,8 +206,8 @@ impl Engine {
     }
 
     /// Answers the requests that wait for the order, once it is final, WAIT_PAYER or MANUAL.
-    pub(super) fn answer_settled(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        let state = self.orders[sequence].state;
+    pub(crate) fn answer_settled(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
+        let state = self.state.orders[sequence].state;
         if state == OrderState::Processing {
             return;
         }
@@ -248,16 +237,15 @@ impl Engine {
         out: &mut Outputs,
     ) {
         if self.is_settling(sequence) {
-            self.leading.postponed.push(Postponed::Waited(sequence, wait));
+            self.leader.postponed.push(Postponed::Waited(sequence, wait));
             return;
         }
         let started = self.reverse_paid(sequence, None, now, out);
         if started.is_err_and(|refused| self.rests_on_proposal(sequence, refused)) {
-            self.leading.postponed.push(Postponed::Waited(sequence, wait));
+            self.leader.postponed.push(Postponed::Waited(sequence, wait));
             return;
         }
         let reversal = self
-            .orders
             .refunds_of(sequence)
             .find(|(_, r)| r.kind == FollowUpKind::Reversal && r.state == RefundState::Processing)
             .map(|(place, _)| Owner::Refund(place));
@@ -284,10 +272,33 @@ impl Engine {
     /// Starts the cancel for a close or reverse that arrived while an outcome was proposed, if that
     /// outcome left the order open.
     pub(super) fn cancel_if_asked(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let undecided = !order.state.is_final() && !self.goes_back(order, order.cancel_wish());
         if undecided && self.has_waiter(order.live.waiters, &[kind::CLOSE, kind::REVERSE]) {
             self.start_cancel(sequence, CancelCause::Merchant, true, now, out);
+        }
+    }
+
+    pub(crate) fn follow_cancel(
+        &mut self,
+        sequence: u64,
+        reverses: bool,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        if self.state.orders[sequence].state == OrderState::Manual {
+            self.answer_settled(sequence, now, out);
+        }
+        if self.state.orders[sequence].live.ending {
+            return;
+        }
+        if reverses {
+            let case = self.restart_case(sequence, now.mono_us, now);
+            self.was_never_sent(case);
+            self.start_now(case, now, out);
+        } else {
+            self.advance(sequence, now, out);
+            self.look_again(sequence, now);
         }
     }
 }

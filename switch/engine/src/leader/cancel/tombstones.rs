@@ -5,48 +5,27 @@
 //! can be accepted any more, and a copy is answered CLOSED. A shut number is not a payment: it has
 //! no transaction id and no event, and it has its own kind of record.
 //!
-//! Part of the replicated state; changed only by records and their stamps. Proposals are local to
-//! the leader. Tested in `tests/rules/shut.rs`.
+//! Tested in `tests/rules/requests/tombstones.rs`.
 
-use super::Engine;
-use super::admit::{Refused, TOO_MANY_ASK};
-use super::apply::ApplyError;
-use super::checkout::LINK_LIFE_MAX_MS;
-use super::input::{Now, OrderInput, PayInput, Waiter};
-use super::mutation::Mutation;
-use super::output::{Fields, Outputs, Reply};
-use super::record::{Record, Shut};
-use protocol::channel::order_digest;
+use crate::input::{Now, OrderInput, PayInput, Waiter};
+use crate::leader::{Refused, TOO_MANY_ASK};
+use crate::output::{Fields, Outputs, Reply};
+use crate::record::{Record, Shut};
+use crate::state::tombstones::{Digest, Tombstone, Tombstones, later};
+use crate::{Engine, LINK_LIFE_MAX_MS, Mutation};
 use protocol::code::{Code, OrderState, Reason};
-use protocol::id::{MchId, OutTradeNo, ShortText};
+use protocol::id::{OutTradeNo, ShortText};
 use protocol::message::{OrderRef, OrderReply};
 use protocol::money::{Amount, Currency};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Most numbers of a shard: some 100 bytes each.
 const NUMBERS_MAX: usize = 65_536;
 /// Most numbers of one merchant, so that the others always have room.
 const OF_MERCHANT_MAX: u32 = 16_384;
 
-/// A payment's key, as `order_digest` makes it.
-type Digest = [u8; 16];
-
-/// A number that is shut.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Number {
-    /// Merchant's index in the directory.
-    pub(super) merchant: u32,
-    /// When its newest cancel was signed, Unix milliseconds; 0: a cancel was unsigned.
-    pub(super) signed_ms: u64,
-    /// When it was shut, Unix milliseconds.
-    pub(super) since_ms: u64,
-    /// When it is forgotten, Unix milliseconds.
-    pub(super) until_ms: u64,
-}
-
 /// The target of a cancel that arrived under a pay's number before the pay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CancelBefore {
+pub(crate) enum CancelBefore {
     /// There was no cancel.
     None,
     /// This pay, or one that cannot be distinguished from it.
@@ -61,15 +40,10 @@ fn covers(cancel_ms: u64, pay_ms: u64) -> bool {
     cancel_ms == 0 || pay_ms == 0 || pay_ms <= cancel_ms
 }
 
-/// The signing time that represents two cancels of one number; 0 if either is unsigned.
-fn later(one_ms: u64, other_ms: u64) -> u64 {
-    if one_ms == 0 || other_ms == 0 { 0 } else { one_ms.max(other_ms) }
-}
-
 /// Cancels of a number whose records are proposed.
-struct Proposed {
-    out_trade_no: OutTradeNo,
-    signed_ms: u64,
+pub(crate) struct ProposedTombstone {
+    pub(crate) out_trade_no: OutTradeNo,
+    pub(crate) signed_ms: u64,
     /// Records that are not applied yet.
     records: u32,
     askers: Vec<Asker>,
@@ -77,7 +51,7 @@ struct Proposed {
 
 /// A request that is to be told that its number is shut.
 #[derive(Clone, Copy)]
-pub(super) struct Asker {
+pub(crate) struct Asker {
     waiter: Waiter,
     replayed: bool,
     /// A pay's amount and currency, which its answer repeats.
@@ -86,13 +60,13 @@ pub(super) struct Asker {
 
 impl Asker {
     /// A pay that was cancelled before it came.
-    pub(super) fn of_pay(pay: &PayInput<'_>) -> Self {
+    pub(crate) fn of_pay(pay: &PayInput<'_>) -> Self {
         let wanted = Some((pay.amount, pay.currency));
         Self { waiter: pay.origin.waiter, replayed: true, wanted }
     }
 
     /// A query.
-    pub(super) fn of_query(query: &OrderInput) -> Self {
+    pub(crate) fn of_query(query: &OrderInput) -> Self {
         Self { waiter: query.origin.waiter, replayed: false, wanted: None }
     }
 
@@ -101,7 +75,7 @@ impl Asker {
     }
 
     /// The same answer as for a cancelled payment, but without a transaction id.
-    fn reply(self, out_trade_no: &OutTradeNo, number: &Number) -> Reply {
+    fn reply(self, out_trade_no: &OutTradeNo, number: &Tombstone) -> Reply {
         let fields = Fields::Order(OrderReply {
             code: Code::Ok,
             retry_after_ms: 0,
@@ -123,82 +97,7 @@ impl Asker {
     }
 }
 
-/// The numbers of a shard.
-#[derive(Default)]
-pub(super) struct ShutNumbers {
-    numbers: BTreeMap<Digest, Number>,
-    /// The same, by when they are forgotten.
-    ends: BTreeSet<(u64, Digest)>,
-    /// How many each merchant has.
-    of_merchant: BTreeMap<u32, u32>,
-    /// The order IDs of those that were shut since a restore and have no payment. A lost charge
-    /// that turns up under one is refunded.
-    pub(super) since_restore: BTreeMap<Digest, OutTradeNo>,
-    /// Volatile.
-    proposed: BTreeMap<Digest, Proposed>,
-}
-
-impl ShutNumbers {
-    /// In canonical order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Digest, &Number)> {
-        self.numbers.iter()
-    }
-
-    /// The last one in canonical order.
-    pub(super) fn last(&self) -> Option<&Digest> {
-        self.numbers.last_key_value().map(|(digest, _)| digest)
-    }
-
-    /// Shuts a number, or keeps it shut for longer.
-    pub(super) fn put(&mut self, digest: Digest, mut number: Number) {
-        if let Some(known) = self.remove(&digest) {
-            number.signed_ms = later(known.signed_ms, number.signed_ms);
-            number.since_ms = known.since_ms;
-            number.until_ms = number.until_ms.max(known.until_ms);
-        }
-        self.numbers.insert(digest, number);
-        self.ends.insert((number.until_ms, digest));
-        *self.of_merchant.entry(number.merchant).or_default() += 1;
-    }
-
-    fn remove(&mut self, digest: &Digest) -> Option<Number> {
-        let number = self.numbers.remove(digest)?;
-        self.ends.remove(&(number.until_ms, *digest));
-        if let Some(count) = self.of_merchant.get_mut(&number.merchant) {
-            *count -= 1;
-            if *count == 0 {
-                self.of_merchant.remove(&number.merchant);
-            }
-        }
-        Some(number)
-    }
-
-    /// Drops the numbers that have expired by a record's stamp.
-    #[inline]
-    pub(super) fn forget(&mut self, at_us: u64) {
-        while let Some((until_ms, digest)) = self.ends.first().copied()
-            && until_ms <= at_us / 1000
-        {
-            self.remove(&digest);
-            self.since_restore.remove(&digest);
-        }
-    }
-
-    /// The number, if it is still shut by the leader's clock.
-    pub(super) fn find(&self, digest: &Digest, now: Now) -> Option<&Number> {
-        self.numbers.get(digest).filter(|number| now.wall_us / 1000 < number.until_ms)
-    }
-
-    /// The signing time of the newest cancel of a number, committed or proposed.
-    fn signed_ms(&self, digest: &Digest, now: Now) -> Option<u64> {
-        let known = self.find(digest, now).map(|number| number.signed_ms);
-        let proposed = self.proposed.get(digest).map(|proposed| proposed.signed_ms);
-        match (known, proposed) {
-            (Some(known), Some(proposed)) => Some(later(known, proposed)),
-            (known, proposed) => known.or(proposed),
-        }
-    }
-
+impl Tombstones {
     /// Checks that one more number may be shut. Proposals are not counted: the excess is bounded by
     /// what the refund rates admit while a block is written.
     fn judge_room(&self, merchant: u32, now: Now) -> Result<(), Refused> {
@@ -231,27 +130,32 @@ impl ShutNumbers {
 }
 
 impl Engine {
-    /// Until when a number is shut, Unix milliseconds: it was cancelled before its pay came.
-    pub fn shut_until_ms(&self, mch_id: &MchId, no: &OutTradeNo, now: Now) -> Option<u64> {
-        self.shut.find(&order_digest(mch_id, no), now).map(|number| number.until_ms)
-    }
-
     /// The payment that was `found`. A number without one that is shut is refused with `closed`, as
     /// a closed payment would be: "not found" would tell the caller to send the pay again.
-    pub(super) fn or_shut(
+    pub(crate) fn or_shut(
         &self,
         found: Result<u64, Refused>,
         digest: &Digest,
         closed: Code,
         now: Now,
     ) -> Result<u64, Refused> {
-        found.map_err(|unknown| self.shut.find(digest, now).map_or(unknown, |_| closed.into()))
+        found.map_err(|it| self.state.tombstones.find(digest, now).map_or(it, |_| closed.into()))
+    }
+
+    /// The signing time of the newest cancel of a number, committed or proposed.
+    fn cancel_signed_ms(&self, digest: &Digest, now: Now) -> Option<u64> {
+        let known = self.state.tombstones.find(digest, now).map(|number| number.signed_ms);
+        let proposed = self.leader.tombstones.get(digest).map(|proposed| proposed.signed_ms);
+        match (known, proposed) {
+            (Some(known), Some(proposed)) => Some(later(known, proposed)),
+            (known, proposed) => known.or(proposed),
+        }
     }
 
     /// Whether a cancel came before this pay, whose number has no payment.
     #[inline]
-    pub(super) fn cancel_before(&self, pay: &PayInput<'_>, now: Now) -> CancelBefore {
-        match self.shut.signed_ms(&pay.digest, now) {
+    pub(crate) fn cancel_before(&self, pay: &PayInput<'_>, now: Now) -> CancelBefore {
+        match self.cancel_signed_ms(&pay.digest, now) {
             None => CancelBefore::None,
             Some(cancel_ms)
                 if covers(cancel_ms, pay.signed_ms) && !self.mutated(Mutation::CopyIsNew) =>
@@ -273,39 +177,39 @@ impl Engine {
         let OrderRef::OutTradeNo(out_trade_no) = cancel.order else {
             return Err(Code::OrderNotFound.into());
         };
-        if !self.level.shuts_numbers() {
+        if !self.state.level.shuts_numbers() {
             return Err(Code::OrderNotFound.into());
         }
         let (digest, signed_ms) = (cancel.digest, cancel.signed_ms);
-        let known_ms = self.shut.signed_ms(&digest, now);
+        let known_ms = self.cancel_signed_ms(&digest, now);
         // A repeated or older cancel needs no record. An unsigned one does: it may be a newer
         // cancel, meant for a newer pay.
         if known_ms.is_some_and(|known_ms| signed_ms != 0 && signed_ms <= known_ms) {
             let asker = Asker::of_cancel(cancel, true);
             return self.tell_shut((&digest, &out_trade_no), asker, now, out);
         }
-        let asked = self.shut.proposed.get(&digest).map_or(0, |proposed| proposed.askers.len());
+        let asked = self.leader.tombstones.get(&digest).map_or(0, |proposed| proposed.askers.len());
         if asked >= usize::from(self.config.waiters_per_order_max) {
             return Err(TOO_MANY_ASK);
         }
         if known_ms.is_none() {
-            self.shut.judge_room(merchant, now)?;
+            self.state.tombstones.judge_room(merchant, now)?;
         }
         let mut until_ms = (now.wall_us + self.config.shut_us) / 1000;
         if let Some(link) = cancel.origin.checkout.filter(|link| link.time_ms > until_ms) {
             until_ms = link.time_ms.min(until_ms + LINK_LIFE_MAX_MS);
-            self.shut.check_room_for_link((merchant, &digest), until_ms, now)?;
+            self.state.tombstones.check_room_for_link((merchant, &digest), until_ms, now)?;
         }
         if let Some(end_ms) = self.lost_offers_end_ms(merchant).filter(|end_ms| *end_ms > until_ms)
-            && self.shut.check_room_for_link((merchant, &digest), end_ms, now).is_ok()
+            && self.state.tombstones.check_room_for_link((merchant, &digest), end_ms, now).is_ok()
         {
             until_ms = end_ms;
         }
         self.take_refund_rate(merchant, now)?;
         let record = Shut { mch_id: cancel.origin.mch_id, out_trade_no, signed_ms, until_ms };
         self.propose(now, &Record::Shut(record), out);
-        let new = Proposed { out_trade_no, signed_ms, records: 0, askers: Vec::new() };
-        let proposed = self.shut.proposed.entry(digest).or_insert(new);
+        let new = ProposedTombstone { out_trade_no, signed_ms, records: 0, askers: Vec::new() };
+        let proposed = self.leader.tombstones.entry(digest).or_insert(new);
         proposed.signed_ms = later(proposed.signed_ms, signed_ms);
         proposed.records += 1;
         proposed.askers.push(Asker::of_cancel(cancel, false));
@@ -313,57 +217,34 @@ impl Engine {
     }
 
     /// Answers that a number is shut, after any proposed records about it are applied.
-    pub(super) fn tell_shut(
+    pub(crate) fn tell_shut(
         &mut self,
         (digest, out_trade_no): (&Digest, &OutTradeNo),
         asker: Asker,
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Refused> {
-        if let Some(proposed) = self.shut.proposed.get_mut(digest) {
+        if let Some(proposed) = self.leader.tombstones.get_mut(digest) {
             if proposed.askers.len() >= usize::from(self.config.waiters_per_order_max) {
                 return Err(TOO_MANY_ASK);
             }
             proposed.askers.push(asker);
             return Ok(());
         }
-        let number = self.shut.find(digest, now).ok_or(Code::OrderNotFound)?;
+        let number = self.state.tombstones.find(digest, now).ok_or(Code::OrderNotFound)?;
         out.replies.push(asker.reply(out_trade_no, number));
         Ok(())
     }
 
-    pub(super) fn apply_shut(
-        &mut self,
-        shut: &Shut,
-        (at_us, leads): (u64, bool),
-        out: &mut Outputs,
-    ) -> Result<(), ApplyError> {
-        let merchant = self.merchants.find(&shut.mch_id).ok_or(ApplyError::UnknownMerchant)?;
-        let digest = order_digest(&shut.mch_id, &shut.out_trade_no);
-        let (signed_ms, until_ms) = (shut.signed_ms, shut.until_ms);
-        let number = Number { merchant, signed_ms, since_ms: at_us / 1000, until_ms };
-        self.shut.put(digest, number);
-        if self.window.since_ms().is_some() {
-            self.shut.since_restore.insert(digest, shut.out_trade_no);
-        }
-        let entry = self.merchants.at_mut(merchant);
-        let limits = entry.merchant.limits_at(at_us / 1000);
-        entry.applied.refund.take(at_us, limits.refund_per_minute, limits.burst);
-        if leads {
-            self.answer_shut(&digest, out);
-        }
-        Ok(())
-    }
-
     /// Answers the requests that wait on a number, once its last proposed record is applied.
-    fn answer_shut(&mut self, digest: &Digest, out: &mut Outputs) {
-        let Some(proposed) = self.shut.proposed.get_mut(digest) else { return };
+    pub(crate) fn answer_shut(&mut self, digest: &Digest, out: &mut Outputs) {
+        let Some(proposed) = self.leader.tombstones.get_mut(digest) else { return };
         proposed.records -= 1;
         if proposed.records > 0 {
             return;
         }
-        let proposed = self.shut.proposed.remove(digest);
-        let number = self.shut.numbers.get(digest);
+        let proposed = self.leader.tombstones.remove(digest);
+        let number = self.state.tombstones.numbers.get(digest);
         let (Some(proposed), Some(number)) = (proposed, number) else { return };
         let replies =
             proposed.askers.iter().map(|asker| asker.reply(&proposed.out_trade_no, number));
@@ -371,8 +252,8 @@ impl Engine {
     }
 
     /// Drops the proposals on step-down, and answers their requests with `NotLeader`.
-    pub(super) fn forget_proposed_shut(&mut self, out: &mut Outputs) {
-        for (_, proposed) in std::mem::take(&mut self.shut.proposed) {
+    pub(crate) fn forget_proposed_shut(&mut self, out: &mut Outputs) {
+        for (_, proposed) in std::mem::take(&mut self.leader.tombstones) {
             let refusal = |asker: &Asker| Reply::refusal(asker.waiter, Code::NotLeader, 0);
             out.replies.extend(proposed.askers.iter().map(refusal));
         }

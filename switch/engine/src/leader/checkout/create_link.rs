@@ -1,16 +1,15 @@
 //! Creating a link, by a merchant's LINK or by staff.
 
-use super::{NewMarker, Requester, encoded, tags_of};
-use crate::admit::{NotTaken, TOO_MANY_ASK};
+use super::links::{NewMarker, Requester, encoded, tags_of};
 use crate::input::{Now, Origin, PayInput};
+use crate::leader::TOO_MANY_ASK;
+use crate::leader::cancel::tombstones::CancelBefore;
+use crate::leader::pay::NotTaken;
 use crate::order::PayFlags;
-use crate::output::Outputs;
 use crate::payer::encode_fields;
 use crate::record::put_text;
-use crate::rejection::{Ground, Rejection};
 use crate::routing::{WALLETS_TAG, Wish};
-use crate::shut::CancelBefore;
-use crate::{Engine, LINK_LIFE_MAX_MS};
+use crate::{Engine, Ground, LINK_LIFE_MAX_MS, Outputs, Rejection};
 use protocol::code::{Code, Scene};
 use protocol::id::{MchId, OutTradeNo, ShortText};
 use protocol::message::{Tags, WalletRoute};
@@ -54,8 +53,8 @@ impl Engine {
             tags: tags_of(link.content),
             operator: ShortText::EMPTY,
         };
-        let known = self.orders.find(&link.digest, merchant, &marker.id);
-        if let Some(sequence) = known.filter(|it| self.orders[*it].is_marker()) {
+        let known = self.state.orders.find(&link.digest, merchant, &marker.id);
+        if let Some(sequence) = known.filter(|it| self.state.orders[*it].is_marker()) {
             let requester = match self.repeats_link(sequence, &marker) {
                 true => Requester::Creator { waiter, replayed: true },
                 false => Requester::Other(waiter),
@@ -65,7 +64,7 @@ impl Engine {
         }
         // The merchant has been told that this ID is CLOSED.
         if self.cancel_before(link, now) != CancelBefore::None {
-            return Err(conflict(self.shut.find(&link.digest, now).is_some()));
+            return Err(conflict(self.state.tombstones.find(&link.digest, now).is_some()));
         }
         let sequence = self.record_link((merchant, &link.origin), &marker, now, out)?;
         self.report_marker(sequence, Requester::Creator { waiter, replayed: false }, out);
@@ -74,10 +73,10 @@ impl Engine {
 
     /// The expiry does not count, because callers compute it anew for each retry.
     fn repeats_link(&self, sequence: u64, new: &NewMarker<'_>) -> bool {
-        let (known, (amount, currency)) = (&self.orders[sequence], new.money);
+        let (known, (amount, currency)) = (&self.state.orders[sequence], new.money);
         known.is_link()
             && (known.amount, known.currency) == (amount.minor(), currency)
-            && self.orders.markers[&sequence] == encoded(new.tags)
+            && self.state.orders.markers[&sequence] == encoded(new.tags)
     }
 
     pub(crate) fn create_staff_link(
@@ -87,12 +86,12 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Rejection> {
-        self.level.require(9)?;
+        self.state.level.require(9)?;
         if self.awaits_resume() {
             return Err(Ground::OnHold.into());
         }
         let StaffLink { mch_id, id, amount, currency, expire_ms, .. } = *link;
-        let merchant = self.merchants.find(&mch_id).ok_or(Ground::NoMerchant)?;
+        let merchant = self.state.merchants.find(&mch_id).ok_or(Ground::NoMerchant)?;
         let mut pairs = vec![("subject", link.subject.as_str()), ("store", link.store.as_str())];
         pairs.retain(|(_, value)| !value.is_empty());
         let mut buffer = Vec::new();
@@ -117,7 +116,7 @@ impl Engine {
         let first_try = [link.id.as_bytes(), b"*1"].concat();
         for id in [link.id.as_bytes(), first_try.as_slice()] {
             if let Some(sequence) = self.in_memory((merchant, &origin.mch_id), id) {
-                return Err(conflict(self.orders.committed(sequence).is_some()));
+                return Err(conflict(self.state.orders.committed(sequence).is_some()));
             }
         }
         self.check_room_for_marker()?;
@@ -144,9 +143,9 @@ impl Engine {
     }
 
     fn take_link_rate(&mut self, merchant: u32, now: Now) -> Result<(), NotTaken> {
-        let limits = self.merchants.at(merchant).merchant.limits_at(now.wall_us / 1000);
+        let limits = self.state.merchants.at(merchant).merchant.limits_at(now.wall_us / 1000);
         let (per_minute, burst) = (limits.pay_per_minute, limits.burst);
-        let rate = self.leading.link_rates.entry(merchant).or_default();
+        let rate = self.leader.link_rates.entry(merchant).or_default();
         if let Err(retry) = rate.check(now.wall_us, per_minute, burst) {
             return Err(self.rate_limited(merchant, "pay_per_minute", retry, now).into());
         }
@@ -155,7 +154,7 @@ impl Engine {
     }
 
     /// The merchant's wallets that can never take these terms. Fails if that is all of them.
-    pub(crate) fn unfit_wallets(
+    pub(super) fn unfit_wallets(
         &self,
         merchant: u32,
         money: (i64, Currency),

@@ -2,23 +2,16 @@
 //!
 //! A marker occupies an order ID but is no payment. It is final at once, and moves to the history
 //! like one. Under a link's ID it holds the terms; under a try's ID it closes the link.
-//! Tested in `tests/rules/offers/checkout/links.rs`.
+//! Tested in `tests/rules/providers/offers/checkout/links.rs`.
 
-mod create;
-
-pub use create::StaffLink;
-
-use super::Engine;
-use super::admit::{Refused, order_of};
-use super::input::{Input, Now, OrderInput, Origin, PayInput, Waiter};
-use super::order::{AttemptState, Order, PayFlags};
-use super::output::{Fields, NotDone, Outputs, Reply};
-use super::payer::{PayerDetails, encode_fields};
-use super::postponed::Postponed;
-use super::record::Begin;
-use super::rejection::Ground;
-use super::staff_action::PendingAction;
-use super::window::named;
+use crate::input::{Input, Now, OrderInput, Origin, PayInput, Waiter};
+use crate::leader::staff::action::PendingAction;
+use crate::leader::{Postponed, Refused, named};
+use crate::order::{Order, PayFlags};
+use crate::output::{Fields, NotDone, Outputs, Reply};
+use crate::payer::{PayerDetails, encode_fields};
+use crate::record::Begin;
+use crate::{Engine, Ground};
 use protocol::channel::order_digest;
 use protocol::code::{Code, Method, OrderState, Reason, Scene};
 use protocol::id::{MchId, OutTradeNo, ShortText};
@@ -30,7 +23,7 @@ use protocol::money::{Amount, Currency};
 const LOST_TRY_MS: u64 = 300_000;
 
 /// A request that gets its response from a committed marker.
-pub(super) enum Requester {
+pub(crate) enum Requester {
     /// A LINK with the marker's terms.
     Creator {
         waiter: Waiter,
@@ -42,7 +35,7 @@ pub(super) enum Requester {
 }
 
 impl Requester {
-    pub(super) fn redirect(self, out: &mut Outputs) {
+    pub(crate) fn redirect(self, out: &mut Outputs) {
         match self {
             Self::Creator { waiter, .. } | Self::Other(waiter) => {
                 out.replies.push(Reply::refusal(waiter, Code::NotLeader, 0));
@@ -53,23 +46,23 @@ impl Requester {
 }
 
 /// The content of a marker's record.
-struct NewMarker<'a> {
-    id: OutTradeNo,
-    money: (Amount, Currency),
+pub(super) struct NewMarker<'a> {
+    pub(super) id: OutTradeNo,
+    pub(super) money: (Amount, Currency),
     /// 0: it closes a link.
-    expire_ms: u64,
-    tags: Tags<'a>,
+    pub(super) expire_ms: u64,
+    pub(super) tags: Tags<'a>,
     /// Empty unless staff create it.
-    operator: ShortText,
+    pub(super) operator: ShortText,
 }
 
 impl Order {
     #[inline]
-    pub(super) fn is_marker(&self) -> bool {
+    pub(crate) fn is_marker(&self) -> bool {
         self.flags.has(PayFlags::MARKER)
     }
 
-    fn is_link(&self) -> bool {
+    pub(super) fn is_link(&self) -> bool {
         self.is_marker() && self.time_expire_ms > 0
     }
 }
@@ -92,26 +85,26 @@ fn details(content: &[u8]) -> Option<PayerDetails<'_>> {
     PayerDetails::read(Method::QrCode, Scene::Web, [0; 16], content)
 }
 
-fn tags_of(content: &[u8]) -> Tags<'_> {
+pub(crate) fn tags_of(content: &[u8]) -> Tags<'_> {
     details(content).map(|it| it.tags).unwrap_or_default()
 }
 
-fn encoded(tags: Tags<'_>) -> Box<[u8]> {
+pub(crate) fn encoded(tags: Tags<'_>) -> Box<[u8]> {
     [&[tags.count], tags.encoded].concat().into()
 }
 
 impl Engine {
     /// Responds if the request names a marker, so that no rule for payments sees one.
     #[inline]
-    pub(super) fn intercept_marker(&mut self, input: &Input<'_>, out: &mut Outputs) -> bool {
-        if self.orders.markers.is_empty() {
+    pub(crate) fn intercept_marker(&mut self, input: &Input<'_>, out: &mut Outputs) -> bool {
+        if self.state.orders.markers.is_empty() {
             return false;
         }
         let Some((origin, (order, digest))) = input.origin().zip(named(input)) else {
             return false;
         };
         let found = self.merchant_of(origin).and_then(|it| self.find_order(it, &order, &digest));
-        let Some(sequence) = found.ok().filter(|it| self.orders[*it].is_marker()) else {
+        let Some(sequence) = found.ok().filter(|it| self.state.orders[*it].is_marker()) else {
             return false;
         };
         match order {
@@ -126,9 +119,9 @@ impl Engine {
     }
 
     /// Responds once the marker is committed.
-    pub(super) fn report_marker(&mut self, sequence: u64, to: Requester, out: &mut Outputs) {
-        let Some(marker) = self.orders.committed(sequence) else {
-            return self.leading.postponed.push(Postponed::Marker(sequence, to));
+    pub(crate) fn report_marker(&mut self, sequence: u64, to: Requester, out: &mut Outputs) {
+        let Some(marker) = self.state.orders.committed(sequence) else {
+            return self.leader.postponed.push(Postponed::Marker(sequence, to));
         };
         let (mut reply, part) = match to {
             Requester::Staff(ticket) => {
@@ -157,24 +150,25 @@ impl Engine {
 
     /// Adds the link that a query for the profile names. Unlike other queries, that one asks no
     /// provider after a restore.
-    pub(super) fn with_link(&self, mut reply: Reply, query: &OrderInput) -> Reply {
+    pub(crate) fn with_link(&self, mut reply: Reply, query: &OrderInput) -> Reply {
         let merchant = self.merchant_of(&query.origin);
         let found = merchant.and_then(|it| self.find_order(it, &query.order, &query.digest));
-        let link = found.ok().filter(|it| self.orders.committed(*it).is_some_and(Order::is_link));
+        let link =
+            found.ok().filter(|it| self.state.orders.committed(*it).is_some_and(Order::is_link));
         reply.body.rare.get_or_insert_default().marker =
             link.map(|it| Marker::Link(self.link_terms(it)));
         reply
     }
 
     fn link_terms(&self, sequence: u64) -> LinkTerms {
-        let marker = &self.orders[sequence];
+        let marker = &self.state.orders[sequence];
         LinkTerms {
             validity: self.validity(marker),
             amount: marker.amount,
             currency: marker.currency,
             created_ms: marker.created_ms,
             expire_ms: marker.time_expire_ms,
-            encoded_tags: self.orders.markers[&sequence].to_vec(),
+            encoded_tags: self.state.orders.markers[&sequence].to_vec(),
             unfit_wallets: Vec::new(),
         }
     }
@@ -193,14 +187,15 @@ impl Engine {
 
     /// Checks a try against its link. The HTTP server has done that too, with the history, but may
     /// have missed a marker that is still in memory.
-    pub(super) fn check_terms(
+    pub(crate) fn check_terms(
         &self,
         merchant: u32,
         pay: &PayInput<'_>,
         checkout: &Checkout,
     ) -> Result<(), Code> {
         let [id @ .., b'*', _] = pay.out_trade_no.as_bytes() else { return Ok(()) };
-        let link = self.in_memory((merchant, &pay.origin.mch_id), id).map(|it| &self.orders[it]);
+        let link =
+            self.in_memory((merchant, &pay.origin.mch_id), id).map(|it| &self.state.orders[it]);
         let holds = link.filter(|it| it.is_link()).is_none_or(|link| {
             link.created_ms == checkout.time_ms
                 && (link.amount, link.currency) == (pay.amount.minor(), pay.currency)
@@ -209,13 +204,13 @@ impl Engine {
         if holds { Ok(()) } else { Err(Code::Expired) }
     }
 
-    fn in_memory(&self, (merchant, mch_id): (u32, &MchId), id: &[u8]) -> Option<u64> {
+    pub(super) fn in_memory(&self, (merchant, mch_id): (u32, &MchId), id: &[u8]) -> Option<u64> {
         let id = OutTradeNo::parse(id).ok()?;
-        self.orders.find(&order_digest(mch_id, &id), merchant, &id)
+        self.state.orders.find(&order_digest(mch_id, &id), merchant, &id)
     }
 
     /// Closes a link at its first free try. It takes no rate, because a link is closed only once.
-    pub(super) fn close_link(
+    pub(crate) fn close_link(
         &mut self,
         merchant: u32,
         close: &OrderInput,
@@ -230,8 +225,8 @@ impl Engine {
     }
 
     /// Staff's requests cause no probes, so they must not close a link that may have lost tries.
-    pub(super) fn check_closable_link(&self, found: Option<u64>) -> Result<(), Ground> {
-        match found.map(|it| &self.orders[it]).filter(|it| it.is_link()) {
+    pub(crate) fn check_closable_link(&self, found: Option<u64>) -> Result<(), Ground> {
+        match found.map(|it| &self.state.orders[it]).filter(|it| it.is_link()) {
             None => Err(Ground::NoLink),
             Some(link) if link.created_ms < self.restored_ms() => Err(Ground::LinkRestored),
             Some(_) => Ok(()),
@@ -239,14 +234,14 @@ impl Engine {
     }
 
     /// As [`Self::close_link`]. `found` is whatever has the try's order ID.
-    pub(super) fn staff_close_link(
+    pub(crate) fn staff_close_link(
         &mut self,
         (merchant, found): (u32, Option<u64>),
         &PendingAction { request, operator, ticket, .. }: &PendingAction,
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), NotDone> {
-        let sequence = match found.map(|it| (it, &self.orders[it])) {
+        let sequence = match found.map(|it| (it, &self.state.orders[it])) {
             Some((sequence, it)) if it.is_marker() && !it.is_link() => sequence,
             Some((_, it)) if it.flags.has(PayFlags::CHECKOUT) => {
                 return Err(Ground::TryExists.into());
@@ -269,7 +264,7 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<u64, Refused> {
         // A lost try that is paid later could not be adopted under a marker.
-        if self.window.since_ms().is_some_and(|it| now.wall_us / 1000 < it + LOST_TRY_MS) {
+        if self.state.restore.since_ms().is_some_and(|it| now.wall_us / 1000 < it + LOST_TRY_MS) {
             return Err(Refused(Code::ChannelUnavailable, 10_000));
         }
         self.check_room_for_marker()?;
@@ -278,8 +273,8 @@ impl Engine {
         Ok(self.propose_marker(owner, &marker, now, out))
     }
 
-    fn check_room_for_marker(&self) -> Result<(), Code> {
-        if !self.level.records_links() {
+    pub(super) fn check_room_for_marker(&self) -> Result<(), Code> {
+        if !self.state.level.records_links() {
             return Err(Code::NoRoute);
         }
         if self.is_full() {
@@ -288,7 +283,7 @@ impl Engine {
         Ok(())
     }
 
-    fn propose_marker(
+    pub(super) fn propose_marker(
         &mut self,
         (merchant, origin): (u32, &Origin),
         marker: &NewMarker<'_>,
@@ -298,7 +293,7 @@ impl Engine {
         let mut content = Vec::new();
         encode_fields([b"", b"", marker.operator.as_bytes()], marker.tags, &mut content);
         let begin = Begin {
-            sequence: self.orders.len(),
+            sequence: self.state.orders.len(),
             ordinal: 1,
             mch_id: origin.mch_id,
             out_trade_no: marker.id,
@@ -321,22 +316,10 @@ impl Engine {
             service: None,
             content: &content,
         };
-        let sequence = self.orders.push(order_of(&begin, merchant));
-        self.orders.put_marker(sequence, encoded(marker.tags));
+        let sequence = begin.sequence;
+        self.state.propose_link(&begin, merchant, encoded(marker.tags));
         self.propose_begin(begin, now, out);
         sequence
-    }
-
-    /// Completes the application of a marker's B record.
-    #[cold]
-    pub(super) fn apply_marker(&mut self, begin: &Begin<'_>) {
-        let marker = &mut self.orders[begin.sequence];
-        (marker.state, marker.finished_ms) = (OrderState::Closed, marker.created_ms);
-        marker.attempt.state = AttemptState::Void;
-        self.orders.put_marker(begin.sequence, encoded(tags_of(begin.content)));
-        self.orders.committed += 1;
-        self.counters.markers += 1;
-        self.shut.since_restore.remove(&begin.digest);
     }
 }
 

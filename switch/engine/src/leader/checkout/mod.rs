@@ -1,19 +1,20 @@
 //! Requests of the hosted checkout (docs/internals/state-machine.md, C22).
 //!
 //! Anybody can cause them, so they take nothing from the merchant's API rates and never lead to a
-//! refund. Tested in `tests/rules/offers/checkout.rs`.
+//! refund. This folder owns [`PayerUsage`]. Tested in `tests/rules/providers/offers/checkout.rs`.
 
+pub(crate) mod create_link;
+pub(crate) mod links;
 mod scans;
 
-use super::Engine;
-use super::admit::{Refused, TOO_MANY_ASK};
-use super::input::{Now, OrderInput, Origin, PayInput};
-use super::merchants::limit::Gcra;
-use super::order::{CancelCause, Order, PayFlags};
-use super::output::{Outputs, Reply};
-use super::payer::PayerDetails;
-use super::settings::{Kind, codes};
-use super::waiter::Owner;
+use super::{Owner, Refused, TOO_MANY_ASK};
+use crate::Engine;
+use crate::input::{Now, OrderInput, Origin, PayInput};
+use crate::order::{CancelCause, Order, PayFlags};
+use crate::output::{Outputs, Reply};
+use crate::payer::PayerDetails;
+use crate::settings::{Kind, codes};
+use crate::state::Gcra;
 use protocol::code::{Code, OrderState, Reason};
 use protocol::message::{Checkout, CheckoutRole, CodeTerms, Profile, Tags, WalletRoute};
 use protocol::money::Currency;
@@ -26,7 +27,7 @@ const YIELD_US: u64 = 10_000_000;
 
 /// What payers have used of each merchant's limits. Only the leader holds it.
 #[derive(Default)]
-pub(super) struct PayerUsage {
+pub(crate) struct PayerUsage {
     /// By merchant, and whether it is the rate of codes.
     rates: BTreeMap<(u32, bool), Gcra>,
     /// The number of open tries, by the same key.
@@ -38,19 +39,19 @@ pub(super) struct PayerUsage {
 impl PayerUsage {
     /// Counts a payment whose payer's address is unknown.
     #[inline]
-    pub(super) fn opened(&mut self, order: &Order) {
+    pub(crate) fn opened(&mut self, order: &Order) {
         self.opened_from(order, [0; 16]);
     }
 
     #[inline]
-    pub(super) fn opened_from(&mut self, order: &Order, address: [u8; 16]) {
+    pub(crate) fn opened_from(&mut self, order: &Order, address: [u8; 16]) {
         if let Some(scans) = self.count(order, 1) {
             scans.insert(order, address);
         }
     }
 
     #[inline]
-    pub(super) fn ended(&mut self, order: &Order) {
+    pub(crate) fn ended(&mut self, order: &Order) {
         if let Some(scans) = self.count(order, -1) {
             scans.remove(order);
         }
@@ -74,7 +75,7 @@ impl PayerUsage {
 
     /// How far a payment moves back in its channel's queue. The oldest case goes first, so a flood
     /// of unpaid tries would otherwise take the whole budget from every newer payment.
-    pub(super) fn yield_us(&self, order: &Order) -> u64 {
+    pub(crate) fn yield_us(&self, order: &Order) -> u64 {
         if !order.flags.has(PayFlags::CHECKOUT) {
             return 0;
         }
@@ -86,7 +87,7 @@ impl PayerUsage {
 impl Origin {
     /// Whether an unauthenticated payer caused the request.
     #[inline]
-    pub(super) fn is_payer(&self) -> bool {
+    pub(crate) fn is_payer(&self) -> bool {
         self.checkout.as_ref().is_some_and(Checkout::is_payer)
     }
 }
@@ -94,7 +95,7 @@ impl Origin {
 impl Order {
     /// The reason in responses. The page must tell a try that is closing from one that is starting.
     #[inline]
-    pub(super) fn reported_reason(&self) -> Reason {
+    pub(crate) fn reported_reason(&self) -> Reason {
         let is_open = matches!(self.state, OrderState::Processing | OrderState::WaitPayer);
         match self.flags.has(PayFlags::CHECKOUT) && is_open && self.cancel.is_cancel() {
             true => self.cancel.reason(),
@@ -160,7 +161,7 @@ impl Engine {
             Ok((rate, per_minute, burst)) => rate.take(now.wall_us, per_minute, burst),
             Err(retry) => return Err(self.rate_limited(merchant, "pay_per_minute", retry, now)),
         }
-        let entry = self.merchants.at_mut(merchant);
+        let entry = self.state.admission(merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
         entry.admitted.daily.add(now.wall_us, (pay.amount.minor(), pay.currency), limits);
         Ok(())
@@ -169,16 +170,16 @@ impl Engine {
     /// The rate that a new payment counts towards, with its limit and burst, if that has room.
     /// Otherwise the delay for a retry.
     #[inline]
-    pub(super) fn pay_rate(
+    pub(crate) fn pay_rate(
         &mut self,
         merchant: u32,
         pay: &PayInput<'_>,
         now: Now,
     ) -> Result<(&mut Gcra, u32, u32), u32> {
-        let entry = self.merchants.at_mut(merchant);
+        let entry = self.state.admission(merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
         let (rate, spare, burst) = if pay.flags.has(PayFlags::CHECKOUT) {
-            let (usage, is_code) = (&mut self.leading.payer_usage, pay.flags.has(PayFlags::CODE));
+            let (usage, is_code) = (&mut self.leader.payer_usage, pay.flags.has(PayFlags::CODE));
             let scans = usage.scans.get(&merchant).filter(|_| is_code);
             let spare = scans.map_or(0, |scans| scans.spare(pay.client_ip, limits.burst));
             // A program can pace its requests, but a crowd cannot.
@@ -195,7 +196,7 @@ impl Engine {
     pub(super) fn require_try(&self, origin: &Origin, sequence: u64) -> Result<u64, Refused> {
         // The request that led to an adoption need not have come from the checkout.
         let tries = PayFlags::CHECKOUT | PayFlags::ADOPTED;
-        if origin.checkout.is_none() || self.orders[sequence].flags.has(tries) {
+        if origin.checkout.is_none() || self.state.orders[sequence].flags.has(tries) {
             return Ok(sequence);
         }
         let is_durable = self.is_durable(Owner::Order(sequence));
@@ -221,12 +222,12 @@ impl Engine {
     }
 
     fn expire_early(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         // Without a recorded offer, an expired payment is refunded. After a restore, an expiry
         // would count as proof that the lost log had no failover.
         if order.state == OrderState::WaitPayer
-            && self.offers.contains_key(&sequence)
-            && !self.ids.predates_restore(sequence)
+            && self.state.offers.contains_key(&sequence)
+            && !self.state.ids.predates_restore(sequence)
         {
             self.start_cancel(sequence, CancelCause::Expired, false, now, out);
         }
@@ -240,7 +241,7 @@ impl Engine {
         now: Now,
     ) -> Result<Reply, Refused> {
         let place = self.take_query_rate(&query.origin, query.prepaid, now)?;
-        let merchant = &self.merchants.at(place).merchant;
+        let merchant = &self.state.merchants.at(place).merchant;
         let code = self.valid_code(place, checkout, now);
         let wallets = match &code {
             Some(code) => self.wallets_of_code(place, code),
@@ -261,8 +262,8 @@ impl Engine {
         Ok(reply)
     }
 
-    pub(super) fn restored_ms(&self) -> u64 {
-        self.ids.restored_us().map_or(0, |us| us / 1000)
+    pub(crate) fn restored_ms(&self) -> u64 {
+        self.state.ids.restored_us().map_or(0, |us| us / 1000)
     }
 
     /// Leaves out the wallets that the code's tags exclude. If that is all of them they stay, so
@@ -284,7 +285,7 @@ impl Engine {
     }
 
     fn valid_code(&self, merchant: u32, checkout: &Checkout, now: Now) -> Option<codes::Code> {
-        let settings = &self.merchants.at(merchant).merchant.settings;
+        let settings = &self.state.merchants.at(merchant).merchant.settings;
         codes::Code::read(settings.get(Kind::Code, &CodeTerms::id(&checkout.code))?)
             .filter(|code| code.bits == checkout.code && !code.terms.has_ended(now.wall_us / 1000))
     }

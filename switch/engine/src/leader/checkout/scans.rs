@@ -5,11 +5,10 @@
 //! fits, and the others half. If they crowd out another payment, the largest are abandoned, and for
 //! an hour they hold at most half in total.
 
-use crate::Engine;
-use crate::admit::Refused;
 use crate::input::{Now, PayInput};
+use crate::leader::Refused;
 use crate::order::{Order, PayFlags};
-use crate::output::Outputs;
+use crate::{Engine, Outputs};
 use protocol::code::Code;
 use protocol::id::OutTradeNo;
 use protocol::money::Currency;
@@ -164,11 +163,11 @@ impl Engine {
             is_needed
         });
         for (_, digest, out_trade_no) in Vec::from_iter(largest) {
-            let Some(sequence) = self.orders.find(&digest, merchant, &out_trade_no) else {
+            let Some(sequence) = self.state.orders.find(&digest, merchant, &out_trade_no) else {
                 continue;
             };
             // A payment that is only proposed has no time yet.
-            let created_ms = self.orders[sequence].created_ms;
+            let created_ms = self.state.orders[sequence].created_ms;
             if created_ms > 0 && (now.wall_us / 1000).saturating_sub(created_ms) >= age_ms {
                 self.scans(merchant).restricted_until_us = now.mono_us + RESTRICTED_US;
                 self.expire_early(sequence, now, out);
@@ -178,7 +177,7 @@ impl Engine {
 
     /// The remainder, and how much of it is held. `None`: there is no cap.
     fn remainder(&mut self, merchant: u32, currency: Currency, now: Now) -> Option<(i64, i64)> {
-        let entry = self.merchants.at_mut(merchant);
+        let entry = self.state.admission(merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
         let cap = Some(limits.bounds(currency).daily_cap).filter(|cap| *cap > 0)?;
         let used = entry.admitted.daily.used(now.wall_us, currency, limits);
@@ -188,6 +187,6 @@ impl Engine {
     }
 
     fn scans(&mut self, merchant: u32) -> &mut Scans {
-        self.leading.payer_usage.scans.entry(merchant).or_default()
+        self.leader.payer_usage.scans.entry(merchant).or_default()
     }
 }

@@ -1,4 +1,4 @@
-//! Event delivery: the leader's choice of subscriber, and its retries.
+//! Event delivery, at least once. It owns [`Delivery`], and the schedule in the outbox.
 //!
 //! A merchant's event goes to the gateway that acknowledged its last one, then to the others in
 //! turn. The pause before the next offer depends only on the event's age, so that a new leader
@@ -9,18 +9,25 @@
 //! The site pauses a subscription whose stream is full, and resumes it when the stream has drained.
 //! So a backlog leaves as fast as its subscribers read.
 
-use super::receivers::Receivers;
-use super::row::BY_TURN;
-use super::subscribers::Subscribers;
-use super::{Audience, Outbox, Stage, UndeliveredEvent};
+pub(crate) mod given_up;
+mod receivers;
+mod resend;
+mod subscribers;
+pub(crate) mod webhooks;
+
 use crate::Engine;
 use crate::input::{Now, Waiter};
 use crate::order::PayFlags;
 use crate::output::{EventParts, Outputs};
 use crate::record::Record;
+use crate::state::outbox::schedule::PAUSES;
+use crate::state::outbox::shares::Share;
+use crate::state::{Outbox, Stage, UndeliveredEvent};
+use receivers::Receivers;
+use std::collections::VecDeque;
+use subscribers::{Subscribers, Subscription};
+use webhooks::{Attempts, Audience};
 
-/// Pauses between offers: 15 s, doubled up to 30 min.
-pub(super) const PAUSES: usize = 8;
 const FIRST_PAUSE_S: u64 = 15;
 const LAST_PAUSE_S: u64 = 30 * 60;
 /// How long after its creation an event is offered.
@@ -33,6 +40,28 @@ pub(super) const PER_CALL: usize = 1024;
 const REST_US: u64 = 20_000;
 /// In a batch, so many bytes of tags count as one more event.
 const TAG_BYTES_PER_EVENT: usize = 128;
+
+/// This site's subscribers, and the leader's progress in serving them.
+#[derive(Default)]
+pub(crate) struct Delivery {
+    /// By [`Audience`]. They outlast a leadership.
+    pub(crate) subscribers: [Subscribers; 2],
+    /// Created and not offered yet.
+    pub(crate) fresh: VecDeque<u32>,
+    /// Counts the changes to subscriptions and to merchants' allowed gateways.
+    edition: u32,
+    /// The rescan after such a change, by [`Audience`]: it rests while those subscribers are paused.
+    scans: [Scan; 2],
+    /// The rescan retries every event that was last offered before this `edition`.
+    retried_in: u32,
+    attempts: Attempts,
+    /// No backlog is offered until then, monotonic microseconds.
+    rests_until_us: u64,
+    /// When the leader last warned of events that it gives up, Unix milliseconds.
+    warned_ms: u64,
+    /// Events of the operator's command that is being applied.
+    pub(crate) sent_again: u32,
+}
 
 /// A rescan of all events.
 #[derive(Default)]
@@ -65,146 +94,9 @@ fn weight(parts: &EventParts) -> usize {
     1 + parts.labels.as_ref().map_or(0, |labels| labels.bytes() / TAG_BYTES_PER_EVENT)
 }
 
-impl Outbox {
-    /// Takes the subscribers over.
-    pub(crate) fn inherit(&mut self, from: &mut Self) {
-        self.subscribers = std::mem::take(&mut from.subscribers);
-    }
-
-    /// When the leader has something to do.
-    pub(crate) fn next_due(&self) -> Option<u64> {
-        if !self.fresh.is_empty() || self.is_over_full() {
-            return Some(0);
-        }
-        if self.open_scan().is_some() {
-            return Some(self.rests_until_us);
-        }
-        let rows = self.offered.iter().filter_map(|row| self.events.get(row.first));
-        rows.map(|event| event.due_us.max(self.rests_until_us)).min()
-    }
-
-    /// Ends every subscription of a connection. Its unacknowledged events go to other subscribers.
-    pub(crate) fn unsubscribe_all(&mut self, connection: u64) {
-        self.rescan_if(|all| all.remove(|known| known.waiter.connection == connection));
-    }
-
-    /// As [`Self::unsubscribe_all`], for one subscription.
-    pub(crate) fn unsubscribe(&mut self, connection: u64, stream: u32) {
-        let itself = (connection, stream);
-        self.rescan_if(|all| all.remove(|s| (s.waiter.connection, s.waiter.stream) == itself));
-    }
-
-    /// Pauses or resumes a subscription. Its acknowledgements count in both states.
-    pub(crate) fn set_paused(&mut self, connection: u64, stream: u32, paused: bool) {
-        self.rescan_if(|all| all.set_paused(connection, stream, paused) && !paused);
-    }
-
-    /// Starts a rescan after subscriptions or allowed gateways changed: every event that no live
-    /// subscription holds is offered again.
-    pub(crate) fn look_again(&mut self) {
-        self.rescan_if(|_| true);
-    }
-
-    /// Starts the rescan of each audience for which `change` returns `true`.
-    fn rescan_if(&mut self, change: impl Fn(&mut Subscribers) -> bool) {
-        for (subscribers, scan) in self.subscribers.iter_mut().zip(&mut self.scans) {
-            if change(subscribers) {
-                self.edition += 1;
-                scan.end = self.events.places();
-                scan.left = scan.end;
-            }
-        }
-    }
-
-    /// Ends the pauses of a merchant's waiting events, or of all. Returns their number.
-    pub(super) fn retry_waiting(&mut self, merchant: Option<u32>) -> usize {
-        let count = merchant.map_or(self.shares.total(), |it| self.shares.count(it) as usize);
-        if count > 0 {
-            self.look_again();
-            match merchant {
-                Some(merchant) => self.shares.of(merchant).retried_in = self.edition,
-                None => self.retried_in = self.edition,
-            }
-        }
-        count
-    }
-
-    /// Ends the pause of one event. `None`: no event with this ID waits.
-    pub(super) fn retry_one(&mut self, shown_id: u64) -> Option<()> {
-        let place = *self.places.get(&self.logged_id(shown_id)?)?;
-        matches!(self.events.get(place)?.stage, Stage::Idle | Stage::Offered { .. }).then(|| {
-            self.end_pause(place);
-            self.fresh.push_back(place);
-        })
-    }
-
-    /// An operator's retry must not use up the last of `event_tries_max`.
-    fn end_pause(&mut self, place: u32) {
-        self.take_back(place);
-        if let Some(event) = self.events.get_mut(place) {
-            event.offers = 0;
-        }
-    }
-
-    /// Resets the delivery state on step-down. The next leader offers the events anew.
-    pub(crate) fn forget_offers(&mut self) {
-        for place in 0..self.events.places() {
-            let Some(event) = self.events.get_mut(place) else { continue };
-            event.offers = 0;
-            match event.stage {
-                Stage::Idle | Stage::GivenUp => {}
-                Stage::Offered { .. } => event.stage = Stage::Idle,
-                Stage::Leaving => {
-                    event.stage = Stage::Idle;
-                    self.shares.add_oldest(&mut self.events, place);
-                }
-            }
-        }
-        self.offered.fill(super::Row::EMPTY);
-        self.fresh.clear();
-        self.scans.iter_mut().for_each(|scan| scan.left = 0);
-        self.attempts = Default::default();
-        self.sent_again = 0;
-    }
-
-    pub(super) fn is_over_full(&self) -> bool {
-        self.shares.total() > self.max
-    }
-
-    /// The removal of a waiting event is about to be proposed.
-    pub(super) fn leave(&mut self, place: u32) {
-        self.take_out(place);
-        if let Some(event) = self.events.get_mut(place) {
-            event.stage = Stage::Leaving;
-        }
-    }
-
-    /// Notes a gateway's acknowledgement, so that its record is proposed only once.
-    fn take_over(&mut self, place: u32, gateway: u16, is_opt_in: bool) {
-        let Some(event) = self.events.get_mut(place) else { return };
-        event.offers = 0;
-        self.shares.of(event.merchant).takers[usize::from(is_opt_in)] = Some(gateway);
-        // Only a record changes the list of given-up events.
-        if event.stage != Stage::GivenUp {
-            self.leave(place);
-        }
-    }
-
-    /// An offered event whose pause is over.
-    fn pop_due(&mut self, now_us: u64) -> Option<u32> {
-        let due = |place: u32| self.events.get(place).is_some_and(|event| event.due_us <= now_us);
-        let at = self.offered.iter().position(|row| due(row.first))?;
-        let place = self.offered[at].first;
-        self.take_back(place);
-        Some(place)
-    }
-
-    /// Makes an offered event idle again.
-    fn take_back(&mut self, place: u32) {
-        let Some(event) = self.events.get_mut(place) else { return };
-        if let Stage::Offered { pause } = std::mem::replace(&mut event.stage, Stage::Idle) {
-            self.offered[usize::from(pause)].remove(&mut self.events, place, BY_TURN);
-        }
+impl Delivery {
+    pub(crate) fn new() -> Self {
+        Self { edition: 1, ..Self::default() }
     }
 
     /// The index of a rescan that can make progress.
@@ -226,6 +118,91 @@ impl Outbox {
 }
 
 impl Engine {
+    /// When the leader has something to do.
+    pub(super) fn events_due(&self) -> Option<u64> {
+        let (outbox, delivery) = (&self.state.outbox, &self.delivery);
+        if !delivery.fresh.is_empty() || outbox.is_over_full() {
+            return Some(0);
+        }
+        if delivery.open_scan().is_some() {
+            return Some(delivery.rests_until_us);
+        }
+        let rows = outbox.offered.iter().filter_map(|row| outbox.events.get(row.first));
+        rows.map(|event| event.due_us.max(delivery.rests_until_us)).min()
+    }
+
+    /// Ends every subscription of a connection. Its unacknowledged events go to other subscribers.
+    pub(super) fn unsubscribe_all(&mut self, connection: u64) {
+        self.rescan_if(|all| all.remove(|known| known.waiter.connection == connection));
+    }
+
+    /// As [`Self::unsubscribe_all`], for one subscription.
+    pub(crate) fn unsubscribe(&mut self, connection: u64, stream: u32) {
+        let itself = (connection, stream);
+        self.rescan_if(|all| all.remove(|s| (s.waiter.connection, s.waiter.stream) == itself));
+    }
+
+    /// Pauses or resumes a subscription. Its acknowledgements count in both states.
+    pub(crate) fn pause_events(&mut self, connection: u64, stream: u32, paused: bool) {
+        self.rescan_if(|all| all.set_paused(connection, stream, paused) && !paused);
+    }
+
+    /// Starts a rescan after subscriptions or allowed gateways changed: every event that no live
+    /// subscription holds is offered again.
+    pub(crate) fn rescan_events(&mut self) {
+        self.rescan_if(|_| true);
+    }
+
+    /// Starts the rescan of each audience for which `change` returns `true`.
+    fn rescan_if(&mut self, change: impl Fn(&mut Subscribers) -> bool) {
+        let Delivery { subscribers, scans, edition, .. } = &mut self.delivery;
+        for (subscribers, scan) in subscribers.iter_mut().zip(scans) {
+            if change(subscribers) {
+                *edition += 1;
+                scan.end = self.state.outbox.events.places();
+                scan.left = scan.end;
+            }
+        }
+    }
+
+    /// Ends the pauses of a merchant's waiting events, or of all. Returns their number.
+    fn retry_waiting(&mut self, merchant: Option<u32>) -> usize {
+        let shares = &self.state.outbox.shares;
+        let count = merchant.map_or(shares.total(), |it| shares.count(it) as usize);
+        if count > 0 {
+            self.rescan_events();
+            match merchant {
+                Some(merchant) => self.state.share_mut(merchant).retried_in = self.delivery.edition,
+                None => self.delivery.retried_in = self.delivery.edition,
+            }
+        }
+        count
+    }
+
+    /// Ends the pause of one event. `None`: no event with this ID waits.
+    fn retry_one(&mut self, shown_id: u64) -> Option<()> {
+        let outbox = &self.state.outbox;
+        let place = *outbox.places.get(&outbox.logged_id(shown_id)?)?;
+        matches!(outbox.events.get(place)?.stage, Stage::Idle | Stage::Offered { .. }).then(|| {
+            self.end_pause(place);
+            self.delivery.fresh.push_back(place);
+        })
+    }
+
+    /// An operator's retry must not use up the last of `event_tries_max`.
+    fn end_pause(&mut self, place: u32) {
+        self.state.mark_idle(place);
+        self.state.reset_offers(place);
+    }
+
+    /// Resets the delivery state on step-down.
+    pub(super) fn forget_offers(&mut self) {
+        self.state.reset_schedule();
+        self.delivery.fresh.clear();
+        self.delivery.scans.iter_mut().for_each(|scan| scan.left = 0);
+        (self.delivery.attempts, self.delivery.sent_again) = Default::default();
+    }
+
     /// Adds a subscription, on leaders and followers alike. It belongs to this site's connection,
     /// so a new leader already has those made while it followed.
     pub(crate) fn subscribe(
@@ -236,8 +213,9 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        if self.outbox.subscribers[audience as usize].add(waiter, gateway) && self.term.is_some() {
-            self.outbox.look_again();
+        let subscribers = &mut self.delivery.subscribers[audience as usize];
+        if subscribers.add(waiter, gateway) && self.term.is_some() {
+            self.rescan_events();
             self.deliver_backlog(now, out, Self::look_over);
         }
     }
@@ -245,21 +223,21 @@ impl Engine {
     /// Whether a new payment has events although its request asks for none. Subscriptions do not
     /// count, or a reconnect would lose events.
     #[inline]
-    pub(crate) fn always_notifies(&self, merchant: u32, flags: PayFlags) -> bool {
-        let merchant = &self.merchants.at(merchant).merchant;
+    pub(super) fn always_notifies(&self, merchant: u32, flags: PayFlags) -> bool {
+        let merchant = &self.state.merchants.at(merchant).merchant;
         Audience::of(merchant) == Audience::Webhooks
             || Receivers::of(merchant, &self.config, flags.has(PayFlags::CHECKOUT)).is_opt_in
     }
 
     /// Whether the merchant has a stored webhook, or a subscriber that may receive its events.
-    pub(crate) fn has_audience(&self, merchant: u32) -> bool {
+    pub(super) fn has_audience(&self, merchant: u32) -> bool {
         self.audience(merchant) == Audience::Webhooks || self.has_subscriber(merchant, false)
     }
 
     fn has_subscriber(&self, merchant: u32, is_checkout: bool) -> bool {
-        let merchant = &self.merchants.at(merchant).merchant;
+        let merchant = &self.state.merchants.at(merchant).merchant;
         let receivers = Receivers::of(merchant, &self.config, is_checkout);
-        let mut gateways = self.outbox.subscribers[Audience::of(merchant) as usize].gateways();
+        let mut gateways = self.delivery.subscribers[Audience::of(merchant) as usize].gateways();
         gateways.any(|gateway| receivers.include(gateway))
     }
 
@@ -268,9 +246,10 @@ impl Engine {
         if self.term.is_none() {
             return 0;
         }
-        let unsubscribed = self.outbox.shares.counts().filter(|&(merchant, is_checkout, count)| {
-            count > 0 && !self.has_subscriber(merchant, is_checkout)
-        });
+        let unsubscribed =
+            self.state.outbox.shares.counts().filter(|&(merchant, is_checkout, count)| {
+                count > 0 && !self.has_subscriber(merchant, is_checkout)
+            });
         unsubscribed.map(|(.., count)| u64::from(count)).sum()
     }
 
@@ -288,32 +267,33 @@ impl Engine {
         if self.term.is_none() {
             return;
         }
-        let Some(&place) = self.outbox.places.get(&event_id) else { return };
-        let Some(event) = self.outbox.events.get(place) else { return };
-        let merchant = &self.merchants.at(event.merchant).merchant;
-        let subscribers = &self.outbox.subscribers[Audience::of(merchant) as usize];
+        let Some(&place) = self.state.outbox.places.get(&event_id) else { return };
+        let Some(event) = self.state.outbox.events.get(place) else { return };
+        let merchant = &self.state.merchants.at(event.merchant).merchant;
+        let subscribers = &self.delivery.subscribers[Audience::of(merchant) as usize];
         let gateway = subscribers.gateway_on(waiter, event.gateway);
         let receivers = Receivers::of(merchant, &self.config, event.is_checkout);
-        let Some(gateway) =
-            gateway.filter(|gateway| event.offers > 0 && receivers.include(*gateway))
-        else {
-            return;
-        };
-        self.outbox.take_over(place, gateway, receivers.is_opt_in);
+        let gateway = gateway.filter(|gateway| event.offers > 0 && receivers.include(*gateway));
+        let Some(gateway) = gateway else { return };
+        let (merchant, is_opt_in) = (event.merchant, receivers.is_opt_in);
+        self.state.share_mut(merchant).takers[usize::from(is_opt_in)] = Some(gateway);
+        // A second acknowledgement must not propose another record.
+        self.state.reset_offers(place);
+        self.state.mark_leaving(place);
         self.propose(now, &Record::Delivered { event_id, taken: true }, out);
     }
 
     /// Offers new events, within the budget of one call.
-    pub(crate) fn deliver_new(&mut self, now: Now, out: &mut Outputs) {
+    pub(super) fn deliver_new(&mut self, now: Now, out: &mut Outputs) {
         for _ in 0..PER_CALL {
-            let Some(place) = self.outbox.fresh.pop_front() else { break };
+            let Some(place) = self.delivery.fresh.pop_front() else { break };
             self.offer(place, false, now, out);
         }
         self.make_room(now, out);
     }
 
     /// Offers again the events that were not acknowledged in time.
-    pub(crate) fn deliver_due(&mut self, now: Now, out: &mut Outputs) {
+    pub(super) fn deliver_due(&mut self, now: Now, out: &mut Outputs) {
         self.deliver_new(now, out);
         self.deliver_backlog(now, out, Self::repeat_due);
         self.deliver_backlog(now, out, Self::look_over);
@@ -321,7 +301,7 @@ impl Engine {
 
     /// Takes steps until one finds no work or the batch is full, unless the outbox rests.
     fn deliver_backlog(&mut self, now: Now, out: &mut Outputs, step: Step) {
-        if now.mono_us < self.outbox.rests_until_us {
+        if now.mono_us < self.delivery.rests_until_us {
             return;
         }
         let (mut offered, most) = (0, self.config.event_batch_max);
@@ -333,29 +313,31 @@ impl Engine {
             offered += out.events.get(before).map_or(0, |(.., parts)| weight(parts));
         }
         if offered > most / 8 {
-            self.outbox.rests_until_us = now.mono_us + REST_US;
+            self.delivery.rests_until_us = now.mono_us + REST_US;
         }
     }
 
     fn repeat_due(&mut self, now: Now, out: &mut Outputs) -> Option<()> {
-        let place = self.outbox.pop_due(now.mono_us)?;
+        let Outbox { events, offered, .. } = &self.state.outbox;
+        let is_due = |place: &u32| events.get(*place).is_some_and(|it| it.due_us <= now.mono_us);
+        let place = offered.iter().map(|row| row.first).find(is_due)?;
+        self.state.mark_idle(place);
         self.offer(place, true, now, out);
         Some(())
     }
 
     /// Continues the rescan: offers an event that had no eligible subscriber, or lost its own.
     fn look_over(&mut self, now: Now, out: &mut Outputs) -> Option<()> {
-        let place = self.outbox.next_look()?;
-        if let Some(event) = self.outbox.events.get(place).copied() {
+        let place = self.delivery.next_look()?;
+        if let Some(event) = self.state.outbox.events.get(place).copied() {
             if matches!(event.stage, Stage::Offered { .. }) {
-                let (audience, outbox) = (self.audience(event.merchant), &mut self.outbox);
-                let retried_in = outbox.retried_in.max(outbox.shares.of(event.merchant).retried_in);
-                if event.offered_in < retried_in {
-                    outbox.end_pause(place);
-                } else if !outbox.subscribers[audience as usize]
-                    .lasts(event.gateway, event.subscription)
-                {
-                    outbox.take_back(place);
+                let subscribers =
+                    &self.delivery.subscribers[self.audience(event.merchant) as usize];
+                let retried_in = self.state.share_mut(event.merchant).retried_in;
+                if event.offered_in < retried_in.max(self.delivery.retried_in) {
+                    self.end_pause(place);
+                } else if !subscribers.lasts(event.gateway, event.subscription) {
+                    self.state.mark_idle(place);
                 }
             }
             self.offer(place, false, now, out);
@@ -365,7 +347,7 @@ impl Engine {
 
     /// Offers an idle event. `again`: its pause is over.
     fn offer(&mut self, place: u32, again: bool, now: Now, out: &mut Outputs) {
-        let Some(event) = self.outbox.events.get(place).copied() else { return };
+        let Some(event) = self.state.outbox.events.get(place).copied() else { return };
         if event.stage != Stage::Idle {
             return;
         }
@@ -384,32 +366,21 @@ impl Engine {
         };
         let parts = self.parts_of(&event, self.audience(event.merchant));
         out.events.push((subscription.waiter, self.event_of(&event), parts));
-        let outbox = &mut self.outbox;
-        outbox.offered[usize::from(pause)].push(&mut outbox.events, place, BY_TURN);
-        if let Some(event) = outbox.events.get_mut(place) {
-            event.stage = Stage::Offered { pause };
-            event.offers = event.offers.saturating_add(1);
-            (event.gateway, event.subscription) = (gateway, subscription.serial);
-            event.offered_in = outbox.edition;
-            event.due_us = now.mono_us + pause_us;
-        }
+        let (to, retry) = ((gateway, subscription.serial), (pause, now.mono_us + pause_us));
+        self.state.mark_offered(place, to, self.delivery.edition, retry);
     }
 
     /// Chooses first the gateway that acknowledged the merchant's last event, then the next gateway
     /// on each retry.
-    fn choose_subscriber(
-        &mut self,
-        event: &UndeliveredEvent,
-    ) -> Option<(u16, super::subscribers::Subscription)> {
-        let outbox = &mut self.outbox;
-        let share = outbox.shares.of(event.merchant);
-        if share.deserted_in == outbox.edition {
+    fn choose_subscriber(&mut self, event: &UndeliveredEvent) -> Option<(u16, Subscription)> {
+        let Share { deserted_in, takers, .. } = *self.state.share_mut(event.merchant);
+        if deserted_in == self.delivery.edition {
             return None;
         }
-        let merchant = &self.merchants.at(event.merchant).merchant;
-        let subscribers = &mut outbox.subscribers[Audience::of(merchant) as usize];
+        let merchant = &self.state.merchants.at(event.merchant).merchant;
+        let subscribers = &mut self.delivery.subscribers[Audience::of(merchant) as usize];
         let receivers = Receivers::of(merchant, &self.config, event.is_checkout);
-        let first = match (event.offers, share.takers[usize::from(receivers.is_opt_in)]) {
+        let first = match (event.offers, takers[usize::from(receivers.is_opt_in)]) {
             (0, Some(taker)) => usize::from(taker),
             (0, None) => subscribers.turn,
             _ => usize::from(event.gateway) + 1,
@@ -417,7 +388,7 @@ impl Engine {
         let chosen = subscribers.choose(first, |gateway| receivers.include(gateway));
         // The merchant's other events may still have a subscriber.
         if chosen.is_none() && !receivers.is_opt_in {
-            share.deserted_in = outbox.edition;
+            self.state.share_mut(event.merchant).deserted_in = self.delivery.edition;
         }
         chosen
     }

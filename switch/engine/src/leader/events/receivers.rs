@@ -1,7 +1,7 @@
 //! The gateways that may receive an event.
 
-use super::Audience;
-use crate::config::EngineConfig;
+use super::webhooks::Audience;
+use crate::EngineConfig;
 use crate::merchant::Merchant;
 
 /// The receivers of one merchant's ordinary events, or of its checkout events.

@@ -3,10 +3,10 @@
 //!
 //! Merchants detect duplicates by the event's ID, so an ID must never come with other content.
 
-use super::event_id;
 use crate::order::{FollowUp, FollowUpKind};
-use crate::record::{PastEvent, StaffRecord};
-use crate::{ApplyError, Engine, Ground};
+use crate::record::PastEvent;
+use crate::state::event_id;
+use crate::{Engine, Ground};
 use protocol::code::RefundState;
 use protocol::id::OutRefundNo;
 
@@ -17,7 +17,7 @@ impl Engine {
         sequence: u64,
         refund: Option<OutRefundNo>,
     ) -> Result<PastEvent, Ground> {
-        if self.orders[sequence].events == 0 {
+        if self.state.orders[sequence].events == 0 {
             return Err(Ground::NoEvent);
         }
         let Some(id) = refund else { return Ok(PastEvent { number: 1, refund: 0, refunded: 0 }) };
@@ -37,8 +37,8 @@ impl Engine {
 
     /// The refunds of the payment's second and later events. `None`: only some external refunds had
     /// an event, because the merchant's option changed between them.
-    pub(super) fn refunds_with_events(&self, sequence: u64) -> Option<Vec<&FollowUp>> {
-        let count = self.orders[sequence].events.saturating_sub(1) as usize;
+    pub(crate) fn refunds_with_events(&self, sequence: u64) -> Option<Vec<&FollowUp>> {
+        let count = self.state.orders[sequence].events.saturating_sub(1) as usize;
         let mut refunds: Vec<_> = self.ended_refunds(sequence).collect();
         if refunds.len() != count {
             refunds.retain(|it| !it.kind.is_foreign());
@@ -49,8 +49,8 @@ impl Engine {
 
     /// The refunds that have ended since the payment became final.
     fn ended_refunds(&self, sequence: u64) -> impl Iterator<Item = &FollowUp> {
-        let final_ms = self.orders[sequence].finished_ms;
-        self.orders.refunds_of(sequence).map(|(_, it)| it).filter(move |it| {
+        let final_ms = self.state.orders[sequence].finished_ms;
+        self.refunds_of(sequence).map(|(_, it)| it).filter(move |it| {
             let is_earlier = it.kind == FollowUpKind::Reversal && it.finished_ms <= final_ms;
             it.kind.reduces_payment() && !it.is_open() && !is_earlier
         })
@@ -58,31 +58,8 @@ impl Engine {
 
     /// The ID that merchants see, if the outbox has this event.
     pub(crate) fn held_event_id(&self, sequence: u64, number: u32) -> Option<u64> {
-        let outbox = &self.outbox;
+        let outbox = &self.state.outbox;
         let place = outbox.places.get(&event_id(outbox.prefix, sequence, number))?;
         outbox.events.get(*place).map(|event| outbox.shown_id(event))
-    }
-
-    pub(crate) fn apply_resend(
-        &mut self,
-        record: &StaffRecord<'_>,
-        event: PastEvent,
-        at_ms: u64,
-    ) -> Result<(), ApplyError> {
-        let sequence = record.sequence;
-        let is_ready = self.make_ready(sequence, record.state);
-        if !is_ready.ok_or(ApplyError::Impossible { sequence })?
-            || self.held_event_id(sequence, event.number).is_some()
-        {
-            self.counters.ignored_records += 1;
-            return Ok(());
-        }
-        self.committed_mut(sequence, event.refund)?;
-        let refund = match event.refund {
-            0 => None,
-            ordinal => Some(self.committed_refund(sequence, ordinal)?),
-        };
-        self.add_event((sequence, event.number), refund, event.refunded, at_ms);
-        Ok(())
     }
 }

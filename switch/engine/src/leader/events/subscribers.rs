@@ -36,7 +36,7 @@ impl Gateway {
 }
 
 #[derive(Default)]
-pub(super) struct Subscribers {
+pub(crate) struct Subscribers {
     /// By the gateway's number.
     gateways: Vec<Gateway>,
     count: usize,

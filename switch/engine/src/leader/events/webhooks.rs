@@ -2,12 +2,13 @@
 //!
 //! Attempts are volatile state of the leader. Tested in `tests/events/webhooks.rs`.
 
-use super::offer::PER_CALL;
-use super::{Stage, UndeliveredEvent, row};
+use super::PER_CALL;
 use crate::Engine;
+use crate::collections::FoldHasher;
 use crate::merchant::Merchant;
 use crate::settings::Kind;
-use crate::store::hasher::FoldHasher;
+use crate::state::outbox::row;
+use crate::state::{Stage, UndeliveredEvent};
 use protocol::id::{MchId, OutTradeNo};
 use protocol::message::{DeliveryAttempt, DeliveryCause};
 use std::collections::{HashMap, VecDeque};
@@ -98,16 +99,16 @@ impl Attempts {
 
 impl Engine {
     #[inline]
-    pub(crate) fn audience(&self, merchant: u32) -> Audience {
-        Audience::of(&self.merchants.at(merchant).merchant)
+    pub(super) fn audience(&self, merchant: u32) -> Audience {
+        Audience::of(&self.state.merchants.at(merchant).merchant)
     }
 
     /// Waiting events go to the new endpoint or audience without their pause.
     pub(crate) fn webhook_changed(&mut self, mch_id: &MchId) {
-        let Some(merchant) = self.merchants.find(mch_id) else { return };
+        let Some(merchant) = self.state.merchants.find(mch_id) else { return };
         if self.term.is_some() {
-            self.outbox.shares.of(merchant).deserted_in = 0;
-            self.outbox.retry_waiting(Some(merchant));
+            self.state.share_mut(merchant).deserted_in = 0;
+            self.retry_waiting(Some(merchant));
         }
     }
 
@@ -117,31 +118,31 @@ impl Engine {
         report: DeliveryAttempt,
         cause: Option<DeliveryCause>,
     ) {
-        let outbox = &mut self.outbox;
+        let outbox = &self.state.outbox;
         let place =
             outbox.logged_id(report.event_id).and_then(|id| outbox.places.get(&id).copied());
         if let Some(event) = place.and_then(|place| outbox.events.get(place).copied())
             && self.term.is_some()
         {
-            let out_trade_no = self.orders[event.payment].out_trade_no;
+            let out_trade_no = self.state.orders[event.payment].out_trade_no;
             let total_max = self.config.webhook_attempts_max;
             let attempt = WebhookAttempt { out_trade_no, report, cause };
-            outbox.attempts.add(event.merchant, attempt, total_max);
+            self.delivery.attempts.add(event.merchant, attempt, total_max);
         }
     }
 
-    pub(super) fn next_retry_ms(&self, event: &UndeliveredEvent) -> Option<u64> {
+    pub(crate) fn next_retry_ms(&self, event: &UndeliveredEvent) -> Option<u64> {
         let wall_us = self.now.wall_us + event.due_us.saturating_sub(self.now.mono_us);
         matches!(event.stage, Stage::Offered { .. }).then_some(wall_us / 1000)
     }
 
     /// The delivery of a merchant's events; `None`: there is no such merchant.
     pub fn webhook_state(&self, mch_id: &MchId) -> Option<WebhookState> {
-        let (merchant, outbox) = (self.merchants.find(mch_id)?, &self.outbox);
+        let (merchant, outbox) = (self.state.merchants.find(mch_id)?, &self.state.outbox);
         // A backlog must not stall the shard, and the newest events have the shortest pauses.
         let newest = outbox.events.get(outbox.shares.newest(merchant));
         let events = std::iter::successors(newest, |event| outbox.events.get(row::older(event)));
-        let attempts = outbox.attempts.by_merchant.get(&merchant);
+        let attempts = self.delivery.attempts.by_merchant.get(&merchant);
         Some(WebhookState {
             waiting: outbox.shares.count(merchant),
             next_retry_ms: events.take(PER_CALL).filter_map(|it| self.next_retry_ms(it)).min(),

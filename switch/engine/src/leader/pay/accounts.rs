@@ -8,119 +8,43 @@
 //! payment keeps them in memory until the payment ends, and sends them to a service once. Another
 //! leader can query or reverse a charge at that service, but starts none there.
 //!
-//! Tested in `tests/rules/services.rs`.
+//! Tested in `tests/rules/providers/services.rs`.
 
-use super::config::{ChannelConfig, ServiceConfig};
-use super::input::{Now, Operation, PayInput};
-use super::order::{FollowUp, PayFlags};
-use super::output::{CardRequest, Outputs, Payer, ServiceRequest};
-use super::payer::is_in_person;
-use super::record::{AccountPut, Begin, ForService};
-use super::rejection::{Ground, Rejection};
-use super::settings::Kind;
-use super::{ApplyError, Engine};
+use crate::config::{ChannelConfig, ServiceConfig};
+use crate::input::{Now, Operation, PayInput};
+use crate::order::{FollowUp, PayFlags};
+use crate::output::{CardRequest, Payer, ServiceRequest};
+use crate::payer::is_in_person;
+use crate::record::{AccountPut, Begin, ForService};
+use crate::settings::Kind;
+use crate::{ACCOUNT_MAX, Engine, Ground, Rejection, is_account};
 use protocol::code::Method;
-use protocol::id::ShortText;
 use protocol::money::Amount;
-use std::collections::HashMap;
 use std::sync::Arc;
-
-pub use switch_contract::ACCOUNT_MAX;
-
-/// Whether a text is a valid account name: printable, and needing no escapes in JSON.
-pub fn is_account(text: &[u8]) -> bool {
-    let plain = |byte: &u8| (0x21..0x7f).contains(byte) && !b"\"\\".contains(byte);
-    text.len() <= ACCOUNT_MAX && text.iter().all(plain)
-}
-
-/// Accounts, sorted by the kind of their service.
-#[derive(Clone, Default)]
-pub(super) struct Accounts(Vec<(ShortText, Arc<str>)>);
-
-impl Accounts {
-    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &(ShortText, Arc<str>)> {
-        self.0.iter()
-    }
-
-    pub(super) fn of(&self, kind: &ShortText) -> Option<&Arc<str>> {
-        self.0.iter().find(|(known, _)| known == kind).map(|(_, account)| account)
-    }
-
-    /// Appends an account; `false` if it is empty or its kind is out of order.
-    pub(super) fn push(&mut self, kind: ShortText, account: &str) -> bool {
-        let follows = self.0.last().is_none_or(|(last, _)| *last < kind) && !account.is_empty();
-        if follows {
-            self.0.push((kind, account.into()));
-        }
-        follows
-    }
-
-    /// Sets an account; an empty text removes it.
-    pub(super) fn put(&mut self, kind: ShortText, account: &str) {
-        let known = self.0.binary_search_by_key(&kind, |(known, _)| *known);
-        match (known, account.is_empty()) {
-            (Ok(at), true) => drop(self.0.remove(at)),
-            (Ok(at), false) => self.0[at].1 = account.into(),
-            (Err(_), true) => {}
-            (Err(at), false) => self.0.insert(at, (kind, account.into())),
-        }
-    }
-}
-
-/// The interned account names that attempts refer to. An index is valid only in this replica's
-/// memory.
-pub(super) struct AccountTexts {
-    texts: Vec<Arc<str>>,
-    places: HashMap<Arc<str>, u32>,
-}
-
-impl AccountTexts {
-    pub(super) fn new() -> Self {
-        // Index 0: no account.
-        Self { texts: vec!["".into()], places: HashMap::new() }
-    }
-
-    pub(super) fn text(&self, place: u32) -> &Arc<str> {
-        &self.texts[place as usize]
-    }
-
-    pub(super) fn place(&mut self, text: &str) -> u32 {
-        if text.is_empty() {
-            return 0;
-        }
-        if let Some(place) = self.places.get(text) {
-            return *place;
-        }
-        let (place, text) = (self.texts.len() as u32, Arc::<str>::from(text));
-        self.texts.push(Arc::clone(&text));
-        self.places.insert(text, place);
-        place
-    }
-}
 
 impl Engine {
     /// The account for a new charge over this channel; empty if the channel needs none. `None`: the
     /// merchant cannot use the channel.
     #[inline]
-    pub(super) fn account(&self, merchant: u32, number: u16) -> Option<&Arc<str>> {
+    pub(crate) fn account(&self, merchant: u32, number: u16) -> Option<&Arc<str>> {
         let contract = self.contract(number);
         let Some(service) = &contract.service else {
-            let is_offered = !contract.details || self.level.names_accounts();
-            return is_offered.then(|| self.accounts.text(0));
+            let is_offered = !contract.details || self.state.level.names_accounts();
+            return is_offered.then(|| self.state.accounts.text(0));
         };
-        let own = self.merchants.at(merchant).accounts.of(&service.kind);
+        let own = self.state.merchants.at(merchant).accounts.of(&service.kind);
         let account = match contract.rules.needs_own_account {
             true => own,
-            false => own.or_else(|| self.accounts_of_all.of(&service.kind)),
+            false => own.or_else(|| self.state.accounts_of_all.of(&service.kind)),
         };
         account.filter(|account| match &service.cards {
-            Some(cards) => self.level.takes_cards() && cards.charges(account),
-            None => self.level.names_accounts(),
+            Some(cards) => self.state.level.takes_cards() && cards.charges(account),
+            None => self.state.level.names_accounts(),
         })
     }
 
     /// The channel's payment service settings; `None` for a native channel.
-    pub(super) fn service(&self, number: u16) -> Option<&ServiceConfig> {
+    pub(crate) fn service(&self, number: u16) -> Option<&ServiceConfig> {
         self.contract(number).service.as_ref()
     }
 
@@ -132,9 +56,9 @@ impl Engine {
         channel: u16,
         pay: &PayInput<'_>,
     ) -> Option<(Arc<str>, [u8; 16])> {
-        let has_rule = self.routes.logs_addresses && is_in_person(pay.scene)
-            || self.routes.logs_card_addresses && pay.method == Method::Card;
-        let is_watched = has_rule && pay.client_ip != [0; 16] && self.level.names_accounts();
+        let has_rule = self.site.routes.logs_addresses && is_in_person(pay.scene)
+            || self.site.routes.logs_card_addresses && pay.method == Method::Card;
+        let is_watched = has_rule && pay.client_ip != [0; 16] && self.state.level.names_accounts();
         (is_watched || self.may_tell_payer(merchant)).then_some(())?;
         Some((Arc::clone(self.account(merchant, channel)?), pay.client_ip))
     }
@@ -149,26 +73,26 @@ impl Engine {
 
     /// Keeps the payer details of a committed payment, if a channel may need them. Followers keep
     /// them only for a later attempt.
-    pub(super) fn remember_payer(&mut self, begin: &Begin<'_>, merchant: u32) {
+    pub(crate) fn remember_payer(&mut self, begin: &Begin<'_>, merchant: u32) {
         let unlogged = self.take_unlogged(begin.sequence);
         if unlogged.is_none() && self.omits_token(begin) {
             return;
         }
         let may_continue =
-            || self.ended.is_none() && self.contract(begin.channel).rules.may_fail_over;
+            || self.site.ended.is_none() && self.contract(begin.channel).rules.may_fail_over;
         if let Some(ForService { account, client_ip, .. }) = begin.service
             && (self.term.is_some() || may_continue())
             && (!account.is_empty() || self.may_tell_payer(merchant))
         {
             let payer =
                 Payer { client_ip, content: unlogged.unwrap_or_else(|| begin.content.into()) };
-            self.payers.insert(begin.sequence, Arc::new(payer));
+            self.site.payers.insert(begin.sequence, Arc::new(payer));
         }
     }
 
     /// The extra data for a request about an attempt; `None` if the channel needs none.
     #[inline]
-    pub(super) fn ask_service(
+    pub(crate) fn ask_service(
         &self,
         channel: u16,
         sequence: u64,
@@ -185,14 +109,15 @@ impl Engine {
         operation: Operation,
         ordinal: u8,
     ) -> Option<Arc<ServiceRequest>> {
-        let (order, attempt) = (&self.orders[sequence], self.orders.attempt(sequence, ordinal)?);
-        let payer = self.payers.get(&sequence).filter(|_| operation == Operation::Charge);
+        let (order, attempt) =
+            (&self.state.orders[sequence], self.state.orders.attempt(sequence, ordinal)?);
+        let payer = self.site.payers.get(&sequence).filter(|_| operation == Operation::Charge);
         let charged = if attempt.charged > 0 { attempt.charged } else { order.amount };
         let card = self.card_request(sequence, ordinal);
         let reverses_purchase = card.is_some() && operation == Operation::Reverse;
         Some(Arc::new(ServiceRequest {
-            account: Arc::clone(self.accounts.text(attempt.account)),
-            grant: self.grant(order.merchant, self.accounts.text(attempt.account)),
+            account: Arc::clone(self.state.accounts.text(attempt.account)),
+            grant: self.grant(order.merchant, self.state.accounts.text(attempt.account)),
             total: Amount::new(charged)?,
             begun_ms: attempt.began_ms,
             charge_begun_ms: attempt.began_ms,
@@ -202,7 +127,7 @@ impl Engine {
             scene: order.scene,
             channel_ref: attempt.reference().0,
             reason: None,
-            mch_id: self.merchants.at(order.merchant).merchant.mch_id,
+            mch_id: self.state.merchants.at(order.merchant).merchant.mch_id,
             out_trade_no: order.out_trade_no,
             again: reverses_purchase && !self.is_only_copy(order.live.case),
             card,
@@ -211,13 +136,13 @@ impl Engine {
     }
 
     /// Looked up for each request, because a new authorisation invalidates the previous one.
-    pub(super) fn grant(&self, merchant: u32, account: &str) -> Option<Arc<[u8]>> {
-        let settings = &self.merchants.at(merchant).merchant.settings;
+    pub(crate) fn grant(&self, merchant: u32, account: &str) -> Option<Arc<[u8]>> {
+        let settings = &self.state.merchants.at(merchant).merchant.settings;
         settings.get(Kind::AlipayToken, account).map(|it| it.secret.into())
     }
 
     /// As [`Self::ask_service`], about a refund. `again`: it may have been sent before.
-    pub(super) fn ask_service_refund(
+    pub(crate) fn ask_service_refund(
         &self,
         channel: u16,
         refund: &FollowUp,
@@ -239,53 +164,22 @@ impl Engine {
     }
 
     /// The time of the first query about a charge that the channel is still processing.
-    pub(super) fn first_question_us(&self, channel: u16, now: Now) -> u64 {
+    pub(crate) fn first_question_us(&self, channel: u16, now: Now) -> u64 {
         let contract = self.contract(channel);
         let pause = contract.rules.first_query_waits.then_some(contract.first_query_after_us);
         now.mono_us.saturating_add(pause.unwrap_or_default())
     }
 
     /// Validates a command that sets a merchant's account or the default account.
-    pub(super) fn judge_account(&self, put: &AccountPut) -> Result<(), Rejection> {
-        self.level.require(3)?;
+    pub(crate) fn judge_account(&self, put: &AccountPut) -> Result<(), Rejection> {
+        self.state.level.require(3)?;
         if put.kind.is_empty() || !is_account(put.account.as_bytes()) {
             return Err(Ground::Invalid
                 .because(format!("an account has at most {ACCOUNT_MAX} printable characters")));
         }
-        if put.mch_id.as_ref().is_some_and(|mch_id| self.merchants.find(mch_id).is_none()) {
+        if put.mch_id.as_ref().is_some_and(|mch_id| self.state.merchants.find(mch_id).is_none()) {
             return Err(Ground::NoMerchant.into());
         }
-        Ok(())
-    }
-
-    pub(super) fn apply_account(
-        &mut self,
-        put: &AccountPut,
-        leads: bool,
-        out: &mut Outputs,
-    ) -> Result<(), ApplyError> {
-        let accounts = match &put.mch_id {
-            Some(mch_id) => {
-                let place = self.merchants.find(mch_id).ok_or(ApplyError::UnknownMerchant)?;
-                &mut self.merchants.at_mut(place).accounts
-            }
-            None => &mut self.accounts_of_all,
-        };
-        accounts.put(put.kind, &put.account);
-        if let Some(place) = put.mch_id.and_then(|mch_id| self.merchants.find(&mch_id)) {
-            self.merchants.reindex(place);
-        }
-        self.channels.iter_mut().for_each(|channel| channel.signers.needs(&put.account));
-        self.answer_ticket(leads, out, || {
-            let whose = match put.mch_id {
-                Some(mch_id) => format!("merchant {mch_id}"),
-                None => "merchants without an account of their own".to_owned(),
-            };
-            match put.account.is_empty() {
-                true => format!("{} has no account for {whose}", put.kind),
-                false => format!("{} uses account {} for {whose}", put.kind, put.account),
-            }
-        });
         Ok(())
     }
 }

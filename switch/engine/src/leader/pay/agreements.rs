@@ -3,17 +3,15 @@
 //! Only the leader that accepted a payment sends its first charge, and no other request needs the
 //! number. So it is left out rather than encrypted. The fingerprint still covers it.
 
-use super::Engine;
-use super::input::Now;
-use super::output::Outputs;
-use super::payer::encode_without_token;
-use super::record::{Begin, Record};
+use crate::payer::encode_without_token;
+use crate::record::{Begin, Record};
+use crate::{Engine, Now, Outputs};
 use protocol::code::{Method, Scene};
 use std::collections::BTreeMap;
 
 /// What a leader has left out of its proposals.
 #[derive(Default)]
-pub(super) struct Unlogged {
+pub(crate) struct Unlogged {
     /// The full content by sequence, until the record is applied.
     contents: BTreeMap<u64, Box<[u8]>>,
     buffer: Vec<u8>,
@@ -21,29 +19,29 @@ pub(super) struct Unlogged {
 
 impl Engine {
     #[inline]
-    pub(super) fn propose_begin(&mut self, begin: Begin<'_>, now: Now, out: &mut Outputs) {
+    pub(crate) fn propose_begin(&mut self, begin: Begin<'_>, now: Now, out: &mut Outputs) {
         if !self.omits_token(&begin) {
             self.propose(now, &Record::Begin(begin), out);
             return;
         }
         if begin.service.is_some() {
-            self.leading.unlogged.contents.insert(begin.sequence, begin.content.into());
+            self.leader.unlogged.contents.insert(begin.sequence, begin.content.into());
         }
-        let mut content = std::mem::take(&mut self.leading.unlogged.buffer);
+        let mut content = std::mem::take(&mut self.leader.unlogged.buffer);
         content.clear();
         encode_without_token(begin.content, &mut content);
         // An unsalted hash would let one search find all numbers.
         self.propose(now, &Record::Begin(Begin { content: &content, payer_hash: 0, ..begin }), out);
-        self.leading.unlogged.buffer = content;
+        self.leader.unlogged.buffer = content;
     }
 
     /// The full content of a record without its token, if this leader has proposed it.
     pub(super) fn take_unlogged(&mut self, sequence: u64) -> Option<Box<[u8]>> {
-        self.leading.unlogged.contents.remove(&sequence)
+        self.leader.unlogged.contents.remove(&sequence)
     }
 
     pub(super) fn omits_token(&self, begin: &Begin<'_>) -> bool {
         (begin.method, begin.scene) == (Method::Wallet, Scene::Recurring)
-            && self.level.omits_agreements()
+            && self.state.level.omits_agreements()
     }
 }

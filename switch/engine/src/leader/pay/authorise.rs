@@ -1,26 +1,25 @@
 //! Authorisations: payments that only reserve their amount (docs/internals/state-machine.md, C20).
 //!
 //! An authorised attempt is AWAITING, so close, reverse and expiry void it like any unpaid attempt.
-//! `capture.rs` takes the money. Tested in `tests/rules/captures.rs`.
+//! `leader/refund/capture.rs` takes the money. Tested in `tests/rules/follow_ups/captures.rs`.
 
-use super::Engine;
-use super::channel_answer::Statement;
-use super::config::ChannelConfig;
-use super::input::Evidence;
-use super::mutation::Mutation;
-use super::order::{AttemptState, Class, Order, PayFlags};
-use super::routing::{Passed, Wish};
+use crate::config::ChannelConfig;
+use crate::input::Evidence;
+use crate::leader::Statement;
+use crate::order::{AttemptState, Class, Order, PayFlags};
+use crate::routing::{Passed, Wish};
+use crate::{Engine, Mutation};
 use protocol::code::{OrderState, Reason};
 
 impl Order {
     #[inline]
-    pub(super) fn is_authorisation(&self) -> bool {
+    pub(crate) fn is_authorisation(&self) -> bool {
         self.flags.has(PayFlags::AUTHORISE)
     }
 
     /// Whether the amount is reserved, and neither a capture nor a cancel is committed.
     #[inline]
-    pub(super) fn is_authorised(&self) -> bool {
+    pub(crate) fn is_authorised(&self) -> bool {
         self.is_authorisation() && self.state == OrderState::WaitPayer && !self.cancel.is_cancel()
     }
 }
@@ -28,11 +27,11 @@ impl Order {
 impl Engine {
     /// Authorisations stay in memory for days, and must not crowd out other payments.
     pub(super) fn is_full_of_authorisations(&self) -> bool {
-        self.leading.authorisations.len() as u64 >= self.held_max() / 4
+        self.leader.authorisations.len() as u64 >= self.held_max() / 4
     }
 
     /// Checks that a channel keeps an amount reserved until the payment expires.
-    pub(super) fn can_authorise(
+    pub(crate) fn can_authorise(
         &self,
         channel: &ChannelConfig,
         wish: &Wish<'_>,
@@ -48,7 +47,7 @@ impl Engine {
     /// Reinterprets a statement that was classified as if it were about a charge. A reserved amount
     /// must never count as taken, or it would be refunded.
     #[cold]
-    pub(super) fn about_authorisation(
+    pub(crate) fn about_authorisation(
         &self,
         order: &Order,
         evidence: &Evidence,
@@ -73,14 +72,15 @@ impl Engine {
     }
 
     /// Whether a restore may have lost a capture, and the provider has not yet ruled that out.
-    pub(super) fn may_have_lost_capture(&self, sequence: u64) -> bool {
-        self.may_have_been_paid(sequence) && !self.case_is_known(self.orders[sequence].live.case)
+    fn may_have_lost_capture(&self, sequence: u64) -> bool {
+        self.may_have_been_paid(sequence)
+            && !self.case_is_known(self.state.orders[sequence].live.case)
     }
 
     /// Whether a restored card authorisation has yet to reach operators. A void must wait: the host
     /// may respond "not found" because a lost capture has taken the money.
-    pub(super) fn void_may_hide_capture(&self, sequence: u64) -> bool {
-        let order = &self.orders[sequence];
+    pub(crate) fn void_may_hide_capture(&self, sequence: u64) -> bool {
+        let order = &self.state.orders[sequence];
         order.is_authorisation()
             && order.attempt.state != AttemptState::Manual
             && self.is_unknowable(sequence)
@@ -88,8 +88,8 @@ impl Engine {
 
     /// Whether an authorisation only waits for its merchant. It is not in doubt and is not queried.
     #[inline]
-    pub(super) fn awaits_capture(&self, sequence: u64, wall_us: u64) -> bool {
-        let order = &self.orders[sequence];
+    pub(crate) fn awaits_capture(&self, sequence: u64, wall_us: u64) -> bool {
+        let order = &self.state.orders[sequence];
         order.is_authorised() && !order.expired(wall_us) && !self.may_have_lost_capture(sequence)
     }
 }

@@ -1,10 +1,10 @@
 //! The response to a pay whose order ID belongs to a payment with other content.
 
-use super::Engine;
-use super::input::{Now, PayInput};
 use super::offers::withhold_ended;
-use super::order::PayFlags;
-use super::output::{Reply, ReplyBody};
+use crate::Engine;
+use crate::input::{Now, PayInput};
+use crate::order::PayFlags;
+use crate::output::{Reply, ReplyBody};
 use protocol::code::Code;
 
 impl Engine {
@@ -15,7 +15,9 @@ impl Engine {
         let mut reply = Reply::refusal(waiter, Code::IdempotencyConflict, 0);
         reply.body.field_at_fault = self.differing_field(sequence, pay);
         // The checkout acts for payers, who may not see the merchant's other payments.
-        if pay.origin.checkout.is_none() && self.may_query(self.orders[sequence].merchant, now) {
+        if pay.origin.checkout.is_none()
+            && self.may_query(self.state.orders[sequence].merchant, now)
+        {
             let mut query = Reply { waiter, body: self.order_body(sequence, Code::Ok, false) };
             withhold_ended(std::slice::from_mut(&mut query), now);
             // Its offer would make this caller's payer pay on another request's terms.
@@ -27,7 +29,7 @@ impl Engine {
 
     /// A field in which a pay differs from its payment. Of the texts, only a fingerprint is kept.
     fn differing_field(&self, sequence: u64, pay: &PayInput<'_>) -> Option<&'static str> {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let fields = [
             ("amount", order.amount != pay.amount.minor()),
             ("currency", order.currency != pay.currency),

@@ -1,52 +1,39 @@
-//! Pay and query: duplicates, merchant, limits, route; then the BEGIN record.
+//! New payments: duplicates, merchant, limits, route; then the BEGIN record and its attempts.
+//! This folder proposes orders, and takes from the merchants' limits and the channels' capacity.
 //!
 //! A refusal writes no record and leaves the number free. The checks run in a fixed order: the
 //! duplicate check first (a known payment's outcome must not depend on limits), the rate limit last
 //! (a refused request uses no rate).
 
-use super::Engine;
-use super::capacity::FULL_RETRY_MS;
-use super::input::{Now, OrderInput, Origin, PayInput, Waiter};
-use super::markers::Requester;
-use super::merchant::MerchantStatus;
-use super::merchants::daily::until_tomorrow_ms;
-use super::mutation::Mutation;
-use super::order::{Attempt, AttemptState, CancelCause, Class, Live, Order, PayFlags};
-use super::output::{Outputs, Reply};
-use super::payer::PayerDetails;
-use super::record::{Begin, ForService};
-use super::routing::Wish;
-use super::shut::{Asker, CancelBefore};
-use super::store::slab::NIL;
-use super::waiter::Owner;
-use protocol::code::{Code, OrderState, Reason};
-use protocol::id::ShortText;
-use protocol::message::OrderRef;
+mod accounts;
+pub(crate) mod agreements;
+mod attempts;
+mod authorise;
+mod cards;
+mod conflict;
+pub(crate) mod offers;
+
+use super::{BUSY_RETRY_MS, Owner, Refused, TOO_MANY_ASK};
+use crate::capacity::FULL_RETRY_MS;
+use crate::input::{Now, PayInput};
+use crate::leader::cancel::tombstones::{Asker, CancelBefore};
+use crate::leader::checkout::links::Requester;
+use crate::merchant::MerchantStatus;
+use crate::order::PayFlags;
+use crate::output::{Outputs, Reply};
+use crate::payer::PayerDetails;
+use crate::record::{Begin, ForService};
+use crate::routing::Wish;
+use crate::state::until_tomorrow_ms;
+use crate::{Engine, Mutation};
+use protocol::code::{Code, OrderState};
 use protocol::money::Currency;
 
-/// A refusal code and the retry delay in milliseconds (0: a retry does not help, or the delay is
-/// unknown).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Refused(pub(super) Code, pub(super) u32);
-
-impl From<Code> for Refused {
-    fn from(code: Code) -> Self {
-        Self(code, 0)
-    }
-}
-
-impl Refused {
-    /// The refusal as an answer.
-    pub(super) fn reply(self, waiter: Waiter) -> Reply {
-        Reply::refusal(waiter, self.0, self.1)
-    }
-}
-
 /// The refusal of a pay, with the field at fault.
-pub(super) struct NotTaken(pub(super) Refused, pub(super) Option<&'static str>);
+pub(crate) struct NotTaken(pub(crate) Refused, pub(crate) Option<&'static str>);
 
 impl NotTaken {
-    pub(super) fn invalid(field: &'static str) -> Self {
+    pub(crate) fn invalid(field: &'static str) -> Self {
         Self(Code::InvalidField.into(), Some(field))
     }
 }
@@ -57,15 +44,8 @@ impl<T: Into<Refused>> From<T> for NotTaken {
     }
 }
 
-/// The refusal for a request about a record that is not durable yet, if the request cannot wait for
-/// the commit: too many requests wait already, or the record is another request's.
-pub(super) const TOO_MANY_ASK: Refused = Refused(Code::Overloaded, BUSY_RETRY_MS);
-
-/// Retry delay when a channel or queue is full or down, milliseconds.
-const BUSY_RETRY_MS: u32 = 200;
-
 impl Engine {
-    pub(super) fn pay(&mut self, pay: &PayInput<'_>, now: Now, out: &mut Outputs) {
+    pub(crate) fn pay(&mut self, pay: &PayInput<'_>, now: Now, out: &mut Outputs) {
         // API callers may use the tag for their own purposes. On a link or code it always freezes.
         if pay.flags.has(PayFlags::SHARING)
             && !pay.flags.has(PayFlags::CHECKOUT)
@@ -86,8 +66,8 @@ impl Engine {
             return self.create_link(pay, now, out);
         }
         let merchant = self.merchant_of(&pay.origin)?;
-        if let Some(sequence) = self.orders.find(&pay.digest, merchant, &pay.out_trade_no) {
-            if self.orders[sequence].is_marker() {
+        if let Some(sequence) = self.state.orders.find(&pay.digest, merchant, &pay.out_trade_no) {
+            if self.state.orders[sequence].is_marker() {
                 self.report_marker(sequence, Requester::Other(pay.origin.waiter), out);
                 return Ok(());
             }
@@ -105,7 +85,7 @@ impl Engine {
         if pay.forbidden_tags || self.lacks_level_for(pay) {
             return Err(NotTaken::invalid("tags"));
         }
-        if pay.flags != PayFlags::NONE && !self.level.has_pay_flags() {
+        if pay.flags != PayFlags::NONE && !self.state.level.has_pay_flags() {
             return Err(Code::NoRoute.into());
         }
         self.judge_expiry(pay, now)?;
@@ -134,19 +114,6 @@ impl Engine {
         Ok(())
     }
 
-    /// The merchant's index in the directory. Fails unless this replica leads in the request's term.
-    pub(super) fn merchant_of(&self, origin: &Origin) -> Result<u32, Refused> {
-        // The leader of a term in between may have rejected another copy of the request.
-        let is_stale = origin.term != 0 && self.term != Some(origin.term);
-        if self.term.is_none() || is_stale && !self.mutated(Mutation::StaleForwardExecutes) {
-            return Err(Code::NotLeader.into());
-        }
-        if origin.checkout.is_some() && !self.level.has_checkout() {
-            return Err(Code::NoRoute.into());
-        }
-        self.merchants.find(&origin.mch_id).ok_or(Code::UnknownMerchant.into())
-    }
-
     /// The channel for a new payment.
     fn first_channel(&mut self, merchant: u32, pay: &PayInput<'_>) -> Result<u16, NotTaken> {
         let mut choice = self.first_choice(merchant, &Wish::of(pay));
@@ -166,7 +133,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Refused> {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let running = order.state == OrderState::Processing;
         let owner = Owner::Order(sequence);
         let is_same = match self.is_adopted(sequence) {
@@ -198,7 +165,7 @@ impl Engine {
     /// Whether a tag has the long form while a site may still read the log that knows no such form.
     fn lacks_level_for(&self, pay: &PayInput<'_>) -> bool {
         let details = || PayerDetails::read(pay.method, pay.scene, pay.client_ip, pay.content);
-        !self.level.keeps_texts() && details().is_some_and(|details| !details.tags.is_plain())
+        !self.state.level.keeps_texts() && details().is_some_and(|details| !details.tags.is_plain())
     }
 
     fn judge_expiry(&self, pay: &PayInput<'_>, now: Now) -> Result<(), NotTaken> {
@@ -220,7 +187,7 @@ impl Engine {
         has_second_signature: bool,
         now: Now,
     ) -> Result<(), Refused> {
-        let entry = self.merchants.at_mut(merchant);
+        let entry = self.state.admission(merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
         let bounds = limits.bounds(currency);
         let single_max = match entry.merchant.status_now() {
@@ -254,9 +221,9 @@ impl Engine {
         out: &mut Outputs,
     ) {
         let service = self.for_service(merchant, channel, pay);
-        let trace = self.take_trace(channel, self.orders.len(), now, out);
+        let trace = self.take_trace(channel, self.state.orders.len(), now, out);
         let begin = Begin {
-            sequence: self.orders.len(),
+            sequence: self.state.orders.len(),
             ordinal: 1,
             mch_id: pay.origin.mch_id,
             out_trade_no: pay.out_trade_no,
@@ -283,12 +250,12 @@ impl Engine {
             }),
             content: pay.content,
         };
-        let sequence = self.orders.push(order_of(&begin, merchant));
+        let sequence = self.state.propose_order(&begin, merchant);
         self.set_charge_in_flight(sequence, true);
         self.take_capacity(channel, merchant);
-        self.leading.payer_usage.opened_from(&self.orders[sequence], pay.client_ip);
+        self.leader.payer_usage.opened_from(&self.state.orders[sequence], pay.client_ip);
         if pay.flags.has(PayFlags::AUTHORISE) {
-            self.leading.authorisations.insert(sequence);
+            self.leader.authorisations.insert(sequence);
         }
         if let Some(live) = self.live_channel(channel) {
             live.in_flight += 1;
@@ -298,139 +265,5 @@ impl Engine {
         if self.mutated(Mutation::SendBeforeCommitted) {
             self.send_charge(sequence, out);
         }
-    }
-
-    pub(super) fn query(&mut self, query: &OrderInput, now: Now, out: &mut Outputs) {
-        if query.watch && query.origin.checkout.is_none() && self.watch_order(query, now, out) {
-            return;
-        }
-        let waiter = query.origin.waiter;
-        if let Some(checkout) = &query.origin.checkout
-            && let Some(currency) = checkout.profile
-        {
-            let reply = self.profile(query, (checkout, currency), now);
-            let reply = reply.map(|reply| self.with_link(reply, query));
-            return out.replies.push(reply.unwrap_or_else(|refused| refused.reply(waiter)));
-        }
-        let found = self
-            .take_query_rate(&query.origin, query.prepaid, now)
-            .and_then(|merchant| self.find_order(merchant, &query.order, &query.digest))
-            .and_then(|sequence| self.require_try(&query.origin, sequence));
-        if let (Err(Refused(Code::OrderNotFound, _)), OrderRef::OutTradeNo(no)) =
-            (found, &query.order)
-        {
-            let told = self.tell_shut((&query.digest, no), Asker::of_query(query), now, out);
-            return told.unwrap_or_else(|refused| out.replies.push(refused.reply(waiter)));
-        }
-        match found {
-            Ok(sequence) => {
-                if query.refresh {
-                    self.ask_soon(sequence, now, out);
-                }
-                let owner = Owner::Order(sequence);
-                let reply = if self.is_durable(owner) {
-                    Reply { waiter, body: self.order_body(sequence, Code::Ok, false) }
-                } else if self.hold(owner, waiter, false, now) {
-                    return;
-                } else {
-                    TOO_MANY_ASK.reply(waiter)
-                };
-                out.replies.push(reply);
-            }
-            Err(refused) => out.replies.push(refused.reply(waiter)),
-        }
-    }
-
-    /// Takes the rate of a query before it waits for the store, so that the merchant's rate limit
-    /// also bounds disk reads. Returns `false` if the query was refused.
-    pub fn prepay_query(&mut self, origin: &Origin, now: Now, out: &mut Outputs) -> bool {
-        let taken = self.take_query_rate(origin, false, now);
-        taken.map_err(|refused| out.replies.push(refused.reply(origin.waiter))).is_ok()
-    }
-
-    pub(super) fn take_query_rate(
-        &mut self,
-        origin: &Origin,
-        prepaid: bool,
-        now: Now,
-    ) -> Result<u32, Refused> {
-        let merchant = self.merchant_of(origin)?;
-        // The HTTP servers limit payers' queries.
-        if prepaid || origin.is_payer() {
-            return Ok(merchant);
-        }
-        let entry = self.merchants.at_mut(merchant);
-        let limits = entry.merchant.limits_at(now.wall_us / 1000);
-        if let Err(retry) = entry.query.check(now.wall_us, limits.query_per_minute, limits.burst) {
-            return Err(self.rate_limited(merchant, "query_per_minute", retry, now));
-        }
-        entry.query.take(now.wall_us, limits.query_per_minute, limits.burst);
-        Ok(merchant)
-    }
-
-    /// A merchant's order by either number.
-    pub(super) fn find_order(
-        &self,
-        merchant: u32,
-        order: &OrderRef,
-        digest: &[u8; 16],
-    ) -> Result<u64, Refused> {
-        let found = match order {
-            OrderRef::OutTradeNo(no) => self.orders.find(digest, merchant, no),
-            OrderRef::TransactionId(id) => self.sequence_of(*id).filter(|sequence| {
-                self.orders.get(*sequence).is_some_and(|order| order.merchant == merchant)
-            }),
-        };
-        found.ok_or(Code::OrderNotFound.into())
-    }
-}
-
-/// Builds a new order from its BEGIN record.
-pub(super) fn order_of(begin: &Begin<'_>, merchant: u32) -> Order {
-    Order {
-        digest: begin.digest,
-        fingerprint: begin.fingerprint,
-        amount: begin.amount.minor(),
-        refunded: 0,
-        reserved: 0,
-        time_expire_ms: begin.time_expire_ms,
-        created_ms: 0,
-        finished_ms: 0,
-        merchant,
-        earlier: NIL,
-        refunds: NIL,
-        events: 0,
-        gateway: begin.gateway,
-        reason: Reason::None,
-        out_trade_no: begin.out_trade_no,
-        currency: begin.currency,
-        method: begin.method,
-        scene: begin.scene,
-        state: OrderState::Processing,
-        cancel: CancelCause::None,
-        notify: begin.notify,
-        flags: begin.flags,
-        context: Default::default(),
-        refund_count: 0,
-        attempt: Attempt { hashed_refunds: begin.hashed_refunds, ..new_attempt(1, begin.channel) },
-        live: Live::NONE,
-    }
-}
-
-/// An attempt that just started.
-pub(super) fn new_attempt(ordinal: u8, channel: u16) -> Attempt {
-    Attempt {
-        account: 0,
-        began_ms: 0,
-        charged: 0,
-        channel_ref: ShortText::EMPTY,
-        channel,
-        reason: Reason::None,
-        ordinal,
-        state: AttemptState::Started,
-        class: Class::Silent,
-        noted: false,
-        reversal_started: false,
-        hashed_refunds: false,
     }
 }

@@ -1,22 +1,18 @@
 //! The capture of an authorisation (docs/internals/state-machine.md, C20).
 //!
-//! It is a follow-up, so `refund.rs` sends and resolves it. A capture and a void exclude each other:
-//! the first proposal wins. Tested in `tests/rules/captures.rs`.
+//! It is a follow-up, so `leader/refund/` sends and resolves it. A capture and a void exclude each
+//! other: the first proposal wins. Tested in `tests/rules/follow_ups/captures.rs`.
 
-use super::Engine;
-use super::admit::{Refused, TOO_MANY_ASK};
-use super::input::{CaptureInput, Now};
-use super::merchant::MerchantStatus;
-use super::mutation::Mutation;
-use super::order::{CancelCause, FollowUp, FollowUpKind};
-use super::output::Outputs;
-use super::postponed::Postponed;
-use super::record::RefundedBy;
-use super::waiter::Owner;
+use crate::input::{CaptureInput, Now};
+use crate::leader::{Owner, Postponed, Refused, TOO_MANY_ASK};
+use crate::merchant::MerchantStatus;
+use crate::order::{AttemptState, CancelCause, FollowUp, FollowUpKind};
+use crate::record::RefundedBy;
+use crate::{Engine, Mutation, Outputs};
 use protocol::code::{Code, OrderState, Reason, RefundState};
 
 impl Engine {
-    pub(super) fn capture(&mut self, input: &CaptureInput, now: Now, out: &mut Outputs) {
+    pub(crate) fn capture(&mut self, input: &CaptureInput, now: Now, out: &mut Outputs) {
         if let Err(refused) = self.try_capture(input, now, out) {
             let mut reply = self.refusal(&input.origin, (&input.order, &input.digest), refused);
             if refused.0 == Code::InvalidField {
@@ -35,7 +31,7 @@ impl Engine {
         let merchant = self.merchant_of(&input.origin)?;
         let found = self.find_order(merchant, &input.order, &input.digest);
         let sequence = self.or_shut(found, &input.digest, Code::NotPaid, now)?;
-        let order = self.orders.committed(sequence).ok_or(TOO_MANY_ASK)?;
+        let order = self.state.orders.committed(sequence).ok_or(TOO_MANY_ASK)?;
         let is_voiding = order.live.cancelling != CancelCause::None
             && !self.mutated(Mutation::CaptureIgnoresVoid);
         let known = self.capture_of(sequence).filter(|_| !self.mutated(Mutation::CapturesTwice));
@@ -44,7 +40,7 @@ impl Engine {
             return self.retry_follow_up(place, same, &input.origin, now, out);
         }
         if order.live.ending || is_voiding {
-            self.leading.postponed.push(Postponed::Capture(*input));
+            self.leader.postponed.push(Postponed::Capture(*input));
             return Ok(());
         }
         let place = self.start_capture(sequence, input, None, now, out)?;
@@ -53,7 +49,7 @@ impl Engine {
     }
 
     /// Validates and proposes the first capture. No outcome or void may be proposed.
-    pub(super) fn start_capture(
+    pub(crate) fn start_capture(
         &mut self,
         sequence: u64,
         input: &CaptureInput,
@@ -63,17 +59,17 @@ impl Engine {
     ) -> Result<u32, Refused> {
         self.check_capturable(sequence, input, now)?;
         self.judge_channel(sequence, now)?;
-        let attempt = self.orders[sequence].attempt.ordinal;
+        let attempt = self.state.orders[sequence].attempt.ordinal;
         let capture = (sequence, FollowUpKind::Capture, attempt, input.amount.minor());
-        let place = self.propose_refund_by((by, ""), capture, None, false, now, out)?;
+        let place = self.propose_refund((by, ""), capture, None, false, now, out)?;
         // Without its case the attempt cannot expire.
-        self.close_case(self.orders[sequence].live.case);
+        self.close_case(self.state.orders[sequence].live.case);
         Ok(place)
     }
 
     fn check_capturable(&self, sequence: u64, input: &CaptureInput, now: Now) -> Result<(), Code> {
-        let order = &self.orders[sequence];
-        let status = self.merchants.at(order.merchant).merchant.status_now();
+        let order = &self.state.orders[sequence];
+        let status = self.state.merchants.at(order.merchant).merchant.status_now();
         let has_expired = match order.state.is_final() {
             true => order.reason == Reason::Expired,
             false => order.cancel == CancelCause::Expired || order.expired(now.wall_us),
@@ -98,12 +94,12 @@ impl Engine {
 
     /// The payment's capture, proposed or committed, with its slab index.
     #[inline]
-    pub(super) fn capture_of(&self, sequence: u64) -> Option<(u32, &FollowUp)> {
-        self.orders.refunds_of(sequence).find(|(_, it)| it.kind == FollowUpKind::Capture)
+    pub(crate) fn capture_of(&self, sequence: u64) -> Option<(u32, &FollowUp)> {
+        self.refunds_of(sequence).find(|(_, it)| it.kind == FollowUpKind::Capture)
     }
 
     /// The amount of a capture that only operators have declared failed. It may be booked.
-    pub(super) fn unconfirmed_capture(&self, sequence: u64) -> Option<i64> {
+    pub(crate) fn unconfirmed_capture(&self, sequence: u64) -> Option<i64> {
         let (_, capture) = self.capture_of(sequence)?;
         ((capture.state, capture.reason) == (RefundState::Failed, Reason::Operator))
             .then_some(capture.amount)
@@ -111,7 +107,16 @@ impl Engine {
 
     /// Whether a capture may still succeed. Nothing else then changes the attempt.
     #[inline]
-    pub(super) fn is_capturing(&self, sequence: u64) -> bool {
+    pub(crate) fn is_capturing(&self, sequence: u64) -> bool {
         self.capture_of(sequence).is_some_and(|(_, capture)| capture.is_open())
+    }
+
+    /// The leader's steps after an outcome of the capture.
+    pub(super) fn follow_capture(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
+        match self.state.orders[sequence].attempt.state {
+            AttemptState::Succeeded => self.count_end(sequence),
+            AttemptState::Reversing => self.follow_cancel(sequence, true, now, out),
+            _ => {}
+        }
     }
 }

@@ -1,28 +1,21 @@
 //! External refunds: money that went back without a request in this log
-//! (docs/internals/state-machine.md, C9). Tested in `tests/rules/external.rs`.
+//! (docs/internals/state-machine.md, C9). Tested in `tests/rules/follow_ups/external.rs`.
 //!
 //! Callbacks, responses, bills and operators share no ID for such a refund. Each states a total, and
 //! only the increase is recorded, so they may repeat and overtake each other.
 
-use super::Engine;
-use super::channel_answer::raise;
-use super::input::Now;
-use super::merchant::Merchant;
-use super::order::{FollowUpKind, REVERSAL_ORDINAL};
-use super::output::{AlarmKind, Outputs};
-use super::postponed::Postponed;
-use super::record::{Confirmation, RefundedBy};
-use super::rejection::{Ground, Rejection};
-use super::settings::{Change, Edit, Kind};
-use super::text::Note;
+use crate::leader::Postponed;
+use crate::order::{FollowUpKind, REVERSAL_ORDINAL};
+use crate::output::{AlarmKind, Outputs, raise};
+use crate::record::{Confirmation, RefundedBy};
+use crate::settings::{Change, Edit, Kind};
+use crate::text::Note;
+use crate::{EXTERNAL_REFUND_EVENTS, Engine, Ground, Now, Rejection};
 use protocol::channel::order_digest;
 use protocol::code::{OrderState, RefundState};
 use protocol::id::{ChannelNo, MchId, OutRefundNo, OutTradeNo, ShortText};
 use protocol::message::RefundOrigin;
 use protocol::money::Amount;
-
-/// The name of a merchant's [`Kind::Policy`] setting that turns their events on.
-pub const EXTERNAL_REFUND_EVENTS: &str = "external_refund_events";
 
 /// What a source states about a payment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +42,7 @@ pub struct Returned {
 }
 
 /// A valid record, before it is proposed.
-pub(super) struct Plan {
+pub(crate) struct Plan {
     sequence: u64,
     kind: FollowUpKind,
     id: OutRefundNo,
@@ -58,23 +51,16 @@ pub(super) struct Plan {
     excess: i64,
 }
 
-impl Merchant {
-    /// Whether it gets events for refunds whose IDs it has never seen.
-    pub fn wants_external_events(&self) -> bool {
-        self.settings.get(Kind::Policy, EXTERNAL_REFUND_EVENTS).is_some()
-    }
-}
-
 impl Engine {
     /// Handles the provider's sum of all refunds of a charge, which includes ours.
-    pub(super) fn note_refunded_total(
+    pub(crate) fn note_refunded_total(
         &mut self,
         sequence: u64,
         (charge_no, total): (ChannelNo, i64),
         now: Now,
         out: &mut Outputs,
     ) {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let charge = self.charge_view(sequence, order.attempt.ordinal);
         if order.state == OrderState::Paid && charge.is_some_and(|it| it.charge_no == charge_no) {
             self.record_refunded_total(sequence, total, now, out);
@@ -82,19 +68,19 @@ impl Engine {
     }
 
     /// A total that is older than one of our refunds understates the rest, and never overstates it.
-    pub(super) fn record_refunded_total(
+    pub(crate) fn record_refunded_total(
         &mut self,
         sequence: u64,
         total: i64,
         now: Now,
         out: &mut Outputs,
     ) {
-        let attempt = self.orders[sequence].attempt.ordinal;
+        let attempt = self.state.orders[sequence].attempt.ordinal;
         let Some(recorded) = self.recorded_total(sequence, attempt).filter(|it| *it < total) else {
             return;
         };
         if self.has_open_refund(sequence) || self.is_settling(sequence) {
-            let waiting = self.leading.refunded_totals.entry(sequence).or_default();
+            let waiting = self.leader.refunded_totals.entry(sequence).or_default();
             *waiting = total.max(*waiting);
             return;
         }
@@ -112,19 +98,19 @@ impl Engine {
     }
 
     /// Retries a waiting total after the block that has changed one of the payment's follow-ups.
-    pub(super) fn resume_refunded_total(&mut self, sequence: u64) {
-        if let Some(total) = self.leading.refunded_totals.remove(&sequence) {
+    pub(crate) fn resume_refunded_total(&mut self, sequence: u64) {
+        if let Some(total) = self.leader.refunded_totals.remove(&sequence) {
             // First, so that it limits the refunds that wait too.
-            self.leading.postponed.insert(0, Postponed::RefundedTotal(sequence, total));
+            self.leader.postponed.insert(0, Postponed::RefundedTotal(sequence, total));
         }
     }
 
     /// How much of the provider's total is committed; `None`: the charge takes no external refund.
-    pub(super) fn recorded_total(&self, sequence: u64, attempt: u8) -> Option<i64> {
-        let order = &self.orders[sequence];
+    pub(crate) fn recorded_total(&self, sequence: u64, attempt: u8) -> Option<i64> {
+        let order = &self.state.orders[sequence];
         let counts = order.attempt.ordinal == attempt
             && !matches!(order.state, OrderState::Failed | OrderState::Closed);
-        (counts && self.level.has_external_refunds())
+        (counts && self.state.level.has_external_refunds())
             .then(|| order.refunded - self.external_total(sequence, RefundOrigin::Chargeback))
     }
 
@@ -134,7 +120,7 @@ impl Engine {
     }
 
     /// `Ok(None)`: the response comes with the record's commit.
-    pub(super) fn returned(
+    pub(crate) fn returned(
         &mut self,
         request: &Returned,
         (operator, ticket): (ShortText, u64),
@@ -142,9 +128,10 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<Option<String>, Rejection> {
         let Returned { mch_id, out_trade_no, refund, confirmation } = request;
-        let merchant = self.merchants.find(mch_id).ok_or(Ground::NoMerchant)?;
-        let found = self.orders.find(&order_digest(mch_id, out_trade_no), merchant, out_trade_no);
-        let found = found.filter(|it| !self.orders[*it].is_marker());
+        let merchant = self.state.merchants.find(mch_id).ok_or(Ground::NoMerchant)?;
+        let found =
+            self.state.orders.find(&order_digest(mch_id, out_trade_no), merchant, out_trade_no);
+        let found = found.filter(|it| !self.state.orders[*it].is_marker());
         let plan = self.plan_external(found.ok_or(Ground::NoPayment)?, *refund)?;
         let Some((second, notes)) = confirmation else {
             return Ok(Some(self.describe_external(&plan) + &self.overlap_warning(&plan)));
@@ -157,22 +144,22 @@ impl Engine {
             operator: operator.as_str(),
             mch_id: mch_id.as_str(),
             out_trade_no: out_trade_no.as_str(),
-            currency: self.orders[plan.sequence].currency,
+            currency: self.state.orders[plan.sequence].currency,
             confirmation: Some(Confirmation { second: second.as_str(), notes }),
         };
         self.propose_external(&plan, Some(by), now, out)?;
-        self.leading.tickets.push_back(ticket);
+        self.leader.tickets.push_back(ticket);
         Ok(None)
     }
 
     /// Validates an external refund, and caps it at what is left of the payment.
-    pub(super) fn plan_external(
+    pub(crate) fn plan_external(
         &self,
         sequence: u64,
         refund: ExternalRefund,
     ) -> Result<Plan, Rejection> {
-        self.level.require(9)?;
-        let order = &self.orders[sequence];
+        self.state.level.require(9)?;
+        let order = &self.state.orders[sequence];
         if order.state != OrderState::Paid {
             return Err(
                 Ground::NotPaid.because(format!("the payment is {}, not PAID", order.state.name()))
@@ -185,13 +172,13 @@ impl Engine {
             ExternalRefund::Chargeback(total) => {
                 self.increase(sequence, RefundOrigin::Chargeback, total)?
             }
-            ExternalRefund::Lost(..) if !self.ids.have_moved() => {
+            ExternalRefund::Lost(..) if !self.state.ids.have_moved() => {
                 return Err(Ground::NotRestored.into());
             }
             ExternalRefund::Lost(id, amount) => (RefundOrigin::Lost, id, amount.minor()),
         };
         let kind = FollowUpKind::External(origin);
-        let left = order.counted() - order.refunded - order.reserved - order.live.reserving;
+        let left = order.counted() - order.refunded - order.reserved - order.reserving;
         let obstacles = [
             (self.is_settling(sequence), Ground::Busy),
             (self.collides(sequence, kind, &id), Ground::RefundExists),
@@ -214,7 +201,8 @@ impl Engine {
         origin: RefundOrigin,
         total: Amount,
     ) -> Result<(RefundOrigin, OutRefundNo, i64), Rejection> {
-        let (order, recorded) = (&self.orders[sequence], self.external_total(sequence, origin));
+        let (order, recorded) =
+            (&self.state.orders[sequence], self.external_total(sequence, origin));
         let money = |minor| order.currency.display(minor);
         if total.minor() <= recorded {
             return Err(Ground::AlreadyRecorded
@@ -233,7 +221,7 @@ impl Engine {
     }
 
     fn describe_external(&self, plan: &Plan) -> String {
-        let order = &self.orders[plan.sequence];
+        let order = &self.state.orders[plan.sequence];
         let [amount, refunded, paid, excess] =
             [plan.amount, order.refunded + plan.amount, order.counted(), plan.excess]
                 .map(|minor| order.currency.display(minor));
@@ -254,27 +242,25 @@ impl Engine {
         match self.external_total(plan.sequence, other) {
             0 => String::new(),
             total => {
-                let total = self.orders[plan.sequence].currency.display(total);
+                let total = self.state.orders[plan.sequence].currency.display(total);
                 format!("; check that this is not the {total} already recorded as {how}")
             }
         }
     }
 
-    pub(super) fn propose_external(
+    pub(crate) fn propose_external(
         &mut self,
         plan: &Plan,
         by: Option<RefundedBy<'_>>,
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Ground> {
-        let attempt = self.orders[plan.sequence].attempt.ordinal;
+        let attempt = self.state.orders[plan.sequence].attempt.ordinal;
         let what = (plan.sequence, plan.kind, attempt, plan.amount);
-        let place = self.propose_refund_by((by, ""), what, Some((plan.id, "")), false, now, out);
+        let place = self.propose_refund((by, ""), what, Some((plan.id, "")), false, now, out);
         let place = place.map_err(|_| Ground::Internal)?;
-        if let Some(refund) = self.orders.refunds.get_mut(place) {
-            // Later follow-ups must wait: their record's copy of the payment would erase this one.
-            refund.ending = true;
-        }
+        // Later follow-ups must wait: their record's copy of the payment would erase this one.
+        self.mark_ending(place, None);
         if plan.excess > 0 {
             raise(out, AlarmKind::Unverified, plan.sequence, attempt);
         }
@@ -286,24 +272,18 @@ impl Engine {
         refunds.filter(|it| it.state == RefundState::Success).map(|it| it.amount).sum()
     }
 
-    pub(super) fn has_open_refund(&self, sequence: u64) -> bool {
-        self.orders.refunds_of(sequence).any(|(_, it)| it.kind.reduces_payment() && it.is_open())
-    }
-
-    /// A merchant's handler may reject a refund ID that it does not know, so it must opt in.
-    pub(super) fn wants_event(&self, sequence: u64, kind: FollowUpKind) -> bool {
-        !kind.is_foreign()
-            || self.merchants.at(self.orders[sequence].merchant).merchant.wants_external_events()
+    pub(crate) fn has_open_refund(&self, sequence: u64) -> bool {
+        self.refunds_of(sequence).any(|(_, it)| it.kind.reduces_payment() && it.is_open())
     }
 
     /// Below level 9 nobody can opt in, and merchants are created without the option.
-    pub(super) fn gate_external_events(&self, edit: &mut Edit) -> Result<(), Rejection> {
+    pub(crate) fn gate_external_events(&self, edit: &mut Edit) -> Result<(), Rejection> {
         let is_option = |it: &Change| {
             (it.setting().kind, it.setting().name) == (Kind::Policy, EXTERNAL_REFUND_EVENTS)
         };
-        if edit.entry.is_some() && !self.level.has_external_refunds() {
+        if edit.entry.is_some() && !self.state.level.has_external_refunds() {
             edit.changes.retain(|it| !is_option(it));
         }
-        if edit.changes.iter().any(is_option) { self.level.require(9) } else { Ok(()) }
+        if edit.changes.iter().any(is_option) { self.state.level.require(9) } else { Ok(()) }
     }
 }

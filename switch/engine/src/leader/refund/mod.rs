@@ -1,31 +1,35 @@
 //! Refunds (docs/internals/state-machine.md, C9). A durable record reserves the amount before the
-//! refund is sent, and the amount stays reserved until the channel reports the outcome.
+//! refund is sent, and the amount stays reserved until the channel reports the outcome. Captures
+//! and shares use the same mechanism. This folder proposes all follow-ups.
 
-use super::Engine;
-use super::admit::{Refused, TOO_MANY_ASK};
-use super::channel_answer::{Statement, decline_reason, is_answer, raise};
-use super::input::{
+mod capture;
+pub(crate) mod external;
+mod share;
+
+use super::{
+    BUSY_RETRY_MS, Owner, Postponed, Refused, Statement, TOO_MANY_ASK, decline_reason, is_answer,
+};
+use crate::input::{
     Evidence, Now, Operation, OperationId, Origin, Phase, QueryRefundInput, RefundInput,
 };
-use super::mutation::Mutation;
-use super::order::{CancelCause, Class, FollowUp, FollowUpKind, REVERSAL_ORDINAL};
-use super::output::{AlarmKind, Outputs, Priority, Reply, Send};
-use super::postponed::Postponed;
-use super::record::{Record, RefundOutcome, RefundStart, RefundedBy};
-use super::store::slab::NIL;
-use super::text::WireReason;
-use super::waiter::Owner;
+use crate::order::{Class, FollowUp, FollowUpKind, REVERSAL_ORDINAL};
+use crate::output::{AlarmKind, Outputs, Priority, Reply, Send, raise};
+use crate::record::{Record, RefundOutcome, RefundStart, RefundedBy};
+use crate::text::WireReason;
+use crate::{Engine, Mutation};
 use protocol::channel::{ChannelRequest, ChannelStatus};
 use protocol::code::{Code, Method, OrderState, Reason, RefundState};
-use protocol::id::{OutRefundNo, ShortText};
+use protocol::id::OutRefundNo;
 use protocol::message::kind::QUERY_SHARE;
 use protocol::money::Amount;
 use protocol::text;
 use std::borrow::Cow;
-use std::sync::Arc;
+
+/// Retry delay when another site or an operator has to step in, milliseconds.
+const ELSEWHERE_RETRY_MS: u32 = 5_000;
 
 impl Engine {
-    pub(super) fn refund(&mut self, refund: &RefundInput, now: Now, out: &mut Outputs) {
+    pub(crate) fn refund(&mut self, refund: &RefundInput, now: Now, out: &mut Outputs) {
         if let Err(refused) = self.try_refund(refund, now, out) {
             let named = (&refund.order, &refund.digest);
             let mut reply = self.refusal(&refund.origin, named, refused);
@@ -48,29 +52,25 @@ impl Engine {
         if let Some(place) = self.find_refund(sequence, &input.out_refund_no) {
             return self.refund_again(place, input, now, out);
         }
-        if input.card_like_reason && self.orders[sequence].method == Method::Card {
+        if input.card_like_reason && self.state.orders[sequence].method == Method::Card {
             return Err(Code::InvalidField.into());
         }
         let reason = self.reason_to_keep(&input.reason)?;
         if self.is_settling(sequence) {
-            self.leading.postponed.push(Postponed::Refund(*input));
+            self.leader.postponed.push(Postponed::Refund(*input));
             return Ok(());
         }
         let judged = self.judge_refundable(sequence, input, now, out);
         if judged.is_err_and(|refused| self.rests_on_proposal(sequence, refused)) {
-            self.leading.postponed.push(Postponed::Refund(*input));
+            self.leader.postponed.push(Postponed::Refund(*input));
             return Ok(());
         }
         judged?;
         self.take_refund_rate(merchant, now)?;
-        let attempt = self.orders[sequence].attempt.ordinal;
-        let place = self.propose_refund(
-            (sequence, FollowUpKind::Merchant, attempt, input.amount.minor()),
-            Some((input.out_refund_no, &reason)),
-            true,
-            now,
-            out,
-        )?;
+        let attempt = self.state.orders[sequence].attempt.ordinal;
+        let what = (sequence, FollowUpKind::Merchant, attempt, input.amount.minor());
+        let named = Some((input.out_refund_no, &*reason));
+        let place = self.propose_refund((None, ""), what, named, true, now, out)?;
         let origin = &input.origin;
         self.attach(Owner::Refund(place), origin.waiter, origin.wait_us, false, now);
         Ok(())
@@ -80,15 +80,19 @@ impl Engine {
     /// form is taken, as at sites that know no other.
     fn reason_to_keep<'r>(&self, reason: &'r WireReason) -> Result<Cow<'r, str>, Refused> {
         match reason.as_bytes() {
-            wire if self.level.keeps_texts() => Ok(text::decode(wire)),
+            wire if self.state.level.keeps_texts() => Ok(text::decode(wire)),
             wire if text::is_plain(wire) => Ok("".into()),
             _ => Err(Code::InvalidField.into()),
         }
     }
 
+    #[inline]
+    pub(crate) fn refunds_of(&self, sequence: u64) -> impl Iterator<Item = (u32, &FollowUp)> {
+        self.state.orders.refunds_of(sequence)
+    }
+
     pub(super) fn find_refund(&self, sequence: u64, no: &OutRefundNo) -> Option<u32> {
-        self.orders
-            .refunds_of(sequence)
+        self.refunds_of(sequence)
             .find(|(_, r)| r.kind.has_refund_id() && r.out_refund_no == *no)
             .map(|(place, _)| place)
     }
@@ -108,16 +112,16 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Refused> {
-        let Some(refund) = self.orders.refunds.get(place) else {
+        let Some(refund) = self.state.orders.refunds.get(place) else {
             return Err(Code::RefundNotFound.into());
         };
         let same = refund.amount == input.amount.minor()
-            && self.orders[refund.sequence].currency == input.currency;
+            && self.state.orders[refund.sequence].currency == input.currency;
         self.retry_follow_up(place, same, &input.origin, now, out)
     }
 
     /// Handles a request that names this follow-up. `same`: its content does too.
-    pub(super) fn retry_follow_up(
+    fn retry_follow_up(
         &mut self,
         place: u32,
         same: bool,
@@ -125,7 +129,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Refused> {
-        let refund = self.orders.refunds.get(place).ok_or(Code::RefundNotFound)?;
+        let refund = self.state.orders.refunds.get(place).ok_or(Code::RefundNotFound)?;
         if !same {
             // A crash could still lose the first refund, and the number would be free.
             let code = Code::IdempotencyConflict;
@@ -150,7 +154,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Refused> {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         match order.state {
             OrderState::Paid => {}
             OrderState::Failed | OrderState::Closed => return Err(Code::NotPaid.into()),
@@ -164,7 +168,7 @@ impl Engine {
         if order.currency != input.currency {
             return Err(Code::CurrencyMismatch.into());
         }
-        let being_reversed = self.orders.refunds_of(sequence).any(|(_, refund)| {
+        let being_reversed = self.refunds_of(sequence).any(|(_, refund)| {
             refund.kind == FollowUpKind::Reversal && refund.state != RefundState::Failed
         });
         // Only the reversal counts: if it failed, the paid order's cancel was refused with it.
@@ -174,14 +178,13 @@ impl Engine {
         if now.wall_us > order.finished_ms * 1000 + self.config.refund_window_us {
             return Err(Code::WindowClosed.into());
         }
-        let merchants =
-            self.orders.refunds_of(sequence).filter(|(_, r)| r.kind == FollowUpKind::Merchant);
+        let merchants = self.refunds_of(sequence).filter(|(_, r)| r.kind == FollowUpKind::Merchant);
         if merchants.count() >= usize::from(self.config.refunds_per_order_max)
             || order.refund_count + 1 >= REVERSAL_ORDINAL
         {
             return Err(Code::RefundTooMany.into());
         }
-        let taken = order.refunded + order.reserved + order.live.reserving;
+        let taken = order.refunded + order.reserved + order.reserving;
         if taken + input.amount.minor() > order.counted() {
             return Err(Code::RefundExceedsPaid.into());
         }
@@ -193,35 +196,25 @@ impl Engine {
     }
 
     /// Whether the provider or operators would take a new refund or share for another one.
-    pub(super) fn collides(&self, sequence: u64, kind: FollowUpKind, no: &OutRefundNo) -> bool {
-        let mut others = self.orders.refunds_of(sequence).peekable();
-        let number = others.peek().and_then(|_| self.orders.hashed_number(sequence, kind, no));
+    fn collides(&self, sequence: u64, kind: FollowUpKind, no: &OutRefundNo) -> bool {
+        let mut others = self.refunds_of(sequence).peekable();
+        let number =
+            others.peek().and_then(|_| self.state.orders.hashed_number(sequence, kind, no));
         others.any(|(_, it)| {
             it.kind.takes_next_ordinal() && it.out_refund_no == *no
-                || number.is_some_and(|number| self.orders.refund_number(it) == number)
+                || number.is_some_and(|number| self.state.orders.refund_number(it) == number)
         })
     }
 
     /// Whether the refunds of an attempt that begins at this channel get hashed numbers.
     pub(super) fn hashes_refunds(&self, channel: u16) -> bool {
-        self.level.survives_restores() && self.contract(channel).rules.hashed_refund_numbers
+        self.state.level.survives_restores() && self.contract(channel).rules.hashed_refund_numbers
     }
 
-    /// Takes a refund's slot and proposes its record. `merchants`: the merchant's number and reason.
-    /// A refund of our own has none, and is named by its channel number.
+    /// Takes a follow-up's slot and proposes its record, which may name a member of staff or a
+    /// share's receiver. `merchants`: the merchant's number and reason. A refund of our own has
+    /// none, and is named by its channel number.
     pub(super) fn propose_refund(
-        &mut self,
-        what: (u64, FollowUpKind, u8, i64),
-        merchants: Option<(OutRefundNo, &str)>,
-        counted: bool,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Result<u32, Refused> {
-        self.propose_refund_by((None, ""), what, merchants, counted, now, out)
-    }
-
-    /// As [`Self::propose_refund`], and the record may name a member of staff or a share's receiver.
-    pub(super) fn propose_refund_by(
         &mut self,
         (by, receiver): (Option<RefundedBy<'_>>, &str),
         (sequence, kind, attempt, minor): (u64, FollowUpKind, u8, i64),
@@ -230,18 +223,19 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<u32, Refused> {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let (out_refund_no, reason_text) = merchants.unzip();
-        let foreign = self.orders.refunds_of(sequence).filter(|(_, it)| it.kind.is_foreign());
+        let foreign = self.refunds_of(sequence).filter(|(_, it)| it.kind.is_foreign());
         let ordinal = kind.ordinal(order.refund_count, foreign.count() as u8, attempt);
-        let own = || kind.number(&self.orders.provider_digest(sequence, attempt), ordinal);
-        let refund_no = out_refund_no.and_then(|no| self.orders.hashed_number(sequence, kind, &no));
+        let own = || kind.number(&self.state.orders.provider_digest(sequence, attempt), ordinal);
+        let refund_no =
+            out_refund_no.and_then(|no| self.state.orders.hashed_number(sequence, kind, &no));
         let out_refund_no = out_refund_no.unwrap_or_else(|| {
             OutRefundNo::parse(own().as_bytes())
                 .unwrap_or_else(|_| unreachable!("a channel number is a refund number"))
         });
         let amount = self.check_refund((sequence, kind, attempt, minor), ordinal, out)?;
-        let channel = self.orders.purchase(sequence, attempt).map(|_| order.attempt.channel);
+        let channel = self.state.orders.purchase(sequence, attempt).map(|_| order.attempt.channel);
         // The host would take a used number for a repeat. A refund without one goes to operators.
         let channel = channel.filter(|it| kind.origin().is_none() && self.has_trace(*it, now));
         let trace = channel.and_then(|it| Some((it, self.take_trace(it, sequence, now, out)?)));
@@ -261,19 +255,13 @@ impl Engine {
             by,
             state,
         };
-        let mut refund = refund_of(&record, 0);
-        refund.proposed = true;
-        if kind.reduces_payment() {
-            self.orders[sequence].live.reserving += minor;
-        }
-        let place = self.orders.add_refund(refund);
-        self.leading.proposed_refunds.push_back((sequence, place));
+        let place = self.state.propose_follow_up(&record);
         self.propose(now, &Record::RefundStart(record), out);
         Ok(place)
     }
 
     /// Starts a refund that the switch itself needs; no request waits for it.
-    pub(super) fn start_refund_of_our_own(
+    pub(crate) fn start_refund_of_our_own(
         &mut self,
         sequence: u64,
         kind: FollowUpKind,
@@ -283,10 +271,17 @@ impl Engine {
         out: &mut Outputs,
     ) {
         // A rejection has raised its alarm.
-        let _ = self.propose_refund((sequence, kind, attempt, amount), None, false, now, out);
+        let _ = self.propose_refund(
+            (None, ""),
+            (sequence, kind, attempt, amount),
+            None,
+            false,
+            now,
+            out,
+        );
     }
 
-    pub(super) fn query_refund(&mut self, query: &QueryRefundInput, now: Now, out: &mut Outputs) {
+    pub(crate) fn query_refund(&mut self, query: &QueryRefundInput, now: Now, out: &mut Outputs) {
         if query.watch && self.watch_refund(query, now, out) {
             return;
         }
@@ -330,10 +325,10 @@ impl Engine {
         again: bool,
         out: &mut Outputs,
     ) {
-        let Some(refund) = self.orders.refunds.get(place) else { return };
-        let order = &self.orders[refund.sequence];
+        let Some(refund) = self.state.orders.refunds.get(place) else { return };
+        let order = &self.state.orders[refund.sequence];
         let Some(amount) = Amount::new(refund.amount) else { return };
-        let mut refund_no = self.orders.refund_number(refund);
+        let mut refund_no = self.state.orders.refund_number(refund);
         if self.mutated(Mutation::NewNumberOnRefundRetry) && operation == Operation::Refund {
             let salt = self.next_salt();
             refund_no = refund.kind.number(&order.digest, salt);
@@ -355,7 +350,7 @@ impl Engine {
             },
             request: ChannelRequest {
                 kind,
-                charge_no: self.orders.charge_number(refund.sequence, refund.attempt),
+                charge_no: self.state.orders.charge_number(refund.sequence, refund.attempt),
                 refund_no: (refund.kind != FollowUpKind::Capture).then_some(refund_no),
                 amount,
                 currency: order.currency,
@@ -374,18 +369,17 @@ impl Engine {
         out: &mut Outputs,
     ) {
         let found = self
-            .orders
             .refunds_of(operation.sequence)
             .find(|(_, r)| r.ordinal == operation.ordinal && !r.proposed)
-            .map(|(place, r)| (place, r.case, r.state, r.ending, r.kind, r.attempt));
+            .map(|(place, r)| (place, r.live.case, r.state, r.live.ending, r.kind, r.attempt));
         let Some((place, case, state, ending, kind, attempt)) = found else {
-            self.counters.unmatched += 1;
+            self.site.unmatched += 1;
             return;
         };
         self.case_answered(case, operation, is_answer(evidence));
         self.note_code(case, operation.operation, evidence);
         if is_answer(evidence)
-            && let Some(attempt) = self.orders.attempt(operation.sequence, attempt)
+            && let Some(attempt) = self.state.orders.attempt(operation.sequence, attempt)
         {
             self.channel_answers(attempt.channel, now);
         }
@@ -397,7 +391,7 @@ impl Engine {
         }
         let mut statement = self.compare_refund(place, evidence);
         // A host's answers to the copies of a refund look alike, and another copy may be booked.
-        let is_at_host = self.orders.purchase(operation.sequence, attempt).is_some();
+        let is_at_host = self.state.orders.purchase(operation.sequence, attempt).is_some();
         // So may a copy that a leader after the sender has sent.
         let is_ambiguous = is_at_host || self.is_inherited(case);
         if is_ambiguous && statement.class == Class::Declined && !self.is_only_copy(case) {
@@ -430,7 +424,7 @@ impl Engine {
             if now.mono_us < since_us.saturating_add(REFUSAL_HOLDS_US) {
                 return self.next_step(case, now);
             }
-            let channel = self.leading.resolver.cases.get(case).map_or(0, |open| open.channel);
+            let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
             if self.contract(channel).rules.may_miss_refunds {
                 let unproven = Statement::plain(Class::NotFound, reason);
                 return self.conclude_refund(place, RefundState::Manual, &unproven, now, out);
@@ -471,7 +465,7 @@ impl Engine {
             // The first copy may have been declined, and further retries would learn nothing.
             _ if matches!(evidence, Evidence::Duplicate) => {
                 let unknown = Statement::plain(Class::BudgetSpent, Reason::BudgetSpent);
-                if self.orders.refunds.get(place).is_some_and(|it| it.class == Class::Silent)
+                if self.state.orders.refunds.get(place).is_some_and(|it| it.class == Class::Silent)
                     || state == RefundState::Processing
                 {
                     self.conclude_refund(place, RefundState::Manual, &unknown, now, out);
@@ -507,7 +501,7 @@ impl Engine {
                 && refund.reason == Reason::BudgetSpent
                 && (refund.class, class) != (Class::NotFound, Class::NotFound)
         };
-        self.level.reopens() && self.orders.refunds.get(place).is_some_and(waits)
+        self.state.level.reopens() && self.state.orders.refunds.get(place).is_some_and(waits)
     }
 
     fn compare_refund(&self, place: u32, evidence: &Evidence) -> Statement {
@@ -520,9 +514,10 @@ impl Engine {
         else {
             return silent;
         };
-        let Some(refund) = self.orders.refunds.get(place) else { return silent };
-        let order = &self.orders[refund.sequence];
-        let number_fits = *charge_no == self.orders.charge_number(refund.sequence, refund.attempt);
+        let Some(refund) = self.state.orders.refunds.get(place) else { return silent };
+        let order = &self.state.orders[refund.sequence];
+        let number_fits =
+            *charge_no == self.state.orders.charge_number(refund.sequence, refund.attempt);
         let money_fits = *amount == refund.amount && *currency == order.currency;
         let (class, reason) = match status {
             ChannelStatus::Success if number_fits && money_fits => (Class::Success, Reason::None),
@@ -546,9 +541,9 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        let Some(refund) = self.orders.refunds.get_mut(place) else { return };
-        (refund.ending, refund.becomes) = (true, Some(state));
-        let (sequence, ordinal, case) = (refund.sequence, refund.ordinal, refund.case);
+        let Some(refund) = self.state.orders.refunds.get(place) else { return };
+        let (sequence, ordinal, case) = (refund.sequence, refund.ordinal, refund.live.case);
+        self.mark_ending(place, Some(state));
         match statement.class {
             Class::Integrity => raise(out, AlarmKind::Integrity, sequence, ordinal),
             _ if state == RefundState::Manual => raise(out, AlarmKind::Manual, sequence, ordinal),
@@ -568,66 +563,63 @@ impl Engine {
         self.propose(now, &Record::RefundOutcome(record), out);
     }
 
+    /// Notes that an outcome of a follow-up is proposed, and its state if that is known.
+    pub(super) fn mark_ending(&mut self, place: u32, becomes: Option<RefundState>) {
+        if let Some(live) = self.state.follow_up_live_mut(place) {
+            (live.ending, live.becomes) = (true, becomes.or(live.becomes));
+        }
+    }
+
     /// Answers all requests that wait for a refund.
-    pub(super) fn answer_refund(&mut self, place: u32, out: &mut Outputs) {
+    fn answer_refund(&mut self, place: u32, out: &mut Outputs) {
         while let Some(wait) = self.take_waiter(Owner::Refund(place)) {
             let body = self.as_it_stands(&wait);
             out.replies.push(Reply { waiter: wait.waiter, body });
         }
     }
 
-    /// The state of an unfinished order after an outcome of its reversal: the cancel is done,
-    /// refused, or left to operators.
-    pub(super) fn order_after_reversal(
-        cancel: CancelCause,
-        state: RefundState,
-        reason: Reason,
-    ) -> (OrderState, Reason) {
-        match state {
-            RefundState::Success => (OrderState::Closed, cancel.reason()),
-            RefundState::Failed if cancel == CancelCause::Operators => {
-                (OrderState::Paid, Reason::Operator)
-            }
-            RefundState::Failed => (OrderState::Paid, Reason::CancelRefused),
-            RefundState::Processing => (OrderState::Processing, Reason::None),
-            _ => (OrderState::Manual, reason),
+    /// Checks that the payment's channel can take a refund now.
+    pub(super) fn judge_channel(&mut self, sequence: u64, now: Now) -> Result<(), Refused> {
+        self.count_follow_up(sequence);
+        let attempt = &self.state.orders[sequence].attempt;
+        self.require_lease()?;
+        self.judge_card_refund(attempt, now)?;
+        let (number, account) = (attempt.channel, self.state.accounts.text(attempt.account));
+        let live = self.site.channels.get_mut(usize::from(number).wrapping_sub(1));
+        if let Some(live) = live.filter(|live| live.fits && live.signers.lacks(account)) {
+            live.signers.refused(account, now);
+            Err(Refused(Code::ChannelUnavailable, ELSEWHERE_RETRY_MS))
+        } else if self.is_held(number) {
+            Err(Refused(Code::ChannelUnavailable, ELSEWHERE_RETRY_MS))
+        } else if self.has_room(number) {
+            Ok(())
+        } else if self.channel(number).is_some() {
+            Err(Refused(Code::ChannelUnavailable, BUSY_RETRY_MS))
+        } else if self.is_configured(number) {
+            Err(Refused(Code::ChannelUnavailable, ELSEWHERE_RETRY_MS))
+        } else {
+            // A retry does not help until an operator configures the channel again.
+            Err(Code::NoRoute.into())
         }
+    }
+
+    pub(crate) fn follow_refund(&mut self, sequence: u64, place: u32, now: Now, out: &mut Outputs) {
+        let Some(refund) = self.state.orders.refunds.get(place) else { return };
+        let (case, kind) = (refund.live.case, refund.kind);
+        match refund.state {
+            RefundState::Processing => return self.restart_refund(place, now, out),
+            RefundState::Manual => self.ask_on_slowly(case, now),
+            _ => self.close_case(case),
+        }
+        if kind == FollowUpKind::Capture {
+            self.follow_capture(sequence, now, out);
+        }
+        self.answer_refund(place, out);
+        self.answer_settled(sequence, now, out);
+        self.deliver_new(now, out);
     }
 }
 
 /// A resent refund that was refused has failed only if a query finds nothing this much later. Until
 /// then the service may still carry out an earlier request.
-pub(super) const REFUSAL_HOLDS_US: u64 = 60_000_000;
-
-/// A reason as a refund keeps it: an empty one takes no memory.
-pub(super) fn kept_reason(text: &str) -> Option<Arc<str>> {
-    (!text.is_empty()).then(|| text.into())
-}
-
-/// Builds a refund from its record.
-pub(super) fn refund_of(record: &RefundStart<'_>, created_ms: u64) -> FollowUp {
-    FollowUp {
-        sequence: record.sequence,
-        amount: record.amount.minor(),
-        created_ms,
-        finished_ms: 0,
-        out_refund_no: record.out_refund_no,
-        reason_text: kept_reason(record.reason_text),
-        receiver: (record.kind == FollowUpKind::Share).then(|| record.receiver.into()),
-        trace: record.trace.map(|(_, trace)| trace),
-        channel_ref: ShortText::EMPTY,
-        reason: Reason::None,
-        kind: record.kind,
-        state: RefundState::Processing,
-        class: Class::Silent,
-        ordinal: record.ordinal,
-        attempt: record.attempt,
-        next: NIL,
-        proposed: false,
-        ending: false,
-        becomes: None,
-        case: NIL,
-        waiters: NIL,
-        waiter_count: 0,
-    }
-}
+pub(crate) const REFUSAL_HOLDS_US: u64 = 60_000_000;

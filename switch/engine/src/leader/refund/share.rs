@@ -1,20 +1,16 @@
 //! Profit sharing (docs/internals/state-machine.md, C21).
 //!
-//! Shares and finishes are follow-ups, so `refund.rs` sends and resolves them. The provider moves
-//! the money, and they change neither a payment's state nor its refundable amount. Tested in
-//! `tests/rules/shares.rs`.
+//! Shares and finishes are follow-ups, so `leader/refund/` sends and resolves them. The provider
+//! moves the money, and they change neither a payment's state nor its refundable amount. Tested in
+//! `tests/rules/follow_ups/shares.rs`.
 
-use super::Engine;
-use super::admit::Refused;
-use super::config::{FINISHES_MIN, REFUNDS_MAX_WITH_SHARING, SHARES_MAX};
-use super::input::{Now, ShareInput};
-use super::merchant::MerchantStatus;
-use super::mutation::Mutation;
-use super::order::{FollowUp, FollowUpKind, PayFlags, REVERSAL_ORDINAL};
-use super::output::Outputs;
-use super::postponed::Postponed;
-use super::record::RefundedBy;
-use super::waiter::Owner;
+use crate::config::{FINISHES_MIN, REFUNDS_MAX_WITH_SHARING, SHARES_MAX};
+use crate::input::{Now, ShareInput};
+use crate::leader::{Owner, Postponed, Refused};
+use crate::merchant::MerchantStatus;
+use crate::order::{FollowUp, FollowUpKind, PayFlags, REVERSAL_ORDINAL};
+use crate::record::RefundedBy;
+use crate::{Engine, Mutation, Outputs};
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::id::OutRefundNo;
 use protocol::message::Share;
@@ -35,11 +31,11 @@ impl ShareInput {
 impl Engine {
     /// Without such a channel the tag is only a label, as it was in earlier releases.
     #[cold]
-    pub(super) fn has_sharing_channel(&self) -> bool {
+    pub(crate) fn has_sharing_channel(&self) -> bool {
         self.config.channels.iter().any(|channel| channel.sharing)
     }
 
-    pub(super) fn share(&mut self, input: &ShareInput, now: Now, out: &mut Outputs) {
+    pub(crate) fn share(&mut self, input: &ShareInput, now: Now, out: &mut Outputs) {
         if let Err(refused) = self.try_share(input, now, out) {
             let mut reply = self.refusal(&input.origin, (&input.order, &input.digest), refused);
             if refused.0 == Code::InvalidField {
@@ -61,14 +57,14 @@ impl Engine {
         let sequence = self.or_shut(found, &input.digest, Code::NotPaid, now)?;
         let known = self.find_share(sequence, &input.out_share_no);
         if let Some((place, known)) = known.filter(|_| !self.mutated(Mutation::SharesTwice)) {
-            let is_same = input.is_retry_of(known, self.orders[sequence].currency);
+            let is_same = input.is_retry_of(known, self.state.orders[sequence].currency);
             return self.retry_follow_up(place, is_same, origin, now, out);
         }
         let checked = self.check_sharing(sequence, input).map_err(Refused::from);
         if self.is_settling(sequence)
             || checked.is_err_and(|refused| self.rests_on_proposal(sequence, refused))
         {
-            self.leading.postponed.push(Postponed::Share(input.clone()));
+            self.leader.postponed.push(Postponed::Share(input.clone()));
             return Ok(());
         }
         checked?;
@@ -78,7 +74,7 @@ impl Engine {
     }
 
     /// Proposes a share or finish that has passed [`Self::check_sharing`].
-    pub(super) fn start_share(
+    pub(crate) fn start_share(
         &mut self,
         sequence: u64,
         input: &ShareInput,
@@ -88,19 +84,19 @@ impl Engine {
     ) -> Result<u32, Refused> {
         self.judge_channel(sequence, now)?;
         self.admit_follow_up(sequence)?;
-        self.take_refund_rate(self.orders[sequence].merchant, now)?;
-        let order = &self.orders[sequence];
+        self.take_refund_rate(self.state.orders[sequence].merchant, now)?;
+        let order = &self.state.orders[sequence];
         // Record F needs an amount. Only the provider knows how much a finish unfreezes.
         let payout = input.payout.as_ref().map(|(amount, _, to)| (amount.minor(), &**to));
         let (minor, receiver) = payout.unwrap_or((order.counted(), ""));
         let what = (sequence, input.kind(), order.attempt.ordinal, minor);
         let description = text::decode(input.description.as_bytes());
         let named = Some((input.out_share_no, &*description));
-        self.propose_refund_by((by, receiver), what, named, true, now, out)
+        self.propose_refund((by, receiver), what, named, true, now, out)
     }
 
-    pub(super) fn check_sharing(&self, sequence: u64, input: &ShareInput) -> Result<(), Code> {
-        let (order, kind) = (&self.orders[sequence], input.kind());
+    pub(crate) fn check_sharing(&self, sequence: u64, input: &ShareInput) -> Result<(), Code> {
+        let (order, kind) = (&self.state.orders[sequence], input.kind());
         let all = |kind| self.follow_ups(sequence, kind);
         let shares = all(FollowUpKind::Share).filter(|it| it.state != RefundState::Failed).count();
         let (is_share, free) = (kind == FollowUpKind::Share, self.free_sharing_ordinals(sequence));
@@ -108,7 +104,7 @@ impl Engine {
             usize::from(FINISHES_MIN).saturating_sub(all(FollowUpKind::Finish).count()).max(1);
         let collides = self.collides(sequence, kind, &input.out_share_no);
         first_obstacle([
-            (!self.level.has_pay_flags(), Code::NoRoute),
+            (!self.state.level.has_pay_flags(), Code::NoRoute),
             (!order.state.is_final(), Code::OrderNotFinal),
             (order.state != OrderState::Paid, Code::NotPaid),
             (!order.flags.has(PayFlags::SHARING), Code::InvalidField),
@@ -131,10 +127,9 @@ impl Engine {
 
     /// The ordinals that a payment has left, apart from those that its refunds may need.
     fn free_sharing_ordinals(&self, sequence: u64) -> usize {
-        let refunds =
-            self.orders.refunds_of(sequence).filter(|(_, it)| it.kind.has_refund_id()).count();
+        let refunds = self.refunds_of(sequence).filter(|(_, it)| it.kind.has_refund_id()).count();
         let refunds_max = self.config.refunds_per_order_max.min(REFUNDS_MAX_WITH_SHARING);
-        let taken = usize::from(self.orders[sequence].refund_count)
+        let taken = usize::from(self.state.orders[sequence].refund_count)
             + usize::from(refunds_max).saturating_sub(refunds);
         usize::from(REVERSAL_ORDINAL - 1).saturating_sub(taken)
     }
@@ -146,15 +141,15 @@ impl Engine {
     }
 
     fn check_payout(&self, sequence: u64, amount: Amount, currency: Currency) -> Result<(), Code> {
-        let order = &self.orders[sequence];
-        let status = self.merchants.at(order.merchant).merchant.status_now();
+        let order = &self.state.orders[sequence];
+        let status = self.state.merchants.at(order.merchant).merchant.status_now();
         let live =
             |kind| self.follow_ups(sequence, kind).filter(|it| it.state != RefundState::Failed);
         let shared: i64 = live(FollowUpKind::Share)
             .filter(|it| !(it.is_open() && self.mutated(Mutation::OpenSharesDoNotCount)))
             .map(|it| it.amount)
             .sum();
-        let taken = shared + order.refunded + order.reserved + order.live.reserving;
+        let taken = shared + order.refunded + order.reserved + order.reserving;
         first_obstacle([
             (order.currency != currency, Code::CurrencyMismatch),
             (
@@ -167,19 +162,17 @@ impl Engine {
     }
 
     /// The payment's follow-ups of one kind, including proposed ones.
-    pub(super) fn follow_ups(
+    pub(crate) fn follow_ups(
         &self,
         sequence: u64,
         kind: FollowUpKind,
     ) -> impl Iterator<Item = &FollowUp> {
-        self.orders.refunds_of(sequence).map(|(_, it)| it).filter(move |it| it.kind == kind)
+        self.refunds_of(sequence).map(|(_, it)| it).filter(move |it| it.kind == kind)
     }
 
     /// The share or finish with this ID, and its slab index.
     pub(super) fn find_share(&self, sequence: u64, id: &OutRefundNo) -> Option<(u32, &FollowUp)> {
-        self.orders
-            .refunds_of(sequence)
-            .find(|(_, it)| it.kind.is_sharing() && it.out_refund_no == *id)
+        self.refunds_of(sequence).find(|(_, it)| it.kind.is_sharing() && it.out_refund_no == *id)
     }
 }
 

@@ -1,11 +1,10 @@
 //! Due cases queue at their channel, and send their next operation when it has room and budget.
 
 use super::{REFUSALS_MAX, Subject};
-use crate::Engine;
 use crate::config::ChannelConfig;
 use crate::input::{Now, Operation};
 use crate::order::{AttemptState, CancelCause};
-use crate::output::Outputs;
+use crate::{Engine, Outputs};
 use protocol::code::RefundState;
 
 const HELD: &str = "its channel is held since a restore: if the provider's bill shows that the \
@@ -18,19 +17,19 @@ const BULK_EVERY: u64 = 10;
 impl Engine {
     /// Queues the cases that are due, then asks as many as the channels can take.
     pub(crate) fn work_due(&mut self, now: Now, out: &mut Outputs) {
-        while let Some((case, generation)) = self.leading.resolver.due.pop_due(now.mono_us) {
-            let current = self.leading.resolver.cases.live(case, generation);
+        while let Some((case, generation)) = self.leader.resolver.due.pop_due(now.mono_us) {
+            let current = self.leader.resolver.cases.live(case, generation);
             if current.is_some_and(|open| open.due_us <= now.mono_us) {
                 self.fall_due(case, now, out);
             }
         }
-        for number in 1..=self.channels.len() as u16 {
+        for number in 1..=self.site.channels.len() as u16 {
             self.run_ready(number, now, out);
         }
     }
 
     fn fall_due(&mut self, case: u32, now: Now, out: &mut Outputs) {
-        let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         if let Some(operation) = open.end_request() {
             // Its answer is overdue; the next question comes by the plan.
             open.silent_us = open.asked_us;
@@ -55,7 +54,7 @@ impl Engine {
             return;
         }
         let owed = self.owes_question(case, now);
-        let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         if owed {
             // Silence is followed up by the plan from its start.
             (open.step, open.plan_us) = (0, now.mono_us);
@@ -76,13 +75,13 @@ impl Engine {
         if lane.is_none() {
             self.end_wait(case, now);
         }
-        let generation = self.leading.resolver.cases.generation(case);
-        let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
+        let generation = self.leader.resolver.cases.generation(case);
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         if !std::mem::replace(&mut open.queued, true) {
             let (mut since, number, subject) = (open.since_us, open.channel, open.subject);
             self.count_doubt(subject);
             if let Subject::Attempt(sequence) = subject {
-                since += self.leading.payer_usage.yield_us(&self.orders[sequence]);
+                since += self.leader.payer_usage.yield_us(&self.state.orders[sequence]);
             }
             if let Some(lane) = lane {
                 self.begin_wait(case, lane, now);
@@ -95,9 +94,9 @@ impl Engine {
 
     pub(super) fn run_ready(&mut self, number: u16, now: Now, out: &mut Outputs) {
         while self.has_room(number) {
-            let channel = &mut self.channels[usize::from(number) - 1];
+            let channel = &mut self.site.channels[usize::from(number) - 1];
             let first = channel.ready.first().map(|(_, entry)| entry);
-            let open = first.and_then(|(case, of)| self.leading.resolver.cases.live(case, of));
+            let open = first.and_then(|(case, of)| self.leader.resolver.cases.live(case, of));
             if first.is_some() && !open.is_some_and(|it| it.queued && it.bulk.lane.is_none()) {
                 channel.ready.pop();
                 continue;
@@ -114,7 +113,7 @@ impl Engine {
             };
             if let Some(case) = next {
                 // The budget is for queries and retries.
-                if is_bulk && self.leading.resolver.cases.get(case).is_some_and(|it| !it.sent) {
+                if is_bulk && self.leader.resolver.cases.get(case).is_some_and(|it| !it.sent) {
                     channel.budget.give_back();
                 }
                 self.ask(case, is_bulk, now, out);
@@ -126,7 +125,7 @@ impl Engine {
     pub(super) fn ask(&mut self, case: u32, is_bulk: bool, now: Now, out: &mut Outputs) {
         let due_us = self.end_wait(case, now).unwrap_or(now.mono_us);
         let (lane, before) = (self.lane_of(case, now), out.sends.len());
-        let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         open.queued = false;
         let (subject, number) = (open.subject, open.channel);
         // The earlier question is superseded; its late answer still counts.
@@ -150,14 +149,14 @@ impl Engine {
         if operation == Operation::Refund && self.is_held(number) {
             return self.refund_is_turned_away(case, Some(HELD), now);
         }
-        let is_manual = |it: u64| self.orders[it].attempt.state == AttemptState::Manual;
+        let is_manual = |it: u64| self.state.orders[it].attempt.state == AttemptState::Manual;
         let delays_decision =
             channel.queryable && matches!(subject, Subject::Attempt(it) if is_manual(it));
         let (takes_turns, life_us) = (channel.takes_turns(), channel.max_msg_life_us);
         if operation == Operation::Refund && self.postpone_refund(case, now) {
             return;
         }
-        let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         let (again, phase) = (open.sent, open.quiet.send(operation, life_us, now));
         match operation {
             Operation::Charge => open.resend = false,
@@ -189,12 +188,12 @@ impl Engine {
         if let Some(live) = self.live_channel(number) {
             live.in_flight += 1;
         }
-        self.leading.resolver.schedule(case, now.mono_us + timeout);
+        self.leader.resolver.schedule(case, now.mono_us + timeout);
         let priority = self.take_slot(case, (lane, is_bulk, due_us));
         self.poll_is_sent(case, now);
         match subject {
             Subject::Attempt(sequence) => {
-                let order = &self.orders[sequence];
+                let order = &self.state.orders[sequence];
                 let phase = self
                     .phase_of_offer(order, now)
                     .filter(|_| operation != Operation::Charge)
@@ -208,11 +207,11 @@ impl Engine {
 
     /// `None` when the case has nothing to ask now.
     fn next_operation(&self, case: u32, channel: &ChannelConfig, now: Now) -> Option<Operation> {
-        let open = self.leading.resolver.cases.get(case)?;
+        let open = self.leader.resolver.cases.get(case)?;
         let sequence = match open.subject {
             Subject::Refund(place) => {
-                let refund = self.orders.refunds.get(place)?;
-                if refund.ending || !refund.is_open() || self.refund_is_spent(case) {
+                let refund = self.state.orders.refunds.get(place)?;
+                if refund.live.ending || !refund.is_open() || self.refund_is_spent(case) {
                     return None;
                 }
                 // Operators may be about to say that it failed.
@@ -225,7 +224,7 @@ impl Engine {
             }
             Subject::Attempt(sequence) => sequence,
         };
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         if order.live.ending || order.live.cancelling != CancelCause::None {
             return None;
         }

@@ -3,8 +3,8 @@
 //! Each merchant has a lane for each kind of work, and lanes take turns. A provider that throttles a
 //! lane slows only that one. A link that cannot keep up shrinks the window, which all lanes share.
 
+use crate::collections::Heap;
 use crate::config::ChannelConfig;
-use crate::timer::Heap;
 use std::collections::{BTreeMap, BTreeSet};
 
 const SECOND_US: u64 = 1_000_000;
@@ -29,6 +29,7 @@ pub(super) enum Work {
 
 /// A merchant's index, and its kind of work.
 pub(super) type LaneId = (u32, Work);
+
 /// Since when a case has been due, and its index.
 pub(super) type Entry = (u64, u32);
 
@@ -45,6 +46,7 @@ struct Lane {
     shrinks_us: u64,
 }
 
+#[derive(Default)]
 pub(crate) struct Backlog {
     /// Only those that have work or a gap.
     lanes: BTreeMap<LaneId, Lane>,
@@ -64,8 +66,7 @@ impl Backlog {
         let max = channel.bulk_in_flight_max.min(channel.in_flight_max / 4).max(1);
         // All shards share an adapter's connections and signing threads.
         let first = if channel.service.is_some() { max.div_ceil(16) } else { max };
-        let (lanes, turns, due) = (BTreeMap::new(), Heap::new(), BTreeSet::new());
-        Self { lanes, turns, due, bulk: 0, direct: 0, window: u64::from(first) * GROWTH, max }
+        Self { window: u64::from(first) * GROWTH, max, ..Self::default() }
     }
 
     pub(crate) fn len(&self) -> usize {

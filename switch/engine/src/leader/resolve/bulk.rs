@@ -1,16 +1,15 @@
 //! Which requests are bulk work, and what their wait means (docs/internals/state-machine.md, C26).
 //!
 //! The wait is ours and says nothing about the provider, so a case's clock stands still meanwhile.
-//! Tested in `tests/rules/bulk.rs`.
+//! Tested in `tests/rules/resolve/bulk.rs`.
 
 use super::backlog::{Backlog, LaneId, Work};
 use super::silence::AWAY_US;
 use super::{Case, Subject};
 use crate::Engine;
-use crate::admit::Refused;
-use crate::channel_answer::is_answer;
 use crate::config::ChannelConfig;
 use crate::input::{Evidence, Now, Operation, OperationId};
+use crate::leader::{Refused, is_answer};
 use crate::order::{AttemptState, CancelCause, FollowUpKind, PayFlags};
 use crate::output::{Outputs, Priority};
 use protocol::code::{Code, RefundState};
@@ -52,17 +51,17 @@ fn follow_ups_may_wait(channel: &ChannelConfig) -> bool {
 impl Engine {
     /// The lane of a case's next request; `None`: it is not routine work.
     pub(super) fn lane_of(&self, case: u32, now: Now) -> Option<LaneId> {
-        let open = self.leading.resolver.cases.get(case)?;
+        let open = self.leader.resolver.cases.get(case)?;
         let channel = self.channel(open.channel)?;
         let order = match open.subject {
             Subject::Attempt(_) if !channel.rules.offers || open.extra => return None,
-            Subject::Attempt(sequence) => &self.orders[sequence],
+            Subject::Attempt(sequence) => &self.state.orders[sequence],
             Subject::Refund(place) => {
-                let it = self.orders.refunds.get(place)?;
+                let it = self.state.orders.refunds.get(place)?;
                 let executes = open.resend && it.state != RefundState::Manual || !channel.queryable;
                 let work = if executes { Work::FollowUps } else { Work::FollowUpQueries };
                 let is_routine = it.kind == FollowUpKind::Merchant || it.kind.is_sharing();
-                return is_routine.then(|| (self.orders[it.sequence].merchant, work));
+                return is_routine.then(|| (self.state.orders[it.sequence].merchant, work));
             }
         };
         let is_routine = match order.attempt.state {
@@ -85,7 +84,7 @@ impl Engine {
 
     /// The lane in which a case may wait.
     pub(super) fn waiting_lane(&self, case: u32, now: Now) -> Option<LaneId> {
-        let channel = self.leading.resolver.cases.get(case)?.channel;
+        let channel = self.leader.resolver.cases.get(case)?.channel;
         let channel = self.contract(channel);
         self.lane_of(case, now).filter(|(_, work)| match work {
             Work::FollowUps => follow_ups_may_wait(channel),
@@ -94,22 +93,22 @@ impl Engine {
     }
 
     fn backlog(&self, channel: u16) -> Option<&Backlog> {
-        self.channels.get(usize::from(channel).checked_sub(1)?).map(|it| &it.backlog)
+        self.site.channels.get(usize::from(channel).checked_sub(1)?).map(|it| &it.backlog)
     }
 
     fn with_backlog(&mut self, case: u32) -> Option<(&mut Case, &mut Backlog)> {
-        let open = self.leading.resolver.cases.get_mut(case)?;
-        let channel = self.channels.get_mut(usize::from(open.channel).checked_sub(1)?)?;
+        let open = self.leader.resolver.cases.get_mut(case)?;
+        let channel = self.site.channels.get_mut(usize::from(open.channel).checked_sub(1)?)?;
         Some((open, &mut channel.backlog))
     }
 
     /// Rejects a merchant's refund or share that could neither leave nor wait.
     pub(crate) fn admit_follow_up(&self, sequence: u64) -> Result<(), Refused> {
-        let key = |it: u64| (self.orders[it].attempt.channel, self.orders[it].merchant);
+        let key = |it: u64| (self.state.orders[it].attempt.channel, self.state.orders[it].merchant);
         let (number, merchant) = key(sequence);
         let (channel, lane) = (self.contract(number), (merchant, Work::FollowUps));
         let Some(backlog) = self.backlog(number) else { return Ok(()) };
-        let proposed = &self.leading.proposed_refunds;
+        let proposed = &self.state.orders.proposed_refunds;
         let fits = if follow_ups_may_wait(channel) {
             backlog.waiting_in(lane) < channel.in_flight_max as usize
         } else {
@@ -144,10 +143,10 @@ impl Engine {
 
     /// Takes a case out of the backlog, and restarts its clock. Returns since when it was due.
     pub(super) fn end_wait(&mut self, case: u32, now: Now) -> Option<u64> {
-        let open = self.leading.resolver.cases.get(case)?;
+        let open = self.leader.resolver.cases.get(case)?;
         let (due_us, clock_us) = (open.bulk.due_us?, self.clock_us(open, now));
         self.leave_backlog(case);
-        if let Some(open) = self.leading.resolver.cases.get_mut(case)
+        if let Some(open) = self.leader.resolver.cases.get_mut(case)
             && clock_us <= now.mono_us
         {
             open.bulk.clock_us = clock_us;
@@ -166,17 +165,19 @@ impl Engine {
     }
 
     /// Whether a case's clock stands still. It runs while the channel is down.
-    pub(crate) fn is_paused(&self, open: &Case) -> bool {
+    pub(super) fn is_paused(&self, open: &Case) -> bool {
         open.bulk.paused_us.is_some() && self.is_up(open.channel)
     }
 
     /// The start of a case's clock, moved on by its time in the backlog.
-    pub(crate) fn after_waits(&self, open: &Case, start_us: u64, now: Now) -> u64 {
+    pub(super) fn after_waits(&self, open: &Case, start_us: u64, now: Now) -> u64 {
         let start_us = start_us.max(open.bulk.clock_us);
         let Some(paused_us) = open.bulk.paused_us else { return start_us };
         let until_us = match self.is_up(open.channel) {
             true => now.mono_us,
-            false => self.channels[usize::from(open.channel) - 1].missed_us.saturating_sub(AWAY_US),
+            false => {
+                self.site.channels[usize::from(open.channel) - 1].missed_us.saturating_sub(AWAY_US)
+            }
         };
         start_us.saturating_add(until_us.saturating_sub(paused_us)).min(until_us).max(start_us)
     }
@@ -187,7 +188,7 @@ impl Engine {
         case: u32,
         (lane, is_bulk, due_us): (Option<LaneId>, bool, u64),
     ) -> Priority {
-        let open = self.leading.resolver.cases.get(case);
+        let open = self.leader.resolver.cases.get(case);
         let is_normal = open.is_some_and(|open| {
             open.asked == Some(Operation::Charge) || open.extra && self.unpaid_offer(open).is_some()
         });
@@ -254,19 +255,19 @@ impl Engine {
     }
 
     fn case_of(&self, id: OperationId) -> u32 {
-        let order = &self.orders[id.sequence];
+        let order = &self.state.orders[id.sequence];
         let case = match id.operation {
-            Operation::Refund | Operation::QueryRefund => (self.orders.refunds_of(id.sequence))
-                .find_map(|(_, it)| (it.ordinal == id.ordinal).then_some(it.case)),
+            Operation::Refund | Operation::QueryRefund => (self.refunds_of(id.sequence))
+                .find_map(|(_, it)| (it.ordinal == id.ordinal).then_some(it.live.case)),
             _ => (order.attempt.ordinal == id.ordinal).then_some(order.live.case),
         };
-        case.unwrap_or(crate::store::slab::NIL)
+        case.unwrap_or(crate::collections::NIL)
     }
 
     /// Takes back a request that was not executed. Its wait goes on, at first outside its lane, so
     /// that an order which is always throttled blocks no other.
     fn wait_again(&mut self, case: u32, due_us: u64, now: Now) {
-        let channel = self.leading.resolver.cases.get(case).map_or(0, |open| open.channel);
+        let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
         let pause_us = 2 * self.contract(channel).reply_timeout_us;
         // A late response may have queued it while its request was in flight.
         self.leave_backlog(case);

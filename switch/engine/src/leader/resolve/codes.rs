@@ -1,11 +1,11 @@
 //! How a provider's code reaches the caller: as the `channel_ref` of whatever has not succeeded.
 //!
 //! A code that proves nothing stays with its case, and enters the log when the attempt ends without
-//! a charge. A failover before then loses it. Tested in `tests/rules/codes.rs`.
+//! a charge. A failover before then loses it. Tested in `tests/rules/providers/codes.rs`.
 
 use crate::Engine;
-use crate::channel_answer::Statement;
 use crate::input::{Evidence, Operation};
+use crate::leader::Statement;
 use crate::order::{Attempt, AttemptState, Class};
 use protocol::channel::ChannelStatus;
 use protocol::id::ShortText;
@@ -36,7 +36,7 @@ impl Engine {
             }
             _ => return,
         };
-        let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         match operation {
             Operation::Charge | Operation::Refund => open.code = code,
             Operation::Query | Operation::QueryRefund if open.code.is_empty() => open.code = code,
@@ -45,7 +45,7 @@ impl Engine {
     }
 
     fn code_of(&self, case: u32) -> Option<ShortText> {
-        self.leading.resolver.cases.get(case).map(|open| open.code).filter(|code| !code.is_empty())
+        self.leader.resolver.cases.get(case).map(|open| open.code).filter(|code| !code.is_empty())
     }
 
     /// `reference`, or the case's code if it is empty.
@@ -62,7 +62,7 @@ impl Engine {
         match statement.class {
             _ if statement.has_code => Some(statement.channel_ref),
             Class::Declined => None,
-            _ => self.code_of(self.orders[sequence].live.case),
+            _ => self.code_of(self.state.orders[sequence].live.case),
         }
     }
 
@@ -77,11 +77,11 @@ impl Engine {
     ) -> ShortText {
         if !matches!(to, AttemptState::Declined | AttemptState::Void) {
             // A void or refund must still name the approval code after MANUAL.
-            let order = &self.orders[sequence];
+            let order = &self.state.orders[sequence];
             let keeps = order.is_authorisation() && statement.channel_ref.is_empty();
             return if keeps { order.attempt.channel_ref } else { statement.channel_ref };
         }
         let text = self.failure_code(sequence, statement).unwrap_or(statement.channel_ref);
-        if self.level.keeps_retry_advice() { text } else { code::split(text).0 }
+        if self.state.level.keeps_retry_advice() { text } else { code::split(text).0 }
     }
 }

@@ -4,28 +4,26 @@
 //! Once a reversal is due, the leader queries the channel before it reverses: a payer who paid in
 //! time has paid, however late the switch learns of it.
 
-use super::Engine;
-use super::channel_answer::{Statement, raise};
-use super::in_doubt::{Case, Subject};
-use super::input::Now;
-use super::mutation::Mutation;
-use super::order::{AttemptState, CancelCause, Class};
-use super::output::{AlarmKind, Outputs};
+use super::{Case, Subject};
+use crate::leader::Statement;
+use crate::order::{AttemptState, CancelCause, Class};
+use crate::output::{AlarmKind, Outputs, raise};
+use crate::{Engine, Mutation, Now};
 use protocol::code::{Reason, RefundState};
 
 impl Engine {
     /// Schedules a case for its next planned query or deadline, whichever comes first.
     pub(super) fn schedule_next(&mut self, case: u32, now: Now) {
-        let Some(open) = self.leading.resolver.cases.get(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let due_us = open.plan_us.max(now.mono_us).min(self.next_deadline(open, now));
-        self.leading.resolver.schedule(case, due_us);
+        self.leader.resolver.schedule(case, due_us);
     }
 
     /// As [`Self::schedule_next`], for a case that cannot ask at the moment.
     pub(super) fn schedule_deadline(&mut self, case: u32, now: Now) {
-        let Some(open) = self.leading.resolver.cases.get(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let due_us = self.next_deadline(open, now);
-        self.leading.resolver.schedule(case, due_us);
+        self.leader.resolver.schedule(case, due_us);
     }
 
     /// The time of a case's next deadline.
@@ -56,7 +54,7 @@ impl Engine {
     pub(super) fn clock_us(&self, open: &Case, now: Now) -> u64 {
         let start_us = match open.subject {
             Subject::Attempt(sequence)
-                if self.orders[sequence].attempt.state == AttemptState::Awaiting =>
+                if self.state.orders[sequence].attempt.state == AttemptState::Awaiting =>
             {
                 open.since_us.max(self.payable_until_mono(sequence, now))
             }
@@ -71,22 +69,22 @@ impl Engine {
 
     /// The order's expiry on the monotonic clock.
     fn expiry_mono(&self, sequence: u64, now: Now) -> u64 {
-        let expire_us = self.orders[sequence].time_expire_ms.saturating_mul(1000);
+        let expire_us = self.state.orders[sequence].time_expire_ms.saturating_mul(1000);
         now.mono_us.saturating_add(expire_us).saturating_sub(now.wall_us)
     }
 
     /// The end of the payer's time on the monotonic clock.
     fn payable_until_mono(&self, sequence: u64, now: Now) -> u64 {
-        let until_us = self.payable_until_us(&self.orders[sequence]);
+        let until_us = self.payable_until_us(&self.state.orders[sequence]);
         now.mono_us.saturating_add(until_us).saturating_sub(now.wall_us)
     }
 
     /// Whether a case needs a request now, regardless of its plan: a query after `time_expire`,
     /// after the end of a standing offer and before a reversal, or the close of a standing offer.
     pub(super) fn owes_question(&self, case: u32, now: Now) -> bool {
-        let Some(open) = self.leading.resolver.cases.get(case) else { return false };
+        let Some(open) = self.leader.resolver.cases.get(case) else { return false };
         let Subject::Attempt(sequence) = open.subject else { return false };
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let ends_us = [self.expiry_mono(sequence, now), self.payable_until_mono(sequence, now)];
         let awaiting = order.attempt.state == AttemptState::Awaiting;
         let unasked = |from_us: u64| from_us <= now.mono_us && open.asked_us < from_us;
@@ -96,8 +94,8 @@ impl Engine {
     }
 
     /// Acts on the deadlines that a case has passed. `true`: it may go on querying.
-    pub(super) fn judge(&mut self, case: u32, now: Now, out: &mut Outputs) -> bool {
-        let Some(open) = self.leading.resolver.cases.get(case) else { return false };
+    pub(crate) fn judge(&mut self, case: u32, now: Now, out: &mut Outputs) -> bool {
+        let Some(open) = self.leader.resolver.cases.get(case) else { return false };
         let channel = self.contract(open.channel);
         let age = now.mono_us.saturating_sub(self.clock_us(open, now));
         let alarm = age >= channel.in_doubt_alarm_us && !open.alarmed;
@@ -119,8 +117,8 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        let Some(refund) = self.orders.refunds.get(place) else { return };
-        if refund.ending || refund.state != RefundState::Processing {
+        let Some(refund) = self.state.orders.refunds.get(place) else { return };
+        if refund.live.ending || refund.state != RefundState::Processing {
             return;
         }
         let (sequence, ordinal) = (refund.sequence, refund.ordinal);
@@ -141,7 +139,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let (state, ordinal) = (order.attempt.state, order.attempt.ordinal);
         let busy = order.live.ending || order.live.cancelling != CancelCause::None;
         if busy || state.is_definitive() || state == AttemptState::Manual {
@@ -151,7 +149,7 @@ impl Engine {
         if alarm && !waits_for_payer {
             self.alarm_case(case, sequence, ordinal, out);
         }
-        let Some(open) = self.leading.resolver.cases.get(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get(case) else { return };
         // A reversal comes before escalation: an attempt that can be reversed needs no operator.
         if let Some(undo) = self.undo(sequence, open, now).filter(|undo| undo.may_start) {
             self.start_cancel(sequence, undo.cause, false, now, out);
@@ -162,7 +160,7 @@ impl Engine {
 
     /// Why and since when an attempt should be reversed; `None`: not yet.
     fn undo(&self, sequence: u64, open: &Case, now: Now) -> Option<Undo> {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let channel = self.channel(open.channel).filter(|channel| channel.reversible)?;
         let awaiting = match order.attempt.state {
             AttemptState::Started | AttemptState::Unknown => false,
@@ -201,17 +199,17 @@ impl Engine {
     }
 
     fn alarm_case(&mut self, case: u32, sequence: u64, ordinal: u8, out: &mut Outputs) {
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.alarmed = true;
         }
         raise(out, AlarmKind::InDoubtTooLong, sequence, ordinal);
     }
 
     /// The budget is spent: an operator decides, never a guess.
-    pub(super) fn give_up(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
+    pub(crate) fn give_up(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let mut statement = Statement::plain(Class::BudgetSpent, Reason::BudgetSpent);
-        let case = self.leading.resolver.cases.get(self.orders[sequence].live.case);
-        if self.level.keeps_what_moved() {
+        let case = self.leader.resolver.cases.get(self.state.orders[sequence].live.case);
+        if self.state.level.keeps_what_moved() {
             statement.amount = case.map_or(0, |open| open.took);
         }
         let to = if self.mutated(Mutation::GiveUpIsFailed) {

@@ -2,12 +2,10 @@
 //! (docs/internals/state-machine.md, C9).
 //!
 //! None of this is in the log: a new leader queries each open refund, repeats the unknown ones, and
-//! hears the same answers. Tested in `tests/rules/services/held_up.rs`.
+//! hears the same answers. Tested in `tests/rules/providers/services/held_up.rs`.
 
 use super::{Case, Resolver};
-use crate::Engine;
-use crate::input::Now;
-use crate::view::Progress;
+use crate::{Engine, Now, Progress};
 
 /// A refund that is turned away so many times in a row needs a person, and is repeated less often.
 const TURNED_AWAY_MAX: u8 = 30;
@@ -49,14 +47,14 @@ impl Engine {
         advice: Option<&'static str>,
         now: Now,
     ) {
-        let Some(open) = self.leading.resolver.cases.get(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let times = open.turned_away.saturating_add(1);
         let is_too_often = times >= TURNED_AWAY_MAX;
         // The plan's first step is the time that an accepted refund takes.
         let plan = &self.contract(open.channel).refund_plan_us;
         let pause_us = plan.get(1 + usize::from(is_too_often)).or(plan.last());
         let repeat_us = now.mono_us.saturating_add(pause_us.copied().unwrap_or(REPEAT_US));
-        let resolver = &mut self.leading.resolver;
+        let resolver = &mut self.leader.resolver;
         if let Some(open) = resolver.cases.get_mut(case) {
             (open.turned_away, open.repeat_us, open.resend) = (times, repeat_us, true);
             (open.known, open.alarmed, open.refusal) = (false, false, None);
@@ -74,9 +72,9 @@ impl Engine {
     /// A query did not find the refund. If the provider had accepted it, it is in doubt again once a
     /// retry has not helped. A provider that may miss refunds calls every retry a duplicate.
     pub(crate) fn refund_is_missing(&mut self, case: u32, now: Now) {
-        let channel = self.leading.resolver.cases.get(case).map_or(0, |open| open.channel);
+        let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
         let may_miss = self.contract(channel).rules.may_miss_refunds;
-        let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         open.missed = open.missed.saturating_add(1);
         if (may_miss || open.missed > 1) && std::mem::take(&mut open.known) {
             open.repeat_us = now.mono_us;
@@ -92,10 +90,10 @@ impl Engine {
         advice: Option<&'static str>,
         now: Now,
     ) {
-        let channel = self.leading.resolver.cases.get(case).map_or(0, |open| open.channel);
+        let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
         // A native channel may have no queries, and then accepts the refund again at every step.
         let begins = accepts && !self.contract(channel).refund_plan_us.is_empty();
-        let resolver = &mut self.leading.resolver;
+        let resolver = &mut self.leader.resolver;
         let Some(open) = resolver.cases.get_mut(case) else { return };
         if begins || !open.known {
             // Requests that were in vain say nothing of how long the work takes.

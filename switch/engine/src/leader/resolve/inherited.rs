@@ -1,14 +1,13 @@
 //! Requests whose response is due at a former leader (docs/internals/state-machine.md, C7).
 //!
 //! The new leader treats them as in flight instead of in doubt. That only delays its queries and
-//! reversals, so an outdated list is harmless. Tested in `tests/rules/handovers.rs`.
+//! reversals, so an outdated list is harmless. Tested in `tests/rules/failover/handovers.rs`.
 
 use super::Subject;
-use crate::Engine;
+use crate::collections::NIL;
 use crate::input::{Evidence, Now, Operation, OperationId, Phase};
 use crate::order::{AttemptState, FollowUp};
-use crate::output::Outputs;
-use crate::store::slab::NIL;
+use crate::{Engine, Outputs};
 use protocol::code::RefundState;
 
 /// The only copy of a charge or follow-up, which has no response yet.
@@ -27,23 +26,24 @@ pub struct FirstSend {
 impl Engine {
     /// The requests that a successor should wait for.
     pub fn first_sends(&self, now: Now) -> Vec<FirstSend> {
-        let charges = (1..).zip(&self.channels).flat_map(|(channel, live)| {
+        let charges = (1..).zip(&self.site.channels).flat_map(|(channel, live)| {
             let is_open = |&(_, (sequence, ordinal)): &(u64, (u64, u8))| {
-                self.waits_for_reply(sequence, ordinal) && self.orders[sequence].live.case == NIL
+                self.waits_for_reply(sequence, ordinal)
+                    && self.state.orders[sequence].live.case == NIL
             };
             live.replies.iter().filter(is_open).map(move |(due_us, (sequence, ordinal))| {
                 let operation = self.first_send_id(sequence, Operation::Charge, ordinal);
                 FirstSend { operation, channel, due_us, is_sent: true }
             })
         });
-        let cases = self.leading.resolver.cases.indexes();
+        let cases = self.leader.resolver.cases.indexes();
         charges.chain(cases.filter_map(|case| self.first_follow_up(case, now))).collect()
     }
 
     fn first_follow_up(&self, case: u32, now: Now) -> Option<FirstSend> {
-        let open = self.leading.resolver.cases.get(case)?;
+        let open = self.leader.resolver.cases.get(case)?;
         let Subject::Refund(place) = open.subject else { return None };
-        let (follow_up, channel) = (self.orders.refunds.get(place)?, open.channel);
+        let (follow_up, channel) = (self.state.orders.refunds.get(place)?, open.channel);
         let due_us = match open.asked {
             Some(Operation::Refund) if !open.repeated => open.due_us,
             // Other providers can be asked whether it arrived.
@@ -62,14 +62,14 @@ impl Engine {
     }
 
     fn follow_up_of(&self, id: OperationId) -> Option<&FollowUp> {
-        self.orders.committed(id.sequence).filter(|_| id.operation == Operation::Refund)?;
-        self.orders.refunds_of(id.sequence).map(|(_, it)| it).find(|it| it.ordinal == id.ordinal)
+        self.state.orders.committed(id.sequence).filter(|_| id.operation == Operation::Refund)?;
+        self.refunds_of(id.sequence).map(|(_, it)| it).find(|it| it.ordinal == id.ordinal)
     }
 
     /// Whether the log still lacks the result of a first send.
     pub fn lacks_result(&self, id: OperationId) -> bool {
         match id.operation {
-            Operation::Charge => self.orders.committed(id.sequence).is_some_and(|order| {
+            Operation::Charge => self.state.orders.committed(id.sequence).is_some_and(|order| {
                 order.attempt.ordinal == id.ordinal
                     && matches!(
                         order.attempt.state,
@@ -83,12 +83,12 @@ impl Engine {
     /// Call it just before [`crate::Input::Lead`]. Each of these requests must later get an
     /// [`crate::Input::Forwarded`], if only with [`Evidence::Lost`].
     pub fn expect_responses(&mut self, requests: impl Iterator<Item = OperationId>) {
-        self.leading.inherited = requests.map(OperationId::pack).collect();
+        self.leader.inherited = requests.map(OperationId::pack).collect();
     }
 
     /// Marks a started attempt as in flight, if its response is expected. Returns whether it did.
     pub(super) fn inherit_charge(&mut self, sequence: u64) -> bool {
-        let attempt = self.orders[sequence].attempt;
+        let attempt = self.state.orders[sequence].attempt;
         let id = self.first_send_id(sequence, Operation::Charge, attempt.ordinal);
         let is_expected = self.count_inherited(id, attempt.channel);
         self.set_charge_in_flight(sequence, is_expected);
@@ -97,21 +97,22 @@ impl Engine {
 
     /// The same for the new case of a follow-up.
     pub(super) fn inherit_follow_up(&mut self, place: u32, now: Now) {
-        let Some(it) = self.orders.refunds.get(place) else { return };
-        let (case, id) = (it.case, self.first_send_id(it.sequence, Operation::Refund, it.ordinal));
-        let channel = self.leading.resolver.cases.get(case).map_or(0, |open| open.channel);
+        let Some(it) = self.state.orders.refunds.get(place) else { return };
+        let (case, id) =
+            (it.live.case, self.first_send_id(it.sequence, Operation::Refund, it.ordinal));
+        let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
         if self.count_inherited(id, channel)
-            && let Some(open) = self.leading.resolver.cases.get_mut(case)
+            && let Some(open) = self.leader.resolver.cases.get_mut(case)
         {
             (open.asked, open.is_inherited) = (Some(Operation::Refund), true);
             (open.asked_us, open.unheard_us) = (now.mono_us, now.mono_us);
             let due_us = now.mono_us + self.contract(channel).reply_timeout_us;
-            self.leading.resolver.schedule(case, due_us);
+            self.leader.resolver.schedule(case, due_us);
         }
     }
 
     fn count_inherited(&mut self, id: OperationId, channel: u16) -> bool {
-        let is_expected = self.leading.inherited.contains(&id.pack())
+        let is_expected = self.leader.inherited.contains(&id.pack())
             && self.lacks_result(id)
             && self.channel(channel).is_some();
         if is_expected && let Some(live) = self.live_channel(channel) {
@@ -122,14 +123,14 @@ impl Engine {
 
     /// Whether the latest request of a case is a former leader's.
     pub(crate) fn is_inherited(&self, case: u32) -> bool {
-        self.leading.resolver.cases.get(case).is_some_and(|open| open.is_inherited)
+        self.leader.resolver.cases.get(case).is_some_and(|open| open.is_inherited)
     }
 
     /// Ends the wait for an inherited charge that has a response on this site's own link. Returns
     /// whether there was such a wait.
     #[inline]
     pub(crate) fn take_inherited(&mut self, id: OperationId) -> bool {
-        !self.leading.inherited.is_empty() && self.leading.inherited.remove(&id.pack())
+        !self.leader.inherited.is_empty() && self.leader.inherited.remove(&id.pack())
     }
 
     /// Takes the first response to an inherited request, and drops all others.
@@ -143,13 +144,13 @@ impl Engine {
         if !self.take_inherited(id) {
             return;
         }
-        let case = self.follow_up_of(id).map_or(NIL, |it| it.case);
+        let case = self.follow_up_of(id).map_or(NIL, |it| it.live.case);
         if id.operation == Operation::Charge {
             if !self.waits_for_reply(id.sequence, id.ordinal) {
                 return;
             }
         } else {
-            let open = self.leading.resolver.cases.get_mut(case);
+            let open = self.leader.resolver.cases.get_mut(case);
             let Some(open) = open.filter(|open| open.is_inherited) else { return };
             open.repeated = !is_only_copy;
         }

@@ -1,15 +1,13 @@
 //! When an operation rests in MANUAL, and when it leaves (docs/internals/state-machine.md, C11).
 //!
 //! What an outage has made MANUAL resumes afterwards. What fails at a working provider must rest,
-//! or operators could never decide it. Tested in `tests/rules/endings.rs`.
+//! or operators could never decide it. Tested in `tests/rules/resolve/endings.rs`.
 
 use super::{Case, Subject};
-use crate::Engine;
-use crate::attempt::{Asked, Facts, Step};
-use crate::channel_answer::Statement;
 use crate::input::{Now, Operation};
+use crate::leader::{Asked, Facts, Statement, Step};
 use crate::order::{AttemptState, Class, FollowUp, FollowUpKind};
-use crate::output::Outputs;
+use crate::{Engine, Outputs};
 use protocol::code::{Reason, RefundState};
 
 /// The copies of a follow-up that test whether a provider without queries has recovered.
@@ -55,16 +53,16 @@ impl Case {
 
 impl Engine {
     pub(super) fn follow_up_in(&self, case: u32) -> Option<(&Case, &FollowUp)> {
-        let open = self.leading.resolver.cases.get(case)?;
+        let open = self.leader.resolver.cases.get(case)?;
         let Subject::Refund(place) = open.subject else { return None };
-        Some((open, self.orders.refunds.get(place)?))
+        Some((open, self.state.orders.refunds.get(place)?))
     }
 
     /// Whether only another copy can resolve a follow-up, and is safe even after a long time.
     fn resumes_by_resending(&self, case: u32) -> bool {
         let Some((open, follow_up)) = self.follow_up_in(case) else { return false };
         let Some(channel) = self.channel(open.channel) else { return false };
-        let authorised_us = self.orders[follow_up.sequence].created_ms * 1000;
+        let authorised_us = self.state.orders[follow_up.sequence].created_ms * 1000;
         let is_safe = match follow_up.kind {
             FollowUpKind::Capture => self.now.wall_us < authorised_us + channel.authorise_max_us,
             // Nothing limits a card refund that the acquirer no longer recognises as a repeat.
@@ -72,18 +70,18 @@ impl Engine {
         };
         is_safe
             && !channel.queryable
-            && self.level.resumes_without_queries()
+            && self.state.level.resumes_without_queries()
             && !self.refund_is_spent(case)
             // Operators may have decided it in the lost log.
             && !self.has_lost_records(follow_up.sequence)
     }
 
     /// The class of the record that makes a follow-up MANUAL. It tells every leader what reopens it.
-    pub(crate) fn class_in_manual(&self, case: u32) -> Class {
+    pub(super) fn class_in_manual(&self, case: u32) -> Class {
         let stays_missing = |open: &Case| open.missed > 1 && self.is_up(open.channel);
-        if self.level.keeps_what_moved() && self.case_is_known(case) {
+        if self.state.level.keeps_what_moved() && self.case_is_known(case) {
             Class::Pending
-        } else if self.leading.resolver.cases.get(case).is_some_and(stays_missing) {
+        } else if self.leader.resolver.cases.get(case).is_some_and(stays_missing) {
             Class::NotFound
         } else if self.resumes_by_resending(case) {
             Class::Silent
@@ -95,7 +93,7 @@ impl Engine {
     /// A request about a follow-up got an error or no response.
     pub(crate) fn follow_up_is_unanswered(&mut self, case: u32, is_query: bool, now: Now) {
         let awaits_recovery = self.resumes_by_resending(case);
-        let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         if is_query {
             open.missed = 0;
         } else if awaits_recovery {
@@ -113,7 +111,7 @@ impl Engine {
         };
         let waits = (it.state, it.reason) == (RefundState::Manual, Reason::BudgetSpent)
             && matches!(it.class, Class::Silent | Class::Pending);
-        if !waits || it.ending || !self.resumes_by_resending(case) {
+        if !waits || it.live.ending || !self.resumes_by_resending(case) {
             return;
         }
         let (class, channel) = (it.class, open.channel);
@@ -127,8 +125,8 @@ impl Engine {
     }
 
     /// Whether a follow-up was reopened in vain.
-    pub(crate) fn trial_has_failed(&self, case: u32) -> bool {
-        self.leading.resolver.cases.get(case).is_some_and(|open| {
+    pub(super) fn trial_has_failed(&self, case: u32) -> bool {
+        self.leader.resolver.cases.get(case).is_some_and(|open| {
             let is_trial = open.reopened > 0 && !self.contract(open.channel).queryable;
             is_trial && !open.known && open.step >= TRIAL_COPIES || self.trial_copy_is_lost(case)
         })
@@ -137,7 +135,7 @@ impl Engine {
     /// A suffix for a decision's outlook that changes with each reopening. Two operators agree only
     /// if they saw the same outlook, so a reopening voids the first one's decision.
     pub(crate) fn review_label(&self, case: u32) -> String {
-        let reopened = self.leading.resolver.cases.get(case).map_or(0, |open| open.reopened);
+        let reopened = self.leader.resolver.cases.get(case).map_or(0, |open| open.reopened);
         match reopened > 0 || self.resumes_by_resending(case) || self.awaits_trial(case) {
             true => format!(" (review {}.{reopened})", self.term.unwrap_or(0)),
             false => String::new(),
@@ -156,9 +154,9 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> bool {
-        let (order, class) = (&self.orders[sequence], statement.class);
+        let (order, class) = (&self.state.orders[sequence], statement.class);
         let (case, is_manual) = (order.live.case, order.attempt.state == AttemptState::Manual);
-        let Some(open) = self.leading.resolver.cases.get_mut(case) else { return false };
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return false };
         if asked == Asked::Query && class == Class::Success && open.lands_by_us.is_none() {
             open.unverified = 0;
         }
@@ -186,8 +184,8 @@ impl Engine {
 
     /// Whether such a retry may have undone the charge without a query having shown it.
     pub(crate) fn reversal_may_land(&self, sequence: u64) -> bool {
-        let order = &self.orders[sequence];
-        let Some(open) = self.leading.resolver.cases.get(order.live.case) else { return false };
+        let order = &self.state.orders[sequence];
+        let Some(open) = self.leader.resolver.cases.get(order.live.case) else { return false };
         let channel = self.contract(open.channel);
         // Retries are not in the log, so the former leader may just have sent one.
         // Closing an order does not undo its payment.
@@ -202,7 +200,7 @@ impl Engine {
 
     /// As [`Self::review_label`], for a finding that a charge stands. A retry may have outdated it.
     pub(crate) fn reversal_warning(&self, sequence: u64) -> String {
-        let open = self.leading.resolver.cases.get(self.orders[sequence].live.case);
+        let open = self.leader.resolver.cases.get(self.state.orders[sequence].live.case);
         match open.map_or(0, |open| open.unverified) {
             0 => String::new(),
             retry => format!(" (reversal retry {retry} may have succeeded: check the provider)"),

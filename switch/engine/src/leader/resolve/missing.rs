@@ -3,12 +3,11 @@
 //!
 //! Queries worked all along, so only another copy can tell an outage of one endpoint from a request
 //! that always fails. Trials are rare and short, because operators cannot decide meanwhile. Tested
-//! in `tests/rules/missing.rs`.
+//! in `tests/rules/resolve/missing.rs`.
 
 use super::{Case, Recovery};
-use crate::Engine;
-use crate::input::Now;
 use crate::order::{Class, FollowUp};
+use crate::{Engine, Now};
 use protocol::code::{Reason, RefundState};
 
 /// The rest before the first trial, if the endpoint has worked since. It doubles with each trial.
@@ -25,7 +24,7 @@ fn endpoint(open: &Case, follow_up: &FollowUp) -> Endpoint {
 impl Engine {
     pub(crate) fn follow_up_has_succeeded(&mut self, case: u32, now: Now) {
         if let Some(endpoint) = self.follow_up_in(case).map(|(open, it)| endpoint(open, it)) {
-            self.leading.resolver.succeeded_us.insert(endpoint, now.mono_us);
+            self.leader.resolver.succeeded_us.insert(endpoint, now.mono_us);
         }
     }
 
@@ -34,7 +33,7 @@ impl Engine {
         self.follow_up_in(case).is_some_and(|(open, it)| {
             (it.state, it.reason) == (RefundState::Manual, Reason::BudgetSpent)
                 && it.class == Class::NotFound
-                && self.level.reopens()
+                && self.state.level.reopens()
                 && self.contract(open.channel).queryable
                 && !self.contract(open.channel).rules.may_miss_refunds
                 // Operators may have decided it in the lost log.
@@ -43,7 +42,7 @@ impl Engine {
     }
 
     fn rest_us(&self, open: &Case, follow_up: &FollowUp) -> u64 {
-        let succeeded_us = self.leading.resolver.succeeded_us.get(&endpoint(open, follow_up));
+        let succeeded_us = self.leader.resolver.succeeded_us.get(&endpoint(open, follow_up));
         if open.recovery == Some(Recovery::Declared) {
             0
         } else if succeeded_us.is_some_and(|it| *it > open.since_us) {
@@ -58,7 +57,7 @@ impl Engine {
         let due_us =
             self.follow_up_in(case).map(|(open, it)| open.since_us + self.rest_us(open, it));
         let starts = self.awaits_trial(case) && due_us.is_some_and(|it| it <= now.mono_us);
-        if starts && let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        if starts && let Some(open) = self.leader.resolver.cases.get_mut(case) {
             (open.is_on_trial, open.missed) = (true, 0);
         }
         starts
@@ -66,7 +65,7 @@ impl Engine {
 
     /// Whether a query has missed the trial's only copy.
     pub(crate) fn trial_copy_is_missing(&self, case: u32) -> bool {
-        self.leading.resolver.cases.get(case).is_some_and(|it| it.is_on_trial && it.missed > 1)
+        self.leader.resolver.cases.get(case).is_some_and(|it| it.is_on_trial && it.missed > 1)
     }
 
     /// Whether that query was so late that the copy can no longer contradict a decision.
@@ -76,6 +75,6 @@ impl Engine {
             open.asked.is_none() && open.heard_us >= open.left_us.saturating_add(life_us)
         };
         self.trial_copy_is_missing(case)
-            && self.leading.resolver.cases.get(case).is_some_and(is_late)
+            && self.leader.resolver.cases.get(case).is_some_and(is_late)
     }
 }

@@ -3,13 +3,14 @@
 //! A case is the volatile work on one open attempt or refund. Its moments live in
 //! a heap; when a case wants to ask it queues at its channel, oldest doubt first,
 //! and asks when the channel is up, has room, and the budget allows. Routine work queues in the
-//! channel's backlog instead. Deadlines are in `deadline.rs`. Nothing here is replicated: a new
-//! leader opens its own cases.
+//! channel's backlog instead. Deadlines are in `deadline.rs`. This folder owns the cases, which
+//! end with their leader.
 
 mod ask;
 mod backlog;
 mod bulk;
 mod codes;
+mod deadline;
 mod held_up;
 mod inherited;
 mod manual;
@@ -20,19 +21,18 @@ mod repeats;
 mod silence;
 mod spacing;
 
-use super::Engine;
-use super::channel_answer::decline_reason;
-use super::config::ChannelConfig;
-use super::input::{Evidence, Now, Operation, OperationId, Phase};
-use super::order::AttemptState;
-use super::output::Outputs;
-use super::record::Record;
-use super::refund::REFUSAL_HOLDS_US;
-use super::store::slab::{NIL, Slab};
-use super::timer::Heap;
-pub(super) use backlog::Backlog;
+pub(crate) use backlog::Backlog;
 pub use inherited::FirstSend;
-pub(super) use manual::Recovery;
+pub(crate) use manual::Recovery;
+
+use super::decline_reason;
+use super::refund::REFUSAL_HOLDS_US;
+use crate::collections::{Heap, NIL, Slab};
+use crate::config::ChannelConfig;
+use crate::input::{Evidence, Now, Operation, OperationId, Phase};
+use crate::order::AttemptState;
+use crate::record::Record;
+use crate::{Engine, Outputs};
 use protocol::channel::ChannelStatus;
 use protocol::code::{OrderState, Reason, RefundState};
 use protocol::id::ShortText;
@@ -41,32 +41,32 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The attempt or refund of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Subject {
+pub(crate) enum Subject {
     /// The newest attempt of a payment.
     Attempt(u64),
     /// A refund, by its place.
     Refund(u32),
 }
 
-pub(super) struct Case {
-    pub(super) subject: Subject,
-    pub(super) channel: u16,
+pub(crate) struct Case {
+    pub(crate) subject: Subject,
+    pub(crate) channel: u16,
     /// Since when in doubt.
-    pub(super) since_us: u64,
+    pub(crate) since_us: u64,
     /// When it is looked at next.
-    pub(super) due_us: u64,
+    pub(crate) due_us: u64,
     /// When the plan asks next.
-    pub(super) plan_us: u64,
+    pub(crate) plan_us: u64,
     /// The operation without answer.
-    pub(super) asked: Option<Operation>,
+    pub(crate) asked: Option<Operation>,
     /// When the newest question was sent; 0: none.
-    pub(super) asked_us: u64,
+    pub(crate) asked_us: u64,
     /// When the oldest question without answer was sent; 0: all have theirs.
-    pub(super) unheard_us: u64,
+    pub(crate) unheard_us: u64,
     /// The newest moment of a question that is known to be answered.
-    pub(super) heard_us: u64,
+    pub(crate) heard_us: u64,
     /// The newest moment of a question that timed out.
-    pub(super) silent_us: u64,
+    pub(crate) silent_us: u64,
     quiet: Quiet,
     /// The latest time at which the charge or refund can have left, unless it is in flight.
     left_us: u64,
@@ -77,9 +77,9 @@ pub(super) struct Case {
     /// Place in the plan.
     step: u16,
     /// The channel has said that it has the charge, or works on the refund.
-    pub(super) known: bool,
+    pub(crate) known: bool,
     /// The amount that the channel last reported as charged during the reversal; 0: none.
-    pub(super) took: i64,
+    pub(crate) took: i64,
     /// Reversals refused.
     refused: u8,
     /// Reversals without answer: they may be carried out yet.
@@ -89,7 +89,7 @@ pub(super) struct Case {
     /// How often the channel has asked for that again after a reversal.
     failed_again: u8,
     /// This leader has sent a reversal or a close.
-    pub(super) has_reversed: bool,
+    pub(crate) has_reversed: bool,
     /// The last of them may have reached the channel, and no failure was heard since.
     reversal_left: bool,
     /// The next operation is the charge or refund itself, or a MANUAL attempt's reversal.
@@ -124,12 +124,12 @@ pub(super) struct Case {
     unverified: u32,
     /// When the refund that was last turned away or went missing is repeated, or a MANUAL
     /// attempt's reversal; 0: none was.
-    pub(super) repeat_us: u64,
+    pub(crate) repeat_us: u64,
     /// The next operation is a query although a reversal is under way.
     ask_charge: bool,
     /// The next question is an extra one: it takes no step of the plan.
     extra: bool,
-    pub(super) alarmed: bool,
+    pub(crate) alarmed: bool,
     /// It waits in its channel's `ready` queue, or in a lane of its backlog.
     queued: bool,
     bulk: bulk::Bulk,
@@ -139,8 +139,9 @@ pub(super) struct Case {
     is_unpaid: bool,
 }
 
-pub(super) struct Resolver {
-    pub(super) cases: Slab<Case>,
+#[derive(Default)]
+pub(crate) struct Resolver {
+    pub(crate) cases: Slab<Case>,
     /// The number of cases, by channel. Entries stay, so only a channel's first case allocates.
     per_channel: BTreeMap<u16, u32>,
     due: Heap<(u32, u32)>,
@@ -150,9 +151,9 @@ pub(super) struct Resolver {
     resting: BTreeSet<u32>,
     /// When a follow-up last succeeded.
     succeeded_us: BTreeMap<missing::Endpoint, u64>,
-    callbacks: BTreeMap<super::Target, polls::Callbacks>,
+    callbacks: BTreeMap<crate::Target, polls::Callbacks>,
     /// The cases that are merely unpaid.
-    pub(super) unpaid: u64,
+    pub(crate) unpaid: u64,
 }
 
 /// Refused reversals after which the success or failure that the channel still reports is taken as
@@ -171,37 +172,24 @@ impl Case {
 }
 
 impl Resolver {
-    pub(super) fn new() -> Self {
-        Self {
-            cases: Slab::new(),
-            per_channel: BTreeMap::new(),
-            due: Heap::new(),
-            advice: BTreeMap::new(),
-            resting: BTreeSet::new(),
-            succeeded_us: BTreeMap::new(),
-            callbacks: BTreeMap::new(),
-            unpaid: 0,
-        }
-    }
-
-    pub(super) fn count(&self) -> u32 {
+    pub(crate) fn count(&self) -> u32 {
         self.cases.used() - self.resting.len() as u32
     }
 
-    pub(super) fn has_case_at(&self, channel: u16) -> bool {
+    pub(crate) fn has_case_at(&self, channel: u16) -> bool {
         self.per_channel.get(&channel).is_some_and(|count| *count > 0)
     }
 
-    pub(super) fn next_due(&self) -> Option<u64> {
+    pub(crate) fn next_due(&self) -> Option<u64> {
         self.due.first().map(|(due, _)| due)
     }
 
     /// Since when a case is open, monotonic microseconds.
-    pub(super) fn since_us(&self, case: u32) -> Option<u64> {
+    pub(crate) fn since_us(&self, case: u32) -> Option<u64> {
         self.cases.get(case).map(|open| open.since_us)
     }
 
-    pub(super) fn schedule(&mut self, case: u32, due_us: u64) {
+    pub(crate) fn schedule(&mut self, case: u32, due_us: u64) {
         let generation = self.cases.generation(case);
         if let Some(open) = self.cases.get_mut(case) {
             open.due_us = due_us;
@@ -227,20 +215,20 @@ impl Engine {
     fn open_case(&mut self, subject: Subject, due_us: u64, now: Now) -> u32 {
         let (known, channel) = match subject {
             Subject::Attempt(sequence) => {
-                let order = &self.orders[sequence];
+                let order = &self.state.orders[sequence];
                 (order.live.case, order.attempt.channel)
             }
             Subject::Refund(place) => {
-                let Some(refund) = self.orders.refunds.get(place) else { return NIL };
-                let attempt = self.orders.attempt(refund.sequence, refund.attempt);
-                (refund.case, attempt.map_or(0, |attempt| attempt.channel))
+                let Some(refund) = self.state.orders.refunds.get(place) else { return NIL };
+                let attempt = self.state.orders.attempt(refund.sequence, refund.attempt);
+                (refund.live.case, attempt.map_or(0, |attempt| attempt.channel))
             }
         };
         if known != NIL {
             return known;
         }
-        *self.leading.resolver.per_channel.entry(channel).or_default() += 1;
-        let case = self.leading.resolver.cases.insert(Case {
+        *self.leader.resolver.per_channel.entry(channel).or_default() += 1;
+        let case = self.leader.resolver.cases.insert(Case {
             subject,
             channel,
             since_us: now.mono_us,
@@ -289,16 +277,16 @@ impl Engine {
             is_unpaid: false,
         });
         self.link_case(subject, case);
-        self.leading.resolver.schedule(case, due_us);
+        self.leader.resolver.schedule(case, due_us);
         case
     }
 
     fn link_case(&mut self, subject: Subject, case: u32) {
         match subject {
-            Subject::Attempt(sequence) => self.orders[sequence].live.case = case,
+            Subject::Attempt(sequence) => self.state.live_mut(sequence).case = case,
             Subject::Refund(place) => {
-                if let Some(refund) = self.orders.refunds.get_mut(place) {
-                    refund.case = case;
+                if let Some(live) = self.state.follow_up_live_mut(place) {
+                    live.case = case;
                 }
             }
         }
@@ -306,23 +294,23 @@ impl Engine {
 
     /// Closes a case; its queue entries go stale.
     pub(super) fn close_case(&mut self, case: u32) {
-        let Some(open) = self.leading.resolver.cases.get(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get(case) else { return };
         if open.asked.is_some() {
             self.release_request(case, open.channel);
         }
         self.leave_backlog(case);
-        let Some(closed) = self.leading.resolver.cases.remove(case) else { return };
-        self.leading.resolver.per_channel.entry(closed.channel).and_modify(|count| *count -= 1);
-        self.leading.resolver.unpaid -= u64::from(closed.is_unpaid);
+        let Some(closed) = self.leader.resolver.cases.remove(case) else { return };
+        self.leader.resolver.per_channel.entry(closed.channel).and_modify(|count| *count -= 1);
+        self.leader.resolver.unpaid -= u64::from(closed.is_unpaid);
         self.link_case(closed.subject, NIL);
-        self.leading.resolver.resting.remove(&case);
-        self.leading.resolver.advice.remove(&case);
-        self.leading.resolver.sweep();
+        self.leader.resolver.resting.remove(&case);
+        self.leader.resolver.advice.remove(&case);
+        self.leader.resolver.sweep();
     }
 
     /// Ends the case's operation; `answered`: the channel said something about it.
     pub(super) fn case_answered(&mut self, case: u32, id: OperationId, answered: bool) {
-        let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         let operation = id.operation;
         if answered {
             open.quiet.answered(id.phase);
@@ -353,7 +341,7 @@ impl Engine {
         channel: &ChannelConfig,
         now: Now,
     ) -> (bool, bool) {
-        let Some(open) = self.leading.resolver.cases.get(case) else { return (false, false) };
+        let Some(open) = self.leader.resolver.cases.get(case) else { return (false, false) };
         let over = open.quiet.is_proof(phase, channel.max_msg_life_us, now);
         (over, open.refused >= REFUSALS_MAX && open.asked != Some(Operation::Reverse))
     }
@@ -361,26 +349,26 @@ impl Engine {
     /// Whether an answer to a reversal may have been given before a later one was
     /// sent.
     pub(super) fn reversal_is_open(&self, case: u32) -> bool {
-        self.leading.resolver.cases.get(case).is_some_and(|open| open.reversals > 0)
+        self.leader.resolver.cases.get(case).is_some_and(|open| open.reversals > 0)
     }
 
     /// The channel has said that it has the charge, or works on the refund.
     pub(super) fn case_known(&mut self, case: u32) {
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.known = true;
         }
     }
 
     /// The channel has said that the charge stands, or (0) that it does not.
     pub(super) fn case_took(&mut self, case: u32, amount: i64) {
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.took = amount;
         }
     }
 
     /// The channel has said that the charge has failed, and asks for its reversal.
     pub(super) fn case_failed(&mut self, case: u32, reason: Reason) {
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.failure = Some(reason);
             let is_after_reversal = std::mem::take(&mut open.reversal_left);
             open.failed_again = open.failed_again.saturating_add(is_after_reversal.into());
@@ -389,28 +377,28 @@ impl Engine {
 
     /// The last reversal or close has not left this site, so it does not count.
     pub(super) fn reversal_was_not_sent(&mut self, case: u32) {
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.reversal_left = false;
         }
     }
 
     /// The reason that [`Self::case_failed`] has noted.
     pub(super) fn case_failure(&self, case: u32) -> Option<Reason> {
-        self.leading.resolver.cases.get(case)?.failure
+        self.leader.resolver.cases.get(case)?.failure
     }
 
     /// Whether a failed charge has stayed as it is after so many reversals that its decline counts.
     pub(super) fn reversals_were_in_vain(&self, case: u32) -> bool {
-        self.leading.resolver.cases.get(case).is_some_and(|open| open.failed_again >= REFUSALS_MAX)
+        self.leader.resolver.cases.get(case).is_some_and(|open| open.failed_again >= REFUSALS_MAX)
     }
 
     pub(super) fn case_is_known(&self, case: u32) -> bool {
-        self.leading.resolver.cases.get(case).is_some_and(|open| open.known)
+        self.leader.resolver.cases.get(case).is_some_and(|open| open.known)
     }
 
     /// The attempt is in doubt from now on; first question after `first_us`.
     pub(super) fn doubt(&mut self, sequence: u64, first_us: u64, now: Now, out: &mut Outputs) {
-        let attempt = &self.orders[sequence].attempt;
+        let attempt = &self.state.orders[sequence].attempt;
         let (state, ordinal) = (attempt.state, attempt.ordinal);
         self.open_case(Subject::Attempt(sequence), first_us, now);
         if state == AttemptState::Started {
@@ -420,21 +408,21 @@ impl Engine {
 
     /// The answer settled nothing: applies the deadlines, then plans the next question.
     pub(super) fn go_on(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        let case = self.orders[sequence].live.case;
+        let case = self.state.orders[sequence].live.case;
         self.judge(case, now, out);
         self.next_step(case, now);
     }
 
     /// Plans the next question. An extra question leaves the plan alone.
     pub(super) fn next_step(&mut self, case: u32, now: Now) {
-        let Some(open) = self.leading.resolver.cases.get(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get(case) else { return };
         if open.asked.is_some() || open.queued {
             return;
         }
         let owed = self.owes_question(case, now);
         let delay = if owed { 0 } else { self.pause(open, now) };
         self.end_wait(case, now);
-        let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         if !std::mem::take(&mut open.extra) || owed || open.plan_us <= now.mono_us {
             open.step = open.step.saturating_add(1);
             open.plan_us = now.mono_us.saturating_add(delay);
@@ -447,12 +435,12 @@ impl Engine {
         let channel = self.channel(open.channel);
         let (payer, grows) = match open.subject {
             Subject::Attempt(sequence) => {
-                let order = &self.orders[sequence];
+                let order = &self.state.orders[sequence];
                 (self.payer_may_act(order, now), order.attempt.state == AttemptState::Manual)
             }
             // A channel may work on a refund for days. A service's own plan allows for that.
             Subject::Refund(place) => {
-                let refund = self.orders.refunds.get(place);
+                let refund = self.state.orders.refunds.get(place);
                 let manual = refund.is_some_and(|refund| refund.state == RefundState::Manual);
                 let has_own_plan = !self.contract(open.channel).refund_plan_us.is_empty();
                 (false, manual || open.known && !has_own_plan)
@@ -490,8 +478,8 @@ impl Engine {
 
     /// The channel never had the charge: charge again under the same number.
     pub(super) fn resend(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        let case = self.orders[sequence].live.case;
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        let case = self.state.orders[sequence].live.case;
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.resend = true;
         }
         self.start_now(case, now, out);
@@ -499,8 +487,8 @@ impl Engine {
 
     /// The reversal was refused: the next operation queries the charge.
     pub(super) fn ask_charge(&mut self, sequence: u64, now: Now) {
-        let case = self.orders[sequence].live.case;
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        let case = self.state.orders[sequence].live.case;
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.refused = open.refused.saturating_add(1);
             open.ask_charge = true;
         }
@@ -510,16 +498,16 @@ impl Engine {
     /// A case that fell due while its cancel was only proposed had nothing to ask,
     /// and would not be looked at before the next moment of its deadlines.
     pub(super) fn look_again(&mut self, sequence: u64, now: Now) {
-        let case = self.orders[sequence].live.case;
-        if self.leading.resolver.cases.get(case).is_some_and(Case::can_hurry) {
-            self.leading.resolver.schedule(case, now.mono_us);
+        let case = self.state.orders[sequence].live.case;
+        if self.leader.resolver.cases.get(case).is_some_and(Case::can_hurry) {
+            self.leader.resolver.schedule(case, now.mono_us);
         }
     }
 
     /// Asks one extra question at once, within the budget.
     pub(super) fn ask_soon(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        let case = self.orders[sequence].live.case;
-        let Some(open) = self.leading.resolver.cases.get_mut(case) else { return };
+        let case = self.state.orders[sequence].live.case;
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         if open.can_hurry() {
             open.extra = true;
             let channel = open.channel;
@@ -534,7 +522,7 @@ impl Engine {
         let case = self.open_case(Subject::Attempt(sequence), due_us, now);
         self.update_resting(case, now);
         self.count_unpaid(case, now);
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             (open.since_us, open.step, open.plan_us) = (now.mono_us, 0, due_us);
             (open.alarmed, open.resend, open.ask_charge) = (false, false, false);
         }
@@ -544,10 +532,10 @@ impl Engine {
 
     /// Notes whether the case is of an authorisation that awaits its capture, and returns that.
     fn update_resting(&mut self, case: u32, now: Now) -> bool {
-        let subject = self.leading.resolver.cases.get(case).map(|open| open.subject);
+        let subject = self.leader.resolver.cases.get(case).map(|open| open.subject);
         let rests =
             matches!(subject, Some(Subject::Attempt(it)) if self.awaits_capture(it, now.wall_us));
-        let resting = &mut self.leading.resolver.resting;
+        let resting = &mut self.leader.resolver.resting;
         if rests {
             resting.insert(case);
         } else {
@@ -559,11 +547,11 @@ impl Engine {
     /// The newest attempt waits for its payer, by a plan of its own.
     pub(super) fn await_payer(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let case = self.restart_case(sequence, now.mono_us, now);
-        let Some(open) = self.leading.resolver.cases.get(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let pause_us = self.pause(open, now);
         // Most payers are done by then, and their callbacks make the first poll unnecessary.
         let rest_us = (pause_us + pause_us / 2).min(self.contract(open.channel).slow_poll_us);
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             (open.step, open.plan_us) = (1, now.mono_us.saturating_add(pause_us));
             open.rests_until_us = now.mono_us + rest_us;
         }
@@ -573,8 +561,8 @@ impl Engine {
 
     /// Works a case at once, or queues it when its channel is down or full.
     /// First sends do not count in the resolver's budget.
-    pub(super) fn start_now(&mut self, case: u32, now: Now, out: &mut Outputs) {
-        let Some(open) = self.leading.resolver.cases.get(case) else { return };
+    pub(crate) fn start_now(&mut self, case: u32, now: Now, out: &mut Outputs) {
+        let Some(open) = self.leader.resolver.cases.get(case) else { return };
         match self.starts_as_bulk(case, open.channel, now) {
             Some(is_bulk) => self.ask(case, is_bulk, now, out),
             None => self.queue(case, now),
@@ -582,7 +570,7 @@ impl Engine {
     }
 
     /// A refund's case; `resend` when its first send is still to be made.
-    pub(super) fn open_refund_case(
+    pub(crate) fn open_refund_case(
         &mut self,
         place: u32,
         resend: bool,
@@ -590,15 +578,15 @@ impl Engine {
         now: Now,
     ) -> u32 {
         let case = self.open_case(Subject::Refund(place), due_us, now);
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.resend = resend;
         }
         case
     }
 
     /// The refund or reversal that this case is about was not sent yet.
-    pub(super) fn was_never_sent(&mut self, case: u32) {
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+    pub(crate) fn was_never_sent(&mut self, case: u32) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.sent = false;
         }
     }
@@ -606,7 +594,7 @@ impl Engine {
     /// Notes that a payment service refused a refund that may have been sent before. That says
     /// nothing about the earlier request.
     pub(super) fn hear_refusal(&mut self, case: u32, evidence: &Evidence, now: Now) {
-        let channel = self.leading.resolver.cases.get(case).map_or(0, |open| open.channel);
+        let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
         if !self.contract(channel).rules.refused_repeat_counts {
             return;
         }
@@ -614,35 +602,35 @@ impl Engine {
             status: ChannelStatus::Unavailable, detail, channel_ref, ..
         } = evidence
             && *detail != 0
-            && let Some(open) = self.leading.resolver.cases.get_mut(case)
+            && let Some(open) = self.leader.resolver.cases.get_mut(case)
         {
             open.refusal.get_or_insert((now.mono_us, decline_reason(*detail)));
             open.code = *channel_ref;
             open.resend = false;
-            self.leading.resolver.advice.remove(&case);
+            self.leader.resolver.advice.remove(&case);
         }
     }
 
     /// The refusal that [`Self::hear_refusal`] has noted.
     pub(super) fn heard_refusal(&self, case: u32) -> Option<(u64, Reason)> {
-        self.leading.resolver.cases.get(case).and_then(|open| open.refusal)
+        self.leader.resolver.cases.get(case).and_then(|open| open.refusal)
     }
 
     /// The case waits for an operator: questions continue, with growing pauses.
     pub(super) fn ask_on_slowly(&mut self, case: u32, now: Now) {
-        let Some(open) = self.leading.resolver.cases.get(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let steps = self.channel(open.channel).map_or(1, |channel| channel.query_plan_us.len());
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             (open.since_us, open.step, open.extra) = (now.mono_us, steps as u16, false);
         }
-        self.leading.resolver.advice.remove(&case);
+        self.leader.resolver.advice.remove(&case);
         self.next_step(case, now);
     }
 
     /// A refund is open again after it was in front of an operator.
     pub(super) fn restart_refund(&mut self, place: u32, now: Now, out: &mut Outputs) {
         let case = self.open_refund_case(place, false, now.mono_us, now);
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             (open.since_us, open.step, open.alarmed) = (now.mono_us, 0, false);
             open.reopened = open.reopened.saturating_add(1);
         }
@@ -652,12 +640,12 @@ impl Engine {
     /// After a change of leadership every open thing is in doubt (docs/internals/state-machine.md,
     /// C7), unless its response will be forwarded: ask first, never send blindly.
     pub(super) fn take_over(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         if !order.state.is_final() {
-            self.leading.payer_usage.opened(order);
+            self.leader.payer_usage.opened(order);
         }
         if order.is_authorisation() && !order.state.is_final() {
-            self.leading.authorisations.insert(sequence);
+            self.leader.authorisations.insert(sequence);
         }
         let state = order.attempt.state;
         match state {
@@ -671,13 +659,12 @@ impl Engine {
                 self.open_case(Subject::Attempt(sequence), now.mono_us, now);
             }
             AttemptState::Succeeded | AttemptState::Declined | AttemptState::Void => {
-                if self.orders[sequence].state == OrderState::Processing {
+                if self.state.orders[sequence].state == OrderState::Processing {
                     self.advance(sequence, now, out);
                 }
             }
         }
         let open: Vec<u32> = self
-            .orders
             .refunds_of(sequence)
             .filter(|(_, refund)| refund.is_open() && !refund.proposed)
             .map(|(place, _)| place)
@@ -691,7 +678,7 @@ impl Engine {
     fn take_over_started(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let lacks_offer = self.lacks_offer(sequence);
         if lacks_offer {
-            self.leading.interrupted.insert(sequence);
+            self.leader.interrupted.insert(sequence);
         }
         match self.inherit_charge(sequence) {
             true => {}

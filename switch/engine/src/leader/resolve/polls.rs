@@ -1,12 +1,12 @@
 //! When unpaid offers are polled (docs/internals/state-machine.md, C27).
 //!
 //! A case keeps the timer of its plan, and skips polls while callbacks work. So the plan applies
-//! again as soon as they fail, or a caller waits. Tested in `tests/rules/polls.rs`.
+//! again as soon as they fail, or a caller waits. Tested in `tests/rules/resolve/polls.rs`.
 
 use super::{Case, Subject};
+use crate::collections::NIL;
 use crate::input::{Evidence, Now, Operation};
 use crate::order::{AttemptState, Order};
-use crate::store::slab::NIL;
 use crate::{Engine, Target, signer};
 use protocol::channel::ChannelStatus;
 
@@ -37,7 +37,7 @@ fn until_turn(order: &Order, period_us: u64, now_us: u64) -> u64 {
 impl Engine {
     pub(super) fn unpaid_offer(&self, open: &Case) -> Option<&Order> {
         let Subject::Attempt(sequence) = open.subject else { return None };
-        Some(&self.orders[sequence]).filter(|order| self.is_unpaid_offer(order))
+        Some(&self.state.orders[sequence]).filter(|order| self.is_unpaid_offer(order))
     }
 
     #[inline]
@@ -47,10 +47,10 @@ impl Engine {
 
     /// Brings the count of unpaid orders up to date for a case.
     pub(super) fn count_unpaid(&mut self, case: u32, now: Now) {
-        let Some(open) = self.leading.resolver.cases.get(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let is_unpaid = (self.unpaid_offer(open))
             .is_some_and(|order| !order.cancel.is_cancel() && !order.expired(now.wall_us));
-        let resolver = &mut self.leading.resolver;
+        let resolver = &mut self.leader.resolver;
         if let Some(open) = resolver.cases.get_mut(case) {
             let was_unpaid = std::mem::replace(&mut open.is_unpaid, is_unpaid);
             resolver.unpaid = resolver.unpaid + u64::from(is_unpaid) - u64::from(was_unpaid);
@@ -58,7 +58,7 @@ impl Engine {
     }
 
     fn account_of(&self, order: &Order) -> Target {
-        (order.attempt.channel, signer(self.accounts.text(order.attempt.account)))
+        (order.attempt.channel, signer(self.state.accounts.text(order.attempt.account)))
     }
 
     /// Notes whether a callback or a poll is the first to report that an offer is paid.
@@ -69,12 +69,12 @@ impl Engine {
         evidence: &Evidence,
         now: Now,
     ) {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let is_paid = matches!(evidence, Evidence::Answered { status: ChannelStatus::Success, .. });
         if !self.is_unpaid_offer(order) || !is_paid || order.live.ending {
             return;
         }
-        let Some(open) = self.leading.resolver.cases.get(order.live.case) else { return };
+        let Some(open) = self.leader.resolver.cases.get(order.live.case) else { return };
         let is_early = usize::from(open.step) <= self.contract(open.channel).payer_plan_us.len();
         let change = match operation {
             Operation::Charge => 1,
@@ -84,7 +84,7 @@ impl Engine {
             _ => -2 * SCORE_MAX,
         };
         let account = self.account_of(order);
-        let record = self.leading.resolver.callbacks.entry(account).or_default();
+        let record = self.leader.resolver.callbacks.entry(account).or_default();
         record.score = (record.score + change).clamp(-SCORE_MAX, SCORE_MAX);
         if change > 0 {
             record.last_us = now.mono_us;
@@ -93,16 +93,16 @@ impl Engine {
 
     /// Postpones a poll that callbacks make unnecessary. Returns whether it did.
     pub(super) fn skip_poll(&mut self, case: u32, now: Now) -> bool {
-        let Some(open) = self.leading.resolver.cases.get(case) else { return false };
+        let Some(open) = self.leader.resolver.cases.get(case) else { return false };
         let rests = now.mono_us < open.rests_until_us && !open.queued && open.unheard_us == 0;
         let Some(order) = self.unpaid_offer(open).filter(|_| rests) else { return false };
-        let record = self.leading.resolver.callbacks.get(&self.account_of(order));
+        let record = self.leader.resolver.callbacks.get(&self.account_of(order));
         let work = record.is_some_and(|it| it.score > 0 && now.mono_us < it.last_us + PROOF_US);
         if !work || order.live.waiters != NIL || order.expired(now.wall_us) {
             return false;
         }
         let next_us = now.mono_us.saturating_add(self.pause(open, now));
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.plan_us = next_us.min(open.rests_until_us);
         }
         true
@@ -110,12 +110,12 @@ impl Engine {
 
     /// Sets the time until which polls may be skipped, once the plan has reached its last step.
     pub(super) fn poll_is_sent(&mut self, case: u32, now: Now) {
-        let Some(open) = self.leading.resolver.cases.get(case) else { return };
+        let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let channel = self.contract(open.channel);
         let is_slow = usize::from(open.step) >= channel.payer_plan_us.len();
         let until_us = now.mono_us + if is_slow { channel.slow_poll_us } else { 0 };
         // A later turn stays, because it keeps a new leader's polls apart.
-        if let Some(open) = self.leading.resolver.cases.get_mut(case)
+        if let Some(open) = self.leader.resolver.cases.get_mut(case)
             && (open.rests_until_us <= now.mono_us || !is_slow)
         {
             open.rests_until_us = until_us;
@@ -124,19 +124,19 @@ impl Engine {
 
     /// Whether an order's poll is routine, and would be part of a burst if all were due at once.
     pub(super) fn keeps_its_turn(&self, sequence: u64, now: Now) -> bool {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let few = FEW.min(self.contract(order.attempt.channel).bulk_in_flight_max);
         self.is_unpaid_offer(order)
             && !order.cancel.is_cancel()
             && !order.expired(now.wall_us)
             && !self.may_have_been_paid(sequence)
-            && self.orders.busy.count() > u64::from(few)
+            && self.state.orders.busy.count() > u64::from(few)
     }
 
     /// Opens a new leader's case for an unpaid offer, due at its turn within one interval of its
     /// plan. Returns `false` if it should be queried at once.
     pub(super) fn resume_polls(&mut self, sequence: u64, now: Now) -> bool {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let channel = self.contract(order.attempt.channel);
         if !self.keeps_its_turn(sequence, now) {
             return false;
@@ -158,7 +158,7 @@ impl Engine {
         let left_us = order.time_expire_ms.saturating_mul(1000).saturating_sub(now.wall_us);
         let due_us = now.mono_us + wait_us.min(left_us);
         let case = self.open_case(Subject::Attempt(sequence), due_us, now);
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             (open.step, open.rests_until_us) = (done as u16 + 1, now.mono_us + rest_us);
         }
         self.count_unpaid(case, now);

@@ -1,13 +1,9 @@
 //! Requests that get no answer: reply time-outs, lost links, channels that are away and return.
 
 use super::{Case, Recovery, Subject};
-use crate::attempt::Asked;
-use crate::channel_answer::Statement;
-use crate::input::Now;
-use crate::mutation::Mutation;
+use crate::leader::{Asked, Statement};
 use crate::order::Class;
-use crate::output::Outputs;
-use crate::{Engine, LinkHealth};
+use crate::{Engine, LinkHealth, Mutation, Now, Outputs};
 use protocol::code::Reason;
 use std::sync::Arc;
 
@@ -17,10 +13,13 @@ pub(super) const AWAY_US: u64 = 10_000_000;
 impl Engine {
     /// First sends whose answer is overdue.
     pub(crate) fn reply_timeouts(&mut self, now: Now, out: &mut Outputs) {
-        for at in 0..self.channels.len() {
+        for at in 0..self.site.channels.len() {
             let first_query = self.config.channels[at].first_query_after_us;
-            while let Some((sequence, ordinal)) = self.channels[at].replies.pop_due(now.mono_us) {
-                self.channels[at].timeouts += u64::from(self.waits_for_reply(sequence, ordinal));
+            while let Some((sequence, ordinal)) =
+                self.site.channels[at].replies.pop_due(now.mono_us)
+            {
+                self.site.channels[at].timeouts +=
+                    u64::from(self.waits_for_reply(sequence, ordinal));
                 self.silence(sequence, ordinal, now.mono_us + first_query, now, out);
             }
         }
@@ -32,7 +31,7 @@ impl Engine {
             return;
         }
         self.set_charge_in_flight(sequence, false);
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let (channel, ending, case) = (order.attempt.channel, order.live.ending, order.live.case);
         self.request_has_left(case, now);
         self.release_in_flight(channel);
@@ -53,18 +52,17 @@ impl Engine {
     }
 
     pub(super) fn waits_for_reply(&self, sequence: u64, ordinal: u8) -> bool {
-        self.orders
-            .committed(sequence)
-            .is_some_and(|order| order.live.in_flight && order.attempt.ordinal == ordinal)
+        let order = self.state.orders.committed(sequence);
+        order.is_some_and(|order| order.live.in_flight && order.attempt.ordinal == ordinal)
     }
 
     /// Removes answered sends from the front of the time-out queues.
     pub(crate) fn trim_replies(&mut self) {
-        for at in 0..self.channels.len() {
-            while let Some((_, (sequence, ordinal))) = self.channels[at].replies.front()
+        for at in 0..self.site.channels.len() {
+            while let Some((_, (sequence, ordinal))) = self.site.channels[at].replies.front()
                 && !self.waits_for_reply(sequence, ordinal)
             {
-                self.channels[at].replies.pop();
+                self.site.channels[at].replies.pop();
             }
         }
     }
@@ -77,12 +75,12 @@ impl Engine {
         self.channel_is_silent(number, now);
         let at = usize::from(number).wrapping_sub(1);
         while let Some((_, (sequence, ordinal))) =
-            self.channels.get_mut(at).and_then(|channel| channel.replies.pop())
+            self.site.channels.get_mut(at).and_then(|channel| channel.replies.pop())
         {
             self.silence(sequence, ordinal, now.mono_us, now, out);
         }
         for case in self.cases_of(number, |open| open.asked.is_some() && !open.is_inherited) {
-            if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+            if let Some(open) = self.leader.resolver.cases.get_mut(case) {
                 open.asked = None;
             }
             self.release_request(case, number);
@@ -91,7 +89,7 @@ impl Engine {
     }
 
     fn cases_of(&self, number: u16, which: impl Fn(&Case) -> bool) -> Vec<u32> {
-        let cases = &self.leading.resolver.cases;
+        let cases = &self.leader.resolver.cases;
         let fits =
             |&case: &u32| cases.get(case).is_some_and(|open| open.channel == number && which(open));
         cases.indexes().filter(fits).collect()
@@ -150,16 +148,16 @@ impl Engine {
     /// Asks about everything that is open at a channel; returns how much it is.
     pub(crate) fn ask_all(&mut self, number: u16, recovery: Recovery, now: Now) -> usize {
         for case in self.cases_of(number, |open| open.recovery < Some(recovery)) {
-            if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+            if let Some(open) = self.leader.resolver.cases.get_mut(case) {
                 open.recovery = Some(recovery);
             }
         }
         let cases = self.cases_of(number, |open| open.asked.is_none() && !open.queued);
         for &case in &cases {
-            let subject = self.leading.resolver.cases.get(case).map(|open| open.subject);
+            let subject = self.leader.resolver.cases.get(case).map(|open| open.subject);
             let keeps_its_turn = recovery != Recovery::Declared
                 && matches!(subject, Some(Subject::Attempt(it)) if self.keeps_its_turn(it, now));
-            let Some(open) = self.leading.resolver.cases.get_mut(case) else { continue };
+            let Some(open) = self.leader.resolver.cases.get_mut(case) else { continue };
             // Its callback may have been lost meanwhile.
             open.rests_until_us = 0;
             if !keeps_its_turn {

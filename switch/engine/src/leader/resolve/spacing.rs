@@ -1,7 +1,7 @@
 //! The pauses that providers demand before a reversal or share, and between a payment's follow-ups.
 //!
 //! A request may wait for its commit and in the link's queue, so a pause counts from its response
-//! or timeout, or from a failover. Tested in `tests/rules/spacing.rs`.
+//! or timeout, or from a failover. Tested in `tests/rules/providers/spacing.rs`.
 
 use super::{Case, Subject};
 use crate::Engine;
@@ -11,14 +11,14 @@ use crate::order::FollowUp;
 impl Engine {
     /// The case's charge or refund is no longer in flight.
     pub(crate) fn request_has_left(&mut self, case: u32, now: Now) {
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.left_us = now.mono_us;
         }
     }
 
     /// Whether the charge is too recent to be reversed.
     pub(super) fn reverses_too_soon(&self, sequence: u64, open: &Case, now: Now) -> bool {
-        let in_flight = self.orders[sequence].live.in_flight;
+        let in_flight = self.state.orders[sequence].live.in_flight;
         let age_us = if in_flight { 0 } else { now.mono_us.saturating_sub(open.left_us) };
         age_us < self.contract(open.channel).rules.reverse_not_before_us
     }
@@ -28,7 +28,7 @@ impl Engine {
         let share_wait_us = self.share_wait_us(case, now);
         let wait_us = self.refund_wait_us(case, now).max(share_wait_us);
         let Some(wait_us @ 1..) = wait_us else { return false };
-        if let Some(open) = self.leading.resolver.cases.get_mut(case) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.plan_us = now.mono_us + wait_us;
             if !open.sent || share_wait_us.is_some() {
                 // It is not in doubt while it waits for its turn. No earlier leader sent such a share.
@@ -41,21 +41,23 @@ impl Engine {
 
     /// The provider rejects shares until it has frozen the money.
     fn share_wait_us(&self, case: u32, now: Now) -> Option<u64> {
-        let open = self.leading.resolver.cases.get(case)?;
+        let open = self.leader.resolver.cases.get(case)?;
         let Subject::Refund(place) = open.subject else { return None };
-        let share = self.orders.refunds.get(place).filter(|it| it.kind.is_sharing())?;
-        let age_us = now.wall_us.saturating_sub(self.orders[share.sequence].finished_ms * 1000);
+        let share = self.state.orders.refunds.get(place).filter(|it| it.kind.is_sharing())?;
+        let age_us =
+            now.wall_us.saturating_sub(self.state.orders[share.sequence].finished_ms * 1000);
         self.contract(open.channel).share_after_us.checked_sub(age_us)
     }
 
     fn refund_wait_us(&self, case: u32, now: Now) -> Option<u64> {
-        let open = self.leading.resolver.cases.get(case)?;
+        let open = self.leader.resolver.cases.get(case)?;
         let Subject::Refund(place) = open.subject else { return None };
-        let (own, rules) = (self.orders.refunds.get(place)?, &self.contract(open.channel).rules);
+        let (own, rules) =
+            (self.state.orders.refunds.get(place)?, &self.contract(open.channel).rules);
         let group = |it: &FollowUp| (it.kind.is_refund(), it.kind.is_sharing());
         let spacing_us =
             if own.kind.is_sharing() { rules.share_spacing_us } else { rules.refund_spacing_us };
-        let all = self.orders.refunds_of(own.sequence);
+        let all = self.refunds_of(own.sequence);
         let others = all.filter(|(other, it)| *other != place && group(it) == group(own));
         spacing_us.checked_sub(others.filter_map(|(_, it)| self.since_sent_us(it, now)).min()?)
     }
@@ -65,7 +67,7 @@ impl Engine {
         if !refund.is_open() {
             return Some(now.wall_us.saturating_sub((refund.finished_ms + 1) * 1000));
         }
-        let open = self.leading.resolver.cases.get(refund.case).filter(|open| open.sent)?;
+        let open = self.leader.resolver.cases.get(refund.live.case).filter(|open| open.sent)?;
         let in_flight = open.asked == Some(Operation::Refund);
         Some(if in_flight { 0 } else { now.mono_us.saturating_sub(open.left_us) })
     }

@@ -2,20 +2,20 @@
 //! heard again after its commit, because they may contradict it (docs/internals/state-machine.md,
 //! C8).
 //!
-//! Volatile state of the leader. Tested in `tests/rules/late.rs` and `tests/rules/step_downs.rs`.
+//! Volatile state of the leader. Tested in `tests/rules/resolve/late.rs` and
+//! `tests/rules/failover/step_downs.rs`.
 
-use super::Engine;
-use super::channel_answer::raise;
-use super::input::{Evidence, Now, OperationId};
-use super::order::{AttemptState, Class};
-use super::output::{AlarmKind, Outputs};
+use crate::Engine;
+use crate::input::{Evidence, Now, OperationId};
+use crate::order::{AttemptState, Class};
+use crate::output::{AlarmKind, Outputs, raise};
 use protocol::code::RefundState;
 
 /// Most statements that wait.
 const DEFERRED_MAX: usize = 4096;
 
 /// A statement that waits for a commit.
-pub(super) struct Deferred {
+pub(crate) struct Deferred {
     operation: OperationId,
     evidence: Evidence,
     /// The proposed outcome may be definitive, so no other leader would ask again.
@@ -32,7 +32,7 @@ impl Engine {
         out: &mut Outputs,
     ) {
         use AttemptState as S;
-        let becomes = self.orders[operation.sequence].live.becomes;
+        let becomes = self.state.orders[operation.sequence].live.becomes;
         let is_last_chance = becomes.is_none_or(S::is_definitive);
         let is_news = match (class, becomes) {
             (Class::Success | Class::Pending, Some(S::Succeeded)) => false,
@@ -47,7 +47,7 @@ impl Engine {
     }
 
     /// As [`Self::defer`], about a refund.
-    pub(super) fn defer_about_refund(
+    pub(crate) fn defer_about_refund(
         &mut self,
         place: u32,
         operation: OperationId,
@@ -55,7 +55,7 @@ impl Engine {
         class: Class,
         out: &mut Outputs,
     ) {
-        let becomes = self.orders.refunds.get(place).and_then(|refund| refund.becomes);
+        let becomes = self.state.orders.refunds.get(place).and_then(|refund| refund.live.becomes);
         let is_last_chance =
             !matches!(becomes, Some(RefundState::Processing | RefundState::Manual));
         let is_news = match class {
@@ -71,23 +71,23 @@ impl Engine {
     }
 
     fn keep(&mut self, deferred: Deferred, out: &mut Outputs) {
-        if self.leading.deferred.len() < DEFERRED_MAX {
-            self.leading.deferred.push(deferred);
+        if self.leader.deferred.len() < DEFERRED_MAX {
+            self.leader.deferred.push(deferred);
         } else {
             deferred.give_up(out);
         }
     }
 
     /// Processes the deferred statements again; those with a proposed outcome stay deferred.
-    pub(super) fn hear_deferred(&mut self, now: Now, out: &mut Outputs) {
-        for Deferred { operation, evidence, .. } in std::mem::take(&mut self.leading.deferred) {
+    pub(crate) fn hear_deferred(&mut self, now: Now, out: &mut Outputs) {
+        for Deferred { operation, evidence, .. } in std::mem::take(&mut self.leader.deferred) {
             self.evidence(operation, &evidence, now, out);
         }
     }
 
     /// Drops the deferred statements on step-down.
-    pub(super) fn give_up_deferred(&mut self, out: &mut Outputs) {
-        self.leading.deferred.drain(..).for_each(|deferred| deferred.give_up(out));
+    pub(crate) fn give_up_deferred(&mut self, out: &mut Outputs) {
+        self.leader.deferred.drain(..).for_each(|deferred| deferred.give_up(out));
     }
 }
 

@@ -7,24 +7,23 @@
 //! The state of these queries is volatile, bounded, and kept apart from the orders: contradictions
 //! are rare, and a new leader begins without any. A leader that drops one raises an alarm.
 
-use super::Engine;
-use super::attempt::{Asked, Facts, Step, step};
-use super::channel_answer::{Statement, raise};
-use super::input::{Now, Operation, Phase};
-use super::mutation::Mutation;
-use super::order::{AttemptState, Class, FollowUpKind};
-use super::output::{AlarmKind, Outputs};
-use super::postponed::Postponed;
-use super::record::{Outcome, Record};
-use super::timer::Heap;
-use protocol::code::OrderState;
+use super::Statement;
+use super::transitions::{Asked, Facts, Step, step};
+use crate::collections::Heap;
+use crate::input::{Now, Operation, Phase};
+use crate::leader::Postponed;
+use crate::order::{AttemptState, Class, FollowUpKind};
+use crate::output::{AlarmKind, Outputs, raise};
+use crate::record::{Outcome, Record};
+use crate::{Engine, Mutation};
 use std::collections::BTreeMap;
 
 /// A payment and the ordinal of its attempt.
 type Key = (u64, u8);
 
 /// The contradicted attempts that this leader is tracking.
-pub(super) struct Contradictions {
+#[derive(Default)]
+pub(crate) struct Contradictions {
     known: BTreeMap<Key, Contradiction>,
     /// When to ask again.
     due: Heap<Key>,
@@ -51,11 +50,7 @@ const QUESTIONS_MAX: u8 = 6;
 const PAUSE_US: u64 = 1_000_000;
 
 impl Contradictions {
-    pub(super) fn new() -> Self {
-        Self { known: BTreeMap::new(), due: Heap::new() }
-    }
-
-    pub(super) fn next_due(&self) -> Option<u64> {
+    pub(crate) fn next_due(&self) -> Option<u64> {
         self.due.first().map(|(due, _)| due)
     }
 
@@ -75,7 +70,7 @@ impl Contradictions {
     }
 
     /// Whether the payment has an unresolved contradiction.
-    pub(super) fn is_about(&self, sequence: u64) -> bool {
+    pub(crate) fn is_about(&self, sequence: u64) -> bool {
         let mut known = self.known.range((sequence, 0)..=(sequence, u8::MAX));
         known.any(|(_, contradiction)| !contradiction.settled)
     }
@@ -117,9 +112,9 @@ impl Engine {
         out: &mut Outputs,
     ) {
         let key = (sequence, ordinal);
-        let Some(attempt) = self.orders.attempt(sequence, ordinal) else { return };
+        let Some(attempt) = self.state.orders.attempt(sequence, ordinal) else { return };
         let state = attempt.state;
-        let is_purchase = self.orders.purchase(sequence, ordinal).is_some();
+        let is_purchase = self.state.orders.purchase(sequence, ordinal).is_some();
         // Operators may have ended an attempt whose reversal the channel carried out in silence.
         let may_be_reversed =
             attempt.reversal_started && (is_purchase || self.verifiable(key).is_some());
@@ -136,7 +131,7 @@ impl Engine {
         };
         match next {
             Step::Orphan if self.mutated(Mutation::LateSuccessFlipsClosed) => {
-                self.orders[sequence].state = OrderState::Paid;
+                self.flip_to_paid(sequence);
             }
             Step::Orphan => self.compensate(key, now, out),
             // The host has not said that it undid this approval, and no query can tell.
@@ -148,21 +143,18 @@ impl Engine {
             Step::Watch if attempt.class == Class::Silent => {}
             // A confirmed void has overtaken this approval, and no payer can complete it.
             Step::Watch
-                if attempt.class == Class::Reversed && self.orders[sequence].is_authorisation() => {
-            }
+                if attempt.class == Class::Reversed
+                    && self.state.orders[sequence].is_authorisation() => {}
             Step::Watch => self.watch(key, statement.phase, now, out),
             // A service may name no amount of a charge once a refund has taken from it.
             Step::Conflict if names_no_amount && self.has_refund(key) => {}
             Step::Conflict => {
                 let life_us = self.verifiable(key).unwrap_or_default();
-                let first = self.leading.contradictions.learn(
-                    key,
-                    now.mono_us.saturating_add(life_us),
-                    out,
-                );
+                let first =
+                    self.leader.contradictions.learn(key, now.mono_us.saturating_add(life_us), out);
                 self.note(key, statement, now, out);
                 if first {
-                    self.leading.contradictions.settle(key);
+                    self.leader.contradictions.settle(key);
                     self.ask_what_stands(key, out);
                 }
             }
@@ -183,22 +175,22 @@ impl Engine {
     ) {
         let stands = statement.phase == Phase::Ended
             || asked == Asked::Query && self.mutated(Mutation::StaleQueryShowsCharge);
-        if stands && self.leading.contradictions.believes(key, now) {
+        if stands && self.leader.contradictions.believes(key, now) {
             self.note(key, statement, now, out);
-            self.leading.contradictions.settle(key);
+            self.leader.contradictions.settle(key);
             return self.compensate(key, now, out);
         }
         let Some(life_us) = self.verifiable(key) else { return };
         // A notice has the id of its charge, however new it is. Only a fence rules that out.
         let is_fenced =
-            self.orders.attempt(key.0, key.1).is_some_and(|it| it.class == Class::Reversed);
+            self.state.orders.attempt(key.0, key.1).is_some_and(|it| it.class == Class::Reversed);
         if asked == Asked::Charge && !is_fenced && !self.is_compensated(key) {
-            self.leading.contradictions.forget_settled(key);
+            self.leader.contradictions.forget_settled(key);
         }
         let believed_us = now.mono_us.saturating_add(life_us);
-        if self.leading.contradictions.learn(key, believed_us, out) {
+        if self.leader.contradictions.learn(key, believed_us, out) {
             self.ask_what_stands(key, out);
-            self.leading.contradictions.due.push(believed_us, key);
+            self.leader.contradictions.due.push(believed_us, key);
         }
         if stands {
             self.note(key, statement, now, out);
@@ -209,11 +201,11 @@ impl Engine {
     /// pending answer to the watch renews its budget.
     fn watch(&mut self, key: Key, phase: Phase, now: Now, out: &mut Outputs) {
         let Some(life_us) = self.verifiable(key) else { return };
-        if self.leading.contradictions.learn(key, now.mono_us.saturating_add(life_us), out) {
-            self.leading.contradictions.due.push(now.mono_us.saturating_add(PAUSE_US), key);
+        if self.leader.contradictions.learn(key, now.mono_us.saturating_add(life_us), out) {
+            self.leader.contradictions.due.push(now.mono_us.saturating_add(PAUSE_US), key);
         } else if phase == Phase::Ended
-            && !self.orders[key.0].expired(now.wall_us)
-            && let Some(known) = self.leading.contradictions.known.get_mut(&key)
+            && !self.state.orders[key.0].expired(now.wall_us)
+            && let Some(known) = self.leader.contradictions.known.get_mut(&key)
         {
             known.left = QUESTIONS_MAX - 1;
         }
@@ -224,9 +216,9 @@ impl Engine {
     fn nothing_stands(&mut self, key: Key, class: Class, now: Now) {
         let is_sound = !self.mutated(Mutation::StaleQueryShowsCharge);
         // A server of the channel may not know of the charge yet.
-        let is_absent = class == Class::NotFound && self.leading.contradictions.believes(key, now);
+        let is_absent = class == Class::NotFound && self.leader.contradictions.believes(key, now);
         if (is_absent || matches!(class, Class::Reversed | Class::Declined))
-            && let Some(known) = self.leading.contradictions.known.get_mut(&key)
+            && let Some(known) = self.leader.contradictions.known.get_mut(&key)
         {
             known.settled = true;
             if is_sound {
@@ -238,7 +230,7 @@ impl Engine {
     /// How long an answer from the attempt's channel may be in transit; `None` for a channel that
     /// cannot be queried.
     fn verifiable(&self, (sequence, ordinal): Key) -> Option<u64> {
-        let attempt = self.orders.attempt(sequence, ordinal)?;
+        let attempt = self.state.orders.attempt(sequence, ordinal)?;
         let channel = self.channel(attempt.channel).filter(|channel| channel.queryable)?;
         // At least the reply time-out, in case the channel guarantees no message life.
         Some(channel.max_msg_life_us.max(channel.reply_timeout_us))
@@ -247,9 +239,9 @@ impl Engine {
     /// Puts a contradiction on record, once per attempt.
     fn note(&mut self, key: Key, statement: &Statement, now: Now, out: &mut Outputs) {
         let (sequence, ordinal) = key;
-        let Some(attempt) = self.orders.attempt(sequence, ordinal) else { return };
+        let Some(attempt) = self.state.orders.attempt(sequence, ordinal) else { return };
         let (attempt_state, on_record) = (attempt.state, attempt.noted);
-        let Some(known) = self.leading.contradictions.known.get_mut(&key) else { return };
+        let Some(known) = self.leader.contradictions.known.get_mut(&key) else { return };
         if std::mem::replace(&mut known.noted, true) {
             return;
         }
@@ -257,7 +249,7 @@ impl Engine {
         if on_record {
             return;
         }
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let outcome = Outcome {
             sequence,
             attempt: ordinal,
@@ -275,22 +267,22 @@ impl Engine {
     }
 
     /// Sends one query about a definitive attempt.
-    pub(super) fn ask_what_stands(&self, (sequence, ordinal): Key, out: &mut Outputs) {
-        let Some(attempt) = self.orders.attempt(sequence, ordinal) else { return };
+    pub(crate) fn ask_what_stands(&self, (sequence, ordinal): Key, out: &mut Outputs) {
+        let Some(attempt) = self.state.orders.attempt(sequence, ordinal) else { return };
         if self.channel(attempt.channel).is_some_and(|channel| channel.queryable) {
             self.send_in(Phase::Ended, attempt.channel, (sequence, ordinal), Operation::Query, out);
         }
     }
 
     /// Repeats the due queries about reversed charges that have no conclusive answer yet.
-    pub(super) fn ask_again_due(&mut self, now: Now, out: &mut Outputs) {
-        while let Some(key) = self.leading.contradictions.due.pop_due(now.mono_us) {
+    pub(crate) fn ask_again_due(&mut self, now: Now, out: &mut Outputs) {
+        while let Some(key) = self.leader.contradictions.due.pop_due(now.mono_us) {
             let (sequence, ordinal) = key;
-            let Some(attempt) = self.orders.attempt(sequence, ordinal) else { continue };
+            let Some(attempt) = self.state.orders.attempt(sequence, ordinal) else { continue };
             let number = attempt.channel;
             let pause = self.channel(number).and_then(|c| c.query_plan_us.last().copied());
             let room = self.has_room(number);
-            let Some(known) = self.leading.contradictions.known.get_mut(&key) else { continue };
+            let Some(known) = self.leader.contradictions.known.get_mut(&key) else { continue };
             if known.settled {
                 continue;
             }
@@ -301,7 +293,7 @@ impl Engine {
             }
             known.left -= u8::from(room);
             let next_us = now.mono_us.saturating_add(pause.unwrap_or(PAUSE_US).max(PAUSE_US));
-            self.leading.contradictions.due.push(next_us, key);
+            self.leader.contradictions.due.push(next_us, key);
             if room {
                 self.ask_what_stands(key, out);
             }
@@ -309,12 +301,11 @@ impl Engine {
     }
 
     /// On step-down, leaves to operators what the next leader will not know of.
-    pub(super) fn give_up_contradictions(&mut self, out: &mut Outputs) {
-        let Contradictions { known, .. } =
-            std::mem::replace(&mut self.leading.contradictions, Contradictions::new());
+    pub(crate) fn give_up_contradictions(&mut self, out: &mut Outputs) {
+        let Contradictions { known, .. } = std::mem::take(&mut self.leader.contradictions);
         known.into_iter().for_each(|(key, contradiction)| contradiction.give_up(key, out));
-        let proposed =
-            self.leading.proposed_refunds.iter().filter_map(|(_, at)| self.orders.refunds.get(*at));
+        let orders = &self.state.orders;
+        let proposed = orders.proposed_refunds.iter().filter_map(|(_, at)| orders.refunds.get(*at));
         for orphan in proposed.filter(|refund| refund.kind == FollowUpKind::Orphan) {
             // Operators were told that it goes back, and its record may be lost.
             raise(out, AlarmKind::Conflict, orphan.sequence, orphan.attempt);
@@ -322,25 +313,25 @@ impl Engine {
     }
 
     fn has_refund(&self, (sequence, ordinal): Key) -> bool {
-        self.orders.refunds_of(sequence).any(|(_, it)| it.kind.is_refund() && it.attempt == ordinal)
+        self.refunds_of(sequence).any(|(_, it)| it.kind.is_refund() && it.attempt == ordinal)
     }
 
-    pub(super) fn is_compensated(&self, (sequence, ordinal): Key) -> bool {
-        let mut refunds = self.orders.refunds_of(sequence);
+    pub(crate) fn is_compensated(&self, (sequence, ordinal): Key) -> bool {
+        let mut refunds = self.refunds_of(sequence);
         refunds.any(|(_, refund)| refund.kind == FollowUpKind::Orphan && refund.attempt == ordinal)
     }
 
     /// Refunds an orphan success, once per attempt.
-    pub(super) fn compensate(&mut self, (sequence, ordinal): Key, now: Now, out: &mut Outputs) {
+    pub(crate) fn compensate(&mut self, (sequence, ordinal): Key, now: Now, out: &mut Outputs) {
         if self.is_compensated((sequence, ordinal)) {
             return;
         }
         if self.is_settling(sequence) {
-            self.leading.postponed.push(Postponed::Orphan((sequence, ordinal)));
+            self.leader.postponed.push(Postponed::Orphan((sequence, ordinal)));
             return;
         }
         raise(out, AlarmKind::OrphanSuccess, sequence, ordinal);
-        let amount = self.orders[sequence].amount;
+        let amount = self.state.orders[sequence].amount;
         self.start_refund_of_our_own(sequence, FollowUpKind::Orphan, ordinal, amount, now, out);
     }
 }

@@ -2,40 +2,43 @@
 //!
 //! A statement is first compared with what was asked (number, amount,
 //! currency), then the transition table decides, then the outcome is proposed.
-//! Nothing about money changes here: only applied records do that.
+//! This folder owns only the responses that wait for a commit or for a query.
 
-use super::Engine;
-use super::attempt::{Asked, Facts, Step, step};
-use super::input::{Discount, Evidence, Now, Operation, OperationId, Phase};
-use super::mutation::Mutation;
-use super::order::{AttemptState, CancelCause, Class, Order};
-use super::output::{Alarm, AlarmKind, Outputs};
-use super::record::{Outcome, Record};
+pub(crate) mod deferred;
+pub(crate) mod late;
+pub(crate) mod transitions;
+
+use crate::input::{Discount, Evidence, Now, Operation, OperationId, Phase};
+use crate::order::{AttemptState, CancelCause, Class, Order};
+use crate::output::{AlarmKind, Outputs, raise};
+use crate::record::{Outcome, Record};
+use crate::{Engine, Mutation};
 use protocol::channel::ChannelStatus;
 use protocol::code::{OrderState, Reason};
 use protocol::id::ShortText;
 use protocol::message::Offer;
 use std::sync::Arc;
+use transitions::{Asked, Facts, Step, step};
 
 /// A channel's statement after comparison with the request.
-pub(super) struct Statement {
-    pub(super) class: Class,
-    pub(super) reason: Reason,
-    pub(super) amount: i64,
-    pub(super) discount: Option<Discount>,
-    pub(super) channel_ref: ShortText,
+pub(crate) struct Statement {
+    pub(crate) class: Class,
+    pub(crate) reason: Reason,
+    pub(crate) amount: i64,
+    pub(crate) discount: Option<Discount>,
+    pub(crate) channel_ref: ShortText,
     /// The offer that the payer must act on.
-    pub(super) offer: Option<Arc<Offer>>,
+    pub(crate) offer: Option<Arc<Offer>>,
     /// When its question was sent.
-    pub(super) phase: Phase,
+    pub(crate) phase: Phase,
     /// With a decline: the channel asks for a reversal.
-    pub(super) needs_reversal: bool,
+    pub(crate) needs_reversal: bool,
     /// `channel_ref` is a code that proves nothing.
-    pub(super) has_code: bool,
+    pub(crate) has_code: bool,
 }
 
 impl Statement {
-    pub(super) const fn plain(class: Class, reason: Reason) -> Self {
+    pub(crate) const fn plain(class: Class, reason: Reason) -> Self {
         Self {
             class,
             reason,
@@ -51,7 +54,7 @@ impl Statement {
 }
 
 impl Engine {
-    pub(super) fn evidence(
+    pub(crate) fn evidence(
         &mut self,
         operation: OperationId,
         evidence: &Evidence,
@@ -61,9 +64,10 @@ impl Engine {
         if self.term.is_none() {
             return self.overhear(operation, evidence, out);
         }
-        if operation.shard != self.config.shard || self.orders.payment(operation.sequence).is_none()
+        if operation.shard != self.config.shard
+            || self.state.orders.payment(operation.sequence).is_none()
         {
-            self.counters.unmatched += 1;
+            self.site.unmatched += 1;
             return;
         }
         if let Evidence::RefundedTotal { charge_no, total } = *evidence {
@@ -93,7 +97,7 @@ impl Engine {
         out: &mut Outputs,
     ) {
         let (sequence, ordinal) = (operation.sequence, operation.ordinal);
-        let newest = self.orders[sequence].attempt.ordinal == ordinal;
+        let newest = self.state.orders[sequence].attempt.ordinal == ordinal;
         if newest {
             self.score_callbacks((sequence, operation.operation), evidence, now);
         }
@@ -101,11 +105,11 @@ impl Engine {
         let is_inherited = self.take_inherited(operation);
         let first_life = newest && self.answered(operation, evidence, now) && !is_inherited;
         if !matches!(evidence, Evidence::Lost | Evidence::NotSent) {
-            self.leading.interrupted.remove(&sequence);
+            self.leader.interrupted.remove(&sequence);
         }
         let Some(statement) = self.compare(operation, evidence, first_life, out) else { return };
-        let Some(attempt) = self.orders.attempt(sequence, ordinal) else {
-            self.counters.unmatched += 1;
+        let Some(attempt) = self.state.orders.attempt(sequence, ordinal) else {
+            self.site.unmatched += 1;
             return;
         };
         if attempt.state.is_definitive() {
@@ -114,20 +118,20 @@ impl Engine {
         if self.is_capturing(sequence) {
             return;
         }
-        if self.orders[sequence].live.ending {
+        if self.state.orders[sequence].live.ending {
             let is_partial = self.approves_part((sequence, ordinal), asked, &statement);
             let class = if is_partial { Class::Integrity } else { statement.class };
             return self.defer(operation, evidence, class, out);
         }
         self.decide(sequence, asked, &statement, now, out);
         // Only now is the case sure to exist.
-        self.note_code(self.orders[sequence].live.case, operation.operation, evidence);
+        self.note_code(self.state.orders[sequence].live.case, operation.operation, evidence);
     }
 
     /// Marks an operation in flight as answered. Returns whether it is the charge's first send,
     /// within its time-out.
     fn answered(&mut self, operation: OperationId, evidence: &Evidence, now: Now) -> bool {
-        let order = &self.orders[operation.sequence];
+        let order = &self.state.orders[operation.sequence];
         let (channel, case) = (order.attempt.channel, order.live.case);
         let first = operation.operation == Operation::Charge && order.live.in_flight;
         if first {
@@ -155,7 +159,7 @@ impl Engine {
         first_life: bool,
         out: &mut Outputs,
     ) -> Option<Statement> {
-        let order = &self.orders[operation.sequence];
+        let order = &self.state.orders[operation.sequence];
         let mut offer = None;
         let (status, detail, charge_no, amount, currency, channel_ref) = match evidence {
             // "Not sent" is proof only for the first send: else an earlier one may be in transit.
@@ -202,19 +206,19 @@ impl Engine {
                 });
             }
             Evidence::Offered { charge_no, offer: brought } => {
-                offer = self.level.keeps_offers().then(|| Arc::clone(brought));
+                offer = self.state.level.keeps_offers().then(|| Arc::clone(brought));
                 (ChannelStatus::Pending, 0, charge_no, 0, order.currency, ShortText::EMPTY)
             }
         };
         let number_fits =
-            *charge_no == self.orders.charge_number(operation.sequence, operation.ordinal);
+            *charge_no == self.state.orders.charge_number(operation.sequence, operation.ordinal);
         // Operators may have decided a different amount for the newest attempt.
         let newest = operation.ordinal == order.attempt.ordinal;
         let expected = if newest { order.counted() } else { order.amount };
         let money_fits = amount == expected && currency == order.currency;
         // An amount for another charge or in another currency is not this payment's.
         let names_it = number_fits && currency == order.currency;
-        let amount = if names_it || !self.level.keeps_what_moved() { amount } else { 0 };
+        let amount = if names_it || !self.state.level.keeps_what_moved() { amount } else { 0 };
         let (class, reason) = match status {
             ChannelStatus::Success if number_fits && money_fits => (Class::Success, Reason::None),
             ChannelStatus::Success => (Class::Integrity, Reason::Integrity),
@@ -245,12 +249,12 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        let case = self.orders[sequence].live.case;
-        if self.window.since_ms().is_some()
+        let case = self.state.orders[sequence].live.case;
+        if self.state.restore.since_ms().is_some()
             && (self.adoption_needs_operators(sequence, statement.class)
                 || self.is_refunded_orphan(sequence))
         {
-            return match self.orders[sequence].attempt.state {
+            return match self.state.orders[sequence].attempt.state {
                 AttemptState::Manual => self.next_step(case, now),
                 _ => self.give_up(sequence, now, out),
             };
@@ -262,18 +266,18 @@ impl Engine {
             Class::Declined if statement.needs_reversal => self.case_failed(case, statement.reason),
             _ => {}
         }
-        if self.window.since_ms().is_some()
+        if self.state.restore.since_ms().is_some()
             && statement.class == Class::Success
             && self.may_hide_reversal(sequence, now, out)
         {
             return self.next_step(case, now);
         }
-        let is_purchase = self.orders.purchases.contains_key(&sequence);
+        let is_purchase = self.state.orders.purchases.contains_key(&sequence);
         let class = match is_purchase {
             true => self.class_at_host(sequence, asked, statement),
             false => statement.class,
         };
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let state = self.state_with_proposals(order);
         let facts = self.facts(sequence, statement, now);
         let sound = step(state, asked, class, &facts);
@@ -306,12 +310,18 @@ impl Engine {
             }
             Step::To(to) => self.conclude(sequence, to, statement, now, out),
             Step::Doubt => {
-                let first_us = self.first_question_us(self.orders[sequence].attempt.channel, now);
+                let first_us =
+                    self.first_question_us(self.state.orders[sequence].attempt.channel, now);
                 self.doubt(sequence, first_us, now, out);
             }
             Step::Wait => self.go_on(sequence, now, out),
             Step::Alarm => {
-                raise(out, AlarmKind::Integrity, sequence, self.orders[sequence].attempt.ordinal);
+                raise(
+                    out,
+                    AlarmKind::Integrity,
+                    sequence,
+                    self.state.orders[sequence].attempt.ordinal,
+                );
                 self.go_on(sequence, now, out);
             }
             Step::Resend => self.resend(sequence, now, out),
@@ -319,7 +329,9 @@ impl Engine {
             Step::AskCharge => self.ask_charge(sequence, now),
             Step::Reopen => {
                 let to = match statement.class {
-                    _ if self.orders[sequence].attempt.reversal_started => AttemptState::Reversing,
+                    _ if self.state.orders[sequence].attempt.reversal_started => {
+                        AttemptState::Reversing
+                    }
                     Class::Pending => AttemptState::Awaiting,
                     _ => AttemptState::Unknown,
                 };
@@ -328,7 +340,7 @@ impl Engine {
             Step::Ignore => {
                 self.keep_word(sequence, statement, now, out);
                 // Wallets limit queries, and the response timer would start the next one.
-                if self.contract(self.orders[sequence].attempt.channel).takes_turns() {
+                if self.contract(self.state.orders[sequence].attempt.channel).takes_turns() {
                     self.next_step(case, now);
                 }
             }
@@ -338,7 +350,7 @@ impl Engine {
         }
         // A partial approval settles nothing, but has moved money. Its case may be new.
         if is_purchase && class == Class::Silent && statement.amount > 0 {
-            self.case_took(self.orders[sequence].live.case, statement.amount);
+            self.case_took(self.state.orders[sequence].live.case, statement.amount);
         }
     }
 
@@ -371,14 +383,14 @@ impl Engine {
             return AttemptState::Reversing;
         }
         // Doubt is known before its record is applied.
-        if state == AttemptState::Started && order.live.case != super::store::slab::NIL {
+        if state == AttemptState::Started && order.live.case != crate::collections::NIL {
             return AttemptState::Unknown;
         }
         state
     }
 
     fn facts(&self, sequence: u64, statement: &Statement, now: Now) -> Facts {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let Some(channel) = self.channel(order.attempt.channel) else { return Facts::default() };
         let (case, phase) = (order.live.case, statement.phase);
         let (lifetime_over, reversal_refused) = self.case_facts(case, phase, channel, now);
@@ -395,7 +407,7 @@ impl Engine {
             // The service closes only unpaid orders, so a success is final.
             reversal_refused: reversal_refused || self.brings_offers(channel.number),
             reversal_open: self.reversal_is_open(case),
-            reopens: self.level.reopens()
+            reopens: self.state.level.reopens()
                 && order.attempt.class == Class::BudgetSpent
                 && !outlasted_reversals,
             reversal_started: order.attempt.reversal_started,
@@ -422,7 +434,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let (order_state, reason) = self.order_after(sequence, to, statement, now);
         let outcome = Outcome {
             sequence,
@@ -437,14 +449,14 @@ impl Engine {
             offer: statement.offer.clone().filter(|_| to == AttemptState::Awaiting),
             discount: statement
                 .discount
-                .filter(|_| to == AttemptState::Succeeded && self.level.keeps_context()),
+                .filter(|_| to == AttemptState::Succeeded && self.state.level.keeps_context()),
         };
         match statement.class {
             Class::Integrity => raise(out, AlarmKind::Integrity, sequence, outcome.attempt),
             Class::BudgetSpent => raise(out, AlarmKind::Manual, sequence, outcome.attempt),
             _ => {}
         }
-        let live = &mut self.orders[sequence].live;
+        let live = self.state.live_mut(sequence);
         (live.ending, live.settling, live.becomes) = (true, order_state.is_final(), Some(to));
         self.propose(now, &Record::Outcome(outcome), out);
         let over = matches!(to, AttemptState::Declined | AttemptState::Void);
@@ -456,10 +468,7 @@ impl Engine {
             self.start_next(sequence, channel, now, out);
         }
         if self.mutated(Mutation::AnswerBeforeCommitted) {
-            let before = (self.orders[sequence].state, self.orders[sequence].reason);
-            (self.orders[sequence].state, self.orders[sequence].reason) = (order_state, reason);
-            self.answer_settled(sequence, now, out);
-            (self.orders[sequence].state, self.orders[sequence].reason) = before;
+            self.answer_uncommitted(sequence, (order_state, reason), now, out);
         }
     }
 
@@ -471,7 +480,7 @@ impl Engine {
         statement: &Statement,
         now: Now,
     ) -> (OrderState, Reason) {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let wish = order.cancel_wish();
         match to {
             AttemptState::Awaiting => (OrderState::WaitPayer, Reason::None),
@@ -512,8 +521,8 @@ impl Engine {
         {
             return (OrderState::Processing, Reason::None);
         }
-        let expired = self.orders[sequence].expired(now.wall_us);
-        let failure = self.case_failure(self.orders[sequence].live.case);
+        let expired = self.state.orders[sequence].expired(now.wall_us);
+        let failure = self.case_failure(self.state.orders[sequence].live.case);
         let failure =
             failure.or(self.failure_code(sequence, statement).map(|_| Reason::ChannelDeclined));
         let cascades = match to {
@@ -539,7 +548,7 @@ impl Engine {
 }
 
 /// Whether the channel answered, even if only that it has no result yet.
-pub(super) fn is_answer(evidence: &Evidence) -> bool {
+pub(crate) fn is_answer(evidence: &Evidence) -> bool {
     match evidence {
         Evidence::Answered { status, .. } => *status != ChannelStatus::Unavailable,
         Evidence::Inconclusive { .. } | Evidence::NotSent | Evidence::Lost => false,
@@ -547,12 +556,8 @@ pub(super) fn is_answer(evidence: &Evidence) -> bool {
     }
 }
 
-pub(super) fn raise(out: &mut Outputs, kind: AlarmKind, sequence: u64, ordinal: u8) {
-    out.alarms.push(Alarm { kind, sequence, ordinal });
-}
-
 /// A decline's reason; an unknown class is a plain decline.
-pub(super) fn decline_reason(detail: u16) -> Reason {
+pub(crate) fn decline_reason(detail: u16) -> Reason {
     match Reason::from_wire(detail) {
         Some(
             reason @ (Reason::InsufficientFunds

@@ -4,11 +4,11 @@
 //! The function has no side effects. `tests/table.rs` compares the whole table, illegal pairs
 //! included, with a snapshot.
 
-use super::order::{AttemptState, Class};
+use crate::order::{AttemptState, Class};
 
 /// The kind of request that the channel answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Asked {
+pub(crate) enum Asked {
     Charge,
     Query,
     Reverse,
@@ -16,40 +16,40 @@ pub(super) enum Asked {
 
 /// The inputs of a transition besides state and statement.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Facts {
+pub(crate) struct Facts {
     /// The channel never charges one number twice.
-    pub(super) idempotent_pay: bool,
+    pub(crate) idempotent_pay: bool,
     /// The channel can reverse.
-    pub(super) reversible: bool,
+    pub(crate) reversible: bool,
     /// A confirmed reversal fences the number.
-    pub(super) fences: bool,
+    pub(crate) fences: bool,
     /// The order is neither cancelled nor expired.
-    pub(super) wanted: bool,
+    pub(crate) wanted: bool,
     /// The channel gave this answer when the charge could no longer reach it.
-    pub(super) lifetime_over: bool,
+    pub(crate) lifetime_over: bool,
     /// The channel has said that it has the charge. A later "no such number" is then stale or a
     /// contradiction.
-    pub(super) known: bool,
+    pub(crate) known: bool,
     /// The channel refused the reversal so often that a success stands.
-    pub(super) reversal_refused: bool,
+    pub(crate) reversal_refused: bool,
     /// A reversal is still unanswered, so this answer may belong to an earlier one.
-    pub(super) reversal_open: bool,
+    pub(crate) reversal_open: bool,
     /// The attempt is MANUAL only because the channel did not answer.
-    pub(super) reopens: bool,
+    pub(crate) reopens: bool,
     /// A reversal was started in the attempt's life.
-    pub(super) reversal_started: bool,
+    pub(crate) reversal_started: bool,
     /// The attempt became void behind a reversal, so a success may be older than that.
-    pub(super) void_by_reversal: bool,
+    pub(crate) void_by_reversal: bool,
     /// Only the state of the charge settles the attempt, and the payer may still confirm a charge
     /// that the service does not know yet. So a deadline decides when to reverse it.
-    pub(super) settled_by_state: bool,
+    pub(crate) settled_by_state: bool,
     /// The statement is a decline that counts only after a reversal.
-    pub(super) needs_reversal: bool,
+    pub(crate) needs_reversal: bool,
 }
 
 /// The next step for an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(crate) enum Step {
     /// Nothing: the statement is expected or says nothing new.
     Ignore,
     /// Propose this state.
@@ -82,7 +82,7 @@ pub(super) enum Step {
 
 /// The table.
 #[inline]
-pub(super) fn step(state: AttemptState, asked: Asked, class: Class, facts: &Facts) -> Step {
+pub(crate) fn step(state: AttemptState, asked: Asked, class: Class, facts: &Facts) -> Step {
     use AttemptState as S;
     match state {
         S::Started | S::Unknown | S::Awaiting => open(state, asked, class, facts),

@@ -1,17 +1,16 @@
 //! Adoption: a B record for a charge that the lost log has made. It is never sent.
 
+use super::UNAVAILABLE;
 use super::probe::Probe;
 use super::screen::Request;
 use super::verdict::{Found, State};
-use super::{Digest, UNAVAILABLE};
 use crate::Engine;
-use crate::admit::order_of;
-use crate::channel_answer::{Statement, raise};
 use crate::input::{Input, Now, PayInput};
-use crate::order::{Attempt, AttemptState, CancelCause, Class, EarlierAttempt, Order, PayFlags};
-use crate::output::{AlarmKind, Outputs};
-use crate::postponed::Postponed;
+use crate::leader::{Postponed, Statement};
+use crate::order::{AttemptState, CancelCause, Class, Order, PayFlags};
+use crate::output::{AlarmKind, Outputs, raise};
 use crate::record::{Begin, ForService};
+use crate::state::restore::Digest;
 use protocol::code::Reason;
 use protocol::money::Amount;
 use std::sync::Arc;
@@ -45,17 +44,17 @@ impl Engine {
         if found.is_ambiguous {
             begin.flags = begin.flags | PayFlags::AMBIGUOUS;
         }
-        let sequence = self.orders.push(order_of(&begin, probe.merchant));
-        self.leading.payer_usage.opened(&self.orders[sequence]);
+        let sequence = self.state.propose_order(&begin, probe.merchant);
+        self.leader.payer_usage.opened(&self.state.orders[sequence]);
         if begin.flags.has(PayFlags::AUTHORISE) {
-            self.leading.authorisations.insert(sequence);
+            self.leader.authorisations.insert(sequence);
         }
-        let entry = self.merchants.at_mut(probe.merchant);
+        let entry = self.state.admission(probe.merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
         entry.admitted.daily.add(now.wall_us, (begin.amount.minor(), begin.currency), limits);
         self.propose_begin(begin, now, out);
         probe.adopted = Some(found);
-        self.leading.probes.open.insert(probe.digest, probe);
+        self.leader.probes.open.insert(probe.digest, probe);
     }
 
     /// The record as far as the provider and the configuration tell.
@@ -77,9 +76,9 @@ impl Engine {
         ];
         let flags = flags.into_iter().filter(|(is_set, _)| *is_set);
         Begin {
-            sequence: self.orders.len(),
+            sequence: self.state.orders.len(),
             ordinal: found.at.ordinal,
-            mch_id: self.merchants.at(probe.merchant).merchant.mch_id,
+            mch_id: self.state.merchants.at(probe.merchant).merchant.mch_id,
             out_trade_no: probe.out_trade_no,
             digest: probe.digest,
             fingerprint: [0; 16],
@@ -90,7 +89,7 @@ impl Engine {
             channel,
             gateway: origin.map_or(0, |it| it.gateway),
             time_expire_ms: match is_authorised {
-                true => self.window.since_ms + contract.authorise_max_us / 1000,
+                true => self.state.restore.since_ms + contract.authorise_max_us / 1000,
                 false => now.wall_us / 1000,
             },
             payer_hash: 0,
@@ -98,7 +97,8 @@ impl Engine {
             notify: self.has_audience(probe.merchant),
             second_signature: false,
             behind_cancel: false,
-            hashed_refunds: self.hashes_refunds(channel) && !self.window.has_sequential_refunds,
+            hashed_refunds: self.hashes_refunds(channel)
+                && !self.state.restore.has_sequential_refunds,
             flags: flags.fold(PayFlags::ADOPTED, |all, (_, flag)| all | flag),
             service: (!account.is_empty()).then_some(ForService {
                 account,
@@ -109,29 +109,11 @@ impl Engine {
         }
     }
 
-    /// Completes the application of an adoption's B record.
-    #[cold]
-    pub(crate) fn apply_adoption(&mut self, begin: &Begin<'_>, is_cancelled: bool) {
-        let sequence = begin.sequence;
-        // Ordinals have no gaps. Nothing else is known of the earlier attempts.
-        for ordinal in 1..begin.ordinal {
-            let (order, state) = (&self.orders[sequence], AttemptState::Void);
-            let attempt = Attempt { ordinal, state, class: Class::NotFound, ..order.attempt };
-            let earlier = EarlierAttempt { attempt, next: order.earlier };
-            self.orders[sequence].earlier = self.orders.earlier.insert(earlier);
-        }
-        let order = &mut self.orders[sequence];
-        order.attempt.ordinal = begin.ordinal;
-        if is_cancelled {
-            order.cancel = CancelCause::Merchant;
-        }
-    }
-
     /// Records what the probe has found. After a failover, a query or operators find it again.
     pub(crate) fn conclude_adoption(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        let (digest, charged) = (self.orders[sequence].digest, self.orders[sequence].amount);
-        self.leading.postponed.push(Postponed::Adopted(sequence, digest));
-        let found = self.leading.probes.open.get(&digest).and_then(|probe| probe.adopted);
+        let Order { digest, amount: charged, .. } = self.state.orders[sequence];
+        self.leader.postponed.push(Postponed::Adopted(sequence, digest));
+        let found = self.leader.probes.open.get(&digest).and_then(|probe| probe.adopted);
         let Some(found) = found else { return self.doubt(sequence, 0, now, out) };
         let (to, class, reason, amount) = match (found.state, found.decline) {
             (State::Paid, _) => (AttemptState::Succeeded, Class::Success, Reason::None, charged),
@@ -159,9 +141,9 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        if self.orders[sequence].live.ending {
-            self.leading.postponed.push(Postponed::Adopted(sequence, digest));
-        } else if let Some(probe) = self.leading.probes.remove(&digest) {
+        if self.state.orders[sequence].live.ending {
+            self.leader.postponed.push(Postponed::Adopted(sequence, digest));
+        } else if let Some(probe) = self.leader.probes.remove(&digest) {
             self.screen_again(probe.request.into_iter().chain(probe.waiting).collect(), now, out);
         }
     }
@@ -170,14 +152,14 @@ impl Engine {
     /// second charge or a refund.
     #[inline]
     pub(crate) fn adoption_needs_operators(&self, sequence: u64, class: Class) -> bool {
-        let Order { attempt, flags, cancel, .. } = &self.orders[sequence];
+        let Order { attempt, flags, cancel, .. } = &self.state.orders[sequence];
         self.is_adopted(sequence)
             && match attempt.state {
                 AttemptState::Manual if attempt.class == Class::Silent => true,
                 _ if self.is_unqueryable(attempt.channel) => true,
                 _ if flags.has(PayFlags::AMBIGUOUS) && *cancel != CancelCause::Operators => true,
                 _ => {
-                    let mut listed = self.window().charges(self.orders[sequence].digest);
+                    let mut listed = self.window().charges(self.state.orders[sequence].digest);
                     class == Class::NotFound && listed.next().is_some()
                 }
             }
@@ -185,7 +167,7 @@ impl Engine {
 
     /// Whether a pay repeats an adopted payment, which has no fingerprint.
     pub(crate) fn repeats_adopted(&self, sequence: u64, pay: &PayInput<'_>) -> bool {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let is_captured = pay.flags.has(PayFlags::AUTHORISE) && !order.is_authorisation();
         let amount = pay.amount.minor();
         order.currency == pay.currency

@@ -1,27 +1,21 @@
 //! What changes the window: operators' commands, and callbacks about unknown charges.
 
 use super::probe::{NO_PAYMENT, ORDINAL};
-use super::{ChannelWindow, Digest, LostEntry, RestoreRecord, RestoreStep, Window};
-use crate::channel_answer::raise;
-use crate::in_doubt::Recovery;
 use crate::input::{Evidence, Now, Operation, OperationId, Phase};
-use crate::namespace::parse_digest;
-use crate::output::{AlarmKind, Outputs};
+use crate::leader::resolve::Recovery;
+use crate::output::{AlarmKind, Outputs, raise};
 use crate::record::{ChannelDrain, Record};
-use crate::rejection::{Ground, Rejection};
 use crate::routing::ATTEMPTS_MAX;
-use crate::{Engine, is_account};
+use crate::state::restore::{Digest, LostEntry};
+use crate::{Engine, Ground, Rejection, RestoreRecord, RestoreStep, is_account, parse_digest};
 use protocol::channel::charge_number;
 use protocol::id::{ChannelNo, ShortText};
 use protocol::money::Amount;
-use std::sync::Arc;
 
 /// The most entries in one import command.
 pub const IMPORT_BATCH_MAX: usize = 100;
 /// The most entries in the list. Callbacks may fill half of it.
 const LOST_MAX: usize = 65_536;
-/// The highest `expire_max_h`. Applying a record must not depend on a site's configuration.
-const EXPIRE_MAX_MS: u64 = 168 * 3_600_000;
 
 /// The operation under which a verified callback about an unknown charge reaches the list.
 pub fn lost_callback(channel: u16) -> OperationId {
@@ -71,7 +65,7 @@ impl Engine {
         let channel = sequence as u16;
         let order = self.order_of_id(channel, charge_no.as_bytes());
         let is_new = order.is_some() && !self.lists_charge(channel, charge_no);
-        if is_new && Amount::new(amount).is_some() && self.window.lost.len() < LOST_MAX / 2 {
+        if is_new && Amount::new(amount).is_some() && self.state.restore.lost.len() < LOST_MAX / 2 {
             let step = RestoreStep::Lost(Box::new(LostEntry {
                 order,
                 is_refund: false,
@@ -93,9 +87,10 @@ impl Engine {
         operator: ShortText,
         keep_held: bool,
     ) -> Option<RestoreRecord> {
-        let releases = !keep_held && self.window.channels.values().any(|it| !it.is_released);
+        let releases = !keep_held && self.state.restore.channels.values().any(|it| !it.is_released);
         let step = if releases { RestoreStep::Release } else { RestoreStep::Resume };
-        (releases || self.window.is_held).then_some(RestoreRecord { operator, channel: 0, step })
+        let is_needed = releases || self.state.restore.is_held;
+        is_needed.then_some(RestoreRecord { operator, channel: 0, step })
     }
 
     /// Proposes all entries of a batch, or none.
@@ -106,10 +101,10 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Rejection> {
-        self.window.since_ms().ok_or_else(|| {
+        self.state.restore.since_ms().ok_or_else(|| {
             Ground::NotRestored.because("this cluster was not restored with a hold")
         })?;
-        if !self.is_configured(channel) && !self.window.is_open(channel) {
+        if !self.is_configured(channel) && !self.state.restore.is_open(channel) {
             return Err(Ground::NoChannel.because(format!("there is no channel {channel}")));
         }
         for entry in &mut entries {
@@ -119,9 +114,11 @@ impl Engine {
         }
         let is_new = |it: &&LostEntry| {
             it.amount > 0
-                && !self.window.lost.contains_key(&(it.order, channel, it.is_refund, it.id))
+                && !self.state.restore.lost.contains_key(&(it.order, channel, it.is_refund, it.id))
         };
-        if entries.iter().filter(is_new).count() > LOST_MAX.saturating_sub(self.window.lost.len()) {
+        if entries.iter().filter(is_new).count()
+            > LOST_MAX.saturating_sub(self.state.restore.lost.len())
+        {
             return Err(Ground::Invalid.because(format!(
                 "the list is limited to {LOST_MAX} entries: remove those that payswitch already \
                  has"
@@ -166,18 +163,18 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Rejection> {
-        let Some(open) = self.window.channels.get(&channel) else {
+        let Some(open) = self.state.restore.channels.get(&channel) else {
             return Err(Ground::RestoreStep
                 .because(format!("channel {channel} has no open restore window")));
         };
-        if self.window.is_held {
+        if self.state.restore.is_held {
             return Err(Ground::RestoreStep.because("first run `payswitch admin restore resume`"));
         }
         if !open.is_imported {
             return Err(Ground::RestoreStep
                 .because(format!("first run `payswitch admin restore import {channel} FILE`")));
         }
-        if let Some(gap) = self.window.gap(channel) {
+        if let Some(gap) = self.state.restore.gap(channel) {
             return Err(Ground::RestoreStep.because(gap));
         }
         if self.is_held(channel) {
@@ -186,89 +183,10 @@ impl Engine {
         Ok(())
     }
 
-    pub(crate) fn apply_restore(
-        &mut self,
-        record: &RestoreRecord,
-        (at_ms, leads): (u64, bool),
-        out: &mut Outputs,
-    ) {
-        let follows_unlisted = self.has_unlisted_losses();
-        let (window, channel) = (Arc::make_mut(&mut self.window), record.channel);
-        let done = match &record.step {
-            &RestoreStep::Open { lost_from_ms, has_sequential_refunds } => {
-                // An earlier restore's expired card charges must not match new payments again.
-                if window.channels.is_empty() && at_ms > window.listed_ms + EXPIRE_MAX_MS {
-                    window.lost.retain(|_, it| it.order.is_some() || it.is_refund);
-                }
-                window.follows_unlisted = follows_unlisted;
-                window.has_sequential_refunds |= has_sequential_refunds;
-                (1..=channel).for_each(|channel| window.open(channel, lost_from_ms));
-                (window.since_ms, window.is_held) = (at_ms, true);
-                // The lost log may have accepted a newer payment under such an ID.
-                return self.shut.since_restore.clear();
-            }
-            RestoreStep::Lost(entry) => return window.put(channel, LostEntry::clone(entry)),
-            RestoreStep::Resume => {
-                window.is_held = false;
-                "payments are resumed. Next, import and finish each channel".to_owned()
-            }
-            RestoreStep::Release => {
-                window.is_held = false;
-                window.channels.values_mut().for_each(|it| it.is_released = true);
-                "the channels are released. Until their lists are imported, a lost charge or \
-                 refund can be duplicated through UnionPay, card channels, sequential refund IDs \
-                 or staff actions"
-                    .to_owned()
-            }
-            RestoreStep::Importing => window.note_import(channel, None, at_ms),
-            RestoreStep::Imported { covered_ms } => {
-                window.note_import(channel, Some(*covered_ms), at_ms)
-            }
-            RestoreStep::Finish => {
-                window.listed_ms = at_ms;
-                window.channels.remove(&channel);
-                format!("channel {channel} is finished; open windows: {}", window.channels.len())
-            }
-        };
-        if record.step == RestoreStep::Finish {
-            self.query_after_finish(channel);
-        }
-        self.answer_ticket(leads, out, || done);
-    }
-
-    /// Adopts a changed window of shard 0.
-    pub(crate) fn follow_window(&mut self, window: &Arc<Window>) {
-        let before = std::mem::replace(&mut self.window_of_first, Arc::clone(window));
-        for &channel in before.channels.keys().filter(|it| !window.is_open(**it)) {
-            self.query_after_finish(channel);
-        }
-    }
-
     /// Payments that have waited for the list may be far into their query plan.
-    fn query_after_finish(&mut self, channel: u16) {
+    pub(crate) fn query_after_finish(&mut self, channel: u16) {
         if self.term.is_some() {
             self.ask_all(channel, Recovery::Declared, self.now);
         }
-    }
-}
-
-impl Window {
-    fn open(&mut self, channel: u16, lost_from_ms: u64) {
-        // An unfinished earlier restore still needs its list.
-        let covered_ms =
-            self.channels.get(&channel).map_or(lost_from_ms, |it| it.covered_ms.min(lost_from_ms));
-        self.channels
-            .insert(channel, ChannelWindow { is_imported: false, is_released: false, covered_ms });
-    }
-
-    /// Only an import's last batch has `covered_ms`. Returns the response.
-    fn note_import(&mut self, channel: u16, covered_ms: Option<u64>, at_ms: u64) -> String {
-        self.listed_ms = at_ms;
-        if let Some(open) = self.channels.get_mut(&channel) {
-            open.is_imported = covered_ms.is_some();
-            open.covered_ms = open.covered_ms.max(covered_ms.unwrap_or_default());
-        }
-        let gap = self.gap(channel).map(|gap| format!("; {gap}")).unwrap_or_default();
-        format!("imported; total entries for all channels: {}{gap}", self.lost.len())
     }
 }

@@ -1,12 +1,7 @@
 //! Checks that a list is its channel's, and covers the lost period. Any other list would pass for
 //! "nothing was lost".
 
-use super::Window;
-use crate::Engine;
-use crate::rejection::{Ground, Rejection};
-
-/// Bills use Beijing time.
-const BILL_OFFSET_MIN: i16 = 8 * 60;
+use crate::{Engine, Ground, Rejection};
 
 /// A period for which a list has all of a provider's lost charges and refunds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,21 +12,6 @@ pub struct ListPeriod {
     pub from_ms: u64,
     /// Its end, Unix milliseconds.
     pub to_ms: u64,
-}
-
-impl Window {
-    /// Describes the part of the lost period that an open channel's imports lack.
-    pub(super) fn gap(&self, channel: u16) -> Option<String> {
-        let from_ms = self.channels.get(&channel)?.covered_ms;
-        let [from, to] = [from_ms, self.since_ms].map(|ms| books::rfc3339(ms, BILL_OFFSET_MIN));
-        (from_ms < self.since_ms).then(|| {
-            format!(
-                "channel {channel} lacks a list from {from} to {to}: import the bills of these \
-                 dates (UnionPay's next day begins at 23:00), or a list with such a `period` row \
-                 (docs/reference/restore-window.md)"
-            )
-        })
-    }
 }
 
 impl Engine {
@@ -57,7 +37,7 @@ impl Engine {
         }
         periods.retain(is_own);
         periods.sort_unstable_by_key(|it| it.from_ms);
-        let covered_ms = self.window.channels.get(&channel).map_or(0, |it| it.covered_ms);
+        let covered_ms = self.state.restore.channels.get(&channel).map_or(0, |it| it.covered_ms);
         let extend =
             |ms: u64, it: &ListPeriod| if it.from_ms <= ms { ms.max(it.to_ms) } else { ms };
         Ok(periods.iter().fold(covered_ms, extend))

@@ -3,21 +3,19 @@
 
 use super::probe::{Probe, Question, Topic};
 use super::verdict::{State, UNKNOWN, Verdict};
-use crate::Engine;
-use crate::input::Now;
-use crate::output::Outputs;
 use crate::routing::ATTEMPTS_MAX;
+use crate::{Engine, Now, Outputs};
 
 impl Engine {
     /// Whether probes may yet rule out a lost failover. Starts them.
     #[cold]
     pub(crate) fn seeks_failover(&mut self, sequence: u64, now: Now, out: &mut Outputs) -> bool {
-        if self.window.since_ms() != self.ids.restored_us().map(|us| us / 1000)
-            || self.leading.probes.failovers.entry(sequence).or_default().is_some()
+        if self.state.restore.since_ms() != self.state.ids.restored_us().map(|us| us / 1000)
+            || self.leader.probes.failovers.entry(sequence).or_default().is_some()
         {
             return false;
         }
-        let (order, probes) = (&self.orders[sequence], &self.leading.probes);
+        let (order, probes) = (&self.state.orders[sequence], &self.leader.probes);
         let mut probe = Probe::new(order.merchant, (order.digest, order.out_trade_no), None, now);
         probe.failover_of = Some(sequence);
         match self.verdict(&probe, None, now) {
@@ -31,7 +29,7 @@ impl Engine {
     /// Whether a lost failover is possible, once one was sought. An expiry or cancellation during
     /// the search must not pass for proof against it.
     pub(crate) fn suspects_failover(&self, sequence: u64) -> Option<bool> {
-        self.leading.probes.failovers.get(&sequence).map(|result| result.unwrap_or(true))
+        self.leader.probes.failovers.get(&sequence).map(|result| result.unwrap_or(true))
     }
 
     pub(super) fn failover_verdict(
@@ -40,8 +38,8 @@ impl Engine {
         sequence: u64,
         now: Now,
     ) -> Result<Verdict, Verdict> {
-        let (order, untried) = (&self.orders[sequence], self.untried_channels(sequence));
-        let own = self.orders.charge_number(sequence, order.attempt.ordinal);
+        let (order, untried) = (&self.state.orders[sequence], self.untried_channels(sequence));
+        let own = self.state.orders.charge_number(sequence, order.attempt.ordinal);
         let lacks_list = |&channel: &u16| {
             let account = self.account(order.merchant, channel).map_or("", |it| &**it);
             self.is_unqueryable(channel) && self.window().is_open(channel)

@@ -1,36 +1,33 @@
 //! Payments that a restore or forced quorum finds open (rule C18 of the state machine).
 //!
-//! The lost end of the log may have reported such a payment as PAID, by its last known attempt or by
-//! a later one. So the leader only queries it, and leaves what it cannot prove to operators. These
-//! are rules of the leader alone, and need no format level. Tested in `tests/rules/restored.rs` and
-//! `testing/model/restores.rs`.
+//! The lost end of the log may have reported such a payment as PAID, by its last known attempt or
+//! by a later one. So the leader only queries it, and leaves what it cannot prove to operators.
+//! These are rules of the leader alone, and need no format level. Tested in
+//! `tests/rules/restore/restored.rs` and `testing/model/restores.rs`.
 
-use super::Engine;
-use super::attempt::Facts;
-use super::channel_answer::{Statement, raise};
-use super::input::Now;
-use super::mutation::Mutation;
-use super::order::{AttemptState, CancelCause, Class};
-use super::output::{AlarmKind, Outputs};
+use crate::leader::{Facts, Statement};
+use crate::order::{AttemptState, CancelCause, Class};
+use crate::output::{AlarmKind, Outputs, raise};
+use crate::{Engine, Mutation, Now};
 use protocol::code::Reason;
 
 impl Engine {
     /// Whether an open payment was already open at a restore, or is adopted.
     #[inline]
-    pub(super) fn may_have_been_paid(&self, sequence: u64) -> bool {
+    pub(crate) fn may_have_been_paid(&self, sequence: u64) -> bool {
         self.has_lost_records(sequence) && !self.mutated(Mutation::RestoreIsFailover)
     }
 
     /// Whether the provider may have rejected a new order because the lost log's copy is paid. A
     /// query must come before any failover: the payer would pay twice, and a full refund of the
     /// first charge fails if the lost log has refunded a part.
-    pub(super) fn may_repeat_lost_order(&self, sequence: u64, statement: &Statement) -> bool {
+    pub(crate) fn may_repeat_lost_order(&self, sequence: u64, statement: &Statement) -> bool {
         let is_rejection = statement.class == Class::Silent && !statement.channel_ref.is_empty();
-        self.ids.have_moved() && is_rejection && self.lacks_offer(sequence)
+        self.state.ids.have_moved() && is_rejection && self.lacks_offer(sequence)
     }
 
     /// Whether that query has found no payment, so that the attempt ends like any without an offer.
-    pub(super) fn is_unpaid_repeat(
+    pub(crate) fn is_unpaid_repeat(
         &self,
         sequence: u64,
         state: AttemptState,
@@ -38,15 +35,15 @@ impl Engine {
     ) -> bool {
         state == AttemptState::Unknown
             && matches!(class, Class::Pending | Class::NotFound)
-            && self.ids.have_moved()
+            && self.state.ids.have_moved()
             && !self.has_lost_records(sequence)
-            && self.brings_offers(self.orders[sequence].attempt.channel)
-            && !self.offers.contains_key(&sequence)
+            && self.brings_offers(self.state.orders[sequence].attempt.channel)
+            && !self.state.offers.contains_key(&sequence)
     }
 
     /// Whether neither a query nor a recorded reversal will resolve a restored attempt.
-    pub(super) fn is_unknowable(&self, sequence: u64) -> bool {
-        let attempt = &self.orders[sequence].attempt;
+    pub(crate) fn is_unknowable(&self, sequence: u64) -> bool {
+        let attempt = &self.state.orders[sequence].attempt;
         self.may_have_been_paid(sequence)
             && !attempt.reversal_started
             && self.channel(attempt.channel).is_some_and(|channel| !channel.queryable)
@@ -54,7 +51,7 @@ impl Engine {
 
     /// Whether the lost log may have charged on another channel after this attempt ended as `to`.
     /// A decline's reason proves nothing: the charge may have got another one than the query.
-    pub(super) fn may_have_failed_over(
+    pub(crate) fn may_have_failed_over(
         &self,
         sequence: u64,
         to: AttemptState,
@@ -71,10 +68,10 @@ impl Engine {
 
     /// Whether operators cancelled the payment, or it was closed or expired waiting for its payer.
     fn ends_route(&self, sequence: u64, to: AttemptState, class: Class, now: Now) -> bool {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         // An attempt without an offer may have been abandoned while its order stayed open.
         let is_unseen =
-            self.brings_offers(order.attempt.channel) && !self.offers.contains_key(&sequence);
+            self.brings_offers(order.attempt.channel) && !self.state.offers.contains_key(&sequence);
         // "Closed" does not say since when, and an order that is closed early fails over.
         let stayed_open = class == Class::NotFound || self.case_is_known(order.live.case);
         match order.cancel_wish() {
@@ -82,7 +79,7 @@ impl Engine {
             // It may be newer than the restore, and then has not prevented a failover.
             CancelCause::Merchant => {
                 stayed_open
-                    && self.offers.contains_key(&sequence)
+                    && self.state.offers.contains_key(&sequence)
                     && order.attempt.state != AttemptState::Manual
             }
             _ if is_unseen => false,
@@ -97,8 +94,8 @@ impl Engine {
 
     /// Whether a query can replace the operators, because a lost failover had only one place to go.
     /// Otherwise every abandoned offer on a route with two wallets would need a decision.
-    pub(super) fn can_query_lost_attempt(&self, sequence: u64) -> bool {
-        let order = &self.orders[sequence];
+    pub(crate) fn can_query_lost_attempt(&self, sequence: u64) -> bool {
+        let order = &self.state.orders[sequence];
         !order.cancel_wish().is_cancel()
             && order.attempt.state != AttemptState::Manual
             && matches!(self.untried_channels(sequence)[..], [only] if self.finds_lost_orders(only))
@@ -113,10 +110,10 @@ impl Engine {
     /// Whether the lost log may have made the second attempt at the first one's channel instead,
     /// because that may have ended without an offer.
     fn may_hide_retry(&self, sequence: u64) -> bool {
-        let second = &self.orders[sequence].attempt;
-        self.level.retries_lost_offers()
+        let second = &self.state.orders[sequence].attempt;
+        self.state.level.retries_lost_offers()
             && second.ordinal == 2
-            && self.orders.attempt(sequence, 1).is_some_and(|first| {
+            && self.state.orders.attempt(sequence, 1).is_some_and(|first| {
                 first.channel != second.channel
                     && self.brings_offers(first.channel)
                     && !matches!(first.class, Class::Reversed | Class::NotFound)
@@ -124,15 +121,15 @@ impl Engine {
     }
 
     /// Takes up a new attempt without sending it. It stands for one that the lost log may have made.
-    pub(super) fn resume_lost_attempt(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        let channel = self.orders[sequence].attempt.channel;
+    pub(crate) fn resume_lost_attempt(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
+        let channel = self.state.orders[sequence].attempt.channel;
         if self.finds_lost_orders(channel)
             && self.untried_channels(sequence).is_empty()
             && !self.may_hide_retry(sequence)
         {
             return self.doubt(sequence, 0, now, out);
         }
-        raise(out, AlarmKind::Manual, sequence, self.orders[sequence].attempt.ordinal);
+        raise(out, AlarmKind::Manual, sequence, self.state.orders[sequence].attempt.ordinal);
         // Its channel and time are guesses. Under this class, "not found" does not resolve it.
         let unknown = Statement::plain(Class::Silent, Reason::BudgetSpent);
         self.conclude(sequence, AttemptState::Manual, &unknown, now, out);
@@ -141,7 +138,7 @@ impl Engine {
 
 impl Facts {
     /// After a restore, "not found" leads to neither a resend nor a reversal.
-    pub(super) fn after_restore(self, class: Class) -> Self {
+    pub(crate) fn after_restore(self, class: Class) -> Self {
         let reversible = self.reversible && class != Class::NotFound;
         Self { idempotent_pay: false, reversible, ..self }
     }

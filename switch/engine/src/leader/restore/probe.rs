@@ -1,16 +1,17 @@
 //! Probes: queries about orders and refunds that the log lacks. They write nothing, and end with
 //! their leader.
 
+use super::UNAVAILABLE;
 use super::backlog::{Backlog, is_within_share};
 use super::screen::Request;
 use super::verdict::{Found, State, Verdict};
-use super::{Digest, UNAVAILABLE};
 use crate::Engine;
-use crate::admit::Refused;
+use crate::collections::Budget;
 use crate::input::{Evidence, Now, Operation, OperationId, Phase};
+use crate::leader::Refused;
 use crate::order::CancelCause;
 use crate::output::{Outputs, Send, ServiceRequest};
-use crate::timer::Budget;
+use crate::state::restore::Digest;
 use protocol::channel::{ChannelRequest, charge_number, kind};
 use protocol::code::Code;
 use protocol::id::{ChannelNo, OutTradeNo, ShortText};
@@ -156,8 +157,8 @@ impl Probes {
 impl Engine {
     #[inline]
     pub(crate) fn probes_due(&self) -> Option<u64> {
-        self.window.since_ms()?;
-        let probes = &self.leading.probes;
+        self.state.restore.since_ms()?;
+        let probes = &self.leader.probes;
         let queues = probes.queues.values().filter(|(_, queue)| !queue.is_empty());
         let deadline = probes.deadlines.first().map(|(due_us, _)| *due_us);
         let sweep = self.has_sweep().then_some(probes.sweep_us);
@@ -165,21 +166,21 @@ impl Engine {
     }
 
     pub(crate) fn run_probes(&mut self, now: Now, out: &mut Outputs) {
-        while let Some(&(due_us, digest)) = self.leading.probes.deadlines.first()
+        while let Some(&(due_us, digest)) = self.leader.probes.deadlines.first()
             && due_us <= now.mono_us
-            && let Some(probe) = self.leading.probes.remove(&digest)
+            && let Some(probe) = self.leader.probes.remove(&digest)
         {
             probe.reject(UNAVAILABLE, out);
         }
-        if self.has_sweep() && self.leading.probes.sweep_us <= now.mono_us {
-            self.leading.probes.sweep_us = now.mono_us + SWEEP_US;
+        if self.has_sweep() && self.leader.probes.sweep_us <= now.mono_us {
+            self.leader.probes.sweep_us = now.mono_us + SWEEP_US;
             self.sweep_cancelled(now, out);
         }
         self.send_questions(now, out);
     }
 
     fn has_sweep(&self) -> bool {
-        !self.shut.since_restore.is_empty() && !self.window().lost.is_empty()
+        !self.state.tombstones.since_restore.is_empty() && !self.window().lost.is_empty()
     }
 
     /// Rises when a charge of the order is listed, and when an import confirms a callback.
@@ -189,13 +190,13 @@ impl Engine {
 
     /// No request will come for an order that was reported CLOSED, so its late charge is sought.
     fn sweep_cancelled(&mut self, now: Now, out: &mut Outputs) {
-        let probes = &self.leading.probes;
-        let due = self.shut.since_restore.iter().filter_map(|(digest, no)| {
+        let probes = &self.leader.probes;
+        let due = self.state.tombstones.since_restore.iter().filter_map(|(digest, no)| {
             let listed = Some(self.list_version(*digest)).filter(|version| *version > 0)?;
-            let merchant = self.shut.find(digest, now)?.merchant;
+            let merchant = self.state.tombstones.find(digest, now)?.merchant;
             let is_done = probes.swept.contains(&(*digest, listed))
                 || probes.is_about(digest)
-                || self.orders.find(digest, merchant, no).is_some();
+                || self.state.orders.find(digest, merchant, no).is_some();
             (!is_done).then(|| Probe::new(merchant, (*digest, *no), None, now))
         });
         for probe in due.collect::<Vec<_>>() {
@@ -204,7 +205,7 @@ impl Engine {
     }
 
     pub(super) fn hear_probe(&mut self, id: u64, evidence: &Evidence, now: Now, out: &mut Outputs) {
-        let probes = &mut self.leading.probes;
+        let probes = &mut self.leader.probes;
         probes.backlogs.values_mut().for_each(|backlog| backlog.remove(id, now.mono_us));
         let Some((digest, question, charge_no)) = probes.pending.remove(&id) else { return };
         let Some(probe) = probes.open.get_mut(&digest) else { return };
@@ -246,12 +247,12 @@ impl Engine {
                 return self.screen_again(probe.waiting, now, out);
             }
             Verdict::Orphan(sequence) => {
-                self.leading.probes.orphans.insert(sequence);
+                self.leader.probes.orphans.insert(sequence);
                 self.ask_soon(sequence, now, out);
                 return self.screen_again(probe.waiting, now, out);
             }
             Verdict::Failover(sequence, may_be_paid) => {
-                self.leading.probes.failovers.insert(sequence, Some(may_be_paid));
+                self.leader.probes.failovers.insert(sequence, Some(may_be_paid));
                 self.ask_soon(sequence, now, out);
                 return self.screen_again(probe.waiting, now, out);
             }
@@ -269,11 +270,11 @@ impl Engine {
 
     fn note_nothing_found(&mut self, probe: &Probe, now: Now, out: &mut Outputs) {
         if let Some(sequence) = probe.known {
-            self.leading.probes.unreversed.insert(sequence);
+            self.leader.probes.unreversed.insert(sequence);
             self.ask_soon(sequence, now, out);
         } else {
             let listed = self.list_version(probe.digest);
-            self.leading.probes.swept.insert((probe.digest, listed));
+            self.leader.probes.swept.insert((probe.digest, listed));
         }
     }
 
@@ -300,7 +301,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        self.leading.probes.backlogs.values_mut().for_each(|backlog| backlog.expire(now.mono_us));
+        self.leader.probes.backlogs.values_mut().for_each(|backlog| backlog.expire(now.mono_us));
         if probe.due_us.is_none() && !self.has_room_for_probe(probe.merchant, questions) {
             return probe.reject(UNAVAILABLE, out);
         }
@@ -311,7 +312,7 @@ impl Engine {
                 continue;
             };
             let per_second = self.contract(question.channel).resolver_per_second;
-            let (probes, id) = (&mut self.leading.probes, send.operation.sequence);
+            let (probes, id) = (&mut self.leader.probes, send.operation.sequence);
             probes.asked = probes.asked.wrapping_add(1);
             probes.pending.insert(id, (probe.digest, question, send.request.charge_no));
             probe.pending.push(id);
@@ -327,14 +328,14 @@ impl Engine {
         if probe.pending.is_empty() {
             return self.advance_probe(probe, now, out);
         }
-        self.leading.probes.deadlines.insert((due_us, probe.digest));
-        self.leading.probes.open.insert(probe.digest, probe);
+        self.leader.probes.deadlines.insert((due_us, probe.digest));
+        self.leader.probes.open.insert(probe.digest, probe);
         self.send_questions(now, out);
     }
 
     /// With more than a second of backlog, probes would time out after using their budget.
     fn has_room_for_probe(&self, merchant: u32, questions: &[Question]) -> bool {
-        let probes = &self.leading.probes;
+        let probes = &self.leader.probes;
         let has_room = |it: &Question| {
             let max = self.contract(it.channel).resolver_per_second as usize;
             let queued = probes.queues.get(&it.channel).map_or(0, |(_, queue)| queue.len());
@@ -348,7 +349,7 @@ impl Engine {
     }
 
     fn send_questions(&mut self, now: Now, out: &mut Outputs) {
-        let Probes { queues, pending, .. } = &mut self.leading.probes;
+        let Probes { queues, pending, .. } = &mut self.leader.probes;
         for (budget, queue) in queues.values_mut() {
             while let Some(send) = queue.front() {
                 let is_wanted = pending.contains_key(&send.operation.sequence);
@@ -378,7 +379,7 @@ impl Engine {
         let charge_no = charge_number(&self.digest_at(channel, &order), ordinal);
         // The term keeps a response to an earlier leadership from passing for a new one.
         let sequence =
-            NO_PAYMENT | (self.term? & 0x7ff) << 32 | u64::from(self.leading.probes.asked);
+            NO_PAYMENT | (self.term? & 0x7ff) << 32 | u64::from(self.leader.probes.asked);
         let (amount, (.., currency)) = (Amount::new(1)?, self.typical_payment(channel));
         let (shard, phase) = (self.config.shard, Phase::Open);
         Some(Send {
@@ -424,7 +425,7 @@ impl Engine {
             scene,
             channel_ref: ShortText::EMPTY,
             reason: None,
-            mch_id: self.merchants.at(probe.merchant).merchant.mch_id,
+            mch_id: self.state.merchants.at(probe.merchant).merchant.mch_id,
             out_trade_no: probe.out_trade_no,
             again: false,
             payer: None,

@@ -1,17 +1,13 @@
 //! Refunds that the lost log may have made. None is denied before the provider or the list was
 //! consulted, and none is sent where the provider would pay it again.
 
+use super::UNAVAILABLE;
 use super::probe::{Probe, Question, Topic};
 use super::screen::refund_id;
 use super::verdict::{State, UNKNOWN, Verdict};
-use super::{LostEntry, UNAVAILABLE};
-use crate::admit::Refused;
-use crate::channel_answer::Statement;
-use crate::input::{Input, Now};
+use crate::leader::{Refused, Statement};
 use crate::order::{Class, FollowUp, FollowUpKind};
-use crate::output::Outputs;
-use crate::rejection::{Ground, Rejection};
-use crate::{Engine, ExternalRefund};
+use crate::{Engine, ExternalRefund, Ground, Input, LostEntry, Now, Outputs, Rejection};
 use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::id::{ChannelNo, OutRefundNo};
 use protocol::message::RefundOrigin;
@@ -28,7 +24,7 @@ impl Engine {
     ) -> Result<Verdict, Verdict> {
         let is_unknown = |no: &OutRefundNo| self.find_refund(sequence, no).is_none();
         let no = refund_id(input).filter(|no| self.may_lack_refunds(sequence) && is_unknown(no));
-        let (no, order) = (no.ok_or(Verdict::Proceed)?, &self.orders[sequence]);
+        let (no, order) = (no.ok_or(Verdict::Proceed)?, &self.state.orders[sequence]);
         match order.state {
             OrderState::Paid => {}
             OrderState::Failed | OrderState::Closed => return Ok(Verdict::Proceed),
@@ -68,30 +64,31 @@ impl Engine {
         self.has_lost_records(sequence)
             || self
                 .window()
-                .entries(Some(self.orders[sequence].digest))
+                .entries(Some(self.state.orders[sequence].digest))
                 .any(|(_, it)| is_unknown(it))
     }
 
     /// The ID that the lost log would have sent too.
     fn stable_refund_id(&self, sequence: u64, no: &OutRefundNo) -> Option<ChannelNo> {
-        let id = self.orders.hashed_number(sequence, FollowUpKind::Merchant, no);
-        id.filter(|_| self.cards(self.orders[sequence].attempt.channel).is_none())
+        let id = self.state.orders.hashed_number(sequence, FollowUpKind::Merchant, no);
+        id.filter(|_| self.cards(self.state.orders[sequence].attempt.channel).is_none())
     }
 
     /// The listed refunds that could be the payment's, except those that the backup has completed.
     fn lost_refunds(&self, sequence: u64, now: Now) -> impl Iterator<Item = &LostEntry> {
-        let order = &self.orders[sequence];
-        let account = (order.attempt.channel, &**self.accounts.text(order.attempt.account));
+        let order = &self.state.orders[sequence];
+        let account = (order.attempt.channel, &**self.state.accounts.text(order.attempt.account));
         let own = self.window().entries(Some(order.digest)).map(|(_, entry)| entry);
         own.chain(self.unassigned(account, now)).filter(move |entry| {
-            let is_saved = |it: &FollowUp| !it.is_open() && it.created_ms < self.window.since_ms;
+            let is_saved =
+                |it: &FollowUp| !it.is_open() && it.created_ms < self.state.restore.since_ms;
             entry.is_refund && !self.refund_with_id(sequence, entry).is_some_and(is_saved)
         })
     }
 
     fn refund_with_id(&self, sequence: u64, entry: &LostEntry) -> Option<&FollowUp> {
-        let mut refunds = self.orders.refunds_of(sequence).map(|(_, it)| it);
-        refunds.find(|it| entry.id == self.orders.refund_number(it).into())
+        let mut refunds = self.refunds_of(sequence).map(|(_, it)| it);
+        refunds.find(|it| entry.id == self.state.orders.refund_number(it).into())
     }
 
     pub(super) fn record_lost_refund(
@@ -114,8 +111,10 @@ impl Engine {
 
     /// Resolves a refund by the list. Returns `true` if nothing may be sent about it.
     pub(crate) fn settle_by_list(&mut self, place: u32, now: Now, out: &mut Outputs) -> bool {
-        let refund = self.window.since_ms().and_then(|_| self.orders.refunds.get(place));
-        let Some(refund) = refund.filter(|it| it.is_open() && !it.ending) else { return false };
+        let refund =
+            self.state.restore.since_ms().and_then(|_| self.state.orders.refunds.get(place));
+        let refund = refund.filter(|it| it.is_open() && !it.live.ending);
+        let Some(refund) = refund else { return false };
         let Some((state, statement)) = self.listed_outcome(refund, now) else { return false };
         if state != refund.state {
             self.conclude_refund(place, state, &statement, now, out);
@@ -126,14 +125,15 @@ impl Engine {
     fn listed_outcome(&self, refund: &FollowUp, now: Now) -> Option<(RefundState, Statement)> {
         let sequence = refund.sequence;
         (refund.kind.is_refund() && self.has_lost_records(sequence)).then_some(())?;
-        let attempt = self.orders.attempt(sequence, refund.attempt)?;
+        let attempt = self.state.orders.attempt(sequence, refund.attempt)?;
         let is_card = self.cards(attempt.channel).is_some();
         // A MANUAL one may be unsent since an earlier restore.
         let reuses_id = refund.kind == FollowUpKind::Merchant
             && !attempt.hashed_refunds
-            && (refund.created_ms >= self.window.since_ms || refund.state == RefundState::Manual);
+            && (refund.created_ms >= self.state.restore.since_ms
+                || refund.state == RefundState::Manual);
         let (id, mut listed) =
-            (self.orders.refund_number(refund), self.lost_refunds(sequence, now));
+            (self.state.orders.refund_number(refund), self.lost_refunds(sequence, now));
         let manual = (RefundState::Manual, Statement::plain(Class::Silent, Reason::BudgetSpent));
         if is_card || reuses_id {
             // An adopted purchase has neither the trace number nor the token that a refund needs.
@@ -153,10 +153,10 @@ impl Engine {
         sequence: u64,
         no: &OutRefundNo,
     ) -> Result<(), Rejection> {
-        if self.window.since_ms().is_none() || !self.may_lack_refunds(sequence) {
+        if self.state.restore.since_ms().is_none() || !self.may_lack_refunds(sequence) {
             return Ok(());
         }
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let channel = order.attempt.channel;
         if self.awaits_resume() || self.awaits_list(channel) {
             return Err(Ground::LostRefunds.because(format!(
@@ -171,7 +171,7 @@ impl Engine {
         let sum = lost.iter().fold(0, |sum: i64, it| sum.saturating_add(it.amount));
         // Operators record a lost refund as the provider's if nobody knows its ID.
         let recorded = self.follow_ups(sequence, FollowUpKind::External(RefundOrigin::Provider));
-        let recorded = recorded.filter(|it| it.created_ms >= self.window.since_ms);
+        let recorded = recorded.filter(|it| it.created_ms >= self.state.restore.since_ms);
         let unrecorded = sum - recorded.map(|it| it.amount).sum::<i64>();
         if unrecorded <= 0 || lost.iter().any(|it| it.id == id.into()) {
             return Ok(());

@@ -3,17 +3,15 @@
 
 use super::probe::{Probe, Question, Topic};
 use super::verdict::{State, UNKNOWN, Verdict};
-use crate::Engine;
-use crate::input::Now;
 use crate::order::{CancelCause, FollowUpKind};
-use crate::output::Outputs;
+use crate::{Engine, Now, Outputs};
 
 impl Engine {
     /// Whether a success must not count yet. Starts the search for its refund.
     #[cold]
     pub(crate) fn may_hide_reversal(&mut self, sequence: u64, now: Now, out: &mut Outputs) -> bool {
-        let (order, probes) = (&self.orders[sequence], &self.leading.probes);
-        if !self.ids.predates_restore(sequence)
+        let (order, probes) = (&self.state.orders[sequence], &self.leader.probes);
+        if !self.state.ids.predates_restore(sequence)
             || self.goes_back(order, order.cancel_wish())
             || probes.unreversed.contains(&sequence)
         {
@@ -32,8 +30,8 @@ impl Engine {
     /// Whether the lost log had given the attempt up and refunded its late charge. Only operators
     /// can tell how the payment ended.
     pub(crate) fn is_refunded_orphan(&self, sequence: u64) -> bool {
-        self.leading.probes.orphans.contains(&sequence)
-            && self.orders[sequence].cancel != CancelCause::Operators
+        self.leader.probes.orphans.contains(&sequence)
+            && self.state.orders[sequence].cancel != CancelCause::Operators
     }
 
     pub(super) fn reversal_verdict(
@@ -57,9 +55,9 @@ impl Engine {
         sequence: u64,
         kind: FollowUpKind,
     ) -> Result<bool, Verdict> {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let (channel, ordinal) = (order.attempt.channel, order.attempt.ordinal);
-        let digest = self.orders.provider_digest(sequence, ordinal);
+        let digest = self.state.orders.provider_digest(sequence, ordinal);
         let id = kind.number(&digest, kind.ordinal(0, 0, ordinal));
         let is_listed = self.window().entries(Some(order.digest)).any(|(_, it)| it.id == id.into());
         let state = match self.is_unqueryable(channel) {

@@ -1,13 +1,12 @@
 //! Screens the requests of a restored shard before the usual rules see them.
 
+use super::UNAVAILABLE;
 use super::probe::{ORDINAL, Probe};
 use super::verdict::Verdict;
-use super::{Digest, UNAVAILABLE};
-use crate::Engine;
-use crate::admit::{Refused, TOO_MANY_ASK};
 use crate::input::{Input, Now, Operation, OrderInput, Origin, PayInput, QueryRefundInput};
-use crate::mutation::Mutation;
-use crate::output::Outputs;
+use crate::leader::{Refused, TOO_MANY_ASK};
+use crate::state::restore::Digest;
+use crate::{Engine, Mutation, Outputs};
 use protocol::id::OutRefundNo;
 use protocol::message::{OrderRef, kind};
 
@@ -114,14 +113,14 @@ impl Engine {
             return Err(UNAVAILABLE);
         }
         let (digest, out_trade_no) = match (known, order) {
-            (Some(it), _) => (self.orders[it].digest, self.orders[it].out_trade_no),
+            (Some(it), _) => (self.state.orders[it].digest, self.state.orders[it].out_trade_no),
             (None, OrderRef::OutTradeNo(no)) => (digest, no),
             (None, OrderRef::TransactionId(id)) => {
                 let is_lost = self.is_skipped(id) && self.expects_lost_orders(now);
                 return if is_lost { Err(UNAVAILABLE) } else { Ok(false) };
             }
         };
-        if self.leading.probes.is_about(&digest) {
+        if self.leader.probes.is_about(&digest) {
             self.take_query_rate(origin, has_other_rate, now)?;
             return self.wait_behind(&digest, input).map(|()| true);
         }
@@ -141,7 +140,7 @@ impl Engine {
     /// Requests keep their order, so that a cancellation cannot overtake its payment.
     fn wait_behind(&mut self, digest: &Digest, input: &Input<'_>) -> Result<(), Refused> {
         let max = usize::from(self.config.waiters_per_order_max);
-        let probe = self.leading.probes.open.get_mut(digest).filter(|it| it.waiting.len() < max);
+        let probe = self.leader.probes.open.get_mut(digest).filter(|it| it.waiting.len() < max);
         probe.ok_or(TOO_MANY_ASK)?.waiting.extend(Request::of(input));
         Ok(())
     }

@@ -3,15 +3,15 @@
 //! A verdict changes nothing. It is computed anew whenever a probe has all its results, and
 //! `Err` is a verdict that is reached early.
 
+use super::UNAVAILABLE;
 use super::commands::ordinal_of;
 use super::probe::{Probe, Question, Topic};
 use super::screen::refund_id;
-use super::{Digest, LostEntry, UNAVAILABLE};
-use crate::admit::Refused;
-use crate::channel_answer::decline_reason;
 use crate::input::{Discount, Evidence, Input, Now, PayInput};
+use crate::leader::{Refused, decline_reason};
 use crate::order::{FollowUpKind, PayFlags};
 use crate::routing::ATTEMPTS_MAX;
+use crate::state::restore::{Digest, LostEntry};
 use crate::{Engine, ExternalRefund};
 use protocol::channel::{ChannelStatus, hashed_refund_number, order_digest};
 use protocol::code::{Code, Reason};
@@ -270,7 +270,7 @@ impl Engine {
             .map(|kind| kind.number(&digest, kind.ordinal(0, 0, charge.at.ordinal)));
         let is_refundable = self.hashes_refunds(channel)
             && charge.money.is_some()
-            && !self.shut.since_restore.contains_key(&probe.digest);
+            && !self.state.tombstones.since_restore.contains_key(&probe.digest);
         let requested = input.and_then(refund_id).filter(|_| is_refundable);
         let state = match (charge.state, requested) {
             (State::Absent | State::Unknown, _) => return Err(UNKNOWN),
@@ -349,7 +349,7 @@ impl Engine {
         let [link @ .., b'*', ordinal @ b'1'..=b'8'] = probe.out_trade_no.as_bytes() else {
             return Vec::new();
         };
-        let mch_id = &self.merchants.at(probe.merchant).merchant.mch_id;
+        let mch_id = &self.state.merchants.at(probe.merchant).merchant.mch_id;
         let id = |ordinal: u8| OutTradeNo::parse(&[link, &[b'*', ordinal][..]].concat()).ok();
         (ordinal + 1..=b'9').filter_map(id).map(|id| order_digest(mch_id, &id)).collect()
     }
@@ -365,7 +365,7 @@ impl Engine {
         let life_us = self.contract(channel).max_msg_life_us;
         let offer_us = expiry_ms.filter(|_| self.offers_stand(channel));
         let offer_us = offer_us.map_or(0, |ms| ms * 1000 + 2 * life_us);
-        let quiet_us = offer_us.max(self.window.since_ms * 1000 + life_us);
+        let quiet_us = offer_us.max(self.state.restore.since_ms * 1000 + life_us);
         if probe.began_us >= quiet_us { Ok(()) } else { Err(UNKNOWN) }
     }
 }

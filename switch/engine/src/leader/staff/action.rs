@@ -3,14 +3,12 @@
 //! Each action passes the checks of the merchant's own request, and is one from then on. Tested by
 //! the tests named `staff_*`.
 
-use super::admit::Refused;
-use super::input::{CaptureInput, Now, Origin, ShareInput, Waiter};
-use super::order::{CancelCause, FollowUpKind};
-use super::output::{NotDone, Outputs};
-use super::postponed::Postponed;
-use super::record::{Record, RefundedBy, StaffRecord};
-use super::text::WireReason;
-use super::{Engine, GivenUpEvents, Ground, Rejection};
+use crate::input::{CaptureInput, Now, Origin, ShareInput, Waiter};
+use crate::leader::{Postponed, Refused};
+use crate::order::{CancelCause, FollowUpKind, Order};
+use crate::record::{Record, RefundedBy, StaffRecord};
+use crate::text::WireReason;
+use crate::{Engine, GivenUpEvents, Ground, NotDone, Outputs, Rejection};
 use protocol::channel::order_digest;
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
@@ -51,12 +49,12 @@ pub enum Action {
 }
 
 /// A request that has no response yet.
-pub(super) struct PendingAction {
-    pub(super) request: StaffAction,
-    pub(super) operator: ShortText,
-    pub(super) ticket: u64,
+pub(crate) struct PendingAction {
+    pub(crate) request: StaffAction,
+    pub(crate) operator: ShortText,
+    pub(crate) ticket: u64,
     /// The response, once this request has proposed a follow-up.
-    pub(super) accepted: Option<String>,
+    pub(crate) accepted: Option<String>,
 }
 
 enum Step {
@@ -69,7 +67,7 @@ enum Step {
 
 impl Origin {
     /// The origin of a request that came through no gateway.
-    pub(super) fn of_staff(mch_id: MchId) -> Self {
+    pub(crate) fn of_staff(mch_id: MchId) -> Self {
         Self { waiter: Waiter::default(), mch_id, gateway: 0, wait_us: 0, term: 0, checkout: None }
     }
 }
@@ -99,10 +97,10 @@ impl PendingAction {
 
 impl Engine {
     /// Decides and responds only from committed state.
-    pub(super) fn staff_action(&mut self, mut pending: PendingAction, now: Now, out: &mut Outputs) {
+    pub(crate) fn staff_action(&mut self, mut pending: PendingAction, now: Now, out: &mut Outputs) {
         match self.try_staff_action(&mut pending, now, out) {
             Ok(Step::Respond(done)) => out.admin.push((pending.ticket, Ok(done))),
-            Ok(Step::Wait) => self.leading.postponed.push(Postponed::StaffAction(pending)),
+            Ok(Step::Wait) => self.leader.postponed.push(Postponed::StaffAction(pending)),
             Ok(Step::Queued) => {}
             Err(why) => out.admin.push((pending.ticket, Err(why))),
         }
@@ -123,10 +121,11 @@ impl Engine {
         if let Some(done) = pending.accepted.take() {
             return Ok(Step::Respond(done));
         }
-        if self.awaits_resume() || self.leading.probes.is_about(&digest) {
+        if self.awaits_resume() || self.leader.probes.is_about(&digest) {
             return Err(Ground::OnHold.into());
         }
-        let payment = found.filter(|it| !self.orders[*it].is_marker()).ok_or(Ground::NoPayment);
+        let payment =
+            found.filter(|it| !self.state.orders[*it].is_marker()).ok_or(Ground::NoPayment);
         match pending.request.action {
             Action::Close => self.staff_close(payment?, pending, now, out),
             Action::Capture(amount, currency) => {
@@ -150,11 +149,11 @@ impl Engine {
 
     /// Whether a record that could change the response is proposed.
     fn has_proposal(&self, sequence: u64) -> bool {
-        let live = &self.orders[sequence].live;
-        self.orders.committed(sequence).is_none()
+        let live = &self.state.orders[sequence].live;
+        self.state.orders.committed(sequence).is_none()
             || live.ending
             || live.cancelling != CancelCause::None
-            || self.orders.refunds_of(sequence).any(|(_, it)| it.proposed || it.ending)
+            || self.refunds_of(sequence).any(|(_, it)| it.proposed || it.live.ending)
     }
 
     fn staff_close(
@@ -164,7 +163,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<Step, NotDone> {
-        let (state, merchant) = (self.orders[sequence].state, self.orders[sequence].merchant);
+        let Order { state, merchant, .. } = self.state.orders[sequence];
         if state == OrderState::Paid {
             return Err(Ground::AlreadyPaid.into());
         }
@@ -194,7 +193,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<Step, NotDone> {
-        let (amount, currency) = (input.amount.minor(), self.orders[sequence].currency);
+        let (amount, currency) = (input.amount.minor(), self.state.orders[sequence].currency);
         let capture = format!("the capture of {}", currency.display(amount));
         if let Some((_, known)) = self.capture_of(sequence) {
             return match known.state {
@@ -236,7 +235,7 @@ impl Engine {
             Code::InvalidField => NotDone::from(Ground::NotFrozen),
             code => Refused::from(code).into(),
         })?;
-        let author = pending.author(self.orders[sequence].currency);
+        let author = pending.author(self.state.orders[sequence].currency);
         self.start_share(sequence, &input, Some(author), now, out)?;
         pending.accepted = Some("the request to finish sharing is accepted".into());
         Ok(Step::Wait)
@@ -256,12 +255,12 @@ impl Engine {
             let done = self.send_again(GivenUpEvents::One(id), sender, now, out)?;
             return Ok(done.map_or(Step::Queued, Step::Respond));
         }
-        if self.ids.have_moved() && !allows_new_id {
+        if self.state.ids.have_moved() && !allows_new_id {
             return Err(Ground::EventIdLost.into());
         }
         let state = &self.brought_along(sequence);
         let record = StaffRecord { event: Some(event), state, ..pending.record(sequence) };
-        self.leading.tickets.push_back(pending.ticket);
+        self.leader.tickets.push_back(pending.ticket);
         self.propose(now, &Record::Staff(record), out);
         Ok(Step::Queued)
     }

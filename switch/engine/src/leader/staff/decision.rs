@@ -4,16 +4,13 @@
 //! The leader refuses a decision that would lose money, says what to do instead, and queries the
 //! channel once more. The answer may settle the case, or make the decision acceptable.
 
-use super::Engine;
-use super::apply::{ApplyError, At};
-use super::channel_answer::{Statement, raise};
-use super::in_doubt::Subject;
-use super::input::{Now, Operation, Word};
-use super::level::Level;
-use super::order::{Attempt, AttemptState, CancelCause, Class, FollowUp, FollowUpKind};
-use super::output::{AlarmKind, Outputs};
-use super::record::{Decision, Money, Outcome, Record, RefundOutcome};
-use super::rejection::{Ground, Rejection};
+use crate::input::{Now, Operation, Word};
+use crate::leader::Statement;
+use crate::leader::resolve::Subject;
+use crate::order::{Attempt, AttemptState, CancelCause, Class, FollowUp, FollowUpKind};
+use crate::output::{AlarmKind, Outputs, raise};
+use crate::record::{Decision, Money, Outcome, Record, RefundOutcome};
+use crate::{Engine, Ground, Level, Rejection};
 use protocol::code::{OrderState, Reason, RefundState};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo};
 use protocol::money::{Amount, Currency};
@@ -39,27 +36,27 @@ impl FollowUp {
 impl Engine {
     /// Finds the attempt or refund that a decision is about. It must be MANUAL, or a follow-up that
     /// is held or always rejected.
-    pub(super) fn find_undecided(
+    pub(crate) fn find_undecided(
         &self,
         (mch_id, out_trade_no, out_refund_no): (&MchId, &OutTradeNo, Option<&OutRefundNo>),
     ) -> Result<Subject, Rejection> {
-        let merchant = self.merchants.find(mch_id).ok_or(Ground::NoMerchant)?;
+        let merchant = self.state.merchants.find(mch_id).ok_or(Ground::NoMerchant)?;
         let digest = protocol::channel::order_digest(mch_id, out_trade_no);
         let sequence = self
+            .state
             .orders
             .find(&digest, merchant, out_trade_no)
-            .filter(|&sequence| self.orders.payment(sequence).is_some())
+            .filter(|&sequence| self.state.orders.payment(sequence).is_some())
             .ok_or(Ground::NoPayment)?;
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let wanted = |refund: &FollowUp| match out_refund_no {
             Some(no) => refund.out_refund_no == *no,
             None if refund.kind == FollowUpKind::Capture => true,
             None => refund.kind == FollowUpKind::Reversal && order.state == OrderState::Manual,
         };
         let refund = self
-            .orders
             .refunds_of(sequence)
-            .filter(|(_, refund)| self.is_for_operators(refund) && !refund.ending)
+            .filter(|(_, refund)| self.is_for_operators(refund) && !refund.live.ending)
             .find(|(_, refund)| wanted(refund));
         if let Some((place, _)) = refund {
             return Ok(Subject::Refund(place));
@@ -77,13 +74,13 @@ impl Engine {
     fn is_for_operators(&self, refund: &FollowUp) -> bool {
         refund.state == RefundState::Manual
             || self.is_on_hold(refund)
-            || self.leading.resolver.is_always_rejected(refund.case)
+            || self.leader.resolver.is_always_rejected(refund.live.case)
     }
 
     /// A lost part of the log may have paid a refund under another time or trace number. No query
     /// finds that, and the channel's release would send it again.
     fn is_on_hold(&self, refund: &FollowUp) -> bool {
-        let attempt = self.orders.attempt(refund.sequence, refund.attempt);
+        let attempt = self.state.orders.attempt(refund.sequence, refund.attempt);
         let is_held = attempt.is_some_and(|attempt| self.is_held(attempt.channel));
         is_held && refund.state == RefundState::Processing && !refund.proposed
     }
@@ -92,22 +89,19 @@ impl Engine {
     pub(super) fn mark_decided(&mut self, subject: Subject) -> (u64, u8) {
         match subject {
             Subject::Attempt(sequence) => {
-                let order = &mut self.orders[sequence];
-                (order.live.ending, order.live.settling) = (true, true);
-                (sequence, order.attempt.ordinal)
+                let live = self.state.live_mut(sequence);
+                (live.ending, live.settling) = (true, true);
+                (sequence, self.state.orders[sequence].attempt.ordinal)
             }
             Subject::Refund(place) => {
-                let refund = self.orders.refunds.get_mut(place);
-                refund.map_or((0, 0), |refund| {
-                    refund.ending = true;
-                    (refund.sequence, refund.ordinal)
-                })
+                self.mark_ending(place, None);
+                self.state.orders.refunds.get(place).map_or((0, 0), |it| (it.sequence, it.ordinal))
             }
         }
     }
 
     /// Checks a decision against the known facts and returns its amounts; `None` before level 2.
-    pub(super) fn weigh(
+    pub(crate) fn weigh(
         &self,
         subject: Subject,
         word: Word,
@@ -125,11 +119,11 @@ impl Engine {
                 Err(Ground::ReversalInFlight.into())
             }
             Subject::Attempt(sequence) => {
-                let order = &self.orders[sequence];
+                let order = &self.state.orders[sequence];
                 let asked = self.unconfirmed_capture(sequence).unwrap_or(order.amount);
-                weigh_charge(&order.attempt, (asked, order.currency), word, self.level)
+                weigh_charge(&order.attempt, (asked, order.currency), word, self.state.level)
             }
-            Subject::Refund(place) => match self.orders.refunds.get(place) {
+            Subject::Refund(place) => match self.state.orders.refunds.get(place) {
                 Some(refund) => weigh_refund(refund, word, self.is_on_hold(refund)),
                 None => Err(Ground::NothingToDecide.into()),
             },
@@ -137,13 +131,13 @@ impl Engine {
         if weighed.is_err() && word == Word::NotMoved {
             self.ask_for_operators(subject, out);
         }
-        let keeps = self.level.keeps_what_moved();
+        let keeps = self.state.level.keeps_what_moved();
         weighed.map(|money| keeps.then_some(money))
     }
 
     /// Whether it is an authorisation for which nothing suggests a capture.
     fn is_uncaptured(&self, sequence: u64) -> bool {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         order.is_authorisation()
             && !order.attempt.stands()
             && !self.may_have_been_paid(sequence)
@@ -151,25 +145,25 @@ impl Engine {
     }
 
     /// Describes the effect that a decision would have, for the operators.
-    pub(super) fn outlook(&self, subject: Subject, word: Word, money: Option<Money>) -> String {
+    pub(crate) fn outlook(&self, subject: Subject, word: Word, money: Option<Money>) -> String {
         match subject {
             Subject::Attempt(sequence) if word != Word::NotMoved => {
                 self.charge_outlook(sequence, word, money) + &self.reversal_warning(sequence)
             }
             Subject::Attempt(sequence) => self.charge_outlook(sequence, word, money),
             Subject::Refund(place) => {
-                let follow_up = self.orders.refunds.get(place);
-                let label = follow_up.map(|it| self.review_label(it.case)).unwrap_or_default();
+                let follow_up = self.state.orders.refunds.get(place);
+                let label = follow_up.map(|it| self.review_label(it.live.case)).unwrap_or_default();
                 refund_outlook(follow_up, word) + &label
             }
         }
     }
 
     fn charge_outlook(&self, sequence: u64, word: Word, money: Option<Money>) -> String {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let moved = money.map_or(order.amount, |money| money.moved);
         let [moved, asked] = [moved, order.amount].map(|minor| order.currency.display(minor));
-        let goes_back = self.cancel_undoes(sequence) || matches!(word, Word::GiveBack(_));
+        let goes_back = self.state.cancel_undoes(sequence) || matches!(word, Word::GiveBack(_));
         let unpaid = if order.cancel.is_cancel() { "CLOSED" } else { "FAILED" };
         match (word, goes_back) {
             (Word::NotMoved, _) if order.is_authorisation() => format!(
@@ -181,28 +175,17 @@ impl Engine {
         }
     }
 
-    /// Whether the payment's cancel gives back a charge that operators confirm. This is
-    /// [`Self::goes_back`] by the log alone, because the sites' configurations may differ.
-    fn cancel_undoes(&self, sequence: u64) -> bool {
-        match self.orders[sequence].cancel {
-            CancelCause::Expired if self.level.pays_expired_orders() => {
-                !self.offers.contains_key(&sequence)
-            }
-            cancel => cancel.is_cancel(),
-        }
-    }
-
     /// Sends one query about a MANUAL attempt or refund. This must not move money, so a channel
     /// without queries is sent nothing.
     fn ask_for_operators(&self, subject: Subject, out: &mut Outputs) {
         let (sequence, ordinal) = match subject {
-            Subject::Attempt(sequence) => (sequence, self.orders[sequence].attempt.ordinal),
-            Subject::Refund(place) => match self.orders.refunds.get(place) {
+            Subject::Attempt(sequence) => (sequence, self.state.orders[sequence].attempt.ordinal),
+            Subject::Refund(place) => match self.state.orders.refunds.get(place) {
                 Some(refund) => (refund.sequence, refund.attempt),
                 None => return,
             },
         };
-        let Some(attempt) = self.orders.attempt(sequence, ordinal) else { return };
+        let Some(attempt) = self.state.orders.attempt(sequence, ordinal) else { return };
         let number = attempt.channel;
         if !self.channel(number).is_some_and(|c| c.queryable) || !self.has_room(number) {
             return;
@@ -217,14 +200,14 @@ impl Engine {
 
     /// Records a statement that does not settle a MANUAL attempt, because operators base their
     /// decision on it.
-    pub(super) fn keep_word(
+    pub(crate) fn keep_word(
         &mut self,
         sequence: u64,
         statement: &Statement,
         now: Now,
         out: &mut Outputs,
     ) {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let known = &order.attempt;
         let charged = match statement.class {
             Class::Success | Class::Integrity => statement.amount,
@@ -237,7 +220,7 @@ impl Engine {
             (_, class) => class,
         };
         let is_news = (known.class, known.charged) != (class, charged);
-        if !self.level.keeps_what_moved() || known.state != AttemptState::Manual || !is_news {
+        if !self.state.level.keeps_what_moved() || known.state != AttemptState::Manual || !is_news {
             return;
         }
         let integrity = statement.class == Class::Integrity;
@@ -257,24 +240,23 @@ impl Engine {
         if integrity {
             raise(out, AlarmKind::Integrity, sequence, outcome.attempt);
         }
-        self.orders[sequence].live.ending = true;
+        self.state.live_mut(sequence).ending = true;
         self.propose(now, &Record::Outcome(outcome), out);
     }
 
     /// As [`Self::keep_word`], for a refund.
-    pub(super) fn keep_refund_word(
+    pub(crate) fn keep_refund_word(
         &mut self,
         place: u32,
         statement: &Statement,
         now: Now,
         out: &mut Outputs,
     ) {
-        let Some(refund) = self.orders.refunds.get_mut(place) else { return };
+        let Some(refund) = self.state.orders.refunds.get(place) else { return };
         let says = !matches!(statement.class, Class::Silent | Class::Success);
-        if !self.level.keeps_what_moved() || !says || refund.class == statement.class {
+        if !self.state.level.keeps_what_moved() || !says || refund.class == statement.class {
             return;
         }
-        refund.ending = true;
         let no_reason = statement.reason == Reason::None;
         let record = RefundOutcome {
             sequence: refund.sequence,
@@ -290,36 +272,20 @@ impl Engine {
         if statement.class == Class::Integrity {
             raise(out, AlarmKind::Integrity, record.sequence, record.ordinal);
         }
+        self.mark_ending(place, None);
         self.propose(now, &Record::RefundOutcome(record), out);
     }
 
     /// Whether a decline of this refund goes to operators: the payer would stay charged, and no
     /// merchant would request the refund again.
-    pub(super) fn is_ours_to_end(&self, sequence: u64, kind: FollowUpKind) -> bool {
-        let order = &self.orders[sequence];
+    pub(crate) fn is_ours_to_end(&self, sequence: u64, kind: FollowUpKind) -> bool {
+        let order = &self.state.orders[sequence];
         let given_back = order.cancel == CancelCause::Operators && !order.state.is_final();
         kind == FollowUpKind::Orphan || kind == FollowUpKind::Reversal && given_back
     }
 
-    pub(super) fn apply_decision(
-        &mut self,
-        decision: &Decision,
-        at: At,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Result<(), ApplyError> {
-        let does = if at.leads { self.decided(decision) } else { String::new() };
-        if decision.refund {
-            self.apply_refund_decision(decision, at, now, out)?;
-        } else {
-            self.apply_charge_decision(decision, at, now, out)?;
-        }
-        self.answer_ticket(at.leads, out, || format!("decided: {does}"));
-        Ok(())
-    }
-
     /// As [`Self::outlook`], from the decision's record.
-    fn decided(&self, decision: &Decision) -> String {
+    pub(crate) fn decided(&self, decision: &Decision) -> String {
         let word = match (decision.success, decision.money) {
             (false, _) => Word::NotMoved,
             (true, Some(Money { give_back: true, .. })) => Word::GiveBack(None),
@@ -327,68 +293,11 @@ impl Engine {
         };
         match decision.refund {
             true => {
-                let mut all = self.orders.refunds_of(decision.sequence).map(|(_, it)| it);
+                let mut all = self.refunds_of(decision.sequence).map(|(_, it)| it);
                 refund_outlook(all.find(|it| it.ordinal == decision.ordinal), word)
             }
             false => self.charge_outlook(decision.sequence, word, decision.money),
         }
-    }
-
-    fn apply_refund_decision(
-        &mut self,
-        decision: &Decision,
-        at: At,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Result<(), ApplyError> {
-        let success = decision.success;
-        let outcome = RefundOutcome {
-            sequence: decision.sequence,
-            ordinal: decision.ordinal,
-            class: if success { Class::Success } else { Class::Declined },
-            state: if success { RefundState::Success } else { RefundState::Failed },
-            reason: Reason::Operator,
-            channel_ref: Default::default(),
-        };
-        self.apply_refund_outcome(&outcome, at, now, out)
-    }
-
-    fn apply_charge_decision(
-        &mut self,
-        decision: &Decision,
-        at: At,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Result<(), ApplyError> {
-        let (sequence, money) = (decision.sequence, decision.money);
-        let order = self.committed_mut(sequence, decision.ordinal)?;
-        let waits = order.attempt.state == AttemptState::Manual;
-        if waits && money.is_some_and(|money| money.give_back) && !self.cancel_undoes(sequence) {
-            self.orders[sequence].cancel = CancelCause::Operators;
-        }
-        let order = &self.orders[sequence];
-        let (attempt_state, order_state) = match decision.success {
-            true if self.cancel_undoes(sequence) => {
-                (AttemptState::Succeeded, OrderState::Processing)
-            }
-            true => (AttemptState::Succeeded, OrderState::Paid),
-            false if order.cancel.is_cancel() => (AttemptState::Void, OrderState::Closed),
-            false => (AttemptState::Void, OrderState::Failed),
-        };
-        let outcome = Outcome {
-            sequence,
-            attempt: order.attempt.ordinal,
-            cancel_result: false,
-            class: if decision.success { Class::Success } else { Class::Declined },
-            attempt_state,
-            order_state,
-            reason: Reason::Operator,
-            amount: money.map_or(order.amount, |money| money.moved),
-            channel_ref: order.attempt.channel_ref,
-            offer: None,
-            discount: None,
-        };
-        self.apply_outcome(&outcome, at, now, out)
     }
 }
 

@@ -3,19 +3,11 @@
 //!
 //! A new entry replaces the old one as a whole. Tested in `tests/merchants.rs`.
 
-use super::directory::ProposedEntry;
-use super::merchant::{Merchant, MerchantStatus, Suspension};
-use crate::admin::check_limits;
-use crate::apply::ApplyError;
-use crate::input::Now;
-use crate::output::Outputs;
+use super::check_limits;
+use crate::merchant::{Merchant, replaces};
 use crate::record::{KEY_MATERIAL_MAX, KEYS_MAX, MerchantPut, RANGES_MAX, Record, Suspend};
-use crate::rejection::{Ground, Rejection};
-use crate::{Engine, Level};
+use crate::{Engine, Ground, Now, Outputs, Rejection};
 use protocol::id::{MchId, ShortText};
-
-/// The operator that the risk rules' freezes name.
-pub const RISK_OPERATOR: &str = "risk.watcher";
 
 /// How a new entry treats an existing entry of the same merchant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,12 +35,16 @@ pub enum Effect {
     Kept,
 }
 
-impl Engine {
-    /// A merchant as committed.
-    pub fn merchant(&self, mch_id: &MchId) -> Option<&Merchant> {
-        self.merchants.find(mch_id).map(|place| &self.merchants.at(place).merchant)
-    }
+/// An entry that this leader has proposed.
+pub(crate) struct ProposedEntry {
+    pub(crate) merchant: Merchant,
+    /// The ticket of its command.
+    pub(crate) ticket: u64,
+    /// How many commands wait behind that ticket to hear that the entry is kept.
+    pub(crate) kept: usize,
+}
 
+impl Engine {
     /// Validates an entry and returns the effect that it would have behind those that are proposed.
     ///
     /// # Errors
@@ -58,7 +54,7 @@ impl Engine {
         merchant: &Merchant,
         existing: Existing,
     ) -> Result<Effect, Rejection> {
-        let proposed = self.merchants.proposed.iter().map(|entry| &entry.merchant);
+        let proposed = self.leader.entries.iter().map(|entry| &entry.merchant);
         let newest = proposed.rev().find(|known| known.mch_id == merchant.mch_id);
         let known = newest.or_else(|| self.merchant(&merchant.mch_id));
         if known.is_some() && existing == Existing::Kept {
@@ -87,7 +83,7 @@ impl Engine {
 
     /// Proposes an entry, unless the existing one is kept. `Ok(None)`: the answer comes with a
     /// record's commit.
-    pub(crate) fn put_entry(
+    pub(super) fn put_entry(
         &mut self,
         put: MerchantPut,
         (existing, ticket): (Existing, u64),
@@ -98,8 +94,8 @@ impl Engine {
             return Ok(self.keep_entry(&put.merchant.mch_id, ticket));
         }
         let merchant = put.merchant.clone();
-        self.merchants.proposed.push_back(ProposedEntry { merchant, ticket, kept: 0 });
-        self.leading.tickets.push_back(ticket);
+        self.leader.entries.push_back(ProposedEntry { merchant, ticket, kept: 0 });
+        self.leader.tickets.push_back(ticket);
         self.propose(now, &Record::MerchantPut(Box::new(put)), out);
         Ok(None)
     }
@@ -107,41 +103,19 @@ impl Engine {
     /// Answers that a merchant is kept. If it is still being created, a change of leader can lose
     /// it, so the ticket waits behind that of its creation.
     fn keep_entry(&mut self, mch_id: &MchId, ticket: u64) -> Option<String> {
-        if self.merchants.find(mch_id).is_some() {
+        if self.state.merchants.find(mch_id).is_some() {
             return Some(kept(mch_id));
         }
-        let mut proposed = self.merchants.proposed.iter_mut();
+        let mut proposed = self.leader.entries.iter_mut();
         let creation = proposed.find(|entry| entry.merchant.mch_id == *mch_id)?;
-        let at = self.leading.tickets.iter().position(|waiting| *waiting == creation.ticket)?;
-        self.leading.tickets.insert(at + 1, ticket);
+        let at = self.leader.tickets.iter().position(|waiting| *waiting == creation.ticket)?;
+        self.leader.tickets.insert(at + 1, ticket);
         creation.kept += 1;
         None
     }
 
-    pub(crate) fn apply_merchant_put(&mut self, put: &MerchantPut, leads: bool, out: &mut Outputs) {
-        let mch_id = put.merchant.mch_id;
-        let before = self.merchants.find(&mch_id);
-        let before = before.map(|place| &self.merchants.at(place).merchant);
-        if before.is_some_and(|before| before.gateways != put.merchant.gateways) {
-            self.outbox.look_again();
-        }
-        let answer = match before {
-            None => "created",
-            Some(before) if before.suspended.is_some() => "replaced; it stays suspended",
-            Some(_) => "replaced",
-        };
-        let merchant = self.merchants.put(put.merchant.clone(), self.level);
-        out.merchants.push(merchant.clone());
-        self.need_keys_of_all();
-        self.answer_ticket(leads, out, || format!("merchant {mch_id} {answer}"));
-        let proposed = self.merchants.proposed.pop_front();
-        for _ in 0..proposed.map_or(0, |entry| entry.kept) {
-            self.answer_ticket(leads, out, || kept(&mch_id));
-        }
-    }
-
     /// Proposes to suspend or resume a merchant. `Ok(None)`: the answer comes with the commit.
-    pub(crate) fn suspend(
+    pub(super) fn suspend(
         &mut self,
         wish: Suspend,
         ticket: u64,
@@ -150,8 +124,8 @@ impl Engine {
     ) -> Result<Option<String>, Rejection> {
         let already = self.judge_suspend(&wish)?;
         if already.is_none() {
-            self.leading.suspensions += 1;
-            self.leading.tickets.push_back(ticket);
+            self.leader.suspensions += 1;
+            self.leader.tickets.push_back(ticket);
             self.propose(now, &Record::Suspend(wish), out);
         }
         Ok(already)
@@ -159,17 +133,17 @@ impl Engine {
 
     /// Refuses a freeze if an H record after block `read` is applied or proposed.
     pub(crate) fn judge_freeze(&self, read: u64) -> Result<(), Rejection> {
-        let is_current = self.leading.suspensions == 0 && read >= self.last_suspension;
+        let is_current = self.leader.suspensions == 0 && read >= self.state.last_suspension;
         if is_current { Ok(()) } else { Err(Ground::UnreadSuspension.into()) }
     }
 
     /// Validates a suspend or resume command. `Ok(Some)`: the merchant is already in that state.
     fn judge_suspend(&self, wish: &Suspend) -> Result<Option<String>, Rejection> {
-        self.level.require(2)?;
-        self.level.judge_note(&wish.note)?;
+        self.state.level.require(2)?;
+        self.state.level.judge_note(&wish.note)?;
         let merchant = self.merchant(&wish.mch_id).ok_or(Ground::NoMerchant)?;
         Ok(match (&merchant.suspended, wish.suspended) {
-            (Some(by), true) if !replaces(self.level, wish, by) => Some(format!(
+            (Some(by), true) if !replaces(self.state.level, wish, by) => Some(format!(
                 "merchant {} is suspended already, by {}: {}",
                 wish.mch_id, by.operator, by.note
             )),
@@ -179,52 +153,9 @@ impl Engine {
             _ => None,
         })
     }
-
-    pub(crate) fn apply_suspend(
-        &mut self,
-        wish: &Suspend,
-        at_ms: u64,
-        leads: bool,
-        out: &mut Outputs,
-    ) -> Result<(), ApplyError> {
-        let place = self.merchants.find(&wish.mch_id).ok_or(ApplyError::UnknownMerchant)?;
-        self.last_suspension = self.applied + 1;
-        self.leading.suspensions = self.leading.suspensions.saturating_sub(leads.into());
-        let merchant = &mut self.merchants.at_mut(place).merchant;
-        let Suspend { operator, mch_id, note, suspended } = *wish;
-        if suspended {
-            let suspension = Suspension { operator, note, since_ms: at_ms };
-            merchant.suspended.take_if(|by| replaces(self.level, wish, by));
-            merchant.suspended.get_or_insert_with(|| Box::new(suspension));
-        } else if merchant.suspended.take().is_none() && !merchant.status.pays() {
-            // The entry's own status blocked payments.
-            merchant.status = MerchantStatus::Active;
-        }
-        let (pays, status) = (merchant.status.pays(), merchant.status.name());
-        self.answer_ticket(leads, out, || match (suspended, pays) {
-            (true, _) => format!(
-                "merchant {mch_id} is suspended: new payments are rejected; queries, refunds and \
-                 closes still work"
-            ),
-            (false, true) => format!("merchant {mch_id} can accept payments again"),
-            (false, false) => format!(
-                "merchant {mch_id} is no longer suspended by an operator, but its configured \
-                 status is {status}, so payments are still rejected: resume it again to activate \
-                 it"
-            ),
-        });
-        Ok(())
-    }
 }
 
-/// Whether a person's suspension replaces a rule's freeze.
-fn replaces(level: Level, new: &Suspend, old: &Suspension) -> bool {
-    level.replaces_freezes()
-        && old.operator.as_str() == RISK_OPERATOR
-        && new.operator != old.operator
-}
-
-fn kept(mch_id: &MchId) -> String {
+pub(crate) fn kept(mch_id: &MchId) -> String {
     format!("merchant {mch_id} kept as it is")
 }
 

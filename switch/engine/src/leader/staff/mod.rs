@@ -1,21 +1,25 @@
 //! Operator commands: the leader validates them, proposes their records, and answers on commit. The
-//! caller has already authenticated the operator.
+//! caller has already authenticated the operator. This folder owns the commands that wait.
 
-use super::in_doubt::{Recovery, Subject};
-use super::input::{AccountOf, AdminCommand, AdminInput, Now, Word};
-use super::merchant::{CURRENCIES_MAX, Limits, Merchant};
-use super::output::{NotDone, Outputs};
-use super::record::{
+pub(crate) mod action;
+mod decision;
+pub(crate) mod merchants;
+pub(crate) mod refund;
+mod settings;
+
+use super::resolve::{Recovery, Subject};
+use crate::input::{AccountOf, AdminCommand, AdminInput, Now, Word};
+use crate::merchant::{CURRENCIES_MAX, Limits, Merchant};
+use crate::record::{
     AccountPut, ChannelDrain, ChannelNamed, Decision, LimitsEdit, LimitsPut, MerchantPut, Record,
     SITES_END, SiteDrain, SiteMember, Suspend,
 };
-use super::rejection::{Ground, Rejection};
-use super::staff_action::PendingAction;
-use super::staff_refund::Pending;
-use super::{ApplyError, Engine, RestoreRecord, RestoreStep};
+use crate::{Engine, Ground, NotDone, Outputs, Rejection, RestoreRecord, RestoreStep};
+use action::PendingAction;
+use refund::Pending;
 
 impl Engine {
-    pub(super) fn admin(&mut self, admin: AdminInput, now: Now, out: &mut Outputs) {
+    pub(crate) fn admin(&mut self, admin: AdminInput, now: Now, out: &mut Outputs) {
         let ticket = admin.ticket;
         if self.term.is_none() {
             out.admin.push((ticket, Err(NotDone::Moved)));
@@ -62,7 +66,7 @@ impl Engine {
             AdminCommand::ChangeLimits { mch_id, change, until_ms } => {
                 let edit = LimitsEdit { operator, mch_id, change, until_ms };
                 let changed = self.judge_change(&edit, now)?;
-                if !self.level.tells_currencies_apart() {
+                if !self.state.level.tells_currencies_apart() {
                     return self.put_whole_limits(admin.ticket, &edit, &changed, now, out);
                 }
                 Record::LimitsEdit(edit)
@@ -71,17 +75,17 @@ impl Engine {
                 if !(1..SITES_END).contains(&site) {
                     return Err(Ground::NoSite.into());
                 }
-                if (self.drained >> site & 1 == 1) == drained {
+                if (self.state.drained >> site & 1 == 1) == drained {
                     let is = if drained { "is drained already" } else { "is not drained" };
                     return Ok(Some(format!("site {site} {is}")));
                 }
-                if drained && others & !self.drained & !self.leading.draining == 0 {
+                if drained && others & !self.state.drained & !self.leader.draining == 0 {
                     return Err(Ground::LastSite.because(format!(
                         "site {site} is the last one that may lead: no shard would have a leader. \
                          First undrain another site, or add one"
                     )));
                 }
-                self.leading.draining |= u64::from(drained) << site;
+                self.leader.draining |= u64::from(drained) << site;
                 Record::SiteDrain(SiteDrain { operator, site, drained })
             }
             AdminCommand::SetMember { site, member } => {
@@ -140,7 +144,7 @@ impl Engine {
                 return Ok(None);
             }
             AdminCommand::Refund(refund) => {
-                self.level.check_staff_refunds()?;
+                self.state.level.check_staff_refunds()?;
                 let ticket = admin.ticket;
                 self.staff_refund(
                     Pending { refund, operator, ticket, has_proposed: false },
@@ -150,7 +154,7 @@ impl Engine {
                 return Ok(None);
             }
             AdminCommand::Act(request) => {
-                self.level.check_staff_actions()?;
+                self.state.level.check_staff_actions()?;
                 let (request, ticket) = (*request, admin.ticket);
                 self.staff_action(
                     PendingAction { request, operator, ticket, accepted: None },
@@ -160,14 +164,14 @@ impl Engine {
                 return Ok(None);
             }
             AdminCommand::Weigh { mch_id, out_trade_no, out_refund_no, word, note } => {
-                self.level.judge_note(&note)?;
+                self.state.level.judge_note(&note)?;
                 let about = (&mch_id, &out_trade_no, out_refund_no.as_ref());
                 let subject = self.find_undecided(about)?;
                 let money = self.weigh(subject, word, out)?;
                 return Ok(Some(self.outlook(subject, word, money)));
             }
             AdminCommand::Decide { mch_id, out_trade_no, out_refund_no, word, second, notes } => {
-                notes.iter().try_for_each(|note| self.level.judge_note(note))?;
+                notes.iter().try_for_each(|note| self.state.level.judge_note(note))?;
                 let about = (&mch_id, &out_trade_no, out_refund_no.as_ref());
                 let subject = self.find_undecided(about)?;
                 // "Not moved" is a decision about money too: it frees a reservation, or reports
@@ -193,14 +197,14 @@ impl Engine {
                 }))
             }
         };
-        self.leading.tickets.push_back(admin.ticket);
+        self.leader.tickets.push_back(admin.ticket);
         self.propose(now, &record, out);
         Ok(None)
     }
 
     /// Validates a change of limits; returns the merchant with only this change applied.
     fn judge_change(&self, edit: &LimitsEdit, now: Now) -> Result<Merchant, Rejection> {
-        let place = self.merchants.find(&edit.mch_id).ok_or(Ground::NoMerchant)?;
+        let place = self.state.merchants.find(&edit.mch_id).ok_or(Ground::NoMerchant)?;
         let now_ms = now.wall_us / 1000;
         if edit.until_ms != 0 && edit.until_ms <= now_ms {
             return Err(Ground::Invalid.because("the end time of the temporary limits has passed"));
@@ -208,20 +212,20 @@ impl Engine {
         if edit.until_ms != 0 && edit.change.utc_offset_min.is_some() {
             return Err(Ground::Invalid.because("utc_offset cannot be changed temporarily"));
         }
-        let merchant = &self.merchants.at(place).merchant;
+        let merchant = &self.state.merchants.at(place).merchant;
         let changed = merchant.with_limits(&edit.change, edit.until_ms, now_ms)?;
         check_limits(changed.limits_at(now_ms))?;
         Ok(changed)
     }
 
-    pub(super) fn judge_level(&self, limits: &Limits) -> Result<(), Rejection> {
+    fn judge_level(&self, limits: &Limits) -> Result<(), Rejection> {
         if limits.is_plain() {
             return Ok(());
         }
         let why = |why: Rejection| {
             Ground::Level.because(format!("per-currency limits and utc_offset: {why}"))
         };
-        self.level.require(2).map_err(why)
+        self.state.level.require(2).map_err(why)
     }
 
     /// Level 1 records only complete sets of limits: the permanent set and one temporary set. A
@@ -244,54 +248,15 @@ impl Engine {
         for (limits, until_ms) in puts {
             let (operator, mch_id, limits) = (edit.operator, edit.mch_id, limits.clone());
             // Each record pops one ticket. No caller waits for the second answer.
-            self.leading.tickets.push_back(ticket);
+            self.leader.tickets.push_back(ticket);
             let put = LimitsPut { operator, mch_id, limits, until_ms };
             self.propose(now, &Record::LimitsPut(put), out);
         }
         Ok(None)
     }
 
-    pub(super) fn apply_drain(&mut self, drain: &SiteDrain, leads: bool, out: &mut Outputs) {
-        let SiteDrain { site, drained, .. } = *drain;
-        let bit = 1 << site;
-        self.drained = if drained { self.drained | bit } else { self.drained & !bit };
-        self.leading.draining &= !bit;
-        self.answer_ticket(leads, out, || match drained {
-            true => format!("site {site} is drained: it leads no shard until it is undrained"),
-            false => format!("site {site} may lead again"),
-        });
-    }
-
-    pub(super) fn apply_limits(
-        &mut self,
-        edit: &LimitsEdit,
-        at_us: u64,
-        leads: bool,
-        out: &mut Outputs,
-    ) -> Result<(), ApplyError> {
-        let place = self.merchants.find(&edit.mch_id).ok_or(ApplyError::UnknownMerchant)?;
-        let merchant = &mut self.merchants.at_mut(place).merchant;
-        let at_ms = at_us / 1000;
-        match merchant.with_limits(&edit.change, edit.until_ms, at_ms) {
-            Ok(changed) => {
-                let before = std::mem::replace(merchant, changed);
-                let after = merchant.clone();
-                self.answer_ticket(leads, out, || {
-                    after.limits_changed(&before, edit.until_ms, at_ms)
-                });
-                out.merchants.push(after);
-            }
-            // A concurrent change was applied first, and this one no longer fits.
-            Err(reason) => {
-                self.counters.ignored_records += 1;
-                self.answer_ticket_with(leads, out, || Err(reason));
-            }
-        }
-        Ok(())
-    }
-
     /// Tells the longest-waiting operator what the applied record has changed.
-    pub(super) fn answer_ticket(
+    pub(crate) fn answer_ticket(
         &mut self,
         leads: bool,
         out: &mut Outputs,
@@ -301,19 +266,19 @@ impl Engine {
     }
 
     /// As [`Self::answer_ticket`], for a record that may have changed nothing.
-    fn answer_ticket_with(
+    pub(crate) fn answer_ticket_with(
         &mut self,
         leads: bool,
         out: &mut Outputs,
         answer: impl FnOnce() -> Result<String, Rejection>,
     ) {
-        if leads && let Some(ticket) = self.leading.tickets.pop_front() {
+        if leads && let Some(ticket) = self.leader.tickets.pop_front() {
             out.admin.push((ticket, answer().map_err(NotDone::Refused)));
         }
     }
 }
 
-pub(super) fn check_limits(limits: &Limits) -> Result<(), Rejection> {
+pub(crate) fn check_limits(limits: &Limits) -> Result<(), Rejection> {
     let own = limits.own.iter().flat_map(|(_, own)| {
         [own.daily_cap, own.single_max, own.second_signature_from].into_iter().flatten()
     });

@@ -1,15 +1,12 @@
 //! Refunds by staff (docs/internals/state-machine.md, C9). They pass the checks of a merchant's
-//! refund, and are one from then on. Tested in `tests/rules/staff_refunds.rs`.
+//! refund, and are one from then on. Tested in `tests/rules/follow_ups/staff_refunds.rs`.
 
-use super::Engine;
-use super::admit::Refused;
-use super::input::{Now, Origin, RefundInput};
-use super::order::{FollowUp, FollowUpKind};
-use super::output::{NotDone, Outputs};
-use super::postponed::Postponed;
-use super::record::RefundedBy;
-use super::rejection::Ground;
-use super::text::WireReason;
+use crate::input::{Now, Origin, RefundInput};
+use crate::leader::{Postponed, Refused};
+use crate::order::{FollowUp, FollowUpKind};
+use crate::record::RefundedBy;
+use crate::text::WireReason;
+use crate::{Engine, Ground, NotDone, Outputs};
 use protocol::channel::order_digest;
 use protocol::code::{Code, Method, RefundState};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
@@ -40,12 +37,12 @@ pub struct StaffRefund {
 }
 
 /// A request that has no response yet.
-pub(super) struct Pending {
-    pub(super) refund: Box<StaffRefund>,
-    pub(super) operator: ShortText,
-    pub(super) ticket: u64,
+pub(crate) struct Pending {
+    pub(crate) refund: Box<StaffRefund>,
+    pub(crate) operator: ShortText,
+    pub(crate) ticket: u64,
     /// This request, and no earlier copy, has proposed the record.
-    pub(super) has_proposed: bool,
+    pub(crate) has_proposed: bool,
 }
 
 impl StaffRefund {
@@ -66,10 +63,10 @@ impl StaffRefund {
 
 impl Engine {
     /// Responds only from committed state. Until then the request is retried after each commit.
-    pub(super) fn staff_refund(&mut self, mut request: Pending, now: Now, out: &mut Outputs) {
+    pub(crate) fn staff_refund(&mut self, mut request: Pending, now: Now, out: &mut Outputs) {
         match self.try_staff_refund(&mut request, now, out).transpose() {
             Some(response) => out.admin.push((request.ticket, response)),
-            None => self.leading.postponed.push(Postponed::StaffRefund(request)),
+            None => self.leader.postponed.push(Postponed::StaffRefund(request)),
         }
     }
 
@@ -83,16 +80,16 @@ impl Engine {
         let input = refund.input();
         let merchant = self.merchant_of(&input.origin).map_err(rejection)?;
         let sequence = self.find_order(merchant, &input.order, &input.digest).map_err(rejection)?;
-        if self.orders[sequence].is_marker() {
+        if self.state.orders[sequence].is_marker() {
             return Err(rejection(Code::OrderNotFound.into()));
         }
-        let is_changing = self.orders.refunds_of(sequence).any(|(_, other)| other.proposed);
+        let is_changing = self.refunds_of(sequence).any(|(_, other)| other.proposed);
         if is_changing || self.is_settling(sequence) {
             return Ok(None);
         }
         let place = self.find_refund(sequence, &refund.out_refund_no);
-        if let Some(known) = place.and_then(|place| self.orders.refunds.get(place)) {
-            return report(request, known, self.orders[sequence].currency).map(Some);
+        if let Some(known) = place.and_then(|place| self.state.orders.refunds.get(place)) {
+            return report(request, known, self.state.orders[sequence].currency).map(Some);
         }
         self.check_staff_refund(sequence, &refund)?;
         self.judge_refundable(sequence, &input, now, out).map_err(rejection)?;
@@ -104,18 +101,18 @@ impl Engine {
             currency: refund.currency,
             confirmation: None,
         };
-        let attempt = self.orders[sequence].attempt.ordinal;
+        let attempt = self.state.orders[sequence].attempt.ordinal;
         let what = (sequence, FollowUpKind::Merchant, attempt, refund.amount.minor());
         let reason = text::decode(refund.reason.as_bytes());
         let named = Some((refund.out_refund_no, &*reason));
-        self.propose_refund_by((Some(by), ""), what, named, true, now, out).map_err(rejection)?;
+        self.propose_refund((Some(by), ""), what, named, true, now, out).map_err(rejection)?;
         request.has_proposed = true;
         Ok(None)
     }
 
     fn check_staff_refund(&self, sequence: u64, refund: &StaffRefund) -> Result<(), NotDone> {
         self.check_lost_refunds(sequence, &refund.out_refund_no)?;
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let taken = order.refunded + order.reserved;
         if taken != refund.seen {
             let taken = order.currency.display(taken);

@@ -1,6 +1,6 @@
 //! Who has used something in about the last second, and what a fair share of it is.
 
-use crate::FoldHasher;
+use crate::collections::FoldHasher;
 use protocol::id::MchId;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault};

@@ -14,9 +14,9 @@ mod throttling;
 pub use fair_shares::{FairShares, fair_level};
 pub use throttling::{Extent, Throttled, Throttling};
 
-use super::Engine;
-use super::input::{Now, PayInput};
 use super::routing::Choice;
+use crate::Engine;
+use crate::input::{Now, PayInput};
 use protocol::id::MchId;
 use quota::Quota;
 use rate::Rate;
@@ -163,7 +163,7 @@ impl Capacity {
         }
         self.channels.iter_mut().for_each(|limits| limits.in_flight = 0);
         for engine in engines {
-            for (limits, channel) in self.channels.iter_mut().zip(&mut engine.channels) {
+            for (limits, channel) in self.channels.iter_mut().zip(&mut engine.site.channels) {
                 limits.in_flight += channel.charges;
                 let later_attempts = std::mem::take(&mut channel.later_attempts);
                 if let Some(rate) = limits.rate.as_mut().filter(|_| later_attempts > 0) {
@@ -270,19 +270,19 @@ impl Engine {
     /// Borrows the site's capacity, or returns it. Without it, no channel has a limit.
     #[inline]
     pub fn swap_capacity(&mut self, capacity: &mut Capacity) {
-        std::mem::swap(&mut self.capacity, capacity);
+        std::mem::swap(&mut self.site.capacity, capacity);
     }
 
     /// Skips the channels of a new payment's route that cannot carry it, until one can.
     #[inline]
-    pub(super) fn skip_full_channels(
+    pub(crate) fn skip_full_channels(
         &mut self,
         choice: &mut Choice,
         merchant: u32,
         pay: &PayInput<'_>,
     ) {
         // What exceeds the merchant's own limit is rejected anyway, and must not count as demand.
-        if !self.capacity.channels.iter().any(Limits::applies)
+        if !self.site.capacity.channels.iter().any(Limits::applies)
             || self.pay_rate(merchant, pay, self.now).is_err()
         {
             return;
@@ -296,7 +296,7 @@ impl Engine {
 
     /// Counts a new payment towards its channel's limits.
     #[inline]
-    pub(super) fn take_capacity(&mut self, channel: u16, merchant: u32) {
+    pub(crate) fn take_capacity(&mut self, channel: u16, merchant: u32) {
         self.with_limits(channel, merchant, Limits::take);
     }
 
@@ -308,22 +308,21 @@ impl Engine {
         merchant: u32,
         work: impl FnOnce(&mut Limits, &MchId, &str, u64) -> T,
     ) -> Option<T> {
-        self.capacity.channel(channel).filter(|limits| limits.applies())?;
-        let mut capacity = std::mem::take(&mut self.capacity);
+        self.site.capacity.channel(channel).filter(|limits| limits.applies())?;
+        let mut capacity = std::mem::take(&mut self.site.capacity);
         let account = self.account(merchant, channel).map_or("", |account| &**account);
-        let mch_id = &self.merchants.at(merchant).merchant.mch_id;
+        let mch_id = &self.state.merchants.at(merchant).merchant.mch_id;
         let result =
             capacity.channel(channel).map(|it| work(it, mch_id, account, self.now.mono_us));
-        self.capacity = capacity;
+        self.site.capacity = capacity;
         result
     }
 
     /// Sets whether the charge of a payment's newest attempt awaits its response.
     #[inline]
-    pub(super) fn set_charge_in_flight(&mut self, sequence: u64, in_flight: bool) {
-        let order = &mut self.orders[sequence];
-        let (was, number) =
-            (std::mem::replace(&mut order.live.in_flight, in_flight), order.attempt.channel);
+    pub(crate) fn set_charge_in_flight(&mut self, sequence: u64, in_flight: bool) {
+        let (live, number) = self.state.find_live_mut(sequence).expect("the payment is in memory");
+        let was = std::mem::replace(&mut live.in_flight, in_flight);
         if let Some(channel) = self.live_channel(number) {
             channel.charges = (channel.charges + u32::from(in_flight)).saturating_sub(was.into());
         }

@@ -1,7 +1,7 @@
 //! A limit on charges per second, which can change at any time.
 //!
 //! Providers count either with a bucket or with a window, so this keeps to both. A merchant's own
-//! limit (`merchants/limit.rs`) is exact and replicated instead, and has a fixed rate.
+//! limit (`state/merchants/limit.rs`) is exact and replicated instead, and has a fixed rate.
 
 const SLOTS: usize = 10;
 const SLOT_US: u64 = 100_000;

@@ -20,7 +20,7 @@ impl Engine {
         for method in [Method::QrCode, Method::Wallet] {
             for channel in self.reachable_channels(merchant, method, currency) {
                 let takes =
-                    self.routes.takes(channel).is_some_and(|it| it.accepts(method, currency));
+                    self.site.routes.takes(channel).is_some_and(|it| it.accepts(method, currency));
                 let Some(wallet) = self.checkout_wallet(channel).filter(|_| takes) else {
                     continue;
                 };
@@ -40,10 +40,11 @@ impl Engine {
             allows(&rule.methods, &method)
                 && allows(&rule.scenes, &Scene::Web)
                 && allows(&rule.currencies, &currency)
-                && allows(&rule.merchants, &self.merchants.at(merchant).merchant.mch_id)
+                && allows(&rule.merchants, &self.state.merchants.at(merchant).merchant.mch_id)
         };
         let mut channels = Vec::new();
-        for rule in self.routes.rules.iter().chain([&self.routes.otherwise]).filter(matches) {
+        let routes = &self.site.routes;
+        for rule in routes.rules.iter().chain([&routes.otherwise]).filter(matches) {
             channels.extend_from_slice(&rule.channels);
             if rule.amount_min <= 1 && rule.amount_max == 0 {
                 break;

@@ -29,9 +29,9 @@ impl Engine {
     fn could_take(&self, channel: u16, merchant: u32, pay: &PayInput<'_>) -> bool {
         // Flags only narrow the choice.
         let wish = &Wish { flags: PayFlags::NONE, ..Wish::of(pay) };
-        let (_, rule) = self.routes.rule(wish, &pay.origin.mch_id);
+        let (_, rule) = self.site.routes.rule(wish, &pay.origin.mch_id);
         let payer = PayerDetails::read(pay.method, pay.scene, pay.client_ip, pay.content);
-        let wallets = payer.map(|payer| Wallets::of(&payer, (&*self.routes, rule), None));
+        let wallets = payer.map(|payer| Wallets::of(&payer, (&*self.site.routes, rule), None));
         let seeker = Seeker { wish, merchant, payer, wallets: wallets.unwrap_or_default() };
         // Routes are not in the log. They are trusted only where the alternative is an outage.
         match self.suits(channel, &seeker) {
@@ -42,7 +42,7 @@ impl Engine {
 
     /// Stands in for what only the request of a lost payment could tell.
     pub(crate) fn typical_payment(&self, channel: u16) -> (Method, Scene, Currency) {
-        let takes = self.routes.takes(channel);
+        let takes = self.site.routes.takes(channel);
         let method = takes.and_then(|it| it.methods.first().copied()).unwrap_or(Method::Wallet);
         let scene = if method == Method::Micropay { Scene::Pos } else { Scene::Web };
         let currency = takes.and_then(|it| it.currencies.first().copied());

@@ -2,7 +2,7 @@
 //!
 //! The first rule that matches names the channels. Each is judged by itself, and the order digest
 //! picks among those that are left. Nothing here is random or allocates. Tested in
-//! `tests/rules/routes.rs`.
+//! `tests/rules/requests/routes.rs`.
 
 mod checkout;
 mod choice;
@@ -15,17 +15,17 @@ pub use choice::{Candidate, Choice, Passed};
 pub use table::{Fits, ROUTE_MAX, RouteRule, Routes, Takes};
 pub use wallets::WALLETS_TAG;
 
-use super::Engine;
-use super::input::PayInput;
-use super::order::PayFlags;
-use super::payer::PayerDetails;
+use crate::Engine;
+use crate::input::PayInput;
+use crate::order::PayFlags;
+use crate::payer::PayerDetails;
 use protocol::code::{Method, Scene};
 use protocol::id::{MchId, ShortText};
 use protocol::money::Currency;
 use wallets::Wallets;
 
 /// Most attempts of one order. Reconciliation looks for no more.
-pub(super) const ATTEMPTS_MAX: u8 = 8;
+pub(crate) const ATTEMPTS_MAX: u8 = 8;
 
 /// What routing reads of a payment.
 #[derive(Clone, Copy)]
@@ -48,7 +48,7 @@ pub struct Wish<'a> {
 
 impl<'a> Wish<'a> {
     #[inline]
-    pub(super) fn of(pay: &PayInput<'a>) -> Self {
+    pub(crate) fn of(pay: &PayInput<'a>) -> Self {
         Self {
             method: pay.method,
             scene: pay.scene,
@@ -79,38 +79,38 @@ impl Engine {
         let tagged =
             payer.filter(|_| self.has_sharing_channel()).map(|it| PayFlags::of_tags(it.tags));
         let wish = &Wish { flags: wish.flags | tagged.unwrap_or_default(), ..*wish };
-        Some(self.first_choice(self.merchants.find(mch_id)?, wish))
+        Some(self.first_choice(self.state.merchants.find(mch_id)?, wish))
     }
 
     /// Whose app the payer needs at a channel.
     pub fn wallet(&self, channel: u16) -> Option<ShortText> {
         // Under a number that means another service in the log, the name would be a wrong one.
-        self.channel(channel).and(self.routes.wallet(channel)).copied()
+        self.channel(channel).and(self.site.routes.wallet(channel)).copied()
     }
 
     /// The route of a new payment.
     #[inline]
-    pub(super) fn first_choice(&self, merchant: u32, wish: &Wish<'_>) -> Choice {
+    pub(crate) fn first_choice(&self, merchant: u32, wish: &Wish<'_>) -> Choice {
         self.choose(merchant, wish, std::iter::empty())
     }
 
     /// The route of a payment's next attempt; `None`: it gets none.
     fn next_choice(&self, sequence: u64) -> Option<Choice> {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         // A purchase is the last attempt also where this site has no contract of its channel.
         let may_go_on = self.contract(order.attempt.channel).rules.may_fail_over
             && !order.is_authorisation()
             && !self.is_adopted(sequence)
-            && self.orders.purchase(sequence, order.attempt.ordinal).is_none();
+            && self.state.orders.purchase(sequence, order.attempt.ordinal).is_none();
         (may_go_on && order.attempt.ordinal < ATTEMPTS_MAX).then_some(())?;
         let wish = self.wish_of(sequence);
         let attempts =
-            (1..=order.attempt.ordinal).filter_map(|at| self.orders.attempt(sequence, at));
+            (1..=order.attempt.ordinal).filter_map(|at| self.state.orders.attempt(sequence, at));
         Some(self.choose(order.merchant, &wish, attempts.map(|attempt| attempt.channel)))
     }
 
     fn wish_of(&self, sequence: u64) -> Wish<'_> {
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         Wish {
             method: order.method,
             scene: order.scene,
@@ -118,12 +118,12 @@ impl Engine {
             amount: order.amount,
             flags: order.flags,
             time_expire_ms: order.time_expire_ms,
-            payer: self.payers.get(&sequence).map(|it| (it.client_ip, &*it.content)),
+            payer: self.site.payers.get(&sequence).map(|it| (it.client_ip, &*it.content)),
         }
     }
 
     /// Whether a channel would take the payment's next attempt.
-    pub(super) fn has_next_channel(&self, sequence: u64) -> bool {
+    pub(crate) fn has_next_channel(&self, sequence: u64) -> bool {
         !self.may_have_been_paid(sequence)
             && (self.retry_channel(sequence).is_some()
                 || self.next_choice(sequence).is_some_and(|choice| choice.is_taken()))
@@ -132,17 +132,18 @@ impl Engine {
     /// The channels to which a lost log could have failed over, with those of today's route first.
     /// Routes are not in the log and may have changed, so every channel that fits counts.
     #[cold]
-    pub(super) fn untried_channels(&self, sequence: u64) -> Vec<u16> {
+    pub(crate) fn untried_channels(&self, sequence: u64) -> Vec<u16> {
         let Some(choice) = self.next_choice(sequence) else { return Vec::new() };
-        let order = &self.orders[sequence];
+        let order = &self.state.orders[sequence];
         let is_tried = |channel| {
             (1..=order.attempt.ordinal)
-                .filter_map(|at| self.orders.attempt(sequence, at))
+                .filter_map(|at| self.state.orders.attempt(sequence, at))
                 .any(|attempt| attempt.channel == channel)
         };
         let fits = |channel| {
             self.account(order.merchant, channel).is_some()
                 && self
+                    .site
                     .routes
                     .takes(channel)
                     .is_none_or(|it| it.accepts(order.method, order.currency))
@@ -156,7 +157,7 @@ impl Engine {
     }
 
     /// The channel for the payment's next attempt.
-    pub(super) fn next_channel(&mut self, sequence: u64) -> Option<u16> {
+    pub(crate) fn next_channel(&mut self, sequence: u64) -> Option<u16> {
         if self.may_have_been_paid(sequence) {
             return self.untried_channels(sequence).first().copied();
         }
@@ -164,13 +165,13 @@ impl Engine {
             return Some(same);
         }
         let choice = self.next_choice(sequence)?;
-        let digest = self.orders[sequence].digest;
-        self.take_choice(&choice, self.orders[sequence].merchant, &digest)
+        let digest = self.state.orders[sequence].digest;
+        self.take_choice(&choice, self.state.orders[sequence].merchant, &digest)
     }
 
     /// Picks the payment's channel, and counts the others that were passed over.
     #[inline]
-    pub(super) fn take_choice(
+    pub(crate) fn take_choice(
         &mut self,
         choice: &Choice,
         merchant: u32,
@@ -190,7 +191,7 @@ impl Engine {
 
     /// How often each channel was passed over since the last call, by [`Passed::NAMES`].
     pub fn take_passed(&mut self) -> impl Iterator<Item = (u16, [u64; Passed::NAMES.len()])> {
-        (1..).zip(self.channels.iter_mut().map(|channel| std::mem::take(&mut channel.passed)))
+        (1..).zip(self.site.channels.iter_mut().map(|channel| std::mem::take(&mut channel.passed)))
     }
 
     /// Judges each channel of a payment's route. `tried` are the channels of its attempts.
@@ -200,8 +201,8 @@ impl Engine {
         wish: &Wish<'_>,
         tried: impl Iterator<Item = u16> + Clone,
     ) -> Choice {
-        let routes = &*self.routes;
-        let (at, rule) = routes.rule(wish, &self.merchants.at(merchant).merchant.mch_id);
+        let routes = &*self.site.routes;
+        let (at, rule) = routes.rule(wish, &self.state.merchants.at(merchant).merchant.mch_id);
         let mut seeker = Seeker { wish, merchant, payer: None, wallets: Wallets::default() };
         if rule.channels.iter().filter_map(|it| routes.takes(*it)).any(Takes::looks_at_payer)
             && let Some((client_ip, content)) = wish.payer
@@ -234,7 +235,7 @@ impl Engine {
         if seeker.wish.flags.has(PayFlags::CHECKOUT) {
             self.checkout_wallet(channel).ok_or(Passed::Unsupported)?;
         }
-        let (takes, payer) = (self.routes.takes(channel), seeker.payer.as_ref());
+        let (takes, payer) = (self.site.routes.takes(channel), seeker.payer.as_ref());
         if let Some(takes) = takes {
             let wallet = takes.wallet.as_ref();
             if wallet.is_some_and(|wallet| !seeker.wallets.is_wanted(wallet)) {
@@ -252,14 +253,14 @@ impl Engine {
             return Err(Passed::PayerUnknown);
         }
         takes.map_or(Ok(()), |takes| takes.fit(seeker.wish, payer)).map_err(Passed::Unfit)?;
-        let signers = &self.channels[usize::from(channel) - 1].signers;
+        let signers = &self.site.channels[usize::from(channel) - 1].signers;
         payer.map_or(Ok(()), |payer| signers.fits(account, payer)).map_err(Passed::Unfit)?;
         Ok(account)
     }
 
     /// Checks that a channel that [suits](Self::suits) takes a charge of this account now.
     fn serves(&self, number: u16, account: &str) -> Result<(), Passed> {
-        let channel = &self.channels[usize::from(number) - 1];
+        let channel = &self.site.channels[usize::from(number) - 1];
         if self.is_drained(number) {
             Err(Passed::Drained)
         } else if !channel.up || channel.health.is_down || channel.signers.is_unconfirmed(account) {

@@ -1,21 +1,14 @@
 //! What the records of a capture do to its payment.
 
-use super::{ApplyError, At};
-use crate::Engine;
-use crate::input::Now;
-use crate::mutation::Mutation;
+use super::{Applied, ApplyError, At};
 use crate::order::{AttemptState, Class};
-use crate::output::Outputs;
 use crate::record::{RefundOutcome, RefundStart};
+use crate::{Engine, Mutation};
 use protocol::code::{OrderState, Reason, RefundState};
 
 impl Engine {
-    pub(super) fn begin_capture(
-        &mut self,
-        start: &RefundStart<'_>,
-        at: At,
-    ) -> Result<(), ApplyError> {
-        let (sequence, order) = (start.sequence, &self.orders[start.sequence]);
+    pub(super) fn begin_capture(&mut self, start: &RefundStart<'_>, at: At) -> Applied {
+        let (sequence, order) = (start.sequence, &self.state.inner.orders[start.sequence]);
         let fits = order.is_authorised() && start.amount.minor() <= order.amount;
         if !fits && !self.is_mutated() {
             return Err(ApplyError::Impossible { sequence });
@@ -33,7 +26,7 @@ impl Engine {
     pub(super) fn settle_capture(&mut self, outcome: &RefundOutcome, amount: i64, at: At) {
         let RefundOutcome { sequence, reason, .. } = *outcome;
         let counts_all = self.mutated(Mutation::UncapturedRestCounts);
-        let attempt = &mut self.orders[sequence].attempt;
+        let attempt = &mut self.state.inner.orders[sequence].attempt;
         let (state, reason) = match outcome.state {
             RefundState::Success => {
                 (attempt.state, attempt.class) = (AttemptState::Succeeded, Class::Success);
@@ -49,14 +42,5 @@ impl Engine {
             RefundState::Processing | RefundState::None => (OrderState::Processing, Reason::None),
         };
         self.set_order_state(sequence, state, reason, at);
-    }
-
-    /// The leader's steps after an outcome of the capture.
-    pub(super) fn follow_capture(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        match self.orders[sequence].attempt.state {
-            AttemptState::Succeeded => self.count_end(sequence),
-            AttemptState::Reversing => self.follow_cancel(sequence, true, now, out),
-            _ => {}
-        }
     }
 }

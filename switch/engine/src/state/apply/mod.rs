@@ -1,5 +1,4 @@
-//! Committed records change the state: the same on every replica, and the
-//! only place where replicated state changes.
+//! Committed records change the state, in the same way on every replica.
 //!
 //! A record that no longer fits (its attempt became definitive meanwhile) is
 //! ignored and counted, by rules that every replica shares. A record that
@@ -7,16 +6,18 @@
 //! and proposes the next record after the change, and only for blocks of its own term.
 
 mod capture;
+mod cluster;
+mod decision;
+mod events;
+mod merchants;
 mod payment;
 mod refund;
 
-use super::Engine;
-use super::input::Now;
-use super::level::Level;
-use super::namespace::Namespace;
-use super::order::Class;
-use super::output::Outputs;
-use super::record::{DecodeError, Record, Records, Sequences, SiteMember};
+use super::Replicated;
+use crate::order::{Class, Order};
+use crate::record::{DecodeError, Record, Records, Sequences, SiteMember};
+use crate::{Engine, Level, Namespace, Now, Outputs};
+use protocol::id::MchId;
 
 /// A committed block that cannot be applied. The replica's state no longer
 /// follows the log: it must stop.
@@ -82,15 +83,17 @@ const WARM_FAR: usize = 12;
 /// As [`WARM_FAR`], for the order's waiters.
 const WARM_NEAR: usize = 6;
 
+type Applied = Result<(), ApplyError>;
+
 type Observer<'a> = &'a mut dyn FnMut(&Engine, &Record<'_>, u64);
 
 /// Where a record is applied.
 #[derive(Clone, Copy)]
-pub(super) struct At {
+struct At {
     /// Stamp, Unix microseconds.
     us: u64,
     /// This replica leads in the block's term.
-    pub(super) leads: bool,
+    leads: bool,
 }
 
 impl Engine {
@@ -121,8 +124,8 @@ impl Engine {
         out: &mut Outputs,
         mut observer: Option<Observer<'_>>,
     ) -> Result<(), ApplyError> {
-        if index != self.applied + 1 {
-            return Err(ApplyError::BlockGap { last: self.applied, found: index });
+        if index != self.state.inner.applied + 1 {
+            return Err(ApplyError::BlockGap { last: self.state.inner.applied, found: index });
         }
         let leads = self.term == Some(term);
         let (mut far, mut near) = (Sequences::new(block), Sequences::new(block));
@@ -141,14 +144,14 @@ impl Engine {
             if let Some(observer) = &mut observer {
                 observer(self, record, raw.at_us);
             }
-            self.apply_record(record, At { us: raw.at_us, leads }, now, out)?;
+            self.apply_one(record, At { us: raw.at_us, leads }, now, out)?;
         }
-        self.applied = index;
+        self.state.inner.applied = index;
         if leads {
             self.hear_deferred(now, out);
             self.hear_postponed(now, out);
             self.trim_replies();
-            self.leading.waiters.trim();
+            self.leader.waiters.trim();
         } else {
             self.follow_overheard(out);
         }
@@ -159,145 +162,100 @@ impl Engine {
     #[inline]
     fn warm_record(&mut self, (sequence, digest): (u64, Option<&[u8; 16]>), leads: bool) {
         match digest {
-            Some(digest) if !leads => self.orders.warm_new(sequence, digest),
-            _ => self.orders.warm(sequence),
+            Some(digest) if !leads => self.state.inner.orders.warm_new(sequence, digest),
+            _ => self.state.inner.orders.warm(sequence),
         }
     }
 
-    fn apply_record(
-        &mut self,
-        record: &Record<'_>,
-        at: At,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Result<(), ApplyError> {
+    fn apply_one(&mut self, record: &Record<'_>, at: At, now: Now, out: &mut Outputs) -> Applied {
         self.preserve(record);
-        self.shut.forget(at.us);
+        self.state.inner.tombstones.forget(at.us);
         // Also of a record that is ignored: its leader has gone on to the next number.
         if let Some((channel, _)) = record.trace() {
-            self.traces.take(channel, self.level, at.us);
+            self.state.inner.traces.take(channel, self.state.level, at.us);
         }
-        if self.comes_too_late(record) {
-            self.counters.ignored_records += 1;
+        if self.state.comes_too_late(record) {
+            self.state.inner.counters.ignored_records += 1;
             return Ok(());
         }
         match record {
-            Record::Begin(begin) => self.apply_begin(begin, at, now, out),
+            Record::Begin(begin) => self.apply_begin(begin, at, now, out)?,
             // A note for operators only: the payment may have left memory at any site.
-            Record::Outcome(outcome) if self.level.forgets() && outcome.class == Class::Noted => {
-                Ok(())
+            Record::Outcome(it) if self.state.level.forgets() && it.class == Class::Noted => {}
+            Record::Outcome(outcome) => self.apply_outcome(outcome, at, now, out)?,
+            Record::NextAttempt(next) => self.apply_next_attempt(next, at, now, out)?,
+            Record::CancelStart(cancel) => self.apply_cancel(cancel, at, now, out)?,
+            Record::RefundStart(start) => self.apply_refund(start, at, now, out)?,
+            Record::RefundOutcome(outcome) => self.apply_refund_outcome(outcome, at, now, out)?,
+            &Record::Doubt { sequence, attempt } => {
+                self.state.inner.apply_doubt(sequence, attempt)?
             }
-            Record::Outcome(outcome) => self.apply_outcome(outcome, at, now, out),
-            Record::NextAttempt(next) => self.apply_next_attempt(next, at, now, out),
-            Record::CancelStart(cancel) => self.apply_cancel(cancel, at, now, out),
-            Record::RefundStart(start) => self.apply_refund(start, at, now, out),
-            Record::RefundOutcome(outcome) => self.apply_refund_outcome(outcome, at, now, out),
-            Record::Doubt { sequence, attempt } => self.apply_doubt(*sequence, *attempt),
-            Record::Delivered { event_id, taken } => {
-                self.apply_delivered(*event_id, *taken, at.us / 1000);
-                Ok(())
+            &Record::Delivered { event_id, taken } => {
+                self.state.inner.apply_delivered(event_id, taken, at)
             }
             Record::SentAgain { event_id, operator } => {
-                let at = (at.us / 1000, at.leads);
-                self.apply_sent_again(*event_id, operator, at, out);
-                Ok(())
+                self.apply_sent_again(*event_id, operator, at, out)
             }
-            Record::Staff(record) => {
-                let Some(event) = record.event else { return Ok(()) };
-                self.apply_resend(record, event, at.us / 1000)?;
-                self.answer_ticket(at.leads, out, || "the event is queued for delivery".into());
-                Ok(())
-            }
-            Record::Decision(decision) => self.apply_decision(decision, at, now, out),
-            Record::MerchantPut(put) => {
-                self.apply_merchant_put(put, at.leads, out);
-                Ok(())
-            }
-            Record::LimitsPut(put) => {
-                let place = self.merchants.find(&put.mch_id).ok_or(ApplyError::UnknownMerchant)?;
-                let merchant = &mut self.merchants.at_mut(place).merchant;
-                let before = merchant.clone();
-                merchant.put_limits(put.limits.clone(), put.until_ms);
-                let after = merchant.clone();
-                self.answer_ticket(at.leads, out, || {
-                    after.limits_changed(&before, put.until_ms, at.us / 1000)
-                });
-                out.merchants.push(after);
-                Ok(())
-            }
-            Record::LimitsEdit(edit) => self.apply_limits(edit, at.us, at.leads, out),
-            Record::Suspend(wish) => self.apply_suspend(wish, at.us / 1000, at.leads, out),
-            Record::AccountPut(put) => self.apply_account(put, at.leads, out),
-            Record::SettingsPut(put) => self.apply_settings(put, at.leads, out),
-            Record::SiteDrain(drain) => {
-                self.apply_drain(drain, at.leads, out);
-                Ok(())
-            }
+            Record::Staff(record) => self.apply_resend(record, at, out)?,
+            Record::Decision(decision) => self.apply_decision(decision, at, now, out)?,
+            Record::MerchantPut(put) => self.apply_merchant_put(put, at.leads, out),
+            Record::LimitsPut(put) => self.replace_limits(put, at, out)?,
+            Record::LimitsEdit(edit) => self.apply_limits(edit, at, out)?,
+            Record::Suspend(wish) => self.apply_suspend(wish, at, out)?,
+            Record::AccountPut(put) => self.apply_account(put, at, out)?,
+            Record::SettingsPut(put) => self.apply_settings(put, at, out)?,
+            Record::SiteDrain(drain) => self.apply_drain(drain, at.leads, out),
             Record::SiteMember(SiteMember { site, member, .. }) => {
                 // It only records the operator's request; the changes are entries of their own.
                 let what = if *member { "a member" } else { "a non-member" };
                 self.answer_ticket(at.leads, out, || format!("noted: site {site} becomes {what}"));
-                Ok(())
             }
             // Consensus has carried it out.
-            Record::Members(_) => Ok(()),
-            Record::ChannelNamed(named) => {
-                self.apply_channel_named(named, at.leads, now, out);
-                Ok(())
+            Record::Members(_) => {}
+            Record::ChannelNamed(named) => self.apply_channel_named(named, at.leads, now, out),
+            Record::ChannelDrain(drain) => self.apply_channel_drain(drain, at, out),
+            &Record::TraceRange { channel, range } => {
+                self.state.inner.traces.set_range(channel, range)
             }
-            Record::ChannelDrain(drain) => {
-                self.apply_channel_drain(drain, (at.us / 1000, at.leads), out);
-                Ok(())
+            &Record::Level(number, namespace) => {
+                let level = Level::known(number).ok_or(ApplyError::UnknownLevel(number))?;
+                self.apply_level(level, namespace, now, out);
             }
-            Record::TraceRange { channel, range } => {
-                self.traces.set_range(*channel, *range);
-                Ok(())
-            }
-            Record::Level(number, namespace) => self.apply_level(*number, *namespace, now, out),
-            Record::Restore(step) => {
-                self.apply_restore(step, (at.us / 1000, at.leads), out);
-                Ok(())
-            }
+            Record::Restore(step) => self.apply_restore(step, at, out),
             Record::FirstId(first) => {
-                self.ids.begin_at(*first, self.orders.committed);
-                Ok(())
+                self.state.inner.ids.begin_at(*first, self.state.orders.committed)
             }
-            Record::Shut(shut) => self.apply_shut(shut, (at.us, at.leads), out),
+            Record::Shut(shut) => self.apply_shut(shut, at, out)?,
         }
-    }
-
-    fn apply_level(
-        &mut self,
-        number: u16,
-        namespace: Namespace,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Result<(), ApplyError> {
-        let level = Level::known(number).ok_or(ApplyError::UnknownLevel(number))?;
-        if level <= self.level {
-            self.counters.ignored_records += 1;
-            return Ok(());
-        }
-        // A checkpoint under way has the format of the lower level: it starts again.
-        (self.freeze, self.merchants.frozen) = (None, None);
-        if level.tells_currencies_apart() && !self.level.tells_currencies_apart() {
-            self.merchants.split_sums();
-        }
-        if level.has_namespace() && self.accepts_namespace() {
-            self.orders.namespace = namespace;
-        }
-        self.level = level;
-        // Replicas that began at a checkpoint have not counted the earlier events.
-        self.outbox.given_up_total = 0;
-        self.compare_channels(now, out);
         Ok(())
     }
 
-    pub(super) fn committed_mut(
-        &mut self,
-        sequence: u64,
-        ordinal: u8,
-    ) -> Result<&mut super::order::Order, ApplyError> {
+    fn apply_level(&mut self, level: Level, namespace: Namespace, now: Now, out: &mut Outputs) {
+        if level <= self.state.level {
+            self.state.inner.counters.ignored_records += 1;
+            return;
+        }
+        // A checkpoint under way has the format of the lower level: it starts again.
+        (self.state.freeze, self.state.inner.merchants.frozen) = (None, None);
+        if level.tells_currencies_apart() && !self.state.level.tells_currencies_apart() {
+            self.state.inner.merchants.split_sums();
+        }
+        if level.has_namespace() && self.accepts_namespace() {
+            self.state.inner.orders.namespace = namespace;
+        }
+        self.state.inner.level = level;
+        // Replicas that began at a checkpoint have not counted the earlier events.
+        self.state.inner.outbox.given_up_total = 0;
+        self.compare_channels(now, out);
+    }
+}
+
+impl Replicated {
+    fn merchant_place(&self, mch_id: &MchId) -> Result<u32, ApplyError> {
+        self.merchants.find(mch_id).ok_or(ApplyError::UnknownMerchant)
+    }
+
+    fn committed_mut(&mut self, sequence: u64, ordinal: u8) -> Result<&mut Order, ApplyError> {
         if self.orders.committed(sequence).is_none() {
             return Err(ApplyError::UnknownPayment { sequence, ordinal });
         }

@@ -1,19 +1,18 @@
 //! Applies the records of a payment: its beginning, its attempts, their outcomes, its cancel.
 
-use super::{ApplyError, At};
-use crate::Engine;
-use crate::admit::{new_attempt, order_of};
-use crate::cards::Purchase;
-use crate::channel_answer::Statement;
-use crate::input::Now;
-use crate::mutation::Mutation;
+use super::{Applied, ApplyError, At};
+use crate::leader::Owner;
+use crate::leader::checkout::links::{encoded, tags_of};
 use crate::order::{
-    Attempt, AttemptState, CancelCause, Class, EarlierAttempt, FollowUpKind, PayFlags,
+    Attempt, AttemptState, CancelCause, Class, EarlierAttempt, PayFlags, Purchase, new_attempt,
+    order_of,
 };
 use crate::output::{Outputs, Stage};
 use crate::payer::token_of;
-use crate::record::{Begin, CancelStart, NextAttempt, Outcome, Record};
-use crate::waiter::Owner;
+use crate::record::{Begin, CancelStart, NextAttempt, Outcome, Shut};
+use crate::state::{Replicated, Tombstone};
+use crate::{Engine, Mutation, Now};
+use protocol::channel::order_digest;
 use protocol::code::{OrderState, Reason};
 use std::sync::Arc;
 
@@ -34,45 +33,46 @@ impl Engine {
         at: At,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), ApplyError> {
-        let (sequence, expected) = (begin.sequence, self.orders.committed);
+    ) -> Applied {
+        let (sequence, expected) = (begin.sequence, self.state.inner.orders.committed);
         if sequence != expected {
             return Err(ApplyError::SequenceGap { expected, found: sequence });
         }
         let merchant;
-        if let Some(proposed) = self.orders.get(sequence) {
+        if let Some(proposed) = self.state.inner.orders.get(sequence) {
             if proposed.digest != begin.digest || proposed.fingerprint != begin.fingerprint {
                 return Err(ApplyError::KeyMismatch { sequence });
             }
             // The digest covers the merchant: no need to look it up again.
             merchant = proposed.merchant;
         } else {
-            merchant = self.merchants.find(&begin.mch_id).ok_or(ApplyError::UnknownMerchant)?;
-            if self.orders.find(&begin.digest, merchant, &begin.out_trade_no).is_some() {
+            merchant = self.state.merchant_place(&begin.mch_id)?;
+            if self.state.orders.find(&begin.digest, merchant, &begin.out_trade_no).is_some() {
                 return Err(ApplyError::KeyMismatch { sequence });
             }
-            self.orders.push(order_of(begin, merchant));
+            self.state.inner.orders.push(order_of(begin, merchant));
         }
-        self.orders[sequence].created_ms = at.us / 1000;
+        self.state.inner.orders[sequence].created_ms = at.us / 1000;
         if begin.is_marker() {
-            self.apply_marker(begin);
+            self.state.inner.apply_marker(begin);
             return Ok(());
         }
-        let account = begin.service.map_or(0, |service| self.accounts.place(service.account));
-        let began_ms = self.began_ms(at);
-        let attempt = &mut self.orders[sequence].attempt;
+        let account =
+            begin.service.map_or(0, |service| self.state.inner.accounts.place(service.account));
+        let began_ms = self.state.began_ms(at);
+        let attempt = &mut self.state.inner.orders[sequence].attempt;
         (attempt.began_ms, attempt.account) = (began_ms, account);
         if let Some(trace) = begin.service.and_then(|service| service.trace) {
             let token = token_of(begin.content).into();
-            self.orders.purchases.insert(sequence, Purchase { trace, token });
+            self.state.inner.orders.purchases.insert(sequence, Purchase { trace, token });
         }
-        if begin.notify && self.level.keeps_context() {
-            self.orders.keep_labels(begin);
+        if begin.notify && self.state.level.keeps_context() {
+            self.state.inner.orders.keep_labels(begin);
         }
-        self.orders.committed += 1;
-        self.orders.busy.put(sequence, true);
+        self.state.inner.orders.committed += 1;
+        self.state.inner.orders.busy.put(sequence, true);
         let counts = !self.mutated(Mutation::LimitsStayUnused);
-        let entry = self.merchants.at_mut(merchant);
+        let entry = self.state.inner.merchants.at_mut(merchant);
         if counts {
             let limits = entry.merchant.limits_at(at.us / 1000);
             let money = (begin.amount.minor(), begin.currency);
@@ -82,53 +82,22 @@ impl Engine {
             }
         }
         self.remember_payer(begin, merchant);
-        let cancelled = &mut self.shut.since_restore;
+        let cancelled = &mut self.state.inner.tombstones.since_restore;
         let is_cancelled = !cancelled.is_empty() && cancelled.remove(&begin.digest).is_some();
         if begin.flags.has(PayFlags::ADOPTED) {
-            self.apply_adoption(begin, is_cancelled);
+            self.state.inner.apply_adoption(begin, is_cancelled);
             if at.leads {
                 self.conclude_adoption(sequence, now, out);
             }
         } else if at.leads {
             out.begun += 1;
             time_stage(Stage::Begin, sequence, at, now, out);
-            if std::mem::take(&mut self.orders[sequence].live.overdue) {
+            if std::mem::take(&mut self.state.inner.orders[sequence].live.overdue) {
                 self.answer_overdue(Owner::Order(sequence), out);
             }
             self.start_attempt(sequence, now, out);
         }
         Ok(())
-    }
-
-    /// When an attempt that starts now began, as the level keeps it.
-    fn began_ms(&self, at: At) -> u64 {
-        if self.level.dates_attempts() { at.us / 1000 } else { 0 }
-    }
-
-    /// The newest attempt is durable: send it, unless a cancel or a channel
-    /// that is down makes that pointless. Nothing was handed to any transport yet.
-    fn start_attempt(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        let order = &self.orders[sequence];
-        let (number, ordinal) = (order.attempt.channel, order.attempt.ordinal);
-        let unwanted = order.cancel_wish().is_cancel() || order.expired(now.wall_us);
-        let timeout = self.channel(number).map_or(0, |channel| channel.reply_timeout_us);
-        let up = self.is_up(number);
-        let is_lost = self.may_have_been_paid(sequence);
-        if unwanted || !up || is_lost {
-            self.set_charge_in_flight(sequence, false);
-            self.release_in_flight(number);
-            if is_lost {
-                return self.resume_lost_attempt(sequence, now, out);
-            }
-            let statement = Statement::plain(Class::NotSent, Reason::NotSent);
-            return self.conclude(sequence, AttemptState::Void, &statement, now, out);
-        }
-        if !self.mutated(Mutation::SendBeforeCommitted) {
-            self.send_charge(sequence, out);
-        }
-        if let Some(channel) = self.live_channel(number) {
-            channel.replies.push(now.mono_us + timeout, (sequence, ordinal));
-        }
     }
 
     pub(super) fn apply_next_attempt(
@@ -137,8 +106,8 @@ impl Engine {
         at: At,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), ApplyError> {
-        let order = self.committed_mut(next.sequence, 0)?;
+    ) -> Applied {
+        let order = self.state.inner.committed_mut(next.sequence, 0)?;
         let before = order.attempt;
         let over = matches!(before.state, AttemptState::Declined | AttemptState::Void);
         let fits = over
@@ -146,27 +115,30 @@ impl Engine {
             && !order.cancel.is_cancel()
             && next.ordinal == before.ordinal + 1;
         if !fits {
-            self.counters.ignored_records += 1;
+            self.state.inner.counters.ignored_records += 1;
             if at.leads {
-                self.orders[next.sequence].live.starting = false;
+                self.state.inner.orders[next.sequence].live.starting = false;
                 self.release_in_flight(next.channel);
                 self.advance(next.sequence, now, out);
             }
             return Ok(());
         }
         let rest = order.earlier;
-        let (account, began_ms) = (self.accounts.place(next.account), self.began_ms(at));
-        let place = self.orders.earlier.insert(EarlierAttempt { attempt: before, next: rest });
-        let order = &mut self.orders[next.sequence];
+        let (account, began_ms) =
+            (self.state.inner.accounts.place(next.account), self.state.began_ms(at));
+        let place =
+            self.state.inner.orders.earlier.insert(EarlierAttempt { attempt: before, next: rest });
+        let order = &mut self.state.inner.orders[next.sequence];
         order.earlier = place;
         let (hashed_refunds, started) =
             (next.hashed_refunds, new_attempt(next.ordinal, next.channel));
         order.attempt = Attempt { account, began_ms, hashed_refunds, ..started };
         order.live.starting = false;
         self.set_charge_in_flight(next.sequence, at.leads);
-        self.forget_offer(next.sequence);
+        self.state.inner.forget_offer(next.sequence);
         if let Some((trace, token)) = next.purchase {
-            self.orders.purchases.insert(next.sequence, Purchase { trace, token: token.into() });
+            let purchase = Purchase { trace, token: token.into() };
+            self.state.inner.orders.purchases.insert(next.sequence, purchase);
         }
         if at.leads {
             self.start_attempt(next.sequence, now, out);
@@ -174,24 +146,24 @@ impl Engine {
         Ok(())
     }
 
-    pub(crate) fn apply_outcome(
+    pub(super) fn apply_outcome(
         &mut self,
         outcome: &Outcome,
         at: At,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), ApplyError> {
+    ) -> Applied {
         let (sequence, ordinal) = (outcome.sequence, outcome.attempt);
-        debug_assert!(!self.leading.untouched.has(sequence));
+        debug_assert!(!self.leader.untouched.has(sequence));
         let unknown = ApplyError::UnknownPayment { sequence, ordinal };
-        if self.orders.committed(sequence).is_none() {
+        if self.state.inner.orders.committed(sequence).is_none() {
             return Err(unknown);
         }
         if outcome.class == Class::Noted {
-            self.orders.attempt_mut(sequence, ordinal).ok_or(unknown)?.noted = true;
+            self.state.inner.orders.attempt_mut(sequence, ordinal).ok_or(unknown)?.noted = true;
             return Ok(());
         }
-        let order = &mut self.orders[sequence];
+        let order = &mut self.state.inner.orders[sequence];
         if ordinal > order.attempt.ordinal || ordinal == 0 {
             return Err(unknown);
         }
@@ -200,17 +172,17 @@ impl Engine {
             || order.state.is_final()
             || changes_attempt && order.attempt.state.is_definitive();
         if stale {
-            self.counters.ignored_records += 1;
+            self.state.inner.counters.ignored_records += 1;
             return Ok(());
         }
         if changes_attempt {
-            self.set_attempt(outcome)?;
+            self.state.inner.set_attempt(outcome)?;
         }
-        if let Some(discount) = outcome.discount.filter(|_| self.level.keeps_context()) {
-            self.orders.keep_discount(sequence, discount);
+        if let Some(discount) = outcome.discount.filter(|_| self.state.level.keeps_context()) {
+            self.state.inner.orders.keep_discount(sequence, discount);
         }
         if let Some(offer) = &outcome.offer {
-            self.offers.insert(sequence, Arc::clone(offer));
+            self.state.inner.offers.insert(sequence, Arc::clone(offer));
         }
         self.set_order_state(sequence, outcome.order_state, outcome.reason, at);
         if at.leads && changes_attempt {
@@ -219,14 +191,127 @@ impl Engine {
         }
         if at.leads {
             time_stage(Stage::End, sequence, at, now, out);
-            let live = &mut self.orders[sequence].live;
+            let live = &mut self.state.inner.orders[sequence].live;
             (live.ending, live.settling, live.becomes) = (false, false, None);
             self.follow_outcome(sequence, now, out);
         }
         Ok(())
     }
 
-    fn set_attempt(&mut self, outcome: &Outcome) -> Result<(), ApplyError> {
+    /// The order's state; final ones get their time and their event.
+    pub(super) fn set_order_state(
+        &mut self,
+        sequence: u64,
+        state: OrderState,
+        reason: Reason,
+        at: At,
+    ) {
+        let order = &mut self.state.inner.orders[sequence];
+        if order.state.is_final() {
+            return;
+        }
+        (order.state, order.reason) = (state, reason);
+        if state.is_final() {
+            order.finished_ms = at.us / 1000;
+            // Strangers could displace a merchant's real events with unpaid tries.
+            let has_event = state == OrderState::Paid || !order.flags.has(PayFlags::CHECKOUT);
+            if at.leads {
+                self.leader.payer_usage.ended(order);
+            }
+            if order.is_authorisation() {
+                self.leader.authorisations.remove(&sequence);
+            }
+            if state != OrderState::Paid {
+                self.state.inner.give_back_cap(sequence, at);
+            }
+            self.state.inner.orders.settle_busy(sequence);
+            if !self.site.payers.is_empty() {
+                self.site.payers.remove(&sequence);
+            }
+            self.state.inner.forget_offer(sequence);
+            if has_event {
+                self.create_event(sequence, None, at.us / 1000);
+            }
+            self.note_ending(sequence, 0);
+        }
+    }
+
+    pub(super) fn apply_cancel(
+        &mut self,
+        cancel: &CancelStart,
+        at: At,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Applied {
+        let sequence = cancel.sequence;
+        debug_assert!(!self.leader.untouched.has(sequence));
+        let outranks = self.state.level.keeps_offers() && cancel.cause == CancelCause::Merchant;
+        let is_excluded = self.excludes_void(sequence);
+        let order = self.state.inner.committed_mut(sequence, cancel.attempt)?;
+        let merchant = order.merchant;
+        if order.live.cancelling == cancel.cause {
+            order.live.cancelling = CancelCause::None;
+        }
+        order.live.reversing &= !cancel.reversing;
+        if is_excluded {
+            self.state.inner.counters.ignored_records += 1;
+            return Ok(());
+        }
+        let is_final = order.state.is_final();
+        let is_first =
+            !order.cancel.is_cancel() || outranks && order.cancel == CancelCause::Expired;
+        if !is_final && cancel.cause.is_cancel() && is_first {
+            order.cancel = cancel.cause;
+        }
+        let open = matches!(
+            order.attempt.state,
+            AttemptState::Started | AttemptState::Unknown | AttemptState::Awaiting
+        );
+        let reverses = cancel.reversing && open && order.attempt.ordinal == cancel.attempt;
+        if reverses {
+            order.attempt.state = AttemptState::Reversing;
+            order.attempt.reversal_started = true;
+            order.state = OrderState::Processing;
+        }
+        // A final payment may have left memory at some sites, so no site counts its cancel.
+        if cancel.counted && !(is_final && self.state.level.forgets()) {
+            self.state.inner.count_refund_rate(merchant, at);
+        }
+        if is_final || cancel.reversing && !reverses {
+            self.state.inner.counters.ignored_records += 1;
+        }
+        if at.leads && !is_final {
+            // The cancel is durable, so overdue callers may be told that it is under way.
+            self.answer_overdue(Owner::Order(sequence), out);
+            self.follow_cancel(sequence, reverses, now, out);
+        }
+        Ok(())
+    }
+
+    pub(super) fn apply_shut(&mut self, shut: &Shut, at: At, out: &mut Outputs) -> Applied {
+        let merchant = self.state.merchant_place(&shut.mch_id)?;
+        let digest = order_digest(&shut.mch_id, &shut.out_trade_no);
+        let (signed_ms, until_ms) = (shut.signed_ms, shut.until_ms);
+        let number = Tombstone { merchant, signed_ms, since_ms: at.us / 1000, until_ms };
+        self.state.inner.tombstones.put(digest, number);
+        if self.state.inner.restore.since_ms().is_some() {
+            self.state.inner.tombstones.since_restore.insert(digest, shut.out_trade_no);
+        }
+        self.state.inner.count_refund_rate(merchant, at);
+        if at.leads {
+            self.answer_shut(&digest, out);
+        }
+        Ok(())
+    }
+}
+
+impl Replicated {
+    /// When an attempt that starts now began, as the level keeps it.
+    fn began_ms(&self, at: At) -> u64 {
+        if self.level.dates_attempts() { at.us / 1000 } else { 0 }
+    }
+
+    fn set_attempt(&mut self, outcome: &Outcome) -> Applied {
         let attempt = &mut self.orders[outcome.sequence].attempt;
         let legal = match outcome.attempt_state {
             AttemptState::Succeeded | AttemptState::Declined | AttemptState::Void => true,
@@ -260,42 +345,11 @@ impl Engine {
         Ok(())
     }
 
-    /// The order's state; final ones get their time and their event.
-    pub(super) fn set_order_state(
-        &mut self,
-        sequence: u64,
-        state: OrderState,
-        reason: Reason,
-        at: At,
-    ) {
-        let order = &mut self.orders[sequence];
-        if order.state.is_final() {
-            return;
-        }
-        (order.state, order.reason) = (state, reason);
-        if state.is_final() {
-            order.finished_ms = at.us / 1000;
-            // Strangers could displace a merchant's real events with unpaid tries.
-            let has_event = state == OrderState::Paid || !order.flags.has(PayFlags::CHECKOUT);
-            if at.leads {
-                self.leading.payer_usage.ended(order);
-            }
-            if order.is_authorisation() {
-                self.leading.authorisations.remove(&sequence);
-            }
-            if state != OrderState::Paid {
-                self.give_back_cap(sequence, at);
-            }
-            self.orders.settle_busy(sequence);
-            if !self.payers.is_empty() {
-                self.payers.remove(&sequence);
-            }
-            self.forget_offer(sequence);
-            if has_event {
-                self.create_event(sequence, None, at.us / 1000);
-            }
-            self.note_ending(sequence, 0);
-        }
+    /// Counts a record in the rate that refunds and cancels share.
+    pub(super) fn count_refund_rate(&mut self, merchant: u32, at: At) {
+        let entry = self.merchants.at_mut(merchant);
+        let limits = entry.merchant.limits_at(at.us / 1000);
+        entry.applied.refund.take(at.us, limits.refund_per_minute, limits.burst);
     }
 
     /// The payment moved no money: its part of the day on which it was accepted is free.
@@ -309,125 +363,7 @@ impl Engine {
         }
     }
 
-    /// The leader's steps after an outcome of the newest attempt.
-    fn follow_outcome(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        let order = &self.orders[sequence];
-        let (case, state) = (order.live.case, order.attempt.state);
-        match state {
-            AttemptState::Awaiting => self.await_payer(sequence, now, out),
-            AttemptState::Manual => {
-                let case = self.restart_case(sequence, now.mono_us, now);
-                self.ask_on_slowly(case, now);
-            }
-            _ if state.is_definitive() => self.close_case(case),
-            // The channel answers again.
-            _ => {
-                let case = self.restart_case(sequence, now.mono_us, now);
-                self.start_now(case, now, out);
-            }
-        }
-        if self.orders[sequence].live.in_flight && state.is_definitive() {
-            // Settled by another path while the first send was unanswered.
-            let channel = self.orders[sequence].attempt.channel;
-            self.set_charge_in_flight(sequence, false);
-            self.release_in_flight(channel);
-        }
-        self.answer_settled(sequence, now, out);
-        self.deliver_new(now, out);
-        if self.orders[sequence].state == OrderState::Processing {
-            // The outcome may be an operators' decision that cancels the payment.
-            self.answer_overdue(Owner::Order(sequence), out);
-            self.advance(sequence, now, out);
-        }
-        self.cancel_if_asked(sequence, now, out);
-    }
-
-    /// An order between attempts, or cancelled with money standing: the next
-    /// record it needs.
-    pub(crate) fn advance(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        let order = &self.orders[sequence];
-        if order.live.ending || order.live.starting || order.state != OrderState::Processing {
-            return;
-        }
-        let ordinal = order.attempt.ordinal;
-        match order.attempt.state {
-            AttemptState::Succeeded => {
-                let amount = order.counted();
-                let started =
-                    self.orders.refunds_of(sequence).any(|(_, r)| r.kind == FollowUpKind::Reversal);
-                if !started {
-                    let kind = FollowUpKind::Reversal;
-                    self.start_refund_of_our_own(sequence, kind, ordinal, amount, now, out);
-                }
-            }
-            AttemptState::Declined | AttemptState::Void => self.next_or_end(sequence, now, out),
-            _ => {}
-        }
-    }
-
-    /// Proposes the next attempt; its channel's room is taken from now on.
-    pub(crate) fn start_next(&mut self, sequence: u64, channel: u16, now: Now, out: &mut Outputs) {
-        let ordinal = self.orders[sequence].attempt.ordinal + 1;
-        if self.check_next_attempt(sequence, ordinal, out).is_err() {
-            return;
-        }
-        self.orders[sequence].live.starting = true;
-        if let Some(live) = self.live_channel(channel) {
-            live.in_flight += 1;
-            live.later_attempts = live.later_attempts.saturating_add(1);
-        }
-        let is_sent = !self.may_have_been_paid(sequence);
-        let trace = is_sent.then(|| self.take_trace(channel, sequence, now, out)).flatten();
-        let purchase = trace.map(|trace| {
-            (trace, self.payers.get(&sequence).map_or("", |payer| token_of(&payer.content)))
-        });
-        let account = self.account(self.orders[sequence].merchant, channel);
-        let account = account.map_or("", |account| &**account);
-        let hashed_refunds = self.hashes_refunds(channel);
-        let next = NextAttempt { sequence, ordinal, channel, account, hashed_refunds, purchase };
-        self.propose(now, &Record::NextAttempt(next), out);
-    }
-
-    fn next_or_end(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        let order = &self.orders[sequence];
-        let (attempt, wish) = (order.attempt, order.cancel_wish());
-        let expired = order.expired(now.wall_us);
-        // A lost attempt may have started before the expiry.
-        let goes_on = !wish.is_cancel() && (!expired || self.may_have_been_paid(sequence));
-        if goes_on && let Some(channel) = self.next_channel(sequence) {
-            return self.start_next(sequence, channel, now, out);
-        }
-        let (order_state, reason) = if wish.is_cancel() {
-            (OrderState::Closed, wish.reason())
-        } else if expired && attempt.state == AttemptState::Void {
-            (OrderState::Closed, Reason::Expired)
-        } else if attempt.class != Class::Declined {
-            (OrderState::Failed, Reason::NotSent)
-        } else if attempt.reason == Reason::None {
-            // Its record has no reason, because another attempt was expected.
-            (OrderState::Failed, Reason::ChannelDeclined)
-        } else {
-            (OrderState::Failed, attempt.reason)
-        };
-        let live = &mut self.orders[sequence].live;
-        (live.ending, live.settling) = (true, true);
-        let record = Outcome {
-            sequence,
-            attempt: attempt.ordinal,
-            cancel_result: false,
-            class: Class::RouteEnded,
-            attempt_state: attempt.state,
-            order_state,
-            reason,
-            amount: 0,
-            channel_ref: attempt.channel_ref,
-            offer: None,
-            discount: None,
-        };
-        self.propose(now, &Record::Outcome(record), out);
-    }
-
-    pub(super) fn apply_doubt(&mut self, sequence: u64, ordinal: u8) -> Result<(), ApplyError> {
+    pub(super) fn apply_doubt(&mut self, sequence: u64, ordinal: u8) -> Applied {
         let order = self.committed_mut(sequence, ordinal)?;
         if order.attempt.ordinal == ordinal && order.attempt.state == AttemptState::Started {
             order.attempt.state = AttemptState::Unknown;
@@ -437,80 +373,40 @@ impl Engine {
         Ok(())
     }
 
-    pub(super) fn apply_cancel(
-        &mut self,
-        cancel: &CancelStart,
-        at: At,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Result<(), ApplyError> {
-        let sequence = cancel.sequence;
-        debug_assert!(!self.leading.untouched.has(sequence));
-        let outranks = self.level.keeps_offers() && cancel.cause == CancelCause::Merchant;
-        let is_excluded = self.excludes_void(sequence);
-        let order = self.committed_mut(sequence, cancel.attempt)?;
-        let merchant = order.merchant;
-        if order.live.cancelling == cancel.cause {
-            order.live.cancelling = CancelCause::None;
-        }
-        order.live.reversing &= !cancel.reversing;
-        if is_excluded {
-            self.counters.ignored_records += 1;
-            return Ok(());
-        }
-        let is_final = order.state.is_final();
-        let is_first =
-            !order.cancel.is_cancel() || outranks && order.cancel == CancelCause::Expired;
-        if !is_final && cancel.cause.is_cancel() && is_first {
-            order.cancel = cancel.cause;
-        }
-        let open = matches!(
-            order.attempt.state,
-            AttemptState::Started | AttemptState::Unknown | AttemptState::Awaiting
-        );
-        let reverses = cancel.reversing && open && order.attempt.ordinal == cancel.attempt;
-        if reverses {
-            order.attempt.state = AttemptState::Reversing;
-            order.attempt.reversal_started = true;
-            order.state = OrderState::Processing;
-        }
-        // A final payment may have left memory at some sites, so no site counts its cancel.
-        if cancel.counted && !(is_final && self.level.forgets()) {
-            let entry = self.merchants.at_mut(merchant);
-            let limits = entry.merchant.limits_at(at.us / 1000);
-            entry.applied.refund.take(at.us, limits.refund_per_minute, limits.burst);
-        }
-        if is_final || cancel.reversing && !reverses {
-            self.counters.ignored_records += 1;
-        }
-        if at.leads && !is_final {
-            // The cancel is durable, so overdue callers may be told that it is under way.
-            self.answer_overdue(Owner::Order(sequence), out);
-            self.follow_cancel(sequence, reverses, now, out);
-        }
-        Ok(())
+    /// Completes the application of a marker's B record.
+    #[cold]
+    fn apply_marker(&mut self, begin: &Begin<'_>) {
+        let marker = &mut self.orders[begin.sequence];
+        (marker.state, marker.finished_ms) = (OrderState::Closed, marker.created_ms);
+        marker.attempt.state = AttemptState::Void;
+        self.orders.put_marker(begin.sequence, encoded(tags_of(begin.content)));
+        self.orders.committed += 1;
+        self.counters.markers += 1;
+        self.tombstones.since_restore.remove(&begin.digest);
     }
 
-    pub(super) fn follow_cancel(
-        &mut self,
-        sequence: u64,
-        reverses: bool,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        if self.orders[sequence].state == OrderState::Manual {
-            self.answer_settled(sequence, now, out);
+    /// Drops the payment's offer.
+    fn forget_offer(&mut self, sequence: u64) {
+        if !self.offers.is_empty() {
+            self.offers.remove(&sequence);
         }
-        if self.orders[sequence].live.ending {
-            return;
+    }
+
+    /// Completes the application of an adoption's B record.
+    #[cold]
+    fn apply_adoption(&mut self, begin: &Begin<'_>, is_cancelled: bool) {
+        let sequence = begin.sequence;
+        // Ordinals have no gaps. Nothing else is known of the earlier attempts.
+        for ordinal in 1..begin.ordinal {
+            let (order, state) = (&self.orders[sequence], AttemptState::Void);
+            let attempt = Attempt { ordinal, state, class: Class::NotFound, ..order.attempt };
+            let earlier = EarlierAttempt { attempt, next: order.earlier };
+            self.orders[sequence].earlier = self.orders.earlier.insert(earlier);
         }
-        if reverses {
-            let case = self.restart_case(sequence, now.mono_us, now);
-            self.was_never_sent(case);
-            self.start_now(case, now, out);
-        } else {
-            self.advance(sequence, now, out);
-            self.look_again(sequence, now);
+        let order = &mut self.orders[sequence];
+        order.attempt.ordinal = begin.ordinal;
+        if is_cancelled {
+            order.cancel = CancelCause::Merchant;
         }
     }
 }

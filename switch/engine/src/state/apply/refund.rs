@@ -1,14 +1,11 @@
 //! Applies the records of a refund: its start reserves the amount, its outcome releases it.
 
-use super::{ApplyError, At};
-use crate::Engine;
-use crate::input::Now;
-use crate::mutation::Mutation;
-use crate::order::{Class, FollowUp, FollowUpKind};
-use crate::output::Outputs;
+use super::{Applied, ApplyError, At};
+use crate::leader::Owner;
+use crate::order::{CancelCause, Class, FollowUp, FollowUpKind, refund_of};
 use crate::record::{RefundOutcome, RefundStart};
-use crate::refund::refund_of;
-use crate::waiter::Owner;
+use crate::state::Replicated;
+use crate::{Engine, Mutation, Now, Outputs};
 use protocol::code::{OrderState, Reason, RefundState};
 use protocol::id::ShortText;
 
@@ -19,25 +16,25 @@ impl Engine {
         at: At,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), ApplyError> {
+    ) -> Applied {
         let (sequence, ordinal) = (start.sequence, start.ordinal);
-        debug_assert!(!self.leading.untouched.has(sequence));
+        debug_assert!(!self.leader.untouched.has(sequence));
         if !self.make_ready(sequence, start.state).ok_or(ApplyError::Impossible { sequence })? {
-            self.counters.ignored_records += 1;
+            self.state.inner.counters.ignored_records += 1;
             return Ok(());
         }
-        if self.orders.committed(sequence).is_none()
-            || self.orders.attempt(sequence, start.attempt).is_none()
+        if self.state.inner.orders.committed(sequence).is_none()
+            || self.state.inner.orders.attempt(sequence, start.attempt).is_none()
         {
             return Err(ApplyError::UnknownPayment { sequence, ordinal: start.attempt });
         }
-        let proposed = match self.leading.proposed_refunds.front() {
+        let proposed = match self.state.inner.orders.proposed_refunds.front() {
             Some(&(of, place)) if at.leads => {
-                let refund = self.orders.refunds.get(place);
+                let refund = self.state.inner.orders.refunds.get(place);
                 if of != sequence || refund.is_none_or(|refund| refund.ordinal != ordinal) {
                     return Err(ApplyError::KeyMismatch { sequence });
                 }
-                self.leading.proposed_refunds.pop_front();
+                self.state.inner.orders.proposed_refunds.pop_front();
                 Some(place)
             }
             _ => None,
@@ -46,7 +43,7 @@ impl Engine {
             self.begin_capture(start, at)?;
         }
         let amount = start.amount.minor();
-        let order = &mut self.orders[sequence];
+        let order = &mut self.state.inner.orders[sequence];
         let merchant = order.merchant;
         if start.kind.reduces_payment() {
             if order.refunded + order.reserved + amount > order.counted()
@@ -54,36 +51,32 @@ impl Engine {
             {
                 return Err(ApplyError::Impossible { sequence });
             }
-            let order = &mut self.orders[sequence];
+            let order = &mut self.state.inner.orders[sequence];
             order.reserved += amount;
             if proposed.is_some() {
-                order.live.reserving -= amount;
+                order.reserving -= amount;
             }
         }
         if start.counted {
-            let entry = self.merchants.at_mut(merchant);
-            let limits = entry.merchant.limits_at(at.us / 1000);
-            entry.applied.refund.take(at.us, limits.refund_per_minute, limits.burst);
+            self.state.inner.count_refund_rate(merchant, at);
         }
         let place = match proposed {
             Some(place) => place,
-            None => self.orders.add_refund(refund_of(start, 0)),
+            None => self.state.inner.orders.add_refund(refund_of(start)),
         };
-        if let Some(refund) = self.orders.refunds.get_mut(place) {
+        if let Some(refund) = self.state.inner.orders.refunds.get_mut(place) {
             (refund.proposed, refund.created_ms) = (false, at.us / 1000);
         }
-        self.orders.busy.put(sequence, true);
+        self.state.inner.orders.busy.put(sequence, true);
         if start.kind.origin().is_some() {
             return self.apply_external(start, at, now, out);
         }
         self.need_keys_of(sequence, start.attempt);
         if at.leads {
             self.answer_overdue(Owner::Refund(place), out);
-            let timeout = self
-                .orders
-                .attempt(sequence, start.attempt)
-                .and_then(|attempt| self.channel(attempt.channel))
-                .map_or(0, |channel| channel.reply_timeout_us);
+            let attempt = self.state.orders.attempt(sequence, start.attempt);
+            let channel = attempt.and_then(|attempt| self.channel(attempt.channel));
+            let timeout = channel.map_or(0, |channel| channel.reply_timeout_us);
             let case = self.open_refund_case(place, true, now.mono_us + timeout, now);
             self.was_never_sent(case);
             self.start_now(case, now, out);
@@ -98,7 +91,7 @@ impl Engine {
         at: At,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), ApplyError> {
+    ) -> Applied {
         if let Some(by) = start.by {
             let amount = by.currency.display(start.amount.minor());
             self.answer_ticket(at.leads, out, || {
@@ -116,17 +109,17 @@ impl Engine {
         self.apply_refund_outcome(&outcome, at, now, out)
     }
 
-    pub(crate) fn apply_refund_outcome(
+    pub(super) fn apply_refund_outcome(
         &mut self,
         outcome: &RefundOutcome,
         at: At,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), ApplyError> {
+    ) -> Applied {
         let (sequence, ordinal) = (outcome.sequence, outcome.ordinal);
-        debug_assert!(!self.leading.untouched.has(sequence));
-        self.committed_mut(sequence, ordinal)?;
-        let place = self.committed_refund(sequence, ordinal)?;
+        debug_assert!(!self.leader.untouched.has(sequence));
+        self.state.inner.committed_mut(sequence, ordinal)?;
+        let place = self.state.committed_refund(sequence, ordinal)?;
         self.settle_refund(place, outcome, at);
         if at.leads {
             self.follow_refund(sequence, place, now, out);
@@ -135,25 +128,17 @@ impl Engine {
         Ok(())
     }
 
-    pub(crate) fn committed_refund(&self, sequence: u64, ordinal: u8) -> Result<u32, ApplyError> {
-        self.orders
-            .refunds_of(sequence)
-            .find(|(_, refund)| refund.ordinal == ordinal && !refund.proposed)
-            .map(|(place, _)| place)
-            .ok_or(ApplyError::UnknownPayment { sequence, ordinal })
-    }
-
     fn settle_refund(&mut self, place: u32, outcome: &RefundOutcome, at: At) {
         let keeps = !self.mutated(Mutation::DoubtDropsReservation);
-        let Some(refund) = self.orders.refunds.get_mut(place) else { return };
-        (refund.ending, refund.becomes) = (false, None);
+        let Some(refund) = self.state.inner.orders.refunds.get_mut(place) else { return };
+        (refund.live.ending, refund.live.becomes) = (false, None);
         if !refund.is_open() {
-            self.counters.ignored_records += 1;
+            self.state.inner.counters.ignored_records += 1;
             return;
         }
         let was_manual = refund.state == RefundState::Manual;
         (refund.state, refund.reason) = (outcome.state, outcome.reason);
-        if self.level.keeps_what_moved() {
+        if self.state.inner.level.keeps_what_moved() {
             refund.class = outcome.class;
         }
         refund.channel_ref = outcome.channel_ref;
@@ -166,9 +151,9 @@ impl Engine {
         if is_final {
             self.note_ending(sequence, ordinal);
         }
-        self.counters.manual_refunds += u64::from(is_manual && !was_manual);
-        self.counters.manual_refunds -= u64::from(was_manual && !is_manual);
-        let order = &mut self.orders[sequence];
+        self.state.inner.counters.manual_refunds += u64::from(is_manual && !was_manual);
+        self.state.inner.counters.manual_refunds -= u64::from(was_manual && !is_manual);
+        let order = &mut self.state.inner.orders[sequence];
         if kind.reduces_payment() {
             let released = is_final && (keeps || !was_manual) || is_manual && !keeps;
             order.reserved -= if released { amount } else { 0 };
@@ -179,7 +164,7 @@ impl Engine {
         if kind.reduces_payment()
             && is_final
             && order.state == OrderState::Paid
-            && self.wants_event(sequence, kind)
+            && self.state.wants_event(sequence, kind)
         {
             self.create_event(sequence, Some(place), at.us / 1000);
         }
@@ -190,22 +175,40 @@ impl Engine {
         if kind == FollowUpKind::Capture {
             self.settle_capture(outcome, amount, at);
         }
-        self.orders.settle_busy(sequence);
+        self.state.inner.orders.settle_busy(sequence);
     }
 
-    fn follow_refund(&mut self, sequence: u64, place: u32, now: Now, out: &mut Outputs) {
-        let Some(refund) = self.orders.refunds.get(place) else { return };
-        let (case, kind) = (refund.case, refund.kind);
-        match refund.state {
-            RefundState::Processing => return self.restart_refund(place, now, out),
-            RefundState::Manual => self.ask_on_slowly(case, now),
-            _ => self.close_case(case),
+    /// The state of an unfinished order after an outcome of its reversal: the cancel is done,
+    /// refused, or left to operators.
+    fn order_after_reversal(
+        cancel: CancelCause,
+        state: RefundState,
+        reason: Reason,
+    ) -> (OrderState, Reason) {
+        match state {
+            RefundState::Success => (OrderState::Closed, cancel.reason()),
+            RefundState::Failed if cancel == CancelCause::Operators => {
+                (OrderState::Paid, Reason::Operator)
+            }
+            RefundState::Failed => (OrderState::Paid, Reason::CancelRefused),
+            RefundState::Processing => (OrderState::Processing, Reason::None),
+            _ => (OrderState::Manual, reason),
         }
-        if kind == FollowUpKind::Capture {
-            self.follow_capture(sequence, now, out);
-        }
-        self.answer_refund(place, out);
-        self.answer_settled(sequence, now, out);
-        self.deliver_new(now, out);
+    }
+}
+
+impl Replicated {
+    pub(super) fn committed_refund(&self, sequence: u64, ordinal: u8) -> Result<u32, ApplyError> {
+        self.orders
+            .refunds_of(sequence)
+            .find(|(_, refund)| refund.ordinal == ordinal && !refund.proposed)
+            .map(|(place, _)| place)
+            .ok_or(ApplyError::UnknownPayment { sequence, ordinal })
+    }
+
+    /// A merchant's handler may reject a refund ID that it does not know, so it must opt in.
+    fn wants_event(&self, sequence: u64, kind: FollowUpKind) -> bool {
+        !kind.is_foreign()
+            || self.merchants.at(self.orders[sequence].merchant).merchant.wants_external_events()
     }
 }

@@ -9,8 +9,11 @@
 //! clock may be the wrong one, and a cap must not be spent twice. This module reads no clock.
 //! Tested here against a plain model, and through the engine.
 
+#[cfg(test)]
+mod tests;
+
 use super::merchant::Limits;
-use crate::level::Level;
+use crate::Level;
 use protocol::money::Currency;
 use smallvec::SmallVec;
 
@@ -235,6 +238,3 @@ impl Sums {
         left
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -3,16 +3,16 @@
 //! Records and replicated usage change only by applied records; the volatile
 //! usage is the leader's. Tested through the engine's limit tests.
 
-use super::hits::Hits;
+use super::accounts::Accounts;
+use super::frozen::FrozenMerchants;
 use super::limit::{Gcra, Usage};
 use super::merchant::Merchant;
-use crate::accounts::Accounts;
-use crate::checkpoint::FrozenMerchants;
-use crate::level::Level;
+use crate::Level;
+use crate::collections::FoldHasher;
+use crate::leader::limit_hits::Hits;
 use crate::settings::Kind;
-use crate::store::hasher::FoldHasher;
 use protocol::id::MchId;
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 pub(crate) struct Entry {
@@ -37,15 +37,6 @@ impl Entry {
     }
 }
 
-/// An entry that this leader has proposed.
-pub(crate) struct ProposedEntry {
-    pub(crate) merchant: Merchant,
-    /// The ticket of its command.
-    pub(crate) ticket: u64,
-    /// How many commands wait behind that ticket to hear that the entry is kept.
-    pub(crate) kept: usize,
-}
-
 #[derive(Default)]
 pub(crate) struct Directory {
     by_id: HashMap<MchId, u32, BuildHasherDefault<FoldHasher>>,
@@ -54,8 +45,6 @@ pub(crate) struct Directory {
     pub(crate) with_proposals: BTreeSet<u32>,
     /// The hashes of accounts, with the entries that have or had them.
     by_account: BTreeSet<(u32, u32)>,
-    /// Volatile, in log order.
-    pub(crate) proposed: VecDeque<ProposedEntry>,
     /// Present while a checkpoint writes the merchants.
     pub(crate) frozen: Option<FrozenMerchants>,
 }
@@ -115,9 +104,7 @@ impl Directory {
         self.by_account.range((hash, 0)..=(hash, u32::MAX)).map(|(_, place)| self.at(*place))
     }
 
-    /// Forgets what was admitted or proposed and not applied: a new leader starts from the log.
     pub(crate) fn forget_admitted(&mut self) {
-        self.proposed.clear();
         for entry in &mut self.entries {
             entry.admitted.clone_from(&entry.applied);
         }

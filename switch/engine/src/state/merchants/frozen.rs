@@ -1,8 +1,8 @@
 //! Copy-on-write for the merchants that a checkpoint has not written yet.
 
-use super::encode;
-use crate::level::Level;
-use crate::merchants::directory::Entry;
+use super::directory::Entry;
+use crate::Level;
+use crate::codec::checkpoint::encode;
 use std::collections::HashMap;
 use std::ops::Range;
 
@@ -15,7 +15,7 @@ pub(crate) struct FrozenMerchants {
 }
 
 impl FrozenMerchants {
-    pub(super) fn new(entries: &[Entry], level: Level) -> Self {
+    pub(crate) fn new(entries: &[Entry], level: Level) -> Self {
         Self { level, unwritten: 0..entries.len() as u32, kept: HashMap::new() }
     }
 
@@ -31,12 +31,12 @@ impl FrozenMerchants {
         }
     }
 
-    pub(super) fn remaining(&self) -> u64 {
+    pub(crate) fn remaining(&self) -> u64 {
         self.unwritten.len() as u64
     }
 
     /// Appends the next entry as it was when the checkpoint began.
-    pub(super) fn write_next(&mut self, entries: &[Entry], bytes: &mut Vec<u8>) {
+    pub(crate) fn write_next(&mut self, entries: &[Entry], bytes: &mut Vec<u8>) {
         let Some(place) = self.unwritten.next() else { return };
         match self.kept.remove(&place) {
             Some(kept) => bytes.extend(kept),

@@ -7,7 +7,7 @@
 
 use super::daily::{Daily, DailySum};
 use super::merchant::Limits;
-use crate::level::Level;
+use crate::Level;
 use protocol::money::Currency;
 
 /// A rate limiter: the theoretical arrival time of the next operation, Unix

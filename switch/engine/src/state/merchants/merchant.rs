@@ -1,9 +1,10 @@
 //! A shard's merchants: keys, status, allowed gateways and addresses, limits. Part of the
 //! replicated state; changed only by admin records.
 
-use crate::rejection::{Ground, Rejection};
+use crate::record::Suspend;
 use crate::settings::{Kind, Settings};
 use crate::text::Note;
+use crate::{Ground, Level, Rejection};
 use protocol::id::{MchId, ShortText};
 use protocol::money::Currency;
 
@@ -376,4 +377,21 @@ impl Merchant {
         }
         Ok(changed)
     }
+
+    /// Whether it gets events for refunds whose IDs it has never seen.
+    pub fn wants_external_events(&self) -> bool {
+        self.settings.get(Kind::Policy, EXTERNAL_REFUND_EVENTS).is_some()
+    }
+}
+
+/// The name of a merchant's [`Kind::Policy`] setting that turns their events on.
+pub const EXTERNAL_REFUND_EVENTS: &str = "external_refund_events";
+/// The operator that the risk rules' freezes name.
+pub const RISK_OPERATOR: &str = "risk.watcher";
+
+/// Whether a person's suspension replaces a rule's freeze.
+pub(crate) fn replaces(level: Level, new: &Suspend, old: &Suspension) -> bool {
+    level.replaces_freezes()
+        && old.operator.as_str() == RISK_OPERATOR
+        && new.operator != old.operator
 }

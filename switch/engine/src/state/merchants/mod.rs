@@ -1,9 +1,8 @@
-//! The merchants of a shard: their entries, operators' changes to them, and their limits.
+//! The merchants of a shard: their entries, accounts and use of their limits.
 
+pub(crate) mod accounts;
+pub(crate) mod daily;
+pub(crate) mod directory;
+pub(crate) mod frozen;
+pub(crate) mod limit;
 pub mod merchant;
-
-pub(super) mod daily;
-pub(super) mod directory;
-pub(super) mod entry;
-pub(super) mod hits;
-pub(super) mod limit;

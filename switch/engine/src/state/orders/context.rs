@@ -3,12 +3,12 @@
 //! Both live beside the payments, so that only those that have them take more space. Tested in
 //! `tests/events/context.rs`.
 
-use super::input::Discount;
-use super::level::Level;
+use super::Orders;
 use super::order::{Order, PayFlags};
-use super::payer::PayerDetails;
-use super::record::{Begin, Body, put_text, put_u16};
-use super::store::orders::Orders;
+use crate::Level;
+use crate::input::Discount;
+use crate::payer::PayerDetails;
+use crate::record::{Begin, Body, put_text, put_u16};
 use protocol::id::ShortText;
 use protocol::message::Tags;
 use std::collections::BTreeMap;
@@ -17,13 +17,13 @@ use std::sync::Arc;
 /// The tags that the checkout adds to a try, except `store`. Changing them needs a format level.
 pub const CHECKOUT_TAGS: [&[u8]; 5] = [b"appid", b"checkout", b"code", b"subject", b"wallets"];
 /// The memory of a payment without tags.
-pub(super) const PAYMENT_BYTES: usize = 300;
+pub(crate) const PAYMENT_BYTES: usize = 300;
 /// The memory of a map entry and its allocation.
-pub(super) const ENTRY_BYTES: usize = 64;
+pub(crate) const ENTRY_BYTES: usize = 64;
 
 /// What is known of a payment's context. Four bits, all clear below level 9.
 #[derive(Clone, Copy, Default)]
-pub(super) struct ContextFlags(u8);
+pub(crate) struct ContextFlags(u8);
 
 impl ContextFlags {
     /// It is known to have no tags.
@@ -33,11 +33,11 @@ impl ContextFlags {
     const FULL_PRICE: u8 = 4;
     const DISCOUNTED: u8 = 8;
 
-    pub(super) fn from_wire(raw: u8, level: Level) -> Option<Self> {
+    pub(crate) fn from_wire(raw: u8, level: Level) -> Option<Self> {
         (raw == 0 || level.keeps_context()).then_some(Self(raw))
     }
 
-    pub(super) fn wire(self) -> u8 {
+    pub(crate) fn wire(self) -> u8 {
         self.0
     }
 
@@ -53,11 +53,11 @@ pub struct Labels(Option<Arc<[u8]>>);
 
 impl Labels {
     /// The code ID and the tags.
-    pub(super) fn split(&self) -> (Option<ShortText>, Tags<'_>) {
+    pub(crate) fn split(&self) -> (Option<ShortText>, Tags<'_>) {
         self.0.as_deref().and_then(Self::parse).unwrap_or_default()
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.0.as_ref().map_or(0, |bytes| bytes.len())
     }
 
@@ -87,7 +87,7 @@ impl Labels {
 
 /// By sequence. A hash map of this size would stall the shard whenever it grows.
 #[derive(Default)]
-pub(super) struct Contexts {
+pub(crate) struct Contexts {
     labels: BTreeMap<u64, Arc<[u8]>>,
     discounts: BTreeMap<u64, Discount>,
     label_bytes: usize,
@@ -97,12 +97,12 @@ pub(super) struct Contexts {
 impl Contexts {
     /// The number of payments that would take as much memory as the tags.
     #[inline]
-    pub(super) fn load(&self) -> u64 {
+    pub(crate) fn load(&self) -> u64 {
         ((self.label_bytes + self.labels.len() * ENTRY_BYTES) / PAYMENT_BYTES) as u64
     }
 
     #[inline]
-    pub(super) fn forget(&mut self, sequence: u64, flags: ContextFlags) {
+    pub(crate) fn forget(&mut self, sequence: u64, flags: ContextFlags) {
         if flags.has(ContextFlags::TAGGED) {
             self.label_bytes -= self.labels.remove(&sequence).map_or(0, |it| it.len());
         }
@@ -120,7 +120,7 @@ impl Contexts {
 
 impl Order {
     /// The link of which it is a try.
-    pub(super) fn link_id(&self) -> Option<ShortText> {
+    pub(crate) fn link_id(&self) -> Option<ShortText> {
         let id = self.flags.has(PayFlags::LINK).then(|| self.out_trade_no.as_bytes())?;
         let [link_id @ .., b'*', _] = id else { return None };
         ShortText::new(link_id)
@@ -128,7 +128,7 @@ impl Order {
 }
 
 impl Orders {
-    pub(super) fn keep_labels(&mut self, begin: &Begin<'_>) {
+    pub(crate) fn keep_labels(&mut self, begin: &Begin<'_>) {
         let payer = PayerDetails::read(begin.method, begin.scene, [0; 16], begin.content);
         let Some(payer) = payer.filter(|_| !begin.has_lost_content()) else { return };
         let contexts = &mut self.contexts;
@@ -143,7 +143,7 @@ impl Orders {
         self[begin.sequence].context.0 |= flag;
     }
 
-    pub(super) fn keep_discount(&mut self, sequence: u64, discount: Discount) {
+    pub(crate) fn keep_discount(&mut self, sequence: u64, discount: Discount) {
         if discount == Discount::ZERO {
             self[sequence].context.0 |= ContextFlags::FULL_PRICE;
         } else {
@@ -153,7 +153,7 @@ impl Orders {
     }
 
     /// `None`: unknown.
-    pub(super) fn labels(&self, sequence: u64) -> Option<Labels> {
+    pub(crate) fn labels(&self, sequence: u64) -> Option<Labels> {
         let flags = self[sequence].context;
         match flags.has(ContextFlags::TAGGED) {
             true => Some(Labels(self.contexts.labels.get(&sequence).cloned())),
@@ -163,7 +163,7 @@ impl Orders {
 
     /// `None`: unknown.
     #[inline]
-    pub(super) fn discount(&self, sequence: u64) -> Option<Discount> {
+    pub(crate) fn discount(&self, sequence: u64) -> Option<Discount> {
         let flags = self[sequence].context;
         match flags.has(ContextFlags::DISCOUNTED) {
             true => self.contexts.discounts.get(&sequence).copied(),
@@ -171,12 +171,12 @@ impl Orders {
         }
     }
 
-    pub(super) fn payer_amount(&self, sequence: u64) -> Option<i64> {
+    pub(crate) fn payer_amount(&self, sequence: u64) -> Option<i64> {
         Some(self.discount(sequence)?.payer_amount(self[sequence].counted()))
     }
 
     /// Appends what the payment's flags announce.
-    pub(super) fn encode_context(&self, b: &mut Vec<u8>, sequence: u64) {
+    pub(crate) fn encode_context(&self, b: &mut Vec<u8>, sequence: u64) {
         let flags = self[sequence].context;
         if flags.has(ContextFlags::TAGGED) {
             let labels = &self.contexts.labels[&sequence];
@@ -188,7 +188,7 @@ impl Orders {
         }
     }
 
-    pub(super) fn read_context(&mut self, b: &mut Body<'_>, sequence: u64) -> Option<()> {
+    pub(crate) fn read_context(&mut self, b: &mut Body<'_>, sequence: u64) -> Option<()> {
         let flags = self[sequence].context;
         if flags.has(ContextFlags::TAGGED) {
             let length = usize::from(b.u16()?);

@@ -1,15 +1,15 @@
 //! The kinds of follow-ups: operations on an existing charge, in records F and G.
 //!
 //! Each is durable before it is sent, is retried under one ID, is never reversed, and goes to
-//! operators if necessary. `refund.rs` has that mechanism. Every match here is exhaustive, so that
-//! a new kind cannot pass for a refund.
+//! operators if necessary. `leader/refund/` has that mechanism. Every match here is exhaustive, so
+//! that a new kind cannot pass for a refund.
 
 use protocol::channel::{NumberKind, charge_number, kind, refund_number};
 use protocol::id::ChannelNo;
 use protocol::message::RefundOrigin;
 
 /// Ordinal of the reversal; the merchant's refunds stay below.
-pub(super) const REVERSAL_ORDINAL: u8 = 100;
+pub(crate) const REVERSAL_ORDINAL: u8 = 100;
 /// Ordinal of the only capture.
 const CAPTURE_ORDINAL: u8 = 101;
 /// Orphan refunds follow: this plus the attempt.
@@ -74,7 +74,7 @@ impl FollowUpKind {
     }
 
     /// Whether the merchant's refund requests and queries find it by its ID.
-    pub(super) fn has_refund_id(self) -> bool {
+    pub(crate) fn has_refund_id(self) -> bool {
         self.is_refund() && self.takes_next_ordinal()
     }
 
@@ -141,7 +141,7 @@ impl FollowUpKind {
     }
 
     /// Its ordinal, after `named` others with an ID, which include the `foreign` ones.
-    pub(super) fn ordinal(self, named: u8, foreign: u8, attempt: u8) -> u8 {
+    pub(crate) fn ordinal(self, named: u8, foreign: u8, attempt: u8) -> u8 {
         match self {
             // These count down, or a refund that is retried after a restore could get another ID.
             Self::External(_) if self.is_foreign() => REVERSAL_ORDINAL - 1 - foreign,
@@ -153,7 +153,7 @@ impl FollowUpKind {
     }
 
     /// Its ID at the provider, unless that is hashed.
-    pub(super) fn number(self, digest: &[u8; 16], ordinal: u8) -> ChannelNo {
+    pub(crate) fn number(self, digest: &[u8; 16], ordinal: u8) -> ChannelNo {
         let letter = match self {
             Self::Merchant | Self::External(_) | Self::Share | Self::Finish => NumberKind::Refund,
             Self::Reversal => NumberKind::Reversal,
@@ -165,7 +165,7 @@ impl FollowUpKind {
     }
 
     /// The kinds of the requests that execute it and that query it.
-    pub(super) fn requests(self) -> (u8, u8) {
+    pub(crate) fn requests(self) -> (u8, u8) {
         match self {
             Self::Merchant | Self::External(_) | Self::Reversal | Self::Orphan => {
                 (kind::REFUND, kind::QUERY_REFUND)

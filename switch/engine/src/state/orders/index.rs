@@ -6,7 +6,7 @@
 //! digest; the caller compares the whole key on a hit. Tested beside the code against a standard
 //! map.
 
-use super::prefetch::prefetch;
+use crate::prefetch::prefetch;
 
 /// One entry; `place` is the sequence + 1, zero when the entry is free.
 #[derive(Clone, Copy, Default)]

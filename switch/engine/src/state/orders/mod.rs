@@ -1,19 +1,23 @@
-//! The in-memory table of a shard's payments.
+//! The payments in memory, with their attempts and follow-ups.
 //!
 //! A payment's slot is its sequence, so that a transaction id or an operation id leads to it
 //! without a look-up.
 
-use super::hasher::FoldHasher;
-use super::index::Index;
-use super::prefetch::prefetch;
-use super::slab::{Bitmap, Chunked, NIL, Slab};
-use crate::cards::Purchase;
-use crate::context::{Contexts, ENTRY_BYTES, PAYMENT_BYTES};
-use crate::namespace::Namespace;
-use crate::order::{Attempt, EarlierAttempt, FollowUp, FollowUpKind, Order};
+pub(crate) mod context;
+mod follow_up;
+pub(crate) mod index;
+pub mod order;
+mod pay_flags;
+
+use crate::Namespace;
+use crate::collections::{Bitmap, Chunked, FoldHasher, NIL, Slab};
+use crate::prefetch::prefetch;
+use context::{Contexts, ENTRY_BYTES, PAYMENT_BYTES};
+use index::Index;
+use order::{Attempt, EarlierAttempt, FollowUp, FollowUpKind, Order, Purchase};
 use protocol::channel::{finish_number, hashed_refund_number, share_number};
 use protocol::id::{ChannelNo, OutRefundNo, OutTradeNo};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::BuildHasherDefault;
 
 /// The payments of the shard that are in memory.
@@ -36,6 +40,8 @@ pub(crate) struct Orders {
     marker_bytes: usize,
     pub(crate) earlier: Slab<EarlierAttempt>,
     pub(crate) refunds: Slab<FollowUp>,
+    /// Those whose F record is only proposed, as payment and slab index, in log order.
+    pub(crate) proposed_refunds: VecDeque<(u64, u32)>,
     pub(crate) contexts: Contexts,
     /// Of the payments whose last attempt is at a card channel.
     pub(crate) purchases: HashMap<u64, Purchase, BuildHasherDefault<FoldHasher>>,
@@ -56,8 +62,9 @@ impl Orders {
             busy: Bitmap::default(),
             markers: BTreeMap::new(),
             marker_bytes: 0,
-            earlier: Slab::new(),
-            refunds: Slab::new(),
+            earlier: Slab::default(),
+            refunds: Slab::default(),
+            proposed_refunds: VecDeque::new(),
             contexts: Contexts::default(),
             purchases: HashMap::default(),
         }

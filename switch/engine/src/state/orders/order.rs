@@ -3,16 +3,17 @@
 //! An order is one fixed-size record. Fields under `live` are the leader's view of what is
 //! proposed or under way: they are volatile, never hashed and never decide how a record is applied.
 
+pub use super::follow_up::FollowUpKind;
+pub(crate) use super::follow_up::REVERSAL_ORDINAL;
+pub use super::pay_flags::PayFlags;
+
 use super::context::ContextFlags;
-use super::store::slab::NIL;
+use crate::collections::NIL;
+use crate::record::{Begin, RefundStart};
 use protocol::code::{Method, OrderState, Reason, RefundState, Scene};
 use protocol::id::{OutRefundNo, OutTradeNo, ShortText};
 use protocol::money::Currency;
 use std::sync::Arc;
-
-pub use super::follow_up::FollowUpKind;
-pub(super) use super::follow_up::REVERSAL_ORDINAL;
-pub use super::pay_flags::PayFlags;
 
 /// States of an attempt (docs/internals/state-machine.md, C3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -177,12 +178,12 @@ impl CancelCause {
     }
 
     /// Whether the order is no longer wanted.
-    pub(super) fn is_cancel(self) -> bool {
+    pub(crate) fn is_cancel(self) -> bool {
         matches!(self, Self::Merchant | Self::Expired | Self::Operators)
     }
 
     /// The reason of a closed order.
-    pub(super) fn reason(self) -> Reason {
+    pub(crate) fn reason(self) -> Reason {
         match self {
             Self::Expired => Reason::Expired,
             Self::Operators => Reason::Operator,
@@ -193,67 +194,64 @@ impl CancelCause {
 
 /// One attempt.
 #[derive(Clone, Copy)]
-pub(super) struct Attempt {
+pub(crate) struct Attempt {
     /// Index of the charged account; 0: the channel has no accounts.
-    pub(super) account: u32,
+    pub(crate) account: u32,
     /// Unix milliseconds; 0: begun before the log kept it.
-    pub(super) began_ms: u64,
+    pub(crate) began_ms: u64,
     /// The amount charged, minor units; 0: nothing, or ended before the log kept it. While MANUAL:
     /// the amount that the channel reports.
-    pub(super) charged: i64,
-    pub(super) channel_ref: ShortText,
-    pub(super) channel: u16,
-    pub(super) reason: Reason,
-    pub(super) ordinal: u8,
-    pub(super) state: AttemptState,
+    pub(crate) charged: i64,
+    pub(crate) channel_ref: ShortText,
+    pub(crate) channel: u16,
+    pub(crate) reason: Reason,
+    pub(crate) ordinal: u8,
+    pub(crate) state: AttemptState,
     /// The class of the deciding statement; distinguishes a reversal from a "not found".
-    pub(super) class: Class,
+    pub(crate) class: Class,
     /// A contradiction was logged.
-    pub(super) noted: bool,
+    pub(crate) noted: bool,
     /// A reversal was started: its request may stay in transit for long.
-    pub(super) reversal_started: bool,
+    pub(crate) reversal_started: bool,
     /// The numbers of its refunds follow from the merchant's. The form never changes, or a lost
     /// refund that is sent again would get another number.
-    pub(super) hashed_refunds: bool,
+    pub(crate) hashed_refunds: bool,
 }
 
 /// An attempt that a later one replaced.
-pub(super) struct EarlierAttempt {
-    pub(super) attempt: Attempt,
-    pub(super) next: u32,
+pub(crate) struct EarlierAttempt {
+    pub(crate) attempt: Attempt,
+    pub(crate) next: u32,
 }
 
 /// The leader's volatile view of an order.
 #[derive(Clone, Copy)]
-pub(super) struct Live {
-    /// Reserved by refunds that are proposed.
-    pub(super) reserving: i64,
+pub(crate) struct Live {
     /// First waiter.
-    pub(super) waiters: u32,
+    pub(crate) waiters: u32,
     /// Open case of the newest attempt.
-    pub(super) case: u32,
-    pub(super) waiter_count: u8,
+    pub(crate) case: u32,
+    pub(crate) waiter_count: u8,
     /// Cancel that is proposed.
-    pub(super) cancelling: CancelCause,
+    pub(crate) cancelling: CancelCause,
     /// A proposed cancel reverses the newest attempt.
-    pub(super) reversing: bool,
+    pub(crate) reversing: bool,
     /// A waiter is to be answered as soon as BEGIN is durable.
-    pub(super) overdue: bool,
+    pub(crate) overdue: bool,
     /// An outcome is proposed.
-    pub(super) ending: bool,
+    pub(crate) ending: bool,
     /// That outcome ends the order.
-    pub(super) settling: bool,
+    pub(crate) settling: bool,
     /// The attempt's state in that outcome, unless operators have decided it.
-    pub(super) becomes: Option<AttemptState>,
+    pub(crate) becomes: Option<AttemptState>,
     /// A next attempt is proposed.
-    pub(super) starting: bool,
+    pub(crate) starting: bool,
     /// The charge is without answer and inside its time-out.
-    pub(super) in_flight: bool,
+    pub(crate) in_flight: bool,
 }
 
 impl Live {
-    pub(super) const NONE: Self = Self {
-        reserving: 0,
+    pub(crate) const NONE: Self = Self {
         waiters: NIL,
         case: NIL,
         waiter_count: 0,
@@ -269,44 +267,46 @@ impl Live {
 }
 
 /// One payment.
-pub(super) struct Order {
-    pub(super) digest: [u8; 16],
-    pub(super) fingerprint: [u8; 16],
+pub(crate) struct Order {
+    pub(crate) digest: [u8; 16],
+    pub(crate) fingerprint: [u8; 16],
     /// The amount requested. [`Order::counted`] is the effective amount.
-    pub(super) amount: i64,
-    pub(super) refunded: i64,
-    pub(super) reserved: i64,
-    pub(super) time_expire_ms: u64,
-    pub(super) created_ms: u64,
-    pub(super) finished_ms: u64,
+    pub(crate) amount: i64,
+    pub(crate) refunded: i64,
+    pub(crate) reserved: i64,
+    /// Volatile: reserved by refunds that are proposed.
+    pub(crate) reserving: i64,
+    pub(crate) time_expire_ms: u64,
+    pub(crate) created_ms: u64,
+    pub(crate) finished_ms: u64,
     /// Merchant's index in the directory.
-    pub(super) merchant: u32,
+    pub(crate) merchant: u32,
     /// First of the earlier attempts, newest first.
-    pub(super) earlier: u32,
+    pub(crate) earlier: u32,
     /// First refund, newest first.
-    pub(super) refunds: u32,
+    pub(crate) refunds: u32,
     /// Events created.
-    pub(super) events: u32,
-    pub(super) gateway: u16,
-    pub(super) reason: Reason,
-    pub(super) out_trade_no: OutTradeNo,
-    pub(super) currency: Currency,
-    pub(super) method: Method,
-    pub(super) scene: Scene,
-    pub(super) state: OrderState,
-    pub(super) cancel: CancelCause,
-    pub(super) notify: bool,
-    pub(super) flags: PayFlags,
-    pub(super) context: ContextFlags,
+    pub(crate) events: u32,
+    pub(crate) gateway: u16,
+    pub(crate) reason: Reason,
+    pub(crate) out_trade_no: OutTradeNo,
+    pub(crate) currency: Currency,
+    pub(crate) method: Method,
+    pub(crate) scene: Scene,
+    pub(crate) state: OrderState,
+    pub(crate) cancel: CancelCause,
+    pub(crate) notify: bool,
+    pub(crate) flags: PayFlags,
+    pub(crate) context: ContextFlags,
     /// Follow-ups to which the merchant gave an ID.
-    pub(super) refund_count: u8,
-    pub(super) attempt: Attempt,
-    pub(super) live: Live,
+    pub(crate) refund_count: u8,
+    pub(crate) attempt: Attempt,
+    pub(crate) live: Live,
 }
 
 impl Order {
     /// The placeholder for slot 0, which no payment uses.
-    pub(super) fn nothing() -> Self {
+    pub(crate) fn nothing() -> Self {
         let text = |raw: &[u8]| OutTradeNo::parse(raw);
         let Ok(out_trade_no) = text(b"-") else { unreachable!("a valid number") };
         let Some(currency) = Currency::new(*b"XXX") else { unreachable!("three letters") };
@@ -316,6 +316,7 @@ impl Order {
             amount: 0,
             refunded: 0,
             reserved: 0,
+            reserving: 0,
             time_expire_ms: 0,
             created_ms: 0,
             finished_ms: 0,
@@ -335,7 +336,7 @@ impl Order {
             flags: PayFlags::NONE,
             context: ContextFlags::default(),
             refund_count: 0,
-            attempt: super::admit::new_attempt(0, 0),
+            attempt: new_attempt(0, 0),
             live: Live::NONE,
         }
     }
@@ -343,7 +344,7 @@ impl Order {
     /// The effective amount: the amount charged if operators decided a different one, else the
     /// amount requested. Refunds never exceed it.
     #[inline]
-    pub(super) fn counted(&self) -> i64 {
+    pub(crate) fn counted(&self) -> i64 {
         let charged = self.attempt.charged;
         if self.attempt.state == AttemptState::Succeeded && charged > 0 {
             charged
@@ -353,64 +354,161 @@ impl Order {
     }
 
     /// The effective amount, if it differs from the amount requested.
-    pub(super) fn other_amount(&self) -> Option<i64> {
+    pub(crate) fn other_amount(&self) -> Option<i64> {
         Some(self.counted()).filter(|counted| *counted != self.amount)
     }
 
     /// The cancel cause as it will be once all proposals are applied.
-    pub(super) fn cancel_wish(&self) -> CancelCause {
+    pub(crate) fn cancel_wish(&self) -> CancelCause {
         let outranked = self.live.cancelling == CancelCause::Merchant;
         if self.cancel.is_cancel() && !outranked { self.cancel } else { self.live.cancelling }
     }
 
-    pub(super) fn expired(&self, wall_us: u64) -> bool {
+    pub(crate) fn expired(&self, wall_us: u64) -> bool {
         wall_us / 1000 >= self.time_expire_ms
     }
 }
 
 /// One refund, capture, share or finish.
-pub(super) struct FollowUp {
-    pub(super) sequence: u64,
-    pub(super) amount: i64,
-    pub(super) created_ms: u64,
-    pub(super) finished_ms: u64,
-    pub(super) out_refund_no: OutRefundNo,
+pub(crate) struct FollowUp {
+    pub(crate) sequence: u64,
+    pub(crate) amount: i64,
+    pub(crate) created_ms: u64,
+    pub(crate) finished_ms: u64,
+    pub(crate) out_refund_no: OutRefundNo,
     /// The merchant's reason, as written; from level 6 on.
-    pub(super) reason_text: Option<Arc<str>>,
+    pub(crate) reason_text: Option<Arc<str>>,
     /// Who is paid; set exactly for a share.
-    pub(super) receiver: Option<Arc<str>>,
+    pub(crate) receiver: Option<Arc<str>>,
     /// Its trace number, at a card channel.
-    pub(super) trace: Option<u32>,
-    pub(super) channel_ref: ShortText,
-    pub(super) reason: Reason,
-    pub(super) kind: FollowUpKind,
-    pub(super) state: RefundState,
+    pub(crate) trace: Option<u32>,
+    pub(crate) channel_ref: ShortText,
+    pub(crate) reason: Reason,
+    pub(crate) kind: FollowUpKind,
+    pub(crate) state: RefundState,
     /// The class of the channel's last statement, from level 2 on.
-    pub(super) class: Class,
-    pub(super) ordinal: u8,
+    pub(crate) class: Class,
+    pub(crate) ordinal: u8,
     /// Ordinal of the attempt whose money goes back.
-    pub(super) attempt: u8,
-    pub(super) next: u32,
+    pub(crate) attempt: u8,
+    pub(crate) next: u32,
     /// Volatile: not committed yet.
-    pub(super) proposed: bool,
-    /// Volatile: an outcome is proposed.
-    pub(super) ending: bool,
-    /// Volatile: its state in that outcome, unless operators have decided it.
-    pub(super) becomes: Option<RefundState>,
-    /// Volatile: open case.
-    pub(super) case: u32,
-    /// Volatile: first waiter.
-    pub(super) waiters: u32,
-    pub(super) waiter_count: u8,
+    pub(crate) proposed: bool,
+    pub(crate) live: FollowUpLive,
+}
+
+/// The leader's volatile view of a follow-up.
+pub(crate) struct FollowUpLive {
+    /// An outcome is proposed.
+    pub(crate) ending: bool,
+    /// Its state in that outcome, unless operators have decided it.
+    pub(crate) becomes: Option<RefundState>,
+    /// Open case.
+    pub(crate) case: u32,
+    /// First waiter.
+    pub(crate) waiters: u32,
+    pub(crate) waiter_count: u8,
+}
+
+impl FollowUpLive {
+    pub(crate) const NONE: Self =
+        Self { ending: false, becomes: None, case: NIL, waiters: NIL, waiter_count: 0 };
 }
 
 impl FollowUp {
     /// Its amount in responses and books. That in a finish's record is a placeholder.
-    pub(super) fn reported_amount(&self) -> i64 {
+    pub(crate) fn reported_amount(&self) -> i64 {
         if self.kind == FollowUpKind::Finish { 0 } else { self.amount }
     }
 
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         matches!(self.state, RefundState::Processing | RefundState::Manual)
+    }
+}
+
+/// Builds a new order from its BEGIN record.
+pub(crate) fn order_of(begin: &Begin<'_>, merchant: u32) -> Order {
+    Order {
+        digest: begin.digest,
+        fingerprint: begin.fingerprint,
+        amount: begin.amount.minor(),
+        refunded: 0,
+        reserved: 0,
+        reserving: 0,
+        time_expire_ms: begin.time_expire_ms,
+        created_ms: 0,
+        finished_ms: 0,
+        merchant,
+        earlier: NIL,
+        refunds: NIL,
+        events: 0,
+        gateway: begin.gateway,
+        reason: Reason::None,
+        out_trade_no: begin.out_trade_no,
+        currency: begin.currency,
+        method: begin.method,
+        scene: begin.scene,
+        state: OrderState::Processing,
+        cancel: CancelCause::None,
+        notify: begin.notify,
+        flags: begin.flags,
+        context: Default::default(),
+        refund_count: 0,
+        attempt: Attempt { hashed_refunds: begin.hashed_refunds, ..new_attempt(1, begin.channel) },
+        live: Live::NONE,
+    }
+}
+
+/// An attempt that just started.
+pub(crate) fn new_attempt(ordinal: u8, channel: u16) -> Attempt {
+    Attempt {
+        account: 0,
+        began_ms: 0,
+        charged: 0,
+        channel_ref: ShortText::EMPTY,
+        channel,
+        reason: Reason::None,
+        ordinal,
+        state: AttemptState::Started,
+        class: Class::Silent,
+        noted: false,
+        reversal_started: false,
+        hashed_refunds: false,
+    }
+}
+
+/// What a payment keeps of its attempt at a card channel, which is always its last.
+pub(crate) struct Purchase {
+    pub(crate) trace: u32,
+    /// The vault's token.
+    pub(crate) token: Arc<str>,
+}
+
+/// A reason as a refund keeps it: an empty one takes no memory.
+pub(crate) fn kept_reason(text: &str) -> Option<Arc<str>> {
+    (!text.is_empty()).then(|| text.into())
+}
+
+/// Builds a refund from its record.
+pub(crate) fn refund_of(record: &RefundStart<'_>) -> FollowUp {
+    FollowUp {
+        sequence: record.sequence,
+        amount: record.amount.minor(),
+        created_ms: 0,
+        finished_ms: 0,
+        out_refund_no: record.out_refund_no,
+        reason_text: kept_reason(record.reason_text),
+        receiver: (record.kind == FollowUpKind::Share).then(|| record.receiver.into()),
+        trace: record.trace.map(|(_, trace)| trace),
+        channel_ref: ShortText::EMPTY,
+        reason: Reason::None,
+        kind: record.kind,
+        state: RefundState::Processing,
+        class: Class::Silent,
+        ordinal: record.ordinal,
+        attempt: record.attempt,
+        next: NIL,
+        proposed: false,
+        live: FollowUpLive::NONE,
     }
 }

@@ -1,8 +1,6 @@
 //! The flags that set a payment apart from an ordinary one: the second flag byte of record B.
 
-use protocol::message::{Share, Tags};
-
-use protocol::message::{Checkout, CheckoutRole};
+use protocol::message::{Checkout, CheckoutRole, Share, Tags};
 
 /// A set of flags, fixed when the payment begins. Empty below level 8.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,7 +53,7 @@ impl PayFlags {
         self.0 & flags.0 != 0
     }
 
-    pub(super) fn without(self, flags: Self) -> Self {
+    pub(crate) fn without(self, flags: Self) -> Self {
         Self(self.0 & !flags.0)
     }
 
@@ -66,11 +64,11 @@ impl PayFlags {
     }
 
     /// `None` if a flag is unknown.
-    pub(super) fn from_wire(raw: u8) -> Option<Self> {
+    pub(crate) fn from_wire(raw: u8) -> Option<Self> {
         (raw >> Self::NAMES.len() == 0).then_some(Self(raw))
     }
 
-    pub(super) fn wire(self) -> u8 {
+    pub(crate) fn wire(self) -> u8 {
         self.0
     }
 }

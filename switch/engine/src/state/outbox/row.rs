@@ -2,11 +2,11 @@
 //! the middle takes constant time and leaves nothing behind. Tested with the shares.
 
 use super::UndeliveredEvent;
-use crate::store::slab::{NIL, Slab};
+use crate::collections::{NIL, Slab};
 
 /// An event's neighbours in one row.
 #[derive(Clone, Copy)]
-pub(super) struct Link {
+pub(crate) struct Link {
     before: u32,
     after: u32,
 }
@@ -25,8 +25,8 @@ pub(super) const BY_TURN: Of = |event| &mut event.by_turn;
 
 /// The ends of a row.
 #[derive(Clone, Copy)]
-pub(super) struct Row {
-    pub(super) first: u32,
+pub(crate) struct Row {
+    pub(crate) first: u32,
     pub(super) last: u32,
 }
 
@@ -76,6 +76,6 @@ pub(super) fn before(event: &UndeliveredEvent) -> u32 {
 }
 
 /// The slab index of the same merchant's waiting event before this one.
-pub(super) fn older(event: &UndeliveredEvent) -> u32 {
+pub(crate) fn older(event: &UndeliveredEvent) -> u32 {
     event.by_age.before
 }

@@ -8,10 +8,10 @@
 
 use super::UndeliveredEvent;
 use super::row::{BY_AGE, Row};
-use crate::store::slab::{NIL, Slab};
+use crate::collections::{NIL, Slab};
 
 /// One merchant's part of the outbox. Everything but its events is local to this leader.
-pub(super) struct Share {
+pub(crate) struct Share {
     /// Its waiting events, oldest first.
     events: Row,
     count: u32,
@@ -19,17 +19,17 @@ pub(super) struct Share {
     checkout_count: u32,
     rank: u32,
     /// The gateway that acknowledged its last event, by `Receivers::is_opt_in`.
-    pub(super) takers: [Option<u16>; 2],
+    pub(crate) takers: [Option<u16>; 2],
     /// The outbox's `edition` in which no subscriber was allowed to receive its events.
-    pub(super) deserted_in: u32,
+    pub(crate) deserted_in: u32,
     /// As the outbox's `retried_in`, for this merchant.
-    pub(super) retried_in: u32,
+    pub(crate) retried_in: u32,
     /// When one of its events was given up last, Unix milliseconds.
-    pub(super) given_up_ms: u64,
+    pub(crate) given_up_ms: u64,
 }
 
 #[derive(Default)]
-pub(super) struct Shares {
+pub(crate) struct Shares {
     /// By the merchant's index in the directory.
     shares: Vec<Share>,
     /// Merchants, the one with the most events first.
@@ -40,7 +40,7 @@ pub(super) struct Shares {
 
 impl Shares {
     /// Events that wait, of all merchants.
-    pub(super) fn total(&self) -> usize {
+    pub(crate) fn total(&self) -> usize {
         self.total
     }
 
@@ -63,12 +63,12 @@ impl Shares {
     }
 
     /// How many events of a merchant wait.
-    pub(super) fn count(&self, merchant: u32) -> u32 {
+    pub(crate) fn count(&self, merchant: u32) -> u32 {
         self.shares.get(merchant as usize).map_or(0, |share| share.count)
     }
 
     /// The slab index of a merchant's newest event, or `NIL`.
-    pub(super) fn newest(&self, merchant: u32) -> u32 {
+    pub(crate) fn newest(&self, merchant: u32) -> u32 {
         self.shares.get(merchant as usize).map_or(NIL, |share| share.events.last)
     }
 
@@ -99,7 +99,7 @@ impl Shares {
     }
 
     /// The oldest event of the merchant that has the most.
-    pub(super) fn oldest_of_most(&self) -> Option<u32> {
+    pub(crate) fn oldest_of_most(&self) -> Option<u32> {
         let most = *self.ranked.first()?;
         Some(self.shares[most as usize].events.first).filter(|place| *place != NIL)
     }
@@ -111,7 +111,7 @@ impl Shares {
     }
 
     /// Each merchant that has events: whether they are the checkout's, and their number.
-    pub(super) fn counts(&self) -> impl Iterator<Item = (u32, bool, u32)> + '_ {
+    pub(crate) fn counts(&self) -> impl Iterator<Item = (u32, bool, u32)> + '_ {
         let shares = self.ranked.iter().map(|of| (*of, &self.shares[*of as usize]));
         shares.take_while(|(_, it)| it.count > 0).flat_map(|(of, it)| {
             [(of, false, it.count - it.checkout_count), (of, true, it.checkout_count)]
@@ -172,7 +172,7 @@ mod tests {
         fn the_merchant_with_the_most_gives_its_oldest(
             steps in prop::collection::vec((0_u32..6, any::<prop::sample::Index>()), 1..300),
         ) {
-            let (mut shares, mut events) = (Shares::default(), Slab::new());
+            let (mut shares, mut events) = (Shares::default(), Slab::default());
             let mut plain: Vec<(u32, u32)> = Vec::new();
             for (merchant, which) in steps {
                 if merchant == 5 && !plain.is_empty() {

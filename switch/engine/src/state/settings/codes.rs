@@ -69,7 +69,7 @@ pub fn end_ms(setting: Setting<'_>) -> Option<u64> {
     }
 }
 
-pub(super) fn needs_level_9(change: &Change) -> bool {
+pub(crate) fn needs_level_9(change: &Change) -> bool {
     let starts = |name: &&str| change.value.starts_with(*name);
     change.kind == Kind::Code && ["request=", "tags=", "revoked_ms="].iter().any(starts)
 }

@@ -16,7 +16,7 @@ impl Change {
         }
     }
 
-    pub(super) fn is_h5(&self) -> bool {
+    pub(crate) fn is_h5(&self) -> bool {
         self.kind == Kind::Policy && self.name.starts_with(PREFIX)
     }
 }

@@ -204,11 +204,11 @@ impl Change {
     }
 
     /// Versions before level 9 treat a person with this role as disabled.
-    fn grants_finance(&self) -> bool {
+    pub(crate) fn grants_finance(&self) -> bool {
         self.kind == Kind::Staff && self.value.contains(r#""role":"finance""#)
     }
 
-    fn enforces_staff(&self) -> bool {
+    pub(crate) fn enforces_staff(&self) -> bool {
         self.kind == Kind::Policy && &*self.name == LISTED_STAFF
     }
 

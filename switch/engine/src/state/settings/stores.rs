@@ -4,7 +4,8 @@
 
 use super::{Change, Kind, Setting, Settings};
 use crate::text::Harmless;
-use protocol::text::{self, TAG_VALUE_MAX};
+use protocol::text;
+use protocol::text::TAG_VALUE_MAX;
 use std::fmt;
 
 /// The most stores of one merchant.

@@ -56,7 +56,7 @@ fn run_restored(lost: &Model, (seed, blocks): (u64, usize), mutation: Option<Mut
 /// Returns whether the lost log had made the payment PAID.
 fn check(lost: &Model, restored: &Model, backup: &Engine, sequence: u64) -> bool {
     let [saved, before, after] =
-        [backup, &lost.shadow, &restored.shadow].map(|engine| &engine.orders[sequence]);
+        [backup, &lost.shadow, &restored.shadow].map(|engine| &engine.state.orders[sequence]);
     let key = saved.out_trade_no.as_str();
     let standing = |model: &Model| model.charges(key).iter().map(|it| it.1.standing()).sum::<i64>();
     match after.state {

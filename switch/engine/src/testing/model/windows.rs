@@ -2,7 +2,7 @@
 //! every outcome that it is told must agree with the providers' ledgers (C23).
 
 use super::*;
-use crate::RefundView;
+use crate::query::view::RefundView;
 use protocol::message::{OrderReply, RefundReply};
 use switch_channel::wechatpay::ORDER;
 

@@ -1,8 +1,8 @@
 //! What events say about their payment, and who gets those of the checkout (C24).
 
 use super::*;
-use crate::Level;
 use crate::input::{Discount, Evidence, PayInput};
+use crate::level::Level;
 use crate::order::{Order, PayFlags};
 use crate::output::{Reply, Send};
 use crate::routing::{Routes, Takes};

@@ -1,54 +1,20 @@
 //! The rules of docs/internals/state-machine.md, one check each; C3 and so on are their numbers.
 
-mod bulk;
-mod cancels;
-mod capacity;
-mod captures;
-mod cards;
-mod channels;
-mod codes;
-mod crashes;
-mod decisions;
-mod doubt;
-mod duplicates;
-mod endings;
-mod external;
-mod failed;
-mod handovers;
-mod holds;
-mod invariants;
-mod late;
-mod missing;
-mod namespace;
-mod offers;
-mod overtaken;
-mod own_service;
-mod polls;
-mod proposals;
-mod refunds;
-mod refusals;
-mod release;
-mod restored;
-mod routes;
-mod services;
-mod shares;
-mod shut;
-mod slices;
-mod slow;
-mod spacing;
-mod staff_refunds;
-mod step_downs;
-mod takeovers;
-mod texts;
-mod unproven;
-mod watches;
-mod window;
+mod failover;
+mod follow_ups;
+mod providers;
+mod requests;
+mod resolve;
+mod restore;
 
 use super::driver::*;
 use crate::config::ChannelConfig;
 use crate::input::{Evidence, Operation};
 use crate::output::{AlarmKind, Send};
+use follow_ups::{captures, shares, staff_refunds};
 use protocol::code::Code;
+use providers::{cards, offers, services};
+use resolve::polls;
 
 fn world_of(change: impl Fn(&mut ChannelConfig)) -> World {
     let mut channels = vec![channel(1), channel(2)];

@@ -1,10 +1,8 @@
 //! Crash points (C7).
 
-use super::in_doubt;
-use super::world_of;
-use crate::input::{Input, Operation};
+use super::*;
+use crate::Input;
 use crate::order::AttemptState;
-use crate::tests::driver::*;
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
 

@@ -1,11 +1,12 @@
 //! Requests in flight when the leader changes (C7).
 
-use super::cards::{self, host};
+use super::cards;
+use super::cards::host;
 use super::offers::{orders, qr_code};
 use super::services::{next, service, world_with};
 use super::*;
+use crate::Input;
 use crate::config::CardRefunds;
-use crate::input::Input;
 use protocol::channel::ChannelStatus::{self, Declined, NotFound, Reversed, Success};
 use protocol::code::{OrderState, RefundState};
 

@@ -31,8 +31,9 @@ fn each_step_takes_over_one_slice() {
 #[test]
 fn a_step_down_clears_one_slice_a_step_and_the_rest_before_it_leads_again() {
     let (mut world, _) = with_unpaid(35, 10);
-    let with_case =
-        |it: &World| (1..=35).filter(|at| it.engine.orders[*at].live.case != u32::MAX).count();
+    let with_case = |it: &World| {
+        (1..=35).filter(|at| it.engine.state.orders[*at].live.case != u32::MAX).count()
+    };
     world.give(Input::StepDown);
     assert_eq!((with_case(&world), world.engine.next_due()), (25, Some(world.now.mono_us)));
     world.give(Input::Tick);

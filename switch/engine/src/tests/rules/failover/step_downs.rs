@@ -1,9 +1,7 @@
 //! Late statements that a leader still works on when it steps down (C8).
 
-use super::has_alarm;
-use crate::input::{Input, Operation};
-use crate::output::AlarmKind;
-use crate::tests::driver::*;
+use super::*;
+use crate::Input;
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, RefundState};
 

@@ -2,9 +2,9 @@
 //! (docs/internals/state-machine.md, C16).
 
 use super::offers::{orders, qr_code};
-use super::services::{service, short, world_with};
+use super::services::{service, world_with};
 use super::*;
-use crate::input::Input;
+use crate::Input;
 use protocol::channel::ChannelStatus;
 use protocol::code::OrderState;
 

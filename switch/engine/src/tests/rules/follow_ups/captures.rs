@@ -4,12 +4,11 @@ mod outages;
 mod staff;
 
 use super::cards::{host, restart_from_checkpoint, world_with};
-use super::services::short;
 use super::*;
 use crate::Level;
 use crate::config::{CardRefunds, EngineConfig};
-use crate::in_doubt::Subject;
 use crate::input::{CaptureInput, Input, OrderInput, PayInput, Word};
+use crate::leader::resolve::Subject;
 use crate::merchant::{Merchant, MerchantStatus};
 use crate::order::PayFlags;
 use protocol::channel::ChannelStatus::{Declined, NotFound, Pending, Reversed, Success};
@@ -56,7 +55,7 @@ fn authorised(mut world: World) -> World {
     world
 }
 
-pub(super) fn capture(world: &mut World, minor: i64) -> u64 {
+pub(crate) fn capture(world: &mut World, minor: i64) -> u64 {
     let OrderInput { origin, order, digest, .. } = world.order_input("a", kind::CAPTURE);
     let amount = Amount::new(minor).unwrap();
     world.give(Input::Capture(CaptureInput { origin, order, digest, amount, currency: cny() }));

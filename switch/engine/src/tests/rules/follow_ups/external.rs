@@ -1,10 +1,10 @@
 //! External refunds (C9).
 
 use super::*;
-use crate::ExternalRefund::{self, Chargeback, Lost, Provider};
 use crate::input::{AdminCommand, AdminInput, Input};
+use crate::leader::refund::external::ExternalRefund::{Chargeback, Lost, Provider};
 use crate::settings::{Change, Edit, Kind, Owner};
-use crate::{EXTERNAL_REFUND_EVENTS, Level, Returned};
+use crate::{EXTERNAL_REFUND_EVENTS, ExternalRefund, Level, Returned};
 use protocol::channel::ChannelStatus;
 use protocol::code::RefundState;
 use protocol::id::{OutRefundNo, ShortText};

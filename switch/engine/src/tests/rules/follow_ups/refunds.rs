@@ -1,12 +1,7 @@
 //! Refunds (C9).
 
-use super::has_alarm;
-use super::in_doubt;
-use super::refund_code;
-use super::world_of;
-use crate::input::{Evidence, Input, Operation, Waiter};
-use crate::output::{AlarmKind, Send};
-use crate::tests::driver::*;
+use super::*;
+use crate::input::{Input, Waiter};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::message::kind;

@@ -42,7 +42,7 @@ fn frozen() -> World {
 }
 
 /// An amount of 0 finishes.
-pub(super) fn request(world: &mut World, id: &str, minor: i64, receiver: &str) -> u64 {
+pub(crate) fn request(world: &mut World, id: &str, minor: i64, receiver: &str) -> u64 {
     let OrderInput { origin, order, digest, .. } = world.order_input("a", kind::SHARE);
     world.give(Input::Share(Box::new(ShareInput {
         origin,

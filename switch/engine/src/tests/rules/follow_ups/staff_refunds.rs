@@ -1,8 +1,8 @@
 //! Refunds by staff (C9).
 
-use crate::input::{AdminCommand, AdminInput, Input, Operation};
+use super::*;
+use crate::input::{AdminCommand, AdminInput, Input};
 use crate::record::Records;
-use crate::tests::driver::*;
 use crate::text::WireReason;
 use crate::{Done, Ground, Level, NotDone, StaffRefund};
 use protocol::channel::ChannelStatus;
@@ -32,7 +32,7 @@ fn refund(id: &str, minor: i64, seen: i64) -> StaffRefund {
     }
 }
 
-pub(super) fn request(world: &mut World, id: &str, minor: i64, seen: i64) {
+pub(crate) fn request(world: &mut World, id: &str, minor: i64, seen: i64) {
     let command = AdminCommand::Refund(Box::new(refund(id, minor, seen)));
     let operator = ShortText::new(b"mei").unwrap();
     world.give(Input::Admin(AdminInput { ticket: 7, operator, command }));
@@ -43,7 +43,7 @@ fn responses(world: &mut World) -> Vec<Done> {
     world.out.admin.drain(..).map(|(_, response)| response).collect()
 }
 
-pub(super) fn rejection(world: &mut World, id: &str, minor: i64, seen: i64) -> String {
+pub(crate) fn rejection(world: &mut World, id: &str, minor: i64, seen: i64) -> String {
     world.out.admin.clear();
     request(world, id, minor, seen);
     responses(world).remove(0).unwrap_err().to_string()

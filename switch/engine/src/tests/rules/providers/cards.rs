@@ -1,6 +1,6 @@
 //! Purchases at an acquirer's host (docs/internals/state-machine.md, C19).
 
-use super::services::{next, short};
+use super::services::next;
 use super::*;
 use crate::config::{CardConfig, CardRefunds, TracePeriod, TraceRange};
 use crate::input::{Input, PayInput, RefundInput};
@@ -16,7 +16,7 @@ use switch_contract::testing::content;
 const SHARDS: u16 = 9_900;
 const TRACES: [u32; 3] = [4, 9_904, 19_804];
 
-pub(super) fn host(number: u16, refunds: CardRefunds) -> ChannelConfig {
+pub(crate) fn host(number: u16, refunds: CardRefunds) -> ChannelConfig {
     let terminals = vec![format!("SHOP/T{number}*")];
     let cards = CardConfig {
         shards: SHARDS,
@@ -36,7 +36,7 @@ pub(super) fn host(number: u16, refunds: CardRefunds) -> ChannelConfig {
     host
 }
 
-pub(super) fn world_with(channels: Vec<ChannelConfig>) -> World {
+pub(crate) fn world_with(channels: Vec<ChannelConfig>) -> World {
     let mut world = World::with(config(channels));
     world.put_account(None, "SHOP/T1/5411").unwrap();
     world
@@ -66,7 +66,7 @@ fn named(send: &Send) -> (&str, u32, u32, bool) {
 }
 
 /// The next leader knows only a checkpoint and the history.
-pub(super) fn restart_from_checkpoint(world: &mut World) {
+pub(crate) fn restart_from_checkpoint(world: &mut World) {
     world.assert_follower_agrees();
     world.forget();
     let mut chunks = Vec::new();
@@ -142,7 +142,7 @@ fn a_payment_from_the_history_is_refunded_under_one_number_by_every_leader() {
     let purchase = world.sent(Operation::Charge);
     world.answer(&purchase, Success);
     world.forget();
-    assert!(world.engine.held() == 0 && world.engine.orders.purchases.is_empty());
+    assert!(world.engine.held() == 0 && world.engine.state.orders.purchases.is_empty());
     world.reverse("a");
     world.settle();
     assert_eq!(named(&world.sent(Operation::Refund)), ("tok_1", TRACES[1], 4, false));
@@ -375,7 +375,7 @@ fn restored() -> (World, Send) {
     let first = first_id(world.now.wall_us / 1000).unwrap();
     Record::FirstId(first).append(world.now.wall_us, &mut world.out.block);
     world.settle();
-    world.engine.restore_of_first = first;
+    world.engine.site.shard0.newest_restore = first;
     (world, purchase)
 }
 

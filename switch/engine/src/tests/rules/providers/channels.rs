@@ -1,21 +1,13 @@
 //! Channel names (C14).
 
-use super::has_alarm;
-use crate::config::ChannelConfig;
-use crate::input::{AdminCommand, AdminInput, Input, Operation};
-use crate::output::AlarmKind;
-use crate::tests::driver::*;
+use super::*;
+use crate::input::{AdminCommand, AdminInput, Input};
 use crate::{Level, Misfit};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, RefundState};
-use protocol::id::ShortText;
 use std::sync::Arc;
 
 const DAY: u64 = 86_400 * SECOND;
-
-fn short(text: &str) -> ShortText {
-    ShortText::new(text.as_bytes()).expect("short")
-}
 
 fn named(number: u16, name: &str) -> ChannelConfig {
     ChannelConfig { name: name.into(), ..channel(number) }

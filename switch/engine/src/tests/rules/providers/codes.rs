@@ -1,6 +1,6 @@
 //! A provider's code and its retry advice reach the caller.
 
-use super::services::{next, service, short, world_with};
+use super::services::{next, service, world_with};
 use super::*;
 use crate::Level;
 use protocol::channel::ChannelStatus;

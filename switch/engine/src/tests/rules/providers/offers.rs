@@ -3,24 +3,23 @@
 mod checkout;
 mod standing;
 
-use super::services::{next, service, short, world_with};
+use super::services::{next, service, world_with};
 use super::*;
-use crate::Engine;
-use crate::input::Input;
 use crate::order::{AttemptState, Class};
 use crate::output::{Fields, ReplyBody};
 use crate::record::{Outcome, Record, Records, append};
+use crate::{Engine, Input};
 use protocol::channel::ChannelStatus;
 use protocol::code::{OrderState, Reason};
 use protocol::message::{Offer, OfferKind};
 use std::sync::Arc;
 
 /// A channel as orders at WeChat Pay are configured.
-pub(super) fn orders(number: u16) -> ChannelConfig {
+pub(crate) fn orders(number: u16) -> ChannelConfig {
     ChannelConfig { rules: switch_channel::wechatpay::ORDER.contract.rules, ..service(number) }
 }
 
-pub(super) fn qr_code(text: &str) -> Arc<Offer> {
+pub(crate) fn qr_code(text: &str) -> Arc<Offer> {
     let (kind, until_ms) = (OfferKind::QrCode, START_WALL / 1000 + 600_000);
     Arc::new(Offer { kind, until_ms, text: text.to_owned() })
 }
@@ -92,7 +91,7 @@ fn an_offer_stands_in_every_reply_until_the_payment_ends() {
     let question = next(&mut world, Operation::Query);
     world.answer(&question, ChannelStatus::Success);
     assert_eq!(asked_now(&mut world, "a"), (OrderState::Paid, None));
-    assert!(world.engine.offers.is_empty(), "nothing is kept of what is over");
+    assert!(world.engine.state.offers.is_empty(), "nothing is kept of what is over");
     world.assert_follower_agrees();
 }
 
@@ -155,7 +154,7 @@ fn what_nobody_was_shown_ends_with_its_answer_and_is_closed_once() {
         world.answer(&charge, ChannelStatus::Pending);
         world.pass(1_000 * SECOND);
         world.nothing_sent();
-        assert!(world.engine.offers.is_empty());
+        assert!(world.engine.state.offers.is_empty());
         // If the payer paid all the same, the charge is refunded.
         world.answer(&charge, ChannelStatus::Success);
         world.sent(Operation::Refund);
@@ -311,7 +310,7 @@ fn an_offer_that_crosses_a_cancel_is_not_waited_for_any_more() {
     world.give(Input::Evidence { operation: charge.operation, evidence });
     world.settle();
     assert_eq!(world.view("a").state, OrderState::Closed);
-    assert!(world.engine.offers.is_empty());
+    assert!(world.engine.state.offers.is_empty());
 }
 
 #[test]
@@ -358,7 +357,7 @@ fn payments_without_an_offer_are_as_before() {
     let charge = world.charged("a", 100);
     world.answer(&charge, ChannelStatus::Pending);
     assert_eq!(asked_now(&mut world, "a"), (OrderState::WaitPayer, None));
-    assert!(world.engine.offers.is_empty());
+    assert!(world.engine.state.offers.is_empty());
 }
 
 fn with_details(number: u16) -> ChannelConfig {

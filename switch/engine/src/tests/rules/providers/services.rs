@@ -4,23 +4,18 @@
 mod held_up;
 
 use super::*;
-use crate::input::Input;
 use crate::order::AttemptState;
 use crate::record::{AccountPut, Begin, ForService, NextAttempt, Record, Records, append};
-use crate::{Level, Verdicts};
+use crate::{Input, Level, Verdicts};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Method, OrderState, Reason, RefundState, Scene};
-use protocol::id::{MchId, ShortText};
+use protocol::id::MchId;
 use protocol::money::Amount;
 use std::sync::Arc;
 use switch_channel::wechatpay;
 
-pub(super) fn short(text: &str) -> ShortText {
-    ShortText::new(text.as_bytes()).unwrap()
-}
-
 /// A channel as code payments at WeChat Pay are configured.
-pub(super) fn service(number: u16) -> ChannelConfig {
+pub(crate) fn service(number: u16) -> ChannelConfig {
     let times = ChannelConfig {
         first_query_after_us: 3 * SECOND,
         query_plan_us: vec![5 * SECOND],
@@ -32,7 +27,7 @@ pub(super) fn service(number: u16) -> ChannelConfig {
 }
 
 /// The shop has an account at the service behind these channels.
-pub(super) fn world_with(channels: Vec<ChannelConfig>) -> World {
+pub(crate) fn world_with(channels: Vec<ChannelConfig>) -> World {
     let mut world = World::with(config(channels));
     world.out.admin.clear();
     world.put_account(Some(mch()), "1900000109/19").unwrap();
@@ -44,7 +39,7 @@ fn account_of(send: &Send) -> &str {
 }
 
 /// The next request within some minutes, which must be this one.
-pub(super) fn next(world: &mut World, operation: Operation) -> Send {
+pub(crate) fn next(world: &mut World, operation: Operation) -> Send {
     for _ in 0..2_000 {
         if !world.out.sends.is_empty() {
             return world.sent(operation);
@@ -523,8 +518,8 @@ fn another_leader_never_fails_over_without_the_agreement_number() {
         ..plain
     }));
     world.settle();
-    assert_eq!(world.engine.payers.len(), 1);
-    assert!(world.replay(world.log.len()).payers.is_empty());
+    assert_eq!(world.engine.site.payers.len(), 1);
+    assert!(world.replay(world.log.len()).site.payers.is_empty());
 }
 
 #[test]

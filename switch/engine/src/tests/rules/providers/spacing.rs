@@ -2,7 +2,7 @@
 
 use super::services::{next, service, world_with};
 use super::*;
-use crate::input::Input;
+use crate::Input;
 use protocol::channel::ChannelStatus;
 use protocol::message::{Offer, OfferKind};
 use switch_channel::{alipay, unionpay};

@@ -187,7 +187,7 @@ fn an_operator_can_retry_a_missing_refund_unless_the_provider_may_miss_refunds()
         world.settle();
         miss_refund(&mut world, 700);
         assert_eq!(miss_refund(&mut world, 60), 0);
-        let operator = super::services::short("ann");
+        let operator = short("ann");
         let command = AdminCommand::AskChannel { channel: 1 };
         world.give(crate::Input::Admin(AdminInput { ticket: 7, operator, command }));
         assert_eq!(miss_refund(&mut world, 200) > 0, is_retried);

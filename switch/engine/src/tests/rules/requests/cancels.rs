@@ -1,12 +1,8 @@
 //! Close, reverse, query (C10).
 
-use super::in_doubt;
-use super::refund_code;
-use super::world_of;
+use super::*;
 use crate::EngineConfig;
-use crate::input::{Evidence, Input, Operation, Waiter};
-use crate::output::Send;
-use crate::tests::driver::*;
+use crate::input::{Input, Waiter};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, Reason};
 use protocol::id::TransactionId;

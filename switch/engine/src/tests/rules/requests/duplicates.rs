@@ -1,7 +1,7 @@
 //! Duplicates (C6), and answers to requests about a payment that is not durable yet.
 
-use crate::input::{Input, Operation};
-use crate::tests::driver::*;
+use super::*;
+use crate::Input;
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, RefundState};
 

@@ -16,7 +16,7 @@ fn a_refund_beyond_the_charge_is_rejected_although_the_totals_allow_it() {
     let sequence = world.paid("a", 100).operation.sequence;
     world.refund("a", "r1", 60);
     world.settle();
-    world.engine.orders[sequence].reserved = 0;
+    world.engine.state.corrupt().orders[sequence].reserved = 0;
     assert_eq!(refund_code(&mut world, "a", "r2", 41), Code::Internal);
     assert_stopped(&mut world);
     assert_eq!(refund_code(&mut world, "a", "r2", 40), Code::Ok);
@@ -26,7 +26,7 @@ fn a_refund_beyond_the_charge_is_rejected_although_the_totals_allow_it() {
 fn a_reversal_that_would_stop_every_replica_is_rejected() {
     let mut world = World::new();
     let sequence = world.paid("a", 100).operation.sequence;
-    world.engine.orders[sequence].refunded = i64::MAX;
+    world.engine.state.corrupt().orders[sequence].refunded = i64::MAX;
     let asked = world.reverse("a");
     assert_eq!(world.order_reply(asked).unwrap().code, Code::Internal);
     assert_stopped(&mut world);

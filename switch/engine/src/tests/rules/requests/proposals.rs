@@ -1,8 +1,7 @@
 //! Answers that must not rest on a proposal, and proposals that must not be lost (C4).
 
-use crate::config::ChannelConfig;
-use crate::input::Input;
-use crate::tests::driver::*;
+use super::*;
+use crate::Input;
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
 

@@ -1,8 +1,8 @@
 //! The payment state that a refusal reports.
 
-use crate::input::{Input, Operation};
+use super::*;
+use crate::Input;
 use crate::merchant::{Limits, Merchant};
-use crate::tests::driver::*;
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, RefundState};
 

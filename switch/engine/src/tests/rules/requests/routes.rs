@@ -1,7 +1,7 @@
 //! Which channel a payment goes to (docs/providers/routing.md).
 
 use super::offers::{orders, qr_code};
-use super::services::{next, service, short, world_with};
+use super::services::{next, service, world_with};
 use super::*;
 use crate::input::{AdminCommand, AdminInput, Input, PayInput};
 use crate::output::Fields;
@@ -312,7 +312,7 @@ fn a_channel_without_a_wallet_ignores_the_tag() {
 fn new_routes_do_not_change_the_wallet_of_a_payment_under_way() {
     let mut world = two_wallets(rule(&[1, 2, 3]));
     let first = world.first("a", APP).unwrap();
-    let takes = world.engine.routes.takes.clone();
+    let takes = world.engine.site.routes.takes.clone();
     world.route(vec![rule(&[2, 3])], takes);
     assert_eq!(world.after(&first).unwrap().channel, 3);
     assert_eq!(world.goes(APP), Ok(2));

@@ -1,6 +1,6 @@
 //! Tags, refunds' reasons and operators' notes in any script, before and from format level 6.
 
-use super::services::{next, service, short, world_with};
+use super::services::{next, service, world_with};
 use super::*;
 use crate::input::{AdminCommand, AdminInput, Input, PayInput, Word};
 use crate::record::{Record, Records};

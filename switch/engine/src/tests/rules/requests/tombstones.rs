@@ -1,10 +1,8 @@
 //! Cancels that overtake their pay (C10).
 
-use crate::checkpoint::Slice;
-use crate::input::{Input, Operation};
+use super::*;
 use crate::merchant::{Limits, Merchant};
-use crate::tests::driver::*;
-use crate::{Engine, Level};
+use crate::{Engine, Input, Level, Slice};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, Reason};
 use protocol::id::TransactionId;
@@ -206,7 +204,7 @@ fn c10_a_number_is_free_again_when_no_copy_is_accepted_any_more() {
     let asked = world.ask_order("a");
     assert_eq!(told(&mut world, asked), NOT_FOUND);
     assert!(pays(&mut world, "a", 0));
-    assert_eq!(world.engine.shut.iter().count(), 0, "forgotten by the stamp of that record");
+    assert_eq!(world.engine.state.tombstones.last(), None, "forgotten by the stamp of that record");
     world.assert_follower_agrees();
 }
 
@@ -216,7 +214,7 @@ fn c10_invented_numbers_fill_no_memory() {
     let all = (0..).map(|nth| world.close(&format!("n{nth}")));
     let shut = all.take(16_384).count();
     world.settle();
-    assert_eq!(world.engine.shut.iter().count(), shut);
+    assert_eq!(world.engine.state.tombstones.iter().count(), shut);
     world.pass(SECOND);
     let asked = world.close("more");
     let reply = world.order_reply(asked).expect("at once");
@@ -232,7 +230,7 @@ fn c10_invented_numbers_fill_no_memory() {
     let asked = world.close("later");
     world.settle();
     assert_eq!(told(&mut world, asked), CLOSED);
-    assert_eq!(world.engine.shut.iter().count(), 1);
+    assert_eq!(world.engine.state.tombstones.iter().count(), 1);
     world.assert_follower_agrees();
 }
 

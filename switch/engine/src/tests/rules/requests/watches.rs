@@ -1,8 +1,8 @@
 //! Queries that watch an open payment.
 
-use crate::input::{Input, Operation, OrderInput};
+use super::*;
+use crate::input::{Input, OrderInput};
 use crate::merchant::{Limits, Merchant};
-use crate::tests::driver::*;
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
 use protocol::message::kind;

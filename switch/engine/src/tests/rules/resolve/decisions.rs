@@ -1,15 +1,11 @@
 //! Operators' decisions about money (C5), and their effects.
 
-use super::has_alarm;
 use super::offers::{orders, qr_code};
-use super::refund_code;
 use super::services::service;
-use crate::config::ChannelConfig;
-use crate::input::{Evidence, Input, Operation, Waiter, Word};
+use super::*;
+use crate::input::{Input, Waiter, Word};
 use crate::order::AttemptState;
-use crate::output::{AlarmKind, Send};
 use crate::record::{Money, Record, Records};
-use crate::tests::driver::*;
 use crate::{Engine, Level, OrderView};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, Reason, RefundState};

@@ -1,14 +1,9 @@
 //! Doubt, evidence, dark channels (C3), the resolver and its operator (C11).
 
-use super::has_alarm;
-use super::in_doubt;
-use super::world_of;
-use crate::config::ChannelConfig;
-use crate::input::{Evidence, Input, Operation};
+use super::*;
+use crate::Input;
 use crate::order::AttemptState;
-use crate::output::{AlarmKind, Send};
 use crate::record::split_off;
-use crate::tests::driver::*;
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, Reason};
 

@@ -5,7 +5,7 @@
 //! Operators decide by the provider's books, and every outcome must agree with those.
 
 use super::cards::{host, world_with};
-use super::services::{service, short};
+use super::services::service;
 use super::*;
 use crate::Progress;
 use crate::config::CardRefunds;
@@ -261,12 +261,12 @@ impl Run {
     }
 
     fn is_open(&self) -> bool {
-        let orders = &self.world.engine.orders;
+        let orders = &self.world.engine.state.orders;
         !orders[1].state.is_final() || orders.refunds_of(1).any(|(_, it)| it.is_open())
     }
 
     fn observe(&mut self) {
-        let orders = &self.world.engine.orders;
+        let orders = &self.world.engine.state.orders;
         let is_manual = orders[1].state == OrderState::Manual
             || orders.refunds_of(1).any(|(_, it)| it.state == RefundState::Manual);
         self.reopened += u32::from(self.was_manual && !is_manual && self.is_open());
@@ -291,7 +291,7 @@ impl Run {
 
     fn accepts_a_decision(&self) -> bool {
         let engine = &self.world.engine;
-        let id = engine.orders.refunds_of(1).find(|it| it.1.is_open()).map(|it| it.1.out_refund_no);
+        let id = engine.refunds_of(1).find(|it| it.1.is_open()).map(|it| it.1.out_refund_no);
         engine.find_undecided((&mch(), &no("a"), id.as_ref())).is_ok_and(|subject| {
             let is_accepted = |word| engine.weigh(subject, word, &mut Default::default()).is_ok();
             is_accepted(Word::NotMoved) || is_accepted(Word::Moved(None))
@@ -304,7 +304,7 @@ impl Run {
 
     /// Commits the decision that the provider's books call for. Returns whether it was accepted.
     fn decide(&mut self, fault: Fault) -> bool {
-        let orders = &self.world.engine.orders;
+        let orders = &self.world.engine.state.orders;
         let id = orders.refunds_of(1).find(|it| it.1.is_open()).map(|it| it.1.out_refund_no);
         let has_moved = if id.is_some() { !self.accepted.is_empty() } else { self.is_charged() };
         self.world.out.admin.clear();
@@ -316,7 +316,7 @@ impl Run {
 
     /// Compares the successful follow-ups, and what the payer has paid in the end.
     fn agrees_with_books(&self) -> bool {
-        let (orders, accepted) = (&self.world.engine.orders, self.accepted.iter());
+        let (orders, accepted) = (&self.world.engine.state.orders, self.accepted.iter());
         let moved: i64 = accepted.map(|it| it.1).sum();
         let charged = if self.is_charged() { 100 * self.charges.len() as i64 } else { 0 };
         let paid = match self.task {
@@ -333,7 +333,7 @@ impl Run {
 
     /// Whether no request could safely resolve what the fault has left.
     fn needs_people(&self, (executing, querying): Fault) -> bool {
-        let (channel, orders) = (&self.channel, &self.world.engine.orders);
+        let (channel, orders) = (&self.channel, &self.world.engine.state.orders);
         match orders.refunds_of(1).any(|(_, it)| it.is_open()) {
             _ if executing == Mismatch => true,
             true if channel.cards().is_some()

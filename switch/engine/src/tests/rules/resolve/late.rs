@@ -1,12 +1,8 @@
 //! Late statements (C8).
 
-use super::has_alarm;
-use super::in_doubt;
-use super::world_of;
-use crate::input::{Evidence, Input, Operation, OperationId};
+use super::*;
+use crate::input::{Input, OperationId};
 use crate::order::{AttemptState, FollowUpKind};
-use crate::output::{AlarmKind, Send};
-use crate::tests::driver::*;
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, Reason, RefundState};
 

@@ -1,10 +1,8 @@
 //! An answer is as old as its question (C3, C8): honest channels whose answers overtake each other.
 
-use super::{in_doubt, world_of};
-use crate::input::{Evidence, Operation, OperationId, Phase};
+use super::*;
+use crate::input::{OperationId, Phase};
 use crate::order::AttemptState;
-use crate::output::Send;
-use crate::tests::driver::*;
 use protocol::channel::ChannelStatus;
 use protocol::code::OrderState;
 

@@ -11,12 +11,12 @@ use protocol::message::kind;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// WeChat Pay's QR orders with the default settings.
-pub(super) fn wallet() -> ChannelConfig {
+pub(crate) fn wallet() -> ChannelConfig {
     ChannelConfig { slow_poll_us: 300 * SECOND, ..orders(1) }
 }
 
 /// An order with an offer. Returns its charge.
-pub(super) fn unpaid(world: &mut World, id: &str, life_s: u64) -> Send {
+pub(crate) fn unpaid(world: &mut World, id: &str, life_s: u64) -> Send {
     let time_expire_ms = (world.now.wall_us + life_s * SECOND) / 1000;
     let pay = PayInput { time_expire_ms, notify: false, ..world.pay_input(id, 100) };
     world.give(Input::Pay(pay));

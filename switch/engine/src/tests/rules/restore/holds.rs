@@ -1,6 +1,6 @@
 //! Channels that are held after a restore (docs/internals/state-machine.md, C18).
 
-use super::services::{next, service, short, world_with};
+use super::services::{next, service, world_with};
 use super::*;
 use crate::record::{ChannelDrain, Record};
 use protocol::channel::ChannelStatus;

@@ -1,6 +1,5 @@
 //! The release of all channels after `payswitch restore`.
 
-use super::services::short;
 use super::*;
 use crate::input::{AdminCommand, AdminInput, Input};
 use crate::record::{ChannelDrain, Record};

@@ -2,7 +2,7 @@
 
 mod outcomes;
 
-use super::services::{service, short, world_with};
+use super::services::{service, world_with};
 use super::*;
 use crate::config::{CardRefunds, Contract};
 use crate::input::{AdminCommand, Input, PayInput};

@@ -186,7 +186,7 @@ fn a_duplicate_that_races_the_manual_record_prevents_the_reopening() {
     let operation = next(world, CAPTURE).operation;
     world.jump(world.now.mono_us + 300 * SECOND);
     world.give(Input::Tick);
-    assert!(world.engine.capture_of(1).unwrap().1.ending);
+    assert!(world.engine.capture_of(1).unwrap().1.live.ending);
     world.give(Input::Evidence { operation, evidence: Evidence::Duplicate });
     world.settle();
     sign_on(world);

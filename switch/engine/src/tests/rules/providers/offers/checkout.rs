@@ -116,7 +116,7 @@ fn an_abandoned_try_stays_paid_or_closes_without_an_event() {
                 false => (ChannelStatus::Reversed, OrderState::Closed),
             };
             assert_eq!(finish(&mut world, "a", status), state);
-            assert_eq!(world.engine.orders[1].events > 0, pays);
+            assert_eq!(world.engine.state.orders[1].events > 0, pays);
             world.assert_follower_agrees();
         }
     }

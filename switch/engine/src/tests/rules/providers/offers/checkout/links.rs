@@ -43,7 +43,8 @@ fn terms_hold_in_memory_after_a_failover_and_in_the_history() {
         |world| world.crash_at(world.log.len()),
         |world| {
             world.forget();
-            assert_eq!((world.engine.orders.load(), world.engine.orders.markers.len()), (0, 0));
+            let orders = &world.engine.state.orders;
+            assert_eq!((orders.load(), orders.markers.len()), (0, 0));
         },
     ];
     for step in steps {
@@ -102,7 +103,7 @@ fn nobody_hears_of_a_marker_that_can_be_lost() {
         world.hand_over(is_kept);
         assert_eq!(asked.map(|it| world.take_reply(it).unwrap().code()), [Code::NotLeader; 3]);
         assert_eq!(read(&mut world, "a").is_some(), is_kept);
-        assert_eq!(world.engine.orders.markers.len(), usize::from(is_kept));
+        assert_eq!(world.engine.state.orders.markers.len(), usize::from(is_kept));
         world.assert_follower_agrees();
     }
 }

@@ -44,7 +44,7 @@ fn the_map_of_markers_counts_as_memory() {
     for link in 0..10 {
         ask(&mut world, kind::CLOSE, &format!("{link}*1"), FOR_GOOD);
     }
-    assert_eq!(world.engine.orders.load(), 12);
+    assert_eq!(world.engine.state.orders.load(), 12);
     world.forget();
-    assert_eq!(world.engine.orders.load(), 0);
+    assert_eq!(world.engine.state.orders.load(), 0);
 }

@@ -1,0 +1,136 @@
+//! Proposes the names, drains and releases of channels.
+
+use crate::record::{ChannelDrain, ChannelNamed, Record};
+use crate::{ChannelName, Engine, Ground, Now, Outputs, RECOVERY, RESTORE, Rejection};
+use protocol::id::ShortText;
+
+/// The ticket of a record whose result nobody waits for.
+const NO_TICKET: u64 = 0;
+
+impl Engine {
+    /// As [`Self::look_at_channels`]. The leader also proposes the names that the log lacks, ahead
+    /// of any record that depends on them.
+    pub(crate) fn compare_channels(&mut self, now: Now, out: &mut Outputs) {
+        self.look_at_channels();
+        if self.term.is_none() || !self.state.level.names_channels() {
+            return;
+        }
+        for at in 0..self.site.channels.len() {
+            if !self.site.channels[at].naming {
+                self.name_channel(at, now, out);
+            }
+        }
+    }
+
+    /// Proposes the name of a channel that is new to the log, or was renamed in shard 0.
+    fn name_channel(&mut self, at: usize, now: Now, out: &mut Outputs) {
+        let channel = &self.config.channels[at];
+        let guide = self.site.shard0.names.of(channel.number).copied();
+        let name = match self.state.names.of(channel.number) {
+            Some(known) => guide.filter(|guide| guide.renames > known.renames),
+            None if !self.site.channels[at].fits => None,
+            None => guide.or_else(|| {
+                let name = ShortText::new(channel.name.as_bytes())?;
+                Some(ChannelName { channel: channel.number, name, renames: 0 })
+            }),
+        };
+        if let Some(name) = name {
+            self.site.channels[at].naming = true;
+            let operator = ShortText::EMPTY;
+            self.propose(now, &Record::ChannelNamed(ChannelNamed { operator, name }), out);
+        }
+    }
+
+    /// Validates an operator's rename of a channel, and returns the new entry.
+    pub(super) fn rename_channel(
+        &mut self,
+        number: u16,
+        name: ShortText,
+    ) -> Result<ChannelName, Rejection> {
+        self.state.level.require(2)?;
+        let legal = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
+        if name.is_empty() || !name.as_bytes().iter().all(legal) {
+            return Err(Ground::Invalid.because("a channel's name: 1 to 32 of a-z, 0-9 and -"));
+        }
+        let Some(known) = self.state.names.of(number) else {
+            return Err(Ground::NoChannel.because(format!("there is no channel {number}")));
+        };
+        if let Some(other) = self.state.names.iter().find(|other| other.name == name) {
+            return match other.channel == number {
+                true => {
+                    Err(Ground::ChannelName
+                        .because(format!("channel {number} already has this name")))
+                }
+                false => Err(Ground::ChannelName.because(format!(
+                    "{name} is the name of channel {}, and a channel ID must keep its provider. \
+                     Restore the original IDs in [[channels]]",
+                    other.channel
+                ))),
+            };
+        }
+        let renamed = ChannelName { channel: number, name, renames: known.renames + 1 };
+        let live = self.live_channel(number).ok_or(Ground::NoChannel)?;
+        if std::mem::replace(&mut live.naming, true) {
+            return Err(Ground::Busy.because("the channel is being renamed; retry"));
+        }
+        Ok(renamed)
+    }
+
+    /// Proposes the records of a release except the last, which it returns. That one opens all
+    /// channels, so a release is atomic even if its block is split.
+    pub(super) fn release_channels(
+        &mut self,
+        operator: ShortText,
+        keep_held: bool,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Option<Record<'static>> {
+        let drains = &self.state.drains;
+        let channels = drains.by(RECOVERY).filter(|_| !keep_held).chain(drains.by(RESTORE));
+        let mut records: Vec<_> =
+            channels.map(|channel| ChannelDrain { operator, channel, drained: false }).collect();
+        let resume = self.resume_record(operator, keep_held).map(Record::Restore);
+        let last = resume.or_else(|| records.pop().map(Record::ChannelDrain));
+        records.into_iter().for_each(|record| self.propose_drain(record, now, out));
+        last
+    }
+
+    /// Lets an operator's drain replace a restore's, so that it outlasts the release. Rejects the
+    /// release of a single channel.
+    pub(super) fn end_restore_drain(
+        &mut self,
+        wish: &ChannelDrain,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<(), Rejection> {
+        if !self.state.drains.by(RESTORE).any(|channel| channel == wish.channel) {
+            return Ok(());
+        }
+        if !wish.drained {
+            return Err(Ground::ReleaseTogether.because(
+                "after a restore, use `payswitch admin channel release`: with only some \
+                 channels, a retried payment could be charged twice",
+            ));
+        }
+        self.propose_drain(ChannelDrain { drained: false, ..*wish }, now, out);
+        Ok(())
+    }
+
+    pub(super) fn propose_drain(&mut self, record: ChannelDrain, now: Now, out: &mut Outputs) {
+        self.leader.tickets.push_back(NO_TICKET);
+        self.propose(now, &Record::ChannelDrain(record), out);
+    }
+
+    /// Validates a command. One that changes nothing is recorded too: its opposite may be proposed
+    /// and not yet applied.
+    pub(super) fn judge_channel_drain(&self, wish: &ChannelDrain) -> Result<(), Rejection> {
+        self.state.level.require(6)?;
+        // A channel that has left the configuration can still be undrained.
+        match self.is_configured(wish.channel) || self.drain_of(wish.channel).is_some() {
+            true => Ok(()),
+            false => {
+                Err(Ground::NoChannel.because(format!("there is no channel {}", wish.channel)))
+            }
+        }
+    }
+}

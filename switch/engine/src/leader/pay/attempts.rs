@@ -1,0 +1,154 @@
+//! The leader's next step once an attempt or its outcome is committed: send, fail over or end.
+
+use crate::leader::{Owner, Statement};
+use crate::order::{AttemptState, Class, FollowUpKind};
+use crate::payer::token_of;
+use crate::record::{NextAttempt, Outcome, Record};
+use crate::{Engine, Mutation, Now, Outputs};
+use protocol::code::{OrderState, Reason};
+
+impl Engine {
+    /// The newest attempt is durable: send it, unless a cancel or a channel
+    /// that is down makes that pointless. Nothing was handed to any transport yet.
+    pub(crate) fn start_attempt(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
+        let order = &self.state.orders[sequence];
+        let (number, ordinal) = (order.attempt.channel, order.attempt.ordinal);
+        let unwanted = order.cancel_wish().is_cancel() || order.expired(now.wall_us);
+        let timeout = self.channel(number).map_or(0, |channel| channel.reply_timeout_us);
+        let up = self.is_up(number);
+        let is_lost = self.may_have_been_paid(sequence);
+        if unwanted || !up || is_lost {
+            self.set_charge_in_flight(sequence, false);
+            self.release_in_flight(number);
+            if is_lost {
+                return self.resume_lost_attempt(sequence, now, out);
+            }
+            let statement = Statement::plain(Class::NotSent, Reason::NotSent);
+            return self.conclude(sequence, AttemptState::Void, &statement, now, out);
+        }
+        if !self.mutated(Mutation::SendBeforeCommitted) {
+            self.send_charge(sequence, out);
+        }
+        if let Some(channel) = self.live_channel(number) {
+            channel.replies.push(now.mono_us + timeout, (sequence, ordinal));
+        }
+    }
+
+    /// The leader's steps after an outcome of the newest attempt.
+    pub(crate) fn follow_outcome(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
+        let order = &self.state.orders[sequence];
+        let (case, state) = (order.live.case, order.attempt.state);
+        match state {
+            AttemptState::Awaiting => self.await_payer(sequence, now, out),
+            AttemptState::Manual => {
+                let case = self.restart_case(sequence, now.mono_us, now);
+                self.ask_on_slowly(case, now);
+            }
+            _ if state.is_definitive() => self.close_case(case),
+            // The channel answers again.
+            _ => {
+                let case = self.restart_case(sequence, now.mono_us, now);
+                self.start_now(case, now, out);
+            }
+        }
+        if self.state.orders[sequence].live.in_flight && state.is_definitive() {
+            // Settled by another path while the first send was unanswered.
+            let channel = self.state.orders[sequence].attempt.channel;
+            self.set_charge_in_flight(sequence, false);
+            self.release_in_flight(channel);
+        }
+        self.answer_settled(sequence, now, out);
+        self.deliver_new(now, out);
+        if self.state.orders[sequence].state == OrderState::Processing {
+            // The outcome may be an operators' decision that cancels the payment.
+            self.answer_overdue(Owner::Order(sequence), out);
+            self.advance(sequence, now, out);
+        }
+        self.cancel_if_asked(sequence, now, out);
+    }
+
+    /// An order between attempts, or cancelled with money standing: the next
+    /// record it needs.
+    pub(crate) fn advance(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
+        let order = &self.state.orders[sequence];
+        if order.live.ending || order.live.starting || order.state != OrderState::Processing {
+            return;
+        }
+        let ordinal = order.attempt.ordinal;
+        match order.attempt.state {
+            AttemptState::Succeeded => {
+                let amount = order.counted();
+                let started =
+                    self.refunds_of(sequence).any(|(_, r)| r.kind == FollowUpKind::Reversal);
+                if !started {
+                    let kind = FollowUpKind::Reversal;
+                    self.start_refund_of_our_own(sequence, kind, ordinal, amount, now, out);
+                }
+            }
+            AttemptState::Declined | AttemptState::Void => self.next_or_end(sequence, now, out),
+            _ => {}
+        }
+    }
+
+    /// Proposes the next attempt; its channel's room is taken from now on.
+    pub(crate) fn start_next(&mut self, sequence: u64, channel: u16, now: Now, out: &mut Outputs) {
+        let ordinal = self.state.orders[sequence].attempt.ordinal + 1;
+        if self.check_next_attempt(sequence, ordinal, out).is_err() {
+            return;
+        }
+        self.state.live_mut(sequence).starting = true;
+        if let Some(live) = self.live_channel(channel) {
+            live.in_flight += 1;
+            live.later_attempts = live.later_attempts.saturating_add(1);
+        }
+        let is_sent = !self.may_have_been_paid(sequence);
+        let trace = is_sent.then(|| self.take_trace(channel, sequence, now, out)).flatten();
+        let purchase = trace.map(|trace| {
+            (trace, self.site.payers.get(&sequence).map_or("", |payer| token_of(&payer.content)))
+        });
+        let account = self.account(self.state.orders[sequence].merchant, channel);
+        let account = account.map_or("", |account| &**account);
+        let hashed_refunds = self.hashes_refunds(channel);
+        let next = NextAttempt { sequence, ordinal, channel, account, hashed_refunds, purchase };
+        self.propose(now, &Record::NextAttempt(next), out);
+    }
+
+    fn next_or_end(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
+        let order = &self.state.orders[sequence];
+        let (attempt, wish) = (order.attempt, order.cancel_wish());
+        let expired = order.expired(now.wall_us);
+        // A lost attempt may have started before the expiry.
+        let goes_on = !wish.is_cancel() && (!expired || self.may_have_been_paid(sequence));
+        if goes_on && let Some(channel) = self.next_channel(sequence) {
+            return self.start_next(sequence, channel, now, out);
+        }
+        let (order_state, reason) = if wish.is_cancel() {
+            (OrderState::Closed, wish.reason())
+        } else if expired && attempt.state == AttemptState::Void {
+            (OrderState::Closed, Reason::Expired)
+        } else if attempt.class != Class::Declined {
+            (OrderState::Failed, Reason::NotSent)
+        } else if attempt.reason == Reason::None {
+            // Its record has no reason, because another attempt was expected.
+            (OrderState::Failed, Reason::ChannelDeclined)
+        } else {
+            (OrderState::Failed, attempt.reason)
+        };
+        let live = self.state.live_mut(sequence);
+        (live.ending, live.settling) = (true, true);
+        let record = Outcome {
+            sequence,
+            attempt: attempt.ordinal,
+            cancel_result: false,
+            class: Class::RouteEnded,
+            attempt_state: attempt.state,
+            order_state,
+            reason,
+            amount: 0,
+            channel_ref: attempt.channel_ref,
+            offer: None,
+            discount: None,
+        };
+        self.propose(now, &Record::Outcome(record), out);
+    }
+}

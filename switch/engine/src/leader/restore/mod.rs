@@ -1,0 +1,101 @@
+//! Requests after a restore, when providers know more than the log
+//! (docs/internals/state-machine.md, C18 and C23). It owns the probes, and proposes what they find.
+//!
+//! `screen` holds a request back, `probe` queries the providers, `verdict` interprets the results,
+//! and `adopt` records a lost charge. Tested in `tests/rules/restore/window.rs` and
+//! `testing/model/windows.rs`.
+
+mod adopt;
+mod backlog;
+pub(crate) mod commands;
+pub(crate) mod coverage;
+mod failovers;
+mod open_payments;
+pub(crate) mod probe;
+mod refunds;
+mod reversals;
+pub(crate) mod screen;
+mod verdict;
+
+use super::Refused;
+use crate::order::PayFlags;
+use crate::{Engine, LostEntry, Now};
+use protocol::code::Code;
+
+/// The response while an outcome cannot be known.
+const UNAVAILABLE: Refused = Refused(Code::ChannelUnavailable, 1_000);
+
+impl Engine {
+    #[inline]
+    pub(crate) fn awaits_resume(&self) -> bool {
+        self.state.restore.since_ms != 0 && self.window().is_held
+    }
+
+    #[inline]
+    pub(crate) fn is_adopted(&self, sequence: u64) -> bool {
+        self.state.orders[sequence].flags.has(PayFlags::ADOPTED)
+    }
+
+    /// Whether a lost part of the log may have had records of this payment.
+    #[inline]
+    pub(super) fn has_lost_records(&self, sequence: u64) -> bool {
+        self.state.ids.have_moved()
+            && (self.state.ids.predates_restore(sequence) || self.is_adopted(sequence))
+    }
+
+    /// Whether no query finds what a lost log has sent to the channel.
+    pub(crate) fn is_unqueryable(&self, channel: u16) -> bool {
+        let config = self.config.channels.get(usize::from(channel).wrapping_sub(1));
+        config.is_none_or(|it| !it.queryable || it.rules.held_after_restore)
+    }
+
+    /// Whether requests that depend on the channel's list must wait for it.
+    fn awaits_list(&self, channel: u16) -> bool {
+        let is_undrained =
+            self.contract(channel).rules.held_after_restore && !self.is_held(channel);
+        self.window().channels.get(&channel).is_some_and(|it| !it.is_released) && !is_undrained
+    }
+
+    /// When every lost order has expired, Unix microseconds.
+    fn lost_orders_end_us(&self) -> u64 {
+        (self.state.restore.since_ms * 1000).saturating_add(self.config.expire_max_us)
+    }
+
+    /// Whether a lost order can still be unlisted, payable or retried. Retries may have waited for
+    /// the list.
+    pub fn expects_lost_orders(&self, now: Now) -> bool {
+        let window = self.window();
+        let age_us = now.wall_us.saturating_sub(window.listed_ms * 1000);
+        self.state.restore.since_ms != 0
+            && (!window.channels.is_empty() || age_us < self.config.expire_max_us)
+    }
+
+    /// Whether a restore had no window, so that any later payment may repeat a lost one.
+    pub(crate) fn has_unlisted_losses(&self) -> bool {
+        self.state.restore.follows_unlisted || self.restored_ms() > self.state.restore.since_ms
+    }
+
+    /// The entries that name no order, and could be this account's. A refund request never expires.
+    fn unassigned<'a>(
+        &'a self,
+        (channel, account): (u16, &'a str),
+        now: Now,
+    ) -> impl Iterator<Item = &'a LostEntry> {
+        let (counts, is_recent) = (self.is_unqueryable(channel), self.expects_lost_orders(now));
+        let entries = self.window().entries(None).take_while(move |_| counts);
+        entries
+            .filter(move |(at, entry)| *at == channel && account.starts_with(&*entry.account))
+            .map(|(_, entry)| entry)
+            .filter(move |entry| entry.is_refund || is_recent)
+    }
+
+    /// Until when a cancelled order ID stays blocked because a lost offer may be paid, Unix
+    /// milliseconds.
+    pub(super) fn lost_offers_end_ms(&self, merchant: u32) -> Option<u64> {
+        self.state.restore.since_ms()?;
+        let mut channels = self.config.channels.iter();
+        let has_offers =
+            channels.any(|it| it.rules.offers && self.account(merchant, it.number).is_some());
+        has_offers.then(|| self.lost_orders_end_us() / 1000)
+    }
+}

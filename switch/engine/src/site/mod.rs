@@ -1,0 +1,174 @@
+//! What this site knows: routes, the health and capacity of channels, and its copies from shard 0.
+//!
+//! None of it is replicated, and it outlasts a leadership. This code reads the state and changes
+//! only [`Site`]; it calls the leader when a copy from shard 0 changes.
+
+pub mod capacity;
+pub(crate) mod channels;
+pub(crate) mod demand;
+pub(crate) mod health;
+mod late_successes;
+pub mod routing;
+mod shard0;
+pub(crate) mod signers;
+
+use crate::collections::{Budget, Fifo, Heap};
+use crate::config::{ChannelConfig, EngineConfig};
+use crate::input::OperationId;
+use crate::leader::resolve::Backlog;
+use crate::output::Payer;
+use crate::{ChannelNames, Drains, Ended, Engine, RestoreWindow};
+use capacity::Capacity;
+use channels::no_contract;
+use demand::Demand;
+use health::LinkHealth;
+use routing::{Passed, Routes};
+use signers::Signers;
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+/// The data of one shard at this site.
+pub(crate) struct Site {
+    pub(crate) shard0: Shard0,
+    pub(crate) routes: Arc<Routes>,
+    pub(crate) channels: Vec<Channel>,
+    /// For payments whose channel cannot be asked.
+    no_contract: ChannelConfig,
+    /// The site's, while the worker lends it.
+    capacity: Capacity,
+    demand: Demand,
+    /// The payers of open payments that a provider may still charge. Checkpoints omit them.
+    pub(crate) payers: HashMap<u64, Arc<Payer>>,
+    /// Successes that came while this replica did not lead, about what is still open.
+    pub(crate) late_successes: VecDeque<OperationId>,
+    /// What has become final, for the bookkeeper; `None` in an engine that serves.
+    pub(crate) ended: Option<Vec<Ended>>,
+    /// Responses about payments that do not exist here.
+    pub(crate) unmatched: u64,
+}
+
+/// What shard 0 has applied at this site.
+#[derive(Clone, Default)]
+pub(crate) struct Shard0 {
+    pub(crate) names: Arc<ChannelNames>,
+    drains: Arc<Drains>,
+    restore: Arc<RestoreWindow>,
+    pub(crate) newest_restore: u64,
+}
+
+impl Site {
+    pub(crate) fn new(config: &EngineConfig) -> Self {
+        let channels = config.channels.iter().map(|channel| Channel {
+            reached: true,
+            fits: true,
+            backlog: Backlog::new(channel),
+            budget: Budget::new(channel.resolver_per_second),
+            ..Channel::default()
+        });
+        Self {
+            shard0: Shard0::default(),
+            routes: Arc::new(Routes::new(config.routes.clone(), config.default_route.clone())),
+            channels: channels.collect(),
+            no_contract: no_contract(),
+            capacity: Capacity::default(),
+            demand: Demand::default(),
+            payers: HashMap::new(),
+            late_successes: VecDeque::new(),
+            ended: None,
+            unmatched: 0,
+        }
+    }
+
+    /// Takes over from an engine that a checkpoint replaces.
+    pub(crate) fn inherit(&mut self, from: &mut Self) {
+        for (channel, old) in self.channels.iter_mut().zip(&mut from.channels) {
+            (channel.up, channel.reached) = (old.up, old.reached);
+            channel.missed_us = old.missed_us;
+            channel.health = Arc::clone(&old.health);
+            channel.signers.inherit(&mut old.signers);
+        }
+        self.demand = std::mem::take(&mut from.demand);
+        (self.shard0, self.routes) = (from.shard0.clone(), Arc::clone(&from.routes));
+    }
+}
+
+/// One channel at this site. A step-down resets the leader's queues and counts.
+#[derive(Default)]
+pub(crate) struct Channel {
+    pub(crate) up: bool,
+    /// While it is down: from when another site should lead for it, monotonic microseconds.
+    pub(crate) missed_us: u64,
+    /// Its service answers, as far as its link can tell.
+    pub(crate) reached: bool,
+    pub(crate) health: Arc<LinkHealth>,
+    pub(crate) signers: Signers,
+    /// Since when nothing comes back from it, monotonic microseconds.
+    pub(crate) silent_us: Option<u64>,
+    /// It is the service that the log means.
+    pub(crate) fits: bool,
+    /// This leader has proposed its name.
+    pub(crate) naming: bool,
+    /// Operations without answer, reservations of proposals included.
+    pub(crate) in_flight: u32,
+    /// Those of them that are the first request of an attempt.
+    pub(crate) charges: u32,
+    /// Attempts after a payment's first that the site's capacity has not counted yet.
+    pub(crate) later_attempts: u32,
+    /// Time-outs of first sends.
+    pub(crate) replies: Fifo<(u64, u8)>,
+    /// Cases that want to ask, oldest doubt first.
+    pub(crate) ready: Heap<(u32, u32)>,
+    pub(crate) backlog: Backlog,
+    pub(crate) budget: Budget,
+    /// How much of that this leader has used.
+    pub(crate) spent: u64,
+    /// Attempts that ended while this site led: approved, declined, void.
+    pub(crate) ended: [u64; 3],
+    /// Requests whose answer did not come in time.
+    pub(crate) timeouts: u64,
+    /// Payments that passed it over, by [`Passed::NAMES`].
+    passed: [u64; Passed::NAMES.len()],
+}
+
+impl Engine {
+    /// The channel, where it is the service that the log means.
+    pub(crate) fn channel(&self, number: u16) -> Option<&ChannelConfig> {
+        let at = usize::from(number).checked_sub(1)?;
+        self.config.channels.get(at).filter(|_| self.site.channels[at].fits)
+    }
+
+    pub(crate) fn live_channel(&mut self, number: u16) -> Option<&mut Channel> {
+        self.site.channels.get_mut(usize::from(number).checked_sub(1)?)
+    }
+
+    pub(crate) fn release_in_flight(&mut self, number: u16) {
+        if let Some(channel) = self.live_channel(number) {
+            debug_assert!(channel.in_flight > 0);
+            channel.in_flight = channel.in_flight.saturating_sub(1);
+        }
+    }
+
+    /// Whether the channel takes requests.
+    pub(crate) fn is_up(&self, number: u16) -> bool {
+        self.channel(number).is_some() && self.site.channels[usize::from(number) - 1].up
+    }
+
+    /// Whether the channel takes one more operation now.
+    pub(crate) fn has_room(&self, number: u16) -> bool {
+        let Some(config) = self.channel(number) else { return false };
+        let channel = &self.site.channels[usize::from(number) - 1];
+        channel.up && channel.in_flight < config.in_flight_max
+    }
+
+    /// What has become final since the last call, in the order of the log.
+    pub fn take_endings(&mut self) -> impl Iterator<Item = Ended> {
+        self.site.ended.iter_mut().flat_map(|ended| ended.drain(..))
+    }
+
+    #[inline]
+    pub(super) fn note_ending(&mut self, sequence: u64, ordinal: u8) {
+        if let Some(ended) = &mut self.site.ended {
+            ended.push(Ended { sequence, ordinal });
+        }
+    }
+}

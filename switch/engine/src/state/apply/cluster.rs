@@ -1,0 +1,119 @@
+//! Applies the records about sites, channels and restores.
+
+use super::At;
+use crate::leader::resolve::Recovery;
+use crate::record::{ChannelDrain, ChannelNamed, SiteDrain};
+use crate::{Drain, Engine, LostEntry, Now, Outputs, RestoreRecord, RestoreStep};
+use std::sync::Arc;
+
+/// The highest `expire_max_h`. Applying a record must not depend on a site's configuration.
+const EXPIRE_MAX_MS: u64 = 168 * 3_600_000;
+
+impl Engine {
+    pub(super) fn apply_drain(&mut self, drain: &SiteDrain, leads: bool, out: &mut Outputs) {
+        let SiteDrain { site, drained, .. } = *drain;
+        let bit = 1 << site;
+        self.state.inner.drained = self.state.drained & !bit | u64::from(drained) << site;
+        self.leader.draining &= !bit;
+        self.answer_ticket(leads, out, || match drained {
+            true => format!("site {site} is drained: it leads no shard until it is undrained"),
+            false => format!("site {site} may lead again"),
+        });
+    }
+
+    pub(super) fn apply_channel_named(
+        &mut self,
+        named: &ChannelNamed,
+        leads: bool,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let number = named.name.channel;
+        let was_usable = self.channel(number).is_some();
+        Arc::make_mut(&mut self.state.inner.names).put(named.name);
+        if leads && let Some(live) = self.live_channel(number) {
+            live.naming = false;
+        }
+        self.compare_channels(now, out);
+        if leads && !was_usable && self.channel(number).is_some() {
+            self.ask_all(number, Recovery::Declared, now);
+            self.work_due(now, out);
+        }
+        if !named.operator.is_empty() {
+            self.answer_ticket(leads, out, || {
+                format!("channel {number} is renamed to {}", named.name.name)
+            });
+        }
+    }
+
+    pub(super) fn apply_channel_drain(&mut self, drain: &ChannelDrain, at: At, out: &mut Outputs) {
+        let ChannelDrain { operator, channel, drained } = *drain;
+        let awaited_release = self.awaits_release();
+        let all = &mut Arc::make_mut(&mut self.state.inner.drains).0;
+        let was_drained = all.contains_key(&channel);
+        if drained {
+            all.entry(channel).or_insert(Drain { operator, since_ms: at.us / 1000 });
+        } else {
+            all.remove(&channel);
+        }
+        let awaits_release = self.awaits_release();
+        self.answer_ticket(at.leads, out, || {
+            let state = match (was_drained, drained) {
+                (false, true) => "is drained: it gets no new charges until it is undrained",
+                (true, true) => "is drained already",
+                (true, false) if awaits_release => {
+                    "takes new charges once the hold after the restore ends"
+                }
+                (true, false) if awaited_release => return "the channels are released".into(),
+                (true, false) => "takes new charges again",
+                (false, false) => "is not drained",
+            };
+            format!("channel {channel} {state}")
+        });
+    }
+
+    pub(super) fn apply_restore(&mut self, record: &RestoreRecord, at: At, out: &mut Outputs) {
+        let (at_ms, follows_unlisted) = (at.us / 1000, self.has_unlisted_losses());
+        let (window, channel) = (Arc::make_mut(&mut self.state.inner.restore), record.channel);
+        let done = match &record.step {
+            &RestoreStep::Open { lost_from_ms, has_sequential_refunds } => {
+                // An earlier restore's expired card charges must not match new payments again.
+                if window.channels.is_empty() && at_ms > window.listed_ms + EXPIRE_MAX_MS {
+                    window.lost.retain(|_, it| it.order.is_some() || it.is_refund);
+                }
+                window.follows_unlisted = follows_unlisted;
+                window.has_sequential_refunds |= has_sequential_refunds;
+                (1..=channel).for_each(|channel| window.open(channel, lost_from_ms));
+                (window.since_ms, window.is_held) = (at_ms, true);
+                // The lost log may have accepted a newer payment under such an ID.
+                return self.state.inner.tombstones.since_restore.clear();
+            }
+            RestoreStep::Lost(entry) => return window.put(channel, LostEntry::clone(entry)),
+            RestoreStep::Resume => {
+                window.is_held = false;
+                "payments are resumed. Next, import and finish each channel".to_owned()
+            }
+            RestoreStep::Release => {
+                window.is_held = false;
+                window.channels.values_mut().for_each(|it| it.is_released = true);
+                "the channels are released. Until their lists are imported, a lost charge or \
+                 refund can be duplicated through UnionPay, card channels, sequential refund IDs \
+                 or staff actions"
+                    .to_owned()
+            }
+            RestoreStep::Importing => window.import(channel, None, at_ms),
+            RestoreStep::Imported { covered_ms } => {
+                window.import(channel, Some(*covered_ms), at_ms)
+            }
+            RestoreStep::Finish => {
+                window.listed_ms = at_ms;
+                window.channels.remove(&channel);
+                format!("channel {channel} is finished; open windows: {}", window.channels.len())
+            }
+        };
+        if record.step == RestoreStep::Finish {
+            self.query_after_finish(channel);
+        }
+        self.answer_ticket(at.leads, out, || done);
+    }
+}

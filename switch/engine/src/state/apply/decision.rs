@@ -1,0 +1,87 @@
+//! Applies operators' decisions about MANUAL attempts and refunds.
+
+use super::{Applied, At};
+use crate::order::{AttemptState, CancelCause, Class};
+use crate::record::{Decision, Outcome, RefundOutcome};
+use crate::state::Replicated;
+use crate::{Engine, Now, Outputs};
+use protocol::code::{OrderState, Reason, RefundState};
+
+impl Engine {
+    pub(super) fn apply_decision(
+        &mut self,
+        decision: &Decision,
+        at: At,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Applied {
+        let does = if at.leads { self.decided(decision) } else { String::new() };
+        if decision.refund {
+            let success = decision.success;
+            let outcome = RefundOutcome {
+                sequence: decision.sequence,
+                ordinal: decision.ordinal,
+                class: if success { Class::Success } else { Class::Declined },
+                state: if success { RefundState::Success } else { RefundState::Failed },
+                reason: Reason::Operator,
+                channel_ref: Default::default(),
+            };
+            self.apply_refund_outcome(&outcome, at, now, out)?;
+        } else {
+            self.apply_charge_decision(decision, at, now, out)?;
+        }
+        self.answer_ticket(at.leads, out, || format!("decided: {does}"));
+        Ok(())
+    }
+
+    fn apply_charge_decision(
+        &mut self,
+        decision: &Decision,
+        at: At,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Applied {
+        let (sequence, money) = (decision.sequence, decision.money);
+        let order = self.state.inner.committed_mut(sequence, decision.ordinal)?;
+        let waits = order.attempt.state == AttemptState::Manual;
+        if waits && money.is_some_and(|it| it.give_back) && !self.state.cancel_undoes(sequence) {
+            self.state.inner.orders[sequence].cancel = CancelCause::Operators;
+        }
+        let order = &self.state.inner.orders[sequence];
+        let (attempt_state, order_state) = match decision.success {
+            true if self.state.cancel_undoes(sequence) => {
+                (AttemptState::Succeeded, OrderState::Processing)
+            }
+            true => (AttemptState::Succeeded, OrderState::Paid),
+            false if order.cancel.is_cancel() => (AttemptState::Void, OrderState::Closed),
+            false => (AttemptState::Void, OrderState::Failed),
+        };
+        let outcome = Outcome {
+            sequence,
+            attempt: order.attempt.ordinal,
+            cancel_result: false,
+            class: if decision.success { Class::Success } else { Class::Declined },
+            attempt_state,
+            order_state,
+            reason: Reason::Operator,
+            amount: money.map_or(order.amount, |money| money.moved),
+            channel_ref: order.attempt.channel_ref,
+            offer: None,
+            discount: None,
+        };
+        self.apply_outcome(&outcome, at, now, out)
+    }
+}
+
+impl Replicated {
+    /// Whether the payment's cancel gives back a charge that operators confirm. This is
+    /// [`Self::goes_back`] by the log alone, because the sites' configurations may differ.
+    pub(crate) fn cancel_undoes(&self, sequence: u64) -> bool {
+        match self.orders[sequence].cancel {
+            CancelCause::Expired if self.level.pays_expired_orders() => {
+                !self.offers.contains_key(&sequence)
+            }
+            cancel => cancel.is_cancel(),
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Creates events, and applies the records that acknowledge, give up or resend them.
+
+use super::{Applied, ApplyError, At};
+use crate::order::PayFlags;
+use crate::record::StaffRecord;
+use crate::state::{Replicated, Stage, UndeliveredEvent};
+use crate::{Engine, Outputs};
+use protocol::code::RefundState;
+use protocol::id::ShortText;
+
+impl Engine {
+    /// Creates the event for a final outcome. Runs on every replica.
+    pub(super) fn create_event(&mut self, sequence: u64, refund: Option<u32>, at_ms: u64) {
+        let order = &mut self.state.inner.orders[sequence];
+        if !order.notify {
+            return;
+        }
+        order.events += 1;
+        let (number, refunded) = (order.events, order.refunded);
+        self.add_event((sequence, number), refund, refunded, at_ms);
+    }
+
+    #[inline]
+    fn add_event(&mut self, id: (u64, u32), refund: Option<u32>, refunded: i64, at_ms: u64) {
+        let about = refund.and_then(|place| self.state.inner.orders.refunds.get(place));
+        let order = &self.state.inner.orders[id.0];
+        let told = (order.state, about.map_or(order.reason, |refund| refund.reason));
+        let refund_state = about.map_or(RefundState::None, |refund| refund.state);
+        let event = UndeliveredEvent::new(id, order.merchant, told, refund, refund_state, at_ms);
+        let place = self.state.inner.outbox.add(UndeliveredEvent {
+            alias: self.state.inner.ids.take_alias(),
+            refunded: self.state.level.keeps_context().then_some(refunded),
+            is_checkout: order.flags.has(PayFlags::CHECKOUT),
+            ..event
+        });
+        if self.term.is_some() {
+            self.delivery.fresh.push_back(place);
+        }
+    }
+
+    /// Puts a given-up event back into the outbox, with the lifetime of a new one.
+    pub(super) fn apply_sent_again(
+        &mut self,
+        event_id: u64,
+        operator: &ShortText,
+        at: At,
+        out: &mut Outputs,
+    ) {
+        let (outbox, at_ms, leads) = (&mut self.state.inner.outbox, at.us / 1000, at.leads);
+        let place = outbox.places.get(&event_id).copied();
+        let event = place.and_then(|place| Some((place, *outbox.events.get(place)?)));
+        match event {
+            Some((place, event)) if event.stage == Stage::GivenUp => {
+                outbox.remove(place);
+                let told = (event.state, event.reason);
+                let (refund, refund_state) = (event.refund, event.refund_state);
+                let about = (event.payment, event.number);
+                let again =
+                    UndeliveredEvent::new(about, event.merchant, told, refund, refund_state, at_ms);
+                let UndeliveredEvent { alias, refunded, is_checkout, .. } = event;
+                let place = outbox.add(UndeliveredEvent { alias, refunded, is_checkout, ..again });
+                if leads {
+                    self.delivery.sent_again += 1;
+                    self.delivery.fresh.push_back(place);
+                }
+            }
+            _ => self.state.inner.counters.ignored_records += 1,
+        }
+        // The last record of a command names the operator.
+        if leads && !operator.is_empty() {
+            let count = std::mem::take(&mut self.delivery.sent_again);
+            if let Some(ticket) = self.leader.tickets.pop_front() {
+                let shard = self.config.shard;
+                out.admin.push((ticket, Ok(format!("shard {shard}: {count} resent"))));
+            }
+        }
+    }
+
+    pub(super) fn apply_resend(
+        &mut self,
+        record: &StaffRecord<'_>,
+        at: At,
+        out: &mut Outputs,
+    ) -> Applied {
+        let (sequence, Some(event)) = (record.sequence, record.event) else { return Ok(()) };
+        let is_ready = self.make_ready(sequence, record.state);
+        if !is_ready.ok_or(ApplyError::Impossible { sequence })?
+            || self.held_event_id(sequence, event.number).is_some()
+        {
+            self.state.inner.counters.ignored_records += 1;
+        } else {
+            self.state.inner.committed_mut(sequence, event.refund)?;
+            let refund = match event.refund {
+                0 => None,
+                ordinal => Some(self.state.committed_refund(sequence, ordinal)?),
+            };
+            self.add_event((sequence, event.number), refund, event.refunded, at.us / 1000);
+        }
+        self.answer_ticket(at.leads, out, || "the event is queued for delivery".into());
+        Ok(())
+    }
+}
+
+impl Replicated {
+    /// Applies the record that an event was acknowledged or given up.
+    pub(super) fn apply_delivered(&mut self, event_id: u64, taken: bool, at: At) {
+        let outbox = &mut self.outbox;
+        let Some(&place) = outbox.places.get(&event_id) else { return };
+        let listed = outbox.events.get(place).is_some_and(|event| event.stage == Stage::GivenUp);
+        if taken {
+            outbox.remove(place);
+        } else if !listed {
+            outbox.given_up_total += 1;
+            if self.level.lists_given_up_events() {
+                outbox.list(place, at.us / 1000);
+            } else {
+                outbox.remove(place);
+            }
+        }
+    }
+}

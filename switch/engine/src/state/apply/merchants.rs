@@ -1,0 +1,172 @@
+//! Applies the records about merchants' entries, limits, accounts and settings.
+
+use super::{Applied, At};
+use crate::leader::staff::merchants::kept;
+use crate::merchant::{MerchantStatus, Suspension, replaces};
+use crate::record::{AccountPut, LimitsEdit, LimitsPut, MerchantPut, SettingsPut, Suspend};
+use crate::settings::Kind;
+use crate::{Engine, Outputs};
+
+impl Engine {
+    pub(super) fn apply_account(&mut self, put: &AccountPut, at: At, out: &mut Outputs) -> Applied {
+        let accounts = match &put.mch_id {
+            Some(mch_id) => {
+                let place = self.state.merchant_place(mch_id)?;
+                &mut self.state.inner.merchants.at_mut(place).accounts
+            }
+            None => &mut self.state.inner.accounts_of_all,
+        };
+        accounts.put(put.kind, &put.account);
+        if let Some(place) = put.mch_id.and_then(|mch_id| self.state.merchants.find(&mch_id)) {
+            self.state.inner.merchants.reindex(place);
+        }
+        self.site.channels.iter_mut().for_each(|channel| channel.signers.needs(&put.account));
+        self.answer_ticket(at.leads, out, || {
+            let whose = match put.mch_id {
+                Some(mch_id) => format!("merchant {mch_id}"),
+                None => "merchants without an account of their own".to_owned(),
+            };
+            match put.account.is_empty() {
+                true => format!("{} has no account for {whose}", put.kind),
+                false => format!("{} uses account {} for {whose}", put.kind, put.account),
+            }
+        });
+        Ok(())
+    }
+
+    pub(super) fn apply_limits(&mut self, edit: &LimitsEdit, at: At, out: &mut Outputs) -> Applied {
+        let place = self.state.merchant_place(&edit.mch_id)?;
+        let merchant = &mut self.state.inner.merchants.at_mut(place).merchant;
+        let At { us, leads } = at;
+        match merchant.with_limits(&edit.change, edit.until_ms, us / 1000) {
+            Ok(changed) => {
+                let before = std::mem::replace(merchant, changed);
+                let after = merchant.clone();
+                self.answer_ticket(leads, out, || {
+                    after.limits_changed(&before, edit.until_ms, us / 1000)
+                });
+                out.merchants.push(after);
+            }
+            // A concurrent change was applied first, and this one no longer fits.
+            Err(reason) => {
+                self.state.inner.counters.ignored_records += 1;
+                self.answer_ticket_with(leads, out, || Err(reason));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn replace_limits(&mut self, put: &LimitsPut, at: At, out: &mut Outputs) -> Applied {
+        let place = self.state.merchant_place(&put.mch_id)?;
+        let merchant = &mut self.state.inner.merchants.at_mut(place).merchant;
+        let before = merchant.clone();
+        merchant.put_limits(put.limits.clone(), put.until_ms);
+        let after = merchant.clone();
+        self.answer_ticket(at.leads, out, || {
+            after.limits_changed(&before, put.until_ms, at.us / 1000)
+        });
+        out.merchants.push(after);
+        Ok(())
+    }
+
+    pub(super) fn apply_settings(
+        &mut self,
+        put: &SettingsPut,
+        at: At,
+        out: &mut Outputs,
+    ) -> Applied {
+        if at.leads {
+            self.leader.edits.pop_front();
+        }
+        match put.entry.clone() {
+            Some(merchant) => {
+                let entry = MerchantPut { operator: put.operator, merchant };
+                self.apply_merchant_put(&entry, at.leads, out);
+                // It is reported below, with its settings.
+                out.merchants.pop();
+            }
+            None => self.answer_ticket(at.leads, out, || "settings changed".into()),
+        }
+        if let Some(mch_id) = &put.mch_id
+            && put.changes.iter().any(|change| change.setting().kind == Kind::Webhook)
+        {
+            self.webhook_changed(mch_id);
+        }
+        let accounts = match &put.mch_id {
+            Some(mch_id) => {
+                let place = self.state.merchant_place(mch_id)?;
+                let entry = self.state.inner.merchants.at_mut(place);
+                entry.merchant.settings = entry.merchant.settings.with(&put.changes);
+                if let Some(keys) = &put.rewrapped_keys {
+                    entry.merchant.keys.clone_from(keys);
+                }
+                out.merchants.push(entry.merchant.clone());
+                &mut entry.accounts
+            }
+            None => {
+                self.state.inner.settings = self.state.inner.settings.with(&put.changes);
+                &mut self.state.inner.accounts_of_all
+            }
+        };
+        for (kind, account) in &put.accounts {
+            accounts.put(*kind, account);
+            self.site.channels.iter_mut().for_each(|channel| channel.signers.needs(account));
+        }
+        if let Some(place) = put.mch_id.and_then(|mch_id| self.state.merchants.find(&mch_id)) {
+            self.state.inner.merchants.reindex(place);
+        }
+        Ok(())
+    }
+
+    pub(super) fn apply_merchant_put(&mut self, put: &MerchantPut, leads: bool, out: &mut Outputs) {
+        let mch_id = put.merchant.mch_id;
+        let before = self.state.inner.merchants.find(&mch_id);
+        let before = before.map(|place| &self.state.inner.merchants.at(place).merchant);
+        let answer = match before {
+            None => "created",
+            Some(before) if before.suspended.is_some() => "replaced; it stays suspended",
+            Some(_) => "replaced",
+        };
+        if before.is_some_and(|before| before.gateways != put.merchant.gateways) {
+            self.rescan_events();
+        }
+        let merchant = self.state.inner.merchants.put(put.merchant.clone(), self.state.level);
+        out.merchants.push(merchant.clone());
+        self.need_keys_of_all();
+        self.answer_ticket(leads, out, || format!("merchant {mch_id} {answer}"));
+        let proposed = self.leader.entries.pop_front();
+        for _ in 0..proposed.map_or(0, |entry| entry.kept) {
+            self.answer_ticket(leads, out, || kept(&mch_id));
+        }
+    }
+
+    pub(super) fn apply_suspend(&mut self, wish: &Suspend, at: At, out: &mut Outputs) -> Applied {
+        let place = self.state.merchant_place(&wish.mch_id)?;
+        self.state.inner.last_suspension = self.state.inner.applied + 1;
+        self.leader.suspensions = self.leader.suspensions.saturating_sub(at.leads.into());
+        let merchant = &mut self.state.inner.merchants.at_mut(place).merchant;
+        let Suspend { operator, mch_id, note, suspended } = *wish;
+        if suspended {
+            let suspension = Suspension { operator, note, since_ms: at.us / 1000 };
+            merchant.suspended.take_if(|by| replaces(self.state.inner.level, wish, by));
+            merchant.suspended.get_or_insert_with(|| Box::new(suspension));
+        } else if merchant.suspended.take().is_none() && !merchant.status.pays() {
+            // The entry's own status blocked payments.
+            merchant.status = MerchantStatus::Active;
+        }
+        let (pays, status) = (merchant.status.pays(), merchant.status.name());
+        self.answer_ticket(at.leads, out, || match (suspended, pays) {
+            (true, _) => format!(
+                "merchant {mch_id} is suspended: new payments are rejected; queries, refunds and \
+                 closes still work"
+            ),
+            (false, true) => format!("merchant {mch_id} can accept payments again"),
+            (false, false) => format!(
+                "merchant {mch_id} is no longer suspended by an operator, but its configured \
+                 status is {status}, so payments are still rejected: resume it again to activate \
+                 it"
+            ),
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,78 @@
+//! Merchants' accounts at providers, and the interned names that attempts refer to.
+
+pub use switch_contract::ACCOUNT_MAX;
+
+use protocol::id::ShortText;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// Whether a text is a valid account name: printable, and needing no escapes in JSON.
+pub fn is_account(text: &[u8]) -> bool {
+    let plain = |byte: &u8| (0x21..0x7f).contains(byte) && !b"\"\\".contains(byte);
+    text.len() <= ACCOUNT_MAX && text.iter().all(plain)
+}
+
+/// Accounts, sorted by the kind of their service.
+#[derive(Clone, Default)]
+pub(crate) struct Accounts(Vec<(ShortText, Arc<str>)>);
+
+impl Accounts {
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &(ShortText, Arc<str>)> {
+        self.0.iter()
+    }
+
+    pub(crate) fn of(&self, kind: &ShortText) -> Option<&Arc<str>> {
+        self.0.iter().find(|(known, _)| known == kind).map(|(_, account)| account)
+    }
+
+    /// Appends an account; `false` if it is empty or its kind is out of order.
+    pub(crate) fn push(&mut self, kind: ShortText, account: &str) -> bool {
+        let follows = self.0.last().is_none_or(|(last, _)| *last < kind) && !account.is_empty();
+        if follows {
+            self.0.push((kind, account.into()));
+        }
+        follows
+    }
+
+    /// Sets an account; an empty text removes it.
+    pub(crate) fn put(&mut self, kind: ShortText, account: &str) {
+        let known = self.0.binary_search_by_key(&kind, |(known, _)| *known);
+        match (known, account.is_empty()) {
+            (Ok(at), true) => drop(self.0.remove(at)),
+            (Ok(at), false) => self.0[at].1 = account.into(),
+            (Err(_), true) => {}
+            (Err(at), false) => self.0.insert(at, (kind, account.into())),
+        }
+    }
+}
+
+/// The interned account names that attempts refer to. An index is valid only in this replica's
+/// memory.
+pub(crate) struct AccountTexts {
+    texts: Vec<Arc<str>>,
+    places: HashMap<Arc<str>, u32>,
+}
+
+impl AccountTexts {
+    pub(crate) fn new() -> Self {
+        // Index 0: no account.
+        Self { texts: vec!["".into()], places: HashMap::new() }
+    }
+
+    pub(crate) fn text(&self, place: u32) -> &Arc<str> {
+        &self.texts[place as usize]
+    }
+
+    pub(crate) fn place(&mut self, text: &str) -> u32 {
+        if text.is_empty() {
+            return 0;
+        }
+        if let Some(place) = self.places.get(text) {
+            return *place;
+        }
+        let (place, text) = (self.texts.len() as u32, Arc::<str>::from(text));
+        self.texts.push(Arc::clone(&text));
+        self.places.insert(text, place);
+        place
+    }
+}

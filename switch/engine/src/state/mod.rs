@@ -1,0 +1,146 @@
+//! What every replica of a shard has, and the only code that can change it.
+//!
+//! [`State`] dereferences to [`Replicated`] for reading. Writing needs its private field, so it
+//! compiles only below this module:
+//!
+//! - `apply/` applies committed records.
+//! - `eviction.rs` and `checkpoint.rs` move payments between memory and disk.
+//! - `proposals.rs` and `outbox/schedule.rs` give the leader its own fields, and no others.
+//!
+//! Any other method here that takes `&mut Engine` or `&mut State` must be private to this module.
+
+pub(crate) mod apply;
+pub(crate) mod channel_names;
+pub(crate) mod checkpoint;
+pub(crate) mod drains;
+pub(crate) mod eviction;
+pub(crate) mod ids;
+pub(crate) mod merchants;
+pub(crate) mod namespace;
+pub(crate) mod orders;
+pub(crate) mod outbox;
+mod proposals;
+pub(crate) mod restore;
+pub mod settings;
+pub(crate) mod tombstones;
+pub(crate) mod traces;
+
+pub(crate) use eviction::Stored;
+pub(crate) use ids::{IDS_END, Ids};
+pub(crate) use merchants::accounts::{AccountTexts, Accounts};
+pub(crate) use merchants::daily::until_tomorrow_ms;
+pub(crate) use merchants::directory::Entry;
+pub(crate) use merchants::limit::{Gcra, Usage};
+pub(crate) use outbox::{Outbox, Stage, UndeliveredEvent, event_id, oldest_held};
+pub(crate) use tombstones::{Tombstone, Tombstones};
+pub(crate) use traces::Traces;
+
+use crate::collections::Snapshot;
+use crate::{EngineConfig, Level};
+use channel_names::ChannelNames;
+use checkpoint::Freeze;
+use drains::Drains;
+use merchants::directory::Directory;
+use orders::Orders;
+use protocol::message::Offer;
+use restore::RestoreWindow;
+use settings::Settings;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// A shard's state, read-only outside this module. It must never implement `DerefMut`.
+pub(crate) struct State {
+    inner: Replicated,
+    /// Which payments the site's history store has.
+    stored: Stored,
+    /// The checkpoint being written.
+    freeze: Option<Box<Freeze>>,
+    /// The payments that still hold the fields of this replica's last leadership.
+    uncleared: Snapshot,
+}
+
+/// The result of applying the log. For speed, the leader's fields and proposals are embedded in it.
+pub(crate) struct Replicated {
+    pub(crate) merchants: Directory,
+    pub(crate) orders: Orders,
+    pub(crate) tombstones: Tombstones,
+    pub(crate) outbox: Outbox,
+    pub(crate) counters: Counters,
+    pub(crate) ids: Ids,
+    /// Sites that shall not lead, a bit per number; kept in shard 0.
+    pub(crate) drained: u64,
+    /// The rules that records are applied by.
+    pub(crate) level: Level,
+    /// Which service each channel's number means.
+    pub(crate) names: Arc<ChannelNames>,
+    /// Channels that get no new charges; kept in shard 0.
+    pub(crate) drains: Arc<Drains>,
+    pub(crate) restore: Arc<RestoreWindow>,
+    /// Accounts that attempts name.
+    pub(crate) accounts: AccountTexts,
+    /// Accounts of merchants that have none of their own.
+    pub(crate) accounts_of_all: Accounts,
+    /// The cluster's settings; kept in shard 0.
+    pub(crate) settings: Settings,
+    /// Offers, such as QR codes, of payments that wait for their payer.
+    pub(crate) offers: HashMap<u64, Arc<Offer>>,
+    /// The trace numbers that committed records have taken.
+    pub(crate) traces: Traces,
+    /// Index of the last block applied.
+    pub(crate) applied: u64,
+    /// No later block has an H record. A restored engine takes the block of its checkpoint.
+    pub(crate) last_suspension: u64,
+}
+
+impl State {
+    pub(crate) fn new(inner: Replicated, stored: Stored) -> Self {
+        Self { inner, stored, freeze: None, uncleared: Snapshot::default() }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn corrupt(&mut self) -> &mut Replicated {
+        &mut self.inner
+    }
+}
+
+impl std::ops::Deref for State {
+    type Target = Replicated;
+
+    #[inline]
+    fn deref(&self) -> &Replicated {
+        &self.inner
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Counters {
+    pub(crate) ignored_records: u64,
+    pub(crate) manual_attempts: u64,
+    pub(crate) manual_refunds: u64,
+    pub(crate) markers: u64,
+}
+
+impl Replicated {
+    pub(crate) fn new(config: &EngineConfig) -> Self {
+        Self {
+            merchants: Directory::default(),
+            orders: Orders::new(),
+            tombstones: Tombstones::default(),
+            outbox: Outbox::new(config.cell.event_prefix(config.shard), config.outbox_max),
+            counters: Counters::default(),
+            ids: Ids::default(),
+            drained: 0,
+            level: Level::FIRST,
+            names: Arc::default(),
+            drains: Arc::default(),
+            restore: Arc::default(),
+            accounts: AccountTexts::new(),
+            accounts_of_all: Accounts::default(),
+            settings: Settings::default(),
+            offers: HashMap::new(),
+            traces: Traces::default(),
+            applied: 0,
+            last_suspension: 0,
+        }
+    }
+}

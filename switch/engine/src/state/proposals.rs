@@ -1,0 +1,132 @@
+//! What the leader may change in the state: its proposals, and its own embedded fields.
+//!
+//! Proposed orders and follow-ups stand beside the committed ones, so that a second request finds
+//! them. Nothing here reaches a checkpoint or the state's hash.
+
+use super::{Entry, Gcra, State, Usage};
+use crate::leader::limit_hits::Hits;
+use crate::merchant::Merchant;
+use crate::order::{FollowUp, FollowUpLive, Live, order_of, refund_of};
+use crate::record::{Begin, RefundStart};
+use crate::{Engine, Mutation, Now, Outputs};
+use protocol::code::{OrderState, Reason};
+use std::mem::replace;
+
+/// A merchant, and what this leader has admitted against its limits.
+pub(crate) struct Admission<'a> {
+    pub(crate) merchant: &'a Merchant,
+    pub(crate) admitted: &'a mut Usage,
+    pub(crate) query: &'a mut Gcra,
+    pub(crate) hits: &'a mut Hits,
+}
+
+impl State {
+    /// Takes the next slot, and the order ID, for a B record that is being proposed.
+    #[inline]
+    pub(crate) fn propose_order(&mut self, begin: &Begin<'_>, merchant: u32) -> u64 {
+        self.inner.orders.push(order_of(begin, merchant))
+    }
+
+    /// The same for the record of a link, with its encoded tags.
+    pub(crate) fn propose_link(&mut self, begin: &Begin<'_>, merchant: u32, tags: Box<[u8]>) {
+        let sequence = self.propose_order(begin, merchant);
+        self.inner.orders.put_marker(sequence, tags);
+    }
+
+    /// Reserves the ID and amount of an F record that is being proposed. Returns its slab index.
+    pub(crate) fn propose_follow_up(&mut self, start: &RefundStart<'_>) -> u32 {
+        let orders = &mut self.inner.orders;
+        if start.kind.reduces_payment() {
+            orders[start.sequence].reserving += start.amount.minor();
+        }
+        let place = orders.add_refund(FollowUp { proposed: true, ..refund_of(start) });
+        orders.proposed_refunds.push_back((start.sequence, place));
+        place
+    }
+
+    /// Removes all proposals, and queues the open payments for [`Self::clear_leader_fields`].
+    pub(crate) fn roll_back(&mut self) {
+        let orders = &mut self.inner.orders;
+        while let Some((sequence, place)) = orders.proposed_refunds.pop_back() {
+            if let Some(refund) = orders.refunds.remove(place)
+                && let Some(order) = orders.get_mut(sequence)
+            {
+                debug_assert_eq!(order.refunds, place);
+                order.refunds = refund.next;
+                order.refund_count -= u8::from(refund.kind.takes_next_ordinal());
+                order.reserving = 0;
+            }
+        }
+        while orders.pop_proposed().is_some() {}
+        self.uncleared = orders.busy.snapshot();
+    }
+
+    /// Clears what a former leadership has left in so many payments. A follower ignores it meanwhile.
+    pub(crate) fn clear_leader_fields(&mut self, count: usize) {
+        for _ in 0..count {
+            let Some(sequence) = self.uncleared.pop_first() else { return };
+            let Some(order) = self.inner.orders.get_mut(sequence) else { continue };
+            (order.live, order.reserving) = (Live::NONE, 0);
+            let mut at = order.refunds;
+            while let Some(refund) = self.inner.orders.refunds.get_mut(at) {
+                (refund.live, at) = (FollowUpLive::NONE, refund.next);
+            }
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_cleared(&self) -> bool {
+        self.uncleared.is_empty()
+    }
+
+    /// The leader's fields of a payment, which must be in memory.
+    #[inline]
+    pub(crate) fn live_mut(&mut self, sequence: u64) -> &mut Live {
+        &mut self.inner.orders[sequence].live
+    }
+
+    /// The same, and the channel of its newest attempt, if it is in memory.
+    #[inline]
+    pub(crate) fn find_live_mut(&mut self, sequence: u64) -> Option<(&mut Live, u16)> {
+        self.inner.orders.get_mut(sequence).map(|order| (&mut order.live, order.attempt.channel))
+    }
+
+    #[inline]
+    pub(crate) fn follow_up_live_mut(&mut self, place: u32) -> Option<&mut FollowUpLive> {
+        self.inner.orders.refunds.get_mut(place).map(|follow_up| &mut follow_up.live)
+    }
+
+    #[inline]
+    pub(crate) fn admission(&mut self, merchant: u32) -> Admission<'_> {
+        let Entry { merchant, admitted, query, hits, .. } = self.inner.merchants.at_mut(merchant);
+        Admission { merchant, admitted, query, hits }
+    }
+
+    /// Forgets what was admitted and not applied: a new leader starts from the log.
+    pub(crate) fn reset_admission(&mut self) {
+        self.inner.merchants.forget_admitted();
+    }
+}
+
+// Two mutations break the boundary on purpose. Each panics unless a test has selected it.
+impl Engine {
+    pub(crate) fn flip_to_paid(&mut self, sequence: u64) {
+        assert!(self.mutated(Mutation::LateSuccessFlipsClosed));
+        self.state.inner.orders[sequence].state = OrderState::Paid;
+    }
+
+    pub(crate) fn answer_uncommitted(
+        &mut self,
+        sequence: u64,
+        (state, reason): (OrderState, Reason),
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        assert!(self.mutated(Mutation::AnswerBeforeCommitted));
+        let order = &mut self.state.inner.orders[sequence];
+        let before = (replace(&mut order.state, state), replace(&mut order.reason, reason));
+        self.answer_settled(sequence, now, out);
+        let order = &mut self.state.inner.orders[sequence];
+        (order.state, order.reason) = before;
+    }
+}

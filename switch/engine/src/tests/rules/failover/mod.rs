@@ -1,0 +1,9 @@
+//! Crashes and changes of leader.
+
+mod crashes;
+mod handovers;
+mod slices;
+mod step_downs;
+mod takeovers;
+
+use super::*;

@@ -1,0 +1,13 @@
+//! Operations without a clear response: queries, late responses and decisions.
+
+mod bulk;
+mod decisions;
+mod doubt;
+mod endings;
+mod late;
+mod missing;
+mod overtaken;
+pub(super) mod polls;
+mod slow;
+
+use super::*;
